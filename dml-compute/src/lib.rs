@@ -6,36 +6,34 @@
 //! Results are reproducible: no function here depends on a clock, an entropy source or hash map iteration
 //! order.
 
-pub mod algorithm;
-mod as_bytes;
-mod calibration;
 mod compat;
 pub mod engine;
 pub mod ensemble;
-pub mod error;
-pub mod explain;
-mod features;
 pub mod import;
-pub mod learner;
 pub mod learners;
-mod lookup;
-pub mod memory;
 pub mod metrics;
 pub mod model;
-pub mod onnx;
-pub mod pipeline;
 pub mod plan;
 pub mod plot;
-pub mod prepare;
-pub mod registry;
+mod preprocess;
 pub mod search;
-pub mod table;
 
-pub use algorithm::{Algorithm, Domain, Encoding, Param, ParamError};
+/// Errors from work units and from ONNX export.
+pub mod error {
+    pub use dml_compute_learners::{WorkError, interface::onnx::OnnxError};
+}
+
+#[doc(inline)]
+pub use dml_compute_learners::{
+    Algorithm, Block, Domain, Encoding, Fit, FitMemory, FitSize, Learner, Param, ParamError, Predict,
+    Reduced, Registry, Rows, Scores, Shape, SizeError, TrainingSize, WorkError,
+    interface::{algorithm, explain, learner, memory, onnx},
+    registry,
+};
+#[doc(inline)]
+pub use dml_compute_table as table;
+
 pub use compat::root::*;
 pub use engine::{Engine, Inputs, MemoryInputs, RoundOutcome};
-pub use error::WorkError;
-pub use learner::{Block, Fit, Learner, Predict, Reduced, Rows, Scores, Shape, SizeError, TrainingSize};
-pub use memory::{FitMemory, FitSize};
 pub use model::Model;
-pub use registry::Registry;
+pub use preprocess::{pipeline, prepare};

@@ -3,10 +3,11 @@
 mod layout;
 mod planes;
 
+use dml_compute_base::kernels::shap::{RoutedNode, RoutedTree, Walk};
+
 use self::layout::Layout;
 use crate::{
     ImportError,
-    kernels::shap::{RoutedNode, RoutedTree, Walk},
     model::Scorer,
     tree::{Node, Test, Tree, ZERO},
 };

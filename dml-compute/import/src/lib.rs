@@ -8,7 +8,6 @@ mod detect;
 mod error;
 mod forest;
 mod input;
-pub mod kernels;
 mod lightgbm;
 mod model;
 #[cfg(test)]

@@ -2,14 +2,12 @@
 
 use std::{collections::HashSet, fmt};
 
+use dml_compute_base::kernels::{logistic, softmax};
 use dml_memory_limit::meter::{self, Purpose};
 use rayon::prelude::*;
 
 use crate::{
-    ImportError, Input, InputKind, catboost, detect,
-    error::check_limit,
-    kernels::{logistic, softmax},
-    lightgbm, refusal, xgboost,
+    ImportError, Input, InputKind, catboost, detect, error::check_limit, lightgbm, refusal, xgboost,
 };
 
 /// The maximum size of a model file.

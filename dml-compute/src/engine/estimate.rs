@@ -20,24 +20,23 @@ mod table;
 
 use super::{
     Engine,
-    assess::{HOLDOUT_PARTS, blocks_per_part},
-    copies::CopySurvey,
-    evaluation_budget::{EvaluationBudget, MAX_PERMUTATIONS},
+    evaluation::{
+        assess::{HOLDOUT_PARTS, blocks_per_part},
+        budget::{EvaluationBudget, MAX_PERMUTATIONS},
+    },
     shape,
-    stratify::RareClasses,
-    time_split::SAMPLE_ROWS,
+    splits::{copies::CopySurvey, stratify::RareClasses, time_split::SAMPLE_ROWS},
 };
 use crate::{
     algorithm::Encoding,
-    features::{INNER_FOLDS, generated::GenerationOptions},
-    learner::{CHUNKS_PER_THREAD, Shape, SizeError},
+    learner::{CHUNKS_PER_THREAD, INNER_FOLDS, Shape, SizeError},
     memory::{FitMemory, FitSize, GROWTH, LeafBounds},
     metrics::{MAX_AUC_CLASSES, MAX_FULL_SCORES, ScoreResolution},
     model::{
         Model,
         batches::{BATCHES_PER_THREAD, max_batch_cells},
     },
-    pipeline::PANEL_ROWS,
+    preprocess::{features::generated::GenerationOptions, pipeline::PANEL_ROWS},
     registry::AnyLearner,
 };
 pub(super) use table::TableBounds;

@@ -10,7 +10,7 @@ use std::{
 
 use dml_core::Digest;
 
-use crate::{error::WorkError, features::generated::GeneratedColumns};
+use crate::{error::WorkError, preprocess::features::generated::GeneratedColumns};
 
 const MAX_ENTRIES: usize = 256;
 /// The limit on all entries. The latest one is kept whatever its size, since its fit has reserved the memory.

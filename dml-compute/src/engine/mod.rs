@@ -6,7 +6,7 @@
 //!
 //! | work | partial result | result |
 //! |---|---|---|
-//! | prepare | a [`Profile`](crate::prepare::Profile) | the merged profile |
+//! | prepare | a [`Profile`](crate::preprocess::prepare::Profile) | the merged profile |
 //! | fit | specific to the algorithm | a [`Model`] in its native format |
 //! | a [stage](dml_core::recipe::Stage) of a recipe | depends on the stage | a [`Survey`], a profile, a [`Selection`] or a model |
 //! | evaluate | each model's statistics on its test rows | an [`Evaluation`] or [`Assessment`] as JSON |
@@ -18,39 +18,23 @@ use std::time::Duration;
 use dml_core::{Body, Dataset, IntervalCoverage, JobKind, JobSpec, Params, Plan, Training, Value, Work};
 use rayon::prelude::*;
 
-mod assess;
-mod assessment;
 mod cache;
-mod calibrate;
-mod copies;
-mod diagnostics;
-mod ensemble_selection;
 mod estimate;
-mod evaluate;
-mod evaluation_budget;
+mod evaluation;
 mod feature_cache;
-mod finish;
 mod fit;
-mod held_out;
 mod inputs;
-mod out_of_fold;
-mod permutation;
 mod portfolio;
 mod prepare;
 mod problem;
-pub(crate) mod race;
-mod refit_gain;
 mod rounds;
-mod row_split;
-mod row_survey;
 mod rows;
-mod select;
+pub(crate) mod selection;
+mod splits;
 mod stage;
-mod stratify;
 mod study;
 #[cfg(test)]
 mod tests;
-mod time_split;
 mod trailer;
 mod unit_rows;
 mod weights;
@@ -65,13 +49,13 @@ use crate::{
     search::History,
     table,
 };
-pub use assessment::{Assessment, cross_fitted, winner};
 use cache::{Cache, CacheBudget};
 pub use estimate::MemoryEstimator;
-pub use evaluate::Evaluation;
-use evaluate::Evaluator;
-pub(crate) use evaluation_budget::resolution_note;
-pub use held_out::{EnsembleEvaluation, HeldOut};
+pub use evaluation::assessment::{Assessment, cross_fitted, winner};
+pub(crate) use evaluation::budget::resolution_note;
+pub use evaluation::evaluate::Evaluation;
+use evaluation::evaluate::Evaluator;
+pub use evaluation::held_out::{EnsembleEvaluation, HeldOut};
 pub use inputs::{Inputs, MemoryInputs};
 pub use portfolio::default_folds;
 pub(crate) use portfolio::portfolio_folds;
@@ -81,10 +65,10 @@ pub use problem::{
     MIN_ROWS, ProblemError, check_problem, default_task, max_folds, missing_column_hint, shape,
     suggested_task, target_notes, with_group_column,
 };
-pub(crate) use race::Shortlist;
 pub use rounds::FitSession;
 use rows::{Preprocessing, read_chunk};
-pub use select::Selection;
+pub(crate) use selection::race::Shortlist;
+pub use selection::select::Selection;
 use stage::{StageRunner, unknown_stage};
 use study::StudyRunner;
 pub use study::{ShardedSearch, TrialFit};

@@ -5,20 +5,23 @@ use dml_core::{Dataset, Digest, JobSpec, Params, Plan, Recipe, Split, Work, job:
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
-    Inputs,
-    copies::copies_note,
-    read_chunk,
-    row_split::{RowSplitter, Side, SplitRule, column_values},
-    row_survey::{RowFindings, RowSurvey},
-    time_split::{TimeSample, TimeWindow},
+    Inputs, read_chunk,
+    splits::{
+        copies::copies_note,
+        row_split::{RowSplitter, Side, SplitRule, column_values},
+        row_survey::{RowFindings, RowSurvey},
+        time_split::{TimeSample, TimeWindow},
+    },
     trailer,
 };
 use crate::{
     error::WorkError,
-    features::{FeatureLimits, FeaturePlan, FoldStatistics, StatisticsReader, TableSurvey, inner_fold},
     learner::{CHUNKS_PER_THREAD, map_ordered},
     memory::exact,
-    prepare::{FeatureValues, Profile},
+    preprocess::{
+        features::{FeatureLimits, FeaturePlan, FoldStatistics, StatisticsReader, TableSurvey, inner_fold},
+        prepare::{FeatureValues, Profile},
+    },
     table::Note,
 };
 

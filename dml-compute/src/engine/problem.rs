@@ -1,13 +1,13 @@
 //! Validation of a learning problem from column statistics, before any work is planned.
 //!
 //! Checks that need the rows, such as for a split that leaves a class without training rows, are in
-//! [`crate::prepare`].
+//! [`crate::preprocess::prepare`].
 
 use dml_core::{Column, ColumnType, Dataset, ErrorCode, Summary, Task, job::LearningProblem};
 
 use crate::{
     learner::Shape,
-    prepare::MAX_CLASSES,
+    preprocess::prepare::MAX_CLASSES,
     registry::{closest_match, did_you_mean},
     table::{DATE_INDEX, Note, Truncated},
 };

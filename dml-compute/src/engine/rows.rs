@@ -15,23 +15,26 @@ use super::{
     Inputs,
     cache::{Cache, CacheItem},
     prepare::{Prepared, RowStructure},
-    row_split::{RowSplitter, Side, SplitRule},
-    time_split::{TimeWindow, latest_from},
+    splits::{
+        row_split::{RowSplitter, Side, SplitRule},
+        time_split::{TimeWindow, latest_from},
+    },
     weights::{NumberColumn, RecentWeights},
 };
 use crate::{
     algorithm::Encoding,
     error::WorkError,
-    explain,
-    features::{
-        Derived, fit_pipelines,
-        generated::{Generated, GeneratedColumns, GenerationOptions, generate},
-        inner_fold,
-    },
     learner::{Block, CachedValue, PART_ROWS, PartIter, Rows},
-    learners::trees::early_stopping::StoppingSplit,
-    pipeline::Pipeline,
-    prepare::{ColumnValues, Moments, Profile, TargetStats, TargetValue, drop_missing_targets},
+    learners::trees::StoppingSplit,
+    preprocess::{
+        features::{
+            Derived, fit_pipelines,
+            generated::{Generated, GeneratedColumns, GenerationOptions, generate},
+            inner_fold,
+        },
+        pipeline::{Pipeline, sample_means},
+        prepare::{ColumnValues, Moments, Profile, TargetStats, TargetValue, drop_missing_targets},
+    },
     table,
 };
 
@@ -311,7 +314,7 @@ impl Rows for TrainingRows<'_> {
     }
 
     fn sample_means(&self) -> Result<Vec<f64>, WorkError> {
-        Ok(explain::linear::sample_means(&self.prepared.pipeline, &self.prepared.profile))
+        Ok(sample_means(&self.prepared.pipeline, &self.prepared.profile))
     }
 
     fn width(&self) -> usize {

@@ -4,10 +4,12 @@ use dml_core::{Digest, JobSpec, Recipe, Split, Work, recipe::Stage};
 
 use super::{
     Engine, Inputs, RoundOutcome,
-    finish::{Finish, ValidationModels, assemble},
     prepare::Scan,
-    race::{Shortlister, is_finalist, is_trial_complete, shorten},
-    select::Selector,
+    selection::{
+        finish::{Finish, ValidationModels, assemble},
+        race::{Shortlister, is_finalist, is_trial_complete, shorten},
+        select::Selector,
+    },
 };
 use crate::error::WorkError;
 

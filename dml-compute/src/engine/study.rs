@@ -12,7 +12,7 @@ use dml_core::{
     recipe::RESERVED_FRACTION,
 };
 
-use super::{Engine, Inputs, RoundOutcome, evaluate::Evaluator, fit::finish_model, shape};
+use super::{Engine, Inputs, RoundOutcome, evaluation::evaluate::Evaluator, fit::finish_model, shape};
 use crate::{
     error::WorkError,
     learner::{Reduced, Shape},

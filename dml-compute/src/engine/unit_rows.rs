@@ -5,7 +5,7 @@ use std::ops::Range;
 use dml_core::{Dataset, Plan, TrainingSpec};
 
 use super::{
-    CELLS_PER_PREDICTION, Engine, estimate::TableBounds, evaluation_budget::EvaluationBudget, plan_by_cells,
+    CELLS_PER_PREDICTION, Engine, estimate::TableBounds, evaluation::budget::EvaluationBudget, plan_by_cells,
 };
 use crate::{
     metrics::{JACKKNIFE_BLOCKS, ScoreResolution},

@@ -7,8 +7,8 @@ use std::{
 
 use dml_core::{Dataset, Digest, Summary};
 
-use super::{Inputs, read_chunk, row_split::column_values};
-use crate::{error::WorkError, learner::Rows, prepare::Moments};
+use super::{Inputs, read_chunk, splits::row_split::column_values};
+use crate::{error::WorkError, learner::Rows, preprocess::prepare::Moments};
 
 /// The weights of the chunks that were read last, one for each thread. Learners ask for a few rows at a time, and the
 /// engine's cache may have no room.

@@ -6,10 +6,10 @@ use dml_core::{ColumnType, Note, Params, Value};
 use dml_import::{Input, InputKind, Library, TreeModel};
 use serde::Deserialize;
 
-use super::{Content, ImportError, Imported, Spec, error, trees::ImportSection};
+use super::{Content, ImportError, Imported, Spec, error};
 use crate::{
     Model,
-    pipeline::{EncodedFeature, FeatureEncoding},
+    preprocess::pipeline::{EncodedFeature, FeatureEncoding, ImportSection},
     table::condense,
 };
 

@@ -11,7 +11,6 @@ mod package;
 pub mod protobuf;
 #[cfg(test)]
 mod tests;
-pub(crate) mod trees;
 
 use std::{
     fs::{self, File},

@@ -12,7 +12,7 @@ use ndarray::{Array1, Array2};
 use serde::{Deserialize, Serialize};
 
 use super::{PartTally, Report, Scoring, Weight, objective::ObjectiveLoss, scoring::rebase_r2};
-use crate::{learner::Scores, learners::trees::regression_loss::weighted_quantile};
+use crate::{learner::Scores, learners::trees::weighted_quantile};
 
 /// Base-2 logarithm of the buckets per doubling of the distance from the center.
 const BUCKET_BITS: u32 = 7;

@@ -116,22 +116,12 @@ impl LearningTally {
     }
 }
 
-/// Returns `true` if the loss is recorded after `steps` steps. It is recorded after each of the first steps,
-/// then a fixed number of times per power of ten, regardless of the total.
-pub(crate) fn is_curve_step(steps: usize) -> bool {
-    let mut stride = 1;
-    while steps >= stride * 20 {
-        stride *= 10;
-    }
-    let stride = if stride > 1 { stride / 2 } else { 1 };
-    steps.is_multiple_of(stride)
-}
-
 #[cfg(test)]
 mod tests {
     use ndarray::array;
 
     use super::*;
+    use crate::learner::is_curve_step;
 
     #[test]
     fn later_steps_are_recorded_less_often() {

@@ -50,8 +50,8 @@ pub use curves::{Curves, RocCurve};
 pub(crate) use decision_weights::DecisionTuner;
 pub(crate) use jackknife::JACKKNIFE_BLOCKS;
 pub use leaderboard::{OBJECTIVE_METRICS, heading, ranking_metrics, report_columns};
+pub(crate) use learning_curve::LearningTally;
 pub use learning_curve::{LearningCurve, LearningPoint};
-pub(crate) use learning_curve::{LearningTally, is_curve_step};
 #[doc(hidden)]
 pub use live::LiveTally;
 pub use paired::{PAIRED_BLOCKS, PairedDifference, paired_differences};

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ranges::RangeReport;
 use crate::{
-    pipeline::Pipeline,
+    preprocess::pipeline::Pipeline,
     table::{Note, Truncated, condense, counted, is_missing, loose_key},
 };
 

@@ -15,7 +15,7 @@ use super::{Model, PredictError, Predictor};
 use crate::{
     error::WorkError,
     learner::Scores,
-    prepare::ColumnValues,
+    preprocess::prepare::ColumnValues,
     table::{Cell, ColumnView, TableError, concat, to_json_rows},
 };
 

@@ -28,7 +28,7 @@ pub use self::{
     persistence::ARRIVAL_MS,
 };
 use super::{Model, PredictError, Predictor, concat_scores};
-use crate::{error::WorkError, learner::Scores, metrics::decide, prepare::ColumnValues};
+use crate::{error::WorkError, learner::Scores, metrics::decide, preprocess::prepare::ColumnValues};
 
 /// The most classes whose probabilities are compared one by one. Beyond it, each row's highest probability is.
 const MAX_CLASSES: usize = 5;

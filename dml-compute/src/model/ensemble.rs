@@ -9,11 +9,10 @@ use dml_core::{Method, Params, Task, Value};
 
 use super::{Model, Predictor};
 use crate::{
-    calibration::Temperature,
     ensemble::{add_member, mean_importance},
     error::WorkError,
     learner::Scores,
-    pipeline::Pipeline,
+    preprocess::{calibration::Temperature, pipeline::Pipeline},
     registry::Registry,
 };
 

@@ -11,9 +11,10 @@ use super::{
 };
 use crate::{
     Scores, WorkError,
-    import::trees::ImportSection,
-    pipeline::{EncodedFeature, FeatureEncoding, Pipeline},
-    prepare::ColumnValues,
+    preprocess::{
+        pipeline::{EncodedFeature, FeatureEncoding, ImportSection, Pipeline},
+        prepare::ColumnValues,
+    },
     table::{InputSignature, TableError},
 };
 

@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 
 use super::{Model, signature_of};
 use crate::{
-    pipeline::EncodedFeature,
+    preprocess::pipeline::EncodedFeature,
     table::{
         self, CategoriesByValue, InputSignature, Location, ReadOptions, RowDecoder, TableError, TableReader,
         column_type, match_names,

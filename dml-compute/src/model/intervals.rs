@@ -7,7 +7,7 @@ use arrow_schema::{DataType, Field, Schema};
 use dml_core::{IntervalCoverage, Task};
 
 use super::{Model, PredictError, Predictor};
-use crate::{calibration::Intervals, error::WorkError};
+use crate::{error::WorkError, preprocess::calibration::Intervals};
 
 impl Model {
     /// Fails with [`PredictError::NoIntervals`] unless the model has prediction intervals with this coverage.

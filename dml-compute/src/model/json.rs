@@ -5,7 +5,7 @@ use std::ops::Deref;
 use serde_json::json;
 
 use super::{Loaded, Model, Predictor, file::VERSION};
-use crate::{error::WorkError, import::trees::no_json, registry::Registry};
+use crate::{error::WorkError, model::imported_trees::no_json, registry::Registry};
 
 impl Model {
     /// Exports the whole model as JSON. The fitted parameters are written on one line, because a forest has

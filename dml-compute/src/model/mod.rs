@@ -32,6 +32,7 @@ mod evaluate;
 mod explain;
 mod file;
 mod imported;
+mod imported_trees;
 mod inputs;
 mod intervals;
 mod json;
@@ -74,11 +75,10 @@ pub use crate::compat::model::*;
 use crate::{
     error::WorkError,
     explain::ExplainError,
-    import::trees::ImportedTrees,
     learner::Scores,
     metrics::{DecisionThreshold, decide},
-    pipeline::Pipeline,
-    prepare::ColumnValues,
+    model::imported_trees::ImportedTrees,
+    preprocess::{pipeline::Pipeline, prepare::ColumnValues},
     registry::{AnyModel, Registry},
     table::{ColumnView, InputSignature, TableError},
 };
@@ -109,7 +109,7 @@ pub struct Model {
     /// The preprocessing that encodes the features. For an ensemble, a summary of its members' inputs.
     pub pipeline: Pipeline,
     /// The algorithm's serialized model. See [`AnyLearner::load`](crate::registry::AnyLearner::load).
-    #[serde(with = "crate::as_bytes")]
+    #[serde(with = "dml_compute_base::as_bytes")]
     pub learner: Vec<u8>,
 }
 
@@ -279,7 +279,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     /// The table needs the columns in [`Model::required_inputs`], in any order. They are cast to those types, and
     /// other columns are ignored. A value that differs from a known category only in case, spacing, Unicode form or
     /// padding zeros counts as that category. Missing values and unseen categories are allowed; see
-    /// [`crate::pipeline`]. The model's [markers and formats](Model::formats) apply.
+    /// [`crate::preprocess::pipeline`]. The model's [markers and formats](Model::formats) apply.
     pub fn predict(&self, batch: &RecordBatch) -> Result<RecordBatch, PredictError> {
         Ok(self.model.output(&self.scores(&*self.decoded(batch)?)?))
     }
@@ -491,5 +491,7 @@ mod as_json {
     }
 }
 
+#[cfg(test)]
+mod reading_tests;
 #[cfg(test)]
 mod tests;

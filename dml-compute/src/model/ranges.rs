@@ -10,8 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Model;
 use crate::{
-    pipeline::FeatureEncoding,
-    prepare::ColumnValues,
+    preprocess::{pipeline::FeatureEncoding, prepare::ColumnValues},
     registry::AnyModel,
     table::{Note, SignatureColumn, ValueRange, counted},
 };

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     Engine,
-    learners::trees::regression_loss::ObjectiveKind,
+    learners::trees::ObjectiveKind,
     metrics::{SelectionLoss, THRESHOLD_METRICS, ranking_metrics},
     table::Note,
 };

@@ -32,10 +32,11 @@ mod study_request;
 mod training;
 mod training_request;
 
+pub use dml_compute_learners::{Range, SearchDomain};
 pub use error::PlanError;
 pub use local::{LocalTraining, train};
 pub use options::FitOptions;
-pub use space::{NewSpace, ParamSetting, Range, SearchDomain};
+pub use space::{NewSpace, ParamSetting};
 pub use study_request::{NewStudy, StudyRequest};
 pub use training_request::{
     NewEnsemble, NewModel, NewRequirements, NewTraining, NewValidation, TrainingRequest,
@@ -52,5 +53,5 @@ pub mod internal {
         request_body::object_or_array,
         training::MAX_MEMBERS,
     };
-    pub use crate::engine::race::validated_params;
+    pub use crate::engine::selection::race::validated_params;
 }

@@ -15,7 +15,7 @@ use crate::{
     engine::{
         ProblemError, check_problem, default_task, max_folds, shape, suggested_task, with_group_column,
     },
-    learners::{gradient_boosting, neural_network::NETWORK, trees::regression_loss::ObjectiveKind},
+    learners::{gradient_boosting, neural_network::NETWORK, trees::ObjectiveKind},
     metrics,
 };
 

@@ -1,6 +1,6 @@
 //! Fast prediction from [planes](super::planes).
 //!
-//! Blocks of rows use [QuickScorer](crate::kernels::quickscorer), for which a tree with more than 256 leaves is cut
+//! Blocks of rows use [QuickScorer](dml_compute_base::kernels::quickscorer), for which a tree with more than 256 leaves is cut
 //! into parts. Very large trees and single rows use interleaved traversals without branches. All paths add the
 //! trees in order, so they are bit-identical.
 
@@ -9,14 +9,13 @@ use std::{
     ops::{Add, Range},
 };
 
+use dml_compute_base::kernels::quickscorer::{LANES, SplitNode, exit_leaves};
+
 use super::{
     Precision,
     planes::{ByteTest, PlaneEncoder},
 };
-use crate::{
-    kernels::quickscorer::{LANES, SplitNode, exit_leaves},
-    tree::{MAX_DEPTH, Node, Tree},
-};
+use crate::tree::{MAX_DEPTH, Node, Tree};
 
 /// The number of leaves that a byte can index.
 const MAX_SMALL_LEAVES: usize = 256;

@@ -5,11 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dml_compute_base::kernels::quickscorer::{THRESHOLDS, rank_column, signed};
+
 use super::Precision;
-use crate::{
-    kernels::quickscorer::{THRESHOLDS, rank_column, signed},
-    tree::{Node, Test, ZERO},
-};
+use crate::tree::{Node, Test, ZERO};
 
 /// The maximum total size of the lookup tables.
 const MAX_TABLE_BYTES: usize = 64 << 20;

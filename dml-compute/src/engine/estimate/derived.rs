@@ -5,10 +5,13 @@ use dml_core::{Column, ColumnType, Dataset, Summary, job::LearningProblem};
 use super::table::{STRING_BYTES, value_length};
 use crate::{
     algorithm::Encoding,
-    features::{Candidate, FeatureLimits, INNER_FOLDS, calendar::DAY_MS},
+    learner::INNER_FOLDS,
     memory::GROWTH,
-    pipeline::MIN_IDENTIFIERS,
-    prepare::MAX_CATEGORY_BYTES,
+    preprocess::{
+        features::{Candidate, FeatureLimits, calendar::DAY_MS},
+        pipeline::MIN_IDENTIFIERS,
+        prepare::MAX_CATEGORY_BYTES,
+    },
 };
 
 /// The calendar columns of a datetime in trees, and in other models.

@@ -5,10 +5,12 @@ use dml_core::{Effort, ModelSpec, Params, Recipe, TrainingSpec};
 use super::{BASE_BYTES, FOLD_BYTES, MemoryEstimator};
 use crate::{
     engine::{
-        assess::MAX_DECISION_SCORES,
-        calibrate::sample_bytes,
-        ensemble_selection::MAX_BYTES,
-        select::{MAX_ROWS, MAX_SCORES},
+        evaluation::assess::MAX_DECISION_SCORES,
+        selection::{
+            calibrate::sample_bytes,
+            ensemble_selection::MAX_BYTES,
+            select::{MAX_ROWS, MAX_SCORES},
+        },
     },
     memory::GROWTH,
 };

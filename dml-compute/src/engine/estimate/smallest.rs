@@ -10,10 +10,12 @@ use dml_core::{Column, Dataset, Method, Summary, TrainingSpec, Validation, datas
 use super::table::feature_columns;
 use crate::{
     algorithm::Encoding,
-    features::{Candidate, FeatureLimits, MIN_ONE_HOT_ROWS},
     learner::TrainingSize,
-    pipeline::MIN_IDENTIFIERS,
-    prepare::MAX_CATEGORY_BYTES,
+    preprocess::{
+        features::{Candidate, FeatureLimits, MIN_ONE_HOT_ROWS},
+        pipeline::MIN_IDENTIFIERS,
+        prepare::MAX_CATEGORY_BYTES,
+    },
 };
 
 /// A probability that counts as impossible.

@@ -12,11 +12,13 @@ use super::derived::DerivedBounds;
 use crate::{
     algorithm::Encoding,
     engine::shape,
-    features::generated::GenerationOptions,
     learner::Shape,
-    memory::LeafBounds,
-    pipeline::{MAX_CODES, MAX_INFORMATIVE_ONE_HOT, MAX_ONE_HOT, MIN_IDENTIFIERS, ONE_HOT_BUDGET},
-    prepare::{MAX_CATEGORY_BYTES, is_number, sample_capacity},
+    memory::{LeafBounds, sample_capacity},
+    preprocess::{
+        features::generated::GenerationOptions,
+        pipeline::{MAX_CODES, MAX_INFORMATIVE_ONE_HOT, MAX_ONE_HOT, MIN_IDENTIFIERS, ONE_HOT_BUDGET},
+        prepare::{MAX_CATEGORY_BYTES, is_number},
+    },
 };
 
 /// Bytes per feature in a profile or a model, apart from its name, categories and sampled values.

@@ -3,11 +3,11 @@
 use dml_core::{Effort, Method, Params, Recipe, Threshold};
 use ndarray::Array1;
 
-use super::{
-    super::out_of_fold::{OutOfFold, PartPredictions},
-    *,
+use super::*;
+use crate::{
+    engine::evaluation::out_of_fold::{OutOfFold, PartPredictions},
+    model::OTHER_CLASS,
 };
-use crate::model::OTHER_CLASS;
 
 const HOLDOUT: [Split; 1] = [Split::Holdout { seed: 3, fraction: 0.3 }];
 

@@ -6,7 +6,7 @@ use super::*;
 use crate::{
     Block,
     model::{CategoryReport, drift::Baseline},
-    pipeline::Pipeline,
+    preprocess::pipeline::Pipeline,
 };
 
 mod generated;

@@ -6,7 +6,7 @@ use dml_core::{ColumnType, rng};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    prepare::{ColumnValues, is_number},
+    preprocess::prepare::{ColumnValues, is_number},
     table::{Cell, is_missing},
 };
 

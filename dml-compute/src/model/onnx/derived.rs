@@ -2,14 +2,14 @@
 
 use super::pipeline::missing_markers;
 use crate::{
-    features::{
-        Derived, LookupTable, TargetEncoding, Vocabulary,
-        calendar::{self, Arithmetic, Calendar, Form},
-        words::{SEPARATORS, WordFeatures, spellings},
-    },
     onnx::{
         Attribute::{Int, Ints, Text, Texts},
         Graph, Type, Value,
+    },
+    preprocess::features::{
+        Derived, LookupTable, TargetEncoding, Vocabulary,
+        calendar::{self, Arithmetic, Calendar, Form},
+        words::{SEPARATORS, WordFeatures, spellings},
     },
     table::MISSING_MARKERS,
 };

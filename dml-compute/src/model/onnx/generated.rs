@@ -1,11 +1,11 @@
 //! Exports [`Generated`] columns as ONNX operators.
 
 use crate::{
-    features::generated::{Generated, Lookup, Operator},
     onnx::{
         Attribute::{Doubles, Int, Ints},
         Graph, Type, Value,
     },
+    preprocess::features::generated::{Generated, Lookup, Operator},
 };
 
 /// Returns the encoded matrix `x` followed by the generated columns.

@@ -21,9 +21,8 @@ use serde_json::json;
 
 use super::{Loaded, Model, Predictor};
 use crate::{
-    error::OnnxError,
     metrics::DecisionThreshold,
-    onnx::{Attribute, Graph, Type, Value},
+    onnx::{Attribute, Graph, OnnxError, Type, Value},
     registry::Registry,
 };
 

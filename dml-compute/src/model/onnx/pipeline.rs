@@ -4,13 +4,15 @@ use dml_core::ColumnType;
 
 use super::{derived, generated};
 use crate::{
-    features::Derived,
     onnx::{
         Attribute::{Doubles, Int, Ints, Text, Texts},
         Graph, Type, Value,
     },
-    pipeline::{EncodedFeature, FeatureEncoding, Pipeline},
-    prepare::is_number,
+    preprocess::{
+        features::Derived,
+        pipeline::{EncodedFeature, FeatureEncoding, Pipeline},
+        prepare::is_number,
+    },
     table::MISSING_MARKERS,
 };
 

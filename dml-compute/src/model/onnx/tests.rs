@@ -180,7 +180,7 @@ const CODES: &str = r#"{"columns": [
 ]}"#;
 
 fn model<M: serde::Serialize>(kind: &str, classes: &[&str], pipeline: &str, learned: &M) -> Model {
-    let pipeline: crate::pipeline::Pipeline = serde_json::from_str(pipeline).unwrap();
+    let pipeline: crate::preprocess::pipeline::Pipeline = serde_json::from_str(pipeline).unwrap();
     Model {
         task: if classes.is_empty() { Task::Regression } else { Task::Classification },
         target: "y".into(),

@@ -3,7 +3,7 @@
 use dml_core::Effort;
 
 use super::*;
-use crate::pipeline::FeatureEncoding;
+use crate::preprocess::pipeline::FeatureEncoding;
 
 const BOOSTING: &str = "gradient_boosting";
 

@@ -82,7 +82,13 @@ pub(super) fn lost_spellings(
 ) -> Vec<Note> {
     let words = text.words();
     let warning = |column: &ResultColumn| {
-        let source = outline.source_of(&column.name);
+        let is_column = |source: &String| {
+            tables
+                .iter()
+                .flat_map(|(_, dataset)| &dataset.columns)
+                .any(|found| found.name.to_lowercase() == *source)
+        };
+        let source = outline.source_of(&column.name).filter(is_column);
         let is_source = |name: &str| {
             let name = name.to_lowercase();
             source.as_ref().map_or_else(|| words.contains(&name), |source| *source == name)

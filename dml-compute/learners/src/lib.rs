@@ -1,0 +1,30 @@
+//! DML's algorithms, and the interface that they implement. It is internal: use it through `dml-compute`.
+//!
+//! A learner sees only encoded rows. It knows nothing of tables, files or the cluster.
+
+mod compat;
+pub mod interface;
+pub mod knn;
+pub mod linear_models;
+pub mod naive_bayes;
+pub mod neural_network;
+pub mod registry;
+pub mod trees;
+mod weights;
+
+#[cfg(test)]
+mod golden;
+#[cfg(test)]
+mod oracles;
+#[cfg(test)]
+mod testing;
+
+pub use dml_compute_base::WorkError;
+pub use interface::{
+    algorithm::{Algorithm, Domain, Encoding, Param, ParamError},
+    learner::{Block, Fit, Learner, Predict, Reduced, Rows, Scores, Shape, SizeError, TrainingSize},
+    memory::{FitMemory, FitSize},
+    moments::Moments,
+    search_domain::{Range, SearchDomain},
+};
+pub use registry::Registry;

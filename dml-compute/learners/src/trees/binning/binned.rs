@@ -1,0 +1,376 @@
+//! The binned training table, in which each value is replaced by its one-byte bin index.
+//!
+//! Histograms over all features read the table row by row, in groups of four features whose bins fit in the
+//! L1 cache. Partitioning a node's rows, and histograms over few features, read single columns. Tables that
+//! are not large are stored in both layouts.
+
+use std::{ops::Range, sync::Arc};
+
+use dml_core::Digest;
+#[cfg(test)]
+use ndarray::Array2;
+use rayon::prelude::*;
+
+use super::{
+    bins::{Bins, FeatureBinner},
+    column_cache::ColumnCache,
+    sparse_rows::SparseRows,
+};
+use crate::{Block, Fit, Rows, WorkError, trees::interrupt::Interrupt};
+
+/// The number of features whose histograms are accumulated together.
+pub(crate) const FEATURE_GROUP: usize = 4;
+/// The maximum number of values in column-major layout. A larger table has only a [`ColumnCache`].
+pub(crate) const LARGE_TABLE_VALUES: u64 = 1 << 27;
+/// The number of consecutive rows per block in the bin occupancy bounds.
+pub(crate) const OCCUPANCY_BLOCK_ROWS: usize = 1024;
+
+/// The binned training rows.
+#[derive(Debug)]
+pub(crate) struct BinnedTable {
+    /// The number of features.
+    pub(crate) width: usize,
+    /// The offset of each feature's first bin in a histogram, followed by the total number of bins.
+    pub(crate) bin_offsets: Vec<u32>,
+    /// The bins in row-major order, in feature groups. The last group of each row is padded.
+    pub(crate) groups: Vec<[u8; FEATURE_GROUP]>,
+    /// The bins in column-major order. Empty for a large table.
+    pub(crate) columns: Vec<Vec<u8>>,
+    /// A compressed copy for building histograms, if the table is sparse.
+    pub(crate) sparse: Option<SparseRows>,
+    /// For each feature, the prefix sums of the row count of the fullest bin in each block of
+    /// [`OCCUPANCY_BLOCK_ROWS`] rows.
+    occupancy: Vec<Vec<u32>>,
+    /// The columns of a large table on which large nodes were split.
+    pub(crate) split_columns: ColumnCache,
+    /// The targets.
+    pub(crate) y: Vec<f64>,
+    /// The index of each row in the dataset.
+    pub(crate) row_ids: Vec<u64>,
+    /// See [`Block::together`].
+    pub(crate) group_keys: Vec<u64>,
+}
+
+/// The binned rows of one chunk.
+#[derive(Default)]
+struct BinnedChunk {
+    groups: Vec<[u8; FEATURE_GROUP]>,
+    columns: Vec<Vec<u8>>,
+    y: Vec<f64>,
+    row_ids: Vec<u64>,
+    group_keys: Vec<u64>,
+}
+
+/// Returns the number of rows to reserve space for, when reading `chunks` of the `all_chunks` that hold `rows`
+/// rows. It allows for a short last chunk, and for chunks that have a few more training rows than others.
+pub(crate) fn reserved_rows(rows: u64, chunks: usize, all_chunks: usize) -> u64 {
+    let share = rows.div_ceil(all_chunks.saturating_sub(1).max(1) as u64).saturating_mul(chunks as u64);
+    share.saturating_add(share / 16).min(rows)
+}
+
+impl BinnedTable {
+    /// Returns the binned training rows of a fit from the cache, or reads and caches them.
+    pub(crate) fn load(fit: &Fit, bins: &Bins) -> Result<Arc<Self>, WorkError> {
+        let table = Self::load_chunks(fit, bins, bins.digest(), 0..fit.rows.chunks())?;
+        if table.rows() == 0 {
+            return Err(WorkError::Input(
+                "there are no rows to train on; add rows, or hold out fewer".into(),
+            ));
+        }
+        Ok(table)
+    }
+
+    /// Returns the binned rows of a range of chunks, which may have no rows. `bins_key` identifies `bins` in
+    /// the cache.
+    pub(crate) fn load_chunks(
+        fit: &Fit,
+        bins: &Bins,
+        bins_key: Digest,
+        chunks: Range<usize>,
+    ) -> Result<Arc<Self>, WorkError> {
+        let key = Digest::of_value(&("binned", bins_key, &chunks));
+        if let Some(table) = fit.rows.recall(key).and_then(|cached| cached.downcast().ok()) {
+            return Ok(table);
+        }
+        let rows = fit.rows.target().map_or_else(|| fit.rows.class_rows().iter().sum(), |all| all.count);
+        let capacity = reserved_rows(rows, chunks.len(), fit.rows.chunks());
+        let is_large = capacity.saturating_mul(bins.width() as u64) > LARGE_TABLE_VALUES;
+        let mut table = Self::read(fit.rows, bins, chunks, capacity as usize, is_large)?;
+        if is_large {
+            table.split_columns =
+                ColumnCache::new(table.width, LARGE_TABLE_VALUES as usize / table.rows().max(1));
+        }
+        let table = Arc::new(table);
+        fit.rows.keep(key, table.bytes(), table.clone());
+        Ok(table)
+    }
+
+    /// Reads and bins `chunks`, which are expected to have at most `capacity` rows.
+    fn read(
+        rows: &dyn Rows,
+        bins: &Bins,
+        chunks: Range<usize>,
+        capacity: usize,
+        is_large: bool,
+    ) -> Result<Self, WorkError> {
+        let width = rows.width();
+        if bins.width() != width {
+            let why = format!("it has {} features, but the table has {width}", bins.width());
+            return Err(WorkError::Corrupt { what: "the tree learner's state", why });
+        }
+        let binners = (0..width).map(|feature| bins.binner(feature)).collect::<Vec<_>>();
+        let mut table = Self::empty(bins);
+        if is_large {
+            table.columns.clear();
+        }
+        // Read one chunk per thread at a time, so that few chunks are in memory as floats.
+        for first in chunks.clone().step_by(rayon::current_num_threads()) {
+            rows.check_interrupt()?;
+            let end = (first + rayon::current_num_threads()).min(chunks.end);
+            let bin_chunk = |chunk| {
+                let mut binned =
+                    BinnedChunk { columns: vec![Vec::new(); table.columns.len()], ..BinnedChunk::default() };
+                rows.columnar_parts(chunk, &mut |part| {
+                    binned.push(&binners, part);
+                    rows.check_interrupt()
+                })?;
+                Ok(binned)
+            };
+            let binned_chunks =
+                (first..end).into_par_iter().map(bin_chunk).collect::<Vec<Result<BinnedChunk, WorkError>>>();
+            for binned in binned_chunks {
+                table.push(binned?, capacity);
+            }
+        }
+        let count = table.rows();
+        if u32::try_from(count).is_err() {
+            return Err(WorkError::Input(
+                "tree models support at most 4,294,967,295 rows; train on fewer rows".into(),
+            ));
+        }
+        if let Some(at) = table.y.iter().position(|y| !y.is_finite()) {
+            let row = table.row_ids[at];
+            let value = table.y[at];
+            return Err(WorkError::Input(format!(
+                "the target of row {row} (counting from 0) is {value}; remove the row or give it a finite target"
+            )));
+        }
+        table.compute_occupancy(&Interrupt::new(rows))?;
+        table.sparse = SparseRows::new(&table, &Interrupt::new(rows))?;
+        Ok(table)
+    }
+
+    /// Creates a table without rows.
+    pub(crate) fn empty(bins: &Bins) -> Self {
+        let mut end = 0;
+        let ends = (0..bins.width()).map(|feature| {
+            end += bins.missing_bin(feature) as u32 + 1;
+            end
+        });
+        let bin_offsets = std::iter::once(0).chain(ends.collect::<Vec<_>>()).collect();
+        let width = bins.width();
+        Self {
+            width,
+            bin_offsets,
+            groups: Vec::new(),
+            columns: vec![Vec::new(); width],
+            sparse: None,
+            occupancy: Vec::new(),
+            split_columns: ColumnCache::default(),
+            y: Vec::new(),
+            row_ids: Vec::new(),
+            group_keys: Vec::new(),
+        }
+    }
+
+    /// Appends the rows of one chunk. `capacity` is the expected maximum of the total number of rows.
+    fn push(&mut self, binned: BinnedChunk, capacity: usize) {
+        let rows = self.rows();
+        let needed = rows + binned.y.len();
+        if needed > self.y.capacity() {
+            // Reserve explicitly, because a vector that grows by itself doubles its memory.
+            let more = if needed <= capacity { capacity } else { needed + needed / 8 } - rows;
+            self.groups.reserve_exact(more * self.groups_per_row());
+            self.columns.iter_mut().for_each(|column| column.reserve_exact(more));
+            self.y.reserve_exact(more);
+            self.row_ids.reserve_exact(more);
+            self.group_keys.reserve_exact(if binned.group_keys.is_empty() { 0 } else { more });
+        }
+        self.groups.extend(binned.groups);
+        self.columns.iter_mut().zip(&binned.columns).for_each(|(to, from)| to.extend_from_slice(from));
+        self.y.extend(binned.y);
+        self.row_ids.extend(binned.row_ids);
+        self.group_keys.extend(binned.group_keys);
+    }
+
+    /// Creates a table by binning a matrix.
+    #[cfg(test)]
+    pub(crate) fn from_matrix(bins: &Bins, x: &Array2<f64>, y: Vec<f64>) -> Self {
+        let binners = (0..x.ncols()).map(|feature| bins.binner(feature)).collect::<Vec<_>>();
+        let rows = (0..y.len() as u64).collect();
+        let mut binned = BinnedChunk { columns: vec![Vec::new(); x.ncols()], ..BinnedChunk::default() };
+        binned.push(&binners, &Block { x: x.clone(), y: y.into(), rows, together: Vec::new() });
+        let mut table = Self::empty(bins);
+        table.push(binned, x.nrows());
+        table.compute_occupancy(&Interrupt::default()).unwrap();
+        table
+    }
+
+    fn compute_occupancy(&mut self, interrupt: &Interrupt) -> Result<(), WorkError> {
+        self.occupancy = interrupt.map(self.width, rayon::current_num_threads(), |feature| {
+            let column = self.columns.get(feature);
+            let mut sum = 0;
+            let occupancy = (0..self.rows()).step_by(OCCUPANCY_BLOCK_ROWS).map(|first| {
+                let rows = first..self.rows().min(first + OCCUPANCY_BLOCK_ROWS);
+                let mut counts = [0u32; 256];
+                match column {
+                    Some(column) => column[rows].iter().for_each(|&bin| counts[usize::from(bin)] += 1),
+                    None => rows.for_each(|row| counts[usize::from(self.row(row as u32)[feature])] += 1),
+                }
+                sum += counts.iter().max().copied().unwrap_or(0);
+                sum
+            });
+            Ok(std::iter::once(0).chain(occupancy).collect())
+        })?;
+        Ok(())
+    }
+
+    /// Returns an upper bound on the number of rows in `first..=last` that share one bin of a feature.
+    #[inline]
+    pub(crate) fn max_bin_occupancy(&self, feature: usize, first: u32, last: u32) -> u32 {
+        let occupancy = &self.occupancy[feature];
+        occupancy[last as usize / OCCUPANCY_BLOCK_ROWS + 1] - occupancy[first as usize / OCCUPANCY_BLOCK_ROWS]
+    }
+
+    /// Returns the number of rows.
+    pub(crate) fn rows(&self) -> usize {
+        self.y.len()
+    }
+
+    /// Returns the number of feature groups per row.
+    pub(crate) fn groups_per_row(&self) -> usize {
+        self.width.div_ceil(FEATURE_GROUP)
+    }
+
+    /// Returns a feature's bins, if they are stored in column-major layout.
+    #[inline]
+    pub(crate) fn column(&self, feature: usize) -> Option<&[u8]> {
+        self.columns.get(feature).map(Vec::as_slice).or_else(|| self.split_columns.get(feature))
+    }
+
+    /// Makes a large table's feature available as a [column](Self::column), if the cache has space.
+    pub(crate) fn cache_column(&self, feature: usize) {
+        let rows = self.groups.chunks_exact(self.groups_per_row());
+        self.split_columns.request(feature, || rows.map(|row| row.as_flattened()[feature]).collect());
+    }
+
+    /// Calls `visit` with each row's bin for `feature` and the corresponding element of `words`.
+    #[inline]
+    pub(crate) fn for_each_bin(
+        &self,
+        feature: usize,
+        rows: &[u32],
+        words: &[i64],
+        mut visit: impl FnMut(u8, i64),
+    ) {
+        let rows = rows.iter().zip(words);
+        match self.column(feature) {
+            Some(column) => rows.for_each(|(&row, &word)| visit(column[row as usize], word)),
+            None => rows.for_each(|(&row, &word)| visit(self.row(row)[feature], word)),
+        }
+    }
+
+    /// Returns the bins of one row.
+    pub(crate) fn row(&self, row: u32) -> &[u8] {
+        let groups = self.groups_per_row();
+        &self.groups[row as usize * groups..][..groups].as_flattened()[..self.width]
+    }
+
+    /// Returns the number of bins of a feature, including the bin for missing values.
+    pub(crate) fn bin_count(&self, feature: usize) -> usize {
+        (self.bin_offsets[feature + 1] - self.bin_offsets[feature]) as usize
+    }
+
+    /// Returns the approximate memory usage.
+    fn bytes(&self) -> usize {
+        let occupancy = self.width * self.rows().div_ceil(OCCUPANCY_BLOCK_ROWS) * size_of::<u32>();
+        let numbers = (self.y.len() + self.row_ids.len() + self.group_keys.len()) * size_of::<u64>();
+        let sparse = self.sparse.as_ref().map_or(0, SparseRows::bytes);
+        let columns = self.columns.len() + self.split_columns.capacity();
+        sparse + self.rows() * (columns + self.groups_per_row() * FEATURE_GROUP) + numbers + occupancy
+    }
+}
+
+impl BinnedChunk {
+    /// Appends a block of rows in row-major layout and, if the chunk has columns, in column-major layout.
+    fn push(&mut self, binners: &[FeatureBinner], block: &Block) {
+        let groups = binners.len().div_ceil(FEATURE_GROUP);
+        let first = self.groups.len();
+        self.groups.resize(first + block.y.len() * groups, [0; FEATURE_GROUP]);
+        for (feature, binner) in binners.iter().enumerate() {
+            let bins = binner.bins(block.x.column(feature));
+            let slots = self.groups[first..].iter_mut().skip(feature / FEATURE_GROUP).step_by(groups);
+            slots.zip(&bins).for_each(|(slot, &bin)| slot[feature % FEATURE_GROUP] = bin);
+            if let Some(column) = self.columns.get_mut(feature) {
+                column.extend(bins);
+            }
+        }
+        self.y.extend(&block.y);
+        self.row_ids.extend(&block.rows);
+        self.group_keys.extend(&block.together);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        testing::{TestTable, block, rings},
+        trees::histograms::histogram::tests::table,
+    };
+
+    #[test]
+    fn a_large_table_has_the_same_rows_and_no_columns() {
+        let block = block(3000, rings);
+        let bins = Bins::of(&block.x, 255);
+        let rows = TestTable::new(&block, 7, 3);
+        let read = |is_large| BinnedTable::read(&rows, &bins, 0..7, 1000, is_large).unwrap();
+        let both_layouts = read(false);
+        let row_major = read(true);
+        assert_eq!((both_layouts.columns.len(), row_major.columns.len()), (bins.width(), 0));
+        assert_eq!(
+            (&both_layouts.groups, &both_layouts.occupancy, &both_layouts.y),
+            (&row_major.groups, &row_major.occupancy, &row_major.y)
+        );
+        assert_eq!(both_layouts.bytes() - row_major.bytes(), 3000 * bins.width());
+    }
+
+    #[test]
+    fn both_layouts_give_the_same_bins() {
+        let (_, mut table) = table(3000, 6);
+        let (rows, words): (Vec<u32>, Vec<i64>) = (0..3000).map(|row| (row, i64::from(row))).unzip();
+        for is_large in [false, true] {
+            for feature in 0..6 {
+                let mut bins = Vec::new();
+                table.for_each_bin(feature, &rows, &words, |bin, word| bins.push((bin, word)));
+                let expected = rows.iter().map(|&row| (table.row(row)[feature], i64::from(row)));
+                assert!(bins.into_iter().eq(expected), "{is_large}");
+            }
+            table.columns.clear();
+        }
+    }
+
+    #[test]
+    fn occupancy_is_an_upper_bound() {
+        let (_, table) = table(3000, 3);
+        for (first, last) in [(0, 2999), (5, 1023), (1023, 1024), (700, 2100)] {
+            for (feature, column) in table.columns.iter().enumerate() {
+                let rows = &column[first as usize..=last as usize];
+                let count = |bin| rows.iter().filter(|&&other| other == bin).count() as u32;
+                let fullest = rows.iter().map(|&bin| count(bin)).max().unwrap();
+                let bound = table.max_bin_occupancy(feature, first, last);
+                assert!(bound >= fullest && bound < 3000 / 10, "{bound} {fullest}");
+            }
+        }
+    }
+}

@@ -1,0 +1,239 @@
+//! Bin boundaries (cut points) for each feature.
+//!
+//! Cut points are computed from the row sample that all workers share, so they do not depend on how the rows
+//! are distributed. A value `x` falls into the bin of the first cut with `x <= cut`. Missing values have
+//! their own bin, after all others.
+
+mod binner;
+
+use dml_core::{Digest, id::Digester};
+use ndarray::Array2;
+use rayon::prelude::*;
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::binner::FeatureBinner;
+use crate::{Rows, WorkError};
+
+/// The maximum number of bins for non-missing values. With the bin for missing values, a bin index fits in a
+/// byte.
+pub const MAX_BINS: usize = 255;
+
+/// The cut points of every feature, in ascending order.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(try_from = "Vec<Vec<f64>>", into = "Vec<Vec<f64>>")]
+pub struct Bins(Vec<Vec<f64>>);
+
+impl TryFrom<Vec<Vec<f64>>> for Bins {
+    type Error = &'static str;
+
+    fn try_from(cuts: Vec<Vec<f64>>) -> Result<Self, Self::Error> {
+        let ascending = |cuts: &Vec<f64>| cuts.windows(2).all(|pair| pair[0] < pair[1]);
+        if cuts.iter().any(|cuts| cuts.len() >= MAX_BINS || !ascending(cuts)) {
+            return Err("a feature has too many cut points, or they are not in ascending order");
+        }
+        Ok(Self(cuts))
+    }
+}
+
+impl From<Bins> for Vec<Vec<f64>> {
+    fn from(bins: Bins) -> Self {
+        bins.0
+    }
+}
+
+impl Bins {
+    /// Computes at most `max_bins` bins per feature. A feature with few distinct values is cut between
+    /// adjacent values. Otherwise the bins hold roughly equal numbers of rows.
+    pub fn of(sample: &Array2<f64>, max_bins: usize) -> Self {
+        let max_bins = max_bins.clamp(2, MAX_BINS);
+        let cuts = (0..sample.ncols()).into_par_iter().map(|feature| {
+            let mut values =
+                sample.column(feature).iter().copied().filter(|v| !v.is_nan()).collect::<Vec<_>>();
+            values.sort_unstable_by(f64::total_cmp);
+            with_tails(&values, max_bins)
+        });
+        Self(cuts.collect())
+    }
+
+    /// Computes the bins from the sample of a fit's training rows. A feature that is constant in the sample
+    /// but not in the full table, because other values are rare, is cut at that constant.
+    pub(crate) fn from_rows(rows: &dyn Rows, max_bins: usize) -> Result<Self, WorkError> {
+        let block = rows.shared_sample()?;
+        let sample = &block.x;
+        rows.check_interrupt()?;
+        let mut bins = Self::of(sample, max_bins);
+        rows.check_interrupt()?;
+        for (feature, (min, max)) in rows.ranges().into_iter().enumerate() {
+            let cuts = &mut bins.0[feature];
+            let constant = || sample.column(feature).iter().copied().find(|value| !value.is_nan());
+            if cuts.is_empty()
+                && let Some(constant) = constant()
+            {
+                cuts.extend((constant < max).then_some(constant));
+                cuts.extend((min < constant && cuts.is_empty()).then(|| between(min, constant)));
+            }
+        }
+        Ok(bins)
+    }
+
+    /// Returns the number of features.
+    pub fn width(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Returns the bin for missing values, which follows the last regular bin.
+    pub(crate) fn missing_bin(&self, feature: usize) -> usize {
+        self.0[feature].len() + 1
+    }
+
+    /// Returns a bin's inclusive upper bound, for the test `x <= threshold`. The last bin is unbounded.
+    pub(crate) fn threshold(&self, feature: usize, bin: usize) -> f64 {
+        self.0[feature].get(bin).copied().unwrap_or(f64::MAX)
+    }
+
+    /// Returns the bin of a value. A threshold maps to the bin that it bounds from above.
+    pub(crate) fn bin(&self, feature: usize, value: f64) -> u8 {
+        if value.is_nan() {
+            self.missing_bin(feature) as u8
+        } else {
+            self.0[feature].partition_point(|&cut| cut < value) as u8
+        }
+    }
+
+    /// Returns a binner for many values of one feature.
+    pub(crate) fn binner(&self, feature: usize) -> FeatureBinner {
+        FeatureBinner::new(&self.0[feature], self.missing_bin(feature) as u8)
+    }
+
+    /// Returns a digest that identifies the cut points in a cache.
+    pub(crate) fn digest(&self) -> Digest {
+        let mut digester = Digester::default();
+        for cuts in &self.0 {
+            digester.update(&postcard::to_allocvec(cuts).expect("cut points are plain data"));
+        }
+        digester.finish()
+    }
+}
+
+/// The number of sample values at each extreme that get their own bin, because rare cases are often extreme.
+const TAIL: usize = 8;
+
+/// Returns the cut points for sorted values. If there are many bins and many more values, the lowest and the
+/// highest [`TAIL`] values each get their own bin.
+fn with_tails(values: &[f64], max_bins: usize) -> Vec<f64> {
+    let equal_frequency = cuts(values, max_bins);
+    let can_reserve_tails = max_bins > 4 * TAIL && values.len() > 2 * TAIL * max_bins;
+    if !can_reserve_tails || equal_frequency.len() + 1 < max_bins {
+        return equal_frequency;
+    }
+    let mut all = cuts(values, max_bins - 2);
+    for at in [TAIL, values.len() - TAIL] {
+        let below = values[at - 1];
+        let above = values[at];
+        all.extend((below < above).then(|| between(below, above)));
+    }
+    all.sort_by(f64::total_cmp);
+    all.dedup();
+    all
+}
+
+/// Returns equal-frequency cut points for sorted values.
+fn cuts(values: &[f64], max_bins: usize) -> Vec<f64> {
+    let groups = values.chunk_by(|a, b| a == b).map(|group| (group[0], group.len())).collect::<Vec<_>>();
+    let mut cuts = Vec::new();
+    // Each bin aims for an equal share of the remaining values. A value starts the next bin if half of its
+    // occurrences would already fill the current one, so frequent values get their own bins.
+    let mut remaining = values.len();
+    let mut in_bin = 0;
+    for (i, pair) in groups.windows(2).enumerate() {
+        let (value, count) = pair[0];
+        let (next, next_count) = pair[1];
+        in_bin += count;
+        let bins_left = max_bins - cuts.len();
+        let values_left = groups.len() - i;
+        let share = remaining / bins_left.max(1);
+        if values_left <= bins_left || in_bin + next_count / 2 >= share {
+            cuts.push(between(value, next));
+            remaining -= in_bin;
+            in_bin = 0;
+        }
+        if cuts.len() + 1 == max_bins {
+            break;
+        }
+    }
+    cuts
+}
+
+/// Returns `m` with `a <= m < b`: the midpoint, or `a` if rounding puts the midpoint outside that range.
+fn between(a: f64, b: f64) -> f64 {
+    let middle = a / 2.0 + b / 2.0;
+    if a <= middle && middle < b { middle } else { a }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn few_values_are_cut_in_the_middle() {
+        assert_eq!(cuts(&[1.0, 1.0, 2.0, 4.0], 255), [1.5, 3.0]);
+        assert_eq!(cuts(&[7.0; 9], 255), [0.0; 0]);
+        assert_eq!(cuts(&[], 255), [0.0; 0]);
+    }
+
+    #[test]
+    fn adjacent_floats_get_different_bins() {
+        let a = 1.0;
+        let b = 1.0f64.next_up();
+        assert_eq!(cuts(&[a, b], 255), [a]);
+        assert_eq!(cuts(&[f64::MIN, f64::MAX], 255), [0.0]);
+    }
+
+    #[test]
+    fn a_frequent_value_has_its_own_bin() {
+        let mut values = (0..1000).map(f64::from).collect::<Vec<_>>();
+        values.extend([500.0; 3000]);
+        values.sort_by(f64::total_cmp);
+        let cuts = cuts(&values, 16);
+        assert!(cuts.contains(&499.5) && cuts.contains(&500.5), "{cuts:?}");
+        assert!(cuts.len() > 12 && cuts.len() < 16, "{}", cuts.len());
+    }
+
+    #[test]
+    fn extreme_values_get_their_own_bins() {
+        let values: Vec<f64> = (0..10_000).map(f64::from).collect();
+        let cuts = with_tails(&values, MAX_BINS);
+        assert_eq!((cuts[0], cuts.last()), (7.5, Some(&9991.5)));
+        assert!(cuts.len() < MAX_BINS && cuts.windows(2).all(|pair| pair[0] < pair[1]), "{cuts:?}");
+        assert_eq!(
+            with_tails(&values, 16),
+            super::cuts(&values, 16),
+            "too few bins to reserve any for the tails"
+        );
+    }
+
+    proptest! {
+        #[test]
+        fn bins_are_even_and_in_order(mut values in prop::collection::vec(-1e3..1e3f64, 1..2000), max in 2..255usize) {
+            values.sort_by(f64::total_cmp);
+            let cuts = cuts(&values, max);
+            prop_assert!(cuts.len() < max);
+            prop_assert!(cuts.windows(2).all(|pair| pair[0] < pair[1]));
+            let bins = Bins(vec![cuts]);
+            let mut counts = vec![0; max];
+            for &value in &values {
+                let bin = bins.bin(0, value) as usize;
+                counts[bin] += 1;
+                prop_assert!(value <= bins.threshold(0, bin));
+                prop_assert!(bin == 0 || value > bins.threshold(0, bin - 1));
+            }
+            let all = [&values[..], &[f64::NAN, f64::INFINITY, f64::NEG_INFINITY, f64::MAX]].concat();
+            let one_by_one: Vec<u8> = all.iter().map(|&value| bins.bin(0, value)).collect();
+            prop_assert_eq!(bins.binner(0).bins((&all).into()), one_by_one);
+            prop_assert!(counts.iter().all(|&count| count <= values.len().div_ceil(max) + 2), "{:?}", counts);
+            prop_assert_eq!(bins.bin(0, f64::NAN) as usize, bins.missing_bin(0));
+        }
+    }
+}

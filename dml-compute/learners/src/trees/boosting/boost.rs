@@ -1,0 +1,363 @@
+//! The boosting loop on one machine, and the helpers that it shares with sharded boosting.
+
+use dml_core::rng;
+use rayon::prelude::*;
+
+use super::{
+    boosting_stats::{BoostingStats, Targets},
+    early_stopping::{ValidationSet, should_stop},
+    objective::{BoostingObjective, GradientBounds, StatsLayout},
+    regression_loss::{RegressionLoss, percentage_step, quantile, weighted_quantile},
+    score_update::add_tree_scores,
+    softmax::class_probabilities,
+};
+use crate::{
+    Fit, WorkError,
+    trees::{
+        Bins, Tree,
+        binning::binned::BinnedTable,
+        growth::{
+            grow::{GrownTree, SplitSampling, TreeGrower, TreeLimits},
+            split_noise,
+            split_rules::{Penalties, SplitRules, features_per_tree, sample_features},
+        },
+        histograms::stats::GradientStats,
+        interrupt::Interrupt,
+    },
+};
+
+/// `min_samples_leaf` is capped at the row count divided by this, so that small tables can still be split.
+pub(crate) const MIN_LEAF_CAP_DIVISOR: u64 = 16;
+/// The number of rows times trees that a multiclass iteration grows before it updates the raw scores. Each of
+/// those trees holds its rows until then.
+pub(crate) const ROWS_PER_UPDATE: usize = 1 << 21;
+/// The number of class probabilities above which they are recomputed for each tree instead of stored.
+pub(crate) const MAX_STORED_PROBABILITIES: usize = 1 << 22;
+/// The number of rows that one thread samples at a time.
+const SAMPLING_ROWS: usize = 1 << 16;
+/// The default `max_delta_step` of a deviance, where a Newton step overshoots if the prediction is far too low.
+const DEVIANCE_MAX_STEP: f64 = 1.0;
+
+/// Returns the number of table values from which the trees of a multiclass iteration are grown one after another,
+/// each by all threads. Growing one tree per thread needs less synchronization but more memory, and leaves
+/// threads idle unless each has several trees.
+pub(crate) fn large_table_values(classes: usize, threads: usize) -> usize {
+    if classes >= 2 * threads { 1 << 22 } else { 1 << 20 }
+}
+
+/// The state of a work unit that runs whole boosting iterations.
+pub(crate) struct Booster<'a> {
+    fit: &'a Fit<'a>,
+    bins: &'a Bins,
+    table: &'a BinnedTable,
+    objective: &'a BoostingObjective,
+    /// The sample weight of each row. Empty if the fit is not weighted.
+    weights: Vec<f64>,
+    /// The derivative bounds for the next iteration.
+    bounds: Vec<GradientBounds>,
+    /// The raw score of each row and output, in row-major order.
+    scores: Vec<f64>,
+    validation: Option<ValidationSet>,
+    /// The validation losses so far, including those from earlier work units.
+    losses: Vec<f64>,
+    trees: Vec<Tree>,
+    interrupt: Interrupt<'a>,
+    /// The strength of the split noise in the current iteration.
+    noise_strength: f64,
+}
+
+/// The result of a [`Booster`].
+pub(crate) struct BoosterOutput {
+    pub(crate) trees: Vec<Tree>,
+    pub(crate) losses: Vec<f64>,
+    pub(crate) raw_scores: Vec<f64>,
+    pub(crate) bounds: Vec<GradientBounds>,
+}
+
+impl<'a> Booster<'a> {
+    pub(crate) fn new(
+        fit: &'a Fit<'a>,
+        bins: &'a Bins,
+        table: &'a BinnedTable,
+        objective: &'a BoostingObjective,
+        bounds: Vec<GradientBounds>,
+        scores: Vec<f64>,
+        losses: Vec<f64>,
+    ) -> Result<Self, WorkError> {
+        let has_both_sides =
+            |set: &ValidationSet| set.is_held_out.contains(&true) && set.is_held_out.contains(&false);
+        let validation = ValidationSet::new(fit, table)?.filter(has_both_sides);
+        let trees = Vec::new();
+        let interrupt = Interrupt::new(fit.rows);
+        let weights = objective.row_weights(fit, &table.row_ids)?;
+        let mut booster = Self {
+            fit,
+            bins,
+            table,
+            objective,
+            weights,
+            bounds,
+            scores,
+            validation,
+            losses,
+            trees,
+            interrupt,
+            noise_strength: 0.0,
+        };
+        if booster.losses.is_empty() {
+            booster.record_loss()?;
+        }
+        Ok(booster)
+    }
+
+    /// Returns true if early stopping has triggered.
+    pub(crate) fn is_done(&self) -> bool {
+        self.validation.is_some() && should_stop(self.fit.params, &self.losses)
+    }
+
+    /// Returns the new trees, all losses, and the updated raw scores and derivative bounds.
+    pub(crate) fn finish(self) -> BoosterOutput {
+        BoosterOutput { trees: self.trees, losses: self.losses, raw_scores: self.scores, bounds: self.bounds }
+    }
+
+    /// Grows the trees of one iteration. After an error, the booster must be discarded.
+    pub(crate) fn iterate(&mut self, iteration: u64) -> Result<(), WorkError> {
+        self.interrupt.check()?;
+        let seed = rng::draw(self.fit.seed, iteration);
+        let rows = sample_rows(self.fit, self.table, self.validation.as_ref(), seed);
+        let before = self.trees.len();
+        self.noise_strength = split_noise::strength(self.fit.params, self.objective.rows, iteration);
+        let observed = match (self.objective.trees_per_iteration(), self.objective.layout()) {
+            (0, _) => return Ok(()),
+            (_, StatsLayout::Residuals) => self.grow_single_output::<GradientStats<2>>(rows, seed)?,
+            (1, StatsLayout::Packed) => self.grow_single_output::<GradientStats<3>>(rows, seed)?,
+            (_, StatsLayout::Packed) => self.grow_per_class::<GradientStats<3>>(rows, seed)?,
+            (1, StatsLayout::Wide) => self.grow_single_output::<GradientStats<3, true>>(rows, seed)?,
+            (_, StatsLayout::Wide) => self.grow_per_class::<GradientStats<3, true>>(rows, seed)?,
+        };
+        self.bounds = self.objective.next_bounds(&observed, max_leaf_magnitude(&self.trees[before..]));
+        self.record_loss()
+    }
+
+    fn grow_single_output<S: BoostingStats>(
+        &mut self,
+        rows: Vec<u32>,
+        seed: u64,
+    ) -> Result<Vec<GradientBounds>, WorkError> {
+        let objective = self.objective.for_iteration(seed);
+        let (stats, observed) = S::compute(&objective, 0, self.bounds[0], self.targets(), &self.scores);
+        let mut grown = self.grow(stats, rows, tree_seed(seed, 0), true)?;
+        if let Some(RegressionLoss::Quantile { level, .. }) = self.objective.loss {
+            grown.tree = grown.tree.with_values(self.residual_quantiles(&grown, level)?);
+        } else if let Some(RegressionLoss::Percentage { .. }) = self.objective.loss {
+            grown.tree = grown.tree.with_values(self.percentage_steps(&grown)?);
+        }
+        self.apply(0, vec![grown])?;
+        Ok(vec![observed])
+    }
+
+    fn targets(&self) -> Targets<'_> {
+        Targets { y: &self.table.y, weights: &self.weights }
+    }
+
+    /// Returns the leaf values that step towards the quantile of each leaf's residuals.
+    fn residual_quantiles(&self, grown: &GrownTree, level: f64) -> Result<Vec<f64>, WorkError> {
+        let rate = self.fit.params.float("learning_rate");
+        let max_step = max_step(self.fit, self.objective);
+        let residual = |row: usize| self.table.y[row] - self.scores[row];
+        self.interrupt.map(grown.leaves.len(), rayon::current_num_threads(), |leaf| {
+            let rows = grown.rows[grown.leaves[leaf].clone()].iter().map(|&row| row as usize);
+            let step = if self.weights.is_empty() {
+                quantile(&mut rows.map(residual).collect::<Vec<_>>(), level)
+            } else {
+                weighted_quantile(
+                    &mut rows.map(|row| (residual(row), self.weights[row])).collect::<Vec<_>>(),
+                    level,
+                )
+            };
+            Ok(rate * step.unwrap_or(0.0).clamp(-max_step, max_step))
+        })
+    }
+
+    /// Returns the leaf values that step towards the lowest percentage error of each leaf.
+    fn percentage_steps(&self, grown: &GrownTree) -> Result<Vec<f64>, WorkError> {
+        let rate = self.fit.params.float("learning_rate");
+        let max_step = max_step(self.fit, self.objective);
+        let targets = self.targets();
+        let residual = |row: usize| (libm::log(targets.y[row]) - self.scores[row], targets.weight(row));
+        self.interrupt.map(grown.leaves.len(), rayon::current_num_threads(), |leaf| {
+            let rows = grown.rows[grown.leaves[leaf].clone()].iter();
+            let mut residuals = Vec::from_iter(rows.map(|&row| residual(row as usize)));
+            Ok(rate * percentage_step(&mut residuals).unwrap_or(0.0).clamp(-max_step, max_step))
+        })
+    }
+
+    /// Grows one tree per class and returns the largest derivatives of each.
+    fn grow_per_class<S: BoostingStats>(
+        &mut self,
+        rows: Vec<u32>,
+        seed: u64,
+    ) -> Result<Vec<GradientBounds>, WorkError> {
+        let Self { objective, table, .. } = *self;
+        let classes = objective.trees_per_iteration();
+        // Every tree of the iteration uses the probabilities from before the iteration. A class's raw score
+        // changes only after its own tree is grown, so the normalizers are enough to recompute them.
+        let (stored, normalizers) = match self.scores.len() <= MAX_STORED_PROBABILITIES {
+            true => (objective.predictions(&self.scores, &self.interrupt)?, Vec::new()),
+            false => (None, objective.normalizers(&self.scores, &self.interrupt)?),
+        };
+        let threads = rayon::current_num_threads();
+        let is_large = table.rows() * table.width >= large_table_values(classes, threads);
+        let concurrency = if is_large { 1 } else { threads };
+        let batch = ROWS_PER_UPDATE.div_ceil(table.rows().max(1));
+        let mut all = Vec::new();
+        for first in (0..classes).step_by(batch) {
+            let grow = |nth: usize| {
+                let k = first + nth;
+                let (stats, observed) = match &stored {
+                    Some(stored) => S::compute(objective, k, self.bounds[k], self.targets(), stored),
+                    None => {
+                        let probabilities = class_probabilities(&normalizers, &self.scores, k);
+                        S::compute_with(objective, k, self.bounds[k], self.targets(), |row| {
+                            probabilities[row]
+                        })
+                    }
+                };
+                Ok((self.grow(stats, rows.clone(), tree_seed(seed, k), is_large)?, observed))
+            };
+            let results = self.interrupt.map(batch.min(classes - first), concurrency, grow)?;
+            let (grown, observed): (Vec<_>, Vec<_>) = results.into_iter().unzip();
+            self.apply(first, grown)?;
+            all.extend(observed);
+        }
+        Ok(all)
+    }
+
+    /// Adds the trees of consecutive outputs, from `first_output` on, to the model and the raw scores.
+    fn apply(&mut self, first_output: usize, grown: Vec<GrownTree>) -> Result<(), WorkError> {
+        let columns = (self.objective.outputs, first_output);
+        add_tree_scores(&mut self.scores, columns, self.bins, self.table, &grown, &self.interrupt)?;
+        self.trees.extend(grown.into_iter().map(|grown| grown.tree));
+        Ok(())
+    }
+
+    fn grow<S: BoostingStats>(
+        &self,
+        stats: S,
+        rows: Vec<u32>,
+        seed: u64,
+        parallel: bool,
+    ) -> Result<GrownTree, WorkError> {
+        let Self { fit, bins, table, ref interrupt, .. } = *self;
+        let noise = split_noise::standard_deviation(self.noise_strength, &stats, &rows);
+        let stats = &configured(fit, self.objective, stats, seed, noise);
+        let limits = limits(fit, self.objective);
+        let sampling = split_sampling(fit, table.width, seed);
+        TreeGrower { bins, table, stats, limits, sampling, parallel, interrupt }.grow(rows, false)
+    }
+
+    /// Records the mean validation loss, if there is a validation set.
+    fn record_loss(&mut self) -> Result<(), WorkError> {
+        let Some(validation) = &self.validation else { return Ok(()) };
+        let tally =
+            validation.loss(self.objective, self.targets(), &self.scores, &self.bounds, &self.interrupt)?;
+        self.losses.push(tally.mean(self.objective, &self.bounds));
+        Ok(())
+    }
+}
+
+/// Returns the seed of tree `k`, given the seed of its iteration.
+pub(crate) fn tree_seed(iteration: u64, k: usize) -> u64 {
+    rng::draw(iteration, 1 + k as u64)
+}
+
+/// Returns the rows that an iteration trains on: a subsample that excludes the validation rows.
+pub(crate) fn sample_rows(
+    fit: &Fit,
+    table: &BinnedTable,
+    validation: Option<&ValidationSet>,
+    seed: u64,
+) -> Vec<u32> {
+    let fraction = fit.params.float("subsample");
+    if fraction >= 1.0 && validation.is_none() {
+        return (0..table.rows() as u32).into_par_iter().with_min_len(SAMPLING_ROWS).collect();
+    }
+    let seed = rng::draw(seed, 0);
+    let is_held_out = |row: u32| validation.is_some_and(|set| set.is_held_out[row as usize]);
+    let is_drawn = |row: u32| fraction >= 1.0 || rng::uniform(seed, table.row_ids[row as usize]) < fraction;
+    let mut rows = vec![0; table.rows()];
+    let sample_batch = |(batch, slots): (usize, &mut [u32])| {
+        let first = batch * SAMPLING_ROWS;
+        let mut count = 0;
+        for row in first as u32..(first + slots.len()) as u32 {
+            // Writing every row avoids an unpredictable branch.
+            slots[count] = row;
+            count += usize::from(!is_held_out(row) & is_drawn(row));
+        }
+        first..first + count
+    };
+    let samples: Vec<_> = rows.par_chunks_mut(SAMPLING_ROWS).enumerate().map(sample_batch).collect();
+    let mut len = 0;
+    for sample in samples {
+        rows.copy_within(sample.clone(), len);
+        len += sample.len();
+    }
+    rows.truncate(len);
+    rows
+}
+
+/// Returns the tree size limits of a fit.
+pub(crate) fn limits(fit: &Fit, objective: &BoostingObjective) -> TreeLimits {
+    let min_leaf_cap = (objective.rows / MIN_LEAF_CAP_DIVISOR).max(1) as i64;
+    TreeLimits {
+        max_leaves: fit.params.int("max_leaves") as usize,
+        max_depth: fit.params.int("max_depth") as usize,
+        min_leaf: fit.params.int("min_samples_leaf").min(min_leaf_cap),
+        min_split: 2,
+        max_bytes: 0,
+    }
+}
+
+/// Returns the feature sampling for a tree with this seed.
+pub(crate) fn split_sampling(fit: &Fit, width: usize, seed: u64) -> SplitSampling {
+    let width = features_per_tree(fit, width);
+    let features = (fit.params.float("max_features") * width as f64).ceil().max(1.0) as usize;
+    SplitSampling { features, random_cuts: false, seed }
+}
+
+/// Returns the restrictions on the tree with this seed.
+pub(crate) fn split_rules(fit: &Fit, objective: &BoostingObjective, seed: u64) -> SplitRules {
+    SplitRules {
+        features: sample_features(fit, fit.rows.width(), seed),
+        random_splits: fit.params.bool("random_splits"),
+        monotone: objective.monotone.clone(),
+        max_step: max_step(fit, objective),
+        noise: 0.0,
+        penalties: Penalties::of(fit),
+    }
+}
+
+fn max_step(fit: &Fit, objective: &BoostingObjective) -> f64 {
+    match fit.params.float("max_delta_step") {
+        given if given > 0.0 => given,
+        _ if matches!(objective.loss, Some(RegressionLoss::Tweedie { .. })) => DEVIANCE_MAX_STEP,
+        _ => f64::INFINITY,
+    }
+}
+
+/// Applies the fit's L2 penalty, learning rate and restrictions to the statistics of the tree with this seed.
+pub(crate) fn configured<S: BoostingStats>(
+    fit: &Fit,
+    objective: &BoostingObjective,
+    stats: S,
+    seed: u64,
+    noise: f64,
+) -> S {
+    let rules = SplitRules { noise, ..split_rules(fit, objective, seed) };
+    stats.configured(fit.params.float("l2_regularization"), fit.params.float("learning_rate"), rules)
+}
+
+/// Returns the largest absolute leaf value of the trees.
+pub(crate) fn max_leaf_magnitude(trees: &[Tree]) -> f64 {
+    trees.iter().flat_map(Tree::values).fold(0.0, |max, value| f64::max(max, value.abs()))
+}

@@ -1,0 +1,162 @@
+//! The memory of gradient boosting, on one machine and sharded.
+
+use dml_core::Params;
+
+use super::{FEATURE_BYTES, GrowthSize, plain_file_bytes, prediction_layout, tree_overhead, with_table};
+use crate::{
+    FitMemory, FitSize,
+    trees::{
+        binning::binned::reserved_rows,
+        boosting::{
+            binned_tree::NODES_PER_PASS,
+            boost::{MAX_STORED_PROBABILITIES, MIN_LEAF_CAP_DIVISOR, ROWS_PER_UPDATE, large_table_values},
+            regression_loss::ObjectiveKind,
+            softmax::PROBABILITY_BLOCK_ROWS,
+        },
+        sharding::shard::{MAX_CACHED_CELLS, ShardSchedule},
+        stored::tree::plain_bytes,
+    },
+    weights::is_weighted,
+};
+
+/// The maximum bytes of a bin in a shard's report.
+const REPORTED_BIN_BYTES: f64 = 16.0;
+
+/// The dimensions of a gradient boosting fit.
+pub(crate) struct BoostingSize<'a> {
+    size: &'a FitSize,
+    /// The number of trees per iteration.
+    outputs: f64,
+    trees: f64,
+    schedule: ShardSchedule<'a>,
+    /// The maximum number of leaves per tree on this table.
+    leaves: f64,
+    /// The number of features that a split considers.
+    features: usize,
+    /// The number of values per bin.
+    channels: usize,
+    /// The bytes of a row's sample weight.
+    weight_bytes: f64,
+}
+
+impl<'a> BoostingSize<'a> {
+    pub(crate) fn new(params: &'a Params, size: &'a FitSize) -> Self {
+        let outputs = if size.shape.classes > 2 { size.shape.classes as f64 } else { 1.0 };
+        let max_leaves = params.int("max_leaves").max(2) as usize;
+        // The minimum leaf size is capped at a share of the rows, rounded down.
+        let by_rows =
+            (size.shape.rows / params.int("min_samples_leaf").max(1) as u64).max(2 * MIN_LEAF_CAP_DIVISOR);
+        let depth = params.int("max_depth");
+        let by_depth = if (1..64).contains(&depth) { 1 << depth } else { u64::MAX };
+        let objective = ObjectiveKind::from_params(params);
+        let has_unit_hessians = objective == ObjectiveKind::SquaredError || objective.renews_leaves();
+        // A tree with sampled features still allocates whole histograms.
+        let fraction =
+            if params.float("colsample_bytree") < 1.0 { 1.0 } else { params.float("max_features") };
+        Self {
+            size,
+            outputs,
+            trees: outputs * params.int("n_estimators") as f64,
+            schedule: ShardSchedule::new(params, size.plan, outputs as usize, size.width),
+            leaves: (max_leaves as u64).min(by_rows).min(by_depth) as f64,
+            features: (fraction * size.width as f64).ceil() as usize,
+            channels: if size.shape.classes == 0 && has_unit_hessians && !is_weighted(params) {
+                2
+            } else {
+                3
+            },
+            weight_bytes: if is_weighted(params) { 8.0 } else { 0.0 },
+        }
+    }
+
+    /// Returns the memory of the fit.
+    pub(crate) fn memory(&self) -> FitMemory {
+        let width = self.size.width;
+        let tree = plain_bytes(self.leaves as u64, 1) as f64 + tree_overhead(self.leaves, width);
+        let trees = self.trees * tree;
+        // Recomputing the raw scores converts a limited number of nodes at a time.
+        let binned_trees = (NODES_PER_PASS as f64).min(2.0 * self.trees * self.leaves) * 32.0;
+        let unit = if self.size.plan.units > 1 { self.sharded() } else { self.unsharded() };
+        let model = trees + prediction_layout(self.trees, self.trees * self.leaves, 1, width);
+        let gains = 16.0 + 10.0 * self.leaves.min(width as f64);
+        let file = self.trees * (plain_file_bytes(self.leaves, 1) + gains);
+        // The state arrives serialized, and leaves in a buffer that grows by doubling.
+        let peak = trees + 2.0 * file + binned_trees + unit;
+        FitMemory::new(peak as u64, model as u64).with_parameters(file as u64)
+    }
+
+    fn growth(&self, rows: f64, threads: usize) -> GrowthSize {
+        let Self { size, features, channels, leaves, .. } = *self;
+        GrowthSize { rows, width: size.width, features, channels, leaves, by_gain: true, threads }
+    }
+
+    /// Returns the bytes that fill up the last block of stored probabilities, or else those of the blocks from
+    /// which the threads compute normalizers.
+    fn probability_padding(&self) -> f64 {
+        8.0 * self.outputs * (self.size.threads * PROBABILITY_BLOCK_ROWS) as f64
+    }
+
+    fn unsharded(&self) -> f64 {
+        let size = self.size;
+        let rows = size.shape.rows as f64;
+        // Each row has its raw scores and a validation flag. The residuals from which leaves are renewed take
+        // less than the grower has freed by then.
+        let mut working = rows * (8.0 * self.outputs + 1.0 + self.weight_bytes);
+        let mut growth = self.growth(rows, size.threads).bytes();
+        if self.outputs > 1.0 {
+            // Each row also has probabilities or a normalizer, and a slot in the iteration's sample.
+            let stored = (rows * self.outputs).min(MAX_STORED_PROBABILITIES as f64);
+            working += (8.0 * stored).max(16.0 * rows) + self.probability_padding() + 4.0 * rows;
+            // If the training rows are few enough, several trees grow at once.
+            let large_table = large_table_values(size.shape.classes, size.threads);
+            let few_rows = rows.min(large_table as f64 / size.width.max(1) as f64);
+            let several = self.outputs.min(size.threads as f64) * self.growth(few_rows, 1).bytes();
+            // The trees wait with their rows until they are applied, which also needs each row's leaf.
+            let waiting = (rows * (self.outputs - 1.0)).min(ROWS_PER_UPDATE as f64) * 8.0;
+            growth = growth.max(several) + waiting + self.outputs * self.leaves * 80.0;
+        }
+        with_table(size, rows, working + growth)
+    }
+
+    /// Returns the memory of a worker that alternates between a shard's unit and the reduce step.
+    fn sharded(&self) -> f64 {
+        let size = self.size;
+        let chunks = size.shape.chunks.div_ceil(size.plan.units as usize);
+        let max_rows = size.chunk_rows.saturating_mul(chunks as u64).min(size.shape.rows);
+        let reserved = reserved_rows(size.shape.rows, chunks, size.shape.chunks);
+        let rows = max_rows as f64;
+        // A shard with more rows than were reserved grows by an eighth, which copies its largest array.
+        let (table_rows, regrowth) = match max_rows > reserved {
+            true => (rows * 1.125, rows * (size.width + 8) as f64),
+            false => (reserved as f64, 0.0),
+        };
+        let growth = self.growth(rows, size.threads);
+        let histogram = growth.histogram();
+        let group = self.schedule.group_trees() as f64;
+        let nodes = group * self.schedule.max_tree_requests(self.leaves as usize) as f64;
+        let bins = size.width as f64 * 256.0;
+        // The budget counts bins, so in units of the largest histogram, it also holds for more and smaller ones.
+        let budget =
+            self.schedule.node_budget(bins as usize).map_or(f64::INFINITY, |nodes| nodes as f64 + 1.0);
+        let cached = (group * self.leaves * histogram).min((MAX_CACHED_CELLS * size_of::<i64>()) as f64);
+        // A shortlist takes half as much of the budget, but is made from a whole histogram.
+        let histograms = cached + nodes.min(2.0 * budget) * histogram;
+        let report = nodes.min(budget) * size.width as f64 * (rows.min(256.0) * REPORTED_BIN_BYTES + 64.0);
+        let reports = f64::from(size.plan.units) * report;
+        // The state has the candidate nodes of two groups, and is cloned and serialized.
+        let candidates = (group * self.leaves + nodes) * 4096.0;
+
+        // Each row has its raw scores, a word and a slot per tree, three buffer slots and a validation flag. It also has
+        // probabilities, or the normalizers of two iterations and one probability.
+        let probabilities = if self.outputs > 1.0 { 8.0 * self.outputs } else { 0.0 };
+        let softmax = if group < self.outputs { 40.0 } else { probabilities };
+        let state = self.probability_padding()
+            + rows * (8.0 * self.outputs + 12.0 * group + softmax + 13.0 + self.weight_bytes);
+        // The report grows by doubling. The reduce step's cache of histograms stays between rounds.
+        let working = state + histograms + growth.histogram_building(histogram) + 3.0 * report + cached;
+        let unit = with_table(size, table_rows, working.max(regrowth));
+        // The reports are held both serialized and decoded. The shard's own data can be evicted.
+        let scratch = size.threads as f64 * (histogram + 4.0 * FEATURE_BYTES);
+        candidates + unit.max(with_table(size, 0.0, 2.0 * reports + histograms + scratch))
+    }
+}

@@ -1,0 +1,482 @@
+//! The distributed tree builder, which grows a tree from histograms that are summed over shards of the rows.
+//!
+//! # Rounds
+//!
+//! Leaf-wise growth is sequential: the next leaf to split depends on the gains of the children of the
+//! previous split, and each gain needs histograms from all shards. One round per split would be too slow, so
+//! the builder speculates. It keeps a tree of *candidate nodes*, a superset of the final tree, and each round
+//! does this:
+//!
+//! 1. Every shard sends its histograms (or [shortlists](super::shortlist)) of the requested nodes.
+//! 2. The reduce step adds them up and finds the best split of each of those nodes.
+//! 3. [`DistributedTree::grow`] replays the single-machine split order on the known gains. If the replay
+//!    needs a node that is not evaluated yet, several such nodes are requested for the next round. Otherwise
+//!    the tree is finished, and the candidates that the replay did not reach are left out.
+//!
+//! That takes at least one round per level of the tree, unless the [shards](super::shard) also report on guessed splits.
+//!
+//! # Why the tree equals that of one machine
+//!
+//! - Histograms are integers on a scale that all shards share, so their sum is exactly the histogram of all
+//!   rows.
+//! - A node's best split depends only on that histogram and on a seed derived from the node's path from the
+//!   root. It does not depend on when the node is evaluated, and it is found by the same code as on one
+//!   machine.
+//! - The replay orders nodes by the same [`SplitPriority`] as [`grow`](crate::trees::growth::grow), including ties, and a
+//!   tree is finished only by a replay that had to guess nothing.
+//!
+//! Speculation therefore affects the number of rounds and the traffic, but never the tree. Neither does the
+//! number or the speed of the workers.
+
+use std::{cmp::Reverse, collections::BinaryHeap, convert::Infallible};
+
+use dml_core::rng;
+use serde::{Deserialize, Serialize};
+
+use crate::trees::{
+    binning::bins::Bins,
+    growth::{
+        grow::{GrowingNode, OpenNode, TreeGrower, TreeLimits, build_tree},
+        monotone::{Constraints, StepRange},
+        split::BinSplit,
+        split_finder::Scratch,
+        split_queue::SplitPriority,
+    },
+    histograms::{
+        histogram::Histogram,
+        node_sums::NodeSums,
+        stats::{SplitStats, add_all},
+    },
+    stored::tree::{Tree, TreeWriter},
+};
+
+/// The minimum and maximum number of nodes to expand per round. Fewer are expanded only if fewer are
+/// unresolved.
+const MIN_EXPANSIONS: usize = 4;
+const MAX_EXPANSIONS: usize = 32;
+/// The minimum for a round that has a budget, as far as that allows.
+pub(super) const MIN_BUDGETED_EXPANSIONS: usize = 6;
+
+/// Returns the maximum number of nodes whose histograms one round requests, for a tree with this leaf limit.
+pub(crate) fn max_requested_nodes(max_leaves: usize) -> usize {
+    2 * max_leaves.div_ceil(2).clamp(MIN_EXPANSIONS, MAX_EXPANSIONS)
+}
+
+/// A node that may or may not become part of the final tree.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct CandidateNode {
+    /// The seed for the node's random choices, derived from its path from the root.
+    pub(crate) path: u64,
+    pub(crate) depth: u32,
+    /// The summed statistics of the node's rows. Empty for a root before its first round.
+    pub(crate) total: Vec<i64>,
+    pub(crate) state: NodeState,
+    /// The best split, if it is known and the node has one.
+    pub(crate) split: Option<NodeSplit>,
+    /// The index of the left child, once the node is expanded. The right child follows it.
+    pub(crate) left: Option<u32>,
+}
+
+/// The progress of a node's split search. Children are requested by the method that resolved their parent:
+/// shortlists or full histograms.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(crate) enum NodeState {
+    /// No more information is needed.
+    Resolved,
+    /// The histograms of all features are requested.
+    NeedsHistogram,
+    /// Shortlists proved which split is the best.
+    Shortlisted,
+    /// Shortlists are requested.
+    NeedsShortlist,
+    /// Shortlists gave only this upper bound on the gain. That is enough if the bound is too low for the node
+    /// to be split.
+    Bounded(f64),
+}
+
+/// The result of a node's split search.
+#[derive(Debug, PartialEq)]
+pub(crate) enum SplitOutcome {
+    /// The best split, if any, after searching all features.
+    Resolved(Option<NodeSplit>),
+    /// See [`NodeState::Shortlisted`].
+    Shortlisted(NodeSplit),
+    /// See [`NodeState::Bounded`].
+    Bounded(f64),
+}
+
+/// A node's split, with the summed statistics of the rows that go left.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct NodeSplit {
+    pub(crate) feature: u32,
+    pub(crate) bin: u8,
+    pub(crate) missing_left: bool,
+    pub(crate) gain: f64,
+    pub(crate) left_total: Vec<i64>,
+}
+
+/// A tree under construction from shards. The first node is the root, and children come after their parents.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct DistributedTree {
+    pub(crate) nodes: Vec<CandidateNode>,
+    /// The node index of each leaf of the finished tree, in the tree's order. Empty until then.
+    pub(crate) leaves: Vec<u32>,
+}
+
+impl CandidateNode {
+    /// Returns true if the shards must report on this node in the next round.
+    pub(super) fn is_requested(&self) -> bool {
+        matches!(self.state, NodeState::NeedsHistogram | NodeState::NeedsShortlist)
+    }
+
+    /// Returns the gain of the node's best split or, for a bounded node, an upper bound on it.
+    pub(crate) fn gain(&self) -> Option<f64> {
+        if let NodeState::Bounded(bound) = self.state {
+            Some(bound)
+        } else {
+            self.split.as_ref().map(|split| split.gain)
+        }
+    }
+}
+
+impl NodeSplit {
+    /// Creates a split from the node's summed statistics and its histogram of the split feature.
+    pub(crate) fn new<S: SplitStats>(split: BinSplit, total: &[i64], cells: &[i64]) -> Self {
+        let mut left = vec![0; total.len()];
+        let cells = cells.chunks_exact(total.len());
+        let missing = cells.len() - 1;
+        for (bin, cell) in cells.enumerate() {
+            let goes_left = if bin == missing { split.missing_left == Some(true) } else { bin <= split.bin };
+            if goes_left {
+                add_all(&mut left, cell, 1);
+            }
+        }
+        // As on one machine: if the node has no missing values, they go to the larger child.
+        let missing_left = split.missing_left.unwrap_or(S::count(&left) * 2 >= S::count(total));
+        Self {
+            feature: split.feature as u32,
+            bin: split.bin as u8,
+            missing_left,
+            gain: split.gain,
+            left_total: left,
+        }
+    }
+
+    /// Returns true if the rows of `bin` go left. `missing` is the feature's bin for missing values.
+    pub(crate) fn goes_left(&self, bin: usize, missing: usize) -> bool {
+        if bin == missing { self.missing_left } else { bin <= usize::from(self.bin) }
+    }
+}
+
+/// The order in which one machine would grow the tree, as far as the known gains determine it.
+struct GrowthReplay {
+    /// The candidate index of each node of the tree, in creation order. `usize::MAX` stands for a child that
+    /// has no candidate yet.
+    candidates: Vec<usize>,
+    /// The splits in order, each as the positions in `candidates` of the node and of its left child.
+    splits: Vec<(usize, usize)>,
+    /// The candidates that the replay had to guess about, in split order: their children are not evaluated
+    /// yet, or only a bound on their own gain is known.
+    unresolved: Vec<usize>,
+}
+
+impl DistributedTree {
+    /// Creates a tree whose root is not evaluated yet.
+    pub(crate) fn new(seed: u64, state: NodeState) -> Self {
+        let root = CandidateNode { path: seed, depth: 0, total: Vec::new(), state, split: None, left: None };
+        Self { nodes: vec![root], leaves: Vec::new() }
+    }
+
+    /// Returns true if the tree has not had its first round.
+    pub(crate) fn is_new(&self) -> bool {
+        matches!(&self.nodes[..], [root] if root.is_requested() && root.total.is_empty())
+    }
+
+    /// Returns the nodes whose shortlists are requested.
+    pub(crate) fn shortlist_requests(&self) -> impl Iterator<Item = usize> {
+        (0..self.nodes.len()).filter(|&index| self.nodes[index].state == NodeState::NeedsShortlist)
+    }
+
+    /// Returns `(parent, left child, child with fewer rows)` for each pair of siblings in which at least one
+    /// needs a full histogram, ordered by child index.
+    pub(crate) fn histogram_requests<S: SplitStats>(&self) -> Vec<(usize, usize, usize)> {
+        let children = |(index, node): (usize, &CandidateNode)| {
+            let left = node.left? as usize;
+            let [first, second] = [left, left + 1].map(|child| &self.nodes[child]);
+            let small = if S::count(&first.total) <= S::count(&second.total) { left } else { left + 1 };
+            [first.state, second.state].contains(&NodeState::NeedsHistogram).then_some((index, left, small))
+        };
+        let mut requests: Vec<_> = self.nodes.iter().enumerate().filter_map(children).collect();
+        requests.sort_unstable_by_key(|&(_, left, _)| left);
+        requests
+    }
+
+    /// Returns the nodes that have a split but whose children are not both evaluated yet.
+    pub(crate) fn unexpanded_nodes(&self) -> impl Iterator<Item = usize> {
+        let is_requested = |child: u32| self.nodes[child as usize].is_requested();
+        let is_open = move |node: &CandidateNode| {
+            node.split.is_some() && node.left.is_none_or(|left| is_requested(left) || is_requested(left + 1))
+        };
+        self.nodes.iter().enumerate().filter(move |(_, node)| is_open(node)).map(|(index, _)| index)
+    }
+
+    /// Returns true if all child and feature indices are in range and all totals have `channels` values. This
+    /// keeps a corrupt state from making a worker panic.
+    pub(crate) fn is_valid(&self, bins: &Bins, channels: usize) -> bool {
+        let is_valid_node = |(i, node): (usize, &CandidateNode)| {
+            let split_is_valid = node.split.as_ref().is_none_or(|split| {
+                (split.feature as usize) < bins.width() && split.left_total.len() == channels
+            });
+            let children_are_valid = node.left.is_none_or(|left| {
+                node.split.is_some() && left as usize > i && (left as usize) + 1 < self.nodes.len()
+            });
+            let total_is_valid = node.total.len() == channels || node.total.is_empty() && self.is_new();
+            split_is_valid && children_are_valid && total_is_valid
+        };
+        !self.nodes.is_empty() && self.nodes.iter().enumerate().all(is_valid_node)
+    }
+
+    /// Sets the summed statistics of the root.
+    pub(crate) fn set_root(&mut self, total: &[i64]) {
+        self.nodes[0].total = total.to_vec();
+    }
+
+    /// Finds a node's best split from its histogram over all shards, and gives the histogram back.
+    pub(crate) fn find_split<S: SplitStats>(
+        &self,
+        grower: &TreeGrower<S>,
+        index: usize,
+        histogram: Histogram,
+        scratch: &mut Scratch,
+    ) -> (Option<NodeSplit>, Histogram) {
+        self.search(grower, index, &self.nodes[index].total, histogram, scratch)
+    }
+
+    /// Like [`Self::find_split`], but applies the node's random choices and constraints to any rows, whose summed
+    /// statistics are `total`.
+    pub(crate) fn search<S: SplitStats>(
+        &self,
+        grower: &TreeGrower<S>,
+        index: usize,
+        total: &[i64],
+        histogram: Histogram,
+        scratch: &mut Scratch,
+    ) -> (Option<NodeSplit>, Histogram) {
+        let CandidateNode { path, depth, .. } = &self.nodes[index];
+        let mut node_total = grower.stats.zero();
+        node_total.as_mut().copy_from_slice(total);
+        let range = grower
+            .stats
+            .constraints()
+            .map_or(StepRange::ANY, |constraints| self.step_range(constraints, index));
+        let open = OpenNode {
+            path: *path,
+            depth: *depth as usize,
+            range,
+            total: node_total,
+            sums: NodeSums::Unpacked(histogram),
+        };
+        let split = grower.find_split(&open, &[], scratch);
+        let NodeSums::Unpacked(histogram) = open.sums else {
+            unreachable!("the node was created with a histogram")
+        };
+        let with_totals = |split: BinSplit| {
+            NodeSplit::new::<S>(split, total, histogram.feature(grower.table, split.feature))
+        };
+        (split.map(with_totals), histogram)
+    }
+
+    /// Returns the steps that monotone constraints allow a node, which follow from its ancestors' splits.
+    fn step_range(&self, constraints: Constraints, index: usize) -> StepRange {
+        let from_parent = |(parent, node): (usize, &CandidateNode)| {
+            let left = node.left? as usize;
+            let side = index.checked_sub(left).filter(|&side| side < 2)?;
+            let feature = node.split.as_ref()?.feature as usize;
+            let totals = [left, left + 1].map(|child| &self.nodes[child].total[..]);
+            Some(constraints.child_ranges(self.step_range(constraints, parent), feature, totals)[side])
+        };
+        self.nodes[..index].iter().enumerate().find_map(from_parent).unwrap_or(StepRange::ANY)
+    }
+
+    /// Records the result of a node's split search.
+    pub(super) fn record_outcome(&mut self, index: usize, outcome: SplitOutcome) {
+        let node = &mut self.nodes[index];
+        (node.state, node.split) = match outcome {
+            SplitOutcome::Resolved(split) => (NodeState::Resolved, split),
+            SplitOutcome::Shortlisted(split) => (NodeState::Shortlisted, Some(split)),
+            SplitOutcome::Bounded(bound) => (NodeState::Bounded(bound), None),
+        };
+    }
+
+    /// Returns the finished tree, or requests more nodes for the next round and returns `None`. `budget` limits the
+    /// number of histograms that they take.
+    pub(crate) fn grow<S: SplitStats>(
+        &mut self,
+        stats: &S,
+        bins: &Bins,
+        limits: &TreeLimits,
+        budget: Option<usize>,
+    ) -> Option<Tree> {
+        loop {
+            let replay = self.replay(limits);
+            if replay.unresolved.is_empty() {
+                return Some(self.finish(stats, bins, limits, &replay));
+            }
+            let batch = self.batch_len(&replay.unresolved, limits, budget);
+            for &index in replay.unresolved.iter().take(batch) {
+                match self.nodes[index].split {
+                    Some(_) => self.expand::<S>(index, limits),
+                    // The shortlists were inconclusive, so fall back to the full histogram.
+                    None => self.nodes[index].state = NodeState::NeedsHistogram,
+                }
+            }
+            // If the limits forbid splitting any of the new children, nothing was requested, and the replay
+            // can continue without another round.
+            if self.nodes.iter().any(CandidateNode::is_requested) {
+                return None;
+            }
+        }
+    }
+
+    /// Returns the number of `unresolved` nodes to expand in this round, which is at least 1.
+    fn batch_len(&self, unresolved: &[usize], limits: &TreeLimits, budget: Option<usize>) -> usize {
+        // The later candidates may be displaced by the children of the earlier ones, and requesting them
+        // all sends about 50% more data. Request the first half, unless splits do not compete for leaves.
+        // A few wasted requests still cost less than an extra round.
+        let likely = unresolved.len().div_ceil(if limits.is_depth_limited() { 1 } else { 2 });
+        let Some(budget) = budget else { return likely.clamp(MIN_EXPANSIONS, MAX_EXPANSIONS) };
+        let wanted = unresolved.iter().take(likely.clamp(MIN_BUDGETED_EXPANSIONS, MAX_EXPANSIONS));
+        let mut spent = 0;
+        let is_affordable = |&&index: &&usize| {
+            // Two shortlists are smaller than one histogram.
+            spent += if self.nodes[index].state == NodeState::Resolved { 2 } else { 1 };
+            spent <= budget
+        };
+        wanted.take_while(is_affordable).count().max(1)
+    }
+
+    /// Appends the two children of a node that has a split, and requests those that the limits allow to be
+    /// split.
+    pub(crate) fn expand<S: SplitStats>(&mut self, index: usize, limits: &TreeLimits) {
+        let parent = &self.nodes[index];
+        let Some(split) = &parent.split else { return };
+        // The children's totals follow from the parent's split, so the limits can be checked without a round.
+        let left_total = split.left_total.clone();
+        let mut right_total = parent.total.clone();
+        add_all(&mut right_total, &left_total, -1);
+        let path = parent.path;
+        let depth = parent.depth + 1;
+        let request = if parent.state == NodeState::Shortlisted {
+            NodeState::NeedsShortlist
+        } else {
+            NodeState::NeedsHistogram
+        };
+        let child = |side, total: Vec<i64>| CandidateNode {
+            path: rng::draw(path, side),
+            depth,
+            state: if limits.allows_split(S::count(&total), depth as usize) {
+                request
+            } else {
+                NodeState::Resolved
+            },
+            total,
+            split: None,
+            left: None,
+        };
+        let children = [child(0, left_total), child(1, right_total)];
+        self.nodes[index].left = Some(self.nodes.len() as u32);
+        self.nodes.extend(children);
+    }
+
+    /// Replays the split order of one machine. A node whose children are not evaluated yet is treated as if
+    /// they had no splits, and is listed as unresolved.
+    fn replay(&self, limits: &TreeLimits) -> GrowthReplay {
+        let mut replay = GrowthReplay { candidates: vec![0], splits: Vec::new(), unresolved: Vec::new() };
+        let mut queue = BinaryHeap::new();
+        let next = |position, index: usize| {
+            self.nodes[index].gain().map(|gain| (SplitPriority::new(gain, position), index))
+        };
+        queue.extend(next(0, 0));
+        while let Some((SplitPriority { node: Reverse(position), .. }, index)) = queue.pop() {
+            // The tree starts with one leaf, and each split adds one.
+            if replay.splits.len() + 1 >= limits.max_leaves {
+                break;
+            }
+            // A bounded node is queued with its upper bound, so it comes up no later than with its true gain.
+            // If the leaf limit is reached first, one machine would not have split it either. Here it did
+            // come up, so its exact gain is needed.
+            if self.nodes[index].split.is_none() {
+                replay.unresolved.push(index);
+                continue;
+            }
+            // Ties are broken by position in the replay, which is the node's index on one machine. The
+            // candidate index would depend on the order of speculation.
+            let children = replay.candidates.len();
+            replay.splits.push((position, children));
+            let is_last = replay.splits.len() + 1 == limits.max_leaves;
+            match self.nodes[index].left {
+                Some(left) => {
+                    let left = left as usize;
+                    replay.candidates.extend([left, left + 1]);
+                    queue.extend(next(children, left));
+                    queue.extend(next(children + 1, left + 1));
+                }
+                None => {
+                    replay.candidates.extend([usize::MAX; 2]);
+                    // The children of the last split stay leaves, so their gains do not matter.
+                    if !is_last {
+                        replay.unresolved.push(index);
+                    }
+                }
+            }
+        }
+        replay
+    }
+
+    /// Builds the final tree from a replay that has no unresolved nodes.
+    fn finish<S: SplitStats>(
+        &mut self,
+        stats: &S,
+        bins: &Bins,
+        limits: &TreeLimits,
+        replay: &GrowthReplay,
+    ) -> Tree {
+        let mut candidates = replay.candidates.clone();
+        for &(position, children) in &replay.splits {
+            // Only the last split can still lack children. They stay leaves, so their totals are all that is
+            // needed.
+            if self.nodes[candidates[position]].left.is_none() {
+                self.expand::<S>(candidates[position], limits);
+            }
+            let left = self.nodes[candidates[position]].left.map_or(0, |left| left as usize);
+            candidates[children] = left;
+            candidates[children + 1] = left + 1;
+        }
+        self.nodes.iter_mut().for_each(|node| node.state = NodeState::Resolved);
+        let leaf = |&index: &usize| {
+            let mut total = stats.zero();
+            total.as_mut().copy_from_slice(&self.nodes[index].total);
+            GrowingNode::Leaf { total }
+        };
+        let mut nodes = candidates.iter().map(leaf).collect::<Vec<GrowingNode<S>>>();
+        for &(position, left) in &replay.splits {
+            if let Some(split) = &self.nodes[candidates[position]].split {
+                nodes[position] = GrowingNode::Split {
+                    feature: split.feature as usize,
+                    bin: usize::from(split.bin),
+                    missing_left: split.missing_left,
+                    gain: split.gain,
+                    left,
+                    right: left + 1,
+                };
+            }
+        }
+        let constrained = stats.constraints().map(|constraints| constraints.node_values(stats, &nodes));
+        let leaf_values = |leaf: usize, total: &S::Total| {
+            Ok(constrained.as_ref().map_or_else(|| stats.leaf_values(total), |values| vec![values[leaf]]))
+        };
+        let Ok((tree, leaves)) = build_tree::<S, Infallible>(TreeWriter::new(1), bins, &nodes, leaf_values);
+        self.leaves = leaves.into_iter().map(|leaf| candidates[leaf] as u32).collect();
+        tree
+    }
+}

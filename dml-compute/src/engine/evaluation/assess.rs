@@ -1,0 +1,307 @@
+//! The work units and the reduce step that produce an [`Assessment`].
+
+use std::ops::Range;
+
+use dml_core::{Params, Recipe, Summary, rng};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    diagnostics::Diagnostics,
+    evaluate::{ChunkScorer, Evaluator, sampling_seed},
+};
+use crate::{
+    engine::{
+        Assessment, UnitRows,
+        problem::{FEW_GROUPS, max_folds},
+        trailer,
+    },
+    error::WorkError,
+    metrics::{
+        BaselineTally, JACKKNIFE_BLOCKS, PartTally, Report, ScoreResolution, Scoring, Weight, WeightScale,
+    },
+};
+
+/// Number of parts into which a holdout is divided.
+pub(crate) const HOLDOUT_PARTS: usize = 5;
+
+/// Approximate number of rows sampled for the learning curve, which only the last fold has.
+const LEARNING_ROWS: f64 = 20_000.0;
+
+/// Maximum number of rows times classes on which decision weights are tuned and scored.
+pub(crate) const MAX_DECISION_SCORES: usize = 1 << 21;
+
+/// Returns the number of jackknife blocks in each part of a validation with this many splits.
+pub(crate) fn blocks_per_part(params: &Params, splits: usize) -> usize {
+    if params.is_v3() { JACKKNIFE_BLOCKS.div_ceil(splits.max(1)) } else { 1 }
+}
+
+/// Evaluates models with a recipe.
+pub(crate) struct Assessor<'a> {
+    pub(crate) evaluator: &'a Evaluator<'a>,
+    scoring: Scoring,
+    /// `None` if the rows are not weighted.
+    pub(super) weight_scale: Option<WeightScale>,
+    part_seed: u64,
+    has_few_groups: bool,
+    /// See [`blocks_per_part`].
+    blocks: usize,
+    /// The maximum of the time column, if there is one.
+    latest_time: Option<f64>,
+}
+
+/// The statistics of one model on some of its rows.
+#[derive(Serialize, Deserialize)]
+struct AssessmentPartial {
+    /// The blocks of each part.
+    parts: Vec<PartTally>,
+    baseline: BaselineTally,
+    diagnostics: Diagnostics,
+}
+
+impl<'a> Assessor<'a> {
+    /// Returns `None` if the evaluator's models have no recipe.
+    pub(crate) fn new(evaluator: &'a Evaluator<'a>) -> Option<Self> {
+        let (model, _) = evaluator.models.first()?;
+        let recipe = Recipe::from_params(&model.params)?;
+        let weight_scale =
+            recipe.weight.map(|name| match evaluator.dataset.column(&name).map(|column| &column.summary) {
+                Some(Summary::Numeric { min, mean, .. }) if *min >= 0.0 && *mean > 0.0 => {
+                    WeightScale::new(*mean)
+                }
+                // Negative weights are skipped, so the mean does not bound the sum of the others.
+                Some(Summary::Numeric { max, .. }) if *max > 0.0 => WeightScale::new(*max),
+                Some(_) | None => WeightScale::new(1.0),
+            });
+        let time = recipe.time.and_then(|name| evaluator.dataset.column(&name));
+        let latest_time = match time.map(|column| &column.summary) {
+            Some(Summary::Numeric { max, .. }) => Some(*max),
+            Some(_) | None => None,
+        };
+        let resolution =
+            ScoreResolution::new(model.params.is_v3(), evaluator.classes.len(), evaluator.budget.test_rows);
+        Some(Self {
+            evaluator,
+            blocks: blocks_per_part(&model.params, evaluator.models.len()),
+            latest_time,
+            scoring: Scoring::new(evaluator.problem.task, &evaluator.classes, &model.params)
+                .with_resolution(resolution),
+            weight_scale,
+            part_seed: sampling_seed(evaluator.content, "parts"),
+            has_few_groups: max_folds(evaluator.dataset, evaluator.problem) < FEW_GROUPS,
+        })
+    }
+
+    pub(crate) fn is_cross_validation(&self) -> bool {
+        self.evaluator.models.len() > 1
+    }
+
+    /// Returns the number of parts in the test rows of each model.
+    pub(super) fn parts_per_model(&self) -> usize {
+        if self.is_cross_validation() { 1 } else { HOLDOUT_PARTS }
+    }
+
+    /// Returns the part of a test row, among those of its model.
+    pub(crate) fn part(&self, scorer: &ChunkScorer, row: usize) -> usize {
+        let chunk = scorer.chunk;
+        match self.parts_per_model() as u64 {
+            1 => 0,
+            // Whole groups might all fall into one part.
+            parts if self.has_few_groups => {
+                rng::below(self.part_seed, chunk.first_row + row as u64, parts) as usize
+            }
+            parts => rng::below(self.part_seed, chunk.splitter.split_key(row), parts) as usize,
+        }
+    }
+
+    /// Returns the jackknife block of a test row. Groups, copies and close times share a block.
+    pub(crate) fn block(&self, scorer: &ChunkScorer, row: usize) -> usize {
+        if self.blocks == 1 {
+            return 0;
+        }
+        let splitter = &scorer.chunk.splitter;
+        match self.latest_time.and_then(|latest| splitter.time_position(row, latest)) {
+            Some(position) => ((position * self.blocks as f64) as usize).min(self.blocks - 1),
+            // The keys of a few groups are consecutive, and hashing them would merge more groups.
+            None if self.has_few_groups && !self.is_cross_validation() => {
+                (splitter.split_key(row) % self.blocks as u64) as usize
+            }
+            // With the seed of the parts, a block lies within one part, and its other tallies stay empty.
+            None => rng::below(self.part_seed, splitter.split_key(row), self.blocks as u64) as usize,
+        }
+    }
+
+    fn weight(&self, scorer: &ChunkScorer, row: usize) -> Weight {
+        self.weight_scale.map_or(Weight::unweighted(1), |scale| scale.row(scorer.chunk.splitter.weight(row)))
+    }
+
+    fn empty_parts(&self) -> Vec<PartTally> {
+        vec![PartTally::new(&self.scoring); self.parts_per_model() * self.blocks]
+    }
+
+    fn empty_partials(&self) -> Vec<AssessmentPartial> {
+        let partial = |_| AssessmentPartial {
+            parts: self.empty_parts(),
+            baseline: BaselineTally::default(),
+            diagnostics: Diagnostics::default(),
+        };
+        self.evaluator.models.iter().map(partial).collect()
+    }
+
+    /// Predicts test rows and records each in its part.
+    fn score(
+        &self,
+        scorer: &ChunkScorer,
+        rows: &[usize],
+        parts: &mut [PartTally],
+        mut diagnostics: Option<&mut Diagnostics>,
+    ) -> Result<(), WorkError> {
+        scorer.score(rows, |rows, scores, truth| {
+            for (at, row) in rows.iter().enumerate() {
+                let weight = self.weight(scorer, *row);
+                let index = self.part(scorer, *row) * self.blocks + self.block(scorer, *row);
+                parts[index].record(&self.scoring, &scores, at, truth[at], weight);
+            }
+            if let Some(diagnostics) = &mut diagnostics {
+                diagnostics.sample(self.evaluator.content, scorer.chunk, rows, &scores);
+            }
+        })
+    }
+
+    /// Returns the metrics and curves of models whose decision weights are tuned, or `None` for any others. Unlike a
+    /// threshold, the weights need all probabilities of a row, which tallies do not keep.
+    fn tune_decision_weights(&self) -> Result<Option<Assessment>, WorkError> {
+        let evaluator = self.evaluator;
+        let params = &evaluator.models[0].0.params;
+        if Recipe::from_params(params).unwrap_or_default().decision_metric().is_none() {
+            return Ok(None);
+        }
+        let max_rows = MAX_DECISION_SCORES / evaluator.classes.len().max(1);
+        let predictions = evaluator.out_of_fold(max_rows.min(evaluator.budget.max_predictions() as usize))?;
+        Ok(Some(predictions.assess(evaluator.problem.task, params)))
+    }
+
+    /// Computes only the metrics, on the whole table.
+    pub(crate) fn report(&self) -> Result<Report, WorkError> {
+        if let Some(tuned) = self.tune_decision_weights()? {
+            return Ok(tuned.evaluation.report);
+        }
+        let evaluator = self.evaluator;
+        let mut all = Vec::new();
+        for model in &evaluator.models {
+            let mut parts = self.empty_parts();
+            evaluator.scan(model, 0..evaluator.dataset.chunks.len(), |scorer| {
+                let rows = evaluator.evaluated_rows(scorer, 0..scorer.chunk.truth.len());
+                self.score(scorer, &rows, &mut parts, None)
+            })?;
+            all.extend(parts);
+        }
+        let summary = self.scoring.summarize_blocks(all, self.blocks, self.is_cross_validation());
+        Ok(summary.report.with_sample_fraction(evaluator.budget.sample_fraction()))
+    }
+
+    /// Returns the serialized statistics of each model on a unit's rows.
+    pub(crate) fn unit(&self, unit: &UnitRows) -> Result<Vec<u8>, WorkError> {
+        let evaluator = self.evaluator;
+        let permuter =
+            evaluator.permuter(evaluator.budget.with_permutations_of_one_fold(evaluator.models.len()));
+        let mut partials = self.empty_partials();
+        for (index, (model, partial)) in evaluator.models.iter().zip(&mut partials).enumerate() {
+            evaluator.scan(model, unit.chunks.clone(), |scorer| {
+                let slice = unit.within_chunk(scorer.chunk.truth.len());
+                let rows = evaluator.evaluated_rows(scorer, slice.clone());
+                self.score(scorer, &rows, &mut partial.parts, Some(&mut partial.diagnostics))?;
+                self.record_targets(scorer, slice.clone(), &rows, &mut partial.baseline);
+                if let Some(permuter) = &permuter {
+                    permuter.record(scorer, unit, &mut partial.diagnostics.permuted)?;
+                }
+                // With a split by time, the last fold has the most training rows.
+                if index + 1 == evaluator.models.len() {
+                    partial.diagnostics.learning.add(evaluator.learning_curve(
+                        scorer,
+                        slice,
+                        LEARNING_ROWS,
+                        self.weight_scale.filter(|_| model.0.params.is_v3()),
+                    )?);
+                }
+                Ok(())
+            })?;
+        }
+        let weights = Vec::from_iter(partials.iter().map(|partial| partial.diagnostics.permuted.weight));
+        Ok(trailer::append(
+            Evaluator::encode_partials(&partials)?,
+            evaluator.permutation_loss().and(Some(weights)),
+        ))
+    }
+
+    /// Records the targets of the training rows in `slice`, and of `test_rows`.
+    fn record_targets(
+        &self,
+        scorer: &ChunkScorer,
+        slice: Range<usize>,
+        test_rows: &[usize],
+        tally: &mut BaselineTally,
+    ) {
+        let target = self.evaluator.dataset.column(&self.evaluator.problem.target);
+        let center = match target.map(|column| &column.summary) {
+            Some(Summary::Numeric { mean, .. }) => *mean,
+            Some(_) | None => 0.0,
+        };
+        let training_rows = scorer.sample(slice, false, 0, 1.0);
+        for (is_test, rows) in [(false, &training_rows[..]), (true, test_rows)] {
+            for row in rows {
+                tally.record(
+                    &self.scoring,
+                    center,
+                    is_test,
+                    scorer.chunk.truth[*row],
+                    self.weight(scorer, *row),
+                );
+            }
+        }
+    }
+
+    /// Merges the partial results and returns the [`Assessment`] as JSON.
+    pub(crate) fn reduce(&self, partials: &[&[u8]]) -> Result<Vec<u8>, WorkError> {
+        let evaluator = self.evaluator;
+        let mut sums = self.empty_partials();
+        for bytes in partials {
+            let (models, weights) = evaluator.decode_partials::<AssessmentPartial>(bytes)?;
+            for (sum, weight) in sums.iter_mut().zip(weights) {
+                sum.diagnostics.permuted.weight += weight;
+            }
+            for (sum, next) in sums.iter_mut().zip(models) {
+                sum.parts.iter_mut().zip(next.parts).for_each(|(sum, next)| sum.add(next));
+                sum.baseline.add(next.baseline);
+                sum.diagnostics.add(next.diagnostics);
+            }
+        }
+        let baseline = BaselineTally::report(&self.scoring, sums.iter().map(|sum| &sum.baseline));
+        let mut parts = Vec::new();
+        let mut diagnostics = Diagnostics::default();
+        for sum in sums {
+            parts.extend(sum.parts);
+            diagnostics.add(sum.diagnostics);
+        }
+        let mut assessment = self.tune_decision_weights()?.unwrap_or_else(|| {
+            let summary = self.scoring.summarize_blocks(parts, self.blocks, self.is_cross_validation());
+            Assessment::new(&self.scoring, summary, evaluator.budget.sample_fraction())
+        });
+        assessment.baseline = baseline;
+        // The baseline's intervals assume independent rows, which a single group or time cannot justify.
+        if self.scoring.is_pooled
+            && assessment.report().interval.is_empty()
+            && let Some(baseline) = &mut assessment.baseline
+        {
+            baseline.interval.clear();
+        }
+        diagnostics.add_to(&mut assessment.evaluation, evaluator.problem);
+        if let Some(loss) = evaluator.permutation_loss() {
+            assessment.evaluation.permutation =
+                diagnostics.permuted.loss_importance(loss, &evaluator.problem.features);
+        }
+        let fitted = evaluator.fitted_summary()?;
+        assessment.evaluation.importance = fitted.importance;
+        assessment.iterations = fitted.iterations;
+        Ok(assessment.to_json())
+    }
+}

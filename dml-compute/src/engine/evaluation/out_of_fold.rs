@@ -1,0 +1,212 @@
+//! A model's predictions for its validation rows, held in memory so that they can be combined with those of others.
+
+use dml_core::{Params, Recipe, Task, rng};
+use ndarray::{Array1, Array2, Axis};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
+
+use super::{
+    assess::{Assessor, blocks_per_part},
+    evaluate::{Evaluator, sampling_seed},
+};
+use crate::{
+    engine::Assessment,
+    error::WorkError,
+    learner::Scores,
+    metrics::{DecisionTuner, PartTally, PredictionSample, ScoreResolution, Scoring, Weight, WeightScale},
+    model::concat_scores,
+};
+
+/// The predictions for a sample of the validation rows. All candidates of a training have the same classes and rows,
+/// in the same order.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct OutOfFold {
+    /// The classes of the probabilities and the targets. Empty for regression.
+    pub(crate) classes: Vec<String>,
+    /// `true` if the parts are folds, and `false` if they divide one holdout.
+    pub(crate) is_cross_validation: bool,
+    /// The sample's share of the validation rows, or `None` if it has all.
+    pub(crate) sample_fraction: Option<f64>,
+    pub(crate) parts: Vec<PartPredictions>,
+}
+
+/// The predictions for one of [`Assessment::parts`].
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct PartPredictions {
+    #[serde(serialize_with = "serialize_scores", deserialize_with = "deserialize_scores")]
+    pub(crate) scores: Scores,
+    /// Each row's target value or class index. An unlisted class has the index past the last.
+    pub(crate) truth: Vec<f64>,
+    /// Each row's positive sample weight, or `None` if the rows are not weighted.
+    pub(crate) weights: Option<Vec<f64>>,
+    /// Each row's [block](Assessor::block). It is sent separately, by the recipes that use it.
+    #[serde(skip)]
+    pub(crate) blocks: Vec<u8>,
+}
+
+impl PartPredictions {
+    /// Returns the class index and the sample weight of each row.
+    fn weighted_classes(&self) -> impl Iterator<Item = (usize, f64)> {
+        let weight = move |row: usize| self.weights.as_ref().map_or(1.0, |weights| weights[row]);
+        self.truth.iter().enumerate().map(move |(row, truth)| (*truth as usize, weight(row)))
+    }
+}
+
+/// The rows of a part that have been predicted so far.
+#[derive(Clone, Default)]
+struct PartBuffer {
+    scores: Vec<Scores>,
+    truth: Vec<f64>,
+    weights: Vec<f64>,
+    blocks: Vec<u8>,
+}
+
+impl Evaluator<'_> {
+    /// Predicts a seeded sample of at most `max_rows` test rows. The models must have a recipe.
+    pub(crate) fn out_of_fold(&self, max_rows: usize) -> Result<OutOfFold, WorkError> {
+        let no_recipe = || WorkError::Input("out-of-fold predictions need models with a recipe".into());
+        let assessor = Assessor::new(self).ok_or_else(no_recipe)?;
+        let seed = sampling_seed(self.content, "out-of-fold");
+        let (fraction, sample_fraction) = self.sampling_bound(seed, max_rows)?;
+        let mut buffers = Vec::new();
+        for model in &self.models {
+            let mut parts = vec![PartBuffer::default(); assessor.parts_per_model()];
+            self.scan(model, 0..self.dataset.chunks.len(), |scorer| {
+                let sampled = scorer.sample(0..scorer.chunk.truth.len(), true, seed, fraction);
+                let mut record = |rows: &[usize], scores: Scores| {
+                    let mut positions = vec![Vec::new(); parts.len()];
+                    for (at, row) in rows.iter().enumerate() {
+                        let part = assessor.part(scorer, *row);
+                        positions[part].push(at);
+                        parts[part].blocks.push(assessor.block(scorer, *row) as u8);
+                        parts[part].truth.push(scorer.chunk.truth[*row]);
+                        parts[part].weights.push(scorer.chunk.splitter.weight(*row));
+                    }
+                    for (part, positions) in parts.iter_mut().zip(positions) {
+                        part.scores.push(match &scores {
+                            Scores::Values(values) => Scores::Values(values.select(Axis(0), &positions)),
+                            Scores::Probabilities(p) => Scores::Probabilities(p.select(Axis(0), &positions)),
+                        });
+                    }
+                };
+                scorer.score(&sampled, |rows, scores, _| record(rows, scores))
+            })?;
+            buffers.extend(parts);
+        }
+        let parts = buffers.into_iter().map(|buffer| PartPredictions {
+            scores: concat_scores(self.problem.task, self.classes.len(), buffer.scores),
+            truth: buffer.truth,
+            blocks: buffer.blocks,
+            weights: assessor.weight_scale.map(|_| buffer.weights),
+        });
+        Ok(OutOfFold {
+            classes: self.classes.clone(),
+            is_cross_validation: assessor.is_cross_validation(),
+            sample_fraction,
+            parts: parts.collect(),
+        })
+    }
+
+    /// Returns the bound below which at most `max_rows` test rows have their random number, and the share of the test
+    /// rows that these are unless they are all.
+    fn sampling_bound(&self, seed: u64, max_rows: usize) -> Result<(f64, Option<f64>), WorkError> {
+        if self.dataset.rows <= max_rows as u64 {
+            return Ok((1.0, None));
+        }
+        let mut smallest: Vec<f64> = Vec::new();
+        let mut test_rows = 0;
+        for model in &self.models {
+            self.scan_targets(model, 0..self.dataset.chunks.len(), |chunk, _| {
+                let rows = chunk.sample(0..chunk.truth.len(), true, seed, 1.0);
+                test_rows += rows.len();
+                smallest.extend(rows.into_iter().map(|row| rng::uniform(seed, chunk.first_row + row as u64)));
+                if smallest.len() > max_rows {
+                    smallest.select_nth_unstable_by(max_rows, f64::total_cmp);
+                    smallest.truncate(max_rows + 1);
+                }
+                Ok(())
+            })?;
+        }
+        Ok(smallest
+            .get(max_rows)
+            .map_or((1.0, None), |bound| (*bound, Some(max_rows as f64 / test_rows as f64))))
+    }
+}
+
+impl OutOfFold {
+    /// Computes the metrics and curves of the predictions, with the recipe and the objective in `params`. The result
+    /// has no baseline, feature importance or learning curve.
+    pub(crate) fn assess(&self, task: Task, params: &Params) -> Assessment {
+        let rows: usize = self.parts.iter().map(|part| part.truth.len()).sum();
+        let resolution = ScoreResolution::new(params.is_v3(), self.classes.len(), rows as f64);
+        let mut scoring = Scoring::new(task, &self.classes, params).with_resolution(resolution);
+        let recipe = Recipe::from_params(params).unwrap_or_default();
+        let tuning = recipe.decision_metric().map(|metric| (metric, self.decision_tuner()));
+        let weights = || self.parts.iter().flat_map(|part| part.weights.iter().flatten());
+        let scale = WeightScale::new(weights().sum::<f64>() / weights().count() as f64);
+        let mut sample = PredictionSample::default();
+        let blocks = blocks_per_part(params, if self.is_cross_validation { self.parts.len() } else { 1 });
+        let mut tallies = Vec::new();
+        let mut first_row = 0;
+        for (index, part) in self.parts.iter().enumerate() {
+            if let Some((metric, tuner)) = &tuning {
+                scoring.decision_weights = tuner.best(metric, Some(index)).to_vec();
+            }
+            let mut by_block = vec![PartTally::new(&scoring); blocks];
+            for (row, truth) in part.truth.iter().enumerate() {
+                let weight =
+                    part.weights.as_ref().map_or(Weight::unweighted(1), |weights| scale.row(weights[row]));
+                let block = part.blocks.get(row).map_or(0, |block| usize::from(*block) % blocks);
+                by_block[block].record(&scoring, &part.scores, row, *truth, weight);
+                if let Scores::Values(values) = &part.scores {
+                    sample.record(0, (first_row + row) as u64, *truth, values[row]);
+                }
+            }
+            first_row += part.truth.len();
+            tallies.extend(by_block);
+        }
+        let summary = scoring.summarize_blocks(tallies, blocks, self.is_cross_validation);
+        let mut assessment = Assessment::new(&scoring, summary, self.sample_fraction);
+        let predicted = sample.points();
+        if !predicted.is_empty() {
+            assessment.evaluation.curves.get_or_insert_default().predicted = predicted;
+        }
+        if let Some((metric, tuner)) = &tuning {
+            let best = tuner.best(metric, None).iter().copied();
+            assessment.decision_weights = self.classes.iter().cloned().zip(best).collect();
+        }
+        assessment
+    }
+
+    fn decision_tuner(&self) -> DecisionTuner {
+        let mut sizes = vec![0.0_f64; self.classes.len()];
+        for (class, weight) in self.parts.iter().flat_map(PartPredictions::weighted_classes) {
+            if let Some(size) = sizes.get_mut(class) {
+                *size += weight;
+            }
+        }
+        let mut tuner = DecisionTuner::new(&sizes, self.parts.len());
+        for (index, part) in self.parts.iter().enumerate() {
+            let Scores::Probabilities(p) = &part.scores else { continue };
+            for (row, (class, weight)) in p.rows().into_iter().zip(part.weighted_classes()) {
+                tuner.record(index, row, class, weight);
+            }
+        }
+        tuner
+    }
+}
+
+/// Serializes scores as the number of classes, if any, and all values in row-major order.
+fn serialize_scores<S: Serializer>(scores: &Scores, serializer: S) -> Result<S::Ok, S::Error> {
+    match scores {
+        Scores::Values(values) => (None, values.to_vec()),
+        Scores::Probabilities(p) => (Some(p.ncols()), p.iter().copied().collect()),
+    }
+    .serialize(serializer)
+}
+
+fn deserialize_scores<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Scores, D::Error> {
+    let (classes, values) = <(Option<usize>, Vec<f64>)>::deserialize(deserializer)?;
+    let Some(classes) = classes else { return Ok(Scores::Values(Array1::from_vec(values))) };
+    let shape = (values.len() / classes.max(1), classes);
+    Array2::from_shape_vec(shape, values).map(Scores::Probabilities).map_err(D::Error::custom)
+}

@@ -1,0 +1,316 @@
+//! The job that selects a training's winner, or the weights of its ensemble.
+//!
+//! The winner follows from the evaluation reports. For an ensemble, each work unit predicts the validation rows with
+//! one candidate, and the reduce step fits the weights.
+
+use dml_core::{
+    Dataset, JobSpec, Method, Params, Recipe, Split, Task, Work,
+    job::LearningProblem,
+    recipe::{Candidate, Stage},
+};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value as Json};
+
+use super::{
+    calibrate::ValidationSample,
+    ensemble_selection::{Footprint, Library},
+    finish::load_models,
+    race::contenders,
+    refit_gain::TrainingSample,
+};
+use crate::{
+    engine::{
+        Assessment, Inputs,
+        evaluation::{evaluate::Evaluator, out_of_fold::OutOfFold},
+        shape,
+        stage::unknown_stage,
+        trailer, winner,
+    },
+    ensemble::{combine, mean_importance},
+    error::WorkError,
+    learner::Scores,
+    metrics::{self, PermutationImportance, SelectionLoss},
+    preprocess::pipeline::Sections,
+    registry::Registry,
+};
+
+/// Maximum numbers of rows, and of rows times classes, on which the weights of an ensemble are fitted.
+pub(crate) const MAX_ROWS: usize = 30_000;
+pub(crate) const MAX_SCORES: usize = 1 << 19;
+
+/// The result of a selection job. For an ensemble, its JSON form also has the fields of [`Selection::assessment`].
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Selection {
+    /// The chosen models, by their index in the training, with weights that sum to 1.
+    pub weights: Vec<(u32, f64)>,
+    /// `true` if each final model is the mean of its fold models. Otherwise the chosen models are refitted on all rows.
+    #[serde(rename = "bagged")]
+    pub is_bagged: bool,
+}
+
+/// The fields of a selection's result that calibrate the ensemble.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct EnsembleCalibration {
+    #[serde(skip_serializing_if = "Sections::is_empty")]
+    sections: Sections,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    training_sample: Option<TrainingSample>,
+}
+
+impl Selection {
+    /// The JSON keys that an [`Assessment`] does not have.
+    pub const KEYS: [&str; 2] = ["weights", "bagged"];
+
+    /// Returns `true` for a JSON key that does not belong to the [`Assessment`].
+    pub(crate) fn is_own_key(key: &str) -> bool {
+        Self::KEYS.contains(&key) || key == "sections" || key == "training_sample"
+    }
+
+    /// Returns the calibration of the ensemble from the result of its selection job.
+    pub(crate) fn sections(bytes: &[u8]) -> Result<Sections, WorkError> {
+        Ok(serde_json::from_slice::<EnsembleCalibration>(bytes).map_err(corrupt)?.sections)
+    }
+
+    /// Returns the sample that adapts the intervals of a holdout to the refitted ensemble.
+    pub(super) fn training_sample(bytes: &[u8]) -> Result<Option<TrainingSample>, WorkError> {
+        Ok(serde_json::from_slice::<EnsembleCalibration>(bytes).map_err(corrupt)?.training_sample)
+    }
+
+    /// Parses the result of a selection job.
+    pub fn from_json(bytes: &[u8]) -> Result<Self, WorkError> {
+        serde_json::from_slice(bytes).map_err(corrupt)
+    }
+
+    /// Returns the evaluation of the ensemble from the result of its selection job. Each part of the validation rows
+    /// is predicted with weights that were fitted on the other parts.
+    pub fn assessment(bytes: &[u8]) -> Result<Assessment, WorkError> {
+        let mut fields: Map<String, Json> = serde_json::from_slice(bytes).map_err(corrupt)?;
+        fields.retain(|key, _| !Self::is_own_key(key));
+        serde_json::from_value(fields.into()).map_err(corrupt)
+    }
+
+    /// Returns the weight of the model with this index, or `None` if it was not chosen.
+    pub fn weight(&self, model: u32) -> Option<f64> {
+        self.weights.iter().find(|(index, _)| *index == model).map(|(_, weight)| *weight)
+    }
+
+    fn to_json(&self, assessment: Option<&Assessment>, calibration: EnsembleCalibration) -> Vec<u8> {
+        #[derive(Serialize)]
+        struct Both<'a> {
+            #[serde(flatten)]
+            selection: &'a Selection,
+            #[serde(flatten)]
+            assessment: Option<&'a Assessment>,
+            #[serde(flatten)]
+            calibration: EnsembleCalibration,
+        }
+        serde_json::to_vec(&Both { selection: self, assessment, calibration })
+            .expect("a selection is plain data")
+    }
+}
+
+/// The partial result for one candidate of an ensemble.
+#[derive(Serialize, Deserialize)]
+struct CandidatePredictions {
+    predictions: OutOfFold,
+    /// The size of all its validation models.
+    bytes: u64,
+    /// `true` if the validation models have the same classes, so that they can be averaged.
+    has_equal_classes: bool,
+}
+
+impl CandidatePredictions {
+    fn from_bytes(bytes: &[u8]) -> Result<Self, WorkError> {
+        let (mut partial, blocks) = trailer::parse::<Self, Vec<Vec<u8>>>(bytes).map_err(corrupt)?;
+        for (part, blocks) in partial.predictions.parts.iter_mut().zip(blocks.unwrap_or_default()) {
+            part.blocks = blocks;
+        }
+        Ok(partial)
+    }
+}
+
+/// Runs a [`Stage::Select`].
+pub(crate) struct Selector<'a> {
+    registry: &'a Registry,
+    dataset: &'a Dataset,
+    problem: &'a LearningProblem,
+    recipe: Recipe,
+    metric: &'a str,
+    splits: &'a [Split],
+    /// The candidates that may be selected. In a race, the units beyond them have no work.
+    candidates: Vec<Candidate>,
+    inputs: &'a dyn Inputs,
+}
+
+impl<'a> Selector<'a> {
+    pub(crate) fn new(
+        registry: &'a Registry,
+        job: &'a JobSpec,
+        stage: &'a Stage,
+        recipe: Recipe,
+        dataset: &'a Dataset,
+        inputs: &'a dyn Inputs,
+    ) -> Result<Self, WorkError> {
+        let (Work::Fit { problem, .. }, Stage::Select { metric, splits, candidates }) = (&job.work, stage)
+        else {
+            return Err(unknown_stage());
+        };
+        let metric = metric.as_deref().unwrap_or(metrics::primary(problem.task));
+        let candidates = contenders(candidates, inputs)?;
+        Ok(Self { registry, dataset, problem, recipe, metric, splits, candidates, inputs })
+    }
+
+    pub(crate) fn unit(&self, index: u32) -> Result<Vec<u8>, WorkError> {
+        let Some(candidate) = self.candidates.get(index as usize).filter(|_| self.recipe.has_ensemble())
+        else {
+            return Ok(Vec::new());
+        };
+        let models = load_models(&candidate.models, self.inputs)?;
+        let bytes = models.iter().map(|model| model.learner.len() as u64).sum();
+        let has_equal_classes = models.windows(2).all(|pair| pair[0].classes == pair[1].classes);
+        let models = models.into_iter().zip(self.splits.iter().copied()).collect();
+        let max_rows = MAX_ROWS.min(MAX_SCORES / shape(self.dataset, self.problem).classes.max(1));
+        let predictions =
+            Evaluator::from_models(self.registry, self.dataset, self.problem, models, self.inputs)
+                .out_of_fold(max_rows)?;
+        let blocks = Vec::from_iter(predictions.parts.iter().map(|part| part.blocks.clone()));
+        let partial = postcard::to_allocvec(&CandidatePredictions { predictions, bytes, has_equal_classes })
+            .map_err(corrupt)?;
+        Ok(trailer::append(partial, self.recipe.is_v3().then_some(blocks)))
+    }
+
+    pub(crate) fn reduce(&self, partials: &[&[u8]]) -> Result<Vec<u8>, WorkError> {
+        let read_report = |candidate: &Candidate| Assessment::from_json(&self.inputs.blob(candidate.report)?);
+        let reports = self.candidates.iter().map(read_report).collect::<Result<Vec<_>, _>>()?;
+        let best =
+            winner(self.metric, &Vec::from_iter(&reports)).ok_or_else(|| corrupt("it has no candidates"))?;
+        if !self.recipe.has_ensemble() {
+            return Ok(Selection { weights: vec![(self.candidates[best].index, 1.0)], is_bagged: false }
+                .to_json(None, EnsembleCalibration::default()));
+        }
+
+        let partials =
+            partials.iter().take(self.candidates.len()).map(|bytes| CandidatePredictions::from_bytes(bytes));
+        let partials = partials.collect::<Result<Vec<CandidatePredictions>, _>>()?;
+        // The models of an expanding window lack the latest rows, so they are refitted instead.
+        let is_bagged = self.splits.len() > 1
+            && self.recipe.race.is_none()
+            && self.recipe.time.is_none()
+            && partials.iter().all(|partial| partial.has_equal_classes);
+        // They hold the objective, which defines metrics such as the pinball loss.
+        let first_model = self.candidates[best].models.get(..1).unwrap_or_default();
+        let params =
+            load_models(first_model, self.inputs)?.pop().map(|model| model.params).unwrap_or_default();
+        let (weights, mut predictions) = self.fit_weights(&partials, is_bagged, &params)?;
+        let calibration = self.calibrate(&weights, &mut predictions)?;
+
+        let mut assessment = predictions.assess(self.problem.task, &params);
+        assessment.baseline = reports[best].baseline.clone();
+        if self.recipe.is_v3() {
+            let members = reports.iter().zip(&weights);
+            let members = members
+                .filter_map(|(report, weight)| Some((report.evaluation.permutation.as_ref()?, *weight)));
+            assessment.evaluation.permutation = PermutationImportance::mean(&Vec::from_iter(members));
+        }
+        assessment.evaluation.importance = mean_importance(
+            reports.into_iter().map(|report| report.evaluation.importance).zip(weights.clone()),
+        );
+        let weights = self.candidates.iter().map(|candidate| candidate.index).zip(weights);
+        let weights = weights.filter(|(_, weight)| *weight > 0.0).collect();
+        Ok(Selection { weights, is_bagged }.to_json(Some(&assessment), calibration))
+    }
+
+    /// Calibrates the ensemble that has these weights, and updates its validation predictions to match.
+    fn calibrate(
+        &self,
+        weights: &[f64],
+        predictions: &mut OutOfFold,
+    ) -> Result<EnsembleCalibration, WorkError> {
+        let mut calibration = EnsembleCalibration::default();
+        if !self.recipe.is_v3() {
+            return Ok(calibration);
+        }
+        if self.problem.task == Task::Classification {
+            calibration.sections.temperature = predictions.calibrate_probabilities();
+            return Ok(calibration);
+        }
+        let mut sample =
+            ValidationSample::new(self.registry, self.dataset, self.problem, self.splits, self.inputs);
+        for (candidate, weight) in self.candidates.iter().zip(weights).filter(|(_, weight)| **weight > 0.0) {
+            sample.add(load_models(&candidate.models, self.inputs)?, *weight)?;
+        }
+        calibration.sections.intervals = sample.intervals(&self.recipe);
+        calibration.training_sample = sample.into_holdout_sample();
+        Ok(calibration)
+    }
+
+    /// Returns the weights that are best on all rows, and the predictions of each part with the weights that are best
+    /// on the other parts.
+    fn fit_weights(
+        &self,
+        partials: &[CandidatePredictions],
+        is_bagged: bool,
+        params: &Params,
+    ) -> Result<(Vec<f64>, OutOfFold), WorkError> {
+        let mismatch = || corrupt("its candidates have predicted different rows");
+        let mut combined = partials.first().ok_or_else(mismatch)?.predictions.clone();
+        let sizes =
+            |predictions: &OutOfFold| Vec::from_iter(predictions.parts.iter().map(|part| part.truth.len()));
+        if partials.iter().any(|partial| sizes(&partial.predictions) != sizes(&combined)) {
+            return Err(mismatch());
+        }
+        // The part, target and weight of each row.
+        let mut rows = Vec::new();
+        for (index, part) in combined.parts.iter().enumerate() {
+            let weight = |row: usize| part.weights.as_ref().map_or(1.0, |weights| weights[row]);
+            rows.extend(part.truth.iter().enumerate().map(|(row, truth)| (index, *truth, weight(row))));
+        }
+        SelectionLoss::balance(
+            self.metric,
+            params,
+            rows.iter_mut().map(|(_, truth, weight)| (*truth, weight)),
+        );
+        let loss = SelectionLoss::new(self.problem.task, self.metric, params);
+        let folds = self.splits.len();
+        let footprint = |partial: &CandidatePredictions| match is_bagged {
+            true => Footprint { models: folds, bytes: partial.bytes },
+            false => Footprint { models: 1, bytes: partial.bytes / folds.max(1) as u64 },
+        };
+        let library = Library {
+            predictions: partials.iter().map(|partial| decisive_scores(&partial.predictions)).collect(),
+            footprints: partials.iter().map(footprint).collect(),
+            loss: |row: usize, prediction: f64| {
+                let (_, truth, weight) = rows[row];
+                weight * loss.of(prediction, truth)
+            },
+        };
+
+        for (index, part) in combined.parts.iter_mut().enumerate() {
+            self.inputs.check_interrupt()?;
+            let others = Vec::from_iter((0..rows.len()).filter(|row| rows[*row].0 != index));
+            let scores = partials.iter().map(|partial| &partial.predictions.parts[index].scores);
+            // A candidate without weight may predict NaN.
+            let (weights, members): (Vec<f64>, Vec<&Scores>) =
+                library.select(&others).into_iter().zip(scores).filter(|(weight, _)| *weight > 0.0).unzip();
+            part.scores = combine(Method::Stacking, &weights, &members).ok_or_else(mismatch)?;
+        }
+        Ok((library.select(&Vec::from_iter(0..rows.len())), combined))
+    }
+}
+
+/// Returns each row's predicted value, or the probability of its true class.
+pub(super) fn decisive_scores(predictions: &OutOfFold) -> Vec<f64> {
+    let of_parts = predictions.parts.iter().flat_map(|part| {
+        part.truth.iter().enumerate().map(|(row, truth)| match &part.scores {
+            Scores::Values(values) => values.get(row).copied().unwrap_or(f64::NAN),
+            Scores::Probabilities(p) => p.get((row, *truth as usize)).copied().unwrap_or(0.0),
+        })
+    });
+    of_parts.collect()
+}
+
+fn corrupt(why: impl ToString) -> WorkError {
+    WorkError::Corrupt { what: "a selection", why: why.to_string() }
+}

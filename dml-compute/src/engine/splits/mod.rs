@@ -1,0 +1,7 @@
+//! The division of a table into training and test rows.
+
+pub(crate) mod copies;
+pub(crate) mod row_split;
+pub(crate) mod row_survey;
+pub(crate) mod stratify;
+pub(crate) mod time_split;

@@ -1,0 +1,165 @@
+//! Validation on later rows: a holdout is the latest fraction of the rows, and cross-validation uses an expanding
+//! window (Tashman 2000, "Out-of-sample tests of forecasting accuracy").
+//!
+//! The boundaries are quantiles of the time column, so rows with the same time stay on one side.
+
+use dml_core::{Params, Split, recipe::RESERVED_FRACTION, rng};
+use serde::{Deserialize, Serialize};
+
+use super::row_split::Side;
+
+/// Maximum number of times from which quantiles are estimated. They are exact for a table with fewer rows.
+pub(crate) const SAMPLE_ROWS: usize = 1 << 14;
+
+/// Maximum number of quantiles of the training times that a fit receives.
+const QUANTILES: usize = 1000;
+
+/// The period of the test rows. The training rows are those before it.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(crate) struct TimeWindow {
+    from: f64,
+    /// The exclusive end, or `None` if the period includes the latest rows.
+    until: Option<f64>,
+}
+
+impl TimeWindow {
+    /// Returns the window that [`Self::store`] added to `params`.
+    pub(crate) fn from_params(params: &Params) -> Option<Self> {
+        params.test_period().map(|(from, until)| Self { from, until })
+    }
+
+    /// Adds the window to the hyperparameters of a fit, so that its model records which rows it can be evaluated on.
+    pub(crate) fn store(&self, params: &mut Params) {
+        params.add_test_period(self.from, self.until);
+    }
+
+    /// Returns how far into the period a time lies, from 0 to 1. `latest` ends an open period.
+    pub(crate) fn position(&self, time: f64, latest: f64) -> f64 {
+        let length = self.until.unwrap_or(latest) - self.from;
+        if length > 0.0 { (time - self.from) / length } else { 0.0 }
+    }
+
+    /// Returns the use of a row. One without a time might be from the test period or later, so it is unused.
+    pub(crate) fn side(&self, time: Option<f64>) -> Side {
+        match time {
+            Some(time) if time < self.from => Side::Training,
+            Some(time) if self.until.is_none_or(|until| time < until) => Side::Test,
+            Some(_) | None => Side::Unused,
+        }
+    }
+}
+
+/// A mergeable sample of the time column: the rows whose index has the smallest hash.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct TimeSample(Vec<(u64, f64)>);
+
+impl TimeSample {
+    /// Samples rows, each given as its index in the dataset and its time.
+    pub(crate) fn new(seed: u64, rows: impl Iterator<Item = (u64, f64)>) -> Self {
+        let mut sample = Self::default();
+        sample.merge(Self(rows.map(|(row, time)| (rng::draw(seed, row), time)).collect()));
+        sample
+    }
+
+    pub(crate) fn merge(&mut self, other: Self) {
+        self.0.extend(other.0);
+        self.0.sort_unstable_by(|a, b| a.0.cmp(&b.0).then(a.1.total_cmp(&b.1)));
+        self.0.truncate(SAMPLE_ROWS);
+    }
+
+    /// Returns evenly spaced quantiles of the times before `window`.
+    pub(crate) fn training_quantiles(&self, window: Option<TimeWindow>) -> Vec<f64> {
+        let mut times: Vec<f64> = self.0.iter().map(|(_, time)| *time).collect();
+        times.retain(|time| window.is_none_or(|window| *time < window.from));
+        times.sort_by(f64::total_cmp);
+        let count = times.len().min(QUANTILES);
+        (0..count).map(|at| times[at * times.len() / count]).collect()
+    }
+
+    /// Returns the test period of a split, or `None` if it has none or the sample is empty. A nested split divides the
+    /// rows before the reserved ones.
+    pub(crate) fn window(&self, split: Split, is_nested: bool) -> Option<TimeWindow> {
+        let mut times: Vec<f64> = self.0.iter().map(|(_, time)| *time).collect();
+        times.sort_by(f64::total_cmp);
+        let mut end = None;
+        if is_nested {
+            let reserved_from = boundary(&times, 1.0 - RESERVED_FRACTION)?;
+            times.retain(|time| *time < reserved_from);
+            end = Some(reserved_from);
+        }
+        match split {
+            Split::All => None,
+            Split::Holdout { fraction, .. } => {
+                Some(TimeWindow { from: boundary(&times, 1.0 - fraction)?, until: end })
+            }
+            Split::Fold { folds, fold, .. } => {
+                // The first of the `folds + 1` periods is only trained on.
+                let start = |fold: u32| boundary(&times, f64::from(fold + 1) / f64::from(folds + 1));
+                Some(TimeWindow {
+                    from: start(fold)?,
+                    until: if fold + 1 < folds { start(fold + 1) } else { end },
+                })
+            }
+        }
+    }
+}
+
+/// Returns the start of the latest `fraction` of the sorted `times`, or `None` if ties would leave less than half of the
+/// intended rows before it.
+pub(crate) fn latest_from(times: &[f64], fraction: f64) -> Option<f64> {
+    let from = boundary(times, 1.0 - fraction)?;
+    let earlier = times.partition_point(|time| *time < from);
+    (2.0 * earlier as f64 > (1.0 - fraction) * times.len() as f64).then_some(from)
+}
+
+/// Returns the time before which about `share` of the sorted `times` lie. At least one does, unless all are equal.
+fn boundary(times: &[f64], share: f64) -> Option<f64> {
+    let earliest = times.first()?;
+    let at = (share * times.len() as f64).round() as usize;
+    let after_earliest = times.partition_point(|time| time <= earliest);
+    Some(times[at.max(after_earliest).min(times.len() - 1)])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sample(times: impl IntoIterator<Item = u32>) -> TimeSample {
+        TimeSample::new(7, (0..).zip(times.into_iter().map(f64::from)))
+    }
+
+    fn window(from: f64, until: Option<f64>) -> Option<TimeWindow> {
+        Some(TimeWindow { from, until })
+    }
+
+    const HOLDOUT: Split = Split::Holdout { seed: 0, fraction: 0.25 };
+
+    #[test]
+    fn a_holdout_is_the_latest_rows_and_folds_expand() {
+        let times = sample((0..100).rev());
+        assert_eq!(times.window(HOLDOUT, false), window(75.0, None));
+        assert_eq!(times.window(Split::All, false), None);
+        let folds = [0, 1, 2].map(|fold| times.window(Split::Fold { seed: 0, folds: 3, fold }, false));
+        assert_eq!(folds, [window(25.0, Some(50.0)), window(50.0, Some(75.0)), window(75.0, None)]);
+    }
+
+    #[test]
+    fn a_nested_split_ends_before_the_reserved_rows() {
+        let nested = sample(0..100).window(HOLDOUT, true).unwrap();
+        let sides = [Some(59.0), Some(60.0), Some(79.0), Some(80.0), None].map(|time| nested.side(time));
+        assert_eq!(sides, [Side::Training, Side::Test, Side::Test, Side::Unused, Side::Unused]);
+    }
+
+    #[test]
+    fn ties_leave_training_rows() {
+        assert_eq!(sample([1; 90].into_iter().chain([2; 10])).window(HOLDOUT, false), window(2.0, None));
+    }
+
+    #[test]
+    fn the_sample_does_not_depend_on_how_rows_are_divided() {
+        let part = |rows: std::ops::Range<u64>| TimeSample::new(7, rows.map(|row| (row, row as f64)));
+        let mut merged = part(30_000..50_000);
+        merged.merge(part(0..30_000));
+        assert_eq!(merged, part(0..50_000));
+    }
+}

@@ -1,0 +1,124 @@
+//! The optional sections of a model file: fitted steps that run before or after the learner.
+//!
+//! A section is stored under its name, so adding one leaves the bytes of other models unchanged. Any section may
+//! affect predictions, so a reader rejects one that it does not know.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use crate::preprocess::{
+    calibration::{Intervals, Temperature},
+    features::generated::Generated,
+};
+
+/// The postcard encoding of each section, by name.
+pub(super) type Entries = BTreeMap<String, Vec<u8>>;
+
+/// The sections of one model. An ensemble and each of its members have their own.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Sections {
+    /// The columns that follow those of all features.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) generated: Option<Vec<Generated>>,
+    /// Set if `learner` is the file of another library.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) imported: Option<ImportSection>,
+    /// The positions of an imported model's features that are rounded to single precision, in ascending order.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) float32_features: Option<Vec<usize>>,
+    /// The prediction intervals of a regression model.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) intervals: Option<Intervals>,
+    /// The calibration of an ensemble's probabilities.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) temperature: Option<Temperature>,
+    /// See [`Model::decision_weights`](crate::Model::decision_weights).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) decision_weights: Option<Vec<f64>>,
+}
+
+impl Sections {
+    pub(crate) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    pub(super) fn has_valid_calibration(&self) -> bool {
+        self.intervals.as_ref().is_none_or(Intervals::is_valid)
+            && self.temperature.is_none_or(Temperature::is_valid)
+            && self.decision_weights.iter().flatten().all(|weight| weight.is_finite() && *weight > 0.0)
+    }
+
+    pub(super) fn to_entries(&self) -> Entries {
+        let mut entries = Entries::new();
+        put(&mut entries, "generated", self.generated.as_ref());
+        put(&mut entries, "imported", self.imported.as_ref());
+        put(&mut entries, "float32_features", self.float32_features.as_ref());
+        put(&mut entries, "intervals", self.intervals.as_ref());
+        put(&mut entries, "temperature", self.temperature.as_ref());
+        put(&mut entries, "decision_weights", self.decision_weights.as_ref());
+        entries
+    }
+
+    pub(super) fn from_entries(mut entries: Entries) -> Result<Self, String> {
+        let sections = Self {
+            generated: take(&mut entries, "generated")?,
+            imported: take(&mut entries, "imported")?,
+            float32_features: take(&mut entries, "float32_features")?,
+            intervals: take(&mut entries, "intervals")?,
+            temperature: take(&mut entries, "temperature")?,
+            decision_weights: take(&mut entries, "decision_weights")?,
+        };
+        match entries.keys().next() {
+            Some(name) => Err(format!("the section '{name}' is unknown: upgrade this program")),
+            None => Ok(sections),
+        }
+    }
+}
+
+fn put<T: Serialize>(entries: &mut Entries, name: &str, section: Option<&T>) {
+    if let Some(section) = section {
+        entries.insert(name.into(), postcard::to_allocvec(section).expect("a section is plain data"));
+    }
+}
+
+fn take<T: DeserializeOwned>(entries: &mut Entries, name: &str) -> Result<Option<T>, String> {
+    let Some(bytes) = entries.remove(name) else { return Ok(None) };
+    match postcard::take_from_bytes(&bytes) {
+        Ok((section, [])) => Ok(Some(section)),
+        Ok(_) | Err(_) => Err(format!("the section '{name}' is invalid")),
+    }
+}
+
+/// The section that marks a model as imported.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct ImportSection {
+    /// The number that also means a missing value. It is compared in single precision, as in XGBoost.
+    pub(crate) missing: Option<f64>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unknown_and_malformed_sections_are_rejected() {
+        let read = |name: &str, bytes: &[u8]| Sections::from_entries([(name.into(), bytes.to_vec())].into());
+        assert_eq!(read("generated", &[0]).unwrap().generated, Some(Vec::new()));
+        assert!(read("generated", &[0, 0]).unwrap_err().contains("invalid"));
+        assert_eq!(read("float32_features", &[2, 0, 3]).unwrap().float32_features, Some(vec![0, 3]));
+        assert!(read("later", &[0]).unwrap_err().contains("'later' is unknown"));
+    }
+
+    #[test]
+    fn the_section_with_decision_weights_is_golden() {
+        let bytes = b"\x02\0\0\0\0\0\0\xf0\x3f\0\0\0\0\0\0\x04\x40".to_vec();
+        let entries = Entries::from([("decision_weights".into(), bytes)]);
+        let mut sections = Sections::from_entries(entries.clone()).unwrap();
+        assert_eq!(sections.decision_weights, Some(vec![1.0, 2.5]));
+        assert_eq!(sections.to_entries(), entries);
+        sections.decision_weights = Some(vec![1.0, -2.5]);
+        assert!(!sections.has_valid_calibration());
+    }
+}

@@ -1,0 +1,122 @@
+//! Conversion of a column's fields to values, once its type and conventions are decided.
+
+use std::sync::Arc;
+
+use dml_core::ColumnType;
+
+use crate::values::{
+    column::{Cell, ColumnBuilder, ConversionError},
+    value::{
+        self,
+        date::{DateFormat, DateOrder, parse_with_pattern},
+        number::{DecimalMark, FormattedNumber, to_half_width},
+    },
+};
+
+/// The type of a column and the way its values are written.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ColumnFormat {
+    pub(crate) r#type: ColumnType,
+    pub(crate) decimal: DecimalMark,
+    pub(crate) dates: DateFormat,
+    /// Built-in missing-value markers that are ordinary strings in this text column.
+    pub(super) literal_markers: Vec<&'static str>,
+    /// Further missing-value markers, chosen by the user.
+    pub(super) custom_markers: Arc<[String]>,
+}
+
+impl ColumnFormat {
+    /// Returns the format of a column with decimal points and the built-in missing-value markers.
+    pub(crate) fn new(r#type: ColumnType) -> Self {
+        Self {
+            r#type,
+            decimal: DecimalMark::Point,
+            dates: DateFormat::Order(DateOrder::default()),
+            literal_markers: Vec::new(),
+            custom_markers: Arc::default(),
+        }
+    }
+
+    /// Returns the type of the plain numbers that the vectorized parser may read in this column, if any.
+    pub(crate) fn plain_numbers(&self) -> Option<ColumnType> {
+        let has_numeric_marker =
+            self.custom_markers.iter().any(|marker| value::parse_float(marker).is_some());
+        (self.r#type.is_numeric() && self.decimal == DecimalMark::Point && !has_numeric_marker)
+            .then_some(self.r#type)
+    }
+
+    /// Returns true if no option changes the meaning of the fields that [`ColumnBuilder::push_canonical`] accepts.
+    pub(super) fn allows_canonical(&self) -> bool {
+        self.custom_markers.is_empty()
+            && (self.r#type != ColumnType::Float || self.decimal == DecimalMark::Point)
+            && !matches!(self.dates, DateFormat::Pattern(_))
+    }
+
+    /// Parses a field and appends its value.
+    #[inline]
+    pub(crate) fn push(
+        &self,
+        builder: &mut ColumnBuilder,
+        field: &str,
+        quoted: bool,
+    ) -> Result<(), ConversionError> {
+        let text = value::trim(field);
+        if self.custom_markers.iter().any(|marker| marker == text) {
+            builder.push_missing();
+            return Ok(());
+        }
+        let converted = match self.r#type {
+            ColumnType::Text if self.literal_markers.contains(&text) && !quoted => {
+                return builder.push_field(text, true);
+            }
+            ColumnType::Text => return builder.push_field(field, quoted),
+            ColumnType::Integer | ColumnType::Float => self.push_number(builder, text),
+            ColumnType::Boolean => builder.push_field(text, false).or_else(|error| {
+                let value = parse_yes_or_no(text).ok_or(error)?;
+                builder.push(Cell::Boolean(value))
+            }),
+            ColumnType::Date | ColumnType::DateTime => self.push_date(builder, text),
+        };
+        converted.or_else(|error| {
+            let is_missing = error == ConversionError::NotFinite
+                || value::is_placeholder(text)
+                || value::classify(text) == value::ValueType::Infinite;
+            is_missing.then(|| builder.push_missing()).ok_or(error)
+        })
+    }
+
+    #[inline]
+    fn push_number(&self, builder: &mut ColumnBuilder, text: &str) -> Result<(), ConversionError> {
+        let plain = match self.decimal {
+            DecimalMark::Comma if text.contains('.') => Err(ConversionError::WrongType),
+            DecimalMark::Comma | DecimalMark::Point => builder.push_field(text, false),
+        };
+        plain.or_else(|error| {
+            let text = to_half_width(text);
+            let rewritten = FormattedNumber::split(&text).and_then(|number| number.to_plain(self.decimal));
+            builder.push_field(&rewritten.ok_or(error)?, false)
+        })
+    }
+
+    fn push_date(&self, builder: &mut ColumnBuilder, text: &str) -> Result<(), ConversionError> {
+        if let DateFormat::Pattern(_) = self.dates
+            && let Some(ms) = self.dates.parse(text)
+        {
+            return builder.push(Cell::DateTime(ms));
+        }
+        builder.push_field(text, false).or_else(|error| {
+            // Inference never takes eight digits for a date, but the user may have chosen the type.
+            let compact = || parse_with_pattern(text, "%Y%m%d").filter(|_| text.len() == 8).map(|(ms, _)| ms);
+            builder.push(Cell::DateTime(self.dates.parse(text).or_else(compact).ok_or(error)?))
+        })
+    }
+}
+
+/// Parses the spellings that are booleans only in a column that is known to be boolean.
+fn parse_yes_or_no(text: &str) -> Option<bool> {
+    match text.to_ascii_lowercase().as_str() {
+        "yes" | "y" | "t" => Some(true),
+        "no" | "n" | "f" => Some(false),
+        _ => None,
+    }
+}

@@ -1,0 +1,420 @@
+//! The first pass over a CSV file: infers each column's type from all rows, and records the block boundaries.
+//!
+//! The types of the first rows usually hold for the whole file, so this pass also builds chunks
+//! speculatively.
+
+mod by_record;
+mod evidence;
+mod formats;
+mod partial_dates;
+mod resolve;
+mod rules;
+
+use std::{io::Write, ops::Range};
+
+use arrow_array::{ArrayRef, RecordBatch};
+use dml_core::ColumnType;
+use rayon::prelude::*;
+
+pub(crate) use self::{
+    by_record::RecordInference,
+    evidence::Occurrences,
+    partial_dates::PartialDateEvidence,
+    resolve::{PlannedColumn, format_of_strings, stray_note, types},
+    rules::{ColumnRule, InferenceRules, Presence, TextSource, TypeRule},
+};
+use self::{
+    evidence::{ColumnEvidence, StringEvidence},
+    resolve::plan,
+};
+use super::{
+    block::{BlockExtent, CsvBlock, FastPaths},
+    boundaries,
+    chunks::{Chunker, RowSegment},
+    format::ColumnFormat,
+    number::NumberParser,
+    padding::ZeroPadding,
+    records::RecordReader,
+};
+use crate::{
+    Limits, TimeSpellings, error::TableError, formats::ValueFormat, notes::Note, values::value::date::Zone,
+};
+
+/// Number of bytes to parse in one parallel batch of blocks.
+pub(crate) const BATCH_BYTES: usize = 16 * boundaries::BLOCK_BYTES;
+
+/// Maximum number of rows at the end of a table that can be left out afterwards.
+pub(crate) const MAX_SUMMARY_ROWS: usize = 8;
+
+/// One column of a block, from which evidence is collected.
+struct BlockColumn<'a> {
+    block: &'a CsvBlock<'a>,
+    index: usize,
+    rules: &'a InferenceRules,
+}
+
+impl BlockColumn<'_> {
+    /// Observes the column, and returns it parsed with `format` if all values convert.
+    fn observe_and_parse(
+        &self,
+        evidence: &mut ColumnEvidence,
+        format: &ColumnFormat,
+        parser: &mut NumberParser,
+    ) -> Option<ArrayRef> {
+        let plain = match (format.plain_numbers(), evidence.redundant_numbers(self.rules)) {
+            (Some(ColumnType::Float), redundant) => redundant,
+            (integers, redundant) => redundant.and(integers),
+        };
+        let keep_classifying = self.rules.columns[self.index].requires_parsing();
+        let canonical = format.allows_canonical()
+            && evidence.has_seen_canonical(format.r#type, self.rules, keep_classifying);
+        let fast = FastPaths { numbers: plain, canonical };
+        let mut updated = evidence.clone();
+        let mut spellings = StringEvidence::default();
+        let mut padding = ZeroPadding::default();
+        let mut zone = evidence.dates.zone;
+        let on_canonical = |text: &str, quoted| {
+            spellings.observe_present(text, quoted);
+            if format.r#type == ColumnType::Float {
+                padding.observe(text);
+            }
+            if format.r#type == ColumnType::DateTime && zone != Zone::Local {
+                zone = zone.max(Zone::of(text));
+            }
+        };
+        let observe = |text: &str, quoted| updated.observe(text, quoted, self.rules, keep_classifying);
+        let Ok(array) = self.block.column(self.index, format, fast, parser, on_canonical, observe) else {
+            self.observe(evidence, parser);
+            return None;
+        };
+        updated.strings.merge(spellings);
+        updated.dates.zone = updated.dates.zone.max(zone);
+        updated.numbers.padding.merge(padding);
+        *evidence = updated;
+        self.observe_plain_numbers(evidence, plain, 0..self.block.rows.len());
+        Some(array)
+    }
+
+    /// Observes the column without building an array.
+    fn observe(&self, evidence: &mut ColumnEvidence, parser: &mut NumberParser) {
+        let keep_classifying = self.rules.columns[self.index].requires_parsing();
+        for rows in self.block.batches() {
+            let plain = evidence.redundant_numbers(self.rules);
+            let numbers = self.block.numbers(rows.clone(), self.index, plain, parser);
+            for (row, _) in rows.clone().zip(numbers).filter(|(_, number)| number.is_nan()) {
+                let (text, quoted) = self.block.value(row, self.index);
+                evidence.observe(text, quoted, self.rules, keep_classifying);
+            }
+            self.observe_plain_numbers(evidence, plain, rows);
+        }
+    }
+
+    fn observe_plain_numbers(
+        &self,
+        evidence: &mut ColumnEvidence,
+        plain: Option<ColumnType>,
+        rows: Range<usize>,
+    ) {
+        if plain == Some(ColumnType::Float) {
+            evidence.observe_decimal_points(rows.map(|row| self.block.value(row, self.index).0));
+        }
+    }
+}
+
+/// Incremental type inference over a CSV stream. It records the column types and block extents, and writes
+/// everything after the header to a spool.
+#[derive(Debug)]
+pub(crate) struct TypeInference {
+    header_reader: RecordReader,
+    /// Unparsed input, which starts at a record boundary.
+    pending: Vec<u8>,
+    /// The length of `pending` that triggers the next parse.
+    parse_threshold: usize,
+    rules: InferenceRules,
+    evidence: Vec<ColumnEvidence>,
+    blocks: Vec<BlockExtent>,
+    total: BlockExtent,
+    /// The offsets in the spool at which the last rows end, starting with the very last.
+    last_row_ends: [u64; MAX_SUMMARY_ROWS + 1],
+    speculation: SpeculativeChunks,
+}
+
+/// Chunks built on the assumption that the types of the first rows hold for the whole table.
+#[derive(Debug)]
+enum SpeculativeChunks {
+    /// No rows have been parsed yet.
+    NotStarted,
+    Active(Vec<PlannedColumn>, Box<Chunker>),
+    /// A type or a format changed.
+    Abandoned,
+}
+
+/// The part of the spool that a speculative chunk was parsed from.
+pub(crate) struct ChunkOrigin {
+    pub(crate) text: Range<u64>,
+    /// The index of each column's field.
+    pub(crate) fields: Vec<usize>,
+}
+
+/// The result of scanning one block.
+struct BlockScan {
+    extent: BlockExtent,
+    evidence: Vec<ColumnEvidence>,
+    /// The parsed rows, if they fit the speculative chunks.
+    segment: Option<RowSegment>,
+    /// The offsets in the block at which its last rows end.
+    last_row_ends: Vec<u64>,
+}
+
+/// The result of the first pass.
+#[derive(Debug)]
+pub(crate) struct InferredTable {
+    /// The reader at the end of the header.
+    pub(crate) header_reader: RecordReader,
+    pub(crate) plan: Vec<PlannedColumn>,
+    pub(crate) notes: Vec<Note>,
+    /// The formats of the columns that are not canonical.
+    pub(crate) formats: Vec<(String, ValueFormat)>,
+    pub(crate) time_spellings: TimeSpellings,
+    /// The blocks in the spool, in order.
+    pub(crate) blocks: Vec<BlockExtent>,
+    pub(crate) total: BlockExtent,
+    /// At index `n`, the length of the spool without its last `n` rows.
+    pub(crate) last_row_ends: [u64; MAX_SUMMARY_ROWS + 1],
+    /// The fields that were read as floats, but may have several spellings of one number.
+    pub(crate) irregular_floats: Vec<usize>,
+    /// The chunker, if the speculative chunks are valid.
+    pub(crate) chunks: Option<Chunker>,
+}
+
+impl TypeInference {
+    /// Starts inference. The caller must drain the chunks with [`Self::chunk`]. The input starts with the header,
+    /// unless `header_reader` is already past it.
+    pub(crate) fn new(header_reader: RecordReader, rules: InferenceRules) -> Self {
+        let parse_threshold = BATCH_BYTES.min(header_reader.limits().max_record_bytes + 1);
+        Self {
+            header_reader,
+            pending: Vec::new(),
+            parse_threshold,
+            rules,
+            evidence: Vec::new(),
+            blocks: Vec::new(),
+            total: BlockExtent::default(),
+            last_row_ends: [0; MAX_SUMMARY_ROWS + 1],
+            speculation: SpeculativeChunks::NotStarted,
+        }
+    }
+
+    /// Returns the next speculative chunk, if one is complete.
+    pub(crate) fn chunk(&mut self) -> Option<RecordBatch> {
+        self.chunk_with_origin().map(|(chunk, _)| chunk)
+    }
+
+    pub(crate) fn chunk_with_origin(&mut self) -> Option<(RecordBatch, ChunkOrigin)> {
+        let SpeculativeChunks::Active(plan, chunks) = &mut self.speculation else { return None };
+        let header_bytes = self.header_reader.consumed();
+        let start = chunks.offset().saturating_sub(header_bytes);
+        let chunk = chunks.next_chunk()?;
+        let fields = plan.iter().map(|column| column.source).collect();
+        Some((chunk, ChunkOrigin { text: start..chunks.offset() - header_bytes, fields }))
+    }
+
+    /// Feeds the next bytes of the file.
+    pub(crate) fn push(
+        &mut self,
+        mut bytes: &[u8],
+        spool: &mut (impl Write + Send),
+    ) -> Result<(), TableError> {
+        self.header_reader.advance_header(&mut bytes)?;
+        while !bytes.is_empty() {
+            let (now, later) = bytes.split_at(bytes.len().min(self.parse_threshold - self.pending.len()));
+            self.pending.extend_from_slice(now);
+            bytes = later;
+            if self.pending.len() == self.parse_threshold {
+                self.parse_pending(spool)?;
+                self.check_open_record()?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends the input and returns the final types.
+    pub(crate) fn finish(mut self, spool: &mut (impl Write + Send)) -> Result<InferredTable, TableError> {
+        self.header_reader.finish()?;
+        if self.pending.last().is_some_and(|last| *last != b'\n') {
+            self.pending.push(b'\n');
+            self.parse_pending(spool)?;
+            self.pending.pop();
+        }
+        self.parse_pending(spool)?;
+        // Any input that is still pending is an unterminated record. Parse it to report the error.
+        let mut last = self.header_reader.resume_at(self.total.rows, self.total.lines);
+        last.advance(&mut self.pending.as_slice())?;
+        last.finish()?;
+
+        let names = self.header_reader.names();
+        if names.is_empty() {
+            return Err(TableError::EmptyFile);
+        }
+        if self.total.rows == 0 {
+            return Err(TableError::HeaderOnly { columns: names.len() });
+        }
+        let (plan, notes) = self.plan()?;
+        let formats =
+            formats::found_formats(&plan, &self.evidence, &self.rules, self.header_reader.delimiter());
+        let time_spellings = formats::found_spellings(&plan, &self.evidence, &self.rules);
+        let floats = plan.iter().filter(|column| column.format.r#type == ColumnType::Float);
+        let irregular_floats =
+            floats.map(|column| column.source).filter(|field| self.is_irregular(*field)).collect();
+        let chunks = match self.speculation {
+            SpeculativeChunks::Active(_, chunks) => Some(*chunks),
+            SpeculativeChunks::NotStarted | SpeculativeChunks::Abandoned => None,
+        };
+        let Self { header_reader, blocks, total, last_row_ends, .. } = self;
+        Ok(InferredTable {
+            header_reader,
+            plan,
+            notes,
+            formats,
+            time_spellings,
+            blocks,
+            total,
+            last_row_ends,
+            irregular_floats,
+            chunks,
+        })
+    }
+
+    /// Returns true if a field of floats may have several spellings of one number.
+    fn is_irregular(&self, field: usize) -> bool {
+        let ColumnEvidence { numbers, strings, .. } = &self.evidence[field];
+        let is_text = self.rules.source == TextSource::Csv || strings.quoted;
+        let is_inferred = self.rules.columns[field].r#type == TypeRule::Inferred;
+        is_text && is_inferred && numbers.plain_decimal && numbers.padding.is_irregular()
+    }
+
+    /// Parses all complete pending records. If several blocks have errors, returns that of the first.
+    fn parse_pending(&mut self, spool: &mut (impl Write + Send)) -> Result<(), TableError> {
+        let ranges = boundaries::split_blocks(&self.pending, self.header_reader.delimiter());
+        let Some(end) = ranges.last().map(|last| last.end) else { return Ok(()) };
+        let first = self.total;
+        let mut segments = Vec::new();
+        let width = self.header_reader.names().len();
+        self.evidence.resize_with(width, ColumnEvidence::default);
+        self.rules.columns.resize_with(width, ColumnRule::default);
+        let (written, read) =
+            rayon::join(|| spool.write_all(&self.pending[..end]), || self.read_blocks(first, &ranges));
+        for (range, read) in ranges.iter().zip(read) {
+            // The block's row offset is only known now, so parse a failed block again to get the right error
+            // location.
+            let BlockScan { extent, evidence, segment, last_row_ends } =
+                read.or_else(|_| self.read_block(first, self.total, range))?;
+            for end in last_row_ends {
+                self.last_row_ends.rotate_right(1);
+                self.last_row_ends[0] = self.total.bytes + end;
+            }
+            self.evidence.iter_mut().zip(evidence).for_each(|(all, block)| all.merge(block));
+            self.blocks.push(extent);
+            self.total.add(extent);
+            segments.push(segment);
+        }
+        let plan = self.plan().ok().map(|(plan, _)| plan);
+        // The first batch only established the initial types. Parse it again to build its arrays.
+        if let (SpeculativeChunks::NotStarted, Some(plan)) = (&self.speculation, &plan) {
+            self.speculation = SpeculativeChunks::Active(plan.clone(), Box::new(Chunker::new(types(plan))));
+            let reparsed = self.read_blocks(first, &ranges).into_iter();
+            segments = reparsed.map(|read| read.ok().and_then(|scan| scan.segment)).collect();
+        }
+        self.append_segments(plan.as_deref(), segments);
+        self.pending.drain(..end);
+        Ok(written?)
+    }
+
+    /// Appends the segments to the speculative chunks, or abandons speculation if the plan has changed.
+    fn append_segments(&mut self, plan: Option<&[PlannedColumn]>, segments: Vec<Option<RowSegment>>) {
+        if let SpeculativeChunks::Active(assumed, chunks) = &mut self.speculation
+            && plan == Some(assumed)
+            && let Some(segments) = segments.into_iter().collect::<Option<Vec<_>>>()
+        {
+            segments.into_iter().for_each(|segment| chunks.push(segment));
+        } else {
+            self.speculation = SpeculativeChunks::Abandoned;
+        }
+    }
+
+    /// Returns the columns and notes that follow from the rows so far.
+    fn plan(&self) -> Result<(Vec<PlannedColumn>, Vec<Note>), TableError> {
+        let header = &self.header_reader;
+        let (plan, notes) =
+            plan(header.names(), &self.evidence, &self.rules, (self.total.rows, header.delimiter()))?;
+        if plan.is_empty() { Err(TableError::EmptyFile) } else { Ok((plan, notes)) }
+    }
+
+    /// Parses pending blocks in parallel. `first` is the extent that precedes all of them.
+    fn read_blocks(&self, first: BlockExtent, ranges: &[Range<usize>]) -> Vec<Result<BlockScan, TableError>> {
+        ranges.par_iter().map(|range| self.read_block(first, BlockExtent::default(), range)).collect()
+    }
+
+    /// Parses one pending block. `before` is the extent between the header and the block, if known.
+    fn read_block(
+        &self,
+        first: BlockExtent,
+        before: BlockExtent,
+        range: &Range<usize>,
+    ) -> Result<BlockScan, TableError> {
+        let block = CsvBlock::split(&self.header_reader, before, &self.pending[range.clone()])?;
+        let mut evidence: Vec<_> = self.evidence.iter().map(ColumnEvidence::continued).collect();
+        let mut parser = NumberParser::new();
+        let plan = match &self.speculation {
+            SpeculativeChunks::Active(plan, _) => plan.as_slice(),
+            SpeculativeChunks::NotStarted | SpeculativeChunks::Abandoned => &[],
+        };
+        let mut planned = plan.iter().peekable();
+        let mut arrays = Vec::with_capacity(plan.len());
+        for (index, (evidence, rule)) in evidence.iter_mut().zip(&self.rules.columns).enumerate() {
+            let column = BlockColumn { block: &block, index, rules: &self.rules };
+            match planned.next_if(|planned| planned.source == index) {
+                Some(planned) => {
+                    arrays.extend(column.observe_and_parse(evidence, &planned.format, &mut parser))
+                }
+                None if rule.presence == Presence::Skipped => {}
+                None => column.observe(evidence, &mut parser),
+            }
+            evidence.numbers.padding.merge(parser.take_padding());
+        }
+        let start = self.header_reader.consumed() + first.bytes + range.start as u64;
+        let is_complete = !plan.is_empty() && arrays.len() == plan.len();
+        let segment = is_complete.then(|| RowSegment::new(arrays, &block, start));
+        let last_row_ends = block.rows[block.rows.len().saturating_sub(MAX_SUMMARY_ROWS + 1)..]
+            .iter()
+            .map(|row| row.end)
+            .collect();
+        Ok(BlockScan { extent: block.extent, evidence, segment, last_row_ends })
+    }
+
+    /// Enforces the size limits on an unterminated record, and sets the next parse threshold.
+    fn check_open_record(&mut self) -> Result<(), TableError> {
+        let open = self.pending.len();
+        let limits = self.header_reader.limits();
+        if open > limits.max_field_bytes.min(limits.max_record_bytes) {
+            let mut records = self.header_reader.resume_at(self.total.rows, self.total.lines);
+            records.advance(&mut self.pending.as_slice())?;
+        }
+        self.parse_threshold = match open <= limits.max_record_bytes {
+            true => (open + BATCH_BYTES).min(limits.max_record_bytes + 1),
+            false => open + BATCH_BYTES,
+        };
+        Ok(())
+    }
+}
+
+/// Returns the column names without parsing any rows.
+pub(crate) fn header(mut text: &[u8], limits: &Limits) -> Result<Vec<String>, TableError> {
+    let mut records = RecordReader::new(limits.clone());
+    records.advance_header(&mut text)?;
+    records.finish()?;
+    match records.names() {
+        [] => Err(TableError::EmptyFile),
+        names => Ok(names.to_vec()),
+    }
+}

@@ -1,0 +1,76 @@
+//! Evidence for columns of months or of times of day.
+//!
+//! Codes and ratios can have the same spelling, so these forms count only in a column that has nothing else.
+
+use chrono::Datelike;
+
+use crate::{
+    TimeSpelling,
+    values::value::{
+        date::{parse_month, parse_time_of_day},
+        midnight,
+    },
+};
+
+/// Evidence about the values of a column that have no other type.
+#[derive(Debug, Default, Clone, Copy)]
+pub(crate) struct PartialDateEvidence {
+    /// True if some month cannot be a season such as `2010-11`.
+    month: bool,
+    /// True if some time cannot be a ratio or a duration such as `1:20`.
+    clock_time: bool,
+    /// True if some value can be a time of day.
+    pub(super) time: bool,
+    non_month: bool,
+    non_time: bool,
+    /// A bit for each [`TimeSpelling`] that some value does not have.
+    excluded_spellings: u64,
+}
+
+impl PartialDateEvidence {
+    pub(crate) fn observe(&mut self, text: &str) {
+        let month = parse_month(text);
+        let time = parse_time_of_day(text);
+        let is_time = time.is_some();
+        if let Some(ms) = time.or(month.map(|date| midnight(date.to_epoch_days()))) {
+            let is_other = |(spelling, _): &(TimeSpelling, u64)| spelling.format(ms).as_deref() != Some(text);
+            self.excluded_spellings |= self.spellings().filter(is_other).map(|(_, bit)| bit).sum::<u64>();
+        }
+        self.month |= month.is_some_and(|date| (date.year() + 1) % 100 != date.month() as i32);
+        self.clock_time |= is_time && text.len() > "1:20".len();
+        self.time |= is_time;
+        self.non_month |= month.is_none();
+        self.non_time |= !is_time;
+    }
+
+    pub(super) fn merge(&mut self, later: Self) {
+        self.month |= later.month;
+        self.clock_time |= later.clock_time;
+        self.time |= later.time;
+        self.non_month |= later.non_month;
+        self.non_time |= later.non_time;
+        self.excluded_spellings |= later.excluded_spellings;
+    }
+
+    /// Returns the spellings that fit all values, each with its bit.
+    fn spellings(self) -> impl Iterator<Item = (TimeSpelling, u64)> {
+        let all = TimeSpelling::all().enumerate().map(|(at, spelling)| (spelling, 1 << at));
+        all.filter(move |(_, bit)| self.excluded_spellings & bit == 0)
+    }
+
+    pub(crate) fn spelling(self) -> Option<TimeSpelling> {
+        self.spellings().next().map(|(spelling, _)| spelling)
+    }
+
+    pub(crate) fn is_excluded(self) -> bool {
+        self.non_month && self.non_time
+    }
+
+    pub(super) fn are_months(self) -> bool {
+        self.month && !self.non_month
+    }
+
+    pub(super) fn are_times(self) -> bool {
+        self.clock_time && !self.non_time
+    }
+}

@@ -1,0 +1,566 @@
+//! Deciding each column's type and format from the evidence, and explaining the decision.
+//!
+//! An ambiguous value such as `1.234` or `01/02/2004` is settled by the first of these that applies: the other
+//! values of its column, the user's option, and the other columns.
+
+use dml_core::ColumnType;
+
+use super::{
+    evidence::{CATEGORY_MARKERS, ColumnEvidence, DateEvidence, NumberEvidence},
+    formats::found_formats,
+    rules::{ColumnRule, InferenceRules, Presence, TextSource, TypeRule},
+};
+use crate::{
+    csv::format::ColumnFormat,
+    error::TableError,
+    formats::ValueFormat,
+    notes::{Note, counted},
+    options::ReadOptions,
+    values::value::{
+        MISSING_MARKERS,
+        date::{DateFormat, DateOrder},
+        number::DecimalMark,
+    },
+};
+
+/// The share of a text column from which `None`, or `NA` among other abbreviations, is taken for a category.
+const MIN_CATEGORY_SHARE: f64 = 0.05;
+
+/// The same for `NA` among the words of a target. In other columns it is nearly always a missing value.
+const MIN_NA_SHARE: f64 = 0.2;
+
+/// A column of the resulting table.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct PlannedColumn {
+    /// The index of the column in the file.
+    pub(crate) source: usize,
+    pub(crate) name: String,
+    pub(crate) format: ColumnFormat,
+}
+
+/// Returns the names and types of planned columns.
+pub(crate) fn types(plan: &[PlannedColumn]) -> Vec<(String, ColumnType)> {
+    plan.iter().map(|column| (column.name.clone(), column.format.r#type)).collect()
+}
+
+/// Decides which columns are kept and how they are parsed. `rules.columns` must have one rule per column.
+pub(super) fn plan(
+    names: &[String],
+    evidence: &[ColumnEvidence],
+    rules: &InferenceRules,
+    (rows, delimiter): (u64, u8),
+) -> Result<(Vec<PlannedColumn>, Vec<Note>), TableError> {
+    let table = TableEvidence::new(evidence, rules, rows, delimiter);
+    let mut plan = Vec::with_capacity(names.len());
+    let mut notes = Vec::new();
+    for (source, ((name, evidence), rule)) in names.iter().zip(evidence).zip(&rules.columns).enumerate() {
+        let mut column = ColumnResolver { name, evidence, rule, table: &table, notes: Vec::new() };
+        match rule.presence {
+            Presence::Skipped => continue,
+            Presence::KeptUnlessEmpty if evidence.strings.missing() == rows => {
+                notes
+                    .push(Note::info("empty-column", "left out, with no name and no values").in_column(name));
+                continue;
+            }
+            Presence::KeptUnlessEmpty => {
+                column.notes.push(Note::warning("unnamed-column", "has values, but no name in the header"));
+            }
+            Presence::Kept => {}
+        }
+        plan.push(PlannedColumn { source, name: name.clone(), format: column.resolve()? });
+        notes.extend(column.notes.into_iter().map(|note| note.in_column(name)));
+    }
+    Ok((plan, notes))
+}
+
+/// Returns the format in which `strings` hold values of a given type, its stored form, and notes on it.
+pub(crate) fn format_of_strings<'a>(
+    name: &str,
+    strings: impl Iterator<Item = &'a str>,
+    r#type: ColumnType,
+    options: &ReadOptions,
+) -> Result<(ColumnFormat, ValueFormat, Vec<Note>), TableError> {
+    let rule = ColumnRule { r#type: TypeRule::Fixed(r#type), ..ColumnRule::default() };
+    let rules = InferenceRules::new(TextSource::Csv, options, vec![rule]);
+    let mut evidence = ColumnEvidence::default();
+    let rows = strings.map(|text| evidence.observe(text, true, &rules, true)).count();
+    let evidence = [evidence];
+    let (mut columns, notes) = plan(&[name.into()], &evidence, &rules, (rows as u64, b','))?;
+    let (_, found) = found_formats(&columns, &evidence, &rules, b';').pop().unwrap_or_default();
+    Ok((columns.remove(0).format, found, notes))
+}
+
+/// The conventions that the unambiguous columns of a table follow.
+struct TableEvidence<'a> {
+    rules: &'a InferenceRules,
+    rows: u64,
+    columns: usize,
+    delimiter: u8,
+    /// For each [`DecimalMark`], true if some column uses it.
+    marks: [bool; 2],
+    /// For each [`DateOrder`], true if some column uses it.
+    orders: [bool; 3],
+    /// For each of [`CATEGORY_MARKERS`], true if it occurs in a column that is not text, where it must mean missing.
+    markers: [bool; 2],
+}
+
+impl<'a> TableEvidence<'a> {
+    fn new(evidence: &[ColumnEvidence], rules: &'a InferenceRules, rows: u64, delimiter: u8) -> Self {
+        let columns = evidence.len();
+        let mut table = Self {
+            rules,
+            rows,
+            columns,
+            delimiter,
+            marks: [false; 2],
+            orders: [false; 3],
+            markers: [false; 2],
+        };
+        for column in evidence {
+            let Some(family) = family(column) else { continue };
+            if family == ColumnType::Float && column.numbers.excluded[0] != column.numbers.excluded[1] {
+                table.marks[usize::from(column.numbers.excluded[0])] = true;
+            }
+            if let [order] = candidate_orders(&column.dates)[..] {
+                table.orders[order as usize] = true;
+            }
+            for (seen, count) in table.markers.iter_mut().zip(column.strings.category_markers) {
+                *seen |= count > 0;
+            }
+        }
+        table
+    }
+}
+
+/// Returns `Float` for a column of numbers, `Date` for one of dates or date-times, `Boolean` for one of booleans, and
+/// `None` for any other.
+fn family(evidence: &ColumnEvidence) -> Option<ColumnType> {
+    if evidence.is_settled || evidence.strays.any() {
+        return None;
+    }
+    let has_placeholders = evidence.placeholders.any() || evidence.infinities.any();
+    match (evidence.numbers.any(), evidence.boolean, evidence.dates.any()) {
+        // Labels such as `(1)` and `(2)` are not negative amounts.
+        (true, false, false) => evidence.numbers.unparenthesized.then_some(ColumnType::Float),
+        (false, false, false) => evidence.infinities.any().then_some(ColumnType::Float),
+        // In `true, false, unknown`, the third value is a category.
+        (false, true, false) => (!has_placeholders).then_some(ColumnType::Boolean),
+        (false, false, true) => Some(ColumnType::Date),
+        _ => None,
+    }
+}
+
+/// Returns the orders in which all dates of a column are valid, without those that their separator makes unlikely.
+fn candidate_orders(dates: &DateEvidence) -> Vec<DateOrder> {
+    let mut orders: Vec<_> =
+        DateOrder::ALL.into_iter().filter(|order| !dates.excluded[*order as usize]).collect();
+    if dates.order_matters && orders.len() > 1 && dates.separator != Some('-') {
+        orders.retain(|order| *order != DateOrder::Ymd);
+    }
+    orders
+}
+
+/// The decision for one column.
+struct ColumnResolver<'a> {
+    name: &'a str,
+    evidence: &'a ColumnEvidence,
+    rule: &'a ColumnRule,
+    table: &'a TableEvidence<'a>,
+    notes: Vec<Note>,
+}
+
+impl ColumnResolver<'_> {
+    fn resolve(&mut self) -> Result<ColumnFormat, TableError> {
+        let format = match self.rule.r#type {
+            TypeRule::Inferred => self.infer(),
+            TypeRule::Fixed(r#type) => self.with_type(r#type)?,
+            TypeRule::Verbatim => {
+                let inferred = self.infer();
+                self.notes.clear();
+                if self.is_lossless(inferred.r#type) { inferred } else { ColumnFormat::new(ColumnType::Text) }
+            }
+        };
+        let mut format = ColumnFormat { custom_markers: self.table.rules.custom_markers.clone(), ..format };
+        if format.r#type == ColumnType::Text {
+            format.literal_markers = self.literal_markers();
+        } else {
+            self.note_placeholders();
+        }
+        Ok(format)
+    }
+
+    /// Returns true if the column's values would be written out as they are in the file.
+    fn is_lossless(&self, inferred: ColumnType) -> bool {
+        let ColumnEvidence { numbers, placeholders, strings, .. } = self.evidence;
+        let has_no_strings = self.table.rules.source != TextSource::Csv && !strings.quoted;
+        let are_plain_integers =
+            inferred == ColumnType::Integer && !numbers.formatted.any() && !numbers.has_plus_sign;
+        (has_no_strings || are_plain_integers) && !placeholders.any()
+    }
+
+    /// Returns the format for a given type. Values that do not fit it become errors when they are parsed.
+    fn with_type(&mut self, r#type: ColumnType) -> Result<ColumnFormat, TableError> {
+        let mut format = ColumnFormat::new(r#type);
+        match r#type {
+            ColumnType::Text | ColumnType::Boolean => {}
+            ColumnType::Integer | ColumnType::Float => {
+                format.decimal = self.decimal_mark().or(self.table.rules.decimal).unwrap_or_default();
+                if let (Some(unit), Some(other)) =
+                    (&self.evidence.numbers.unit, &self.evidence.numbers.other_unit)
+                {
+                    let message = format!(
+                        "mixes '{unit}' and '{other}', which were removed without converting the amounts"
+                    );
+                    self.notes.push(Note::warning("mixed-formats", message));
+                }
+            }
+            ColumnType::Date | ColumnType::DateTime => {
+                let dates = &self.evidence.dates;
+                if let Some(pattern @ DateFormat::Pattern(_)) = &self.table.rules.date_format
+                    && dates.pattern_match
+                {
+                    format.dates = pattern.clone();
+                } else if r#type == ColumnType::DateTime && self.evidence.partial_dates.time && !dates.any() {
+                    format.dates = DateFormat::TimeOfDay;
+                } else if let Some(order) = self.date_order() {
+                    format.dates = DateFormat::Order(order);
+                } else if !candidate_orders(dates).is_empty() {
+                    let value = dates.formatted.example().into();
+                    return Err(TableError::AmbiguousDate { column: self.name.into(), value });
+                }
+            }
+        }
+        Ok(format)
+    }
+
+    fn infer(&mut self) -> ColumnFormat {
+        let dates = &self.evidence.dates;
+        if let Some(pattern) = &self.table.rules.date_format
+            && dates.pattern_match
+            && !dates.pattern_mismatch
+            && !self.evidence.is_settled
+        {
+            self.notes.push(Note::info("date-format", "read as dates with the pattern of --date-format"));
+            return ColumnFormat {
+                dates: pattern.clone(),
+                ..ColumnFormat::new(date_type(dates.pattern_has_time))
+            };
+        }
+        let typed = match family(self.evidence) {
+            Some(ColumnType::Float) => self.infer_numbers(),
+            Some(ColumnType::Date) => self.infer_dates(),
+            Some(other) => Some(ColumnFormat::new(other)),
+            None => {
+                self.explain_text();
+                self.infer_partial_dates()
+            }
+        };
+        typed.unwrap_or_else(|| ColumnFormat::new(ColumnType::Text))
+    }
+
+    /// Returns the format of a column that has only months, or only times of day.
+    fn infer_partial_dates(&mut self) -> Option<ColumnFormat> {
+        let ColumnEvidence { partial_dates, numbers, dates, boolean, is_settled, .. } = self.evidence;
+        let has_other_values = *is_settled || *boolean || numbers.any() || dates.any();
+        // Classes and copied columns keep their spelling.
+        let may_convert = self.table.rules.infers_partial_dates
+            && self.rule.r#type == TypeRule::Inferred
+            && self.rule.known_markers.is_none()
+            && !self.rule.is_target;
+        let (format, meaning) = if has_other_values || !may_convert {
+            return None;
+        } else if partial_dates.are_months() {
+            (ColumnFormat::new(ColumnType::Date), "months, each on its first day")
+        } else if partial_dates.are_times() {
+            let format =
+                ColumnFormat { dates: DateFormat::TimeOfDay, ..ColumnFormat::new(ColumnType::DateTime) };
+            (format, "times of day, on 1970-01-01")
+        } else {
+            return None;
+        };
+        let remedy = "to keep the column as written, use --type COLUMN=text";
+        self.notes.push(match partial_dates.spelling() {
+            Some(_) => Note::info("date-format", format!("read as {meaning}; {remedy}")),
+            None => {
+                Note::warning("date-format", format!("read as {meaning}, and its spelling is lost; {remedy}"))
+            }
+        });
+        Some(format)
+    }
+
+    /// Adds a note if a column that looks mostly typed is text.
+    fn explain_text(&mut self) {
+        let ColumnEvidence { strays, padded_decimals, numbers, dates, strings, .. } = self.evidence;
+        if padded_decimals.any() {
+            self.note_codes(&format!("'{}' has a leading zero", padded_decimals.example()));
+        }
+        let values = self.table.rows.saturating_sub(strings.missing());
+        let has_few_strays = strays.any() && !self.evidence.is_settled && strays.count * 10 <= values;
+        if has_few_strays && numbers.any() != dates.any() {
+            let expected = if numbers.any() { "a number" } else { "a date" };
+            self.notes.push(stray_note(strays.example(), expected, strays.count));
+        }
+    }
+
+    fn note_codes(&mut self, reason: &str) {
+        let message = format!("read as text, because {reason}; for numbers, use --type COLUMN=float");
+        self.notes.push(Note::info("codes", message));
+    }
+
+    fn infer_numbers(&mut self) -> Option<ColumnFormat> {
+        let numbers = &self.evidence.numbers;
+        let strings = &self.evidence.strings;
+        let is_integral = numbers.is_float == [false; 2];
+        if numbers.long_integers.any() && is_integral {
+            self.note_codes(&format!(
+                "'{}' is too long for a 64-bit integer",
+                numbers.long_integers.example()
+            ));
+            return None;
+        }
+        let is_digits = is_integral && numbers.plain_integer && !numbers.formatted.any();
+        if self.table.rules.source == TextSource::Json && is_digits && !strings.unquoted {
+            let message =
+                "read as text, because its digits are JSON strings; for numbers, use --type COLUMN=integer";
+            self.notes.push(Note::warning("codes", message));
+            return None;
+        }
+        if let Some(conflict) = number_conflict(numbers) {
+            let message = format!("read as text, because it mixes {conflict}; write all its numbers alike");
+            self.notes.push(Note::warning("mixed-formats", message));
+            return None;
+        }
+        let is_comma_delimited = self.table.rules.source == TextSource::Csv && self.table.delimiter == b',';
+        if self.may_be_lists() && self.table.marks[DecimalMark::Point as usize] && is_comma_delimited {
+            let message = format!(
+                "read as text, because '{}' may be a list; if its comma is a decimal comma, use --decimal ','",
+                numbers.separated.example()
+            );
+            self.notes.push(Note::warning("ambiguous-number", message));
+            return None;
+        }
+        let decimal = self.decimal_mark()?;
+        let is_float = numbers.is_float[decimal as usize] || numbers.long_integers.any() || !numbers.any();
+        let r#type = if is_float { ColumnType::Float } else { ColumnType::Integer };
+        Some(ColumnFormat { decimal, ..ColumnFormat::new(r#type) })
+    }
+
+    /// Returns true if the column's commas could also separate items, as in the answers to a multiple-choice question,
+    /// and the rest of the file does not suggest decimal commas.
+    fn may_be_lists(&self) -> bool {
+        let numbers = &self.evidence.numbers;
+        numbers.excluded == [true, false]
+            && numbers.unit.is_none()
+            && !numbers.separated.example().contains('.')
+            && self.table.rules.decimal.is_none()
+            && (self.table.delimiter == b',' || self.table.marks[DecimalMark::Point as usize])
+    }
+
+    /// Returns the column's decimal separator, or `None` if it has numbers with both.
+    fn decimal_mark(&mut self) -> Option<DecimalMark> {
+        let numbers = &self.evidence.numbers;
+        let mark = match (numbers.excluded, self.table.rules.decimal) {
+            ([true, true], _) => return None,
+            ([false, true], _) => DecimalMark::Point,
+            ([true, false], _) => DecimalMark::Comma,
+            _ if !numbers.separated.any() => DecimalMark::Point,
+            (_, Some(chosen)) => chosen,
+            (_, None) => self.guess_decimal_mark(),
+        };
+        if numbers.formatted.any() || mark == DecimalMark::Comma {
+            let separator = match mark {
+                DecimalMark::Point if numbers.separated.any() => " with a decimal point and thousands commas",
+                DecimalMark::Point => "",
+                DecimalMark::Comma => " with a decimal comma",
+            };
+            let unit = match numbers.unit.as_deref() {
+                Some("%") => "; percentages are divided by 100".into(),
+                Some(unit) => format!("; '{unit}' is removed"),
+                None => String::new(),
+            };
+            let dash = if numbers.has_accounting_zero { ", and a dash beside it is 0" } else { "" };
+            let message = format!("read as numbers{separator}{unit}{dash}");
+            self.notes.push(match self.may_be_lists() {
+                true => Note::warning(
+                    "number-format",
+                    format!("{message}; if they are lists, use --type COLUMN=text"),
+                ),
+                false => Note::info("number-format", message),
+            });
+        }
+        Some(mark)
+    }
+
+    /// Chooses the decimal separator of a column whose numbers are all like `1.234` or `1,234`.
+    fn guess_decimal_mark(&mut self) -> DecimalMark {
+        let numbers = &self.evidence.numbers;
+        let is_plain = !numbers.formatted.any();
+        // Locales with a decimal comma delimit fields with semicolons.
+        let has_semicolons = self.table.delimiter == b';';
+        let mark = match self.table.marks {
+            [true, false] => return DecimalMark::Point,
+            [false, false] if is_plain && !has_semicolons => return DecimalMark::Point,
+            [false, true] if !is_plain || has_semicolons => DecimalMark::Comma,
+            _ if has_semicolons && !is_plain => DecimalMark::Comma,
+            _ => DecimalMark::Point,
+        };
+        let example = numbers.separated.example();
+        let (role, remedy) = match (mark, example.contains('.')) {
+            (DecimalMark::Point, true) => ("a decimal point", ','),
+            (DecimalMark::Point, false) => ("a thousands comma", ','),
+            (DecimalMark::Comma, true) => ("a thousands point", '.'),
+            (DecimalMark::Comma, false) => ("a decimal comma", '.'),
+        };
+        let message = format!(
+            "'{example}' is ambiguous, and was read as having {role}; if not, use --decimal '{remedy}'"
+        );
+        self.notes.push(Note::warning("ambiguous-number", message));
+        mark
+    }
+
+    fn infer_dates(&mut self) -> Option<ColumnFormat> {
+        let dates = &self.evidence.dates;
+        if let Some(order) = self.date_order() {
+            return Some(ColumnFormat {
+                dates: DateFormat::Order(order),
+                ..ColumnFormat::new(date_type(dates.has_time))
+            });
+        }
+        let orders = candidate_orders(dates);
+        self.notes.push(if orders.is_empty() {
+            let message = "read as text, because it mixes dates with the day first and the month first; write them alike";
+            Note::warning("mixed-formats", message)
+        } else {
+            let options: Vec<_> = orders.iter().map(|order| format!("--date-format {}", order.name())).collect();
+            let message = format!(
+                "read as text, because no value shows the order of day and month in dates such as '{}'; use {}",
+                dates.formatted.example(),
+                options.join(" or ")
+            );
+            Note::warning("ambiguous-date", message)
+        });
+        None
+    }
+
+    /// Returns the column's date order, or `None` if it is ambiguous or inconsistent.
+    fn date_order(&mut self) -> Option<DateOrder> {
+        let dates = &self.evidence.dates;
+        let orders = candidate_orders(dates);
+        let used_elsewhere: Vec<_> =
+            orders.iter().filter(|order| self.table.orders[**order as usize]).collect();
+        let order = match (&orders[..], &self.table.rules.date_format, &used_elsewhere[..]) {
+            (_, Some(DateFormat::Order(chosen)), _) if !dates.excluded[*chosen as usize] => *chosen,
+            ([], ..) => return None,
+            ([only], ..) => *only,
+            ([first, ..], ..) if !dates.order_matters => *first,
+            (.., [common]) => **common,
+            // No locale writes the month first with points.
+            ([DateOrder::Dmy, ..], ..) if dates.separator == Some('.') => DateOrder::Dmy,
+            _ => return None,
+        };
+        if dates.formatted.any() {
+            let description = if dates.order_matters { order.description() } else { "" };
+            let message = format!("read as {description} dates").replace("  ", " ");
+            self.notes.push(Note::info("date-format", message));
+        }
+        if dates.has_short_year {
+            let may_be_year_first =
+                dates.order_matters && order != DateOrder::Ymd && !dates.excluded[DateOrder::Ymd as usize];
+            let remedy =
+                if may_be_year_first { "; if the year comes first, use --date-format ymd" } else { "" };
+            self.notes.push(Note::warning(
+                "two-digit-year",
+                format!("two-digit years were read as 1969 to 2068{remedy}"),
+            ));
+        }
+        Some(order)
+    }
+
+    /// Adds notes for the values of a typed column that became missing.
+    fn note_placeholders(&mut self) {
+        for (gaps, code) in
+            [(&self.evidence.placeholders, "missing-marker"), (&self.evidence.infinities, "infinite")]
+        {
+            if gaps.any() {
+                let message = format!(
+                    "{} such as '{}' read as missing; to keep the column as written, use --type COLUMN=text",
+                    counted(gaps.count, "value"),
+                    gaps.example()
+                );
+                self.notes.push(Note::warning(code, message));
+            }
+        }
+    }
+
+    /// Returns the built-in missing-value markers that are categories in this text column.
+    fn literal_markers(&mut self) -> Vec<&'static str> {
+        let rules = self.table.rules;
+        let strings = &self.evidence.strings;
+        if rules.source == TextSource::Json {
+            return Vec::new();
+        }
+        if !rules.custom_markers.is_empty() {
+            return MISSING_MARKERS.to_vec();
+        }
+        // A writer that quotes a marker does so to tell it from a missing value.
+        if strings.quoted_marker {
+            return Vec::new();
+        }
+        if let Some(known) = &self.rule.known_markers {
+            return known.clone();
+        }
+        let quotes_strings = rules.source == TextSource::Csv && !strings.unquoted;
+        // A table with one column needs a marker, because an empty field would be a blank line.
+        if quotes_strings || self.table.columns == 1 || strings.missing() == self.table.rows {
+            return Vec::new();
+        }
+        let mut literal = Vec::new();
+        for (at, marker) in CATEGORY_MARKERS.into_iter().enumerate() {
+            let count = strings.category_markers[at];
+            if count == 0 || self.table.markers[at] {
+                continue;
+            }
+            let share = count as f64 / self.table.rows as f64;
+            let is_category = match marker == "None" || !strings.non_abbreviation {
+                true => share >= MIN_CATEGORY_SHARE,
+                false => self.rule.is_target && share >= MIN_NA_SHARE && strings.other_missing == 0,
+            };
+            let rows = counted(count, "row");
+            self.notes.push(if is_category {
+                literal.push(marker);
+                let message = format!(
+                    "'{marker}' ({rows}) was read as a category; if it means missing, use --missing {marker}"
+                );
+                Note::warning("marker-as-category", message)
+            } else {
+                let message =
+                    format!("'{marker}' ({rows}) was read as missing; if it is a category, use --missing ''");
+                Note::warning("marker-as-missing", message)
+            });
+        }
+        literal
+    }
+}
+
+/// Returns the warning for a column that is text because of `count` values such as `example`.
+pub(crate) fn stray_note(example: &str, expected: &str, count: u64) -> Note {
+    let message = format!(
+        "read as text, because '{example}' is not {expected} ({} in all); correct such values, or declare them with \
+         --missing",
+        counted(count, "value"),
+    );
+    Note::warning("stray-values", message)
+}
+
+fn date_type(has_time: bool) -> ColumnType {
+    if has_time { ColumnType::DateTime } else { ColumnType::Date }
+}
+
+/// Describes why the numbers of a column are not comparable, if they are not.
+fn number_conflict(numbers: &NumberEvidence) -> Option<String> {
+    match (numbers.unit.as_deref(), numbers.other_unit.as_deref()) {
+        (Some(unit), Some(other)) => Some(format!("'{unit}' and '{other}'")),
+        (Some("%"), None) if numbers.unitless => Some("percentages and plain numbers".into()),
+        _ => (numbers.excluded == [true; 2]).then(|| "decimal points and decimal commas".into()),
+    }
+}

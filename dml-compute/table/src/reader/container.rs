@@ -1,0 +1,195 @@
+//! Detection of a file's format, and dispatch to its reader.
+
+use std::io::{self, BufWriter, Read, Seek};
+
+use super::{
+    ChunkSink, ReadContext, TableSummary,
+    archive::Archive,
+    decompress, encoding,
+    layout::Layout,
+    lookahead::{Counted, Lookahead},
+    output, parts, text,
+};
+use crate::{
+    arrow::{ArrowTable, is_arrow},
+    columnar::TypedTable,
+    csv::infer::TextSource,
+    error::TableError,
+    ndjson::{NdJson, looks_like_json},
+    options::flag,
+    parquet::{ParquetTable, is_parquet},
+    spreadsheet::{WorkbookFormat, is_compound_file, sheet_to_csv},
+    storage::{
+        footprint::{SMALL_TABLE_BYTES, require_buffers},
+        temporary::TemporaryFile,
+    },
+};
+
+/// Number of bytes from which a format is detected.
+const SIGNATURE_BYTES: usize = 1 << 10;
+
+/// The content of a file, decompressed and ready to be parsed.
+pub(super) enum Content<'a> {
+    /// Delimited text in UTF-8, possibly converted from a spreadsheet.
+    Delimited(Lookahead<'a>, TextSource),
+    /// JSON in UTF-8.
+    Json(Lookahead<'a>),
+    /// Arrow or Parquet.
+    Typed(Box<dyn TypedTable + 'a>),
+    Archive(Archive),
+}
+
+/// Reads the outermost file.
+pub(super) fn read(
+    context: &ReadContext,
+    input: impl Read,
+    sink: &mut dyn ChunkSink,
+) -> Result<TableSummary, TableError> {
+    match open(context, Lookahead::new(input))? {
+        Content::Archive(archive) => parts::read(context, archive, sink),
+        _ if context.options.member.is_some() => Err(inapplicable("member", "a zip archive or a directory")),
+        content @ (Content::Delimited(..) | Content::Json(_) | Content::Typed(_)) => {
+            read_table(context, content, sink)
+        }
+    }
+}
+
+/// Reads a file that holds one table.
+pub(super) fn read_table(
+    context: &ReadContext,
+    content: Content,
+    sink: &mut dyn ChunkSink,
+) -> Result<TableSummary, TableError> {
+    match content {
+        Content::Delimited(input, source) => {
+            let (layout, body) = Layout::detect(context, input, source)?;
+            text::read(context, &layout, body, sink)
+        }
+        Content::Json(input) => {
+            let mut rows = json_rows(context);
+            push_json(&mut rows, input)?;
+            read_json(context, rows, sink)
+        }
+        Content::Typed(mut table) => output::read_typed(context, &mut *table, sink),
+        Content::Archive(_) => Err(nested_archive()),
+    }
+}
+
+/// Decompresses a file and detects its format.
+pub(super) fn open<'a>(context: &'a ReadContext, input: Lookahead<'a>) -> Result<Content<'a>, TableError> {
+    let mut input = decompress::detect(context, input)?;
+    let signature = input.peek(SIGNATURE_BYTES)?;
+    let content = if matches!(signature, [b'P', b'K', 3, 4, ..] | [b'P', b'K', 5, 6, ..]) {
+        let archive = Archive::open(spool(context, input)?)?;
+        return match WorkbookFormat::of_zip(archive.names().iter()) {
+            Some(format) => {
+                let mut workbook = archive.into_file();
+                workbook.rewind()?;
+                open_workbook(context, workbook, format)
+            }
+            None => Ok(Content::Archive(archive)),
+        };
+    } else if is_compound_file(signature) {
+        return open_workbook(context, input, WorkbookFormat::Xls);
+    } else if is_arrow(signature) {
+        let table =
+            ArrowTable::open(input, context.limits.clone(), context.selection(), context.value_limit())?;
+        Content::Typed(Box::new(table.into_typed()))
+    } else if is_parquet(signature) {
+        let table = ParquetTable::open(
+            spool(context, input)?,
+            context.limits.clone(),
+            context.selection(),
+            context.value_limit(),
+        )?;
+        Content::Typed(Box::new(table.into_typed()))
+    } else {
+        let mut text = encoding::to_utf8(context, metered(context, input))?;
+        if context.reader.is_json || looks_like_json(text.peek(SIGNATURE_BYTES)?) {
+            Content::Json(text)
+        } else {
+            Content::Delimited(encoding::to_line_feeds(context, text)?, TextSource::Csv)
+        }
+    };
+    if !matches!(content, Content::Delimited(..))
+        && context.options.skip_footer.is_some_and(|lines| lines > 0)
+    {
+        return Err(inapplicable("skip_footer", "delimited text or a spreadsheet"));
+    }
+    if context.options.sheet.is_some() { Err(inapplicable("sheet", "a spreadsheet")) } else { Ok(content) }
+}
+
+fn open_workbook<'a>(
+    context: &'a ReadContext,
+    mut workbook: impl Read,
+    format: WorkbookFormat,
+) -> Result<Content<'a>, TableError> {
+    let mut file = tempfile::tempfile()?;
+    io::copy(&mut workbook, &mut file)?;
+    file.rewind()?;
+    let mut csv = BufWriter::new(tempfile::tempfile()?);
+    let sheet = context.options.sheet.as_deref();
+    let notes = sheet_to_csv(file, format, sheet, context.limits, context.byte_limit(), &mut csv)?;
+    notes.into_iter().for_each(|note| context.note(note));
+    let mut csv = csv.into_inner().map_err(io::IntoInnerError::into_error)?;
+    csv.rewind()?;
+    let csv = metered(context, context.limiting_expansion("the spreadsheet", csv));
+    Ok(Content::Delimited(csv, TextSource::Spreadsheet))
+}
+
+/// Announces the memory for parsing a text, once it has ended or is known to be large.
+fn metered<'a>(context: &'a ReadContext, text: impl Read + 'a) -> Lookahead<'a> {
+    let total = &context.text_bytes;
+    Lookahead::new(Counted::new(text, move |bytes| {
+        total.update(|before| before + bytes);
+        if bytes == 0 || total.get() > SMALL_TABLE_BYTES { require_buffers(total.get()) } else { Ok(()) }
+    }))
+}
+
+/// Copies the input to a temporary file, for formats whose index is at the end.
+fn spool(context: &ReadContext, mut input: Lookahead) -> io::Result<Box<dyn TemporaryFile>> {
+    let mut file = BufWriter::with_capacity(256 << 10, context.temporary_file());
+    io::copy(&mut input, &mut file)?;
+    let mut file = file.into_inner().map_err(io::IntoInnerError::into_error)?;
+    file.rewind()?;
+    Ok(file)
+}
+
+pub(super) fn json_rows(context: &ReadContext) -> NdJson {
+    NdJson::with_spool(context.temporary_file(), context.limits.clone(), context.selection())
+        .expecting_scalars(context.scalar_features())
+}
+
+pub(super) fn push_json(rows: &mut NdJson, mut input: Lookahead) -> Result<(), TableError> {
+    loop {
+        let bytes = io::BufRead::fill_buf(&mut input)?;
+        if bytes.is_empty() {
+            return Ok(());
+        }
+        rows.push(bytes)?;
+        let length = bytes.len();
+        io::BufRead::consume(&mut input, length);
+    }
+}
+
+/// Infers the types of JSON rows by reading them as CSV.
+pub(super) fn read_json(
+    context: &ReadContext,
+    rows: NdJson,
+    sink: &mut dyn ChunkSink,
+) -> Result<TableSummary, TableError> {
+    let csv = rows.finish()?;
+    csv.notes().into_iter().for_each(|note| context.note(note));
+    let source_names = csv.source_names().to_vec();
+    let (mut layout, body) = Layout::detect(context, Lookahead::new(csv.into_reader()), TextSource::Json)?;
+    layout.source_names = source_names;
+    text::read(context, &layout, body, sink)
+}
+
+pub(super) fn nested_archive() -> TableError {
+    TableError::BadArchive { why: "a zip archive inside another is not supported: extract it first".into() }
+}
+
+fn inapplicable(option: &str, applies_to: &str) -> TableError {
+    TableError::BadOption { why: format!("{} applies only to {applies_to}: remove it", flag(option)) }
+}

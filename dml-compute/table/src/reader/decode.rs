@@ -1,0 +1,427 @@
+//! Reading the rows of a text table by a signature.
+//!
+//! One pass usually suffices. The spooled rows are read again if a column of integers has a float, or if a model without
+//! formats meets ambiguous cells. Columns outside the signature get their types from an earlier pass.
+
+mod blocks;
+mod scan;
+
+#[cfg(test)]
+mod tests;
+
+use std::{io::Seek, ops::RangeInclusive};
+
+use dml_core::{ColumnType, sort::SharedSort};
+
+use self::scan::{RowFields, ScannedRows, Visitor};
+use super::{ChunkSink, ReadContext, TableSummary, layout::Layout, output::Output};
+use crate::{
+    BadRows, ERROR_COLUMN, Note, ReadOptions, RowDecoder, SignatureColumn, TableError, TimeSpellings,
+    counted,
+    csv::{
+        chunks::{Chunker, RowSegment},
+        format::ColumnFormat,
+        infer::{
+            ColumnRule, InferenceRules, PartialDateEvidence, Presence, RecordInference, TextSource, TypeRule,
+        },
+        losses::TextLosses,
+        records::{CsvRecord, RecordReader},
+    },
+    reader::decoder::{CellDecoder, CellError, Conventions, Dialect, TableFindings, evident_mark},
+    storage::temporary::TemporaryFile,
+    values::{
+        column::{Cell, ColumnBuilder},
+        value::{self, number::DecimalMark},
+    },
+};
+
+/// Numbers of cells and of input bytes after which decoded rows are passed on.
+const SEGMENT_CELLS: usize = 64 << 10;
+const SEGMENT_BYTES: u64 = 1 << 20;
+
+/// The spooled rows of a table.
+pub(super) struct SpooledRows<'a> {
+    pub(super) context: &'a ReadContext<'a>,
+    pub(super) layout: &'a Layout,
+    pub(super) decoder: &'a RowDecoder,
+    pub(super) spool: Box<dyn TemporaryFile>,
+}
+
+/// The way in which a column of the file is read in one pass.
+struct ColumnPlan<'a> {
+    source: usize,
+    /// The column's entry in the signature. Without one, `format` applies; with one, only its type does.
+    entry: Option<&'a SignatureColumn>,
+    format: ColumnFormat,
+    assumed: Conventions,
+}
+
+impl<'a> SpooledRows<'a> {
+    pub(super) fn decode(
+        mut self,
+        rules: Vec<ColumnRule>,
+        sink: &mut dyn ChunkSink,
+    ) -> Result<TableSummary, TableError> {
+        let (mut plan, mut notes) = self.plan(rules)?;
+        let mut output = Output::for_text(self.context, sink);
+        let mut pass = loop {
+            let mut pass = Pass::new(self.decoder, self.layout, &plan);
+            let mut is_widened = false;
+            self.scan(&mut |reader, rows| {
+                pass.push(reader, rows, &plan, &mut output)?;
+                // Floats usually show in the first segment, and the rest of such a pass would be wasted.
+                is_widened = pass.ends.is_empty() && pass.widen(&mut plan);
+                Ok(!is_widened)
+            })?;
+            if !is_widened && !pass.revise(&mut plan) {
+                break pass;
+            }
+            output.restart();
+        };
+        if let Some(error) = pass.first_error {
+            return Err(error);
+        }
+        pass.flush(&mut output)?;
+        pass.chunks.last_chunk().map_or(Ok(()), |chunk| output.push(chunk))?;
+        if pass.chunks.count() == 0 {
+            return Err(TableError::HeaderOnly { columns: self.layout.names.len() });
+        }
+        if self.context.reader.reports_losses {
+            let fields = plan.iter().map(|column| (column.source, column.format.clone()));
+            let mut losses = TextLosses::new(self.layout.source, fields);
+            self.scan(&mut |reader, rows| {
+                rows.for_each_row(|row| losses.observe(reader.names().len(), |source| row.field(source)));
+                Ok(true)
+            })?;
+            notes.extend(losses.notes(&self.layout.names));
+        }
+        let table = TableFindings::new(pass.decoders());
+        notes.extend(pass.decoders().flat_map(|cells| cells.notes(&table)));
+        if pass.blank_lines > 0 {
+            let message = format!("skipped {} between the rows", counted(pass.blank_lines, "blank line"));
+            notes.push(match self.layout.names.len() {
+                1 => Note::warning("skipped-lines", format!("{message}; write a missing value as NA")),
+                _ => Note::info("empty-rows", message),
+            });
+        }
+        let (mut summary, last_row) = output.summarize(pass.chunks.statistics(), notes);
+        summary.time_spellings = self.time_spellings(&plan)?;
+        output.warn_about(last_row, summary.rows, self.layout.source != TextSource::Json);
+        Ok(summary)
+    }
+
+    /// Plans the first pass, and infers the columns that the signature does not decode.
+    fn plan(&mut self, mut rules: Vec<ColumnRule>) -> Result<(Vec<ColumnPlan<'a>>, Vec<Note>), TableError> {
+        let Self { context, layout, decoder, .. } = *self;
+        let names: Vec<&str> = layout.names.iter().map(String::as_str).collect();
+        let skipped = ColumnRule { presence: Presence::Skipped, ..ColumnRule::default() };
+        let mut copied = vec![skipped.clone(); rules.len()];
+        let mut plan = Vec::new();
+        for (source, (rule, entry)) in rules.iter_mut().zip(decoder.signature.identify(&names)).enumerate() {
+            let is_inferred = rule.presence != Presence::Skipped && rule.r#type == TypeRule::Inferred;
+            let entry =
+                entry.filter(|entry| entry.required || is_inferred && entry.r#type != ColumnType::Text);
+            if let Some(SignatureColumn { r#type, .. }) = entry {
+                plan.push(ColumnPlan {
+                    source,
+                    entry,
+                    format: ColumnFormat::new(*r#type),
+                    assumed: Conventions::default(),
+                });
+                *rule = skipped.clone();
+            } else if names[source] == ERROR_COLUMN && decoder.bad_rows == BadRows::Mark {
+                *rule = skipped.clone();
+            } else if rule.r#type == TypeRule::Verbatim {
+                std::mem::swap(rule, &mut copied[source]);
+            }
+        }
+        // The model's markers apply to a target of classes, but must not erase an identifier that is copied.
+        let mut with_markers = context.options.clone();
+        with_markers.missing = Some(decoder.markers().to_vec());
+        let inference = |options: &ReadOptions, rules| {
+            RecordInference::new(InferenceRules::new(layout.source, options, rules))
+        };
+        let mut inferences: Vec<_> =
+            inference(&with_markers, rules).into_iter().chain(inference(context.options, copied)).collect();
+        if !inferences.is_empty() {
+            self.scan(&mut |_, rows| {
+                for inference in &mut inferences {
+                    rows.for_each_row(|row| inference.observe(|source| row.field(source)));
+                }
+                Ok(true)
+            })?;
+        }
+        let mut notes = Vec::new();
+        for inference in inferences {
+            let (columns, found) = inference.finish(&layout.names, layout.delimiter)?;
+            notes.extend(found);
+            plan.extend(columns.into_iter().map(|column| ColumnPlan {
+                source: column.source,
+                entry: None,
+                format: column.format,
+                assumed: Conventions::default(),
+            }));
+        }
+        plan.shared_sort_by_key(|column| column.source);
+        if plan.is_empty() { Err(TableError::EmptyFile) } else { Ok((plan, notes)) }
+    }
+
+    /// Returns the spellings of months and times of day. Other dates end the search at once.
+    fn time_spellings(&mut self, plan: &[ColumnPlan]) -> Result<TimeSpellings, TableError> {
+        let temporal = plan
+            .iter()
+            .filter(|column| matches!(column.format.r#type, ColumnType::Date | ColumnType::DateTime));
+        let mut columns: Vec<_> =
+            temporal.map(|column| (column.source, None::<PartialDateEvidence>)).collect();
+        if !columns.is_empty() {
+            self.scan(&mut |_, rows| {
+                rows.for_each_row(|row| {
+                    columns.retain_mut(|(source, evidence)| {
+                        let text = value::trim(row.field(*source).0);
+                        if !text.is_empty() && !value::is_missing(text) {
+                            evidence.get_or_insert_default().observe(text);
+                        }
+                        !evidence.is_some_and(PartialDateEvidence::is_excluded)
+                    });
+                });
+                Ok(!columns.is_empty())
+            })?;
+        }
+        let names = &self.layout.names;
+        let spelled =
+            columns.iter().filter_map(|(at, found)| Some((names[*at].clone(), (*found)?.spelling()?)));
+        Ok(spelled.collect())
+    }
+
+    /// Visits the rows from the first, until `visit` returns false.
+    fn scan(&mut self, visit: &mut Visitor) -> Result<(), TableError> {
+        self.spool.rewind()?;
+        scan::scan(&mut self.spool, self.layout.record_reader(self.context.limits), visit)
+    }
+}
+
+struct ColumnState<'a> {
+    cells: Option<CellDecoder<'a>>,
+    builder: ColumnBuilder,
+    /// True if an optional column has a value that does not fit its type.
+    has_strays: bool,
+}
+
+impl ColumnState<'_> {
+    /// Appends a field, or a missing value if it is invalid. Returns an error if that fails the row.
+    fn push_field(
+        &mut self,
+        plan: &ColumnPlan,
+        field: &str,
+        quoted: bool,
+        row_mark: Option<DecimalMark>,
+    ) -> Result<(), CellError> {
+        let pushed = match &mut self.cells {
+            Some(cells) => {
+                cells.row_mark = row_mark;
+                cells.push_field(&mut self.builder, field, quoted)
+            }
+            None => plan.format.push(&mut self.builder, field, quoted).map_err(CellError::from),
+        };
+        let Err(error) = pushed else { return Ok(()) };
+        self.builder.push_missing();
+        if plan.entry.is_none_or(|entry| entry.required) {
+            return Err(error);
+        }
+        self.has_strays = true;
+        Ok(())
+    }
+
+    /// Returns the type that errors ask for.
+    fn accepted_type(&self, plan: &ColumnPlan) -> ColumnType {
+        self.cells.as_ref().map_or(plan.format.r#type, CellDecoder::accepted_type)
+    }
+}
+
+/// One pass over the rows.
+struct Pass<'a> {
+    columns: Vec<ColumnState<'a>>,
+    /// The fields that show whether a row has decimal commas, or comes from a download.
+    comma_fields: Vec<usize>,
+    /// The error column, if bad rows are marked.
+    errors: Option<ColumnBuilder>,
+    /// The first error if bad rows are not marked. It is held back, because a later pass may not have it.
+    first_error: Option<TableError>,
+    /// The file offset of the end of each row in the builders.
+    ends: Vec<u64>,
+    chunks: Chunker,
+    lines: u64,
+    blank_lines: u64,
+}
+
+impl<'a> Pass<'a> {
+    fn new(decoder: &'a RowDecoder, layout: &Layout, plan: &[ColumnPlan<'a>]) -> Self {
+        let dialect = match layout.source {
+            TextSource::Csv => Dialect::Delimited((layout.names.len() > 1).then_some(layout.delimiter)),
+            TextSource::Spreadsheet => Dialect::Spreadsheet,
+            TextSource::Json => Dialect::Json,
+        };
+        let mut columns = Vec::with_capacity(plan.len());
+        let mut types = Vec::with_capacity(plan.len() + 1);
+        let mut comma_fields = Vec::new();
+        for ColumnPlan { source, entry, format, assumed } in plan {
+            let mut cells = entry.map(|entry| CellDecoder::new(decoder, entry, dialect));
+            if let Some(cells) = &mut cells {
+                cells.assumed = *assumed;
+                cells.quotes_strings = layout.quotes_strings;
+                let is_required = entry.is_some_and(|entry| entry.required);
+                if is_required && layout.delimiter == b',' && cells.stated_mark() == Some(DecimalMark::Comma)
+                {
+                    comma_fields.push(*source);
+                }
+            }
+            columns.push(ColumnState {
+                cells,
+                builder: ColumnBuilder::new(format.r#type),
+                has_strays: false,
+            });
+            types.push((layout.names[*source].clone(), format.r#type));
+        }
+        let is_marked = decoder.bad_rows == BadRows::Mark;
+        types.extend(is_marked.then(|| (ERROR_COLUMN.into(), ColumnType::Text)));
+        Self {
+            columns,
+            comma_fields,
+            errors: is_marked.then(|| ColumnBuilder::new(ColumnType::Text)),
+            first_error: None,
+            ends: Vec::new(),
+            chunks: Chunker::new(types),
+            lines: layout.start.lines,
+            blank_lines: 0,
+        }
+    }
+
+    fn decoders(&self) -> impl Iterator<Item = &CellDecoder<'a>> {
+        self.columns.iter().filter_map(|column| column.cells.as_ref())
+    }
+
+    fn push(
+        &mut self,
+        reader: &RecordReader,
+        rows: ScannedRows,
+        plan: &[ColumnPlan],
+        output: &mut Output,
+    ) -> Result<(), TableError> {
+        match rows {
+            ScannedRows::Blocks(blocks) => self.push_blocks(reader, blocks, plan),
+            ScannedRows::Record(record) => self.push_record(reader, record, plan),
+        }
+        let bytes = self.ends.first().zip(self.ends.last()).map_or(0, |(first, last)| last - first);
+        let is_full = self.ends.len() * plan.len() >= SEGMENT_CELLS || bytes >= SEGMENT_BYTES;
+        if is_full { self.flush(output) } else { Ok(()) }
+    }
+
+    fn push_record(
+        &mut self,
+        reader: &RecordReader,
+        record: Result<CsvRecord, TableError>,
+        plan: &[ColumnPlan],
+    ) {
+        let error = match record {
+            Ok(record) => self.push_cells(reader, &record, plan),
+            Err(error) => {
+                self.columns.iter_mut().for_each(|column| column.builder.push_missing());
+                Some(error)
+            }
+        };
+        self.end_row(reader.line()..=reader.lines(), reader.consumed(), error);
+    }
+
+    /// Records the lines, the end offset and the error of a row whose cells are in the builders.
+    fn end_row(&mut self, lines: RangeInclusive<u64>, end: u64, error: Option<TableError>) {
+        self.blank_lines += lines.start().saturating_sub(self.lines + 1);
+        self.lines = *lines.end();
+        match (&mut self.errors, error) {
+            (Some(errors), Some(error)) => {
+                errors.push(Cell::Text(&error.row_message())).expect("any text is valid")
+            }
+            (Some(errors), None) => errors.push_missing(),
+            (None, error @ Some(_)) if self.first_error.is_none() => self.first_error = error,
+            (None, _) => {}
+        }
+        self.ends.push(end);
+    }
+
+    /// Returns the decimal separator that a row evidently has.
+    fn row_mark(&self, row: RowFields) -> Option<DecimalMark> {
+        let marks = self.comma_fields.iter().filter_map(|source| evident_mark(row.field(*source).0));
+        marks.max_by_key(|mark| *mark == DecimalMark::Comma)
+    }
+
+    /// Appends one value to every column, and returns the row's first error.
+    fn push_cells(
+        &mut self,
+        reader: &RecordReader,
+        record: &CsvRecord,
+        plan: &[ColumnPlan],
+    ) -> Option<TableError> {
+        let row_mark = self.row_mark(RowFields::Record(record));
+        let mut first_error = None;
+        for (column, plan) in self.columns.iter_mut().zip(plan) {
+            let (field, quoted) = record.field(plan.source);
+            if let Err(error) = column.push_field(plan, field, quoted, row_mark)
+                && first_error.is_none()
+            {
+                first_error =
+                    Some(error.at(reader.location(plan.source), field.into(), column.accepted_type(plan)));
+            }
+        }
+        first_error
+    }
+
+    fn flush(&mut self, output: &mut Output) -> Result<(), TableError> {
+        let builders = self.columns.iter_mut().map(|column| &mut column.builder).chain(&mut self.errors);
+        let segment = RowSegment::with_ends(
+            builders.map(ColumnBuilder::finish).collect(),
+            std::mem::take(&mut self.ends),
+        );
+        if self.first_error.is_none() {
+            self.chunks.push(segment);
+        }
+        std::iter::from_fn(|| self.chunks.next_chunk()).try_for_each(|chunk| output.push(chunk))
+    }
+
+    /// Turns integer columns into floats where no later row can change that, and returns true if there were any.
+    fn widen(&self, plan: &mut [ColumnPlan]) -> bool {
+        let mut is_changed = false;
+        for (column, plan) in self.columns.iter().zip(plan) {
+            if let Some(cells) = &column.cells
+                && cells.has_evident_floats()
+                && plan.format.r#type != cells.accepted_type()
+            {
+                plan.format = ColumnFormat::new(cells.accepted_type());
+                is_changed = true;
+            }
+        }
+        is_changed
+    }
+
+    /// Updates the plan with what this pass has found, and returns true if it changed. Each of the three changes
+    /// happens at most once per column.
+    fn revise(&self, plan: &mut [ColumnPlan]) -> bool {
+        let table = TableFindings::new(self.decoders());
+        let mut is_changed = false;
+        for (column, plan) in self.columns.iter().zip(plan) {
+            let Some(cells) = &column.cells else { continue };
+            let conventions = cells.conventions(&table);
+            if plan.assumed == Conventions::default() && conventions != plan.assumed {
+                plan.assumed = conventions;
+            } else if cells.has_floats() && plan.format.r#type != cells.accepted_type() {
+                plan.format = ColumnFormat::new(cells.accepted_type());
+            } else if column.has_strays {
+                // It must not fail a prediction. An evaluation reports the value.
+                plan.entry = None;
+                plan.format = ColumnFormat::new(ColumnType::Text);
+            } else {
+                continue;
+            }
+            is_changed = true;
+        }
+        is_changed
+    }
+}

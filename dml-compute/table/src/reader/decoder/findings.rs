@@ -1,0 +1,195 @@
+//! Evidence of the formats of a prediction input, and the notes derived from it.
+
+use super::{
+    CellDecoder, Dialect,
+    dates::{likely_orders, missing_offset_note},
+};
+use crate::{
+    Note, counted,
+    csv::infer::Occurrences,
+    reader::signature::Origin,
+    values::value::{
+        date::DateOrder,
+        number::DecimalMark::{self, Comma, Point},
+    },
+};
+
+/// Observations on the cells of one column.
+#[derive(Default)]
+pub(super) struct Findings {
+    /// For each [`DecimalMark`], true if some number is valid only with it.
+    pub(super) marks: [bool; 2],
+    /// The numbers that are valid with both marks, by the one that they were read with.
+    ambiguous: [Occurrences; 2],
+    has_guesses: bool,
+    pub(super) formatted: Occurrences,
+    pub(super) has_floats: bool,
+    /// The unit in training, or else the first one.
+    pub(super) unit: Option<String>,
+    pub(super) other_units: Occurrences,
+    /// For each [`DateOrder`], true if some date is invalid in it.
+    pub(super) excluded_orders: [bool; 3],
+    pub(super) date_separator: Option<char>,
+    pub(super) ambiguous_dates: Occurrences,
+    /// The times without a zone, in a column that had UTC offsets in training.
+    pub(super) local_times: Occurrences,
+    pub(super) has_quoted_marker: bool,
+    pub(super) has_unquoted_category_marker: bool,
+    pub(super) placeholders: Occurrences,
+    pub(super) infinities: Occurrences,
+    /// The invalid values of an optional column.
+    pub(super) strays: Occurrences,
+}
+
+impl Findings {
+    pub(super) fn has_ambiguous(&self, mark: DecimalMark) -> bool {
+        self.ambiguous[mark as usize].any()
+    }
+
+    pub(super) fn add_ambiguous(&mut self, text: &str, mark: DecimalMark, is_guess: bool) {
+        self.ambiguous[mark as usize].add(text);
+        self.has_guesses |= is_guess;
+    }
+}
+
+/// The formats that a file's other rows suggest for the ambiguous cells of a column.
+///
+/// They apply only to a model without formats, which may have been trained on a file like this one before formats were
+/// recorded. Unless the request states the format, they come with a warning.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Conventions {
+    pub(super) decimal: Option<DecimalMark>,
+    pub(super) date_order: Option<DateOrder>,
+    pub(super) quoted_markers: bool,
+}
+
+/// The formats that some column of an input evidently has.
+#[derive(Default)]
+pub(crate) struct TableFindings {
+    marks: [bool; 2],
+    orders: [bool; 3],
+}
+
+impl TableFindings {
+    pub(crate) fn new<'a, 'b: 'a>(columns: impl IntoIterator<Item = &'a CellDecoder<'b>>) -> Self {
+        let mut table = Self::default();
+        for CellDecoder { findings, .. } in columns.into_iter().filter(|cells| cells.column.required) {
+            if let Some(mark) = only_mark(findings.marks) {
+                table.marks[mark as usize] = true;
+            }
+            if findings.date_separator.is_some()
+                && let [order] = likely_orders(findings.excluded_orders, findings.date_separator)[..]
+            {
+                table.orders[order as usize] = true;
+            }
+        }
+        table
+    }
+}
+
+fn only_mark(marks: [bool; 2]) -> Option<DecimalMark> {
+    (marks[0] != marks[1]).then_some(if marks[Point as usize] { Point } else { Comma })
+}
+
+impl CellDecoder<'_> {
+    /// Returns the conventions by which the file must be read again. They do not depend on those already assumed.
+    pub(crate) fn conventions(&self, table: &TableFindings) -> Conventions {
+        if self.decoder.signature.origin != Origin::Unrecorded {
+            return Conventions::default();
+        }
+        Conventions {
+            decimal: self.suggested_mark(table),
+            date_order: self.suggested_order(table),
+            quoted_markers: self.findings.has_quoted_marker && self.findings.has_unquoted_category_marker,
+        }
+    }
+
+    fn suggested_mark(&self, table: &TableFindings) -> Option<DecimalMark> {
+        let Findings { marks, ambiguous, formatted, .. } = &self.findings;
+        if !ambiguous.iter().any(Occurrences::any) {
+            return None;
+        }
+        if let Some(chosen) = self.stated_mark() {
+            return only_mark(*marks).filter(|mark| *mark != chosen);
+        }
+        let is_local = formatted.any() || self.dialect == Dialect::Delimited(Some(b';'));
+        let mark = only_mark(if *marks == [false; 2] && is_local { table.marks } else { *marks });
+        mark.filter(|mark| *mark == Comma || formatted.any())
+    }
+
+    fn suggested_order(&self, table: &TableFindings) -> Option<DateOrder> {
+        let Findings { excluded_orders, date_separator, ambiguous_dates, .. } = &self.findings;
+        if !self.stated_order().map_or(ambiguous_dates.any(), |chosen| excluded_orders[chosen as usize]) {
+            return None;
+        }
+        let mut orders = likely_orders(*excluded_orders, *date_separator);
+        if orders.len() > 1 {
+            orders.retain(|order| table.orders[*order as usize]);
+        }
+        orders.first().copied().filter(|_| orders.len() == 1)
+    }
+
+    /// Returns the notes on the cells so far.
+    pub(crate) fn notes(&self, table: &TableFindings) -> Vec<Note> {
+        let findings = &self.findings;
+        let such = |values: &Occurrences| {
+            format!("{} such as '{}'", counted(values.count, "value"), values.example())
+        };
+        let mut notes = Vec::new();
+        let evident = if findings.marks == [false; 2] { table.marks } else { findings.marks };
+        for (mark, other, remedy) in [(Point, Comma, ','), (Comma, Point, '.')] {
+            let values = &findings.ambiguous[mark as usize];
+            let is_unconfirmed = findings.has_guesses && only_mark(evident) != Some(mark);
+            if values.any()
+                && (is_unconfirmed || findings.marks[other as usize] || self.assumed.decimal == Some(mark))
+            {
+                let message = format!(
+                    "'{}' is ambiguous, and was read as in a file with a {}; if not, use --decimal '{remedy}'",
+                    values.example(),
+                    mark.description(),
+                );
+                notes.push(Note::warning("ambiguous-number", message));
+            }
+        }
+        if let Some(order) = self.assumed.date_order {
+            let message = format!(
+                "read as {} dates, as other values suggest; to state the order, use --date-format {}",
+                order.description(),
+                order.name(),
+            );
+            notes.push(Note::warning("ambiguous-date", message));
+        }
+        if findings.local_times.any() {
+            notes.push(missing_offset_note(&such(&findings.local_times)));
+        }
+        if self.assumed.quoted_markers {
+            let message = "a marker such as NA was read as a category in quotes, and as missing without them";
+            notes.push(Note::warning("marker-as-missing", message));
+        }
+        if let Some(unit) = findings.unit.as_ref().filter(|_| findings.other_units.any()) {
+            let message = format!("{} not in '{unit}', and not converted", such(&findings.other_units));
+            notes.push(Note::warning("mixed-formats", message));
+        } else if findings.unit.as_deref() == Some("%") && self.column.format.unit.is_none() {
+            let message =
+                "percentages were divided by 100, but the model does not record that it was trained on any";
+            notes.push(Note::warning("number-format", message));
+        } else if findings.formatted.any() && self.column.format.is_empty() {
+            notes.push(Note::info("number-format", format!("{} read as numbers", such(&findings.formatted))));
+        }
+        let gaps = [
+            (&findings.placeholders, "missing-marker"),
+            (&findings.infinities, "infinite"),
+            (&findings.strays, "stray-values"),
+        ];
+        for (values, code) in gaps.into_iter().filter(|(values, _)| values.any()) {
+            notes.push(Note::warning(code, format!("{} read as missing", such(values))));
+        }
+        notes.into_iter().map(|note| note.in_column(&self.column.name)).collect()
+    }
+}
+
+/// Returns the notes on all columns of an input.
+pub(super) fn notes_of(columns: &[CellDecoder]) -> Vec<Note> {
+    let table = TableFindings::new(columns);
+    crate::condense(columns.iter().flat_map(|cells| cells.notes(&table)))
+}

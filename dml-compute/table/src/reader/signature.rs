@@ -1,0 +1,241 @@
+//! The description of a model's input, by which every prediction reads its rows.
+
+use std::fmt;
+
+use dml_core::{Column, ColumnType, Note, Summary, sort::SharedSort};
+use serde::{Deserialize, Serialize};
+
+use crate::{InputColumn, InputFormats, ValueFormat, error::NameList, names::match_names, values::value};
+
+/// The columns that a model takes, and the way in which its training file wrote them.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct InputSignature {
+    /// The input columns, in order.
+    pub columns: Vec<SignatureColumn>,
+    /// The values that mean missing in every column, beside the built-in markers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing: Vec<String>,
+    /// The target and the sample weights, which only an evaluation needs.
+    #[serde(skip)]
+    pub(crate) outcomes: Vec<SignatureColumn>,
+    #[serde(skip)]
+    pub(super) origin: Origin,
+    /// True if the spaces around an unquoted field can belong to its category, as they do in pandas.
+    #[serde(skip)]
+    pub(super) keeps_spaces: bool,
+}
+
+/// The source of a signature, which determines what a column without a format means.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// A model with formats. The column was canonical in training.
+    #[default]
+    Recorded,
+    /// A model without formats. Its training file was canonical, or it predates formats.
+    Unrecorded,
+    /// The declared types of an imported model.
+    Declared,
+}
+
+/// One input column of a model.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct SignatureColumn {
+    /// The name.
+    pub name: String,
+    /// The type in training, or the declared type. A column that was trained as integers accepts any number.
+    pub r#type: ColumnType,
+    /// False if the column does not affect predictions.
+    pub required: bool,
+    /// The format in which text is read.
+    #[serde(default, skip_serializing_if = "ValueFormat::is_empty")]
+    pub format: ValueFormat,
+    /// The range of a numeric column in training, if it is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub range: Option<ValueRange>,
+    /// The categories that the model distinguishes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub categories: Vec<String>,
+    /// The bounds beyond which a value is far from the training data. They derive from the model file alone, so that
+    /// decoding can use them.
+    #[serde(skip)]
+    pub(crate) plausible: Option<(f64, f64)>,
+    /// True if an infinity is read as a huge finite number of its sign, which takes the same branches of a tree.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub saturates: bool,
+}
+
+/// The range of a column's values in training.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct ValueRange {
+    /// The lower end.
+    pub min: f64,
+    /// The upper end.
+    pub max: f64,
+    /// True if the range is estimated from the model's parameters, and covers only most of the values.
+    #[serde(default)]
+    pub estimated: bool,
+}
+
+impl fmt::Display for ValueRange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let prefix = if self.estimated { "about " } else { "" };
+        write!(f, "{prefix}{} to {}", self.min, self.max)
+    }
+}
+
+impl SignatureColumn {
+    pub(crate) fn new(name: &str, r#type: ColumnType, required: bool, formats: &InputFormats) -> Self {
+        let mut format = formats.column(name);
+        format.decimal.take_if(|_| !r#type.is_numeric());
+        Self {
+            name: name.into(),
+            r#type,
+            required,
+            format,
+            range: None,
+            categories: Vec::new(),
+            plausible: None,
+            saturates: false,
+        }
+    }
+
+    /// Extends the estimated range and the plausible values.
+    pub(crate) fn widen(&mut self, range: Option<ValueRange>, plausible: Option<(f64, f64)>) {
+        let ranges = self.range.into_iter().chain(range);
+        self.range = ranges.reduce(|a, b| ValueRange { min: a.min.min(b.min), max: a.max.max(b.max), ..a });
+        self.plausible =
+            self.plausible.into_iter().chain(plausible).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
+    }
+}
+
+impl InputSignature {
+    pub(crate) fn trained(columns: Vec<SignatureColumn>, formats: &InputFormats) -> Self {
+        let origin = if formats.is_empty() { Origin::Unrecorded } else { Origin::Recorded };
+        Self { columns, missing: formats.missing.clone(), origin, ..Self::default() }
+    }
+
+    /// Creates the signature of an imported model. Its strings are read as written, and its integers must be integral.
+    pub fn declared(columns: impl IntoIterator<Item = (String, ColumnType)>) -> Self {
+        let formats = InputFormats::default();
+        let columns =
+            columns.into_iter().map(|(name, r#type)| SignatureColumn::new(&name, r#type, true, &formats));
+        Self { columns: columns.collect(), origin: Origin::Declared, ..Self::default() }
+    }
+
+    /// Returns the signature with the rules of [`Self::declared`], for categories that another library has read.
+    pub(crate) fn into_declared(self) -> Self {
+        Self { origin: Origin::Declared, keeps_spaces: true, ..self }
+    }
+
+    /// Returns the columns whose categories an upload without the model can change unnoticed, if there are any.
+    fn exact_columns(&self) -> Option<String> {
+        let is_fragile = |text: &String| value::is_missing(text) || value::trim(text).len() < text.len();
+        let texts =
+            self.columns.iter().filter(|column| self.keeps_spaces && column.r#type == ColumnType::Text);
+        // A model that hashes its categories does not list them.
+        let exact =
+            texts.filter(|column| column.categories.is_empty() || column.categories.iter().any(is_fragile));
+        let names: Vec<String> = exact.map(|column| column.name.clone()).collect();
+        (!names.is_empty()).then(|| NameList(&names).to_string())
+    }
+
+    /// Returns the note that marks a dataset as read by this signature, if that matters to its categories.
+    #[doc(hidden)]
+    pub fn exact_categories_note(&self) -> Option<Note> {
+        let message =
+            format!("the values of {} were read as written, for an imported model", self.exact_columns()?);
+        Some(Note::info("exact-categories", message))
+    }
+
+    /// Warns if the upload of a dataset with these notes may have changed categories that must match exactly.
+    #[doc(hidden)]
+    pub fn stored_categories_warning(&self, notes: &[Note]) -> Option<Note> {
+        let message = format!(
+            "the model needs the exact text of {}, but an upload can trim spaces, read NA as missing and turn 1.0 \
+             into 1: if the file has such values, predict it instead of the dataset",
+            self.exact_columns()?
+        );
+        let is_exact = notes.contains(&self.exact_categories_note()?);
+        (!is_exact).then(|| Note::warning("stored-categories", message))
+    }
+
+    /// Creates the signature of the raw columns of a feature set.
+    pub fn of_columns(
+        all: &[InputColumn],
+        is_required: impl Fn(&str) -> bool,
+        formats: &InputFormats,
+    ) -> Self {
+        let columns = all.iter().map(|input| SignatureColumn {
+            categories: input.literals.clone(),
+            ..SignatureColumn::new(&input.name, input.r#type, is_required(&input.name), formats)
+        });
+        Self::trained(columns.collect(), formats)
+    }
+
+    /// Combines the signatures of models that were trained on the same file, such as the members of an ensemble.
+    pub fn union<'a>(signatures: impl IntoIterator<Item = &'a Self>) -> Self {
+        let mut signatures = signatures.into_iter();
+        let mut union = signatures.next().cloned().unwrap_or_default();
+        for (at, column) in signatures.flat_map(|signature| signature.columns.iter().enumerate()) {
+            let is_same = |at: &usize| union.columns.get(*at).is_some_and(|own| own.name == column.name);
+            let Some(at) = [at].into_iter().chain(0..union.columns.len()).find(is_same) else {
+                union.columns.push(column.clone());
+                continue;
+            };
+            let own = &mut union.columns[at];
+            own.required |= column.required;
+            own.widen(column.range, column.plausible);
+            if own.categories != column.categories {
+                own.categories.extend_from_slice(&column.categories);
+                own.categories.sort_unstable();
+                own.categories.dedup();
+            }
+        }
+        union
+    }
+
+    /// Replaces the estimated ranges with those of the training dataset. This changes no prediction.
+    #[must_use]
+    pub fn with_statistics(mut self, statistics: &[Column]) -> Self {
+        let names: Vec<&str> = statistics.iter().map(|column| column.name.as_str()).collect();
+        let wanted: Vec<&str> = self.columns.iter().map(|column| column.name.as_str()).collect();
+        for (found, column) in match_names(&wanted, &names).into_iter().zip(&mut self.columns) {
+            if let Some(Summary::Numeric { min, max, .. }) = found.map(|at| &statistics[at].summary)
+                && column.r#type.is_numeric()
+            {
+                column.range = Some(ValueRange { min: *min, max: *max, estimated: false });
+            }
+        }
+        self
+    }
+
+    /// Returns the type that holds every value which a column accepts.
+    pub(super) fn accepted_type(&self, column: &SignatureColumn) -> ColumnType {
+        let is_widened = column.r#type == ColumnType::Integer && self.origin != Origin::Declared;
+        if is_widened { ColumnType::Float } else { column.r#type }
+    }
+
+    /// Returns the input column or the outcome that each of `names` stands for.
+    pub(crate) fn identify(&self, names: &[&str]) -> Vec<Option<&SignatureColumn>> {
+        if self.columns.iter().map(|column| column.name.as_str()).eq(names.iter().copied()) {
+            return self.columns.iter().map(Some).collect();
+        }
+        let mut all: Vec<&SignatureColumn> = self.columns.iter().chain(&self.outcomes).collect();
+        all.shared_sort_by_key(|column| !column.required);
+        let wanted: Vec<&str> = all.iter().map(|column| column.name.as_str()).collect();
+        let mut identified = vec![None; names.len()];
+        for (found, column) in match_names(&wanted, names).into_iter().zip(all) {
+            if let Some(at) = found {
+                identified[at].get_or_insert(column);
+            }
+        }
+        identified
+    }
+}

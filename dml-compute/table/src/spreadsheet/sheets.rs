@@ -1,0 +1,171 @@
+//! Chooses the sheet to read, and reports what was left out.
+
+use std::collections::BTreeSet;
+
+use super::{cell::CellValue, corrupt, grid::SheetGrid, refusal};
+use crate::{
+    error::{NameList, TableError, Truncated},
+    names::NameIndex,
+    notes::{Note, counted},
+};
+
+/// Maximum number of sheets that are passed over in search of a table.
+const MAX_COVER_SHEETS: usize = 4;
+
+/// A tab of a workbook.
+#[derive(Debug, Clone)]
+pub(super) struct SheetInfo {
+    pub(super) name: String,
+    pub(super) visible: bool,
+    /// False for charts and macros.
+    pub(super) is_worksheet: bool,
+}
+
+impl From<&calamine::Sheet> for SheetInfo {
+    fn from(sheet: &calamine::Sheet) -> Self {
+        Self {
+            name: sheet.name.clone(),
+            visible: sheet.visible == calamine::SheetVisible::Visible,
+            is_worksheet: sheet.typ == calamine::SheetType::WorkSheet,
+        }
+    }
+}
+
+/// Counts of a sheet's formulas, which show whether the program that wrote them calculated them.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct FormulaCounts {
+    pub(super) total: u64,
+    pub(super) without_value: u64,
+    pub(super) zero: u64,
+}
+
+impl FormulaCounts {
+    /// Counts a formula with this saved result.
+    pub(super) fn count(&mut self, result: CellValue<'_>) {
+        self.total += 1;
+        self.without_value += u64::from(result == CellValue::Empty);
+        self.zero += u64::from(result == CellValue::Number(0.0));
+    }
+}
+
+/// An open workbook of any format. Sheets are identified by their position.
+pub(super) trait Workbook {
+    fn sheets(&self) -> Vec<SheetInfo>;
+
+    /// Returns true if some cell of a worksheet has a value.
+    fn has_values(&mut self, sheet: usize) -> Result<bool, TableError>;
+
+    /// Adds the cells of a worksheet to `grid`.
+    fn read(&mut self, sheet: usize, grid: &mut SheetGrid) -> Result<FormulaCounts, TableError>;
+}
+
+/// Reads the requested sheet, or else the default one, into `grid`.
+pub(super) fn read(
+    workbook: &mut dyn Workbook,
+    requested: Option<&str>,
+    grid: &mut SheetGrid,
+) -> Result<Vec<Note>, TableError> {
+    let sheets = workbook.sheets();
+    if sheets.is_empty() {
+        return Err(refusal("it has no sheets: is it another type of document?"));
+    }
+    // calamine finds sheets by name.
+    if sheets.iter().map(|sheet| &sheet.name).collect::<BTreeSet<_>>().len() < sheets.len() {
+        return Err(corrupt("two sheets have the same name"));
+    }
+    let mut notes = Vec::new();
+    let candidates = match requested {
+        Some(requested) => vec![find(&sheets, requested, &mut notes)?],
+        None => sheets_with_values(workbook, &sheets)?,
+    };
+    let mut read_sheet = |sheet: usize, grid: &mut SheetGrid| {
+        let formulas =
+            if sheets[sheet].is_worksheet { workbook.read(sheet, grid)? } else { FormulaCounts::default() };
+        grid.end_run().map(|()| formulas)
+    };
+    let mut chosen = candidates[0];
+    let mut formulas = read_sheet(chosen, grid)?;
+    if grid.shape.is_cover(&sheets[chosen].name) {
+        for next in candidates.iter().skip(1).take(MAX_COVER_SHEETS) {
+            let mut other = grid.empty_copy();
+            // A fault in a later sheet leaves the first one, and the warning names the others.
+            let Ok(counts) = read_sheet(*next, &mut other) else { break };
+            if other.shape.outweighs(grid.shape) && !other.shape.is_cover(&sheets[*next].name) {
+                chosen = *next;
+                formulas = counts;
+                *grid = other;
+                break;
+            }
+        }
+    }
+    if grid.is_empty() {
+        let name = Truncated(&sheets[chosen].name);
+        return Err(refusal(format!("sheet '{name}' has no values: {}", choice_hint(&sheets))));
+    }
+    let others: Vec<String> =
+        candidates.iter().filter(|at| **at != chosen).map(|at| sheets[*at].name.clone()).collect();
+    if !others.is_empty() {
+        let message = format!(
+            "read sheet '{}' and left out {}; choose a sheet with --sheet",
+            Truncated(&sheets[chosen].name),
+            NameList(&others)
+        );
+        notes.push(Note::warning("other-sheets", message));
+    }
+    notes.extend(grid.merged.notes());
+    notes.extend(formula_note(formulas));
+    Ok(notes)
+}
+
+/// Finds a sheet by name, or else by number, so that a sheet named `2024` can be chosen.
+fn find(sheets: &[SheetInfo], requested: &str, notes: &mut Vec<Note>) -> Result<usize, TableError> {
+    if let Some(at) = NameIndex::new(sheets.iter().map(|sheet| sheet.name.as_str())).find(requested) {
+        return Ok(at);
+    }
+    let Some(number) = requested.trim().parse().ok().filter(|number| (1..=sheets.len()).contains(number))
+    else {
+        let why = format!("the workbook has no sheet '{}': {}", Truncated(requested), choice_hint(sheets));
+        return Err(TableError::BadOption { why });
+    };
+    // Hidden sheets count too, so the number may not be the tab that the user meant.
+    notes.push(Note::info("sheet", format!("sheet {number} is '{}'", Truncated(&sheets[number - 1].name))));
+    Ok(number - 1)
+}
+
+/// Returns the visible sheets that have values, or an error if there is none.
+fn sheets_with_values(workbook: &mut dyn Workbook, sheets: &[SheetInfo]) -> Result<Vec<usize>, TableError> {
+    let mut found = Vec::new();
+    for (at, _) in sheets.iter().enumerate().filter(|(_, sheet)| sheet.visible && sheet.is_worksheet) {
+        match workbook.has_values(at) {
+            Ok(false) => {}
+            Err(error) if found.is_empty() => return Err(error),
+            // A fault in a sheet that is not read does not block the table.
+            Ok(true) | Err(_) => found.push(at),
+        }
+    }
+    if found.is_empty() {
+        return Err(refusal(format!("no visible sheet has any values: {}", choice_hint(sheets))));
+    }
+    Ok(found)
+}
+
+fn choice_hint(sheets: &[SheetInfo]) -> String {
+    let names: Vec<String> = sheets.iter().map(|sheet| sheet.name.clone()).collect();
+    format!("the sheets are {}; choose one with --sheet, by name or by number from 1", NameList(&names))
+}
+
+fn formula_note(formulas: FormulaCounts) -> Option<Note> {
+    let finding = if formulas.without_value > 0 {
+        format!(
+            "found {} without a saved result, read as missing",
+            counted(formulas.without_value, "formula")
+        )
+    } else if formulas.total > 0 && formulas.zero == formulas.total {
+        // XlsxWriter saves 0 for every formula.
+        "the saved result of every formula is 0, so they may never have been calculated".into()
+    } else {
+        return None;
+    };
+    let message = format!("{finding}; recalculate the workbook in Excel or LibreOffice and save it");
+    Some(Note::warning("uncalculated-formulas", message))
+}

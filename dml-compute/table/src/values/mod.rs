@@ -1,0 +1,8 @@
+//! Single values and typed columns, independent of any file format.
+
+pub(crate) mod column;
+pub(crate) mod decimal;
+pub(crate) mod identifier;
+pub(crate) mod statistics;
+pub(crate) mod time_spelling;
+pub(crate) mod value;
