@@ -202,8 +202,10 @@ impl Work {
     /// Returns `true` if the job's plan may depend on the memory of the workers.
     pub(crate) fn can_be_resharded(&self) -> bool {
         match self {
-            Self::Fit { params, .. } => params.is_v3(),
-            Self::Search { study, .. } => study.spaces.first().is_some_and(|space| space.fixed.is_v3()),
+            Self::Fit { params, .. } => params.rules().adapts_to_memory,
+            Self::Search { study, .. } => {
+                study.spaces.first().is_some_and(|space| space.fixed.rules().adapts_to_memory)
+            }
             Self::Prepare { .. } | Self::Evaluate { .. } | Self::Predict { .. } => false,
         }
     }

@@ -61,6 +61,7 @@ pub mod ledger;
 mod level;
 pub mod member;
 pub mod merge;
+mod metric;
 pub mod node;
 mod note;
 pub mod param;
@@ -101,6 +102,7 @@ pub use job::{Job, JobKind, JobSpec, Plan, Progress, Task, Work};
 pub use level::{Feature, FeatureLevel};
 pub use member::{KnownMember, Member, NodeId};
 pub use merge::Merge;
+pub use metric::Metric;
 pub use node::Node;
 pub use note::Note;
 #[doc(hidden)]

@@ -13,6 +13,7 @@ use crate::{
     job::{Job, JobSpec, LearningProblem, Plan, Work},
     merge::{self, Merge},
     param::Params,
+    recipe::RecipeRules,
     rng,
     split::Split,
 };
@@ -117,8 +118,13 @@ impl TrainingSpec {
 
     /// Returns `true` if the final models get prediction intervals.
     pub fn has_intervals(&self) -> bool {
-        self.problem.task == crate::Task::Regression
-            && self.models.first().is_some_and(|model| model.params.is_v3())
+        self.problem.task == crate::Task::Regression && self.rules().calibrates
+    }
+
+    /// Returns the rules of the models' recipe.
+    #[doc(hidden)]
+    pub fn rules(&self) -> RecipeRules {
+        self.models.first().map_or(RecipeRules::of_version(1), |model| model.params.rules())
     }
 
     /// Returns `true` if the final models depend on the results of validation.

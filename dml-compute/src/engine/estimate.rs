@@ -225,7 +225,7 @@ impl MemoryEstimator<'_> {
 
     /// Returns the estimate for a survey that also looks for copied rows, or 0 if the recipe does not.
     fn copy_survey(&self, training: &TrainingSpec, recipe: Option<Recipe>) -> u64 {
-        if recipe.is_none_or(|recipe| !recipe.is_v3()) {
+        if recipe.is_none_or(|recipe| !recipe.rules().stratifies) {
             return 0;
         }
         let plan = training.prepare;
@@ -309,7 +309,7 @@ impl MemoryEstimator<'_> {
     ) -> (ScoreResolution, f64) {
         let splits = training.validation_splits();
         let test_rows = EvaluationBudget::new(self.dataset.rows, &splits, 0).test_rows;
-        let resolution = ScoreResolution::new(recipe.is_some_and(Recipe::is_v3), classes, test_rows);
+        let resolution = ScoreResolution::new(training.rules().bounds_evaluation, classes, test_rows);
         let Some(recipe) = recipe.filter(|_| resolution != ScoreResolution::FULL) else {
             return (resolution, 0.0);
         };
@@ -553,7 +553,7 @@ fn assessment_entries(
             + tally_entries(2, rows, resolution)
     };
     // The jackknife holds a merged tally at each level of its recursion.
-    let merged = if recipe.is_v3() { 4.0 * entries(rows * folds) } else { 0.0 };
+    let merged = if recipe.rules().pools_metrics { 4.0 * entries(rows * folds) } else { 0.0 };
     (tallies * entries(rows * folds / tallies), merged)
 }
 

@@ -171,7 +171,7 @@ fn is_small_table(shape: &Shape) -> bool {
 /// Returns the number of folds for a request that names no models, or `None` for a holdout.
 pub(crate) fn portfolio_folds(recipe: &Recipe, shape: &Shape) -> Option<u32> {
     let folds = default_folds(recipe.effort, shape)?;
-    if !recipe.is_v3() || recipe.effort != Effort::Best || shape.rows <= tuning::MAX_UNRACED_ROWS {
+    if !recipe.rules().races || recipe.effort != Effort::Best || shape.rows <= tuning::MAX_UNRACED_ROWS {
         return Some(folds);
     }
     let (small, large) = tuning::BEST_FOLDS;

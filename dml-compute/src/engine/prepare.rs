@@ -85,7 +85,7 @@ impl<'a> Scan<'a> {
         let Self { dataset, inputs, .. } = *self;
         let time = self.recipe().time;
         // A split by time is not stratified, and already keeps copies together.
-        let surveys_rows = self.params.is_v3() && time.is_none();
+        let surveys_rows = self.params.rules().stratifies && time.is_none();
         let limits = FeatureLimits::new(dataset, self.problem);
         let survey_chunk = |chunk| {
             let batch = read_chunk(dataset, chunk, inputs)?;
@@ -160,7 +160,8 @@ impl<'a> Scan<'a> {
         let Survey { times, plan, rows } = Survey::from_bytes(&self.inputs.blob(survey)?)?;
         let recipe = self.recipe();
         let window = times.window(self.split, recipe.is_nested);
-        let time_quantiles = if recipe.is_v3() { times.training_quantiles(window) } else { Vec::new() };
+        let time_quantiles =
+            if recipe.rules().stops_on_latest_rows { times.training_quantiles(window) } else { Vec::new() };
         let structure = RowStructure {
             has_copies: rows.copied_share.is_some(),
             rare_rows: rows.rare_rows,

@@ -345,7 +345,7 @@ impl Engine {
             recipe.is_nested = false;
             training.models.iter_mut().for_each(|model| model.params = recipe.apply(&model.params));
         }
-        if training.recipe().is_some_and(|recipe| recipe.is_v3()) {
+        if training.rules().bounds_evaluation {
             training.evaluate = self.plan_evaluate_models(dataset, &training);
         }
         (!training.models.is_empty()).then_some(training)

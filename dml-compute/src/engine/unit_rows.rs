@@ -72,8 +72,8 @@ impl Engine {
         let costs = learners
             .map(|learner| learner.prediction_cost(rows as u64, table.width(learner.kind().encoding)));
         let budget = EvaluationBudget::new(dataset.rows, &splits, costs.max().unwrap_or(0));
-        let is_v3 = training.recipe().is_some_and(|recipe| recipe.is_v3());
-        let resolution = ScoreResolution::new(is_v3, table.shape.classes, budget.test_rows);
+        let is_bounded = training.rules().bounds_evaluation;
+        let resolution = ScoreResolution::new(is_bounded, table.shape.classes, budget.test_rows);
         let block_rows = budget.test_rows / f64::from(MAX_SATURATED_UNITS) / JACKKNIFE_BLOCKS as f64;
         let mut plan = self.plan_evaluate(dataset);
         if resolution != ScoreResolution::FULL && block_rows > resolution.levels() {

@@ -15,10 +15,10 @@ pub(crate) struct ScoreResolution(u32);
 impl ScoreResolution {
     pub(crate) const FULL: Self = Self(0);
 
-    /// Returns the resolution for this many classes and test rows. Recipes before 3 always have the full one.
-    pub(crate) fn new(is_v3: bool, classes: usize, rows: f64) -> Self {
+    /// Returns the resolution for this many classes and test rows. Unless `is_bounded`, it is the full one.
+    pub(crate) fn new(is_bounded: bool, classes: usize, rows: f64) -> Self {
         let is_large = (3..=MAX_AUC_CLASSES).contains(&classes) && rows * classes as f64 > MAX_FULL_SCORES;
-        if is_v3 && is_large { Self(classes.next_power_of_two().ilog2()) } else { Self::FULL }
+        if is_bounded && is_large { Self(classes.next_power_of_two().ilog2()) } else { Self::FULL }
     }
 
     /// Returns the maximum number of levels in a histogram.
@@ -46,8 +46,10 @@ mod tests {
 
     #[test]
     fn only_large_multiclass_evaluations_of_recipe_3_lose_resolution() {
-        for (is_v3, classes, rows) in [(false, 32, 1e9), (true, 2, 1e9), (true, 33, 1e9), (true, 32, 3e4)] {
-            assert_eq!(ScoreResolution::new(is_v3, classes, rows), ScoreResolution::FULL);
+        for (is_bounded, classes, rows) in
+            [(false, 32, 1e9), (true, 2, 1e9), (true, 33, 1e9), (true, 32, 3e4)]
+        {
+            assert_eq!(ScoreResolution::new(is_bounded, classes, rows), ScoreResolution::FULL);
         }
         for classes in 3..=MAX_AUC_CLASSES {
             let levels = ScoreResolution::new(true, classes, 1e9).levels();

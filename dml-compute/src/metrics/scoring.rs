@@ -58,10 +58,10 @@ impl Scoring {
             classes: classes.len(),
             labels: classes.to_vec(),
             positive: positive_class(classes, recipe.positive.as_deref()),
-            has_threshold_curve: recipe.is_v3() && !recipe.is_nested,
+            has_threshold_curve: recipe.rules().has_extended_diagnostics && !recipe.is_nested,
             threshold: recipe.threshold,
             decision_weights: Vec::new(),
-            is_pooled: params.is_v3(),
+            is_pooled: params.rules().pools_metrics,
             resolution: ScoreResolution::FULL,
             objective: ObjectiveLoss::from_params(params).filter(|_| task == Task::Regression),
         }

@@ -40,7 +40,10 @@ impl SelectionLoss {
     pub(crate) fn is_balanced(metric: &str, recipe: &Recipe) -> bool {
         let is_mean_recall =
             metric == "balanced_accuracy" || (metric == "recall" && recipe.positive.is_none());
-        is_mean_recall && recipe.is_v3() && recipe.threshold.is_none() && recipe.decision_metric().is_none()
+        is_mean_recall
+            && recipe.rules().trains_for_metric
+            && recipe.threshold.is_none()
+            && recipe.decision_metric().is_none()
     }
 
     /// Gives all classes the same total weight if the metric [is balanced](Self::is_balanced). Otherwise the log loss

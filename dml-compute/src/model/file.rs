@@ -44,7 +44,8 @@ impl Model {
             Recipe::from_params(&model.params).is_some()
                 || model.pipeline.derived().iter().any(|all| !all.is_empty())
         };
-        let is_extended = |model: &Self| model.params.is_v3() || !model.pipeline.sections.is_empty();
+        let is_extended =
+            |model: &Self| model.params.rules().has_model_sections || !model.pipeline.sections.is_empty();
         if members.clone().chain([self]).any(is_extended) {
             SECTIONS_VERSION
         } else if self.params.formats().is_some() {

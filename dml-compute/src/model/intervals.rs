@@ -27,7 +27,7 @@ impl Model {
                  coverage, or train with cross-validation or more rows",
                 intervals.rows
             ),
-            None if self.params.is_v3() => {
+            None if self.params.rules().calibrates => {
                 "the model has no usable validation errors; use another final model of a training".into()
             }
             None if self.is_ensemble() => {

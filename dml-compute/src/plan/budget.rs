@@ -29,7 +29,7 @@ impl TrainingRequest {
     /// Returns the budget, or an error if one is given that would be ignored.
     pub(super) fn budget(&self, recipe: Option<&Recipe>) -> Result<f64, PlanError> {
         let applies = self.models.is_empty()
-            && recipe.is_some_and(|recipe| recipe.is_v3() && recipe.effort != Effort::Fast);
+            && recipe.is_some_and(|recipe| recipe.rules().races && recipe.effort != Effort::Fast);
         if self.options.budget.is_some() && !applies {
             let detail = "a budget or time limit scales the portfolio of effort default or best in recipe 3: remove it, or \
                           remove models, ensemble, effort and recipe";

@@ -37,7 +37,7 @@ impl MetricDefaults {
         let metric = planner.options.metric.as_deref().unwrap_or(ranking_metrics(planner.task, 2, named)[0]);
         let objective = ObjectiveKind::for_metric(metric).filter(|_| planner.task == Task::Regression);
         recipe.metric = None;
-        if !recipe.is_v3() {
+        if !recipe.rules().trains_for_metric {
             if objective.is_some_and(ObjectiveKind::is_relative) {
                 let detail = format!("the metric '{metric}' needs recipe 3: remove the option recipe");
                 return Err(PlanError::new(ErrorCode::MetricUnknown, detail));
@@ -117,7 +117,8 @@ impl TrainingRequest {
 
 /// Returns a note if the models are ranked by a metric that they are not trained for.
 pub(super) fn metric_note(spec: &TrainingSpec, recipe: &Recipe) -> Option<Note> {
-    let metric = spec.metric.as_deref().filter(|_| recipe.is_v3() && recipe.threshold.is_none())?;
+    let metric =
+        spec.metric.as_deref().filter(|_| recipe.rules().trains_for_metric && recipe.threshold.is_none())?;
     if let Some(exact) = ObjectiveKind::for_metric(metric).filter(|objective| objective.renews_leaves()) {
         let nearest = exact.approximation().name();
         let is_approximated = spec.models.iter().any(|model| model.params.text(OBJECTIVE) == nearest);

@@ -68,7 +68,7 @@ pub fn result_notes(spec: &TrainingSpec, leaderboard: &Leaderboard) -> Vec<Note>
     let single = leaderboard.order.iter().copied().find(|index| Some(*index) != spec.ensemble_index());
     let leakage = single.and_then(|index| {
         let permutation = leaderboard.reports[index].as_ref()?.permutation.as_ref()?;
-        let max_columns = if spec.models[index].params.is_v3() { 2 } else { 1 };
+        let max_columns = if spec.models[index].params.rules().has_extended_diagnostics { 2 } else { 1 };
         joint_leakage_warning(&spec.problem.target, leaderboard.report(index)?, permutation, max_columns)
     });
     let no_gain = leaderboard.winner.and_then(|winner| {

@@ -255,7 +255,7 @@ impl RecipeRequest<'_> {
         recipe.effort =
             options.effort.unwrap_or(if self.inherits_effort { recipe.effort } else { self.default_effort });
         recipe.version = options.recipe.unwrap_or(recipe.version);
-        let can_race = self.inherits_effort && recipe.is_v3() && recipe.effort != Effort::Fast;
+        let can_race = self.inherits_effort && recipe.rules().races && recipe.effort != Effort::Fast;
         recipe.race = recipe.race.filter(|_| can_race);
         recipe.weight = options.weight.or(recipe.weight);
         recipe.time = options.time.or(recipe.time);

@@ -146,7 +146,7 @@ pub(super) fn check_recipe_supports<'a>(
         false if kind == NETWORK => Some(kind.to_string()),
         false => names.find(|name| THIRD_RECIPE_PARAMS.contains(&(kind, name.as_str()))).cloned(),
     };
-    let Some(option) = option.filter(|_| !params.is_v3()) else { return Ok(()) };
+    let Some(option) = option.filter(|_| !params.rules().has_extended_algorithms) else { return Ok(()) };
     Err(PlanError::new(
         ErrorCode::BadRecipe,
         format!("{option} needs recipe 3: remove it, or set recipe to 3"),

@@ -9,6 +9,7 @@
 pub(crate) mod graph;
 mod race;
 mod revision;
+mod rules;
 mod stage;
 
 use alloc::string::String;
@@ -16,8 +17,11 @@ use alloc::string::String;
 use serde::{Deserialize, Serialize};
 
 pub use race::Race;
+#[doc(hidden)]
+pub use rules::RecipeRules;
 pub use stage::{Candidate, Stage};
 
+use crate::Metric;
 pub use crate::stored::{PREFIX, UnknownRecipe};
 
 /// The recipe version of new trainings.
@@ -136,6 +140,12 @@ impl Recipe {
         self.version >= 3
     }
 
+    /// Returns what this version does.
+    #[doc(hidden)]
+    pub fn rules(&self) -> RecipeRules {
+        RecipeRules::of_version(self.version.into())
+    }
+
     /// Returns `true` if the training ends in a weighted ensemble.
     pub fn has_ensemble(&self) -> bool {
         self.effort == Effort::Best || self.race.is_some()
@@ -144,7 +154,8 @@ impl Recipe {
     /// Returns the metric for which the decision weights of a target with more than two classes are tuned.
     pub fn decision_metric(&self) -> Option<&str> {
         let metric = self.metric.as_deref()?;
-        matches!(metric, "balanced_accuracy" | "macro_f1" | "mcc" | "recall").then_some(metric)
+        let tunable = [Metric::BalancedAccuracy, Metric::MacroF1, Metric::Mcc, Metric::Recall];
+        tunable.contains(&Metric::from_name(metric)?).then_some(metric)
     }
 
     /// Returns `true` if the final models depend on the results of validation.

@@ -6,7 +6,7 @@ use crate::{
     job::Work,
     level::{Feature, FeatureLevel},
     param::{Params, Value},
-    recipe::{Effort, Race, Recipe, Stage, Threshold, VERSION},
+    recipe::{Effort, Race, Recipe, RecipeRules, Stage, Threshold, VERSION},
 };
 
 /// The prefix of the names in [`Params`] that are not hyperparameters of the algorithm.
@@ -139,11 +139,17 @@ impl Params {
         self.int(VERSION_KEY) >= 3
     }
 
+    /// Returns [`Recipe::rules`] without decoding the recipe.
+    #[doc(hidden)]
+    pub fn rules(&self) -> RecipeRules {
+        RecipeRules::of_version(self.int(VERSION_KEY))
+    }
+
     /// Returns [`Recipe::race`] without decoding the recipe.
     pub(crate) fn race(&self) -> Option<Race> {
         let count = |key| u32::try_from(self.int(key)).ok().filter(|count| *count > 0);
         let race = Race::new(count(FINALISTS_KEY)?, count(TRIAL_PERMILLE_KEY)?);
-        (self.is_v3() && self.0.contains_key(EFFORT_KEY)).then_some(race)
+        (self.rules().races && self.0.contains_key(EFFORT_KEY)).then_some(race)
     }
 
     /// Marks a fit as a trial, which uses only [`Race::trial_permille`] of its training rows.

@@ -63,7 +63,7 @@ impl WorkerState {
         }
         let threads = capacity.threads as usize;
         if let Body::Training(Training { spec, .. }) = body
-            && spec.recipe().is_some_and(|recipe| recipe.is_v3())
+            && spec.rules().adapts_to_memory
         {
             let dataset = self.dataset(spec.problem.dataset).await?;
             let sharded =
@@ -84,7 +84,7 @@ impl WorkerState {
                 }
             }
         } else if let Body::Study(study) = body
-            && study.spec.recipe().is_some_and(|recipe| recipe.is_v3())
+            && study.spec.recipe().is_some_and(|recipe| recipe.rules().adapts_to_memory)
         {
             let dataset = self.dataset(study.spec.training.problem.dataset).await?;
             let estimator = self.engine.memory_estimator(&dataset, threads);

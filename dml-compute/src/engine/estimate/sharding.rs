@@ -29,7 +29,7 @@ impl MemoryEstimator<'_> {
     /// Returns a training with sharded plans for the models that need more than `memory`, as far as that helps.
     #[doc(hidden)]
     pub fn shard_training(&self, training: &TrainingSpec, memory: u64) -> TrainingSpec {
-        let budgets = match training.recipe().is_some_and(|recipe| recipe.is_v3()) {
+        let budgets = match training.rules().adapts_to_memory {
             true => Vec::from_iter(budgets(memory)),
             // Before recipe 3 the plan is part of the ID, so these limits must not change.
             false => Vec::from([memory / 2, memory].map(|budget| budget / 9 * 8)),

@@ -32,7 +32,7 @@ pub(crate) const MAX_DECISION_SCORES: usize = 1 << 21;
 
 /// Returns the number of jackknife blocks in each part of a validation with this many splits.
 pub(crate) fn blocks_per_part(params: &Params, splits: usize) -> usize {
-    if params.is_v3() { JACKKNIFE_BLOCKS.div_ceil(splits.max(1)) } else { 1 }
+    if params.rules().pools_metrics { JACKKNIFE_BLOCKS.div_ceil(splits.max(1)) } else { 1 }
 }
 
 /// Evaluates models with a recipe.
@@ -77,8 +77,11 @@ impl<'a> Assessor<'a> {
             Some(Summary::Numeric { max, .. }) => Some(*max),
             Some(_) | None => None,
         };
-        let resolution =
-            ScoreResolution::new(model.params.is_v3(), evaluator.classes.len(), evaluator.budget.test_rows);
+        let resolution = ScoreResolution::new(
+            model.params.rules().bounds_evaluation,
+            evaluator.classes.len(),
+            evaluator.budget.test_rows,
+        );
         Some(Self {
             evaluator,
             blocks: blocks_per_part(&model.params, evaluator.models.len()),
@@ -220,7 +223,7 @@ impl<'a> Assessor<'a> {
                         scorer,
                         slice,
                         LEARNING_ROWS,
-                        self.weight_scale.filter(|_| model.0.params.is_v3()),
+                        self.weight_scale.filter(|_| model.0.params.rules().has_extended_diagnostics),
                     )?);
                 }
                 Ok(())

@@ -215,7 +215,11 @@ impl<'a> Evaluator<'a> {
     /// See [`Permuter::loss`].
     pub(super) fn permutation_loss(&self) -> Option<SelectionLoss> {
         let (model, _) = self.models.first()?;
-        model.params.is_v3().then(|| SelectionLoss::from_params(self.problem.task, &model.params))
+        model
+            .params
+            .rules()
+            .has_extended_diagnostics
+            .then(|| SelectionLoss::from_params(self.problem.task, &model.params))
     }
 
     /// Returns the serialized statistics of each model on a unit's test rows.

@@ -100,7 +100,7 @@ impl HeldOut {
         inputs: &dyn Inputs,
     ) -> Result<Scores, WorkError> {
         let model = member.model();
-        let rule = if model.params.is_v3() {
+        let rule = if model.params.rules().stratifies {
             SplitRule::new(self.split, &model.params)
         } else {
             self.plain.rule.clone()

@@ -137,7 +137,8 @@ impl OutOfFold {
     /// has no baseline, feature importance or learning curve.
     pub(crate) fn assess(&self, task: Task, params: &Params) -> Assessment {
         let rows: usize = self.parts.iter().map(|part| part.truth.len()).sum();
-        let resolution = ScoreResolution::new(params.is_v3(), self.classes.len(), rows as f64);
+        let resolution =
+            ScoreResolution::new(params.rules().bounds_evaluation, self.classes.len(), rows as f64);
         let mut scoring = Scoring::new(task, &self.classes, params).with_resolution(resolution);
         let recipe = Recipe::from_params(params).unwrap_or_default();
         let tuning = recipe.decision_metric().map(|metric| (metric, self.decision_tuner()));

@@ -26,7 +26,7 @@ impl Engine {
         problem: &LearningProblem,
     ) -> (Vec<(String, Params)>, Option<Race>) {
         let mut models = self.portfolio(recipe, dataset, problem);
-        if !recipe.is_v3() || recipe.effort == Effort::Fast {
+        if !recipe.rules().races || recipe.effort == Effort::Fast {
             return (models, None);
         }
         let lineup = Lineup {

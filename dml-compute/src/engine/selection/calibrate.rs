@@ -56,7 +56,7 @@ impl Engine {
         inputs: &dyn Inputs,
     ) -> Result<Vec<u8>, WorkError> {
         let Work::Fit { problem, split, params, .. } = &job.work else { return Ok(result) };
-        if !params.is_v3() {
+        if !params.rules().calibrates {
             return Ok(result);
         }
         let kind = kind_of(job)?;

@@ -178,7 +178,7 @@ impl<'a> Selector<'a> {
         let blocks = Vec::from_iter(predictions.parts.iter().map(|part| part.blocks.clone()));
         let partial = postcard::to_allocvec(&CandidatePredictions { predictions, bytes, has_equal_classes })
             .map_err(corrupt)?;
-        Ok(trailer::append(partial, self.recipe.is_v3().then_some(blocks)))
+        Ok(trailer::append(partial, self.recipe.rules().pools_metrics.then_some(blocks)))
     }
 
     pub(crate) fn reduce(&self, partials: &[&[u8]]) -> Result<Vec<u8>, WorkError> {
@@ -208,7 +208,7 @@ impl<'a> Selector<'a> {
 
         let mut assessment = predictions.assess(self.problem.task, &params);
         assessment.baseline = reports[best].baseline.clone();
-        if self.recipe.is_v3() {
+        if self.recipe.rules().has_extended_diagnostics {
             let members = reports.iter().zip(&weights);
             let members = members
                 .filter_map(|(report, weight)| Some((report.evaluation.permutation.as_ref()?, *weight)));
@@ -229,7 +229,7 @@ impl<'a> Selector<'a> {
         predictions: &mut OutOfFold,
     ) -> Result<EnsembleCalibration, WorkError> {
         let mut calibration = EnsembleCalibration::default();
-        if !self.recipe.is_v3() {
+        if !self.recipe.rules().calibrates {
             return Ok(calibration);
         }
         if self.problem.task == Task::Classification {

@@ -50,7 +50,7 @@ impl SplitRule {
             time,
             weight: recipe.weight,
             groups_copies: params.groups_copies(),
-            may_stratify: params.is_v3(),
+            may_stratify: params.rules().stratifies,
             rare_rows: params.rare_rows(),
         };
         if let (true, Split::Holdout { seed, .. } | Split::Fold { seed, .. }) =

@@ -105,8 +105,8 @@ impl<'a> StatisticsReader<'a> {
 
     /// Adds what recipe 3 needs: sample weights, and the folds for generated features.
     pub(crate) fn for_recipe(mut self, recipe: &Recipe, dataset: &'a Dataset) -> Self {
-        self.always_samples = recipe.is_v3();
-        if recipe.is_v3()
+        self.always_samples = recipe.rules().generates_features;
+        if recipe.rules().weights_encodings
             && let Some(column) = recipe.weight.as_ref().and_then(|name| dataset.column(name))
             && let Summary::Numeric { min, max, mean, .. } = column.summary
             && min < max

@@ -125,7 +125,7 @@ pub(super) async fn admit_training(
     // The largest default model is not the obstacle, because it could be left out.
     if let (Admission::TooLarge(requirements, capacity), Body::Training(training)) = (&admission, &*body)
         && request.models.is_empty()
-        && is_v3(&training.spec)
+        && training.spec.rules().races
         && requirements.of_job("prepare").memory <= capacity.memory
     {
         let remedy = "use a lower budget and a smaller holdout, name the models, or replace the estimate with --require-memory";
@@ -160,7 +160,7 @@ async fn assess(cx: &Context, body: &mut Body, requested: &NewRequirements) -> R
     }
     // Nodes of earlier releases also run recipes 1 and 2, and take the plans only from the spec.
     if let Body::Training(training) = &mut *body
-        && !is_v3(&training.spec)
+        && !training.spec.rules().adapts_to_memory
     {
         let dataset = cx.dataset(training.spec.problem.dataset).await?;
         let estimator = worker.engine.memory_estimator(&dataset, capacity.threads as usize);
@@ -205,10 +205,6 @@ fn check_requirements(requested: &NewRequirements) -> Result<Requirements, Probl
     Ok(declared)
 }
 
-fn is_v3(spec: &TrainingSpec) -> bool {
-    spec.recipe().is_some_and(|recipe| recipe.is_v3())
-}
-
 /// Returns the most memory that a job of the model with this index needs.
 fn model_memory(spec: &TrainingSpec, requirements: &JobRequirements, index: usize) -> u64 {
     let last_split = spec.splits().len() - 1;
@@ -231,7 +227,7 @@ fn omit_oversized_models(
     let (oversized, kept): (Vec<usize>, Vec<usize>) =
         (0..spec.candidate_count()).partition(|index| model_memory(spec, requirements, *index) > memory);
     let keeps_booster = kept.iter().any(|index| spec.models[*index].kind == BOOSTING);
-    if !keeps_booster || !is_v3(spec) || spec.ensemble.is_some() {
+    if !keeps_booster || !spec.rules().adapts_to_memory || spec.ensemble.is_some() {
         return None;
     }
     let needed = oversized.iter().map(|index| model_memory(spec, requirements, *index)).max()?;

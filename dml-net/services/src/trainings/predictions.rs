@@ -101,7 +101,7 @@ impl Predictions<'_> {
             cx.worker.link.require(Feature::ImportedModels).await?;
             requirements.declared.level = Some(Feature::ImportedModels.level());
         }
-        if predictor.model().params.is_v3() {
+        if predictor.model().params.rules().has_model_sections {
             cx.worker.link.require(Feature::Recipe3).await?;
             requirements.declared.level = Some(Feature::Recipe3.level());
         }

@@ -25,7 +25,7 @@ pub(super) async fn build_with_recipe(
         }
     }
     let Choice { recipe, body, note } = choice;
-    if let Some(mut recipe) = recipe.filter(|recipe| !recipe.is_v3())
+    if let Some(mut recipe) = recipe.filter(|recipe| !recipe.rules().has_model_sections)
         && body.feature_level() >= Feature::InputFormats.level()
         && recipe.formats.take().is_some()
         && let Some(node) = cx.worker.link.node_without(Feature::InputFormats).await

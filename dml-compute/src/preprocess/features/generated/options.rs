@@ -36,7 +36,7 @@ impl GenerationOptions {
         }
         let count = |name: &str| params.int(name).max(0) as usize;
         let tries_all_integers = params.0.contains_key("integer_categories");
-        let is_automatic = !tries_all_integers && params.is_v3() && named_codes > 0;
+        let is_automatic = !tries_all_integers && params.rules().generates_features && named_codes > 0;
         let excluded = monotone_columns(params).map(|(name, _)| name).chain(params.time_column());
         Self {
             arithmetic: count("arithmetic_features"),

@@ -131,7 +131,7 @@ impl ShardedIteration {
             trees.flat_map(|(k, tree)| tree.unexpanded_nodes().map(move |index| (k, index))).collect();
         let capacity = MAX_CACHED_CELLS / histogram_size::<S>(context.bins).max(1);
         // The cache decides the contents of the reports, and workers of earlier releases empty a full one.
-        let is_emptied = open.len() > capacity && !context.fit.params.is_v3();
+        let is_emptied = open.len() > capacity && !context.fit.params.rules().bounds_rounds;
         self.parent_histograms.retain(|(node, _)| !is_emptied && open.contains(node));
         // The nodes that the next round splits come first, and then those with the highest gains.
         let urgency = |(k, index): (usize, usize)| {

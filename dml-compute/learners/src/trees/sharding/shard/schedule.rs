@@ -70,7 +70,8 @@ impl<'a> ShardSchedule<'a> {
 
     fn preferred(params: &'a Params, shards: u32, trees: usize, width: usize) -> Self {
         let (min, max) = REPORT_BINS;
-        let report_bins = params.is_v3().then(|| (ROUND_BINS / shards.max(1) as usize).clamp(min, max));
+        let report_bins =
+            params.rules().bounds_rounds.then(|| (ROUND_BINS / shards.max(1) as usize).clamp(min, max));
         let trees = trees.max(1);
         // Each tree must be able to request two siblings in every round, with any number of shards.
         let fitting = (min / nominal_bins(params, width) / 2).clamp(1, MAX_GROUP_TREES);

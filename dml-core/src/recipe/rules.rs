@@ -1,0 +1,59 @@
+//! What each version of the recipe does.
+
+/// The behavior that differs between the versions from 2 on. Code tests a rule, and never the version.
+///
+/// The rules of a released version must not change, because its results would.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RecipeRules {
+    /// The portfolio follows a budget, and a [race](super::Race) may choose its finalists.
+    pub races: bool,
+    /// Algorithms and hyperparameters that release 0.2.0 would ignore are allowed.
+    pub has_extended_algorithms: bool,
+    /// Objectives, thresholds and class weights follow the requested metric.
+    pub trains_for_metric: bool,
+    /// Splits are stratified, and keep the copies of a row together.
+    pub stratifies: bool,
+    /// With a time column, early stopping validates on the latest training rows.
+    pub stops_on_latest_rows: bool,
+    /// Boosting may get generated features.
+    pub generates_features: bool,
+    /// Target encodings take the sample weights into account.
+    pub weights_encodings: bool,
+    /// Metrics are those of the pooled validation rows, with jackknife intervals.
+    pub pools_metrics: bool,
+    /// Large multiclass evaluations use coarser score histograms, and evaluations are divided by their cost.
+    pub bounds_evaluation: bool,
+    /// Permutation importance and learning curves use the model's own loss and weights, and an ensemble has them too.
+    pub has_extended_diagnostics: bool,
+    /// Final models get calibrated probabilities or prediction intervals.
+    pub calibrates: bool,
+    /// The sharding of a job is not part of the training's ID, so it may follow the workers' memory.
+    pub adapts_to_memory: bool,
+    /// A round of sharded boosting has a budget of histograms.
+    pub bounds_rounds: bool,
+    /// Models need model file 6, and workers that read it and the formats in it.
+    pub has_model_sections: bool,
+}
+
+impl RecipeRules {
+    pub(crate) fn of_version(version: i64) -> Self {
+        let since = |first: i64| version >= first;
+        Self {
+            races: since(3),
+            has_extended_algorithms: since(3),
+            trains_for_metric: since(3),
+            stratifies: since(3),
+            stops_on_latest_rows: since(3),
+            generates_features: since(3),
+            weights_encodings: since(3),
+            pools_metrics: since(3),
+            bounds_evaluation: since(3),
+            has_extended_diagnostics: since(3),
+            calibrates: since(3),
+            adapts_to_memory: since(3),
+            bounds_rounds: since(3),
+            has_model_sections: since(3),
+        }
+    }
+}
