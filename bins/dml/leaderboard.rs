@@ -5,7 +5,7 @@ use dml_compute::{
     metrics::{Report, leaderboard_columns, primary, report_columns},
     model::OTHER_CLASS,
 };
-use dml_core::{Method, Task, training::State};
+use dml_core::{Method, Metric, Task, training::State};
 pub(crate) use dml_net::{
     protocol::format::{evaluated_rows, interval, metric},
     view::report,
@@ -25,7 +25,8 @@ use crate::console::{Console, counted, name_or_id};
 const MAX_WIDTH: usize = 100;
 
 /// The metrics of the positive class, which a leaderboard shows whatever its width.
-const POSITIVE_CLASS_METRICS: [&str; 4] = ["precision", "recall", "f1", "average_precision"];
+const POSITIVE_CLASS_METRICS: [Metric; 4] =
+    [Metric::Precision, Metric::Recall, Metric::F1, Metric::AveragePrecision];
 
 /// Formats the name and value of the ranking metric: `by`, or the task's default.
 pub(crate) fn headline(metrics: Option<&Json>, by: Option<&str>) -> Option<String> {
@@ -201,7 +202,8 @@ fn table_columns<'a>(training: &'a TrainingDetails, rows: &[Row]) -> Vec<Column<
             all.push(Column { drop_order: 2, ..bounds });
         } else {
             let values = Column::new(heading, rows, |row| Some(metric_mean(row.report.as_ref()?, name)));
-            all.push(Column { drop_order: u8::from(!POSITIVE_CLASS_METRICS.contains(&name)), ..values });
+            let is_kept = POSITIVE_CLASS_METRICS.iter().any(|kept| kept.name() == name);
+            all.push(Column { drop_order: u8::from(!is_kept), ..values });
         }
     }
     all.push(Column::new("weight", rows, |row| ensemble_weight(training, row.model?)));

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use comfy_table::Cell;
 use dml_compute::metrics::heading;
+use dml_core::Metric;
 use dml_net::{
     protocol::format::utc_time,
     view::{QualityQuery, VersionQuality},
@@ -18,7 +19,8 @@ use crate::{
 };
 
 /// The metrics in the table of periods, where the version has them.
-const HISTORY_METRICS: [&str; 5] = ["rmse", "mae", "accuracy", "roc_auc", "log_loss"];
+const HISTORY_METRICS: [Metric; 5] =
+    [Metric::Rmse, Metric::Mae, Metric::Accuracy, Metric::RocAuc, Metric::LogLoss];
 
 pub(super) async fn run(session: &Session<'_>, args: QualityArgs) -> Result<(), CliError> {
     let console = session.console;
@@ -69,8 +71,8 @@ fn describe(console: &Console, version: &VersionQuality, with_history: bool) -> 
 }
 
 fn history(console: &Console, version: &VersionQuality) -> String {
-    let names =
-        Vec::from_iter(HISTORY_METRICS.into_iter().filter(|name| version.metrics.contains_key(*name)));
+    let names = HISTORY_METRICS.into_iter().map(Metric::name);
+    let names = Vec::from_iter(names.filter(|name| version.metrics.contains_key(*name)));
     let headings = ["from", "predictions", "outcomes"].into_iter().chain(names.iter().copied().map(heading));
     let mut table = console.table(&Vec::from_iter(headings));
     for period in &version.periods {

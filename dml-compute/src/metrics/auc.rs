@@ -9,6 +9,7 @@
 
 use std::collections::BTreeMap;
 
+use dml_core::Metric;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -173,10 +174,11 @@ pub(super) fn set_roc_auc<'a>(
     let areas: Vec<(f64, Option<f64>)> =
         histograms.filter_map(|(roc, sides)| Some((roc.area()?, roc.variance(sides)))).collect();
     let area = mean(areas.iter().map(|(area, _)| *area));
-    metrics.set("roc_auc", area);
+    metrics.set(Metric::RocAuc, area);
     let errors: Option<Vec<f64>> = areas.iter().map(|(_, variance)| variance.map(f64::sqrt)).collect();
     let variance = errors.map_or(f64::NAN, |errors| square(mean(errors.into_iter())));
-    metrics.set_interval("roc_auc", interval::normal("roc_auc", area, variance).filter(|_| with_interval));
+    let interval = interval::normal(Metric::RocAuc, area, variance);
+    metrics.set_interval(Metric::RocAuc, interval.filter(|_| with_interval));
 }
 
 /// Returns the lowest score whose level is at least `target`.

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use dml_core::Task;
+use dml_core::{Metric, Task};
 use ndarray::{Array1, Array2};
 use serde::{Deserialize, Serialize};
 
@@ -144,10 +144,10 @@ impl BaselineTally {
         rebase_r2(&mut folds, &metrics);
         let by_fold = scoring.report(&folds, pooled.weight());
         // The constants of different folds would rank the rows, and worse than chance does.
-        for name in ["roc_auc", "average_precision"] {
-            metrics.values.remove(name);
-            metrics.interval.remove(name);
-            metrics.set(name, by_fold.get(name).unwrap_or(f64::NAN));
+        for metric in [Metric::RocAuc, Metric::AveragePrecision] {
+            metrics.values.remove(metric.name());
+            metrics.interval.remove(metric.name());
+            metrics.set(metric, by_fold.score(metric).unwrap_or(f64::NAN));
         }
         Some(Report { std: by_fold.std, ..scoring.report(&[metrics], pooled.weight()) })
     }

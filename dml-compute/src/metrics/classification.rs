@@ -1,5 +1,6 @@
 //! Sufficient statistics and metrics for classification.
 
+use dml_core::Metric;
 use ndarray::ArrayView1;
 use serde::{Deserialize, Serialize};
 
@@ -95,12 +96,10 @@ impl ClassificationTally {
         let has_enough_rows = weights.has_enough_rows(self.classes);
         let rows = self.rows as f64;
         let loss = self.loss as f64 / LOSS_UNIT / rows;
-        metrics.set("log_loss", loss);
+        metrics.set(Metric::LogLoss, loss);
         let variance = (self.loss_squared as f64 / LOSS_UNIT / rows - loss * loss) / (rows - 1.0);
-        metrics.set_interval(
-            "log_loss",
-            interval::normal("log_loss", loss, variance).filter(|_| has_enough_rows),
-        );
+        let interval = interval::normal(Metric::LogLoss, loss, variance);
+        metrics.set_interval(Metric::LogLoss, interval.filter(|_| has_enough_rows));
 
         let histograms = self.roc.iter().map(|roc| (roc, roc.totals().map(Weight::unweighted)));
         set_roc_auc(&mut metrics, histograms, has_enough_rows);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use dml_core::Metric;
 use serde::{Deserialize, Serialize};
 
 use super::{MAX_CONFUSION, Metrics, interval, weights::Weight};
@@ -116,18 +117,19 @@ impl ConfusionCounts {
         let total = weights.total();
         let weight = total.sum as f64;
         let accuracy = counts.values().map(|class| class.hits).sum::<f64>() / weight;
-        metrics.set("accuracy", accuracy.min(1.0));
-        metrics.set_interval("accuracy", Some(interval::wilson(accuracy.min(1.0), total.effective_rows())));
+        let accuracy = accuracy.min(1.0);
+        metrics.set(Metric::Accuracy, accuracy);
+        metrics.set_interval(Metric::Accuracy, Some(interval::wilson(accuracy, total.effective_rows())));
 
         let present = counts.iter().filter(|(_, counts)| counts.actual > 0.0);
         let recalls: Vec<(f64, f64)> =
             present.map(|(class, counts)| (counts.recall(), weights.of(*class).effective_rows())).collect();
-        metrics.set("balanced_accuracy", mean(recalls.iter().map(|(recall, _)| *recall)));
-        metrics.set_interval("balanced_accuracy", interval::mean_of_proportions(&recalls));
+        metrics.set(Metric::BalancedAccuracy, mean(recalls.iter().map(|(recall, _)| *recall)));
+        metrics.set_interval(Metric::BalancedAccuracy, interval::mean_of_proportions(&recalls));
 
         let seen = counts.range(..classes).map(|(_, counts)| counts.f1());
         let macro_f1 = mean(seen.clone());
-        metrics.set("macro_f1", macro_f1);
+        metrics.set(Metric::MacroF1, macro_f1);
         // Gradient of the sum of per-class F1 scores with respect to a cell's share of the confusion matrix.
         let gradient = |truth: u32, prediction: u32| {
             let hit = if truth == prediction { 2.0 / counts[&truth].f1_denominator() } else { 0.0 };
@@ -140,8 +142,8 @@ impl ConfusionCounts {
         let variance = spread.sum::<f64>()
             / square(seen.count() as f64)
             / (weight * (weight - total.per_effective_row()));
-        let interval = interval::normal("macro_f1", macro_f1, variance);
-        metrics.set_interval("macro_f1", interval.filter(|_| weights.has_enough_rows(classes)));
+        let interval = interval::normal(Metric::MacroF1, macro_f1, variance);
+        metrics.set_interval(Metric::MacroF1, interval.filter(|_| weights.has_enough_rows(classes)));
     }
 
     /// Stores MCC, and the precision, recall and F1 of the `positive` class. Without one, precision and recall are
@@ -156,11 +158,11 @@ impl ConfusionCounts {
         let all: Vec<ClassCounts> = by_class.values().copied().collect();
         // A fold that has one class, and predicts only that, must not count as 0 in the mean over the folds.
         if all.len() > 1 {
-            metrics.set("mcc", matthews_correlation(&all));
+            metrics.set(Metric::Mcc, matthews_correlation(&all));
         }
         let Some(positive) = positive else {
-            metrics.set("precision", mean(all.iter().map(|class| class.precision())));
-            metrics.set("recall", mean(all.iter().map(|class| class.hits / class.actual.max(1.0))));
+            metrics.set(Metric::Precision, mean(all.iter().map(|class| class.precision())));
+            metrics.set(Metric::Recall, mean(all.iter().map(|class| class.hits / class.actual.max(1.0))));
             return;
         };
         let Some(&counts) = by_class.get(&positive) else { return };
@@ -172,15 +174,16 @@ impl ConfusionCounts {
             let total = positives + negatives;
             (total > 0.0).then(|| interval::wilson(counts.hits / total, total * total / squares))
         };
-        metrics.set("precision", counts.precision());
-        metrics.set_interval("precision", share_of_hits(counts.hits));
-        metrics.set("recall", counts.recall());
+        metrics.set(Metric::Precision, counts.precision());
+        metrics.set_interval(Metric::Precision, share_of_hits(counts.hits));
+        metrics.set(Metric::Recall, counts.recall());
         let recalls = (counts.actual > 0.0).then(|| (counts.recall(), weights.of(positive).effective_rows()));
-        metrics.set_interval("recall", recalls.map(|(recall, rows)| interval::wilson(recall, rows)));
-        metrics.set("f1", counts.f1());
+        metrics.set_interval(Metric::Recall, recalls.map(|(recall, rows)| interval::wilson(recall, rows)));
+        metrics.set(Metric::F1, counts.f1());
         // F1 is an increasing function of the Jaccard index, which is a proportion.
         let jaccard = share_of_hits(counts.actual);
-        metrics.set_interval("f1", jaccard.map(|bounds| bounds.map(|index| 2.0 * index / (1.0 + index))));
+        let interval = jaccard.map(|bounds| bounds.map(|index| 2.0 * index / (1.0 + index)));
+        metrics.set_interval(Metric::F1, interval);
     }
 
     /// Returns the counts of each class that occurs or is predicted.

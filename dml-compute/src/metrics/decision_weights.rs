@@ -3,6 +3,7 @@
 //! A class's weight is a power of its inverse frequency (Menon et al. 2021, "Long-tail learning via logit adjustment").
 //! Only the exponent is tuned, because a free weight per class would overfit the few rows of the rare classes.
 
+use dml_core::Metric;
 use ndarray::ArrayView1;
 
 use super::{
@@ -59,7 +60,7 @@ impl DecisionTuner {
         let mut best = &self.trials[0];
         let mut best_score = f64::NEG_INFINITY;
         for trial in &self.trials {
-            let score = trial.score(metric, left_out);
+            let score = trial.score(Metric::from_name(metric), left_out);
             if score > best_score {
                 best = trial;
                 best_score = score;
@@ -71,7 +72,7 @@ impl DecisionTuner {
 
 impl ExponentTrial {
     /// Computes a [decision metric](dml_core::Recipe::decision_metric).
-    fn score(&self, metric: &str, left_out: Option<usize>) -> f64 {
+    fn score(&self, metric: Option<Metric>, left_out: Option<usize>) -> f64 {
         let mut classes = vec![ClassCounts::default(); self.weights.len() + 1];
         for (_, part) in self.counts.iter().enumerate().filter(|(part, _)| Some(*part) != left_out) {
             for (sum, counts) in classes.iter_mut().zip(part) {
@@ -82,8 +83,8 @@ impl ExponentTrial {
         }
         let present = classes.iter().copied().filter(|class| class.actual > 0.0);
         match metric {
-            "macro_f1" => mean(present.map(ClassCounts::f1)),
-            "mcc" => matthews_correlation(&classes),
+            Some(Metric::MacroF1) => mean(present.map(ClassCounts::f1)),
+            Some(Metric::Mcc) => matthews_correlation(&classes),
             _ => mean(present.map(ClassCounts::recall)),
         }
     }

@@ -25,7 +25,7 @@
 //! loss and ROC AUC also get no interval if a class has fewer than 30 rows, because coverage would be far
 //! below 95%.
 
-use super::report::is_loss;
+use dml_core::Metric;
 
 /// The 97.5% quantile of the standard normal distribution.
 const Z: f64 = 1.959_963_984_540_054;
@@ -58,12 +58,12 @@ pub(super) fn mean_of_proportions(proportions: &[(f64, f64)]) -> Option<Interval
 }
 
 /// Returns the interval for an approximately normal estimate, or `None` if the variance is zero.
-pub(super) fn normal(name: &str, value: f64, variance: f64) -> Option<Interval> {
-    symmetric_interval(name, value, Z, variance)
+pub(super) fn normal(metric: Metric, value: f64, variance: f64) -> Option<Interval> {
+    symmetric_interval(Some(metric), value, Z, variance)
 }
 
 /// Returns the interval for the mean of a metric over cross-validation folds.
-pub(super) fn mean_over_folds(name: &str, folds: &[f64]) -> Option<Interval> {
+pub(super) fn mean_over_folds(metric: Option<Metric>, folds: &[f64]) -> Option<Interval> {
     let n = folds.len() as f64;
     if folds.len() < 2 {
         return None;
@@ -71,21 +71,21 @@ pub(super) fn mean_over_folds(name: &str, folds: &[f64]) -> Option<Interval> {
     let mean = folds.iter().sum::<f64>() / n;
     let variance = folds.iter().map(|v| (v - mean) * (v - mean)).sum::<f64>() / (n - 1.0);
     // Nadeau-Bengio correction: the ratio of test rows to training rows is 1/(n-1).
-    symmetric_interval(name, mean, t_quantile(n - 1.0), variance * (1.0 / n + 1.0 / (n - 1.0)))
+    symmetric_interval(metric, mean, t_quantile(n - 1.0), variance * (1.0 / n + 1.0 / (n - 1.0)))
 }
 
-fn symmetric_interval(name: &str, value: f64, quantile: f64, variance: f64) -> Option<Interval> {
+fn symmetric_interval(metric: Option<Metric>, value: f64, quantile: f64, variance: f64) -> Option<Interval> {
     let half = quantile * variance.sqrt();
-    let (min, max) = range(name);
+    let (min, max) = range(metric);
     (variance > 0.0 && half.is_finite()).then(|| [(value - half).max(min), (value + half).min(max)])
 }
 
-/// Returns the lowest and the highest possible value of a metric.
-pub(super) fn range(name: &str) -> (f64, f64) {
-    match name {
-        "r2" => (f64::NEG_INFINITY, 1.0),
-        "mcc" => (-1.0, 1.0),
-        _ if is_loss(name) => (0.0, f64::INFINITY),
+/// Returns the lowest and the highest possible value of a metric. An unknown one counts as a proportion.
+pub(super) fn range(metric: Option<Metric>) -> (f64, f64) {
+    match metric {
+        Some(Metric::R2) => (f64::NEG_INFINITY, 1.0),
+        Some(Metric::Mcc) => (-1.0, 1.0),
+        Some(metric) if metric.is_loss() => (0.0, f64::INFINITY),
         _ => (0.0, 1.0),
     }
 }
@@ -132,14 +132,14 @@ mod tests {
 
     #[test]
     fn folds_are_wider_than_if_they_were_independent() {
-        let [low, high] = mean_over_folds("r2", &[0.6, 0.7, 0.65, 0.62, 0.68]).unwrap();
+        let [low, high] = mean_over_folds(Some(Metric::R2), &[0.6, 0.7, 0.65, 0.62, 0.68]).unwrap();
         let variance = 0.00170_f64;
         let t = 2.776;
         let half = t * (variance * (0.2 + 0.25)).sqrt();
         assert!((low - (0.65 - half)).abs() < 1e-4 && (high - (0.65 + half)).abs() < 1e-4, "{low} {high}");
-        assert_eq!(mean_over_folds("r2", &[0.5, 0.5]), None);
-        assert_eq!(mean_over_folds("r2", &[0.5]), None);
-        assert_eq!(mean_over_folds("accuracy", &[0.5, 1.0]).unwrap(), [0.0, 1.0]);
+        assert_eq!(mean_over_folds(Some(Metric::R2), &[0.5, 0.5]), None);
+        assert_eq!(mean_over_folds(Some(Metric::R2), &[0.5]), None);
+        assert_eq!(mean_over_folds(Some(Metric::Accuracy), &[0.5, 1.0]).unwrap(), [0.0, 1.0]);
     }
 
     const TRIALS: u64 = 400;

@@ -4,7 +4,9 @@
 //! computed without each block in turn. An interval also contains the [one for independent rows](super::interval),
 //! which remains valid if, for example, no block has an error.
 
-use super::{Metrics, PartTally, Scoring, interval, report::is_loss};
+use dml_core::Metric;
+
+use super::{Metrics, PartTally, Scoring, interval};
 
 /// The number of blocks to aim for.
 pub(crate) const JACKKNIFE_BLOCKS: usize = 20;
@@ -18,7 +20,7 @@ const FEW_BLOCKS: usize = 10;
 const WIDENING: f64 = 1.35;
 
 /// Scores whose distance from 1 behaves like a loss, and which have no Wilson interval that allows for it.
-const SKEWED_SCORES: [&str; 4] = ["r2", "roc_auc", "mcc", "macro_f1"];
+const SKEWED_SCORES: [Metric; 4] = [Metric::R2, Metric::RocAuc, Metric::Mcc, Metric::MacroF1];
 
 /// Replaces the intervals of `metrics`, which are those of all `blocks` together. One block gives no intervals.
 pub(super) fn set_intervals(
@@ -49,14 +51,15 @@ pub(super) fn set_intervals(
         let half = interval::t_quantile(count - 1.0) * (squares * (count - 1.0) / count).sqrt();
         let mut below = factor * half.max(value - low);
         let mut above = factor * half.max(high - value);
+        let metric = Metric::from_name(name);
         // A sample that lacks the largest errors underestimates both a loss and its variance.
-        if is_loss(name) && value > 0.0 {
+        if metric.is_some_and(Metric::is_loss) && value > 0.0 {
             above *= 1.0 + above / value;
-        } else if SKEWED_SCORES.contains(&name.as_str()) && value < 1.0 {
+        } else if metric.is_some_and(|metric| SKEWED_SCORES.contains(&metric)) && value < 1.0 {
             below *= 1.0 + below / (1.0 - value);
         }
         if (below + above).is_normal() {
-            let (min, max) = interval::range(name);
+            let (min, max) = interval::range(metric);
             metrics.interval.insert(name.clone(), [(value - below).max(min), (value + above).min(max)]);
         }
     }

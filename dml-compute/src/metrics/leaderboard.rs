@@ -1,11 +1,17 @@
 //! The metrics by which models with a recipe are ranked and shown.
 
-use dml_core::{Params, Task};
+use dml_core::{
+    Metric::{
+        self, Accuracy, AveragePrecision, BalancedAccuracy, Brier, F1, LogLoss, MacroF1, Mae, Mape, Mcc,
+        Pinball, PoissonDeviance, Precision, R2, Recall, Rmse, Rmsle, RocAuc, TweedieDeviance,
+    },
+    Params, Task,
+};
 
-use super::{MAX_AUC_CLASSES, Report, leaderboard_columns, objective::ObjectiveLoss};
+use super::{MAX_AUC_CLASSES, Report, leaderboard_columns, objective::ObjectiveLoss, report::column};
 
 /// The metrics that only a regression model with the matching objective reports.
-pub const OBJECTIVE_METRICS: [&str; 3] = ["pinball", "poisson_deviance", "tweedie_deviance"];
+pub const OBJECTIVE_METRICS: [&str; 3] = [Pinball.name(), PoissonDeviance.name(), TweedieDeviance.name()];
 
 /// Returns the metrics by which models with a recipe can be ranked, given the task, the class count and the
 /// hyperparameters of each model. The default is first.
@@ -16,68 +22,49 @@ pub fn ranking_metrics<'a>(
     classes: usize,
     models: impl IntoIterator<Item = &'a Params>,
 ) -> Vec<&'static str> {
-    match task {
+    let metrics = match task {
         Task::Classification => {
-            let mut names = vec!["log_loss", "accuracy", "balanced_accuracy", "macro_f1"];
-            names.extend((classes <= 2).then_some("f1"));
-            names.extend(["precision", "recall", "mcc", "brier"]);
+            let mut metrics = vec![LogLoss, Accuracy, BalancedAccuracy, MacroF1];
+            metrics.extend((classes <= 2).then_some(F1));
+            metrics.extend([Precision, Recall, Mcc, Brier]);
             if classes <= MAX_AUC_CLASSES {
-                names.extend(["roc_auc", "average_precision"]);
+                metrics.extend([RocAuc, AveragePrecision]);
             }
-            names
+            metrics
         }
         Task::Regression => {
             let mut losses = models.into_iter().map(ObjectiveLoss::from_objective);
             let shared = losses.next().flatten().filter(|first| losses.all(|loss| loss == Some(*first)));
             let shared = shared.map(ObjectiveLoss::metric);
-            shared
-                .into_iter()
-                .chain(
-                    ["rmse", "mae", "r2", "mape", "rmsle"].into_iter().filter(|name| Some(*name) != shared),
-                )
-                .collect()
+            let others = [Rmse, Mae, R2, Mape, Rmsle].into_iter().filter(|metric| Some(*metric) != shared);
+            shared.into_iter().chain(others).collect()
         }
-    }
+    };
+    metrics.into_iter().map(Metric::name).collect()
 }
 
 /// Returns the metrics and column headings of a leaderboard whose best model has this report. For a model without a
 /// recipe, they are [`leaderboard_columns`].
 pub fn report_columns(report: &Report) -> Vec<(&'static str, &'static str)> {
-    let has = |name: &&str| report.get(name).is_some();
-    let names = match report.task() {
+    let has = |metric: &Metric| report.score(*metric).is_some();
+    let metrics = match report.task() {
         None => Vec::new(),
         Some(Task::Regression) => {
-            let losses = OBJECTIVE_METRICS.into_iter().chain(["mape", "rmsle"]).filter(has);
-            losses.chain(["rmse", "mae", "r2"]).collect()
+            let losses = [Pinball, PoissonDeviance, TweedieDeviance, Mape, Rmsle].into_iter().filter(has);
+            losses.chain([Rmse, Mae, R2]).collect()
         }
-        Some(task @ Task::Classification) if !has(&"mcc") => return leaderboard_columns(task).to_vec(),
-        Some(Task::Classification) if has(&"f1") => {
-            vec!["log_loss", "roc_auc", "average_precision", "accuracy", "precision", "recall", "f1"]
+        Some(task @ Task::Classification) if !has(&Mcc) => return leaderboard_columns(task).to_vec(),
+        Some(Task::Classification) if has(&F1) => {
+            vec![LogLoss, RocAuc, AveragePrecision, Accuracy, Precision, Recall, F1]
         }
         Some(Task::Classification) => {
-            vec!["log_loss", "roc_auc", "accuracy", "balanced_accuracy", "macro_f1"]
+            vec![LogLoss, RocAuc, Accuracy, BalancedAccuracy, MacroF1]
         }
     };
-    names.into_iter().map(|name| (name, heading(name))).collect()
+    metrics.into_iter().map(column).collect()
 }
 
 /// Returns the short heading of a metric's column.
 pub fn heading(metric: &str) -> &str {
-    match metric {
-        "average_precision" => "avg. prec.",
-        "balanced_accuracy" => "balanced",
-        "brier" => "Brier",
-        "f1" => "F1",
-        "log_loss" => "log loss",
-        "macro_f1" => "macro F1",
-        "mae" => "MAE",
-        "mape" => "MAPE",
-        "mcc" => "MCC",
-        "poisson_deviance" | "tweedie_deviance" => "deviance",
-        "r2" => "R²",
-        "rmse" => "RMSE",
-        "rmsle" => "RMSLE",
-        "roc_auc" => "ROC AUC",
-        _ => metric,
-    }
+    Metric::from_name(metric).map_or(metric, |known| known.label())
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use dml_core::Task;
+use dml_core::{Metric, Task};
 use ndarray::ArrayView1;
 use serde::{Deserialize, Serialize};
 
@@ -97,8 +97,8 @@ impl LearningTally {
     pub(crate) fn curve(&self, task: Task) -> Option<LearningCurve> {
         let total_rows = self.steps.values().map(|sum| sum.map(|sum| sum.rows)).max()?;
         let metric = match task {
-            Task::Classification => "log_loss",
-            Task::Regression => "rmse",
+            Task::Classification => Metric::LogLoss,
+            Task::Regression => Metric::Rmse,
         };
         let mean = |sum: LossSum| match task {
             Task::Classification => sum.loss / sum.rows as f64,
@@ -112,7 +112,7 @@ impl LearningTally {
         });
         let points: Vec<_> =
             points.filter(|point| point.train.is_finite() && point.test.is_finite()).collect();
-        (points.len() > 1).then(|| LearningCurve { metric: metric.into(), points })
+        (points.len() > 1).then(|| LearningCurve { metric: metric.name().into(), points })
     }
 }
 

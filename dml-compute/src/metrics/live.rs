@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use dml_core::Metric;
+
 use super::{
     MAX_AUC_CLASSES, Metrics, RegressionTally, Weight,
     auc::{ScoreHistogram, set_roc_auc},
@@ -19,7 +21,7 @@ pub struct LiveTally {
     /// The number of classes, including those that only outcomes have.
     classes: u32,
     /// The number of rows, the sum and the sum of squares of each loss.
-    losses: BTreeMap<&'static str, (u64, f64, f64)>,
+    losses: BTreeMap<Metric, (u64, f64, f64)>,
     /// The scores of each class against the rest. With two classes, only those of the second.
     rankings: Vec<Ranking>,
     is_quantized: bool,
@@ -42,9 +44,9 @@ impl LiveTally {
     pub fn record_value(&mut self, value: f64, truth: f64) {
         self.rows += 1;
         self.regression.record(value, truth);
-        self.record_loss("mape", ((value - truth) / truth).abs());
+        self.record_loss(Metric::Mape, ((value - truth) / truth).abs());
         if truth >= 0.0 {
-            self.record_loss("rmsle", square(libm::log1p(value.max(0.0)) - libm::log1p(truth)));
+            self.record_loss(Metric::Rmsle, square(libm::log1p(value.max(0.0)) - libm::log1p(truth)));
         }
     }
 
@@ -59,9 +61,9 @@ impl LiveTally {
         let is_binary = probabilities.len() == 2;
         let of_truth = probabilities.get(truth as usize).copied().unwrap_or(0.0);
         // scikit-learn clips at the same bound.
-        self.record_loss("log_loss", -libm::log(of_truth.max(f64::EPSILON)));
+        self.record_loss(Metric::LogLoss, -libm::log(of_truth.max(f64::EPSILON)));
         let brier = 1.0 - 2.0 * of_truth + probabilities.iter().map(|p| square(*p)).sum::<f64>();
-        self.record_loss("brier", if is_binary { brier / 2.0 } else { brier });
+        self.record_loss(Metric::Brier, if is_binary { brier / 2.0 } else { brier });
         if self.omits_rankings || probabilities.len() > MAX_AUC_CLASSES {
             return;
         }
@@ -76,8 +78,8 @@ impl LiveTally {
         }
     }
 
-    fn record_loss(&mut self, name: &'static str, loss: f64) {
-        let (rows, sum, squares) = self.losses.entry(name).or_default();
+    fn record_loss(&mut self, metric: Metric, loss: f64) {
+        let (rows, sum, squares) = self.losses.entry(metric).or_default();
         *rows += 1;
         *sum += loss;
         *squares += square(loss);
@@ -99,8 +101,8 @@ impl LiveTally {
         self.regression.add(other.regression);
         self.confusion.add(other.confusion);
         self.classes = self.classes.max(other.classes);
-        for (name, (rows, sum, squares)) in other.losses {
-            let total = self.losses.entry(name).or_default();
+        for (metric, (rows, sum, squares)) in other.losses {
+            let total = self.losses.entry(metric).or_default();
             *total = (total.0 + rows, total.1 + sum, total.2 + squares);
         }
         self.rankings.resize_with(self.rankings.len().max(other.rankings.len()), Ranking::default);
@@ -137,15 +139,15 @@ impl LiveTally {
             self.confusion.set_retrieval_metrics(&mut metrics, (self.classes <= 2).then_some(1), &weights);
         }
         self.losses.retain(|_, (rows, ..)| *rows == self.rows);
-        for (name, (rows, sum, squares)) in &self.losses {
+        for (&metric, (rows, sum, squares)) in &self.losses {
             let rows = *rows as f64;
             let loss = sum / rows;
-            let bounds = interval::normal(name, loss, (squares / rows - square(loss)) / (rows - 1.0));
-            let finish = |value: f64| if *name == "rmsle" { value.sqrt() } else { value };
-            metrics.set(name, finish(loss));
-            metrics.set_interval(name, bounds.filter(|_| has_enough_rows).map(|bounds| bounds.map(finish)));
+            let bounds = interval::normal(metric, loss, (squares / rows - square(loss)) / (rows - 1.0));
+            let finish = |value: f64| if metric == Metric::Rmsle { value.sqrt() } else { value };
+            metrics.set(metric, finish(loss));
+            metrics.set_interval(metric, bounds.filter(|_| has_enough_rows).map(|bounds| bounds.map(finish)));
         }
-        if self.losses.contains_key("log_loss") {
+        if self.losses.contains_key(&Metric::LogLoss) {
             self.set_ranking_metrics(&mut metrics, has_enough_rows);
         }
         metrics
@@ -162,16 +164,16 @@ impl LiveTally {
             has_enough_rows,
         );
         if !exact.is_empty() {
-            metrics.set("roc_auc", mean(exact.iter().map(|(roc, _)| *roc)));
+            metrics.set(Metric::RocAuc, mean(exact.iter().map(|(roc, _)| *roc)));
         }
         if let [only] = self.rankings.as_slice()
             && let Some(precision) =
                 exact.first().map(|(_, precision)| *precision).or_else(|| average_precision(&only.histogram))
         {
             let precision = precision.min(1.0);
-            metrics.set("average_precision", precision);
+            metrics.set(Metric::AveragePrecision, precision);
             metrics.set_interval(
-                "average_precision",
+                Metric::AveragePrecision,
                 Some(interval::wilson(precision, only.histogram.totals()[1] as f64)),
             );
         }

@@ -1,6 +1,6 @@
 //! The losses of regression objectives, defined as in scikit-learn.
 
-use dml_core::{Params, Recipe};
+use dml_core::{Metric, Params, Recipe};
 
 /// Lower clipping bound for predictions in a deviance, which is infinite at 0.
 const MIN_MEAN: f64 = 1e-15;
@@ -19,13 +19,14 @@ pub(crate) enum ObjectiveLoss {
 impl ObjectiveLoss {
     /// Returns the loss that a model reports: that of its recipe's metric, or of its objective.
     pub(crate) fn from_params(params: &Params) -> Option<Self> {
-        let requested = Recipe::from_params(params).and_then(|recipe| Self::from_metric(&recipe.metric?));
+        let metric = Recipe::from_params(params).and_then(|recipe| Metric::from_name(&recipe.metric?));
+        let requested = metric.and_then(Self::from_metric);
         // Every model reports the MAE, so it need not displace the loss of the objective.
         requested.filter(|loss| loss.is_relative()).or(Self::from_objective(params)).or(requested)
     }
 
     /// Returns the loss of a metric that any regression model can be trained for.
-    pub(super) fn from_metric(metric: &str) -> Option<Self> {
+    pub(super) fn from_metric(metric: Metric) -> Option<Self> {
         [Self::Absolute, Self::Percentage, Self::SquaredLog].into_iter().find(|loss| loss.metric() == metric)
     }
 
@@ -54,15 +55,15 @@ impl ObjectiveLoss {
         if self == Self::SquaredLog { mean.sqrt() } else { mean }
     }
 
-    /// Returns the name of the metric that [`Self::to_metric`] computes.
-    pub(crate) fn metric(self) -> &'static str {
+    /// Returns the metric that [`Self::to_metric`] computes.
+    pub(crate) fn metric(self) -> Metric {
         match self {
-            Self::Absolute => "mae",
-            Self::Percentage => "mape",
-            Self::SquaredLog => "rmsle",
-            Self::Pinball { .. } => "pinball",
-            Self::Poisson => "poisson_deviance",
-            Self::Tweedie { .. } => "tweedie_deviance",
+            Self::Absolute => Metric::Mae,
+            Self::Percentage => Metric::Mape,
+            Self::SquaredLog => Metric::Rmsle,
+            Self::Pinball { .. } => Metric::Pinball,
+            Self::Poisson => Metric::PoissonDeviance,
+            Self::Tweedie { .. } => Metric::TweedieDeviance,
         }
     }
 

@@ -1,6 +1,6 @@
 //! Weighted sufficient statistics and metrics of one part of the validation rows.
 
-use dml_core::Task;
+use dml_core::{Metric, Task};
 use ndarray::ArrayView1;
 use serde::{Deserialize, Serialize};
 
@@ -142,10 +142,10 @@ impl ValueStatistics {
         let mut metrics = self.errors.weighted_metrics(self.weight);
         if let Some(objective) = objective.filter(|objective| *objective != ObjectiveLoss::Absolute) {
             let (loss, variance) = self.objective.estimate(self.weight);
-            let name = objective.metric();
-            let bounds = interval::normal(name, loss, variance);
-            metrics.set(name, objective.to_metric(loss));
-            metrics.set_interval(name, bounds.map(|bounds| bounds.map(|bound| objective.to_metric(bound))));
+            let metric = objective.metric();
+            let bounds = interval::normal(metric, loss, variance);
+            metrics.set(metric, objective.to_metric(loss));
+            metrics.set_interval(metric, bounds.map(|bounds| bounds.map(|bound| objective.to_metric(bound))));
         }
         metrics
     }
@@ -227,21 +227,22 @@ impl ClassStatistics {
         self.confusion.set_retrieval_metrics(&mut metrics, positive, &self.weights);
 
         let has_enough_rows = self.weights.has_enough_rows(classes);
-        for (name, loss) in [("log_loss", self.log_loss), ("brier", self.brier)] {
+        for (metric, loss) in [(Metric::LogLoss, self.log_loss), (Metric::Brier, self.brier)] {
             let (loss, variance) = loss.estimate(total);
-            metrics.set(name, loss);
-            metrics.set_interval(name, interval::normal(name, loss, variance).filter(|_| has_enough_rows));
+            let interval = interval::normal(metric, loss, variance);
+            metrics.set(metric, loss);
+            metrics.set_interval(metric, interval.filter(|_| has_enough_rows));
         }
 
         let sides = |class: u32| [self.weights.sum(|other| other != class), self.weights.of(class)];
         let ranked = scoring.ranked_classes().map(|class| sides(class as u32));
         set_roc_auc(&mut metrics, self.histograms.iter().zip(ranked), has_enough_rows);
         let precision = mean(self.histograms.iter().filter_map(average_precision));
-        metrics.set("average_precision", precision);
+        metrics.set(Metric::AveragePrecision, precision);
         if let Some(positive) = positive.filter(|_| precision.is_finite()) {
             // A mean of proportions over the positive rows varies about as much as one proportion does.
             let interval = interval::wilson(precision, self.weights.of(positive).effective_rows());
-            metrics.set_interval("average_precision", Some(interval));
+            metrics.set_interval(Metric::AveragePrecision, Some(interval));
         }
         metrics
     }

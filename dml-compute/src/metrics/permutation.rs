@@ -6,11 +6,11 @@
 
 use std::collections::BTreeMap;
 
-use dml_core::Task;
+use dml_core::{Metric, Task};
 use ndarray::ArrayView1;
 use serde::{Deserialize, Serialize};
 
-use super::{SelectionLoss, classification::argmax, heading, primary};
+use super::{SelectionLoss, classification::argmax, heading, report::primary_metric};
 use crate::learner::Scores;
 
 /// Loss sums for some rows, unpermuted and with each feature permuted.
@@ -42,7 +42,7 @@ pub struct PermutationImportance {
 impl PermutationImportance {
     /// Describes the values, for example as `increase in RMSE`.
     pub fn change(&self) -> String {
-        let direction = if self.metric == "accuracy" { "decrease" } else { "increase" };
+        let direction = if self.metric == Metric::Accuracy.name() { "decrease" } else { "increase" };
         format!("{direction} in {}", heading(&self.metric))
     }
 
@@ -86,7 +86,7 @@ impl PermutationTally {
             Task::Classification => loss / rows,
             Task::Regression => (loss / rows).sqrt(),
         };
-        self.differences(primary(task), scale, features)
+        self.differences(primary_metric(task), scale, features)
     }
 
     /// Like [`Self::importance`], for weighted sums of `loss`.
@@ -100,7 +100,7 @@ impl PermutationTally {
 
     fn differences(
         &self,
-        metric: &str,
+        metric: Metric,
         scale: impl Fn(f64) -> f64,
         features: &[String],
     ) -> Option<PermutationImportance> {
@@ -108,7 +108,7 @@ impl PermutationTally {
         let worse =
             features.iter().zip(&self.permuted).filter_map(|(name, loss)| Some((name.clone(), worse(loss)?)));
         (self.rows > 0).then(|| PermutationImportance {
-            metric: metric.into(),
+            metric: metric.name().into(),
             rows: self.rows,
             worse: worse.collect(),
         })

@@ -1,5 +1,6 @@
 //! Sufficient statistics and metrics for regression.
 
+use dml_core::Metric;
 use serde::{Deserialize, Serialize};
 
 use super::{Metrics, Weight, interval};
@@ -99,20 +100,21 @@ impl RegressionTally {
         let degrees_of_freedom = total.effective_rows() - 1.0;
         let mse = self.squared / n;
         let mae = self.absolute / n;
-        metrics.set("rmse", mse.sqrt());
+        metrics.set(Metric::Rmse, mse.sqrt());
         let variance = (self.errors_fourth / n - mse * mse) / (4.0 * mse * degrees_of_freedom);
-        metrics.set_interval("rmse", interval::normal("rmse", mse.sqrt(), variance));
-        metrics.set("mae", mae);
-        metrics.set_interval("mae", interval::normal("mae", mae, (mse - mae * mae) / degrees_of_freedom));
+        metrics.set_interval(Metric::Rmse, interval::normal(Metric::Rmse, mse.sqrt(), variance));
+        metrics.set(Metric::Mae, mae);
+        let variance = (mse - mae * mae) / degrees_of_freedom;
+        metrics.set_interval(Metric::Mae, interval::normal(Metric::Mae, mae, variance));
         // Treat a target that varies only by rounding error as constant.
         let noise = 1e-12 * self.mean.abs();
         if self.deviations > n * noise * noise {
             let unexplained = self.squared / self.deviations;
-            metrics.set("r2", 1.0 - unexplained);
+            metrics.set(Metric::R2, 1.0 - unexplained);
             let spread = self.errors_fourth
                 + unexplained * (unexplained * self.fourths - 2.0 * self.squared_by_squared);
             let variance = spread / (self.deviations * self.deviations) * (n / degrees_of_freedom);
-            metrics.set_interval("r2", interval::normal("r2", 1.0 - unexplained, variance));
+            metrics.set_interval(Metric::R2, interval::normal(Metric::R2, 1.0 - unexplained, variance));
         }
         metrics
     }

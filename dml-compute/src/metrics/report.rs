@@ -2,7 +2,13 @@
 
 use std::{cmp::Ordering, collections::BTreeMap};
 
-use dml_core::Task;
+use dml_core::{
+    Metric::{
+        self, Accuracy, AveragePrecision, BalancedAccuracy, F1, LogLoss, MacroF1, Mae, Mcc, Precision, R2,
+        Recall, Rmse, RocAuc,
+    },
+    Task,
+};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -20,53 +26,42 @@ const EFFECTIVE_ROWS: &str = "effective_rows";
 
 /// Returns the default metric for ranking the models of a task.
 pub fn primary(task: Task) -> &'static str {
+    primary_metric(task).name()
+}
+
+pub(super) fn primary_metric(task: Task) -> Metric {
     match task {
-        Task::Classification => "accuracy",
-        Task::Regression => "rmse",
+        Task::Classification => Accuracy,
+        Task::Regression => Rmse,
     }
 }
 
 /// Returns the metrics by which models can be ranked, given the task and class count. The primary one is
 /// first. Models with a recipe have [more](super::ranking_metrics).
 pub fn ranking(task: Task, classes: usize) -> &'static [&'static str] {
+    const CLASSIFICATION: &[&str] =
+        &[Accuracy.name(), BalancedAccuracy.name(), MacroF1.name(), LogLoss.name(), RocAuc.name()];
+    const REGRESSION: &[&str] = &[Rmse.name(), Mae.name(), R2.name()];
     match task {
-        Task::Classification if classes > MAX_AUC_CLASSES => {
-            &["accuracy", "balanced_accuracy", "macro_f1", "log_loss"]
-        }
-        Task::Classification => &["accuracy", "balanced_accuracy", "macro_f1", "log_loss", "roc_auc"],
-        Task::Regression => &["rmse", "mae", "r2"],
+        Task::Classification if classes > MAX_AUC_CLASSES => &CLASSIFICATION[..4],
+        Task::Classification => CLASSIFICATION,
+        Task::Regression => REGRESSION,
     }
 }
 
 /// Returns the metric that breaks ties in `metric`, if any.
 pub fn tie_breaker(metric: &str) -> Option<&'static str> {
-    match metric {
-        "accuracy" | "balanced_accuracy" | "macro_f1" | "roc_auc" => Some("log_loss"),
-        "precision" | "recall" | "f1" | "mcc" | "average_precision" => Some("log_loss"),
-        "rmse" | "r2" => Some("mae"),
+    match Metric::from_name(metric) {
+        Some(Accuracy | BalancedAccuracy | MacroF1 | RocAuc) => Some(LogLoss.name()),
+        Some(Precision | Recall | F1 | Mcc | AveragePrecision) => Some(LogLoss.name()),
+        Some(Rmse | R2) => Some(Mae.name()),
         _ => None,
     }
 }
 
 /// Compares two values of a metric so that the better one sorts first.
 pub fn compare(metric: &str, a: f64, b: f64) -> Ordering {
-    if is_loss(metric) { a.total_cmp(&b) } else { b.total_cmp(&a) }
-}
-
-/// Returns `true` if lower values of the metric are better.
-pub(super) fn is_loss(metric: &str) -> bool {
-    matches!(
-        metric,
-        "rmse"
-            | "mae"
-            | "mape"
-            | "rmsle"
-            | "log_loss"
-            | "brier"
-            | "pinball"
-            | "poisson_deviance"
-            | "tweedie_deviance"
-    )
+    Metric::from_name(metric).map_or(b.total_cmp(&a), |metric| metric.compare(a, b))
 }
 
 /// Compares two candidates by `metric`, then by its [`tie_breaker`]. The better one sorts first, and one
@@ -81,16 +76,18 @@ pub fn rank(metric: &str, a: impl Fn(&str) -> Option<f64>, b: impl Fn(&str) -> O
 
 /// Returns the metrics shown in a leaderboard, with their column headings.
 pub fn leaderboard_columns(task: Task) -> &'static [(&'static str, &'static str)] {
+    const CLASSIFICATION: &[(&str, &str)] =
+        &[column(Accuracy), column(BalancedAccuracy), column(MacroF1), column(LogLoss), column(RocAuc)];
+    const REGRESSION: &[(&str, &str)] = &[column(Rmse), column(Mae), column(R2)];
     match task {
-        Task::Classification => &[
-            ("accuracy", "accuracy"),
-            ("balanced_accuracy", "balanced"),
-            ("macro_f1", "macro F1"),
-            ("log_loss", "log loss"),
-            ("roc_auc", "ROC AUC"),
-        ],
-        Task::Regression => &[("rmse", "RMSE"), ("mae", "MAE"), ("r2", "R²")],
+        Task::Classification => CLASSIFICATION,
+        Task::Regression => REGRESSION,
     }
+}
+
+/// Returns the name and the heading of a metric's column.
+pub(super) const fn column(metric: Metric) -> (&'static str, &'static str) {
+    (metric.name(), metric.label())
 }
 
 /// The metrics of one test set.
@@ -161,10 +158,10 @@ impl Metrics {
             |f: fn(&[f64]) -> f64| by_name.iter().map(|(name, v)| ((*name).clone(), f(v))).collect();
         let rows = folds.iter().map(|fold| fold.rows).sum();
         let interval = |(name, values): (&&String, &Vec<f64>)| {
-            let interval = match (folds, name.as_str()) {
-                ([fold], name) => fold.interval.get(name).copied(),
-                (_, "accuracy") => Some(interval::wilson(mean(values), effective_rows)),
-                (_, name) => interval::mean_over_folds(name, values),
+            let interval = match (folds, Metric::from_name(name)) {
+                ([fold], _) => fold.interval.get(name.as_str()).copied(),
+                (_, Some(Accuracy)) => Some(interval::wilson(mean(values), effective_rows)),
+                (_, metric) => interval::mean_over_folds(metric, values),
             };
             Some(((*name).clone(), interval?))
         };
@@ -177,24 +174,40 @@ impl Metrics {
         }
     }
 
+    pub(super) fn score(&self, metric: Metric) -> Option<f64> {
+        self.get(metric.name())
+    }
+
     /// Stores a metric if it is finite.
-    pub(super) fn set(&mut self, name: &str, value: f64) {
+    pub(super) fn set(&mut self, metric: Metric, value: f64) {
         if value.is_finite() {
-            self.values.insert(name.into(), value);
+            self.values.insert(metric.name().into(), value);
         }
     }
-}
 
-impl Metrics {
     /// Stores the interval, if any, provided that its metric is defined.
-    pub(super) fn set_interval(&mut self, name: &str, interval: Option<Interval>) {
-        if let Some(interval) = interval.filter(|_| self.values.contains_key(name)) {
-            self.interval.insert(name.into(), interval);
+    pub(super) fn set_interval(&mut self, metric: Metric, interval: Option<Interval>) {
+        if let Some(interval) = interval.filter(|_| self.values.contains_key(metric.name())) {
+            self.interval.insert(metric.name().into(), interval);
         }
     }
 }
 
 impl Report {
+    /// Returns the value of a metric, or `None` if it is undefined for the evaluated rows or the model does not report it.
+    ///
+    /// ```
+    /// use dml_compute::metrics::Report;
+    /// use dml_core::Metric;
+    ///
+    /// let report = Report { values: [("rmse".into(), 0.5)].into(), ..Report::default() };
+    /// assert_eq!(report.score(Metric::Rmse), Some(0.5));
+    /// assert_eq!(report.score(Metric::Accuracy), None);
+    /// ```
+    pub fn score(&self, metric: Metric) -> Option<f64> {
+        self.get(metric.name())
+    }
+
     /// Returns the named metric, if it is defined.
     pub fn get(&self, name: &str) -> Option<f64> {
         self.values.get(name).copied()
@@ -232,7 +245,7 @@ impl Report {
 
     /// Adds `difference` to a metric and the bounds of its interval, within the metric's range.
     pub(crate) fn shift(&mut self, name: &str, difference: f64) {
-        let (min, max) = interval::range(name);
+        let (min, max) = interval::range(Metric::from_name(name));
         let numbers =
             self.values.get_mut(name).into_iter().chain(self.interval.get_mut(name).into_iter().flatten());
         numbers.for_each(|number| *number = (*number + difference).clamp(min, max));

@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use dml_core::{Params, Recipe, Task, recipe::Threshold};
+use dml_core::{Metric, Params, Recipe, Task, recipe::Threshold};
 
 use super::{
     CalibrationCurve, DecisionThreshold, MAX_AUC_CLASSES, Metrics, PartTally, PrecisionRecallCurve, Report,
@@ -101,9 +101,9 @@ impl Scoring {
     }
 
     /// Returns the positive class and the metric, if the threshold is to be tuned.
-    pub(super) fn tuning(&self) -> Option<(usize, &str)> {
-        let Some(Threshold::Tuned(metric)) = &self.threshold else { return None };
-        self.positive.zip(THRESHOLD_METRICS.into_iter().find(|name| name == metric))
+    pub(super) fn tuning(&self) -> Option<(usize, Metric)> {
+        let Some(Threshold::Tuned(name)) = &self.threshold else { return None };
+        self.positive.zip(Metric::from_name(name).filter(|metric| THRESHOLD_METRICS.contains(&metric.name())))
     }
 
     /// Summarizes the metrics of one or more folds, whose rows have the weight `total`.
@@ -213,10 +213,10 @@ impl Scoring {
 
 /// Relates the R² of each part to the variance of all targets, because that of a few rows can be almost 0.
 pub(super) fn rebase_r2(parts: &mut [Metrics], pooled: &Metrics) {
-    let Some((r2, rmse)) = pooled.get("r2").zip(pooled.get("rmse")) else { return };
+    let Some((r2, rmse)) = pooled.score(Metric::R2).zip(pooled.score(Metric::Rmse)) else { return };
     for part in parts {
-        if let Some(ratio) = part.get("rmse").map(|own| own / rmse) {
-            part.set("r2", 1.0 - (1.0 - r2) * ratio * ratio);
+        if let Some(ratio) = part.score(Metric::Rmse).map(|own| own / rmse) {
+            part.set(Metric::R2, 1.0 - (1.0 - r2) * ratio * ratio);
         }
     }
 }

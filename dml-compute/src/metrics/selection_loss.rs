@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dml_core::{Params, Recipe, Task};
+use dml_core::{Metric, Params, Recipe, Task};
 
 use super::objective::ObjectiveLoss;
 use crate::learner::Scores;
@@ -22,24 +22,27 @@ pub(crate) enum SelectionLoss {
 impl SelectionLoss {
     /// Returns the loss for `metric`. A model's `params` define metrics such as the pinball loss.
     pub(crate) fn new(task: Task, metric: &str, params: &Params) -> Self {
-        let own = ObjectiveLoss::from_params(params).filter(|loss| loss.metric() == metric);
-        match task {
-            Task::Classification => Self::Log,
-            Task::Regression => {
-                own.or(ObjectiveLoss::from_metric(metric)).map_or(Self::Squared, Self::Objective)
-            }
-        }
+        let metric = Metric::from_name(metric);
+        let own = ObjectiveLoss::from_params(params).filter(|loss| Some(loss.metric()) == metric);
+        Self::with_objective(task, own.or(metric.and_then(ObjectiveLoss::from_metric)))
     }
 
     /// Returns the loss that a model with these hyperparameters was trained for.
     pub(crate) fn from_params(task: Task, params: &Params) -> Self {
-        Self::new(task, ObjectiveLoss::from_params(params).map_or("rmse", ObjectiveLoss::metric), params)
+        Self::with_objective(task, ObjectiveLoss::from_params(params))
+    }
+
+    fn with_objective(task: Task, objective: Option<ObjectiveLoss>) -> Self {
+        match task {
+            Task::Classification => Self::Log,
+            Task::Regression => objective.map_or(Self::Squared, Self::Objective),
+        }
     }
 
     /// Returns `true` if `metric` is the mean recall of the classes, and no decision rule accounts for their sizes.
-    pub(crate) fn is_balanced(metric: &str, recipe: &Recipe) -> bool {
+    pub(crate) fn is_balanced(metric: Metric, recipe: &Recipe) -> bool {
         let is_mean_recall =
-            metric == "balanced_accuracy" || (metric == "recall" && recipe.positive.is_none());
+            metric == Metric::BalancedAccuracy || (metric == Metric::Recall && recipe.positive.is_none());
         is_mean_recall
             && recipe.rules().trains_for_metric
             && recipe.threshold.is_none()
@@ -49,7 +52,8 @@ impl SelectionLoss {
     /// Gives all classes the same total weight if the metric [is balanced](Self::is_balanced). Otherwise the log loss
     /// would favor the models that neglect rare classes. `rows` has the class and the weight of each row.
     pub(crate) fn balance<'a>(metric: &str, params: &Params, rows: impl Iterator<Item = (f64, &'a mut f64)>) {
-        if !Recipe::from_params(params).is_some_and(|recipe| Self::is_balanced(metric, &recipe)) {
+        let known = Metric::from_name(metric).zip(Recipe::from_params(params));
+        if !known.is_some_and(|(metric, recipe)| Self::is_balanced(metric, &recipe)) {
             return;
         }
         let mut classes: BTreeMap<u64, Vec<&mut f64>> = BTreeMap::new();
@@ -81,11 +85,11 @@ impl SelectionLoss {
         self.of(prediction, truth)
     }
 
-    /// Returns the name of the metric that [`Self::to_metric`] computes.
-    pub(crate) fn metric(self) -> &'static str {
+    /// Returns the metric that [`Self::to_metric`] computes.
+    pub(crate) fn metric(self) -> Metric {
         match self {
-            Self::Log => "log_loss",
-            Self::Squared => "rmse",
+            Self::Log => Metric::LogLoss,
+            Self::Squared => Metric::Rmse,
             Self::Objective(loss) => loss.metric(),
         }
     }

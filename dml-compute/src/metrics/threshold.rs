@@ -1,5 +1,6 @@
 //! Decision thresholds of binary classifiers, and their tuning on a score histogram.
 
+use dml_core::Metric::{self, Accuracy, BalancedAccuracy, F1, MacroF1, Mcc};
 use ndarray::{ArrayView1, aview1};
 
 use super::{
@@ -9,7 +10,8 @@ use super::{
 };
 
 /// The metrics for which a threshold can be tuned.
-pub const THRESHOLD_METRICS: [&str; 5] = ["f1", "macro_f1", "balanced_accuracy", "accuracy", "mcc"];
+pub const THRESHOLD_METRICS: [&str; 5] =
+    [F1.name(), MacroF1.name(), BalancedAccuracy.name(), Accuracy.name(), Mcc.name()];
 
 /// The rule by which a binary classifier turns probabilities into a label.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -50,7 +52,7 @@ pub(crate) fn positive_class(classes: &[String], label: Option<&str>) -> Option<
 /// equally good ones it is the nearest to 1/2. It is 1/2 unless there are both positive and negative rows.
 ///
 /// The threshold is the lowest score of a level, so that [`confusion_at`] is exact for any histogram.
-pub(super) fn tune(histogram: &ScoreHistogram, metric: &str) -> f64 {
+pub(super) fn tune(histogram: &ScoreHistogram, metric: Metric) -> f64 {
     let [negatives, positives] = histogram.totals();
     if negatives == 0 || positives == 0 {
         return 0.5;
@@ -89,15 +91,16 @@ fn level_between(below: Option<u16>, above: Option<u16>) -> Option<u16> {
     Some(level(lowest_score(lowest).midpoint(lowest_score(highest))).clamp(lowest, highest))
 }
 
-/// Computes one of [`THRESHOLD_METRICS`], or NaN for any other name.
-fn binary_metric(metric: &str, classes: [ClassCounts; 2]) -> f64 {
+/// Computes one of [`THRESHOLD_METRICS`], or NaN for any other metric.
+#[allow(clippy::wildcard_enum_match_arm, reason = "no threshold is tuned for the other metrics")]
+fn binary_metric(metric: Metric, classes: [ClassCounts; 2]) -> f64 {
     let [negative, positive] = classes;
     match metric {
-        "f1" => positive.f1(),
-        "macro_f1" => mean(classes.into_iter().map(ClassCounts::f1)),
-        "balanced_accuracy" => mean(classes.into_iter().map(ClassCounts::recall)),
-        "accuracy" => (negative.hits + positive.hits) / (negative.actual + positive.actual),
-        "mcc" => matthews_correlation(&classes),
+        F1 => positive.f1(),
+        MacroF1 => mean(classes.into_iter().map(ClassCounts::f1)),
+        BalancedAccuracy => mean(classes.into_iter().map(ClassCounts::recall)),
+        Accuracy => (negative.hits + positive.hits) / (negative.actual + positive.actual),
+        Mcc => matthews_correlation(&classes),
         _ => f64::NAN,
     }
 }

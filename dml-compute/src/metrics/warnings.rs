@@ -1,6 +1,6 @@
 //! Warnings about models that are suspiciously good or no better than the baseline.
 
-use dml_core::sort::SharedSort;
+use dml_core::{Metric, sort::SharedSort};
 
 use super::{PermutationImportance, Report, compare};
 use crate::table::Note;
@@ -20,13 +20,14 @@ pub(crate) fn joint_leakage_warning(
     permutation: &PermutationImportance,
     max_columns: usize,
 ) -> Option<Note> {
-    let score = report.get("r2").or(report.get("accuracy")).filter(|score| *score >= LEAKAGE_THRESHOLD)?;
+    let accuracy = report.score(Metric::Accuracy);
+    let score = report.score(Metric::R2).or(accuracy).filter(|score| *score >= LEAKAGE_THRESHOLD)?;
     let importance = &permutation.worse;
     let total: f64 = importance.values().map(|value| value.max(0.0)).sum();
     // A rare class makes any model accurate. The feature must at least halve the errors.
-    let errors = match permutation.metric.as_str() {
-        "log_loss" => report.get("log_loss").unwrap_or(0.0),
-        _ => report.get("accuracy").map_or(0.0, |accuracy| 1.0 - accuracy),
+    let errors = match Metric::from_name(&permutation.metric) {
+        Some(Metric::LogLoss) => report.score(Metric::LogLoss).unwrap_or(0.0),
+        _ => accuracy.map_or(0.0, |accuracy| 1.0 - accuracy),
     };
     let mut ranked = Vec::from_iter(importance);
     ranked.shared_sort_by(|a, b| b.1.total_cmp(a.1));
@@ -58,10 +59,9 @@ pub fn baseline_warning(metric: &str, report: &Report, baseline: &Report) -> Opt
         let trivial = baseline.get(name)?;
         Some(report.interval.get(name)?.iter().all(|bound| compare(name, *bound, trivial).is_lt()))
     };
-    let tests: Vec<bool> = [metric, "r2", "roc_auc", "average_precision", "balanced_accuracy"]
-        .into_iter()
-        .filter_map(is_significant)
-        .collect();
+    let scores = [Metric::R2, Metric::RocAuc, Metric::AveragePrecision, Metric::BalancedAccuracy];
+    let names: [&str; 4] = scores.map(Metric::name);
+    let tests: Vec<bool> = [metric].into_iter().chain(names).filter_map(is_significant).collect();
     let comparison = if compare(metric, value, trivial).is_ge() {
         "no better"
     } else if !tests.is_empty() && !tests.contains(&true) {

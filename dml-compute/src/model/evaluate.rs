@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, ops::Deref};
 
 use arrow_array::{Array, RecordBatch, cast::AsArray, types::Float64Type};
-use dml_core::{ColumnType, Recipe, Task};
+use dml_core::{ColumnType, Metric, Recipe, Task};
 use ndarray::Array1;
 
 use super::{Model, PredictError, Predictor, align_classes, inputs::column_names};
@@ -52,7 +52,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
             return Ok(Metrics::summarize(&[known_metrics], classes));
         }
         // The model has no score for an unknown class, so AUC is computed on the known classes only.
-        const ROC_AUC: &str = "roc_auc";
+        const ROC_AUC: &str = Metric::RocAuc.name();
         all_metrics.values.remove(ROC_AUC);
         all_metrics.values.extend(known_metrics.values.remove_entry(ROC_AUC));
         all_metrics.interval.remove(ROC_AUC);

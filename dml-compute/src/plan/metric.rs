@@ -1,6 +1,6 @@
 //! The objectives, class weights and decision rules that follow from the ranking metric in recipe 3.
 
-use dml_core::{ErrorCode, Params, Recipe, Summary, Task, Threshold, TrainingSpec, Value};
+use dml_core::{ErrorCode, Metric, Params, Recipe, Summary, Task, Threshold, TrainingSpec, Value};
 
 use super::{
     PlanError, TrainingRequest,
@@ -34,9 +34,10 @@ impl MetricDefaults {
     ) -> Result<Self, PlanError> {
         let Some(recipe) = recipe else { return Ok(Self::default()) };
         // A repeated request states the metric that the first one implied, and must get the same recipe.
-        let metric = planner.options.metric.as_deref().unwrap_or(ranking_metrics(planner.task, 2, named)[0]);
-        let objective = ObjectiveKind::for_metric(metric).filter(|_| planner.task == Task::Regression);
+        let name = planner.options.metric.as_deref().unwrap_or(ranking_metrics(planner.task, 2, named)[0]);
         recipe.metric = None;
+        let Some(metric) = Metric::from_name(name) else { return Ok(Self::default()) };
+        let objective = ObjectiveKind::for_metric(metric).filter(|_| planner.task == Task::Regression);
         if !recipe.rules().trains_for_metric {
             if objective.is_some_and(ObjectiveKind::is_relative) {
                 let detail = format!("the metric '{metric}' needs recipe 3: remove the option recipe");
@@ -46,15 +47,15 @@ impl MetricDefaults {
         }
         if let Some(objective) = objective {
             check_target(planner, metric, objective)?;
-            recipe.metric = Some(metric.into());
+            recipe.metric = Some(name.into());
         }
         let is_binary = recipe.positive.is_some();
         // The most probable class already maximizes the accuracy.
-        if is_binary && allows_threshold && metric != "accuracy" && THRESHOLD_METRICS.contains(&metric) {
-            recipe.threshold.get_or_insert_with(|| Threshold::Tuned(metric.into()));
+        if is_binary && allows_threshold && metric != Metric::Accuracy && THRESHOLD_METRICS.contains(&name) {
+            recipe.threshold.get_or_insert_with(|| Threshold::Tuned(name.into()));
         }
         if planner.task == Task::Classification && !is_binary && allows_threshold {
-            recipe.metric = Some(metric.into());
+            recipe.metric = Some(name.into());
             // Other metrics must leave the recipe, and thus the models, unchanged.
             recipe.metric = recipe.decision_metric().map(String::from);
         }
@@ -117,8 +118,9 @@ impl TrainingRequest {
 
 /// Returns a note if the models are ranked by a metric that they are not trained for.
 pub(super) fn metric_note(spec: &TrainingSpec, recipe: &Recipe) -> Option<Note> {
-    let metric =
+    let name =
         spec.metric.as_deref().filter(|_| recipe.rules().trains_for_metric && recipe.threshold.is_none())?;
+    let metric = Metric::from_name(name)?;
     if let Some(exact) = ObjectiveKind::for_metric(metric).filter(|objective| objective.renews_leaves()) {
         let nearest = exact.approximation().name();
         let is_approximated = spec.models.iter().any(|model| model.params.text(OBJECTIVE) == nearest);
@@ -130,8 +132,8 @@ pub(super) fn metric_note(spec: &TrainingSpec, recipe: &Recipe) -> Option<Note> 
         return is_approximated.then(|| Note::info("metric-approximated", message));
     }
     let remedy = match (metric, recipe.positive.is_some()) {
-        ("precision" | "recall", true) => "set a threshold, or use the metric f1",
-        ("precision" | "macro_f1" | "mcc", false) if recipe.decision_metric().is_none() => {
+        (Metric::Precision | Metric::Recall, true) => "set a threshold, or use the metric f1",
+        (Metric::Precision | Metric::MacroF1 | Metric::Mcc, false) if recipe.decision_metric().is_none() => {
             "if rare classes matter, also try the metric balanced_accuracy"
         }
         _ => return None,
@@ -140,7 +142,7 @@ pub(super) fn metric_note(spec: &TrainingSpec, recipe: &Recipe) -> Option<Note> 
     Some(Note::info("metric-only-ranks", message))
 }
 
-fn check_target(planner: &Planner<'_>, metric: &str, objective: ObjectiveKind) -> Result<(), PlanError> {
+fn check_target(planner: &Planner<'_>, metric: Metric, objective: ObjectiveKind) -> Result<(), PlanError> {
     let target = planner.target;
     let Some(&Summary::Numeric { min, .. }) = planner.dataset.column(target).map(|column| &column.summary)
     else {

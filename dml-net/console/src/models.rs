@@ -9,7 +9,7 @@ use axum::{
     response::IntoResponse,
 };
 use dml_compute::metrics::{PermutationImportance, Report, heading, leaderboard_columns};
-use dml_core::{Params, Task};
+use dml_core::{Metric, Params, Task};
 use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{
     format::{interval, metric_mean},
@@ -185,8 +185,8 @@ fn lineage(model: &ModelView, datasets: &[DatasetView]) -> Markup {
 
 fn headline_metrics(report: &Report, task: Task) -> Markup {
     // Macro F1 and balanced accuracy say much the same.
-    let names =
-        leaderboard_columns(task).iter().map(|(name, _)| *name).filter(|name| *name != "balanced_accuracy");
+    let names = leaderboard_columns(task).iter().map(|(name, _)| *name);
+    let names = names.filter(|name| *name != Metric::BalancedAccuracy.name());
     html! {
         ul.scores aria-label={ "Metrics on " (format::evaluated_rows(report)) } {
             @for name in names.filter(|name| report.get(name).is_some()) {

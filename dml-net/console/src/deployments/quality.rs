@@ -2,6 +2,7 @@
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
+use dml_core::Metric;
 use dml_net_client::Client;
 use dml_net_protocol::{
     literal,
@@ -57,7 +58,8 @@ fn report(deployment: &DeploymentView, quality: &QualityView, metric: Option<&st
     versions.truncate(COLORS);
     let known: BTreeSet<&str> =
         versions.iter().flat_map(|version| version.metrics.keys()).map(String::as_str).collect();
-    let metric = metric.into_iter().chain(["rmse", "accuracy"]).find(|name| known.contains(name));
+    let defaults: [&str; 2] = [Metric::Rmse.name(), Metric::Accuracy.name()];
+    let metric = metric.into_iter().chain(defaults).find(|name| known.contains(name));
     let period = format::span(quality.period_ms / 1000);
     html! {
         @if quality.computed_ms == 0 { p.muted { "The first report is being computed. Reload the page to see it." } }

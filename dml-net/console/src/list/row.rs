@@ -2,8 +2,8 @@
 
 use std::{cmp::Ordering, collections::BTreeMap};
 
-use dml_compute::metrics::{self, Report};
-use dml_core::{Digest, Params, training::State};
+use dml_compute::metrics::Report;
+use dml_core::{Digest, Metric, Params, training::State};
 use dml_net_protocol::format::{abbreviate, metric_mean, plain_value, utc_time};
 use maud::{Markup, Render, html};
 use serde_json::json;
@@ -13,7 +13,8 @@ use crate::{annotations, format};
 pub(super) const NAME: &str = "Name";
 
 /// The metrics that are shown by default, in order.
-const MAIN_METRICS: [&str; 5] = ["accuracy", "roc_auc", "log_loss", "rmse", "r2"];
+const MAIN_METRICS: [Metric; 5] =
+    [Metric::Accuracy, Metric::RocAuc, Metric::LogLoss, Metric::Rmse, Metric::R2];
 
 /// Maximum number of characters of the notes in a cell.
 const NOTES_CHARS: usize = 60;
@@ -151,7 +152,7 @@ impl Row {
     pub(crate) fn score(self, column: &str, metric: &str, value: f64, shown: impl Render) -> Self {
         let mut row = self.number(column, value, shown);
         if let Some(cell) = row.cells.last_mut() {
-            cell.descends_first = metrics::compare(metric, 1.0, 0.0).is_lt();
+            cell.descends_first = !Metric::from_name(metric).is_some_and(Metric::is_loss);
         }
         row
     }
@@ -164,8 +165,9 @@ impl Row {
             Some(value) => row.score(name, name, value, metric_mean(report, name)),
             None => row,
         };
-        let others = report.metric_names().filter(|name| !MAIN_METRICS.contains(name));
-        MAIN_METRICS.into_iter().fold(self, add).optional(|row| others.fold(row, add))
+        let main: [&str; 5] = MAIN_METRICS.map(Metric::name);
+        let others = report.metric_names().filter(|name| !main.contains(name));
+        main.into_iter().fold(self, add).optional(|row| others.fold(row, add))
     }
 
     /// Adds an optional column `param.NAME` for each hyperparameter.

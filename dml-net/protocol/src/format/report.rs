@@ -1,6 +1,7 @@
 //! Formats the metrics of an evaluation report.
 
 use dml_compute::metrics::Report;
+use dml_core::Metric;
 
 use super::{counted, decimals, number};
 
@@ -39,8 +40,8 @@ pub fn interval(report: &Report, name: &str) -> Option<String> {
 
 /// Returns the number of decimal places to show for a metric.
 fn metric_decimals(name: &str, value: f64) -> usize {
-    match name {
-        "rmse" | "mae" => decimals(value),
+    match Metric::from_name(name) {
+        Some(Metric::Rmse | Metric::Mae) => decimals(value),
         _ => 4,
     }
 }

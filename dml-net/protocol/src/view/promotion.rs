@@ -101,7 +101,7 @@ impl ComparisonVerdict {
     #[cfg(feature = "compute")]
     #[doc(hidden)]
     pub fn of(metric: &str, interval: Option<[f64; 2]>, margin: f64) -> Self {
-        let is_loss = dml_compute::metrics::compare(metric, 0.0, 1.0).is_lt();
+        let is_loss = dml_core::Metric::from_name(metric).is_some_and(dml_core::Metric::is_loss);
         match interval.map(|[low, high]| if is_loss { [-high, -low] } else { [low, high] }) {
             Some([least_gain, _]) if least_gain > margin => Self::Better,
             Some([_, most_gain]) if most_gain < margin.min(0.0) => Self::Worse,

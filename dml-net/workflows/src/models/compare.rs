@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use dml_compute::metrics::{self, OBJECTIVE_METRICS, ranking_metrics};
-use dml_core::{Note, Task};
+use dml_compute::metrics::{OBJECTIVE_METRICS, ranking_metrics};
+use dml_core::{Metric, Note, Task};
 use dml_net_client::Client;
 use dml_net_protocol::{
     format::{counted, number},
@@ -203,7 +203,7 @@ impl CompareArguments {
             let reason = format!("{} is undefined for these models and rows", self.metric);
             return Ok(without_comparison(context, champion, false, &reason));
         };
-        let is_loss = metrics::compare(&self.metric, 0.0, 1.0).is_lt();
+        let is_loss = Metric::from_name(&self.metric).is_some_and(Metric::is_loss);
         let gain = if is_loss { -scores.difference } else { scores.difference };
         let is_significant =
             ComparisonVerdict::of(&self.metric, scores.interval, self.margin) == ComparisonVerdict::Better;

@@ -1,6 +1,6 @@
 //! The regression losses of gradient boosting: their derivatives, their values and their best constants.
 
-use dml_core::{Digest, Params};
+use dml_core::{Digest, Metric, Params};
 
 use super::objective::GradientBounds;
 use crate::{Fit, Moments, WorkError, trees::prediction::ensemble::ValueLink};
@@ -57,11 +57,12 @@ impl ObjectiveKind {
     }
 
     /// Returns the objective that minimizes a metric, unless that is the default or needs a hyperparameter.
-    pub(crate) fn for_metric(metric: &str) -> Option<Self> {
+    #[allow(clippy::wildcard_enum_match_arm, reason = "the other metrics have no such objective")]
+    pub(crate) fn for_metric(metric: Metric) -> Option<Self> {
         match metric {
-            "mae" => Some(Self::AbsoluteError),
-            "mape" => Some(Self::AbsolutePercentageError),
-            "rmsle" => Some(Self::SquaredLogError),
+            Metric::Mae => Some(Self::AbsoluteError),
+            Metric::Mape => Some(Self::AbsolutePercentageError),
+            Metric::Rmsle => Some(Self::SquaredLogError),
             _ => None,
         }
     }
