@@ -19,7 +19,7 @@ use dml_net::{
     protocol::format::{MAX_NAME_LEN, is_name_char},
     protocol::remedies::Interface,
     transport::source::{TableUrl, table_log::known_member},
-    view::{DatasetDetails, DatasetView, MaxFailed, ReadOptions, UploadOptions},
+    view::{DatasetDetails, DatasetView, PredictOptions, ReadOptions, UploadOptions},
 };
 use futures_util::stream;
 
@@ -88,7 +88,7 @@ pub(crate) async fn prediction_dataset(
     session: &Session<'_>,
     table: &str,
     model: String,
-    max_failed: Option<MaxFailed>,
+    predict_options: &PredictOptions,
     read: ReadOptions,
 ) -> Result<DatasetDetails, CliError> {
     if !is_file(table) {
@@ -96,10 +96,8 @@ pub(crate) async fn prediction_dataset(
     }
     let name = dataset_name(Path::new(table));
     let is_taken = table != "-" && session.client.dataset(&name).await.is_ok();
-    let mut options = UploadOptions::default();
-    options.name = Some(name).filter(|_| !is_taken && max_failed.is_none());
-    options.model = Some(model);
-    options.max_failed = max_failed;
+    let mut options = predict_options.to_upload(model);
+    options.name = Some(name).filter(|_| !is_taken && !predict_options.lets_rows_fail());
     options.read = read;
     send(session, table, &options).await
 }

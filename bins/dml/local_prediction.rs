@@ -7,15 +7,14 @@ use dml_compute::{
     metrics::Report,
     model::{CategoryReport, OutputOptions, PredictError, Predictor},
     table::{
-        self, BadRows, ChunkSink, ChunkSpool, ReadOptions, RowDecoder, RowErrors, TableError, TableWriter,
-        condense,
+        self, ChunkSink, ChunkSpool, ReadOptions, RowDecoder, RowErrors, TableError, TableWriter, condense,
     },
 };
 use dml_net::{
     Problem,
     serving::onnx,
     sql::FeatureSetVersion,
-    view::{DatasetDetails, DownloadOptions, MaxFailed, Note, TimeSpellings},
+    view::{DatasetDetails, DownloadOptions, Note, PredictOptions, TimeSpellings},
 };
 use program::onnx::OnnxArgs;
 
@@ -48,7 +47,7 @@ pub(crate) struct LocalPredictor {
     output: OutputOptions,
     download: DownloadOptions,
     slice_rows: usize,
-    max_failed: Option<MaxFailed>,
+    options: PredictOptions,
 }
 
 impl LocalPredictor {
@@ -70,7 +69,8 @@ impl LocalPredictor {
         Self::with_options(predictor, options)
     }
 
-    fn with_options(mut predictor: Predictor<Box<Model>>, options: &PredictArgs) -> Result<Self, CliError> {
+    fn with_options(mut predictor: Predictor<Box<Model>>, args: &PredictArgs) -> Result<Self, CliError> {
+        let options = args.predict_options();
         if let Some(coverage) = options.interval {
             predictor.model().check_interval(coverage).map_err(Problem::from)?;
         }
@@ -88,13 +88,7 @@ impl LocalPredictor {
             let by_size = SLICE_CELLS / predictor.model().features.len().max(1);
             slice_rows = by_size.min(by_cost as usize).max(MIN_SLICE_ROWS);
         }
-        Ok(Self {
-            predictor,
-            output,
-            download: options.output.options(),
-            slice_rows,
-            max_failed: options.max_failed,
-        })
+        Ok(Self { predictor, output, download: args.output.options(), slice_rows, options })
     }
 
     pub(crate) fn model(&self) -> &Model {
@@ -107,8 +101,7 @@ impl LocalPredictor {
 
     /// Returns the decoder for rows that have been through the model's feature set, if it has one.
     pub(crate) fn decoder(&self, options: ReadOptions) -> RowDecoder {
-        let bad_rows = if self.max_failed.is_some() { BadRows::Mark } else { BadRows::Fail };
-        RowDecoder::new(self.predictor.signature().clone(), options).with_bad_rows(bad_rows)
+        RowDecoder::new(self.predictor.signature().clone(), options).with_bad_rows(self.options.bad_rows())
     }
 
     /// Decodes the rows of a stored dataset. Also returns the warnings.
@@ -134,7 +127,7 @@ impl LocalPredictor {
             failed += errors.failed() as u64;
             example = example.or_else(|| errors.first().map(String::from));
         }
-        self.max_failed.unwrap_or(MaxFailed::ANY).check(failed, rows.rows(), &example.unwrap_or_default())?;
+        self.options.failure_limit().check(failed, rows.rows(), &example.unwrap_or_default())?;
         Ok(failed)
     }
 

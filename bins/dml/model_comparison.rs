@@ -11,13 +11,13 @@ use dml_compute::{
         PredictError, Predictor,
         comparison::{self, Contender},
     },
-    table::{BadRows, ChunkSpool, ReadOptions, RowDecoder, RowErrors},
+    table::{ChunkSpool, ReadOptions, RowDecoder, RowErrors},
 };
 use dml_net::{
     Problem,
     serving::onnx,
     sql::FeatureSetVersion,
-    view::{ComparisonRequest, Lineage, MetricComparison, ModelComparison, ModelView, Note},
+    view::{Lineage, MetricComparison, ModelComparison, ModelView, Note},
 };
 use program::onnx::OnnxArgs;
 
@@ -74,13 +74,12 @@ pub(crate) async fn run(
 async fn in_cluster(session: &Session<'_>, args: &CompareArgs) -> Result<ModelComparison, CliError> {
     let champion = find_model(session, &args.champion).await?;
     let challenger = find_model(session, &args.challenger).await?;
-    let mut request =
-        ComparisonRequest::new(challenger.reference(), store_input(session, &champion, args).await?);
+    let dataset = store_input(session, &champion, args).await?;
+    let mut request = args.predict_options().to_comparison(challenger.reference(), dataset);
     if input::is_file(&args.on) {
         request.challenger_dataset = Some(store_input(session, &challenger, args).await?);
     }
     request.target.clone_from(&args.target);
-    request.max_failed = args.max_failed;
     let _spinner = progress::spinner(session.console, "scoring both models".into());
     Ok(session.client.compare_models(&champion.reference(), &request).await?)
 }
@@ -96,7 +95,7 @@ async fn in_process(
         move || comparison::compare(models.each_mut().map(LocalModel::contender), target.as_deref());
     let compared =
         tokio::task::spawn_blocking(compare).await.map_err(|error| CliError::failed(error.to_string()))?;
-    Ok(ModelComparison::of(compared.map_err(Problem::from)?, args.max_failed)?)
+    Ok(ModelComparison::of(compared.map_err(Problem::from)?, &args.predict_options())?)
 }
 
 async fn find_model(session: &Session<'_>, text: &str) -> Result<ModelView, CliError> {
@@ -115,10 +114,9 @@ async fn store_input(
     args: &CompareArgs,
 ) -> Result<String, CliError> {
     let read = args.read.options(&[])?;
-    Ok(input::prediction_dataset(session, &args.on, model.reference(), args.max_failed, read)
-        .await?
-        .id
-        .to_string())
+    let options = args.predict_options();
+    let dataset = input::prediction_dataset(session, &args.on, model.reference(), &options, read).await?;
+    Ok(dataset.id.to_string())
 }
 
 /// A model in this process, with the rows that it has decoded.
@@ -145,7 +143,7 @@ impl LocalModel {
         let mut notes = Vec::new();
         let predictor =
             read_model(console, model, &model_file::declaration(model, &declaration)?, &mut notes)?;
-        let bad_rows = if args.max_failed.is_some() { BadRows::Mark } else { BadRows::Fail };
+        let bad_rows = args.predict_options().bad_rows();
         let decoder =
             |options| RowDecoder::new(predictor.signature().clone(), options).with_bad_rows(bad_rows);
         let options = args.read.options(&[])?;

@@ -97,7 +97,7 @@ pub(crate) async fn run(console: &Console, options: &PredictArgs) -> Result<(), 
     })
     .await?;
     let destination = options.output.file().map_or(String::new(), |path| format!(", see {}", path.display()));
-    let row_count = predicted_rows(rows, failed, options.max_failed);
+    let row_count = predicted_rows(rows, failed, &options.predict_options());
     console.eprint(&format!(
         "predicted {} for {row_count} with {}{destination}",
         target_name(&model.target),

@@ -11,8 +11,7 @@ use dml_core::{Digest, Recipe, training::State};
 use dml_net::{
     ClientError, Problem,
     view::{
-        DatasetView, DownloadOptions, Lineage, ModelView, Note, PredictionRequest, PredictionView,
-        ReadOptions, failed_rows,
+        DatasetView, DownloadOptions, Lineage, ModelView, Note, PredictionView, ReadOptions, failed_rows,
     },
 };
 use http_body_util::BodyExt;
@@ -60,14 +59,15 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
         false => None,
     };
     let read = options.read.options(&options.output.keep)?;
+    let predict_options = options.predict_options();
     let reader = if is_ensemble { model.training.to_string() } else { model.reference() };
     let dataset =
-        input::prediction_dataset(session, &options.table, reader.clone(), options.max_failed, read).await?;
+        input::prediction_dataset(session, &options.table, reader.clone(), &predict_options, read).await?;
     let columns: Vec<&str> = dataset.columns.iter().map(|column| column.name.as_str()).collect();
     find_columns(&options.output.keep, &columns).map_err(Problem::from)?;
     // The dataset that the model sees, after decoding and any feature set. A stored prediction prepares it itself.
     let has_feature_set = local.as_ref().is_some_and(|(local, _)| local.has_feature_set());
-    let prepared = match has_feature_set || is_ensemble && options.max_failed.is_some() {
+    let prepared = match has_feature_set || is_ensemble && predict_options.lets_rows_fail() {
         true => session.client.prepare_inputs(&reader, &dataset.id.to_string(), options.max_failed).await?,
         false => dataset.clone(),
     };
@@ -91,11 +91,9 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
         let predictor = format!("the {} models of {}", ensemble.members_total, ensemble.name);
         (ResultSource::Ensemble { ensemble: &options.model, dataset: &prepared }, json!(ensemble), predictor)
     } else {
-        let mut request = PredictionRequest::new(model.reference(), dataset.id.to_string());
+        let mut request = predict_options.to_prediction(model.reference(), dataset.id.to_string());
         request.name.clone_from(&options.name);
         request.requires = options.requires.requirements();
-        request.max_failed = options.max_failed;
-        request.interval = options.interval;
         let created = session.client.create_prediction(&request).await?;
         failed = created.inputs.rows_failed;
         input_notes = created.inputs.notes;
@@ -163,7 +161,7 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
     })
     .await?;
     let destination = options.output.file().map_or(String::new(), |path| format!(", see {}", path.display()));
-    let rows = predicted_rows(dataset.rows, failed, options.max_failed);
+    let rows = predicted_rows(dataset.rows, failed, &predict_options);
     session.console.eprint(&format!(
         "predicted {} for {rows} with {predictor}{destination}",
         target_name(&model.target)

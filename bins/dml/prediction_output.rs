@@ -3,7 +3,7 @@
 use std::io::{self, BufWriter, Write, stdout};
 
 use dml_compute::table::OutputFormat;
-use dml_net::view::MaxFailed;
+use dml_net::view::PredictOptions;
 use serde_json::Value as Json;
 
 use crate::{
@@ -26,9 +26,9 @@ pub(crate) fn target_name(target: &str) -> &str {
 }
 
 /// Formats the number of predicted rows, with the number of failed ones if any could fail.
-pub(crate) fn predicted_rows(rows: u64, failed: u64, max_failed: Option<MaxFailed>) -> String {
+pub(crate) fn predicted_rows(rows: u64, failed: u64, options: &PredictOptions) -> String {
     let predicted = counted(rows - failed, "row");
-    if failed == 0 && max_failed.is_none() {
+    if failed == 0 && !options.lets_rows_fail() {
         predicted
     } else {
         format!("{predicted} ({} failed)", count(failed))

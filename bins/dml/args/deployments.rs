@@ -4,7 +4,10 @@ use std::path::PathBuf;
 
 use clap::{Subcommand, ValueEnum};
 use dml_compute::table::OutputFormat;
-use dml_net::view::MaxFailed;
+use dml_net::{
+    protocol::literal,
+    view::{MaxFailed, PredictOptions},
+};
 
 use super::{
     names::{DeclarationArgs, NamesArgs},
@@ -100,7 +103,7 @@ pub(crate) enum DeploymentCommand {
         ///
         /// A failed row gets its reason in the column `error`. At least one row must succeed.
         #[arg(long, value_name = "SHARE")]
-        max_failed: Option<dml_net::view::MaxFailed>,
+        max_failed: Option<MaxFailed>,
         /// Add a prediction interval with this coverage, such as 0.9 (regression only)
         ///
         /// Its bounds are the columns lower and upper.
@@ -266,6 +269,16 @@ pub(crate) struct SubmitArgs {
     pub(crate) interval: Option<dml_core::IntervalCoverage>,
     #[command(flatten)]
     pub(crate) read: ReadArgs,
+}
+
+impl SubmitArgs {
+    pub(crate) fn predict_options(&self) -> PredictOptions {
+        literal!(PredictOptions {
+            max_failed: self.max_failed,
+            interval: self.interval,
+            ..PredictOptions::default()
+        })
+    }
 }
 
 /// A value of `--format`.

@@ -3,6 +3,10 @@
 use std::path::PathBuf;
 
 use clap::{Subcommand, ValueEnum};
+use dml_net::{
+    protocol::literal,
+    view::{MaxFailed, PredictOptions},
+};
 
 use super::{ListArgs, ReadArgs, VersionCommand, names::NamesArgs};
 
@@ -108,7 +112,7 @@ pub(crate) struct CompareArgs {
     pub(crate) target: Option<String>,
     /// Leave out rows that are invalid for either model, up to this share, such as 0.01 or 1%
     #[arg(long, value_name = "SHARE")]
-    pub(crate) max_failed: Option<dml_net::view::MaxFailed>,
+    pub(crate) max_failed: Option<MaxFailed>,
     /// Declare the labels or columns of A, if it is another library's file
     #[arg(long, value_name = "FILE.json")]
     pub(crate) spec_a: Option<PathBuf>,
@@ -117,6 +121,12 @@ pub(crate) struct CompareArgs {
     pub(crate) spec_b: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) read: ReadArgs,
+}
+
+impl CompareArgs {
+    pub(crate) fn predict_options(&self) -> PredictOptions {
+        literal!(PredictOptions { max_failed: self.max_failed, ..PredictOptions::default() })
+    }
 }
 
 /// The file format of a downloaded model.

@@ -1,6 +1,10 @@
 //! Arguments of `dml predict` and `dml prediction`.
 
 use clap::Subcommand;
+use dml_net::{
+    protocol::literal,
+    view::{MaxFailed, PredictOptions},
+};
 
 use super::{DeclarationArgs, ListArgs, OutputArgs, ReadArgs, RequirementArgs, ShareArgs};
 
@@ -39,7 +43,7 @@ pub(crate) struct PredictArgs {
     ///
     /// A failed row gets its reason in the column `error`. At least one row must succeed.
     #[arg(long, value_name = "SHARE")]
-    pub(crate) max_failed: Option<dml_net::view::MaxFailed>,
+    pub(crate) max_failed: Option<MaxFailed>,
     #[command(flatten)]
     pub(crate) declaration: DeclarationArgs,
     /// Name the prediction [default: DATASET-TARGET]
@@ -49,6 +53,19 @@ pub(crate) struct PredictArgs {
     pub(crate) read: ReadArgs,
     #[command(flatten)]
     pub(crate) requires: RequirementArgs,
+}
+
+impl PredictArgs {
+    pub(crate) fn predict_options(&self) -> PredictOptions {
+        literal!(PredictOptions {
+            explain: self.explain,
+            threshold: self.threshold,
+            positive: self.positive.clone(),
+            max_failed: self.max_failed,
+            interval: self.interval,
+            ..PredictOptions::default()
+        })
+    }
 }
 
 /// The options of `dml predict` that apply only to a job on the cluster.

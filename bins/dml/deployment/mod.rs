@@ -9,7 +9,10 @@ mod query;
 use std::time::Duration;
 
 use comfy_table::Cell;
-use dml_net::view::{DeploymentView, VersionStats};
+use dml_net::{
+    protocol::literal,
+    view::{DeploymentView, PredictOptions, VersionStats},
+};
 use serde_json::json;
 
 use crate::{
@@ -60,7 +63,8 @@ pub(crate) async fn run(session: &Session<'_>, command: DeploymentCommand) -> Re
             console.show(&deployment, || describe(console, &deployment))
         }
         DeploymentCommand::Query { name, files, max_failed, interval, read } => {
-            query::run(session, &name, &files, max_failed, interval, &read.options(&[])?).await
+            let options = literal!(PredictOptions { max_failed, interval, ..PredictOptions::default() });
+            query::run(session, &name, &files, &options, &read.options(&[])?).await
         }
         DeploymentCommand::Drift { name, history: Some(days), .. } => {
             drift::history(session, &name, days).await

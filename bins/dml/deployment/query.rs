@@ -3,10 +3,10 @@
 use std::{collections::BTreeSet, io::Read, path::Path};
 
 use dml_compute::table::{OutputFormat, from_json_rows};
-use dml_core::{ColumnType, IntervalCoverage};
+use dml_core::ColumnType;
 use dml_net::{
     Problem,
-    view::{MaxFailed, OnlinePredictions, PredictOptions, ReadOptions},
+    view::{OnlinePredictions, PredictOptions, ReadOptions},
 };
 use serde::Serialize;
 use serde_json::{Map, Value, json};
@@ -32,13 +32,9 @@ pub(super) async fn run(
     session: &Session<'_>,
     name: &str,
     files: &[String],
-    max_failed: Option<MaxFailed>,
-    interval: Option<IntervalCoverage>,
+    options: &PredictOptions,
     reading: &ReadOptions,
 ) -> Result<(), CliError> {
-    let mut options = PredictOptions::default();
-    options.max_failed = max_failed;
-    options.interval = interval;
     let console = session.console;
     let mut results = Vec::new();
     let mut failures = Vec::new();
@@ -48,7 +44,7 @@ pub(super) async fn run(
             Ok(content) => {
                 let response = session
                     .client
-                    .query_table(name, media_type(file, &content), content, &options, reading)
+                    .query_table(name, media_type(file, &content), content, options, reading)
                     .await;
                 match response.map_err(CliError::from) {
                     // The other files would fail in the same way.

@@ -78,13 +78,13 @@ async fn submit(session: &Session<'_>, options: SubmitArgs) -> Result<(), CliErr
         destination.check_format(format)?;
     }
     let read = options.read.to_object()?;
-    let mut new = match options.dataset {
+    let predict_options = options.predict_options();
+    let queries = match options.dataset {
         Some(dataset) => NewTask::dataset(dataset),
         None => NewTask::files(inputs::store(session, &options.files).await?),
     };
+    let mut new = predict_options.to_task(queries);
     new.read = read;
-    new.max_failed = options.max_failed;
-    new.interval = options.interval;
     new.keep = options.keep;
     new.format = format.map(|format| output::extension(format).into());
     let spinner = progress::spinner(console, "submitting".into());

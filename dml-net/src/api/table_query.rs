@@ -6,7 +6,7 @@ use dml_core::ErrorCode;
 use dml_net_protocol::{
     literal,
     problem::Problem,
-    view::{DownloadOptions, MaxFailed},
+    view::{DownloadOptions, MaxFailed, PredictOptions},
 };
 
 use super::extract::QueryParams;
@@ -75,11 +75,13 @@ impl TableQuery {
         Ok(ReadOptions::from_pairs(pairs.map(|(name, value)| (name, value)))?)
     }
 
-    pub(crate) fn max_failed(&self) -> Result<Option<MaxFailed>, Problem> {
-        let share = self.get("max_failed")?.map(str::parse).transpose();
-        share.map_err(|why| {
+    /// Returns the prediction options that apply to reading the rows. Those of the output are parsed with the model.
+    pub(crate) fn predict_options(&self) -> Result<PredictOptions, Problem> {
+        let share = self.get("max_failed")?.map(str::parse::<MaxFailed>).transpose();
+        let max_failed = share.map_err(|why| {
             Problem::of(ErrorCode::BadQuery, format!("the parameter 'max_failed' is invalid: {why}"))
-        })
+        })?;
+        Ok(literal!(PredictOptions { max_failed, ..PredictOptions::default() }))
     }
 
     pub(crate) fn download_options(&self) -> Result<DownloadOptions, Problem> {

@@ -29,6 +29,8 @@ mod model_comparison;
 mod owner;
 mod page;
 #[cfg(feature = "compute")]
+mod predict_options;
+#[cfg(feature = "compute")]
 mod prediction;
 mod prediction_log;
 mod promotion;
@@ -107,9 +109,11 @@ pub use model_comparison::{ComparisonRequest, ModelComparison};
 pub use owner::{TokenDetails, TokenRequest};
 pub use page::{Page, Paging};
 #[cfg(feature = "compute")]
+pub use predict_options::PredictOptions;
+#[cfg(feature = "compute")]
 pub use prediction::{
-    NewEvaluation, NewPrediction, OnlinePredictions, PredictOptions, PredictedRows, PredictionDetails,
-    PredictionInputs, PredictionRequest, PredictionView, RowsToPredict,
+    NewEvaluation, NewPrediction, OnlinePredictions, PredictedRows, PredictionDetails, PredictionInputs,
+    PredictionRequest, PredictionView, RowsToPredict,
 };
 pub use prediction_log::{
     LogSettingsView, NewLogDataset, OutcomesQuery, OutcomesView, PeriodQuality, PredictionLogQuery,

@@ -7,7 +7,7 @@ use dml_core::{ErrorCode, Note};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{ComparisonVerdict, MaxFailed, MetricComparison};
+use super::{ComparisonVerdict, MaxFailed, MetricComparison, PredictOptions};
 use crate::{format::counted, problem::Problem};
 
 /// A request to compare a model, the champion, with a challenger.
@@ -68,7 +68,7 @@ pub struct ModelComparison {
 impl ModelComparison {
     /// Fails if too many rows failed, or if none was scored.
     #[doc(hidden)]
-    pub fn of(comparison: Comparison, max_failed: Option<MaxFailed>) -> Result<Self, Problem> {
+    pub fn of(comparison: Comparison, options: &PredictOptions) -> Result<Self, Problem> {
         let Comparison {
             names: [champion, challenger],
             target,
@@ -80,7 +80,7 @@ impl ModelComparison {
             ..
         } = comparison;
         if let Some(example) = &comparison.first_failure {
-            max_failed.unwrap_or(MaxFailed::ANY).check(rows_failed, comparison.table_rows, example)?;
+            options.failure_limit().check(rows_failed, comparison.table_rows, example)?;
             let message = format!(
                 "both models' scores leave out {} that failed: {example}",
                 counted(rows_failed, "row")

@@ -8,8 +8,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value as Json;
 
-use super::{MaxFailed, NewRequirements, Note, ReadOptions};
-use crate::{Literal, routes::query};
+use super::{MaxFailed, NewRequirements, Note};
+use crate::Literal;
 
 /// A request to evaluate a model on a dataset.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
@@ -171,39 +171,6 @@ pub struct PredictionInputs {
 pub struct RowsToPredict {
     /// The rows, each as an object keyed by column name.
     pub rows: Vec<serde_json::Map<String, Json>>,
-}
-
-/// The options of a synchronous prediction request.
-#[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
-pub struct PredictOptions {
-    /// `true` to add each feature's contribution to each row. See [`dml_compute::explain::Explanation`].
-    pub explain: bool,
-    /// Predict the positive class of a binary classifier if its probability is at least this.
-    pub threshold: Option<f64>,
-    /// The class that `threshold` applies to. Defaults to the model's positive class.
-    pub positive: Option<String>,
-    /// The share of rows that may fail. With it, the response has the column `error`.
-    pub max_failed: Option<MaxFailed>,
-    /// Adds `lower` and `upper`, a prediction interval with this coverage, such as 0.9.
-    pub interval: Option<IntervalCoverage>,
-}
-
-impl PredictOptions {
-    #[doc(hidden)]
-    pub fn query(&self, read: &ReadOptions) -> String {
-        let max_failed = self.max_failed.map(|share| share.to_string());
-        let threshold = self.threshold.map(|threshold| threshold.to_string());
-        let interval = self.interval.map(|coverage| coverage.to_string());
-        let values = [
-            ("explain", self.explain.then_some("true")),
-            ("threshold", threshold.as_deref()),
-            ("positive", self.positive.as_deref()),
-            ("max_failed", max_failed.as_deref()),
-            ("interval", interval.as_deref()),
-        ];
-        query(values.into_iter().filter_map(|(name, value)| Some((name, value?))).chain(read.pairs()))
-    }
 }
 
 /// The predictions for some rows, with the registered version that made them.

@@ -85,7 +85,7 @@ impl TableImport {
     /// Returns `true` if the dataset is named after its file. One with a column of errors must not replace a table that
     /// has this name.
     fn takes_file_name(&self) -> bool {
-        self.name.is_none() && self.model.as_ref().is_none_or(|model| model.max_failed.is_none())
+        self.name.is_none() && self.model.as_ref().is_none_or(|model| !model.options.lets_rows_fail())
     }
 
     /// Creates a dataset from a versioned file, given as `NAME[@VERSION]`.

@@ -17,8 +17,8 @@ use dml_net_protocol::{
     literal,
     problem::Problem,
     view::{
-        Annotated, DatasetDetails, DatasetView, DownloadOptions, InputFormats, MaxFailed, NoteList, Paging,
-        RetypeRequest, RowsView, TimeSpellings,
+        Annotated, DatasetDetails, DatasetView, DownloadOptions, InputFormats, NoteList, Paging,
+        PredictOptions, RetypeRequest, RowsView, TimeSpellings,
     },
 };
 use futures_util::{StreamExt, TryStreamExt};
@@ -57,8 +57,8 @@ pub struct NewDataset<'a> {
     pub model: Option<&'a str>,
     /// A versioned file to read instead of the upload.
     pub file: Option<&'a str>,
-    /// With `model`, the share of rows that may fail.
-    pub max_failed: Option<MaxFailed>,
+    /// With `model`, the options of the prediction.
+    pub predict_options: PredictOptions,
     /// Refuse a table without rows.
     pub require_rows: bool,
     /// Refuse a table whose values would be changed.
@@ -91,7 +91,7 @@ impl Datasets<'_> {
         let cx = self.0.authorize(user, Scope::Write)?;
         let name = request.name.map(check_name).transpose()?;
         let model = match request.model {
-            Some(model) => Some(reader_of(&cx, model, request.max_failed).await?),
+            Some(model) => Some(reader_of(&cx, model).await?.with_options(request.predict_options)),
             None => None,
         };
         let import = TableImport {
@@ -143,10 +143,11 @@ impl Datasets<'_> {
         user: &Requester,
         model: &str,
         dataset: &str,
-        max_failed: Option<MaxFailed>,
+        options: PredictOptions,
     ) -> Result<DatasetDetails, Problem> {
         let cx = self.0.authorize(user, Scope::Write)?;
-        let input = ModelInput::stored(&cx, dataset, &reader_of(&cx, model, max_failed).await?).await?;
+        let reader = reader_of(&cx, model).await?.with_options(options);
+        let input = ModelInput::stored(&cx, dataset, &reader).await?;
         Ok(DatasetDetails::new(fetch(&cx, input.id).await?.view, input.notes))
     }
 
@@ -257,7 +258,7 @@ impl Datasets<'_> {
 }
 
 /// Returns the reader for a model. For the training of an ensemble, it covers the columns of every available member.
-async fn reader_of(cx: &Context, model: &str, max_failed: Option<MaxFailed>) -> Result<ModelReader, Problem> {
+async fn reader_of(cx: &Context, model: &str) -> Result<ModelReader, Problem> {
     let resolved = model_resolution::resolve_native(cx, model).await?;
     let mut models = vec![model_loader::load(cx, resolved.digest).await?];
     if let ModelSource::Training { snapshot, is_whole: true, .. } = &resolved.source
@@ -266,5 +267,5 @@ async fn reader_of(cx: &Context, model: &str, max_failed: Option<MaxFailed>) -> 
         models.extend(load_available(cx, snapshot).await.0.into_iter().map(|member| member.model));
     }
     let models: Vec<_> = models.iter().map(|model| &**model).collect();
-    ModelReader::new(cx, &models, max_failed).await
+    ModelReader::new(cx, &models).await
 }

@@ -85,13 +85,13 @@ impl ModelInput {
             let options = ReadOptions::from_pairs(own_markers.iter().map(|marker| ("missing", marker)))?;
             input.check_decoding(cx, reader.decoder(options)).await?;
         }
-        if reader.feature_set.is_some() || reader.max_failed.is_some() {
+        if reader.feature_set.is_some() || reader.options.lets_rows_fail() {
             input.store(cx, reader).await?;
         }
         if let Some(feature_set) = &reader.feature_set {
             // Marking adds a column, so it is the second choice: valid rows must yield the same dataset as in training.
             let mut derived = feature_sets::derive(cx, feature_set.clone(), input.id, BadRows::Fail).await;
-            let may_fail = reader.max_failed.is_some() || input.has_failed_rows();
+            let may_fail = reader.options.lets_rows_fail() || input.has_failed_rows();
             if may_fail && derived.as_ref().is_err_and(FeatureTransform::is_row_error) {
                 derived = feature_sets::derive(cx, feature_set.clone(), input.id, BadRows::Mark).await;
             }

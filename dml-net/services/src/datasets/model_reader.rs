@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use dml_compute::table::{BadRows, ERROR_COLUMN, InputSignature, Note, ReadOptions, RowDecoder};
+use dml_compute::table::{ERROR_COLUMN, InputSignature, Note, ReadOptions, RowDecoder};
 use dml_core::{Dataset, Summary};
-use dml_net_protocol::{problem::Problem, view::MaxFailed};
+use dml_net_protocol::{problem::Problem, view::PredictOptions};
 use dml_net_sql::FeatureTransform;
 use dml_net_worker::serving::LoadedModel;
 
@@ -16,16 +16,11 @@ pub(crate) struct ModelReader {
     /// The signature of the raw rows.
     pub(crate) signature: Arc<InputSignature>,
     pub(crate) feature_set: Option<Arc<FeatureTransform>>,
-    /// If this is `None`, an invalid row fails the table.
-    pub(super) max_failed: Option<MaxFailed>,
+    pub(super) options: PredictOptions,
 }
 
 impl ModelReader {
-    pub(crate) async fn new(
-        cx: &Context,
-        models: &[&LoadedModel],
-        max_failed: Option<MaxFailed>,
-    ) -> Result<Self, Problem> {
+    pub(crate) async fn new(cx: &Context, models: &[&LoadedModel]) -> Result<Self, Problem> {
         let trained: Vec<_> = models.iter().map(|model| model.model()).collect();
         let feature_set = cx.worker.serving.feature_sets().of(&trained).await?;
         let signature = match (&feature_set, models) {
@@ -33,12 +28,15 @@ impl ModelReader {
             (None, [only]) => only.signature().clone(),
             (None, _) => InputSignature::union(models.iter().map(|model| &**model.signature())).into(),
         };
-        Ok(Self { signature, feature_set, max_failed })
+        Ok(Self { signature, feature_set, options: PredictOptions::default() })
+    }
+
+    pub(crate) fn with_options(self, options: PredictOptions) -> Self {
+        Self { options, ..self }
     }
 
     pub(super) fn decoder(&self, options: ReadOptions) -> RowDecoder {
-        let bad_rows = if self.max_failed.is_some() { BadRows::Mark } else { BadRows::Fail };
-        RowDecoder::new(self.signature.clone(), options).with_bad_rows(bad_rows)
+        RowDecoder::new(self.signature.clone(), options).with_bad_rows(self.options.bad_rows())
     }
 
     /// Fails if too many rows of a decoded dataset have failed. Returns a warning if any have.
@@ -48,6 +46,6 @@ impl ModelReader {
         };
         let example = if let Summary::Categories { top, .. } = &errors.summary { top.first() } else { None };
         let example = example.map_or("their values are invalid", |error| &error.value);
-        self.max_failed.unwrap_or(MaxFailed::ANY).report(dataset.rows - errors.nulls, dataset.rows, example)
+        self.options.failure_limit().report(dataset.rows - errors.nulls, dataset.rows, example)
     }
 }

@@ -23,7 +23,7 @@ use crate::{
 
 pub use self::{
     offload::Offload,
-    target::{DeployedTarget, PredictOptions, Target},
+    target::{DeployedTarget, InferenceOptions, Target},
 };
 
 /// The size in bytes up to which using a model costs less than moving to a blocking thread.

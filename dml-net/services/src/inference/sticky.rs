@@ -9,7 +9,7 @@ use dml_net_protocol::problem::Problem;
 use dml_net_worker::serving::{Predictions, request_ids};
 
 use super::{
-    Offload, PredictOptions, Target, logging::PendingEntries, mirror::AnsweredRequest, target::Decoder,
+    InferenceOptions, Offload, Target, logging::PendingEntries, mirror::AnsweredRequest, target::Decoder,
 };
 
 /// The canary of one request to a deployment with a sticky column.
@@ -61,7 +61,7 @@ impl StickyCanary {
         self: Arc<Self>,
         mut serving: Target,
         offload: Offload,
-        options: PredictOptions,
+        options: InferenceOptions,
         decode: Decoder<S>,
         encode: impl FnOnce(&Target, S, Predictions, CategoryReport) -> Result<T, Problem> + Send + 'static,
     ) -> Result<T, Problem> {
@@ -140,7 +140,7 @@ impl StickyCanary {
 async fn predict_part<S: Send + 'static>(
     target: &Target,
     offload: &Offload,
-    options: PredictOptions,
+    options: InferenceOptions,
     decode: Decoder<S>,
     mask: Vec<bool>,
 ) -> Result<(VersionPart, S, CategoryReport), Problem> {

@@ -53,7 +53,7 @@ pub struct Target {
 
 /// The outputs that a request wants beside the default predictions.
 #[derive(Clone, Copy, Default)]
-pub struct PredictOptions {
+pub struct InferenceOptions {
     /// The threshold and explanations.
     pub output: OutputOptions,
     /// `true` to look for categories that the model has not seen.
@@ -126,7 +126,7 @@ impl Target {
     pub async fn predict<S: Send + 'static, T: Send + 'static>(
         &self,
         offload: Offload,
-        options: PredictOptions,
+        options: InferenceOptions,
         decode: impl Fn(&Self) -> Result<(Queries, S), Problem> + Send + Sync + 'static,
         encode: impl FnOnce(&Self, S, Predictions, CategoryReport) -> Result<T, Problem> + Send + 'static,
     ) -> Result<T, Problem> {
@@ -156,7 +156,7 @@ impl Target {
     pub(super) async fn predict_all<S: Send + 'static, T: Send + 'static>(
         &self,
         offload: Offload,
-        options: PredictOptions,
+        options: InferenceOptions,
         decode: Decoder<S>,
         encode: impl FnOnce(&Self, S, Predictions, CategoryReport) -> Result<T, Problem> + Send + 'static,
     ) -> Result<T, Problem> {
@@ -203,7 +203,7 @@ impl Target {
 
     pub(super) fn invocation<'a>(
         &'a self,
-        options: PredictOptions,
+        options: InferenceOptions,
         categories: &'a mut CategoryReport,
     ) -> Invocation<'a> {
         Invocation {

@@ -10,7 +10,7 @@ use dml_compute::model::{
 use dml_core::ErrorCode;
 use dml_net_protocol::{
     problem::Problem,
-    view::{ComparisonRequest, MaxFailed, ModelComparison},
+    view::{ComparisonRequest, ModelComparison, PredictOptions},
 };
 use dml_net_transport::memory::MemoryUse;
 use dml_net_worker::{BlockingInputs, serving::LoadedModel};
@@ -26,10 +26,11 @@ pub(super) async fn compute(
     id: &str,
     request: ComparisonRequest,
 ) -> Result<ModelComparison, Problem> {
-    let ComparisonRequest { challenger, dataset, challenger_dataset, target, max_failed, .. } = request;
-    let first = PreparedModel::new(cx, id, &dataset, max_failed).await?;
+    let options = PredictOptions::from_comparison(&request);
+    let ComparisonRequest { challenger, dataset, challenger_dataset, target, .. } = request;
+    let first = PreparedModel::new(cx, id, &dataset, &options).await?;
     let second =
-        PreparedModel::new(cx, &challenger, &challenger_dataset.unwrap_or(dataset), max_failed).await?;
+        PreparedModel::new(cx, &challenger, &challenger_dataset.unwrap_or(dataset), &options).await?;
     let chunks = first.input.dataset.chunks.clone();
     let tallies = comparison::working_bytes(
         [first.predictor.model(), second.predictor.model()],
@@ -45,7 +46,7 @@ pub(super) async fn compute(
         let others = chunks.iter().map(|chunk| inputs.rows(chunk, chunks.len()).map_err(PredictError::from));
         comparison::compare([first.contender(batches), second.contender(others)], target.as_deref())
     });
-    ModelComparison::of(scanned.await?, max_failed)
+    ModelComparison::of(scanned.await?, &options)
 }
 
 /// A model, and the table as its input.
@@ -61,7 +62,7 @@ impl PreparedModel {
         cx: &Context,
         model: &str,
         dataset: &str,
-        max_failed: Option<MaxFailed>,
+        options: &PredictOptions,
     ) -> Result<Self, Problem> {
         let resolved = resolve_native(cx, model).await?;
         let trained_on = match &resolved.source {
@@ -76,7 +77,7 @@ impl PreparedModel {
             ModelSource::Registry(version) => version.lineage.dataset,
         };
         let predictor = load(cx, resolved.digest).await?;
-        let reader = ModelReader::new(cx, &[&predictor], max_failed).await?;
+        let reader = ModelReader::new(cx, &[&predictor]).await?.with_options(options.clone());
         let input = ModelInput::resolve(cx, dataset, &reader).await?;
         scan::check_columns(predictor.model(), &input)?;
         // The training dataset may be deleted, or private to another owner.

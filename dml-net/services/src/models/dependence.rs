@@ -46,7 +46,7 @@ pub(super) async fn compute(
         ));
     };
     // This also checks access to the training dataset, which a reader of the model may lack.
-    let input = ModelInput::resolve(cx, &dataset, &ModelReader::new(cx, &[&predictor], None).await?).await?;
+    let input = ModelInput::resolve(cx, &dataset, &ModelReader::new(cx, &[&predictor]).await?).await?;
     scan::check_columns(predictor.model(), &input)?;
     let step = input.dataset.chunks.len().div_ceil(MAX_CHUNKS).max(1);
     let chunks: Vec<Chunk> = input.dataset.chunks.iter().step_by(step).cloned().collect();

@@ -275,8 +275,7 @@ impl Models<'_> {
         let cx = self.0.authorize(user, Scope::Read)?;
         let resolved = resolve_native(&cx, id).await?;
         let predictor = load(&cx, resolved.digest).await?;
-        let input =
-            ModelInput::resolve(&cx, dataset, &ModelReader::new(&cx, &[&predictor], None).await?).await?;
+        let input = ModelInput::resolve(&cx, dataset, &ModelReader::new(&cx, &[&predictor]).await?).await?;
         check_columns(predictor.model(), &input)?;
         let dataset = input.dataset.clone();
         if dataset.rows == 0 {
@@ -330,8 +329,7 @@ impl Models<'_> {
         let cx = self.0.authorize(user, Scope::Read)?;
         let resolved = resolve_native(&cx, id).await?;
         let predictor = load(&cx, resolved.digest).await?;
-        let input =
-            ModelInput::resolve(&cx, dataset, &ModelReader::new(&cx, &[&predictor], None).await?).await?;
+        let input = ModelInput::resolve(&cx, dataset, &ModelReader::new(&cx, &[&predictor]).await?).await?;
         scan::check_values(&cx, predictor, input).await
     }
 }

@@ -65,7 +65,7 @@ pub(super) async fn measure_reference(
     reference: &str,
 ) -> Result<(Baseline, Vec<Note>), Problem> {
     let predictor = load(cx, blob).await?;
-    let reader = ModelReader::new(cx, &[&predictor], None).await?;
+    let reader = ModelReader::new(cx, &[&predictor]).await?;
     let input = ModelInput::stored(cx, reference, &reader).await?;
     if input.dataset.rows == 0 {
         return Err(Problem::of(ErrorCode::TooFewRows, "the reference dataset has no rows"));

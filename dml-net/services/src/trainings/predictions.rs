@@ -14,8 +14,8 @@ use dml_net_protocol::{
     literal,
     problem::Problem,
     view::{
-        Annotated, Created, DownloadOptions, NoteList, Paging, PredictionDetails, PredictionInputs,
-        PredictionRequest, PredictionView, RowsView, failed_rows,
+        Annotated, Created, DownloadOptions, NoteList, Paging, PredictOptions, PredictionDetails,
+        PredictionInputs, PredictionRequest, PredictionView, RowsView, failed_rows,
     },
 };
 use dml_net_worker::ChunkOwner;
@@ -75,7 +75,8 @@ impl Predictions<'_> {
         if let Some(coverage) = request.interval {
             predictor.model().check_interval(coverage)?;
         }
-        let reader = ModelReader::new(&cx, &[&predictor], request.max_failed).await?;
+        let options = PredictOptions::from_prediction(&request);
+        let reader = ModelReader::new(&cx, &[&predictor]).await?.with_options(options);
         let input = ModelInput::stored(&cx, &request.dataset, &reader).await?;
         let dataset_id = input.id;
         // Check the columns now, instead of failing in every work unit.

@@ -13,7 +13,7 @@ use dml_compute::{
 };
 use dml_core::{ErrorCode, IntervalCoverage};
 use dml_net_protocol::problem::Problem;
-use dml_net_services::inference::{PredictOptions, Target};
+use dml_net_services::inference::{InferenceOptions, Target};
 use dml_net_worker::serving::{Predictions, Queries};
 use serde::Deserialize;
 
@@ -111,7 +111,7 @@ pub(super) async fn predict_rows(
                 target.label(),
             )
         };
-    target.predict(offload, PredictOptions { output, checks_categories: true }, decode, encode).await
+    target.predict(offload, InferenceOptions { output, checks_categories: true }, decode, encode).await
 }
 
 /// Parses `explain`, `interval`, `threshold` and `positive`, and checks them against the model.
@@ -187,5 +187,5 @@ async fn predict_images(target: &Target, query: &TableQuery, request: Request) -
         let predicted = ids::with_generated(target, predicted.into_table()?)?;
         RequestRows::new(predicted.clone(), options).respond_as_version(&predicted, format, target.label())
     };
-    target.predict(offload, PredictOptions::default(), decode, encode).await
+    target.predict(offload, InferenceOptions::default(), decode, encode).await
 }

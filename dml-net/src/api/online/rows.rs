@@ -8,13 +8,13 @@ use axum::{
     response::{IntoResponse, Response as HttpResponse},
 };
 use dml_compute::table::{
-    self, BadRows, DecodedRows, Note, OutputFormat, ReadOptions, RowDecoder, RowErrors, TableError,
+    self, DecodedRows, Note, OutputFormat, ReadOptions, RowDecoder, RowErrors, TableError,
 };
 use dml_net_protocol::{
     json::Json,
     literal,
     problem::Problem,
-    view::{DownloadOptions, MaxFailed, OnlinePredictions, PredictedRows, RowsToPredict},
+    view::{DownloadOptions, OnlinePredictions, PredictOptions, PredictedRows, RowsToPredict},
 };
 use dml_net_services::{download::apply_options, inference::Offload};
 use dml_net_transport::memory::{Purpose, json_table_bytes, parsed_json_bytes, require};
@@ -59,7 +59,7 @@ pub(crate) struct RowsBody {
     body: Bytes,
     read_options: ReadOptions,
     download_options: DownloadOptions,
-    max_failed: Option<MaxFailed>,
+    predict_options: PredictOptions,
 }
 
 /// The shapes of JSON that a route accepts, apart from `{"rows": […]}` and an array of rows.
@@ -78,10 +78,10 @@ impl RowsBody {
     ) -> Result<Self, Problem> {
         let read_options = query.read_options()?;
         let download_options = query.download_options()?;
-        let max_failed = query.max_failed()?;
+        let predict_options = query.predict_options()?;
         let body =
             read_limited_body(request, "upload the table as a dataset and create a prediction").await?;
-        Ok(Self { format, body, read_options, download_options, max_failed })
+        Ok(Self { format, body, read_options, download_options, predict_options })
     }
 
     /// Chooses where the request is processed. One that `explains` its predictions is never cheap.
@@ -115,7 +115,7 @@ impl RowsBody {
         from_json: impl FnOnce(&RowDecoder, &[u8], &[String]) -> Result<DecodedRows, Problem>,
     ) -> Result<RequestRows, Problem> {
         let options = self.download_options;
-        let bad_rows = if self.max_failed.is_some() { BadRows::Mark } else { BadRows::Fail };
+        let bad_rows = self.predict_options.bad_rows();
         let with_ids = signature.id_column.filter(|_| self.format != OutputFormat::Json).and_then(|column| {
             let mut options = self.read_options.clone();
             options.set("keep", column).ok()?;
@@ -137,7 +137,7 @@ impl RowsBody {
             let batch = ids::attach(signature, batch, None, &mut notes)?;
             RequestRows { notes, ..RequestRows::new(batch, options) }
         };
-        if let Some(max_failed) = self.max_failed {
+        if self.predict_options.lets_rows_fail() {
             let mut raw = None;
             if let Some(feature_set) = signature.feature_set {
                 // The log needs the raw rows and their IDs, so the pipeline then derives the features again.
@@ -147,7 +147,8 @@ impl RowsBody {
             }
             let (valid, errors) = RowErrors::split(&rows.batch);
             let example = errors.first().unwrap_or_default();
-            rows.notes.extend(max_failed.report(errors.failed() as u64, errors.rows() as u64, example)?);
+            let limit = self.predict_options.failure_limit();
+            rows.notes.extend(limit.report(errors.failed() as u64, errors.rows() as u64, example)?);
             rows.batch = raw.map_or(Ok(valid), |raw| request_ids::without_failed(&raw, &errors))?;
             rows.errors = Some(errors);
         }

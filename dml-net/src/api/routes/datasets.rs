@@ -170,7 +170,7 @@ async fn create_inputs(
     let view = if let Some(dataset) = query.get("dataset")? {
         query.allow_only(&["dataset", "max_failed"])?;
         let Call(services, user) = call;
-        services.datasets().prepare(&user, &model, dataset, query.max_failed()?).await?
+        services.datasets().prepare(&user, &model, dataset, query.predict_options()?).await?
     } else {
         query.deny_unknown(&["name", "file", "max_failed", "require_rows", "strict", "report_losses"])?;
         upload(call, Some(&model), &query, key, request).await?
@@ -190,7 +190,7 @@ async fn upload(
         options: query.read_options()?,
         model,
         file: query.get("file")?,
-        max_failed: query.max_failed()?,
+        predict_options: query.predict_options()?,
         require_rows: query.flag("require_rows")?,
         strict: query.flag("strict")?,
         report_losses: query.flag("report_losses")?,

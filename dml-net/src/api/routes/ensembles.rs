@@ -156,7 +156,7 @@ async fn predict(
         let format = negotiate_format(request.headers(), OutputFormat::Csv);
         let (view, notes, table) = services
             .ensembles()
-            .predict_dataset(&user, name, dataset, options, query.max_failed()?, format.clone())
+            .predict_dataset(&user, name, dataset, options, query.predict_options()?, format.clone())
             .await?;
         let headers = [(header::CONTENT_TYPE, format?.media_type())];
         return Ok(note_headers::attach(respond((headers, Body::from_stream(table)), &view), &notes));

@@ -11,7 +11,7 @@ use dml_net_protocol::{
     literal,
     routes::FILE_PREFIX,
     view::{
-        DatasetView, DownloadOptions, MaxFailed, NewRequirements, NewTask, PredictionRequest, PredictionView,
+        DatasetView, DownloadOptions, MaxFailed, NewRequirements, NewTask, PredictOptions, PredictionView,
         TaskState, TaskView, UploadOptions, failed_rows, read_options,
     },
 };
@@ -106,13 +106,17 @@ impl Step for Predict {
         for column in &arguments.keep {
             upload.read.set("keep", column).map_err(StepError::permanent)?;
         }
+        let options = literal!(PredictOptions {
+            max_failed: arguments.max_failed,
+            interval: arguments.interval,
+            ..PredictOptions::default()
+        });
         let batch = Batch {
             context,
             dataset: arguments.dataset,
             keep: arguments.keep,
             read: arguments.read,
-            max_failed: arguments.max_failed,
-            interval: arguments.interval,
+            options,
             upload,
         };
         let outputs = match (arguments.model, arguments.deployment) {
@@ -152,8 +156,7 @@ struct Batch<'a> {
     dataset: String,
     keep: Vec<String>,
     read: BTreeMap<String, Value>,
-    max_failed: Option<MaxFailed>,
-    interval: Option<IntervalCoverage>,
+    options: PredictOptions,
     upload: UploadOptions,
 }
 
@@ -169,14 +172,14 @@ impl Batch<'_> {
                 let input = client.prediction(&id, 0).await?.dataset.to_string();
                 (model, input, client.download_results(&id, arrow, &options).await?, failed)
             }
-            ResolvedModel::Ensemble(_) if self.interval.is_some() => {
+            ResolvedModel::Ensemble(_) if self.options.interval.is_some() => {
                 return Err(StepError::permanent(
                     "an ensemble training has no prediction intervals: name one of its models, or train with effort best",
                 ));
             }
             ResolvedModel::Ensemble(training) => {
                 let inputs = client
-                    .prepare_inputs(&training, &self.table_for(&training).await?, self.max_failed)
+                    .prepare_inputs(&training, &self.table_for(&training).await?, self.options.max_failed)
                     .await?;
                 let dataset = inputs.id.to_string();
                 self.context.add_notes(&inputs.notes);
@@ -213,7 +216,7 @@ impl Batch<'_> {
 
     /// Fails if rows have failed without `max_failed`. Requests accept those that an earlier step has marked.
     fn check_failures(&self, failed: u64) -> Result<(), StepError> {
-        if failed == 0 || self.max_failed.is_some() {
+        if failed == 0 || self.options.lets_rows_fail() {
             return Ok(());
         }
         Err(StepError::permanent(format!(
@@ -228,11 +231,10 @@ impl Batch<'_> {
             return Ok(self.dataset.clone());
         };
         let options = literal!(UploadOptions {
-            model: Some(model.into()),
             read: read_options(&self.read).map_err(StepError::permanent)?,
             // With a limit, the dataset does not take the name of the file.
-            max_failed: Some(self.max_failed.unwrap_or(MaxFailed::NONE)),
-            ..UploadOptions::default()
+            max_failed: Some(self.options.max_failed.unwrap_or(MaxFailed::NONE)),
+            ..self.options.to_upload(model.into())
         });
         let stored = self.context.client().import_file(file, &options).await?;
         self.context.add_notes(&stored.notes);
@@ -246,9 +248,7 @@ impl Batch<'_> {
         requires: NewRequirements,
     ) -> Result<(String, u64), StepError> {
         let client = self.context.client();
-        let mut request = PredictionRequest::new(model, self.table_for(model).await?);
-        request.max_failed = self.max_failed;
-        request.interval = self.interval;
+        let mut request = self.options.to_prediction(model.into(), self.table_for(model).await?);
         request.name.clone_from(&self.upload.name);
         request.requires = requires;
         let mut prediction = client.create_prediction(&request).await?;
@@ -272,10 +272,8 @@ impl Batch<'_> {
         let new = literal!(NewTask {
             keep: self.keep.clone(),
             read: self.read.clone(),
-            max_failed: self.max_failed,
-            interval: self.interval,
             format: Some("feather".into()),
-            ..NewTask::dataset(&self.dataset)
+            ..self.options.to_task(NewTask::dataset(&self.dataset))
         });
         let task =
             once(self.context, &(deployment, &new), |client| self.run_task(client, deployment, &new)).await?;

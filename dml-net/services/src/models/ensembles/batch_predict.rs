@@ -7,7 +7,7 @@ use dml_compute::table::{OutputFormat, TableWriter};
 use dml_core::dataset::Chunk;
 use dml_net_protocol::{
     problem::Problem,
-    view::{DownloadOptions, EnsembleView, MaxFailed, Note},
+    view::{DownloadOptions, EnsembleView, Note, PredictOptions},
 };
 use dml_net_transport::{
     memory::Reservation,
@@ -36,13 +36,13 @@ impl ResolvedEnsemble {
         cx: &Context,
         dataset: &str,
         options: DownloadOptions,
-        max_failed: Option<MaxFailed>,
+        predict_options: PredictOptions,
         format: OutputFormat,
     ) -> Result<(EnsembleView, Vec<Note>, ByteStream), Problem> {
         let (members, errors) = self.load_members(cx).await?;
         let models: Vec<_> = members.iter().map(|member| &*member.model).collect();
-        let input =
-            ModelInput::resolve(cx, dataset, &ModelReader::new(cx, &models, max_failed).await?).await?;
+        let reader = ModelReader::new(cx, &models).await?.with_options(predict_options);
+        let input = ModelInput::resolve(cx, dataset, &reader).await?;
         let dataset = input.dataset.clone();
         check_kept_columns(&dataset, &options.keep)?;
         for member in &members {

@@ -22,7 +22,9 @@ use dml_core::{Digest, EnsembleSpec, ErrorCode, Method, Scope, record::RecordKin
 use dml_net_protocol::{
     compile_once,
     problem::Problem,
-    view::{DownloadOptions, EnsembleStep, EnsembleView, MaxFailed, MemberError, MemberView, NewFit, Note},
+    view::{
+        DownloadOptions, EnsembleStep, EnsembleView, MemberError, MemberView, NewFit, Note, PredictOptions,
+    },
 };
 use dml_net_transport::{
     memory::{Purpose, require},
@@ -112,11 +114,12 @@ impl Ensembles<'_> {
         name: Option<&str>,
         dataset: &str,
         options: DownloadOptions,
-        max_failed: Option<MaxFailed>,
+        predict_options: PredictOptions,
         format: Result<OutputFormat, Problem>,
     ) -> Result<(EnsembleView, Vec<Note>, ByteStream), Problem> {
         let cx = self.0.authorize(user, Scope::Read)?;
-        ResolvedEnsemble::find(&cx, name).await?.predict_all(&cx, dataset, options, max_failed, format?).await
+        let resolved = ResolvedEnsemble::find(&cx, name).await?;
+        resolved.predict_all(&cx, dataset, options, predict_options, format?).await
     }
 
     /// Loads the available members, to predict the rows of one request.
@@ -125,7 +128,7 @@ impl Ensembles<'_> {
         let resolved = ResolvedEnsemble::find(&cx, name).await?;
         let (members, errors) = resolved.load_members(&cx).await?;
         let models: Vec<_> = members.iter().map(|member| &*member.model).collect();
-        let reader = ModelReader::new(&cx, &models, None).await?;
+        let reader = ModelReader::new(&cx, &models).await?;
         Ok(LoadedEnsemble { cx, resolved, members, errors, reader })
     }
 }

@@ -14,7 +14,7 @@ use dml_compute::{
 };
 use dml_core::ErrorCode;
 use dml_net_protocol::problem::Problem;
-use dml_net_services::inference::{PredictOptions, Target};
+use dml_net_services::inference::{InferenceOptions, Target};
 use dml_net_worker::serving::Predictions;
 
 use self::response::PredictMethod;
@@ -97,7 +97,7 @@ pub(super) async fn invoke_on(
             }
         }
     };
-    let options = PredictOptions { checks_categories: true, ..Default::default() };
+    let options = InferenceOptions { checks_categories: true, ..Default::default() };
     // KServe takes JSON under any content type, such as the default of `curl -d`.
     let format =
         if dialect == Dialect::KServe { OutputFormat::Json } else { body_format(request.headers())? };

@@ -11,7 +11,7 @@ mod response;
 use axum::{extract::Request, response::Response};
 use dml_compute::{model::CategoryReport, table::Note};
 use dml_net_protocol::problem::Problem;
-use dml_net_services::inference::{PredictOptions, Target};
+use dml_net_services::inference::{InferenceOptions, Target};
 
 use self::{path::ModelPath, request::json_length, response::ResponseForm};
 use super::{body, finish, tensors::Strings};
@@ -53,6 +53,6 @@ async fn infer_on(target: &Target, name: String, request: Request) -> Result<Res
         form.respond(name, target.numbers(), native::to_tensors(predicted, classes)?, classes, &notes)
     };
     target
-        .predict(offload, PredictOptions { checks_categories: true, ..Default::default() }, decode, encode)
+        .predict(offload, InferenceOptions { checks_categories: true, ..Default::default() }, decode, encode)
         .await
 }
