@@ -3,6 +3,27 @@
 //! Leases only avoid duplicate work. Results are deterministic, so they are accepted from any worker, with or
 //! without the lease. A lease expires unless it is renewed, so a dead worker's units become available again
 //! without coordination.
+//!
+//! ```
+//! use dml_core::Digest;
+//! use dml_core::lease::{Leases, Slot, WorkUnit};
+//! use std::time::Duration;
+//!
+//! let seconds = Duration::from_secs;
+//! let job = Digest::of(b"job");
+//! let slot = Slot { job, round: 0, piece: WorkUnit::Unit(0) };
+//! let mut leases = Leases::new(seconds(20), 0);
+//!
+//! let first = leases.grant(seconds(0), slot, job, "worker-a");
+//! assert!(leases.renew(seconds(10), &first));
+//! assert!(leases.expire(seconds(29)).is_empty());
+//!
+//! // After 20 s without a renewal, another worker takes over, and the first lease is void.
+//! assert_eq!(leases.expire(seconds(30)), [slot]);
+//! let second = leases.grant(seconds(30), slot, job, "worker-b");
+//! assert_eq!(leases.holder(&second), Some("worker-b"));
+//! assert!(!leases.renew(seconds(31), &first));
+//! ```
 
 mod active;
 mod affinity;

@@ -1,5 +1,25 @@
 //! Merging of replicated state. Every shared value has a merge that is commutative, associative and idempotent (a
 //! semilattice join; Shapiro et al. 2011, "Conflict-free replicated data types").
+//!
+//! ```
+//! use dml_core::{Digest, Merge, Progress};
+//!
+//! let finished = |unit: u32| Progress { round: 0, state: None, units: [(unit, Digest::of(b"result"))].into() };
+//!
+//! // The two sides of a partition finish different work units of a job. Merging keeps both, in either order.
+//! let mut east = finished(0);
+//! let mut west = finished(1);
+//! assert!(east.merge(west.clone()));
+//! assert!(west.merge(east.clone()));
+//! assert_eq!(east, west);
+//! assert_eq!(east.units.len(), 2);
+//! assert!(!east.merge(west), "nothing is new");
+//!
+//! // A later round replaces an earlier one.
+//! let later = Progress { round: 1, state: Some(Digest::of(b"state")), ..Progress::default() };
+//! east.merge(later.clone());
+//! assert_eq!(east, later);
+//! ```
 
 use alloc::collections::{BTreeMap, BTreeSet, btree_map::Entry};
 

@@ -1,5 +1,23 @@
 //! Owner selection and replica placement. Both are pure functions of a resource's holders and the active
 //! members, so no election is needed.
+//!
+//! ```
+//! use dml_core::replication::{Candidate, owner, place_replicas};
+//! use dml_core::{Digest, Member, NodeId};
+//!
+//! let [a, b, c, d] = [9, 10, 11, 12].map(|host: u8| {
+//!     Member { id: NodeId::new(host.into()), address: ([10, 0, 0, host], 7301).into(), generation: 1 }
+//! });
+//!
+//! // Two of a resource's three holders are still active. The one with the lowest address owns it.
+//! let is_full = false;
+//! assert_eq!(owner([(&b, is_full), (&a, is_full)]), Some(a.id));
+//!
+//! // The owner restores the third replica on the least loaded of the other nodes.
+//! let candidates = [(c, 40), (d, 7)]
+//!     .map(|(member, load)| Candidate { id: member.id, place: member.owner_rank(), load, avoided: false });
+//! assert_eq!(place_replicas(Digest::of(b"report"), 2, 3, &candidates), [d.id]);
+//! ```
 
 use alloc::vec::Vec;
 use core::time::Duration;

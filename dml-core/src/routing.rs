@@ -3,6 +3,23 @@
 //! Each node is the only writer of its own row, so rows never conflict. A row is a change log that keeps only
 //! the latest change for each resource, like CouchDB's changes feed. A reader that has the row up to some
 //! version receives the later changes, and a new reader receives the whole log.
+//!
+//! ```
+//! use dml_core::routing::{ApplyOutcome, LocalRow, ReplicaState, RoutingTable};
+//! use dml_core::{Digest, NodeId};
+//!
+//! let writer = NodeId::new(1);
+//! let resource = Digest::of(b"report");
+//! let mut row = LocalRow::new(1);
+//! row.set(resource, ReplicaState::Alive);
+//!
+//! // Another node fetches the changes that it lacks. Duplicates are harmless.
+//! let mut table = RoutingTable::default();
+//! let (since, changes, version) = row.changes_since(table.version(writer), 100);
+//! table.apply(writer, since, &changes, version);
+//! assert_eq!(table.holders(&resource), [(writer, ReplicaState::Alive)]);
+//! assert_eq!(table.apply(writer, since, &changes, version), ApplyOutcome::Old);
+//! ```
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
