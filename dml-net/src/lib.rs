@@ -1,7 +1,16 @@
-//! The async layer of DML: db nodes, workers, the REST API and its client.
+//! The async layer of DML: db nodes, workers, the REST API and its client. It runs on tokio.
 //!
-//! Start with [`Cluster`] to run a cluster in this process, or with [`Client`] to use a remote one. [`view`] has the
-//! request and response types.
+//! | To | Start with |
+//! |---|---|
+//! | Run a cluster in this process | [`Cluster::builder`], then [`Cluster::client`] |
+//! | Use a remote cluster | [`Client::http`] or [`Client::https`] |
+//! | Upload a table | [`Client::create_dataset`] |
+//! | Train models | [`Client::create_training`], then [`Client::watch_training`] |
+//! | Predict rows | [`Client::predict_online`] |
+//! | Serve the REST API and the console | [`Worker::builder`], then [`Worker::router`] and [`Worker::run`] |
+//! | Embed a db node | [`Db::builder`], then [`Db::router`] |
+//!
+//! [`view`] has the request and response types. A rejected request fails with a [`Problem`], inside a [`ClientError`].
 //!
 //! This crate contains the REST API, and assembles the crates `dml-net-*`, whose stable items it re-exports. A program
 //! that embeds only a db node builds faster if it depends on `dml-net-db` and `dml-net-transport` instead.

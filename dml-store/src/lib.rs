@@ -1,11 +1,27 @@
 //! Local storage for a DML node: small mutable records, immutable blobs and node settings.
 //!
-//! The rest of DML uses the [`Store`] trait, which has two implementations: [`MemoryStore`] and [`DiskStore`]. A
-//! `DiskStore` runs on any [`Disk`], such as the file system ([`LocalDisk`]) or a simulated disk with fault injection
-//! ([`sim::SimDisk`]). Use the [`conformance`] suite to test your own implementation.
+//! Open a [`DiskStore`] with [`DiskStore::open`], or create a [`MemoryStore`], and use either through the [`Store`] trait:
+//!
+//! ```
+//! use dml_core::Digest;
+//! use dml_store::{MemoryStore, Store};
+//!
+//! let store = MemoryStore::new();
+//! let digest = Digest::of(b"content");
+//! store.put_blob(digest, b"content")?;
+//! assert_eq!(store.blob(digest)?, Some(b"content".to_vec()));
+//!
+//! let key = Digest::of(b"key");
+//! store.commit(&[(key, Some(b"value".to_vec()))])?;
+//! assert_eq!(store.records()?, [(key, b"value".to_vec())]);
+//! # Ok::<(), dml_store::StoreError>(())
+//! ```
 //!
 //! All calls are synchronous, so make them from threads that may block. This crate treats values as opaque bytes. Their
 //! meaning, replication and garbage collection belong to higher layers.
+//!
+//! To test your own `Store`, run the [`conformance`] suite. To inject faults, pass a [`sim::SimDisk`] or another [`Disk`] to
+//! [`DiskStore::open_on`].
 
 mod blobs;
 mod change_set;

@@ -2,6 +2,15 @@
 //!
 //! It keeps records and blobs in a [`Store`], serves HTTP, discovers and messages the other db nodes, and
 //! performs the state machine's effects. It does not compute work units.
+//!
+//! | To | Start with |
+//! |---|---|
+//! | Start a node | [`Db::builder`] with a [`Store`], then [`DbBuilder::start`], within a tokio runtime |
+//! | Join other db nodes | A [`Network`] in the [`Options`] |
+//! | Serve workers and other db nodes | [`Db::router`] |
+//! | Send a request from this process | [`Db::ask`] |
+//! | Notice a fatal error | [`Db::failed`] |
+//! | Shut down | [`Db::leave`] |
 
 mod activity;
 mod admission;

@@ -1,5 +1,14 @@
 //! Wire types, problem details, route constants, and clock and RNG helpers. This is the lowest layer.
 //!
+//! | For | Start with |
+//! |---|---|
+//! | Requests and responses of the REST API | [`view`]: `TrainingRequest` starts a training, and `TrainingDetails` describes it |
+//! | Lists | [`view::Paging`] and [`view::Page`] |
+//! | Errors | [`problem::Problem`], whose `code` identifies the error |
+//! | Tensors of the Open Inference Protocol | [`tensor`] |
+//!
+//! Where a resource has both a `…View` and a `…Details` type, use the latter, which has all fields.
+//!
 //! The types that describe tables, trainings and models need the feature `compute`.
 
 #[doc(hidden)]

@@ -1,5 +1,15 @@
 //! HTTP between nodes: peers, the server, TLS identity and the cluster handshake. Also discovery, telemetry, and
 //! clients for servers outside the cluster.
+//!
+//! | To | Start with |
+//! |---|---|
+//! | Serve a router | [`server::Server`] |
+//! | Call one node | [`peer::Peer`] |
+//! | Call nodes by address | A [`peer::Dialer`] from [`peer::http()`] or [`peer::https()`] |
+//! | Connect nodes without sockets | [`peer::InProcess`] |
+//! | Find db nodes | [`discovery::Dns`] or [`discovery::StaticAddresses`] |
+//! | Use TLS | [`identity::Identity`] for a node, [`identity::Trust`] for a client |
+//! | Keep tables in an object store | [`Storage`] |
 
 mod compat;
 #[doc(hidden)]
