@@ -58,9 +58,8 @@ fn the_form_has_a_field_for_every_option() {
         let options: Vec<&str> =
             lines.filter_map(|line| line.split(' ').find(|word| word.starts_with("--"))).collect();
         assert!(options.len() > 20, "{help}");
-        // The dataset's page chooses the target, and --kind is a form of --model. --time-limit is not part of a
-        // request: a running client enforces it.
-        let exempt = ["--target", "--kind", "--time-limit", "--help"];
+        // The dataset's page chooses the target, and --kind is a form of --model.
+        let exempt = ["--target", "--kind", "--help"];
         let is_missing = |option: &&str| !labeled.contains(option) && !exempt.contains(option);
         assert_eq!(options.into_iter().filter(is_missing).collect::<Vec<_>>(), [""; 0], "dml {command}");
     }

@@ -3,12 +3,14 @@
 use std::{convert::Infallible, sync::Arc};
 
 use axum::{
+    body::Body,
     extract::{FromRequestParts, OriginalUri},
     http::{HeaderName, StatusCode, header, request::Parts},
     response::{Html, IntoResponse, Redirect, Response},
 };
 use dml_net_client::ClientError;
 use dml_net_protocol::{problem::Problem, remedies::Interface, view::UserView};
+use futures_util::{Stream, StreamExt, stream};
 use maud::{DOCTYPE, Markup, html};
 
 use crate::navigation;
@@ -64,6 +66,25 @@ impl<S: Send + Sync> FromRequestParts<S> for Layout {
 impl Layout {
     /// Wraps `main` in the layout and adds the security headers.
     pub(super) fn page(&self, title: &str, main: Markup) -> Response {
+        (SECURITY_HEADERS, Html(self.document(title, main))).into_response()
+    }
+
+    /// Like [`Self::page`], but appends each item of `rest` to `main` as it arrives.
+    pub(super) fn streamed_page(
+        &self,
+        title: &str,
+        main: Markup,
+        rest: impl Stream<Item = Markup> + Send + 'static,
+    ) -> Response {
+        let mut start = self.document(title, main);
+        let end = start.split_off(start.rfind("</main>").unwrap_or(start.len()));
+        let parts = stream::iter([start]).chain(rest.map(Markup::into_string)).chain(stream::iter([end]));
+        let body = Body::from_stream(parts.map(Ok::<_, Infallible>));
+        // A response with this header is not compressed, so no part waits in the encoder.
+        (SECURITY_HEADERS, [(header::ACCEPT_RANGES, "none")], Html(body)).into_response()
+    }
+
+    fn document(&self, title: &str, main: Markup) -> String {
         let page = html! {
             (DOCTYPE)
             html lang="en" {
@@ -89,7 +110,7 @@ impl Layout {
                 }
             }
         };
-        (SECURITY_HEADERS, Html(page.into_string())).into_response()
+        page.into_string()
     }
 
     /// Returns a function that converts an API error to an error page.

@@ -53,7 +53,7 @@ mod usage;
 mod workflows;
 
 use axum::{
-    Router,
+    Extension, Router,
     http::header,
     middleware,
     response::{IntoResponse, Response},
@@ -64,7 +64,7 @@ use dml_net_protocol::{
 };
 
 /// Returns the console's routes, by the permission that they need. Each request must have a `Client` for its user as an
-/// extension. Pages stream live updates until the worker stops.
+/// extension. Pages stream live updates, and enforce time limits, until the worker stops.
 pub fn routers(stopping: live::Stopping) -> [(Permission, Router); 3] {
     // Predicting a row stores nothing.
     let try_model = Router::new().route("/models/{id}", get(models::page).merge(post(models::predict_row)));
@@ -72,8 +72,9 @@ pub fn routers(stopping: live::Stopping) -> [(Permission, Router); 3] {
         .route("/logs", get(logs::page))
         .route("/audit", get(audit::page))
         .route("/usage/quota", post(space::set_quota));
+    let pages = pages().layer(Extension(stopping.clone()));
     let live = middleware::from_fn_with_state(stopping, live::follow);
-    [(Permission::ByMethod, pages()), (Permission::Read, try_model), (Permission::Admin, logs)]
+    [(Permission::ByMethod, pages), (Permission::Read, try_model), (Permission::Admin, logs)]
         .map(|(permission, router)| (permission, router.layer(live.clone())))
 }
 

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use dml::{
     core::training::State,
-    view::{NewValidation, TrainingRequest},
+    view::{NewValidation, Paging, TrainingRequest},
 };
 use serde_json::{Value, json};
 
 use super::{models, post, submit, with_loans};
+use crate::console::{Browser, link};
 
 #[tokio::test]
 async fn a_small_table_is_raced_only_with_a_larger_budget() {
@@ -85,4 +86,55 @@ async fn a_time_limit_cancels_only_what_nobody_else_has_submitted() {
     assert_eq!(state().await, State::Queued, "another request came later");
     time_out().await;
     assert_eq!(state().await, State::Queued, "another request came earlier");
+}
+
+const LIMITED_FORM: &str = "dataset=loans&target=bad&judge=0.2&name=limited";
+
+#[tokio::test]
+async fn the_console_delivers_the_last_result_within_its_time_limit() {
+    let cluster = with_loans(1).await;
+    let browser = Browser(cluster.api.clone());
+    let ample = browser.post("/train", &format!("{LIMITED_FORM}&time_limit=1d")).await;
+    assert!(ample.text.contains("a budget of 1<") && ample.text.ends_with("</html>"), "{}", ample.text);
+    let result = cluster.client.get_training("limited").await.unwrap();
+    assert_eq!(result.state, State::Succeeded);
+
+    // The race that a larger budget starts cannot finish without a worker.
+    cluster.running[0].abort();
+    let short = browser.post("/train", &format!("{LIMITED_FORM}&budget=2&time_limit=1s")).await;
+    assert!(short.text.contains("a budget of 0.5<"), "{}", short.text);
+    assert!(short.text.contains(&format!("href=\"trainings/{}\">Continue", result.id)), "{}", short.text);
+    let race = link(&short, "trainings/").replace("/trainings/", "");
+    assert_eq!(cluster.client.get_training(&race).await.unwrap().state, State::Cancelled);
+}
+
+#[tokio::test]
+async fn the_console_reports_a_time_limit_that_is_invalid_or_too_short() {
+    let cluster = with_loans(0).await;
+    let browser = Browser(cluster.api.clone());
+    for (fields, message) in
+        [("soon", "from 1s to 1d"), ("2d", "from 1s to 1d"), ("1m&kind=logistic", "scales the portfolio")]
+    {
+        let form = browser.post("/train", &format!("{LIMITED_FORM}&time_limit={fields}")).await;
+        assert!(form.status >= 400 && form.text.contains(message), "{}", form.text);
+        assert!(form.text.contains("name=\"time_limit\" value="), "{}", form.text);
+    }
+    let late = browser.post("/train", &format!("{LIMITED_FORM}&time_limit=1s")).await;
+    assert!(late.text.contains("no-model-yet"), "{}", late.text);
+}
+
+#[tokio::test]
+async fn the_console_cancels_a_limited_training_after_its_page_is_closed() {
+    // Either the time runs out, or the worker stops first.
+    for (limit, stops) in [("1s", false), ("1d", true)] {
+        let cluster = with_loans(0).await;
+        let request = hyper::Request::post("/train").header("content-type", "application/x-www-form-urlencoded");
+        let form = axum::body::Body::from(format!("{LIMITED_FORM}&time_limit={limit}"));
+        drop(cluster.api.call(request.body(form).unwrap()).await.unwrap());
+        let id = cluster.client.list_trainings(&Paging::default()).await.unwrap().items[0].id;
+        if stops {
+            cluster.stop_first(Duration::ZERO).await;
+        }
+        Browser(cluster.api.clone()).wait_for(&format!("/trainings/{id}"), ">cancelled<").await;
+    }
 }

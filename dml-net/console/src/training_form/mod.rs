@@ -4,6 +4,7 @@ mod algorithms;
 mod inputs;
 mod prefill;
 mod request;
+mod time_limit;
 
 use axum::{
     Form,
@@ -29,6 +30,7 @@ use crate::{
     extract::{LenientQuery, normalize_newlines},
     format,
     layout::{self, Layout, PageResult, redirect},
+    live::Stopping,
     trainings::word_remedy,
     upload,
 };
@@ -147,18 +149,20 @@ async fn render(
 
 pub(super) async fn submit_training(
     Extension(client): Extension<Client>,
+    Extension(stopping): Extension<Stopping>,
     layout: Layout,
     Form(fields): Form<Vec<(String, String)>>,
 ) -> PageResult {
-    submit(&client, &layout, FormMode::Train, fields).await.map_err(layout.error_page())
+    submit(&client, &layout, stopping, FormMode::Train, fields).await.map_err(layout.error_page())
 }
 
 pub(super) async fn submit_study(
     Extension(client): Extension<Client>,
+    Extension(stopping): Extension<Stopping>,
     layout: Layout,
     Form(fields): Form<Vec<(String, String)>>,
 ) -> PageResult {
-    submit(&client, &layout, FormMode::Tune, fields).await.map_err(layout.error_page())
+    submit(&client, &layout, stopping, FormMode::Tune, fields).await.map_err(layout.error_page())
 }
 
 /// Applies a feature set to the form's dataset, and redirects to the form for the result.
@@ -198,22 +202,28 @@ async fn read_dataset(client: &Client, fields: &mut [(String, String)]) -> Resul
     Ok(dataset)
 }
 
-/// Creates the resource. Returns the path of its page, and the notes of the response.
+/// Creates the resource. Returns the response that leads to its page.
 async fn create(
     client: &Client,
+    layout: &Layout,
+    stopping: Stopping,
     mode: FormMode,
     dataset: &DatasetView,
     fields: FormFields<'_>,
-) -> Result<(String, Vec<Note>), ClientError> {
+) -> Result<Response, ClientError> {
     let columns: Vec<&str> = dataset.columns.iter().map(|column| column.name.as_str()).collect();
     Ok(match mode {
         FormMode::Train => {
-            let training = client.create_training(&training_request(fields.0, &columns)?).await?;
-            (format!("trainings/{}", training.id), training.notes)
+            let request = training_request(fields.0, &columns)?;
+            if let Some(limit) = fields.time_limit()? {
+                return Ok(time_limit::start(client, layout, stopping, request, limit).await?);
+            }
+            let training = client.create_training(&request).await?;
+            created(layout, &format!("trainings/{}", training.id), &training.notes)
         }
         FormMode::Tune => {
             let study = client.create_study(&study_request(fields.0, &columns)?).await?;
-            (format!("studies/{}", study.id), study.notes)
+            created(layout, &format!("studies/{}", study.id), &study.notes)
         }
     })
 }
@@ -222,13 +232,14 @@ async fn create(
 async fn submit(
     client: &Client,
     layout: &Layout,
+    stopping: Stopping,
     mode: FormMode,
     mut fields: Vec<(String, String)>,
 ) -> Result<Response, ClientError> {
     let dataset = read_dataset(client, &mut fields).await?;
     let fields = FormFields(&fields);
-    let rejected = match create(client, mode, &dataset, fields).await {
-        Ok((path, notes)) => return Ok(created(layout, &path, &notes)),
+    let rejected = match create(client, layout, stopping, mode, &dataset, fields).await {
+        Ok(response) => return Ok(response),
         Err(ClientError::Problem(problem)) => problem,
         Err(error) => return Err(error),
     };

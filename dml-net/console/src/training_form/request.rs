@@ -1,12 +1,12 @@
 //! Parses the submitted form into a request.
 
-use std::str::FromStr;
+use std::{str::FromStr, time::Duration};
 
 use bytesize::ByteSize;
 use dml_compute::table::DATE_INDEX;
 use dml_core::{Effort, ErrorCode, Params, Task, Value};
 use dml_net_protocol::{
-    format::parse_threshold,
+    format::{parse_duration, parse_threshold},
     model_spec,
     problem::Problem,
     view::{
@@ -15,6 +15,8 @@ use dml_net_protocol::{
     },
 };
 use serde::de::DeserializeOwned;
+
+const MAX_TIME_LIMIT: Duration = Duration::from_secs(24 * 3600);
 
 /// A selected algorithm and the name and value of each submitted hyperparameter.
 type SelectedAlgorithm<'a> = (&'a str, Vec<(&'a str, &'a str)>);
@@ -175,6 +177,12 @@ impl<'a> FormFields<'a> {
 
     pub(super) fn task(&self) -> Result<Option<Task>, Problem> {
         self.variant("task", "regression or classification")
+    }
+
+    pub(super) fn time_limit(&self) -> Result<Option<Duration>, Problem> {
+        let Some(text) = self.get("time_limit") else { return Ok(None) };
+        let limit = parse_duration(text).filter(|limit| *limit <= MAX_TIME_LIMIT);
+        limit.map(Some).ok_or_else(|| Self::invalid("time_limit", "a duration from 1s to 1d, such as 10m"))
     }
 
     fn validation(&self) -> Result<Option<NewValidation>, Problem> {
