@@ -46,6 +46,10 @@ struct Table {
     categories: u64,
     classes: u64,
     validation: Validation,
+    /// The number of trees or iterations of each model.
+    iterations: i64,
+    /// The only algorithm to check, or `None` for all.
+    algorithm: Option<&'static str>,
 }
 
 const TALL: Table = Table {
@@ -58,6 +62,8 @@ const TALL: Table = Table {
     categories: 0,
     classes: 2,
     validation: Validation::Holdout(0.2),
+    iterations: 3,
+    algorithm: None,
 };
 
 const MANY_CLASSES: Table =
@@ -67,10 +73,11 @@ const TABLES: [Table; 6] = [
     TALL,
     Table { name: "wide", rows: 300, chunk_rows: 100, numbers: 1100, ..TALL },
     Table { name: "one-hot", rows: 1600, chunk_rows: 800, numbers: 1, texts: 4, categories: 60, ..TALL },
-    // With a few repeated rows, extra trees just fit the plain form. Without, they take the far smaller compact form. An
-    // estimate cannot tell these tables apart, so it must cover both, and be tight for the larger peak.
+    // With a few repeated rows, three extra trees just fit the plain form, which is the worst case of a small forest.
     Table { period: 2650, ..MANY_CLASSES },
-    MANY_CLASSES,
+    // This forest takes the compact form, and is about as large as the largest plain one. An estimate must allow for that
+    // in any case, because the column summaries do not reveal how few leaves the trees will have.
+    Table { name: "compact forest", iterations: 200, algorithm: Some("extra_trees"), ..MANY_CLASSES },
     Table {
         name: "folds",
         rows: 3000,
@@ -143,9 +150,6 @@ struct Harness {
     engine: Engine,
     store: MemoryInputs,
     requires_tight: bool,
-    has_repeated_rows: bool,
-    /// The peak of each job on the table with repeated rows.
-    repeated_peaks: BTreeMap<String, u64>,
     failures: Vec<String>,
 }
 
@@ -197,12 +201,7 @@ impl Harness {
         );
         println!("{line}");
         let max_ratio = if self.requires_tight { MAX_RATIO } else { MAX_DATA_DEPENDENT_RATIO };
-        // The estimate of a prediction knows the model.
-        if self.has_repeated_rows && !matches!(job.work, Work::Predict { .. }) {
-            self.repeated_peaks.insert(what.into(), peak);
-        }
-        let possible_peak = peak.max(self.repeated_peaks.get(what).copied().unwrap_or(0));
-        if estimate < peak || estimate > max_ratio * possible_peak + SLACK_BYTES {
+        if estimate < peak || estimate > max_ratio * peak + SLACK_BYTES {
             self.failures.push(line);
         }
         self.store.put(state.unwrap_or_default())
@@ -225,7 +224,6 @@ impl Harness {
         };
         let what = format!("{}, {task:?}", table.name);
         let mut prepared = Vec::new();
-        self.has_repeated_rows = table.period < table.rows;
         self.requires_tight = true;
         for (split, units) in training.validation_splits().into_iter().zip([1, 3, 2]) {
             let training = TrainingSpec { prepare: Plan { units, ..training.prepare }, ..training.clone() };
@@ -238,7 +236,7 @@ impl Harness {
         for algorithm in self.engine.registry().algorithms() {
             // Nearest neighbors would take minutes on the tall table.
             let is_slow = algorithm.name.starts_with("knn") && table.rows > 10_000;
-            let is_relevant = !self.has_repeated_rows || algorithm.name == "extra_trees";
+            let is_relevant = table.algorithm.is_none_or(|only| only == algorithm.name);
             if algorithm.tasks.contains(&task) && is_relevant && !is_slow {
                 members.push(self.check_algorithm(
                     &format!("{what}, {}", algorithm.name),
@@ -246,6 +244,7 @@ impl Harness {
                     &training,
                     &prepared,
                     &algorithm,
+                    table.iterations,
                 ));
             }
         }
@@ -374,6 +373,7 @@ impl Harness {
         training: &TrainingSpec,
         prepared: &[(Digest, Split)],
         algorithm: &Algorithm,
+        iterations: i64,
     ) -> Model {
         let engine = Engine::new(Registry::default());
         let estimator = engine.memory_estimator(dataset, rayon::current_num_threads());
@@ -385,7 +385,7 @@ impl Harness {
             .iter()
             .map(|param| param.name)
             .find(|name| ["n_estimators", "max_iter"].contains(name));
-        let given = Params(length.map(|name| (name.into(), Value::Int(3))).into_iter().collect());
+        let given = Params(length.map(|name| (name.into(), Value::Int(iterations))).into_iter().collect());
         let params = algorithm.check(&given).expect("the hyperparameters are valid");
         let shape = shape(dataset, &training.problem);
         let plan = engine.plan_fit(kind, &params, &shape).expect("the algorithm exists");
@@ -450,14 +450,7 @@ fn estimates_bound_the_measured_peaks() {
     // The thread count is fixed, so that the measurements are alike on every machine.
     rayon::ThreadPoolBuilder::new().num_threads(2).build_global().expect("the pool is not yet built");
     let engine = Engine::new(Registry::default()).with_cache_bytes(0);
-    let mut harness = Harness {
-        engine,
-        store: MemoryInputs::default(),
-        requires_tight: true,
-        has_repeated_rows: false,
-        repeated_peaks: BTreeMap::new(),
-        failures: Vec::new(),
-    };
+    let mut harness = Harness { engine, store: MemoryInputs::default(), requires_tight: true, failures: Vec::new() };
     for table in &TABLES {
         let dataset = harness.put_csv(table.csv(), table.chunk_rows);
         harness.check_task(table, &dataset, Task::Classification);

@@ -59,33 +59,53 @@ async fn results_are_identical_on_one_and_three_workers() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_winner_has_the_same_honest_metrics_everywhere() {
+    const TABLES: u64 = 8;
     let cluster = cluster(1, 2);
     let client = &cluster.client;
-    // On this table, the best depth depends on which fold is left out. Otherwise there would be no correction.
-    upload(client, "noise", noise(3)).await;
-    let trees: Value =
-        (1..=12).map(|depth| json!({"kind": "decision_tree", "params": {"max_depth": depth}})).collect();
-    let request =
-        json!({"dataset": "noise", "models": trees, "effort": "default", "metric": "accuracy", "name": "n"});
-    let training = train(&cluster, request).await;
-    let winner = &training.models[0];
-    let selection = training.selection.as_ref().unwrap();
-    assert_eq!((training.best, &selection.model, selection.refitted), (Some(winner.id), &winner.name, true));
-    let validation = selection.validation.values["accuracy"];
-    let others =
-        training.models[1..].iter().map(|model| report(model.metrics.as_ref()).unwrap().values["accuracy"]);
-    assert!([validation].into_iter().chain(others).is_sorted_by(|a, b| a >= b));
-    assert!(score(&training, "accuracy") < validation);
-    assert!(has_note(&training, "no-better-than-baseline"), "{training:#?}");
+    let trees = [1, 3, 6, 12].map(|depth| json!({"kind": "decision_tree", "params": {"max_depth": depth}}));
+    let mut corrected = None;
+    let mut mean_score = 0.0;
+    let mut warnings = 0;
+    for seed in 0..TABLES {
+        upload(client, "noise", noise(seed)).await;
+        let request = json!({
+            "dataset": "noise", "models": trees, "effort": "default", "metric": "accuracy",
+            "validation": {"folds": 3}, "name": format!("n{seed}"),
+        });
+        let training = train(&cluster, request).await;
+        let winner = &training.models[0];
+        let selection = training.selection.as_ref().unwrap();
+        assert_eq!((training.best, &selection.model, selection.refitted), (Some(winner.id), &winner.name, true));
+        let validation = selection.validation.values["accuracy"];
+        let others =
+            training.models[1..].iter().map(|model| report(model.metrics.as_ref()).unwrap().values["accuracy"]);
+        assert!([validation].into_iter().chain(others).is_sorted_by(|a, b| a >= b), "table {seed}");
+        let reported = score(&training, "accuracy");
+        assert!(reported <= validation, "table {seed}: {reported} {validation}");
+        mean_score += reported / TABLES as f64;
+        warnings += u64::from(has_note(&training, "no-better-than-baseline"));
+        if reported < validation {
+            corrected = Some(training);
+        }
+    }
+    // The true accuracy is 0.5. The mean has a standard error of 0.017, and the folds share their training rows, which
+    // leaves a bias of up to 0.02.
+    assert!((mean_score - 0.5).abs() < 0.07, "{mean_score}");
+    // The warning rests on several tests at the 5% level, so up to one table in ten looks significant.
+    assert!(warnings >= TABLES - 3, "{warnings}");
 
+    // A score is corrected if the best depth depends on which fold is left out, as it does for about half of all tables.
+    let training = corrected.expect("no score was corrected");
+    let name = training.name.as_deref().unwrap();
+    let winner = &training.models[0];
     let mut keys = winner.metrics.as_ref().unwrap().as_object().unwrap().keys();
     assert!(
         keys.all(|key| !["parts", "baseline", "positive", "calibration", "curves"].contains(&key.as_str()))
     );
-    assert_eq!(client.model("n").await.unwrap().metrics, winner.metrics);
+    assert_eq!(client.model(name).await.unwrap().metrics, winner.metrics);
     let listed = client.models(&Paging::default()).await.unwrap().items;
     assert_eq!(listed.iter().find(|model| model.id == winner.id).unwrap().metrics, winner.metrics);
-    client.register("registered", &NewModelVersion::new("n")).await.unwrap();
+    client.register("registered", &NewModelVersion::new(name)).await.unwrap();
     assert_eq!(client.model("registered@1").await.unwrap().metrics, winner.metrics);
 }
 
