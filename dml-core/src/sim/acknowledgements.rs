@@ -40,7 +40,11 @@ impl ExpectedChange {
     /// Returns `true` if a replica of the changed record has the change.
     pub(super) fn is_in(&self, record: &Record) -> bool {
         let mut names = self.names.0.iter().filter(|(name, _)| !name.is_empty());
-        names.all(|(name, at)| record.names.0.get(name) >= Some(at))
+        // Compaction drops the removal of a name that has been assigned again.
+        let is_reassigned = |key: &str, at: &u64| {
+            key.strip_prefix("!-").is_some_and(|name| record.names.0.get(name) > Some(at))
+        };
+        names.all(|(name, at)| record.names.0.get(name) >= Some(at) || is_reassigned(name, at))
             && self.name.iter().all(|name| record.names.0.contains_key(name))
             && stops(record) >= self.stops
     }
