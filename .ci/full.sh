@@ -1,6 +1,6 @@
 # Sourced by .ci/run: the long suites. Suite NAME is the function full_NAME.
 FULL=(simulation injected-bugs fuzz openapi fair-scaling drift disks chaos faults memory static release containers
-    kubernetes install wheel newest-python upgrade aarch64 type-check semver advisories)
+    kubernetes install library wheel newest-python upgrade aarch64 type-check semver advisories)
 source tests/platforms/toolchain.sh
 
 full_simulation() {
@@ -96,6 +96,10 @@ full_kubernetes() {
 
 full_install() {
     bash tests/install/run.sh
+}
+
+full_library() {
+    bash tests/install/library.sh
 }
 
 full_wheel() {

@@ -1,85 +1,65 @@
-//! DML is a leaderless machine-learning cluster for tabular data. Upload a table, train many models on it across the
-//! available machines, then predict with the models or export them. Finished work survives node failures, and results are
-//! bit-identical on any number of nodes.
+//! DML is machine learning for tabular data, in one process or on a leaderless cluster. The same rows and request give a
+//! bit-identical model on any number of nodes.
 //!
-//! # Quick start
+//! # Ten lines to a model
 //!
-//! This example runs an in-memory cluster inside the current process. It has one db node, which stores data and schedules
-//! work, and one worker, which serves the API and trains models. To persist the data, set
-//! `data: Some("some/directory".into())` in [`cluster::Options`].
+//! This needs no cluster and no async runtime. If it is all that you need, depend on [`dml-compute`](compute), which has
+//! the same items and builds faster.
 //!
 //! ```
-//! use dml::{Client, Cluster, cluster::Options, view::{NewModel, TrainingRequest}};
+//! use dml::{Metric, NewModel, Table, TrainedModel, Trainer, TrainingRequest};
+//!
+//! #[derive(serde::Serialize)]
+//! struct Penguin { bill_length_mm: f64, flipper_length_mm: f64 }
+//!
+//! # let directory = tempfile::tempdir()?;
+//! # let path = directory.path().join("penguins.dml");
+//! let request = TrainingRequest::for_target("species")
+//!     .features(["bill_length_mm", "flipper_length_mm"])
+//!     .model(NewModel::new("random_forest").param("max_depth", 6));
+//! let model = Trainer::new(&request).train("data/penguins.csv")?;
+//! assert!(model.score(Metric::Accuracy) > Some(0.8));
+//! model.save(&path)?;
+//!
+//! let penguin = Penguin { bill_length_mm: 47.5, flipper_length_mm: 220.0 };
+//! let predictions = TrainedModel::load(&path)?.predict(Table::from_rows([penguin]))?;
+//! assert_eq!(predictions.labels()?, ["Gentoo"]);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! | To | Use |
+//! |---|---|
+//! | Say what to train | [`TrainingRequest`]. Unless it names a [`NewModel`], DML compares several and picks the best. |
+//! | Pass a file, Arrow batches, structs or arrays | [`Table`], with the re-exported [`arrow_array`] and [`ndarray`] |
+//! | Train and validate, with progress and cancellation | [`Trainer::train`] |
+//! | Fit one model without validation | [`Trainer::fit`] |
+//! | Predict, save and load | [`TrainedModel`], which returns [`Predictions`] |
+//! | Use linfa's `Fit` and `Predict` | [`estimators`] |
+//! | Train on a cluster | [`Client::train_file`] |
+//!
+//! Invalid input is an [`Error`]. Doubtful input, such as an unseen category, is a [`Note`] on the model or its predictions.
+//!
+//! # The same model on a cluster
+//!
+//! A cluster spreads the work over its machines, keeps datasets and models, and survives node failures. This one runs in
+//! memory, inside the current process; [`Client::http`] connects to a remote one.
+//!
+//! ```
+//! use dml::{Cluster, Trainer, TrainingRequest, cluster::Options};
 //!
 //! # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let cluster = Cluster::start(Options::default())?;
-//! let client: Client = cluster.client();
-//!
-//! let table = "x,y\n".to_string() + &(0..200).map(|x| format!("{x},{}\n", 3 * x + 1)).collect::<String>();
-//! let body = futures_util::stream::iter([Ok(table.into())]);
-//! client.upload("line", "text/csv", body).await?;
-//!
-//! let mut request = TrainingRequest::new("line", "y");
-//! request.models.push(NewModel { kind: "linear".into(), ..NewModel::default() });
-//! let training = client.create_training(&request).await?;
-//! let training = client.watch_training(&training.id.to_string(), |_| ()).await?;
-//! let best = training.best.expect("the model has finished training").to_string();
-//!
-//! let csv = client.predict_csv(&best, "x\n1000\n".into()).await?;
-//! let y: f64 = String::from_utf8_lossy(&csv).trim().trim_start_matches("prediction\n").parse()?;
-//! assert!((y - 3001.0).abs() < 0.01);
+//! let request = TrainingRequest::new("houses", "price").models(["ridge", "decision_tree"]);
+//! let model = cluster.client().train_file("data/houses.csv", &request).await?;
 //! cluster.stop().await;
+//!
+//! let local = Trainer::new(&request).train("data/houses.csv")?;
+//! assert!(model.model().to_bytes() == local.model().to_bytes());
 //! # Ok(()) }
 //! ```
 //!
-//! [`compute::plan::train`] trains the same model without a cluster or an async runtime.
-//!
-//! # Progress, metrics and export
-//!
-//! An upload reads from a stream that you supply, so you can track its progress there. [`Client::watch_training`] and
-//! [`Client::watch_prediction`] call a closure with each new state of a training or a batch prediction. Hyperparameters
-//! follow scikit-learn, metrics come with confidence intervals, and models can be downloaded as files.
-//!
-//! ```
-//! # use dml::{Cluster, Model, Registry, cluster::Options, view::{NewModel, PredictionRequest, TrainingRequest}};
-//! # use futures_util::{StreamExt, stream};
-//! # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! # let client = Cluster::start(Options::default())?.client();
-//! # let table = "a,b,size\n".to_string()
-//! #     + &(0..300).map(|n| format!("{},{},{}\n", n % 17, n % 5, if n % 17 > 8 { "big" } else { "small" })).collect::<String>();
-//! # let chunks: Vec<Vec<u8>> = table.as_bytes().chunks(1000).map(Into::into).collect();
-//! let mut sent = 0;
-//! let chunks = stream::iter(chunks).inspect(move |chunk| {
-//!     sent += chunk.len();
-//!     // Update a progress bar with `sent` here.
-//! });
-//! client.upload("items", "text/csv", chunks.map(|chunk| Ok(chunk.into()))).await?;
-//!
-//! let forest = NewModel {
-//!     kind: "random_forest".into(),
-//!     params: serde_json::from_str(r#"{"n_estimators": 20, "max_depth": 6}"#)?,
-//! };
-//! let mut request = TrainingRequest::new("items", "size");
-//! request.models.push(forest);
-//! request.options.seed = Some(7);
-//! let training = client.create_training(&request).await?;
-//! let mut progress = Vec::new();
-//! let training = client.watch_training(&training.id.to_string(), |state| progress.push(state.progress)).await?;
-//! assert!(progress.is_sorted() && progress.last() == Some(&1.0));
-//! assert!(training.models[0].metrics.as_ref().expect("the model was evaluated")["accuracy"].as_f64() > Some(0.95));
-//!
-//! // A training is named DATASET-TARGET by default, and its name selects its best model.
-//! let mut request = PredictionRequest::new("items-size", "items");
-//! request.name = Some("all".into());
-//! client.create_prediction(&request).await?;
-//! let prediction = client.watch_prediction("all", |state| assert!(state.units_done <= state.units)).await?;
-//! assert_eq!(prediction.units_done, prediction.units);
-//!
-//! // A model in the native format can predict without a cluster. Use "onnx" for other runtimes.
-//! let model = Model::from_bytes(&client.download("items-size", "native").await?)?;
-//! assert_eq!(model.classes, ["big", "small"]);
-//! # Ok(()) }
-//! ```
+//! For a dataset that is already there, or to follow the progress, call [`Client::create_training`] and then
+//! [`Client::watch_training`].
 //!
 //! # Embedding a worker in a web app
 //!
@@ -108,12 +88,11 @@
 //!
 //! ```
 //! use dml::{
-//!     Cluster, Learner, Registry,
-//!     cluster::Options,
+//!     Learner, Registry, Task, Trainer, TrainingRequest,
 //!     compute::{Algorithm, Encoding, Fit, Predict, Reduced, Scores, Shape, WorkError},
-//!     core::{Params, Plan, Task},
+//!     core::{Params, Plan},
+//!     ndarray::{Array1, Array2},
 //! };
-//! use ndarray::{Array1, Array2};
 //! use serde::{Deserialize, Serialize};
 //!
 //! struct Mean;
@@ -172,20 +151,15 @@
 //!     }
 //! }
 //!
-//! # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let mut registry = Registry::default();
 //! registry.add(Mean)?;
-//! let cluster = Cluster::start(Options { registry, ..Options::default() })?;
-//! # let client = cluster.client();
-//! # let table = "x,y\n".to_string() + &(0..100).map(|x| format!("{x},{}\n", x % 10)).collect::<String>();
-//! # client.upload("t", "text/csv", futures_util::stream::iter([Ok(table.into())])).await?;
-//! # let models = vec![dml::view::NewModel { kind: "mean".into(), ..Default::default() }];
-//! # let training = client.train(&dml::view::NewTraining { models, ..dml::view::NewTraining::new("t", "y") }).await?;
-//! # let training = client.watch(&training.id.to_string(), |_| ()).await?;
-//! # assert!(training.models[0].metrics.as_ref().expect("the model was evaluated")["r2"].as_f64().expect("r2 is a number") <= 0.0);
-//! # cluster.stop().await;
-//! # Ok(()) }
+//! let request = TrainingRequest::for_target("price").model("mean");
+//! let model = Trainer::new(&request).registry(registry).train("data/houses.csv")?;
+//! # assert!(model.score(dml::Metric::R2).is_some_and(|r2| r2 <= 0.0));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
+//!
+//! A cluster takes the registry in its [`cluster::Options`].
 //!
 //! # Crate overview
 //!
@@ -194,7 +168,6 @@
 //! - [`Client`] calls the API of an in-process or remote cluster. [`view`] has the request and response types.
 //! - [`Client::deploy`] serves a model under a name, [`Client::query`] calls it online, and [`Client::submit_task`] runs
 //!   a batch of queries.
-//! - [`Learner`] is the trait that every algorithm implements. Add your own to a [`Registry`].
 //! - [`workflows::Step`] is the trait for the steps of workflows. Add your own to a [`workflows::WorkflowOptions`].
 //! - [`net::telemetry::logs`] buffers recent log lines so that they can be read from a worker remotely.
 //! - [`core`], [`store`], [`compute`] and [`net`] re-export the underlying crates: the sans-I/O cluster logic, storage,
@@ -205,7 +178,10 @@ pub use dml_core as core;
 pub use dml_net as net;
 pub use dml_store as store;
 
-pub use dml_compute::{Learner, Model, Registry};
+pub use dml_compute::{
+    Effort, Error, Learner, Metric, Model, NewModel, Note, Predictions, Registry, Table, Task, TrainedModel,
+    Trainer, TrainingRequest, arrow_array, arrow_schema, estimators, ndarray,
+};
 pub use dml_core::Digest;
 pub use dml_net::{
     Client, ClientError, Cluster, Db, Peer, Problem, Storage, StorageError, Worker, cluster, snapshot, view,

@@ -1,16 +1,54 @@
-//! The computation behind DML's work units: table parsing ([`table`]), preprocessing fitted from mergeable
-//! statistics ([`prepare`], [`pipeline`]), learners ([`learner`], [`learners`]), models that include their
-//! preprocessing pipeline ([`model`]), and [`metrics`]. [`Engine`] runs the work units and reduces of any
-//! [`dml_core::Job`], and [`plan`] runs a whole training without a cluster.
+//! Machine learning on tables, without a cluster or an async runtime. Results are reproducible: the same rows and request
+//! give a bit-identical model on any machine, and on a DML cluster.
 //!
-//! Results are reproducible: no function here depends on a clock, an entropy source or hash map iteration
-//! order.
+//! # Ten lines to a model
+//!
+//! ```
+//! use dml_compute::{Metric, NewModel, Table, TrainedModel, Trainer, TrainingRequest};
+//!
+//! #[derive(serde::Serialize)]
+//! struct Penguin { bill_length_mm: f64, flipper_length_mm: f64 }
+//!
+//! # std::env::set_current_dir("..")?;
+//! # let directory = tempfile::tempdir()?;
+//! # let path = directory.path().join("penguins.dml");
+//! let request = TrainingRequest::for_target("species")
+//!     .features(["bill_length_mm", "flipper_length_mm"])
+//!     .model(NewModel::new("random_forest").param("max_depth", 6));
+//! let model = Trainer::new(&request).train("data/penguins.csv")?;
+//! assert!(model.score(Metric::Accuracy) > Some(0.8));
+//! model.save(&path)?;
+//!
+//! let penguin = Penguin { bill_length_mm: 47.5, flipper_length_mm: 220.0 };
+//! let predictions = TrainedModel::load(&path)?.predict(Table::from_rows([penguin]))?;
+//! assert_eq!(predictions.labels()?, ["Gentoo"]);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! | To | Use |
+//! |---|---|
+//! | Say what to train | [`TrainingRequest`]. Unless it names a [`NewModel`], DML compares several and picks the best. |
+//! | Pass a file, Arrow batches, structs or arrays | [`Table`], with the re-exported [`arrow_array`] and [`ndarray`] |
+//! | Train and validate, with progress and cancellation | [`Trainer::train`] |
+//! | Fit one model without validation | [`Trainer::fit`] |
+//! | Predict, save and load | [`TrainedModel`], which returns [`Predictions`] |
+//! | Use linfa's `Fit` and `Predict` | [`estimators`] |
+//! | Add an algorithm | [`Learner`], a [`Registry`] and [`Trainer::registry`] |
+//!
+//! Invalid input is an [`Error`]. Doubtful input, such as an unseen category, is a [`Note`] on the model or its predictions.
+//!
+//! # The layers below
+//!
+//! [`table`] parses and writes tables, [`prepare`] and [`pipeline`] fit the preprocessing, [`learners`] has the algorithms,
+//! [`model`] the model file and its exports, and [`metrics`] the evaluation. [`plan`] turns a request into jobs, and
+//! [`Engine`] runs the work units of any [`dml_core::Job`].
 
 mod compat;
 pub mod engine;
 pub mod ensemble;
 pub mod import;
 pub mod learners;
+mod local;
 pub mod metrics;
 pub mod model;
 pub mod plan;
@@ -33,7 +71,14 @@ pub use dml_compute_learners::{
 #[doc(inline)]
 pub use dml_compute_table as table;
 
+pub use {arrow_array, arrow_schema, ndarray};
+
 pub use compat::root::*;
+pub use dml_core::{Effort, Metric, Note, Task};
 pub use engine::{Engine, Inputs, MemoryInputs, RoundOutcome};
+#[doc(hidden)]
+pub use local::open_table;
+pub use local::{Error, Predictions, Table, TrainedModel, Trainer, estimators};
 pub use model::Model;
+pub use plan::{NewModel, TrainingRequest};
 pub use preprocess::{pipeline, prepare};

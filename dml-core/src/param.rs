@@ -1,6 +1,9 @@
 //! Hyperparameters, sorted by name so that equal sets have equal digests.
 
-use alloc::{collections::BTreeMap, string::String};
+use alloc::{
+    collections::BTreeMap,
+    string::{String, ToString},
+};
 use core::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -30,6 +33,33 @@ impl Value {
             (_, _, Ok(number)) => number.is_finite().then_some(Self::Float(number)),
             (_, _, Err(_)) => Some(Self::Text(text.into())),
         }
+    }
+}
+
+macro_rules! value_from {
+    ($variant:ident: $($source:ty),*) => {$(
+        impl From<$source> for Value {
+            fn from(value: $source) -> Self {
+                Self::$variant(value.into())
+            }
+        }
+    )*};
+}
+value_from!(Bool: bool);
+value_from!(Int: i8, i16, i32, i64, u8, u16, u32);
+value_from!(Float: f32, f64);
+value_from!(Text: &str, String);
+
+impl From<u64> for Value {
+    /// Converts an integer. One above `i64::MAX` becomes a string, so that it stays exact.
+    fn from(value: u64) -> Self {
+        i64::try_from(value).map_or_else(|_| Self::Text(value.to_string()), Self::Int)
+    }
+}
+
+impl From<usize> for Value {
+    fn from(value: usize) -> Self {
+        Self::from(value as u64)
     }
 }
 

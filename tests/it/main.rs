@@ -34,6 +34,7 @@ mod health;
 mod hostile;
 mod inference;
 mod isolation;
+mod library;
 mod log_search;
 mod openapi;
 mod outages;

@@ -1,41 +1,138 @@
-//! Runs all jobs of a training on this machine.
+//! Trains on a table in this machine's memory.
 
-use std::{collections::BTreeMap, io::Read, sync::Arc};
+use std::{
+    io::{self, Read},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 
-use dml_core::{Digest, ErrorCode, Job, Training, TrainingSpec, training::reconcile};
+use arrow_array::RecordBatch;
+use dml_core::{Dataset, Digest, Effort, ErrorCode, Training, TrainingSpec};
 
 use super::{
-    PlanError, TrainingRequest,
+    NEVER_CANCELLED, NewValidation, PlanError, Runner, TrainingRequest,
     leaderboard::{Leaderboard, StoredReport},
     notes::{dataset_notes, group_note, race_note, result_notes, warnings_first},
 };
 use crate::{
-    Engine, Inputs, MemoryInputs, Model, WorkError,
+    Engine, Inputs, MemoryInputs, Model,
     engine::Survey,
     metrics::Report,
-    table::{Note, ReadOptions, TableReader},
+    model::FEATURE_SET_MARKER,
+    table::{ChunkSink, InputFormats, Note, ReadOptions, TableError, TableReader},
 };
 
 /// Reads a table in any supported format into memory, trains the requested models, and returns the best one.
 ///
 /// `table` takes the place of the request's `dataset`. The name, the priority and the requirements have no effect.
+/// [`Trainer`](crate::Trainer) does the same with more kinds of input, progress and cancellation.
 pub fn train(
     engine: &Engine,
     request: &TrainingRequest,
-    table: impl Read,
+    mut table: impl Read,
 ) -> Result<LocalTraining, PlanError> {
-    let mut options = ReadOptions::default();
-    options.set("target", &request.target)?;
-    let mut chunks = Vec::new();
-    let summary = TableReader::new(options).read(table, &mut chunks)?;
-    let mut inputs = MemoryInputs::default();
-    let dataset = inputs.put_table(&chunks, summary.columns);
-    drop(chunks);
-    let mut request = request.clone();
-    request.options.default_formats = summary.formats;
-    let mut training = LocalTraining::run(engine, request.plan(engine, &dataset)?, &mut inputs)?;
-    training.notes = warnings_first(summary.notes.into_iter().chain(training.notes));
-    Ok(training)
+    let table = LocalTable::read(&mut table, ReadOptions::default(), &request.target, &NEVER_CANCELLED)?;
+    table
+        .train(request.clone(), &mut Runner { engine, cancelled: &NEVER_CANCELLED, on_progress: &mut |_| () })
+}
+
+/// A table in memory, with what a cluster records of its upload.
+pub(crate) struct LocalTable {
+    inputs: MemoryInputs,
+    dataset: Arc<Dataset>,
+    formats: InputFormats,
+    notes: Vec<Note>,
+}
+
+impl LocalTable {
+    pub(crate) fn read(
+        table: &mut dyn Read,
+        mut options: ReadOptions,
+        target: &str,
+        cancelled: &AtomicBool,
+    ) -> Result<Self, TableError> {
+        options.set("target", target)?;
+        let mut sink = InterruptibleSink { chunks: Vec::new(), cancelled };
+        let summary = TableReader::new(options).read(table, &mut sink)?;
+        let mut inputs = MemoryInputs::default();
+        let dataset = inputs.put_table(&sink.chunks, summary.columns);
+        Ok(Self { inputs, dataset, formats: summary.formats, notes: summary.notes })
+    }
+
+    /// Runs a whole training.
+    pub(crate) fn train(
+        mut self,
+        request: TrainingRequest,
+        runner: &mut Runner<'_>,
+    ) -> Result<LocalTraining, PlanError> {
+        let spec = self.plan(request, runner.engine)?;
+        let mut training = LocalTraining::run_on(runner, spec, &mut self.inputs)?;
+        training.notes = warnings_first(self.notes.into_iter().chain(training.notes));
+        Ok(training)
+    }
+
+    /// Fits one model on all rows, without validation. Also returns the notes.
+    pub(crate) fn fit(
+        mut self,
+        mut request: TrainingRequest,
+        runner: &mut Runner<'_>,
+    ) -> Result<(Model, Vec<Note>), PlanError> {
+        let needs_validation = |what: &str| {
+            PlanError::new(ErrorCode::BadRecipe, format!("{what} needs validation: use train instead of fit"))
+        };
+        if request.models.len() != 1 || request.ensemble.is_some() {
+            return Err(needs_validation("a request that does not name exactly one model"));
+        }
+        if let Some(effort) = request.options.effort.filter(|effort| *effort != Effort::Fast) {
+            return Err(needs_validation(&format!("effort {}", effort.name())));
+        }
+        // With cross-validation, the last split has all rows.
+        request.options.validation = Some(NewValidation::Folds(2));
+        let spec = self.plan(request, runner.engine)?;
+        if spec.recipe().is_some_and(|recipe| recipe.has_final_stage()) {
+            return Err(needs_validation("tuning for this threshold or metric"));
+        }
+        let (survey, model) = runner.run_final_fit(&spec, &mut self.inputs).map_err(|error| {
+            PlanError::new(ErrorCode::NoModelYet, format!("{} failed: {error}", spec.models[0].kind))
+        })?;
+        if let Some(survey) = survey {
+            self.notes
+                .extend(Survey::from_bytes(&self.inputs.blob(survey)?).map_err(PlanError::internal)?.notes());
+        }
+        self.notes.extend(dataset_notes(&self.dataset, &spec, None));
+        Ok((Model::from_bytes(&self.inputs.blob(model)?)?, warnings_first(self.notes)))
+    }
+
+    /// Plans a request as a cluster does for an uploaded table.
+    fn plan(&self, mut request: TrainingRequest, engine: &Engine) -> Result<TrainingSpec, PlanError> {
+        request.options.default_formats = self.formats.clone();
+        if let Some(features) = &mut request.options.features {
+            // The marker of a feature set must reach the model.
+            let marker =
+                self.dataset.columns.iter().find(|column| column.name.starts_with(FEATURE_SET_MARKER));
+            features.extend(marker.map(|column| column.name.clone()));
+        }
+        request.plan(engine, &self.dataset)
+    }
+}
+
+/// Collects a table's chunks, and stops the reader once a flag is set.
+struct InterruptibleSink<'a> {
+    chunks: Vec<RecordBatch>,
+    cancelled: &'a AtomicBool,
+}
+
+impl ChunkSink for InterruptibleSink<'_> {
+    fn push(&mut self, chunk: RecordBatch) -> io::Result<()> {
+        self.chunks.push(chunk);
+        if self.cancelled.load(Ordering::Relaxed) { Err(io::Error::other("cancelled")) } else { Ok(()) }
+    }
+
+    fn restart(&mut self) {
+        self.chunks.clear();
+    }
 }
 
 /// A training that has finished on this machine.
@@ -57,8 +154,20 @@ impl LocalTraining {
     ///
     /// As on a cluster, a model that cannot be fitted drops out. The training fails only if all of them do.
     pub fn run(engine: &Engine, spec: TrainingSpec, inputs: &mut MemoryInputs) -> Result<Self, PlanError> {
+        Self::run_on(
+            &mut Runner { engine, cancelled: &NEVER_CANCELLED, on_progress: &mut |_| () },
+            spec,
+            inputs,
+        )
+    }
+
+    fn run_on(
+        runner: &mut Runner<'_>,
+        spec: TrainingSpec,
+        inputs: &mut MemoryInputs,
+    ) -> Result<Self, PlanError> {
         let id = spec.id();
-        let jobs = run_jobs(engine, &spec, inputs)?;
+        let jobs = runner.run_all(&spec, inputs)?;
         let training = Training { spec, priority: 0, stops: 0 };
         let mut statuses = Vec::new();
         let mut reports = Vec::new();
@@ -105,31 +214,4 @@ fn collect_notes(
         }
     }
     Ok(warnings_first(notes))
-}
-
-/// Runs each job once its inputs exist, and returns the jobs by ID.
-fn run_jobs(
-    engine: &Engine,
-    spec: &TrainingSpec,
-    inputs: &mut MemoryInputs,
-) -> Result<BTreeMap<Digest, Job>, WorkError> {
-    let id = spec.id();
-    let mut jobs = BTreeMap::new();
-    loop {
-        let ready = reconcile(spec, id, |job| jobs.get(job));
-        if ready.is_empty() {
-            return Ok(jobs);
-        }
-        for mut job in ready.into_iter().map(Job::new) {
-            match engine.run(&job.spec, inputs) {
-                Ok(result) => {
-                    job.progress.round = job.spec.plan.rounds;
-                    job.progress.state = Some(inputs.put(result));
-                }
-                Err(error @ (WorkError::Unavailable(_) | WorkError::Cancelled)) => return Err(error),
-                Err(error) => job.failure = Some(error.to_string()),
-            }
-            jobs.insert(job.spec.id(), job);
-        }
-    }
 }

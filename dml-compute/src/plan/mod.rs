@@ -1,20 +1,6 @@
-//! Turns requests for trainings and studies into specs, and runs a training on this machine.
+//! Turns requests for trainings and studies into specs, for a cluster or for this machine.
 //!
-//! A cluster uses the same code, so [`train`] gives the same training ID and the same model as `dml train`.
-//!
-//! ```
-//! use dml_compute::{Engine, Registry, plan::{self, NewModel, TrainingRequest}};
-//!
-//! let rows: String = (0..60).map(|row| format!("{},{}\n", row % 7, 2 * (row % 7) + 1)).collect();
-//! let mut request = TrainingRequest::new("line", "y");
-//! request.models.push(NewModel { kind: "ridge".into(), ..NewModel::default() });
-//! request.options.seed = Some(7);
-//!
-//! let engine = Engine::new(Registry::default());
-//! let training = plan::train(&engine, &request, format!("x,y\n{rows}").as_bytes())?;
-//! assert_eq!(training.model.kind, "ridge");
-//! # Ok::<(), plan::PlanError>(())
-//! ```
+//! Both use this code, so [`Trainer`](crate::Trainer) gives the same training ID and the same model as `dml train`.
 
 mod budget;
 mod error;
@@ -25,6 +11,7 @@ mod notes;
 mod options;
 mod planner;
 mod request_body;
+mod runner;
 mod simplify;
 mod space;
 mod study;
@@ -34,8 +21,10 @@ mod training_request;
 
 pub use dml_compute_learners::{Range, SearchDomain};
 pub use error::PlanError;
+pub(crate) use local::LocalTable;
 pub use local::{LocalTraining, train};
 pub use options::FitOptions;
+pub(crate) use runner::{NEVER_CANCELLED, Runner};
 pub use space::{NewSpace, ParamSetting};
 pub use study_request::{NewStudy, StudyRequest};
 pub use training_request::{

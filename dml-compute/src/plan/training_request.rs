@@ -1,6 +1,6 @@
 //! The request for a training.
 
-use dml_core::{Effort, Method, Params, Task, Validation};
+use dml_core::{Effort, Method, Metric, Params, Task, Validation, Value};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::{FitOptions, request_body::object_or_array};
@@ -34,6 +34,102 @@ impl TrainingRequest {
     /// is an ID or a name.
     pub fn new(dataset: impl Into<String>, target: impl Into<String>) -> Self {
         NewTraining::new(dataset, target).into()
+    }
+
+    /// Like [`Self::new`], for a table that is passed along with the request, as to [`Trainer`](crate::Trainer).
+    pub fn for_target(target: impl Into<String>) -> Self {
+        Self::new("", target)
+    }
+
+    /// Sets the target column.
+    #[must_use]
+    pub fn target(mut self, column: impl Into<String>) -> Self {
+        self.target = column.into();
+        self
+    }
+
+    /// Adds a model to train: the name of an algorithm, or a [`NewModel`] with hyperparameters.
+    #[must_use]
+    pub fn model(mut self, model: impl Into<NewModel>) -> Self {
+        self.models.push(model.into());
+        self
+    }
+
+    /// Adds several [models](Self::model).
+    #[must_use]
+    pub fn models(mut self, models: impl IntoIterator<Item = impl Into<NewModel>>) -> Self {
+        self.models.extend(models.into_iter().map(Into::<NewModel>::into));
+        self
+    }
+
+    /// Sets the [feature columns](FitOptions::features).
+    #[must_use]
+    pub fn features(mut self, columns: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.options.features = Some(columns.into_iter().map(Into::into).collect());
+        self
+    }
+
+    /// Sets the [task](FitOptions::task), instead of inferring it from the target.
+    #[must_use]
+    pub fn task(mut self, task: Task) -> Self {
+        self.options.task = Some(task);
+        self
+    }
+
+    /// Sets the [amount of model selection](FitOptions::effort).
+    #[must_use]
+    pub fn effort(mut self, effort: Effort) -> Self {
+        self.options.effort = Some(effort);
+        self
+    }
+
+    /// Sets the [metric](FitOptions::metric) that ranks the models.
+    #[must_use]
+    pub fn metric(mut self, metric: Metric) -> Self {
+        self.options.metric = Some(metric.name().into());
+        self
+    }
+
+    /// Cross-validates with this many folds, instead of a holdout.
+    #[must_use]
+    pub fn folds(mut self, folds: u32) -> Self {
+        self.options.validation = Some(NewValidation::Folds(folds));
+        self
+    }
+
+    /// Holds out this fraction of the rows for validation, instead of cross-validating.
+    #[must_use]
+    pub fn holdout(mut self, fraction: f64) -> Self {
+        self.options.validation = Some(NewValidation::Holdout(fraction));
+        self
+    }
+
+    /// Sets the random seed. Defaults to 0.
+    #[must_use]
+    pub fn seed(mut self, seed: u64) -> Self {
+        self.options.seed = Some(seed);
+        self
+    }
+
+    /// Sets the column of [sample weights](FitOptions::weight).
+    #[must_use]
+    pub fn weight(mut self, column: impl Into<String>) -> Self {
+        self.options.weight = Some(column.into());
+        self
+    }
+
+    /// Sets the column that [orders the rows in time](FitOptions::time).
+    #[must_use]
+    pub fn time(mut self, column: impl Into<String>) -> Self {
+        self.options.time = Some(column.into());
+        self
+    }
+
+    /// Sets the column whose [groups](FitOptions::group) stay on one side of the train/test split.
+    #[must_use]
+    pub fn group(mut self, column: impl Into<String>) -> Self {
+        self.options.group = Some(column.into());
+        self
     }
 }
 
@@ -157,6 +253,26 @@ pub struct NewModel {
     /// The hyperparameters that override the defaults.
     #[serde(default)]
     pub params: Params,
+}
+
+impl NewModel {
+    /// Names an algorithm, such as `random_forest`, with its default hyperparameters.
+    pub fn new(algorithm: impl Into<String>) -> Self {
+        Self { kind: algorithm.into(), params: Params::default() }
+    }
+
+    /// Sets a hyperparameter. Training rejects an unknown name or an invalid value, and says what is allowed.
+    #[must_use]
+    pub fn param(mut self, name: impl Into<String>, value: impl Into<Value>) -> Self {
+        self.params.0.insert(name.into(), value.into());
+        self
+    }
+}
+
+impl From<&str> for NewModel {
+    fn from(algorithm: &str) -> Self {
+        Self::new(algorithm)
+    }
 }
 
 /// A validation method: either a holdout or cross-validation.

@@ -30,6 +30,7 @@ mod sources;
 mod space;
 mod tables;
 mod time_limit;
+mod train_file;
 mod trainings;
 mod workflows;
 
@@ -70,6 +71,7 @@ use self::{
 pub use self::batches::{BatchSink, upload_batches};
 pub use self::{
     files::FileDownload, log_search::LogFollower, sources::UrlUploadError, time_limit::LimitedTraining,
+    train_file::TrainFileError,
 };
 pub use crate::compat::client::*;
 pub use axum::body::Body;

@@ -1,0 +1,170 @@
+//! Runs jobs on this machine, one after another, with progress and cancellation.
+
+use std::{
+    collections::BTreeMap,
+    ops::Range,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use bytes::Bytes;
+use dml_core::{Dataset, Digest, Job, JobSpec, Split, TrainingSpec, Work, training::reconcile};
+
+use crate::{Engine, Inputs, MemoryInputs, WorkError};
+
+/// The flag of a training that cannot be cancelled.
+pub(crate) static NEVER_CANCELLED: AtomicBool = AtomicBool::new(false);
+
+/// The progress once all jobs have run. The caller reports the end.
+const MAX_PROGRESS: f64 = 0.99;
+
+/// The weight of a fit in the progress, relative to other jobs.
+const FIT_WEIGHT: f64 = 8.0;
+
+/// The engine and the observers of a training.
+pub(crate) struct Runner<'a> {
+    pub(crate) engine: &'a Engine,
+    pub(crate) cancelled: &'a AtomicBool,
+    pub(crate) on_progress: &'a mut dyn FnMut(f64),
+}
+
+impl Runner<'_> {
+    /// Runs each job of a training once its inputs exist, and returns the jobs by ID.
+    pub(super) fn run_all(
+        &mut self,
+        spec: &TrainingSpec,
+        inputs: &mut MemoryInputs,
+    ) -> Result<BTreeMap<Digest, Job>, WorkError> {
+        let id = spec.id();
+        let weights = job_weights(spec, id);
+        let total: f64 = weights.values().sum();
+        let mut done = 0.0;
+        let mut jobs: BTreeMap<Digest, Job> = BTreeMap::new();
+        loop {
+            let ready = reconcile(spec, id, |job| jobs.get(job));
+            if ready.is_empty() {
+                return Ok(jobs);
+            }
+            for mut job in ready.into_iter().map(Job::new) {
+                let start = done / total;
+                done += weights.get(&job.spec.id()).copied().unwrap_or(0.0);
+                match self.run(&job.spec, inputs, start..done / total) {
+                    Ok(result) => finish(&mut job, result),
+                    Err(error @ (WorkError::Unavailable(_) | WorkError::Cancelled)) => return Err(error),
+                    Err(error) => job.failure = Some(error.to_string()),
+                }
+                jobs.insert(job.spec.id(), job);
+            }
+        }
+    }
+
+    /// Runs only the jobs that fit the first model of a cross-validated training on all rows. Returns the survey, if
+    /// there is one, and the model.
+    pub(super) fn run_final_fit(
+        &mut self,
+        spec: &TrainingSpec,
+        inputs: &mut MemoryInputs,
+    ) -> Result<(Option<Digest>, Digest), WorkError> {
+        let id = spec.id();
+        let survey = spec.survey_id(id);
+        let scans = 1.0 + f64::from(survey.is_some());
+        let total = scans + FIT_WEIGHT;
+        let mut done = 0.0;
+        let mut jobs: BTreeMap<Digest, Job> = BTreeMap::new();
+        // The first jobs on all rows are the survey and then the profile.
+        let prepared = loop {
+            let next = reconcile(spec, id, |job| jobs.get(job)).into_iter().find(|job| {
+                matches!(
+                    job.work,
+                    Work::Prepare { split: Split::All, .. } | Work::Fit { split: Split::All, .. }
+                )
+            });
+            let mut job = Job::new(next.expect("a cross-validated training profiles all rows"));
+            let result = self.run(&job.spec, inputs, done / total..(done + 1.0) / total)?;
+            done += 1.0;
+            if Some(job.spec.id()) != survey {
+                break result;
+            }
+            finish(&mut job, result);
+            jobs.insert(job.spec.id(), job);
+        };
+        let model = &spec.models[0];
+        let work = spec.fit(Split::All, prepared, &model.kind, &model.params);
+        let fit = JobSpec { parent: None, role: "fit".into(), work, plan: model.plan };
+        let fitted = self.run(&fit, inputs, done / total..1.0)?;
+        Ok((survey.and_then(|survey| jobs.get(&survey)?.result()), fitted))
+    }
+
+    /// Runs a job like [`Engine::run`], and stores its result. Each unit advances the progress within `span`.
+    fn run(
+        &mut self,
+        job: &JobSpec,
+        store: &mut MemoryInputs,
+        span: Range<f64>,
+    ) -> Result<Digest, WorkError> {
+        let inputs = Interruptible { inputs: &*store, cancelled: self.cancelled };
+        if let Work::Prepare { .. } = job.work {
+            // The engine runs these units in parallel.
+            let result = self.engine.run(job, &inputs)?;
+            return Ok(store.put(result));
+        }
+        let step = (span.end - span.start) / (f64::from(job.plan.rounds) * f64::from(job.plan.units));
+        let mut progress = span.start;
+        let mut state: Option<Vec<u8>> = None;
+        for round in 0..job.plan.rounds {
+            let mut partials = Vec::new();
+            for index in 0..job.plan.units {
+                inputs.check_interrupt()?;
+                partials.push(self.engine.unit(job, round, index, state.as_deref(), &inputs)?);
+                progress = span.end.min(progress + step);
+                (self.on_progress)(MAX_PROGRESS * progress);
+            }
+            let outcome = self.engine.reduce(job, round, state.as_deref(), &partials, &inputs)?;
+            if outcome.finished {
+                return Ok(store.put(outcome.state));
+            }
+            state = Some(outcome.state);
+        }
+        Err(WorkError::Corrupt { what: "a plan", why: "it has no rounds".into() })
+    }
+}
+
+fn finish(job: &mut Job, result: Digest) {
+    job.progress.round = job.spec.plan.rounds;
+    job.progress.state = Some(result);
+}
+
+/// Returns the weight in the progress of each job that a training can have.
+fn job_weights(spec: &TrainingSpec, id: Digest) -> BTreeMap<Digest, f64> {
+    let mut weights = BTreeMap::new();
+    for model in 0..spec.models.len() {
+        weights.extend(spec.jobs_of(id, model).into_iter().map(|job| (job, 1.0)));
+    }
+    for model in 0..spec.candidate_count() {
+        let fits = (0..spec.splits().len()).map(|split| TrainingSpec::fit_id(id, model, split));
+        weights.extend(fits.map(|job| (job, FIT_WEIGHT)));
+    }
+    weights
+}
+
+/// Inputs that stop the engine and the learners once a flag is set.
+struct Interruptible<'a> {
+    inputs: &'a MemoryInputs,
+    cancelled: &'a AtomicBool,
+}
+
+impl Inputs for Interruptible<'_> {
+    fn dataset(&self, id: Digest) -> Result<Arc<Dataset>, WorkError> {
+        self.inputs.dataset(id)
+    }
+
+    fn blob(&self, digest: Digest) -> Result<Bytes, WorkError> {
+        self.inputs.blob(digest)
+    }
+
+    fn check_interrupt(&self) -> Result<(), WorkError> {
+        if self.cancelled.load(Ordering::Relaxed) { Err(WorkError::Cancelled) } else { Ok(()) }
+    }
+}
