@@ -1,7 +1,8 @@
 //! Prints the notes on a training or study, each once, with remedies worded as flags.
 
+use dml_core::Remedy;
 use dml_net::{
-    protocol::leaderboard::{Remedy, training_notes, with_remedy},
+    protocol::leaderboard::{training_notes, with_remedy},
     view::{Note, TrainingDetails},
 };
 
@@ -46,12 +47,12 @@ impl<'a> NotePrinter<'a> {
 
     fn word(&self, remedy: Remedy) -> String {
         match remedy {
-            Remedy::Exclude(_) if self.lists_features => "remove it from --features".into(),
-            Remedy::Exclude(column) => format!("add --without {}", quote(column)),
-            Remedy::ValidateByTime(column) => format!("add --time {}", quote(column)),
+            Remedy::Exclude { .. } if self.lists_features => "remove it from --features".into(),
+            Remedy::Exclude { column } => format!("add --without {}", quote(&column)),
+            Remedy::ValidateByTime { column } => format!("add --time {}", quote(&column)),
             Remedy::TuneThreshold { positive: None } => "add --threshold f1".into(),
             Remedy::TuneThreshold { positive: Some(class) } => {
-                format!("add --threshold f1 --positive {}", quote(class))
+                format!("add --threshold f1 --positive {}", quote(&class))
             }
             Remedy::CrossValidate => "use --folds 5".into(),
             Remedy::UseCurrentRecipe => format!("add --recipe {}", dml_core::recipe::VERSION),

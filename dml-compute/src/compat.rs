@@ -85,10 +85,10 @@ pub(crate) mod ensemble {
 pub(crate) mod learners {
     #[doc(hidden)]
     #[deprecated(since = "0.2.0", note = "renamed to `coordinate_descent`")]
-    pub use crate::linear_models::coordinate_descent as coordinate;
+    pub use crate::learners::coordinate_descent as coordinate;
     #[doc(hidden)]
     #[deprecated(since = "0.2.0", note = "renamed to `sgd`")]
-    pub use crate::linear_models::sgd as walk;
+    pub use crate::learners::sgd as walk;
 }
 
 pub(crate) mod metrics {

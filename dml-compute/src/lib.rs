@@ -55,6 +55,8 @@ pub mod plan;
 pub mod plot;
 mod preprocess;
 pub mod search;
+#[cfg(test)]
+mod testing;
 
 /// Errors from work units and from ONNX export.
 pub mod error {

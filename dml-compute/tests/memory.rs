@@ -450,7 +450,8 @@ fn estimates_bound_the_measured_peaks() {
     // The thread count is fixed, so that the measurements are alike on every machine.
     rayon::ThreadPoolBuilder::new().num_threads(2).build_global().expect("the pool is not yet built");
     let engine = Engine::new(Registry::default()).with_cache_bytes(0);
-    let mut harness = Harness { engine, store: MemoryInputs::default(), requires_tight: true, failures: Vec::new() };
+    let mut harness =
+        Harness { engine, store: MemoryInputs::default(), requires_tight: true, failures: Vec::new() };
     for table in &TABLES {
         let dataset = harness.put_csv(table.csv(), table.chunk_rows);
         harness.check_task(table, &dataset, Task::Classification);

@@ -6,28 +6,27 @@
 //!
 //! # Building blocks
 //!
-//! These modules can be used on their own:
+//! Start with these four modules. Each has a short example, and `examples/building_blocks.rs` combines them.
+//!
+//! | Module | Start with | Provides |
+//! |---|---|---|
+//! | [`routing`] | [`RoutingTable`](routing::RoutingTable) | Which node holds which resource, with incremental updates |
+//! | [`replication`] | [`place_replicas`](replication::place_replicas) | Owners and replica placement, without an election |
+//! | [`lease`] | [`Leases`](lease::Leases) | Renewable, expiring leases on work units |
+//! | [`merge`] | [`Merge`] | Conflict-free replicated data types (CRDTs) |
+//!
+//! These can be used on their own too:
 //!
 //! | Module | Provides |
 //! |---|---|
 //! | [`swim`] | Membership and failure detection (SWIM) |
-//! | [`routing`] | A routing table of which node holds which resource, with incremental updates |
-//! | [`replication`] | Owner selection, replica placement and write quorums, without an election |
 //! | [`digest_summary`] | Compact digests that let two nodes compare replicas (anti-entropy) |
-//! | [`lease`] | Renewable, expiring leases on work units |
 //! | [`ledger`] | A state machine of versioned names, for a consensus protocol to replicate |
 //! | [`schedule`] | Fair scheduling with priorities |
 //! | [`serving`] | Rollouts, task leases and fair scaling for the deployments in a ledger |
 //! | [`workflow`] | Graphs of steps with conditions, retries and schedules, and a scheduler for their runs |
 //! | [`resources`] | The labels, slots and memory that workers have and jobs need |
-//! | [`merge`] | The [`Merge`] trait for conflict-free replicated data types (CRDTs) |
 //! | [`id`], [`rng`] | Content-addressed IDs and stateless, reproducible random numbers |
-//!
-//! Start with `examples/building_blocks.rs`, which shows routing, replica repair, leases and merging:
-//!
-//! ```text
-//! cargo run -p dml-core --example building_blocks
-//! ```
 //!
 //! # The db node
 //!
@@ -35,6 +34,13 @@
 //! returns effects for a runtime to perform. Shared state consists of mergeable records ([`record`]), and all
 //! computation is a pure function of content-addressed inputs ([`job`]). [`sim`] runs a whole cluster deterministically
 //! from one seed, with injected faults.
+//!
+//! To write a runtime, call [`Node::handle`] for each [`Event`](node::Event), perform each [`Effect`](node::Effect), and set a
+//! timer for [`Node::deadline`]. This example does so for three nodes on channels, and reads data after its owner has stopped:
+//!
+//! ```text
+//! cargo run -p dml-core --example three_nodes
+//! ```
 //!
 //! # Features
 //!
@@ -68,6 +74,7 @@ pub mod param;
 pub mod parent;
 pub mod recipe;
 pub mod record;
+mod remedy;
 pub mod replication;
 pub mod resources;
 #[doc(hidden)]
@@ -111,6 +118,8 @@ pub use param::{Params, Value};
 pub use parent::Parent;
 pub use recipe::{Effort, Recipe, Threshold};
 pub use record::{Body, Record, RecordKind};
+#[doc(hidden)]
+pub use remedy::Remedy;
 pub use resources::{JobRequirements, Requirements, WorkerResources};
 pub use revocation::Revocation;
 pub use split::Split;

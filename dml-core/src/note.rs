@@ -5,6 +5,8 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::remedy::{self, Remedy};
+
 /// Something that was inferred, skipped or changed, or that makes a result doubtful.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -22,6 +24,10 @@ pub struct Note {
     pub more_columns: u32,
     /// The explanation, including the option that overrides the decision.
     pub message: String,
+    /// The change to a training's request that ends the message, unless an interface has worded it already.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "remedy::if_known")]
+    #[doc(hidden)]
+    pub remedy: Option<Remedy>,
 }
 
 fn is_zero(count: &u32) -> bool {
@@ -37,6 +43,7 @@ impl Note {
             columns: Vec::new(),
             more_columns: 0,
             message: message.into(),
+            remedy: None,
         }
     }
 
@@ -49,6 +56,20 @@ impl Note {
     #[must_use]
     pub fn in_column(self, name: &str) -> Self {
         Self { columns: vec![name.into()], ..self }
+    }
+
+    /// Ends the message with a remedy.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_remedy(self, remedy: Remedy) -> Self {
+        Self { message: self.message + &remedy.clause(), remedy: Some(remedy), ..self }
+    }
+
+    /// Returns the message without its [remedy](Self::remedy).
+    #[doc(hidden)]
+    pub fn finding(&self) -> &str {
+        let finding = self.remedy.as_ref().and_then(|remedy| self.message.strip_suffix(&remedy.clause()));
+        finding.unwrap_or(&self.message)
     }
 }
 

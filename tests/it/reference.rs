@@ -39,9 +39,8 @@ fn sources(path: &Path) -> String {
 
 #[test]
 fn the_reference_has_exactly_the_notes_in_use() {
-    let source = ["dml-core/src", "dml-compute/src", "dml-net", "bins/dml"]
-        .map(|path| sources(Path::new(path)))
-        .concat();
+    let source =
+        ["dml-core/src", "dml-compute", "dml-net", "bins/dml"].map(|path| sources(Path::new(path))).concat();
     let page = fs::read_to_string("docs/reference/notes.md").unwrap();
     let cells = page.lines().filter_map(|line| line.strip_prefix("| `")?.split_once("` |"));
     let documented: BTreeSet<&str> = cells.flat_map(|(codes, _)| codes.split("`, `")).collect();
@@ -56,7 +55,7 @@ fn the_reference_has_exactly_the_notes_in_use() {
 
 #[test]
 fn the_table_has_exactly_the_codes_in_use() {
-    let source = sources(Path::new("dml-net")) + &sources(Path::new("dml-compute/src"));
+    let source = sources(Path::new("dml-net")) + &sources(Path::new("dml-compute"));
     for code in TABLE {
         let variant: String =
             code.name.split('-').map(|word| word[..1].to_uppercase() + &word[1..]).collect();

@@ -3,10 +3,12 @@
 
 use serde::{Deserialize, Deserializer, Serializer, de};
 
+/// Writes the bytes as one value.
 pub fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_bytes(bytes)
 }
 
+/// Reads the result of [`serialize`].
 pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
     struct BytesVisitor;
     impl<'de> de::Visitor<'de> for BytesVisitor {

@@ -120,13 +120,13 @@ pub(crate) mod glm {
 pub(crate) mod gradient_boosting {
     #[doc(hidden)]
     #[deprecated(since = "0.2.0", note = "renamed to `BoostingState`")]
-    pub type State = crate::trees::boosting::gradient_boosting::BoostingState;
+    pub type State = crate::trees::gradient_boosting::BoostingState;
     #[doc(hidden)]
     #[deprecated(since = "0.2.0", note = "renamed to `BoostingPartial`")]
-    pub use crate::trees::boosting::gradient_boosting::BoostingPartial as Part;
+    pub use crate::trees::gradient_boosting::BoostingPartial as Part;
     #[doc(hidden)]
     #[deprecated(since = "0.2.0", note = "renamed to `BoostedTrees`")]
-    pub type Growth = crate::trees::boosting::gradient_boosting::BoostedTrees;
+    pub type Growth = crate::trees::gradient_boosting::BoostedTrees;
 }
 
 pub(crate) mod gram {

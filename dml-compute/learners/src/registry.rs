@@ -10,8 +10,9 @@ use serde_json::value::RawValue;
 
 pub use crate::compat::registry::*;
 use crate::{
-    self, Algorithm, Fit, FitMemory, FitSize, Learner, Param, ParamError, Predict, Reduced, SearchDomain,
-    Shape, SizeError, TrainingSize, WorkError, interface::explain::background,
+    Algorithm, Fit, FitMemory, FitSize, Learner, Param, ParamError, Predict, Reduced, SearchDomain, Shape,
+    SizeError, TrainingSize, WorkError, interface::explain::background, knn, linear_models, naive_bayes,
+    neural_network, trees,
 };
 
 /// A type-erased [`Learner::State`].
@@ -159,28 +160,28 @@ impl Default for Registry {
     fn default() -> Self {
         let mut registry = Self::empty();
         let built_in: [Box<dyn AnyLearner>; 22] = [
-            Box::new(ErasedLearner(learners::linear::Linear)),
-            Box::new(ErasedLearner(learners::ridge::Ridge)),
-            Box::new(ErasedLearner(learners::lasso::Lasso)),
-            Box::new(ErasedLearner(learners::elastic_net::ElasticNet)),
-            Box::new(ErasedLearner(learners::glm::GLM)),
-            Box::new(ErasedLearner(learners::linear_svr::LINEAR_SVR)),
-            Box::new(ErasedLearner(learners::ridge_classifier::RidgeClassifier)),
-            Box::new(ErasedLearner(learners::linear_svm::LINEAR_SVM)),
-            Box::new(ErasedLearner(learners::bernoulli_nb::BernoulliNb)),
-            Box::new(ErasedLearner(learners::multinomial_nb::MultinomialNb)),
-            Box::new(ErasedLearner(learners::sgd_classifier::SGD_CLASSIFIER)),
-            Box::new(ErasedLearner(learners::sgd_regressor::SGD_REGRESSOR)),
-            Box::new(ErasedLearner(learners::knn_classifier::KnnClassifier)),
-            Box::new(ErasedLearner(learners::knn_regressor::KnnRegressor)),
-            Box::new(ErasedLearner(learners::logistic::LOGISTIC)),
-            Box::new(ErasedLearner(learners::gaussian_nb::GaussianNb)),
-            Box::new(ErasedLearner(learners::linfa_linear::LinfaLinear)),
-            Box::new(ErasedLearner(learners::neural_network::NeuralNetwork)),
-            Box::new(ErasedLearner(learners::decision_tree::DecisionTree)),
-            Box::new(ErasedLearner(learners::random_forest::RANDOM_FOREST)),
-            Box::new(ErasedLearner(learners::extra_trees::EXTRA_TREES)),
-            Box::new(ErasedLearner(learners::gradient_boosting::GradientBoosting)),
+            Box::new(ErasedLearner(linear_models::linear::Linear)),
+            Box::new(ErasedLearner(linear_models::ridge::Ridge)),
+            Box::new(ErasedLearner(linear_models::lasso::Lasso)),
+            Box::new(ErasedLearner(linear_models::elastic_net::ElasticNet)),
+            Box::new(ErasedLearner(linear_models::glm::GLM)),
+            Box::new(ErasedLearner(linear_models::linear_svr::LINEAR_SVR)),
+            Box::new(ErasedLearner(linear_models::ridge_classifier::RidgeClassifier)),
+            Box::new(ErasedLearner(linear_models::linear_svm::LINEAR_SVM)),
+            Box::new(ErasedLearner(naive_bayes::bernoulli_nb::BernoulliNb)),
+            Box::new(ErasedLearner(naive_bayes::multinomial_nb::MultinomialNb)),
+            Box::new(ErasedLearner(linear_models::sgd_classifier::SGD_CLASSIFIER)),
+            Box::new(ErasedLearner(linear_models::sgd_regressor::SGD_REGRESSOR)),
+            Box::new(ErasedLearner(knn::knn_classifier::KnnClassifier)),
+            Box::new(ErasedLearner(knn::knn_regressor::KnnRegressor)),
+            Box::new(ErasedLearner(linear_models::logistic::LOGISTIC)),
+            Box::new(ErasedLearner(naive_bayes::gaussian_nb::GaussianNb)),
+            Box::new(ErasedLearner(linear_models::linfa_linear::LinfaLinear)),
+            Box::new(ErasedLearner(neural_network::NeuralNetwork)),
+            Box::new(ErasedLearner(trees::decision_tree::DecisionTree)),
+            Box::new(ErasedLearner(trees::random_forest::RANDOM_FOREST)),
+            Box::new(ErasedLearner(trees::extra_trees::EXTRA_TREES)),
+            Box::new(ErasedLearner(trees::gradient_boosting::GradientBoosting)),
         ];
         registry.learners.extend(built_in.into_iter().map(|learner| (learner.kind().name, learner)));
         registry
@@ -285,13 +286,15 @@ fn join_names<'a>(kinds: impl Iterator<Item = &'a Algorithm>) -> String {
 }
 
 /// Formats a suggestion to append to an error message.
-pub(crate) fn did_you_mean(near: &Option<String>) -> String {
+#[doc(hidden)]
+pub fn did_you_mean(near: &Option<String>) -> String {
     near.as_ref().map_or_else(String::new, |near| format!(". Did you mean '{near}'?"))
 }
 
 /// Returns the candidate with the smallest case-insensitive edit distance from `word`, if that is at most a third of the
 /// word's length. Otherwise returns the shortest candidate that contains `word`, if `word` has more than two characters.
-pub(crate) fn closest_match<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+#[doc(hidden)]
+pub fn closest_match<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let word: Vec<char> = word.chars().take(100).flat_map(char::to_lowercase).collect();
     let max_distance = word.len().div_ceil(3);
     let substring: String = word.iter().collect();
@@ -449,7 +452,7 @@ mod tests {
         let kinds = registry.algorithms();
         assert!(kinds.is_sorted_by_key(|kind| (!kind.default, kind.name)));
         assert_eq!(kinds.len(), 22);
-        assert_eq!(registry.add(learners::linear::Linear), Err(AlgorithmError::Taken("linear")));
+        assert_eq!(registry.add(linear_models::linear::Linear), Err(AlgorithmError::Taken("linear")));
         for task in [Task::Regression, Task::Classification] {
             assert!(registry.defaults(task).len() >= 4);
         }

@@ -7,9 +7,7 @@ use std::{ops::Range, sync::Arc};
 use dml_core::{Params, Plan, Task, Value, rng};
 use ndarray::{Array1, Array2, ArrayView1, Axis};
 
-use crate::{
-    Block, Fit, Learner, Moments, Reduced, Rows, Scores, Shape, WorkError, trees::forests::cart::mean,
-};
+use crate::{Block, Fit, Learner, Moments, Reduced, Rows, Scores, Shape, WorkError, trees::mean};
 
 /// Maximum sample size. The sample is the first rows, because test tables are in random order.
 pub(crate) const MAX_SAMPLE_ROWS: usize = 10_000;

@@ -430,14 +430,7 @@ impl MemoryEstimator<'_> {
             classes: model.classes.len(),
         };
         let width = model.pipeline.width();
-        let size = FitSize {
-            shape,
-            width,
-            chunk_rows: model.rows,
-            plan: Plan::sequential(1),
-            threads: 1,
-            leaves: LeafBounds::UNKNOWN,
-        };
+        let size = FitSize::new(shape, width, model.rows, Plan::sequential(1), 1, LeafBounds::UNKNOWN);
         let estimated =
             self.learner_memory(self.engine.registry.get(&model.kind).ok(), &model.params, &size).model;
         (estimated as f64).clamp(parameters, MAX_LOADED_RATIO * parameters)
@@ -452,14 +445,7 @@ impl MemoryEstimator<'_> {
         let encoding = learner.map_or(Encoding::Dense, |learner| learner.kind().encoding);
         let generated = GenerationOptions::new(kind, params, table.named_codes);
         let width = table.width(encoding) + generated.max_width();
-        let size = FitSize {
-            shape: table.shape,
-            width,
-            chunk_rows: self.chunk_rows,
-            plan,
-            threads: self.threads,
-            leaves: table.leaves,
-        };
+        let size = FitSize::new(table.shape, width, self.chunk_rows, plan, self.threads, table.leaves);
         let memory = self.learner_memory(learner, params, &size);
         let metadata = table.metadata_bytes(encoding) + generated.model_bytes(self.dataset.rows);
         let model = memory.parameters as f64 + metadata;

@@ -71,7 +71,7 @@ impl Fixture {
     /// Returns a training of one algorithm.
     fn training(&self, kind: &str, given: &[(&str, Value)], validation: Validation) -> TrainingSpec {
         let params =
-            self.engine.registry().check(kind, self.problem.task, &learners::testing::params(given)).unwrap();
+            self.engine.registry().check(kind, self.problem.task, &crate::testing::params(given)).unwrap();
         let plan = self.engine.plan_fit(kind, &params, &shape(&self.dataset, &self.problem)).unwrap();
         TrainingSpec {
             problem: self.problem.clone(),

@@ -4,7 +4,7 @@ use dml_core::{Params, Recipe, Threshold, Value, rng};
 use ndarray::{Array1, Array2};
 
 use super::*;
-use crate::learners::testing::params;
+use crate::testing::params;
 
 const ROWS: usize = 600;
 

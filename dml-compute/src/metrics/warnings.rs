@@ -1,6 +1,6 @@
 //! Warnings about models that are suspiciously good or no better than the baseline.
 
-use dml_core::{Metric, sort::SharedSort};
+use dml_core::{Metric, Remedy, sort::SharedSort};
 
 use super::{PermutationImportance, Report, compare};
 use crate::table::Note;
@@ -35,13 +35,16 @@ pub(crate) fn joint_leakage_warning(
         let value: f64 = ranked[..*count].iter().map(|(_, value)| **value).sum();
         value >= LEAKAGE_THRESHOLD * total && value > errors
     })?;
-    let (finding, subject) =
-        if count == 1 { ("it alone predicts", "it") } else { ("they alone predict", "either") };
-    let message = format!(
-        "{finding} '{target}' ({score:.4}); if {subject} is not available at prediction time, exclude it from the \
-         features"
-    );
-    let mut note = Note::warning("target-leakage", message);
+    let mut note = if count == 1 {
+        Note::warning("target-leakage", format!("it alone predicts '{target}' ({score:.4})"))
+            .with_remedy(Remedy::Exclude { column: ranked[0].0.clone() })
+    } else {
+        let message = format!(
+            "they alone predict '{target}' ({score:.4}); if either is not available at prediction time, exclude it from the \
+             features"
+        );
+        Note::warning("target-leakage", message)
+    };
     note.columns = ranked[..count].iter().map(|(name, _)| String::clone(name)).collect();
     Some(note)
 }

@@ -178,13 +178,10 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         let is_used = |feature: &usize| !ignored.contains(model.features[*feature].0.as_str());
         let used: Vec<usize> = (0..model.features.len()).filter(is_used).collect();
         let labels = || classes.iter().map(|class| model.classes[*class].clone()).collect();
-        Ok(Explanation {
-            scale,
-            classes: (!model.classes.is_empty()).then(labels),
-            base: cells.column(row_len - 1).to_vec(),
-            features: used.iter().map(|feature| model.features[*feature].0.clone()).collect(),
-            contributions: cells.select(Axis(1), &used),
-        })
+        let classes = (!model.classes.is_empty()).then(labels);
+        let base = cells.column(row_len - 1).to_vec();
+        let features = used.iter().map(|feature| model.features[*feature].0.clone()).collect();
+        Ok(Explanation::new(scale, classes, base, features, cells.select(Axis(1), &used)))
     }
 
     /// Adds `weight` times the base value and the contributions of a single model to `totals`. `output` selects what

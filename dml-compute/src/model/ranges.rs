@@ -86,7 +86,7 @@ pub(super) fn estimate_from_splits(model: &Model, fitted: &dyn AnyModel, columns
 
 fn add_estimate(column: &mut SignatureColumn, (min, max): (f64, f64), margin: f64) {
     let rounded = |value: f64| format!("{value:.3e}").parse().unwrap_or(value);
-    let range = ValueRange { min: rounded(min), max: rounded(max), estimated: true };
+    let range = ValueRange::estimate(rounded(min), rounded(max));
     if column.r#type.is_numeric() && (range.max - range.min).is_finite() {
         column.widen(Some(range), Some((min - margin, max + margin)));
     }

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use arrow_array::{ArrayRef, Float64Array, RecordBatch, StringArray};
-use dml_core::{ColumnType, Feature};
+use arrow_array::{ArrayRef, Float64Array, RecordBatch};
+use dml_core::Feature;
 use serde_json::{Value, json};
 
 use crate::{
@@ -67,6 +67,9 @@ fn train(file: &str, pairs: Options, kinds: &[&str], effort: &str) -> Model {
     let engine = Engine::new(Registry::default());
     LocalTraining::run(&engine, request.plan(&engine, &dataset).unwrap(), &mut inputs).unwrap().model
 }
+
+const GERMAN: &str = "x;k\n1.250,5;1\n3.400;2\n17;3\n";
+const CLEAN: &str = "x,k\n1.5,1\n1.125,2\n";
 
 #[test]
 fn a_model_without_formats_follows_the_file_only_with_a_warning() {

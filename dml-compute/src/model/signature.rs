@@ -38,10 +38,12 @@ impl Model {
     pub(super) fn pipeline_signature(&self) -> InputSignature {
         let is_derived = self.features.iter().any(|(name, _)| name.starts_with(FEATURE_SET_MARKER));
         let formats = if is_derived { InputFormats::default() } else { self.formats() };
-        let features = self.pipeline.columns().iter().enumerate().map(|(at, feature)| SignatureColumn {
-            categories: self.pipeline.categories(at).to_vec(),
-            saturates: self.is_imported() && feature.r#type == ColumnType::Float,
-            ..SignatureColumn::new(&feature.name, feature.r#type, feature.code.width() > 0, &formats)
+        let features = self.pipeline.columns().iter().enumerate().map(|(at, feature)| {
+            let mut column =
+                SignatureColumn::new(&feature.name, feature.r#type, feature.code.width() > 0, &formats);
+            column.categories = self.pipeline.categories(at).to_vec();
+            column.saturates = self.is_imported() && feature.r#type == ColumnType::Float;
+            column
         });
         let mut signature = InputSignature::trained(features.collect(), &formats);
         // A trained model's column of integers accepts any number.
@@ -55,9 +57,9 @@ impl Model {
         }
         let target_type = if self.task == Task::Regression { number_type } else { ColumnType::Text };
         let outcome = |name: &str, r#type| SignatureColumn::new(name, r#type, false, &formats);
-        signature
-            .outcomes
-            .push(SignatureColumn { categories: self.classes.clone(), ..outcome(&self.target, target_type) });
+        let mut target = outcome(&self.target, target_type);
+        target.categories.clone_from(&self.classes);
+        signature.outcomes.push(target);
         let weight = Recipe::from_params(&self.params).and_then(|recipe| recipe.weight);
         signature.outcomes.extend(weight.map(|name| outcome(&name, ColumnType::Integer)));
         ranges::estimate_from_moments(self, &mut signature.columns);

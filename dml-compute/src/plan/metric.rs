@@ -167,9 +167,9 @@ mod tests {
     use super::*;
     use crate::{
         MemoryInputs, Model, Registry,
-        learners::testing::noise,
         plan::{self, LocalTraining, StudyRequest},
         table::{ReadOptions, TableReader},
+        testing::noise,
     };
 
     /// Trains a small booster on one feature, unless `request` names other models.

@@ -1,6 +1,6 @@
 //! The notes of a training or study: on its columns, and on its results.
 
-use dml_core::{Dataset, Recipe, TrainingSpec, Validation, sort::SharedSort};
+use dml_core::{Dataset, Recipe, Remedy, TrainingSpec, Validation, sort::SharedSort};
 
 use super::{
     leaderboard::{Leaderboard, ranking_metric},
@@ -39,9 +39,10 @@ pub fn dataset_notes(dataset: &Dataset, spec: &TrainingSpec, recipe: Option<&Rec
     let mut dates = dataset.columns.iter().filter(|column| is_usable_date(column));
     let date = dates.find(|column| column.name == DATE_INDEX || problem.features.contains(&column.name));
     if could_use_time && let Some(date) = date {
-        let message = "the rows are dated, and a random split overrates a model that is to predict later rows; set the \
-                       time option to this column to validate on the latest rows";
-        notes.push(Note::info("time-suggested", message).in_column(&date.name));
+        let message =
+            "the rows are dated, and a random split overrates a model that is to predict later rows";
+        let remedy = Remedy::ValidateByTime { column: date.name.clone() };
+        notes.push(Note::info("time-suggested", message).in_column(&date.name).with_remedy(remedy));
     }
     notes
 }

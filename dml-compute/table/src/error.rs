@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-pub(crate) use dml_core::Truncated;
+pub use dml_core::Truncated;
 use dml_core::{ColumnType, ErrorCode};
 
 use crate::Limits;

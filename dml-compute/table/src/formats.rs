@@ -87,7 +87,8 @@ impl InputFormats {
     }
 
     /// Returns the formats as release 0.3.0 found them, which did not record UTC offsets.
-    pub(crate) fn without_utc_offsets(&self) -> Self {
+    #[doc(hidden)]
+    pub fn without_utc_offsets(&self) -> Self {
         self.restricted_to(|name| self.columns[name] != ValueFormat::with_utc_offsets())
     }
 
@@ -191,7 +192,8 @@ impl ValueFormat {
 
     /// Accepts times of day if the training timestamps, from `min` to `max`, fall on 1970-01-01. A table that was
     /// derived from an upload has no formats that say so. Returns the bounds of that day if they do.
-    pub(crate) fn recover_time_of_day(&mut self, min: f64, max: f64) -> Option<(f64, f64)> {
+    #[doc(hidden)]
+    pub fn recover_time_of_day(&mut self, min: f64, max: f64) -> Option<(f64, f64)> {
         let end = value::midnight(1) as f64;
         let is_time_of_day = 0.0 < min && min <= max && max < end;
         if is_time_of_day {

@@ -11,11 +11,12 @@ use std::{
 };
 
 /// A hash map for short keys. Its iteration order is random.
-pub(crate) type CellMap<K, V> = HashMap<K, V, CellHasher>;
+pub type CellMap<K, V> = HashMap<K, V, CellHasher>;
 
 /// A randomly keyed hasher, which is its own builder.
 #[derive(Clone, Copy)]
-pub(crate) struct CellHasher {
+#[doc(hidden)]
+pub struct CellHasher {
     state: u64,
     key: u64,
 }
@@ -30,6 +31,7 @@ impl Default for CellHasher {
 impl BuildHasher for CellHasher {
     type Hasher = Self;
 
+    #[inline]
     fn build_hasher(&self) -> Self {
         *self
     }
@@ -69,7 +71,7 @@ impl Hasher for CellHasher {
 
 /// Finds strings in a list of distinct ones that its owner keeps. It is built on first use, and ignored by comparisons.
 #[derive(Clone, Default)]
-pub(crate) struct StringIndex(OnceLock<Box<ProbeTable>>);
+pub struct StringIndex(OnceLock<Box<ProbeTable>>);
 
 /// Positions in the list, in a table with linear probing that is at most half full.
 #[derive(Clone)]
@@ -83,7 +85,7 @@ const EMPTY: u32 = u32::MAX;
 impl StringIndex {
     /// Returns the position of `text` in `strings`, which must be the same in every call.
     #[inline]
-    pub(crate) fn find(&self, strings: &[String], text: &str) -> Option<usize> {
+    pub fn find(&self, strings: &[String], text: &str) -> Option<usize> {
         let table = self.0.get_or_init(|| Box::new(ProbeTable::new(strings)));
         let position = table.slots[table.probe(strings, text)];
         (position != EMPTY).then_some(position as usize)

@@ -16,7 +16,7 @@ use crate::{
 pub const DATE_INDEX: &str = "__index__";
 
 /// Returns a key that is equal for strings that differ only in case, spacing or Unicode form.
-pub(crate) fn loose_key(text: &str) -> String {
+pub fn loose_key(text: &str) -> String {
     let folded = if text.is_ascii() {
         text.to_ascii_lowercase()
     } else {
@@ -35,14 +35,15 @@ const NAME_KEYS: [fn(&str) -> String; 2] = [loose_key, underscored_key];
 
 /// Finds names by their exact spelling, or else by one of [`NAME_KEYS`] if that identifies a single one.
 #[derive(Debug)]
-pub(crate) struct NameIndex<'a> {
+#[doc(hidden)]
+pub struct NameIndex<'a> {
     exact: BTreeMap<&'a str, usize>,
     /// `None` for a key that several names share.
     loose: [BTreeMap<String, Option<usize>>; 2],
 }
 
 impl<'a> NameIndex<'a> {
-    pub(crate) fn new(names: impl IntoIterator<Item = &'a str>) -> Self {
+    pub fn new(names: impl IntoIterator<Item = &'a str>) -> Self {
         let mut index = Self { exact: BTreeMap::new(), loose: Default::default() };
         for (at, name) in names.into_iter().enumerate() {
             index.exact.insert(name, at);
@@ -54,7 +55,7 @@ impl<'a> NameIndex<'a> {
     }
 
     /// Returns the position of the name.
-    pub(crate) fn find(&self, name: &str) -> Option<usize> {
+    pub fn find(&self, name: &str) -> Option<usize> {
         let mut by_key = self.loose.iter().zip(NAME_KEYS);
         self.exact
             .get(name)
@@ -65,7 +66,7 @@ impl<'a> NameIndex<'a> {
 
 /// Returns the position in `available` of each wanted name. A name that is wanted exactly is not also a loose
 /// match for another.
-pub(crate) fn match_names(wanted: &[&str], available: &[&str]) -> Vec<Option<usize>> {
+pub fn match_names(wanted: &[&str], available: &[&str]) -> Vec<Option<usize>> {
     let exact: BTreeMap<&str, usize> = available.iter().copied().zip(0..).collect();
     let mut found: Vec<_> = wanted.iter().map(|name| exact.get(name).copied()).collect();
     if found.contains(&None) {

@@ -60,7 +60,7 @@ fn add_columns(note: &mut Note, other: Note) {
 }
 
 /// Formats a count with a noun that has a regular plural: `1 row`, `2 rows`.
-pub(crate) fn counted(count: u64, noun: &str) -> String {
+pub fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 

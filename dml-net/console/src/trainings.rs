@@ -2,10 +2,10 @@
 
 use axum::extract::{Extension, Path};
 use dml_compute::metrics::primary;
-use dml_core::{RecordKind, Task, training::State};
+use dml_core::{RecordKind, Remedy, Task, training::State};
 use dml_net_client::Client;
 use dml_net_protocol::{
-    leaderboard::{Remedy, outcome, training_notes, validation_method, validation_report},
+    leaderboard::{outcome, training_notes, validation_method, validation_report},
     view::{Collection, EnsembleView, ModelDetails, RoutingView, TrainingDetails, TrainingView},
 };
 use maud::{Markup, html};
@@ -166,8 +166,8 @@ fn ensemble_summary(evaluation: &EnsembleView) -> Markup {
 /// Words a note's remedy in terms of the training form.
 pub(super) fn word_remedy(remedy: Remedy) -> String {
     let change = match remedy {
-        Remedy::Exclude(_) => "without it among the features".into(),
-        Remedy::ValidateByTime(column) => format!("with '{column}' as the time column"),
+        Remedy::Exclude { .. } => "without it among the features".into(),
+        Remedy::ValidateByTime { column } => format!("with '{column}' as the time column"),
         Remedy::TuneThreshold { positive: None } => "with the threshold f1".into(),
         Remedy::TuneThreshold { positive: Some(class) } => {
             format!("with the threshold f1 and the positive class '{class}'")

@@ -128,7 +128,8 @@ async fn the_console_cancels_a_limited_training_after_its_page_is_closed() {
     // Either the time runs out, or the worker stops first.
     for (limit, stops) in [("1s", false), ("1d", true)] {
         let cluster = with_loans(0).await;
-        let request = hyper::Request::post("/train").header("content-type", "application/x-www-form-urlencoded");
+        let request =
+            hyper::Request::post("/train").header("content-type", "application/x-www-form-urlencoded");
         let form = axum::body::Body::from(format!("{LIMITED_FORM}&time_limit={limit}"));
         drop(cluster.api.call(request.body(form).unwrap()).await.unwrap());
         let id = cluster.client.list_trainings(&Paging::default()).await.unwrap().items[0].id;

@@ -75,10 +75,14 @@ async fn the_winner_has_the_same_honest_metrics_everywhere() {
         let training = train(&cluster, request).await;
         let winner = &training.models[0];
         let selection = training.selection.as_ref().unwrap();
-        assert_eq!((training.best, &selection.model, selection.refitted), (Some(winner.id), &winner.name, true));
+        assert_eq!(
+            (training.best, &selection.model, selection.refitted),
+            (Some(winner.id), &winner.name, true)
+        );
         let validation = selection.validation.values["accuracy"];
-        let others =
-            training.models[1..].iter().map(|model| report(model.metrics.as_ref()).unwrap().values["accuracy"]);
+        let others = training.models[1..]
+            .iter()
+            .map(|model| report(model.metrics.as_ref()).unwrap().values["accuracy"]);
         assert!([validation].into_iter().chain(others).is_sorted_by(|a, b| a >= b), "table {seed}");
         let reported = score(&training, "accuracy");
         assert!(reported <= validation, "table {seed}: {reported} {validation}");

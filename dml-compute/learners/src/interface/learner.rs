@@ -12,7 +12,9 @@ use serde::{Serialize, de::DeserializeOwned};
 mod accumulate;
 mod limits;
 
-pub(crate) use accumulate::{CHUNKS_PER_THREAD, NARROW_CHUNKS_PER_THREAD};
+#[doc(hidden)]
+pub use accumulate::CHUNKS_PER_THREAD;
+pub(crate) use accumulate::NARROW_CHUNKS_PER_THREAD;
 pub use limits::{SizeError, TrainingSize};
 
 use crate::{
@@ -198,13 +200,15 @@ pub struct Fit<'a> {
 
 impl Block {
     /// Returns `x` in row-major order and `y` as slices.
-    pub(crate) fn cells(&self) -> (&[f64], &[f64]) {
+    #[doc(hidden)]
+    pub fn cells(&self) -> (&[f64], &[f64]) {
         let cells = self.x.as_slice().zip(self.y.as_slice());
         cells.expect("blocks are contiguous and row-major")
     }
 
     /// Splits the block into batches of at most [`PART_ROWS`] rows.
-    pub(crate) fn into_parts(self: Arc<Self>) -> impl Iterator<Item = Self> {
+    #[doc(hidden)]
+    pub fn into_parts(self: Arc<Self>) -> impl Iterator<Item = Self> {
         (0..self.y.len()).step_by(PART_ROWS).map(move |first| {
             let part = first..self.y.len().min(first + PART_ROWS);
             Self {
@@ -326,7 +330,8 @@ impl Fit<'_> {
 
 /// Applies `make` to the indices in parallel, `per_thread` per thread at a time, and passes the results to
 /// `take` in order. Calls `check_interrupt` on the current thread before each such window.
-pub(crate) fn map_ordered<T: Send>(
+#[doc(hidden)]
+pub fn map_ordered<T: Send>(
     indices: Range<usize>,
     per_thread: usize,
     check_interrupt: impl Fn() -> Result<(), WorkError>,

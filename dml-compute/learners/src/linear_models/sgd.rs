@@ -19,7 +19,7 @@ use super::symmetric::dot;
 pub use crate::compat::sgd::*;
 use crate::{
     Algorithm, Block, Domain, Fit, FitMemory, FitSize, Learner, Param, Predict, Reduced, SearchDomain, Shape,
-    WorkError, interface::memory::GROWTH, trees::forests::cart::mean, weights::is_weighted,
+    WorkError, interface::memory::GROWTH, trees::mean, weights::is_weighted,
 };
 
 /// Approximate number of multiplications per work unit.

@@ -23,7 +23,8 @@ use crate::{
 };
 
 /// The name of the algorithm.
-pub(crate) const NETWORK: &str = "neural_network";
+#[doc(hidden)]
+pub const NETWORK: &str = "neural_network";
 
 const MAX_LAYERS: usize = 4;
 const MAX_UNITS: usize = 1024;
@@ -38,7 +39,8 @@ fn max_inputs(width: usize) -> f64 {
 }
 
 /// Returns an upper bound on the parameters of the dense layers, which is also their multiplications per row.
-pub(crate) fn dense_parameters(params: &Params, width: usize, classes: usize) -> f64 {
+#[doc(hidden)]
+pub fn dense_parameters(params: &Params, width: usize, classes: usize) -> f64 {
     let units = params.int("hidden_units") as f64;
     let inner = (params.int("hidden_layers") - 1) as f64 * units;
     (max_inputs(width) + 1.0) * units + (units + 1.0) * (inner + classes.max(1) as f64)

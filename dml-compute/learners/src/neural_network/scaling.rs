@@ -3,7 +3,7 @@
 use ndarray::Array2;
 use serde::{Deserialize, Serialize};
 
-use crate::trees::forests::cart::mean;
+use crate::trees::mean;
 
 /// A table with more numeric features than this gets no embeddings.
 pub(super) const MAX_EMBEDDED: usize = 256;

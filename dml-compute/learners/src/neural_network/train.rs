@@ -9,7 +9,7 @@ use super::{
     optimizer::Optimizer,
     scaling::{FeatureScale, MAX_EMBEDDED, TargetScale, fit_features},
 };
-use crate::{Fit, WorkError, linear_models::softmax::softmax, trees::forests::cart::mean};
+use crate::{Fit, WorkError, linear_models::softmax::softmax, trees::mean};
 
 /// Early stopping needs this many rows on each side of its split.
 const MIN_SPLIT_ROWS: usize = 10;

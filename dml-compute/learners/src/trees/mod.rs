@@ -24,6 +24,7 @@ mod stored;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use self::forests::cart::mean;
 pub use self::{
     binning::bins::{self, Bins},
     boosting::{

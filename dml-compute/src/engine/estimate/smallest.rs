@@ -68,7 +68,7 @@ pub(super) fn training_size(
             }
             Some(Summary::Blank) | None => 0,
         };
-    TrainingSize { rows: rows as u64, width: numbers + one_hot_width, one_hot_width, classes }
+    TrainingSize::new(rows as u64, numbers + one_hot_width, one_hot_width, classes)
 }
 
 /// Returns `true` if a column is numeric, and any one value leaves at least `enough` rows with other values.

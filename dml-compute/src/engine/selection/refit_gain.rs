@@ -164,10 +164,9 @@ mod tests {
 
     use super::*;
     use crate::{
-        Engine,
-        learners::testing::noise,
-        plan,
+        Engine, plan,
         table::{ReadOptions, TableReader},
+        testing::noise,
     };
 
     /// With this many features, least squares is far better on 120 rows than on 80.

@@ -100,7 +100,7 @@ fn solvers_check_on_the_units_own_thread_between_reads() {
     let mut own_calls = |kind, given: &[(&str, Value)]| {
         let mut fit = fixture.fit(kind, Split::All);
         if let Work::Fit { params, .. } = &mut fit.work {
-            params.0.extend(learners::testing::params(given).0);
+            params.0.extend(crate::testing::params(given).0);
         }
         let inputs = CancelOnce::new(&fixture.inputs, usize::MAX);
         let partial = fixture.engine.unit(&fit, 0, 0, None, &inputs).unwrap();

@@ -216,7 +216,7 @@ const GOLDEN: [&str; 12] = [
 
 #[test]
 fn boosting_options_are_checked_against_the_dataset() {
-    use crate::learners::{gradient_boosting::check_dataset, testing::params};
+    use crate::{learners::gradient_boosting::check_dataset, testing::params};
     let rejection = |task, target, name, value| {
         let Fixture { dataset, problem, .. } = Fixture::new(PENGUINS, task, target);
         check_dataset(&params(&[(name, value)]), &dataset, &problem).err().map(|error| error.to_string())

@@ -8,7 +8,7 @@ use dml_core::rng;
 use serde::{Deserialize, Serialize};
 
 use super::{targets::TargetValue, values::ColumnValues};
-use crate::memory::sample_capacity;
+use crate::memory::{MIN_SAMPLE_ROWS, sample_capacity};
 
 /// A sample of training rows, before encoding.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -48,7 +48,7 @@ impl RowSample {
         let features: Vec<SampledColumn> = is_number.map(cells).collect();
         let capacity = sample_capacity(features.len());
         // Oversample, because there may be fewer rows than estimated.
-        let share = (capacity + capacity / 4 + MIN_ROWS) as f64 / rows.max(1.0);
+        let share = (capacity + capacity / 4 + MIN_SAMPLE_ROWS) as f64 / rows.max(1.0);
         // The cast saturates at `u64::MAX`.
         let greatest = (share * 2f64.powi(64)) as u64;
         Self { seed, capacity, greatest, rows: Vec::new(), targets: Vec::new(), features }

@@ -162,7 +162,7 @@ pub(crate) fn batch(schema: &SchemaRef, arrays: Vec<ArrayRef>, rows: usize) -> R
 }
 
 /// Joins chunks that have the same schema. There must be at least one.
-pub(crate) fn concat(chunks: &[RecordBatch]) -> RecordBatch {
+pub fn concat(chunks: &[RecordBatch]) -> RecordBatch {
     match chunks {
         [only] => only.clone(),
         _ => arrow_select::concat::concat_batches(&chunks[0].schema(), chunks)

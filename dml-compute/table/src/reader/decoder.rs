@@ -19,7 +19,7 @@ use std::sync::Arc;
 use arrow_array::RecordBatch;
 use dml_core::ColumnType;
 
-pub(crate) use self::categories::CategoriesByValue;
+pub use self::categories::CategoriesByValue;
 pub use self::row_errors::{ERROR_COLUMN, RowErrors};
 pub(crate) use self::{
     cell::{CellDecoder, CellError, Dialect},

@@ -19,7 +19,8 @@ pub struct InputSignature {
     pub missing: Vec<String>,
     /// The target and the sample weights, which only an evaluation needs.
     #[serde(skip)]
-    pub(crate) outcomes: Vec<SignatureColumn>,
+    #[doc(hidden)]
+    pub outcomes: Vec<SignatureColumn>,
     #[serde(skip)]
     pub(super) origin: Origin,
     /// True if the spaces around an unquoted field can belong to its category, as they do in pandas.
@@ -62,7 +63,8 @@ pub struct SignatureColumn {
     /// The bounds beyond which a value is far from the training data. They derive from the model file alone, so that
     /// decoding can use them.
     #[serde(skip)]
-    pub(crate) plausible: Option<(f64, f64)>,
+    #[doc(hidden)]
+    pub plausible: Option<(f64, f64)>,
     /// True if an infinity is read as a huge finite number of its sign, which takes the same branches of a tree.
     #[serde(skip)]
     #[doc(hidden)]
@@ -83,6 +85,13 @@ pub struct ValueRange {
     pub estimated: bool,
 }
 
+impl ValueRange {
+    #[doc(hidden)]
+    pub fn estimate(min: f64, max: f64) -> Self {
+        Self { min, max, estimated: true }
+    }
+}
+
 impl fmt::Display for ValueRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let prefix = if self.estimated { "about " } else { "" };
@@ -91,7 +100,8 @@ impl fmt::Display for ValueRange {
 }
 
 impl SignatureColumn {
-    pub(crate) fn new(name: &str, r#type: ColumnType, required: bool, formats: &InputFormats) -> Self {
+    #[doc(hidden)]
+    pub fn new(name: &str, r#type: ColumnType, required: bool, formats: &InputFormats) -> Self {
         let mut format = formats.column(name);
         format.decimal.take_if(|_| !r#type.is_numeric());
         Self {
@@ -107,7 +117,8 @@ impl SignatureColumn {
     }
 
     /// Extends the estimated range and the plausible values.
-    pub(crate) fn widen(&mut self, range: Option<ValueRange>, plausible: Option<(f64, f64)>) {
+    #[doc(hidden)]
+    pub fn widen(&mut self, range: Option<ValueRange>, plausible: Option<(f64, f64)>) {
         let ranges = self.range.into_iter().chain(range);
         self.range = ranges.reduce(|a, b| ValueRange { min: a.min.min(b.min), max: a.max.max(b.max), ..a });
         self.plausible =
@@ -116,7 +127,8 @@ impl SignatureColumn {
 }
 
 impl InputSignature {
-    pub(crate) fn trained(columns: Vec<SignatureColumn>, formats: &InputFormats) -> Self {
+    #[doc(hidden)]
+    pub fn trained(columns: Vec<SignatureColumn>, formats: &InputFormats) -> Self {
         let origin = if formats.is_empty() { Origin::Unrecorded } else { Origin::Recorded };
         Self { columns, missing: formats.missing.clone(), origin, ..Self::default() }
     }
@@ -130,7 +142,8 @@ impl InputSignature {
     }
 
     /// Returns the signature with the rules of [`Self::declared`], for categories that another library has read.
-    pub(crate) fn into_declared(self) -> Self {
+    #[doc(hidden)]
+    pub fn into_declared(self) -> Self {
         Self { origin: Origin::Declared, keeps_spaces: true, ..self }
     }
 

@@ -34,7 +34,8 @@ pub fn column_type(arrow: &DataType) -> Option<ColumnType> {
 
 /// A value of a column.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) enum Cell<'a> {
+#[doc(hidden)]
+pub enum Cell<'a> {
     Missing,
     Integer(i64),
     Float(f64),
@@ -46,7 +47,7 @@ pub(crate) enum Cell<'a> {
 
 impl Cell<'_> {
     /// Appends the value as unquoted CSV text. Appends nothing for a missing value.
-    pub(crate) fn write(self, out: &mut String) {
+    pub fn write(self, out: &mut String) {
         match self {
             Self::Missing => {}
             Self::Integer(value) => out.push_str(itoa::Buffer::new().format(value)),
@@ -74,7 +75,8 @@ impl Cell<'_> {
 
 /// A typed view of an Arrow array.
 #[derive(Clone, Copy)]
-pub(crate) enum ColumnView<'a> {
+#[doc(hidden)]
+pub enum ColumnView<'a> {
     Integer(&'a Int64Array),
     Float(&'a Float64Array),
     Boolean(&'a BooleanArray),
@@ -85,7 +87,7 @@ pub(crate) enum ColumnView<'a> {
 
 impl<'a> ColumnView<'a> {
     /// Returns a view, or `None` if the array's type is unsupported.
-    pub(crate) fn new(array: &'a dyn Array) -> Option<Self> {
+    pub fn new(array: &'a dyn Array) -> Option<Self> {
         let any = array.as_any();
         let is_naive = |array: &&TimestampMillisecondArray| array.timezone().is_none();
         any.downcast_ref()
@@ -98,7 +100,7 @@ impl<'a> ColumnView<'a> {
     }
 
     /// Returns the column's type.
-    pub(crate) fn column_type(&self) -> ColumnType {
+    pub fn column_type(&self) -> ColumnType {
         match self {
             Self::Integer(_) => ColumnType::Integer,
             Self::Float(_) => ColumnType::Float,
@@ -109,7 +111,8 @@ impl<'a> ColumnView<'a> {
         }
     }
 
-    pub(crate) fn cell(&self, row: usize) -> Cell<'a> {
+    #[inline]
+    pub fn cell(&self, row: usize) -> Cell<'a> {
         match self {
             Self::Integer(array) if array.is_valid(row) => Cell::Integer(array.value(row)),
             Self::Float(array) if array.is_valid(row) => Cell::Float(array.value(row)),

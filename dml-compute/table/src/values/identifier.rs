@@ -33,7 +33,7 @@ const ENTITIES: [&str; 12] = [
 ];
 
 /// Returns `true` if a column's name says that it identifies rows.
-pub(crate) fn is_identifier_name(name: &str) -> bool {
+pub fn is_identifier_name(name: &str) -> bool {
     let words = name_words(name);
     let joined = words.concat();
     let is_acronym = name.len() == 3 && name.ends_with("ID") && name != "BID";

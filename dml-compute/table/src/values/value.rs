@@ -46,11 +46,11 @@ pub(crate) fn trim(text: &str) -> &str {
 macro_rules! missing_markers {
     ($($word:literal),+) => {
         /// The strings that denote a missing value, including the empty string.
-        pub(crate) const MISSING_MARKERS: &[&str] = &[$($word),+];
+        pub const MISSING_MARKERS: &[&str] = &[$($word),+];
 
         /// Returns true if `text` is one of [`MISSING_MARKERS`].
         #[inline]
-        pub(crate) fn is_missing(text: &str) -> bool {
+        pub fn is_missing(text: &str) -> bool {
             matches!(text, $($word)|+)
         }
     };

@@ -11,7 +11,7 @@ use crate::{
 };
 
 pub(crate) use notes::without_remedy;
-pub use notes::{Remedy, metric_notes, training_notes, with_remedy};
+pub use notes::{metric_notes, training_notes, with_remedy};
 
 /// Returns the metrics that rank a model. The winner's own `metrics` are corrected for its selection, so they are not
 /// comparable with those of the other models.

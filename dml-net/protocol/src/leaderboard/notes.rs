@@ -1,7 +1,7 @@
 //! The notes that accompany a leaderboard, with remedies in the terms of the user's interface.
 
 use dml_compute::metrics::Report;
-use dml_core::training::State;
+use dml_core::{Metric, Remedy, training::State};
 
 use super::validation_report;
 use crate::{
@@ -18,73 +18,21 @@ const LOW_RECALL: f64 = 0.25;
 /// Minimum number of held-out rows of a rare class. A threshold that is tuned on fewer is mostly noise.
 const MIN_RARE_ROWS: u64 = 10;
 
-/// A change to a request that a note recommends. Each interface words it with its own flags or form fields.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Remedy<'a> {
-    /// Leave this column out of the features.
-    Exclude(&'a str),
-    /// Validate by this time column.
-    ValidateByTime(&'a str),
-    /// Tune the decision threshold for F1.
-    TuneThreshold {
-        /// The class to declare positive, if it is not already.
-        positive: Option<&'a str>,
-    },
-    /// Use 5-fold cross-validation.
-    CrossValidate,
-    /// Ask for the current recipe, instead of a stored result of an earlier one.
-    UseCurrentRecipe,
-}
-
-/// The API's remedy for a missed class, which [`POSITIVE_REMEDY`] and the quoted class may follow.
-const THRESHOLD_REMEDY: &str = "; to find more, set the threshold option to f1";
-const POSITIVE_REMEDY: &str = " and the positive option to ";
-
-/// The API's remedy for a class without held-out rows.
-const FOLDS_REMEDY: &str = "; to evaluate on all rows, use 5-fold cross-validation";
-
-/// Splits a note of the API into its finding, the purpose of its remedy, and the remedy.
-fn parse(note: &Note) -> Option<(&str, &'static str, Remedy<'_>)> {
-    let message = note.message.as_str();
-    // The API puts the remedy after the last semicolon.
-    let finding = message.rsplit_once("; ").map_or(message, |(finding, _)| finding);
-    Some(match (note.code.as_str(), note.columns.first()) {
-        ("target-leakage", Some(column)) if note.columns.len() == 1 => {
-            (finding, "if it is not available at prediction time", Remedy::Exclude(column))
-        }
-        ("time-suggested", Some(column)) => {
-            (finding, "to validate on the latest rows", Remedy::ValidateByTime(column))
-        }
-        ("recipe-1-reused" | "recipe-2-reused", _) => {
-            (finding, "for the current procedure", Remedy::UseCurrentRecipe)
-        }
-        ("untested-class", _) => {
-            (message.strip_suffix(FOLDS_REMEDY)?, "to evaluate on all rows", Remedy::CrossValidate)
-        }
-        ("rare-class-missed", _) => {
-            let (finding, rest) = message.split_once(THRESHOLD_REMEDY)?;
-            let quoted = rest.strip_prefix(POSITIVE_REMEDY);
-            let positive = quoted.and_then(|class| class.strip_prefix('\'')?.strip_suffix('\''));
-            (finding, "to find more", Remedy::TuneThreshold { positive })
-        }
-        _ => return None,
-    })
-}
-
-/// Returns a note of the API with its remedy worded by `word`, which returns an imperative such as `pass --folds 5`.
+/// Returns a note with its remedy worded by `word`, which returns an imperative such as `pass --folds 5`.
 pub fn with_remedy(note: &Note, word: &dyn Fn(Remedy) -> String) -> Note {
     let mut worded = note.clone();
-    if let Some((finding, purpose, remedy)) = parse(note) {
-        worded.message = format!("{finding}; {purpose}, {}", word(remedy));
+    if let Some(remedy) = worded.remedy.take() {
+        worded.message = format!("{}; {}, ", note.finding(), remedy.purpose());
+        worded.message.push_str(&word(remedy));
     }
     worded
 }
 
-/// Returns a note of the API without a remedy that needs an option of a training. Anyone can leave out a column.
+/// Returns a note without a remedy that needs an option of a training. Anyone can leave out a column.
 pub(crate) fn without_remedy(note: &Note) -> Note {
     let mut worded = note.clone();
-    if let Some((finding, ..)) = parse(note).filter(|(.., remedy)| !matches!(remedy, Remedy::Exclude(_))) {
-        worded.message = finding.into();
+    if !matches!(worded.remedy.take(), Some(Remedy::Exclude { .. })) {
+        worded.message = note.finding().into();
     }
     worded
 }
@@ -118,7 +66,7 @@ pub fn metric_notes(training: &TrainingDetails) -> Vec<Note> {
     }
     let best = training.models.first().filter(|_| training.state == State::Succeeded);
     let Some(best) = best.and_then(|best| validation_report(training, best)) else { return notes };
-    if training.baseline.is_none() && training.ranked_by() == "accuracy" {
+    if training.baseline.is_none() && training.ranked_by() == Metric::Accuracy.name() {
         notes.extend(majority_class(&best));
     }
     if training.threshold.is_none() && training.ensemble.is_none() {
@@ -137,7 +85,7 @@ fn majority_class(best: &Report) -> Option<Note> {
     let classes = confusion.matrix.iter().map(|row| row.iter().sum::<u64>());
     let (label, rows) = confusion.labels.iter().zip(classes).max_by_key(|(_, rows)| *rows)?;
     let share = rows as f64 / best.rows as f64;
-    let [lower_bound, _] = best.interval.get("accuracy")?;
+    let [lower_bound, _] = best.interval.get(Metric::Accuracy.name())?;
     let message = format!(
         "always predicting '{label}' is {:.1} % accurate, and no model is significantly better; compare the other metrics",
         share * 100.0
@@ -157,13 +105,13 @@ fn missed_class(best: &Report, positive: &str) -> Option<Note> {
     if !is_rare || found as f64 > LOW_RECALL * rows as f64 {
         return None;
     }
-    let mut message = format!(
-        "the best model finds {} of the {} held-out rows of the rare class '{label}'{THRESHOLD_REMEDY}",
+    let message = format!(
+        "the best model finds {} of the {} held-out rows of the rare class '{label}'",
         count(found),
         count(rows)
     );
-    message.extend((label != positive).then(|| format!("{POSITIVE_REMEDY}'{label}'")));
-    Some(Note::warning("rare-class-missed", message))
+    let remedy = Remedy::TuneThreshold { positive: (label != positive).then(|| label.clone()) };
+    Some(Note::warning("rare-class-missed", message).with_remedy(remedy))
 }
 
 /// Warns if some classes have no held-out rows.
@@ -172,10 +120,10 @@ fn untested_classes(best: &Report, suggests_folds: bool) -> Option<Note> {
     let classes = confusion.labels.iter().zip(&confusion.matrix);
     let untested = classes.filter(|(_, row)| row.iter().all(|rows| *rows == 0));
     let untested: Vec<String> = untested.map(|(label, _)| format!("'{label}'")).collect();
-    let mut message =
+    let message =
         format!("no held-out row is of {}, so the metrics do not cover every class", untested.join(", "));
-    message.extend(suggests_folds.then_some(FOLDS_REMEDY));
-    (!untested.is_empty()).then(|| Note::warning("untested-class", message))
+    let note = (!untested.is_empty()).then(|| Note::warning("untested-class", message))?;
+    Some(if suggests_folds { note.with_remedy(Remedy::CrossValidate) } else { note })
 }
 
 #[cfg(test)]
@@ -214,10 +162,11 @@ mod tests {
 
     #[test]
     fn only_the_remedy_is_reworded() {
-        let leakage = Note::warning("target-leakage", "it predicts 'a; b'; exclude it").in_column("x");
+        let leakage = Note::warning("target-leakage", "it predicts 'a; b'")
+            .with_remedy(Remedy::Exclude { column: "x".into() });
         assert_eq!(
             with_remedy(&leakage, &word).message,
-            "it predicts 'a; b'; if it is not available at prediction time, Exclude(\"x\")"
+            "it predicts 'a; b'; if it is not available at prediction time, Exclude { column: \"x\" }"
         );
         let other = Note::info("other", "a finding; a remedy").in_column("x");
         assert_eq!(with_remedy(&other, &word), other);

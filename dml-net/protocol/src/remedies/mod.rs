@@ -8,10 +8,12 @@ mod options;
 #[cfg(test)]
 mod tests;
 
+use dml_core::Remedy;
+
 use self::clauses::{Clause, Flag};
 pub use self::options::form_label;
 use crate::{
-    leaderboard::{Remedy, with_remedy, without_remedy},
+    leaderboard::{with_remedy, without_remedy},
     view::Note,
 };
 
@@ -106,7 +108,9 @@ impl Interface {
             worded
         } else if self.accepts(OptionGroup::Training) {
             with_remedy(&worded, &|remedy| self.training_remedy(remedy))
-        } else if self.accepts(OptionGroup::Estimator) && note.code == "rare-class-missed" {
+        } else if self.accepts(OptionGroup::Estimator)
+            && matches!(note.remedy, Some(Remedy::TuneThreshold { .. }))
+        {
             with_remedy(&worded, &|_| r#"use threshold="f1", with this class as classes_[1]"#.into())
         } else {
             without_remedy(&worded)
@@ -166,13 +170,13 @@ impl Interface {
 
     fn training_remedy(self, remedy: Remedy) -> String {
         let set = |name, value: &str| options::assignment(self.syntax, name, value);
-        let set_text = |name, text| set(name, &options::string(text));
+        let set_text = |name, text: &str| set(name, &options::string(text));
         let change = match remedy {
-            Remedy::Exclude(_) => return "list the other columns in features".into(),
-            Remedy::ValidateByTime(column) => set_text("time", column),
+            Remedy::Exclude { .. } => return "list the other columns in features".into(),
+            Remedy::ValidateByTime { column } => set_text("time", &column),
             Remedy::TuneThreshold { positive: None } => set_text("threshold", "f1"),
             Remedy::TuneThreshold { positive: Some(class) } => {
-                format!("{} and {}", set_text("threshold", "f1"), set_text("positive", class))
+                format!("{} and {}", set_text("threshold", "f1"), set_text("positive", &class))
             }
             Remedy::CrossValidate if self.syntax == Syntax::Python => set("folds", "5"),
             Remedy::CrossValidate => set("validation", &format!("{{ {} }}", set("folds", "5"))),

@@ -88,7 +88,8 @@ fn only_a_deploy_can_turn_strict_inputs_off() {
 
 #[test]
 fn the_remedies_of_a_training_need_its_options() {
-    let note = Note::info("time-suggested", "dated; set the time option").in_column("day");
+    let note =
+        Note::info("time-suggested", "dated").with_remedy(Remedy::ValidateByTime { column: "day".into() });
     let worded = |accepted: &[OptionGroup]| Interface::new(Syntax::Python, accepted).note(&note).message;
     assert_eq!(worded(&[OptionGroup::Training]), r#"dated; to validate on the latest rows, use time="day""#);
     assert_eq!(worded(&[]), "dated");

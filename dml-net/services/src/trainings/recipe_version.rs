@@ -1,7 +1,7 @@
 //! Chooses the recipe version of a new training or study.
 
 use dml_compute::plan::internal::RequestedRecipe;
-use dml_core::{Body, Feature, Recipe, recipe::VERSION};
+use dml_core::{Body, Feature, Recipe, Remedy, recipe::VERSION};
 use dml_net_protocol::{ledger::level_too_low, problem::Problem, view::Note};
 
 use super::admission::exists;
@@ -99,10 +99,8 @@ async fn choose_version(
             let reused = earlier.remove(0);
             let version = reused.version();
             let code = if version == 1 { "recipe-1-reused" } else { "recipe-2-reused" };
-            let message = format!(
-                "this request was already submitted with recipe {version}; ask for recipe {VERSION} to train it anew"
-            );
-            return Ok(Choice { note: Some(Note::info(code, message)), ..reused });
+            let note = Note::info(code, format!("this request was already submitted with recipe {version}"));
+            return Ok(Choice { note: Some(note.with_remedy(Remedy::UseCurrentRecipe)), ..reused });
         }
     }
     let Some(mut node) = outdated else { return Ok(preferred) };

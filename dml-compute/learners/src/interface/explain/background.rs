@@ -48,7 +48,7 @@ fn append(bytes: &mut Vec<u8>, background: &[u8]) {
 }
 
 /// Splits the bytes of a learner into the serialized model and its background.
-pub(crate) fn split(bytes: &[u8]) -> (&[u8], Option<&[u8]>) {
+pub fn split(bytes: &[u8]) -> (&[u8], Option<&[u8]>) {
     let parts = || {
         let (rest, len) = bytes.strip_suffix(MARKER)?.split_last_chunk()?;
         let len = usize::try_from(u64::from_le_bytes(*len)).ok()?;

@@ -4,9 +4,11 @@
 //! which is a summary of the training rows. [`Predictor::explain`](crate::model::Predictor::explain) sums these
 //! contributions per input column.
 
-pub(crate) mod background;
+#[doc(hidden)]
+pub mod background;
 pub(crate) mod linear;
-pub(crate) mod rescale;
+#[doc(hidden)]
+pub mod rescale;
 
 use std::sync::Arc;
 
@@ -52,7 +54,8 @@ impl Scale {
     }
 
     /// Returns `true` if a model with this many raw scores and classes can have this scale.
-    pub(crate) fn fits(self, scores: usize, classes: usize) -> bool {
+    #[doc(hidden)]
+    pub fn fits(self, scores: usize, classes: usize) -> bool {
         match self {
             Self::Value | Self::LogValue | Self::Log1pValue => scores == 1 && classes == 0,
             Self::RawScore => scores == classes.max(1),
@@ -143,8 +146,20 @@ impl Explanation {
     /// The prefix of the output columns with the contributions.
     pub const CONTRIBUTION_PREFIX: &str = "contribution_";
 
+    #[doc(hidden)]
+    pub fn new(
+        scale: Scale,
+        classes: Option<Vec<String>>,
+        base: Vec<f64>,
+        features: Vec<String>,
+        contributions: Array2<f64>,
+    ) -> Self {
+        Self { scale, classes, base, features, contributions }
+    }
+
     /// Returns the columns of `predicted`, which must have the same rows, followed by those of the explanation.
-    pub(crate) fn append_to(&self, predicted: &RecordBatch) -> RecordBatch {
+    #[doc(hidden)]
+    pub fn append_to(&self, predicted: &RecordBatch) -> RecordBatch {
         let mut fields = predicted.schema().fields().to_vec();
         let mut arrays = predicted.columns().to_vec();
         let mut push = |name: &str, array: ArrayRef| {

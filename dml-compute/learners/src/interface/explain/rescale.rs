@@ -10,14 +10,14 @@ use crate::linear_models::softmax::softmax;
 
 /// One output of a model for one row, as `base + sum of coefficients[k] * (raw score k - base score k)`.
 #[derive(Debug)]
-pub(crate) struct LinearOutput {
-    pub(crate) base: f64,
-    pub(crate) coefficients: Vec<f64>,
+pub struct LinearOutput {
+    pub base: f64,
+    pub coefficients: Vec<f64>,
 }
 
 impl LinearOutput {
     /// Returns the raw score of `class`, which is 0 for regression.
-    pub(crate) fn raw(explainer: &dyn Explainer, class: usize) -> Self {
+    pub fn raw(explainer: &dyn Explainer, class: usize) -> Self {
         let base = explainer.base();
         if matches!(explainer.scale(), Scale::LogOdds | Scale::Margin) {
             let sign = if class == 0 { -1.0 } else { 1.0 };
@@ -29,7 +29,7 @@ impl LinearOutput {
     }
 
     /// Returns the predicted value, or the probability of `class`.
-    pub(crate) fn predicted(explainer: &dyn Explainer, row: &[f64], class: usize) -> Self {
+    pub fn predicted(explainer: &dyn Explainer, row: &[f64], class: usize) -> Self {
         let base = explainer.base();
         match explainer.scale() {
             // Only imported models have the last two, and they are not members of ensembles.

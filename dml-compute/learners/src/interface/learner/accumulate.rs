@@ -17,7 +17,7 @@ use super::{Block, Fit, PartIter};
 use crate::WorkError;
 
 /// Chunks processed per thread before their results are consumed.
-pub(crate) const CHUNKS_PER_THREAD: usize = 2;
+pub const CHUNKS_PER_THREAD: usize = 2;
 
 /// Larger window for fits with at most [`NARROW_WEIGHTS`] weights, whose accumulators are small. All threads
 /// wait for the slowest at the end of each window, so fewer windows mean less idle time.

@@ -20,6 +20,11 @@ pub struct TrainingSize {
 }
 
 impl TrainingSize {
+    #[doc(hidden)]
+    pub fn new(rows: u64, width: usize, one_hot_width: usize, classes: usize) -> Self {
+        Self { rows, width, one_hot_width, classes }
+    }
+
     /// Returns the size of a fit's training set, given its number of rows.
     pub(crate) fn of(fit: &Fit, rows: u64) -> Self {
         Self { rows, width: fit.rows.width(), one_hot_width: fit.rows.one_hot_width(), classes: fit.classes }

@@ -9,13 +9,13 @@ use serde::{
 };
 
 /// Returns `value` in the postcard encoding.
-pub(crate) fn to_vec(value: &impl Serialize) -> postcard::Result<Vec<u8>> {
+pub fn to_vec(value: &impl Serialize) -> postcard::Result<Vec<u8>> {
     let size: usize = postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default())?;
     postcard::to_extend(value, Vec::with_capacity(size))
 }
 
 /// Deserializes a vector of numbers, for `#[serde(deserialize_with)]`.
-pub(crate) fn vec<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Vec<T>, D::Error> {
+pub fn vec<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Vec<T>, D::Error> {
     from.deserialize_seq(ExactVec(PhantomData))
 }
 

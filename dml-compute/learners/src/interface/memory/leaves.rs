@@ -6,7 +6,8 @@ use crate::interface::learner::INNER_FOLDS;
 
 /// Limits on the leaves of a tree, beside the number of its rows.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct LeafBounds {
+#[doc(hidden)]
+pub struct LeafBounds {
     /// The number of distinct rows of features.
     distinct_rows: f64,
     /// The leaves per row if the labels are noise.
@@ -15,10 +16,10 @@ pub(crate) struct LeafBounds {
 
 impl LeafBounds {
     /// The bounds for a table about which nothing is known.
-    pub(crate) const UNKNOWN: Self = Self { distinct_rows: f64::INFINITY, per_row: 1.0 };
+    pub const UNKNOWN: Self = Self { distinct_rows: f64::INFINITY, per_row: 1.0 };
 
     /// Returns the bounds for these features, and for the `labels` of a classification.
-    pub(crate) fn new(features: &[&Column], labels: Option<&Column>, rows: u64) -> Self {
+    pub fn new(features: &[&Column], labels: Option<&Column>, rows: u64) -> Self {
         let combinations: f64 = features.iter().copied().map(distinct_values).product();
         // Target encoding gives a value another code in each inner fold.
         let distinct_rows = combinations * INNER_FOLDS as f64;

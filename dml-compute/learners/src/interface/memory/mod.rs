@@ -1,11 +1,13 @@
 //! Memory estimates of fits, and the memory limit of this process.
 
-pub(crate) mod exact;
+#[doc(hidden)]
+pub mod exact;
 mod leaves;
 
 use dml_core::Plan;
 
-pub(crate) use self::leaves::LeafBounds;
+#[doc(hidden)]
+pub use self::leaves::LeafBounds;
 use crate::interface::learner::{CHUNKS_PER_THREAD, NARROW_CHUNKS_PER_THREAD, PART_ROWS, Shape};
 
 /// Returns the memory that this process can use, in bytes, or `None` if the system reports no limit at all.
@@ -36,6 +38,18 @@ pub struct FitSize {
 }
 
 impl FitSize {
+    #[doc(hidden)]
+    pub fn new(
+        shape: Shape,
+        width: usize,
+        chunk_rows: u64,
+        plan: Plan,
+        threads: usize,
+        leaves: LeafBounds,
+    ) -> Self {
+        Self { shape, width, chunk_rows, plan, threads, leaves }
+    }
+
     /// Returns the size of the largest [`Block`](crate::Block), in bytes.
     pub fn block_bytes(&self) -> u64 {
         self.chunk_rows.saturating_mul((self.width as u64 + 3) * size_of::<f64>() as u64)
@@ -88,7 +102,8 @@ impl FitSize {
 const MAX_NARROW_ACCUMULATOR: f64 = (1 << 18) as f64;
 
 /// The peak memory of a vector that grows by doubling, as a multiple of its length.
-pub(crate) const GROWTH: f64 = 3.0;
+#[doc(hidden)]
+pub const GROWTH: f64 = 3.0;
 
 /// Converts a number of 8-byte values to bytes. Estimates are computed in floating point, so they cannot
 /// overflow, and this conversion saturates.
@@ -142,6 +157,8 @@ impl FitMemory {
 pub fn sample_capacity(features: usize) -> u64 {
     const MAX_ROWS: u64 = 1 << 14;
     const MAX_CELLS: u64 = 1 << 20;
-    const MIN_ROWS: u64 = 64;
-    (MAX_CELLS / (features as u64).max(1)).clamp(MIN_ROWS, MAX_ROWS)
+    (MAX_CELLS / (features as u64).max(1)).clamp(MIN_SAMPLE_ROWS, MAX_ROWS)
 }
+
+#[doc(hidden)]
+pub const MIN_SAMPLE_ROWS: u64 = 64;

@@ -107,13 +107,15 @@ impl Graph {
     }
 
     /// Raises the operator set version of the default domain to at least `version`, which may be 20 at most.
-    pub(crate) fn require_opset(&mut self, version: i64) {
+    #[doc(hidden)]
+    pub fn require_opset(&mut self, version: i64) {
         self.required_opset = self.required_opset.max(version);
     }
 
     /// Declares an input of shape `[N, 1]`. Inputs must have distinct names and be declared before any other
     /// value.
-    pub(crate) fn input(&mut self, name: &str, r#type: Type) -> Value {
+    #[doc(hidden)]
+    pub fn input(&mut self, name: &str, r#type: Type) -> Value {
         self.inputs.push(value_info(name, r#type, &[None, Some(1)]));
         self.taken.insert(name.into());
         self.names.push(name.into());
@@ -122,13 +124,8 @@ impl Graph {
 
     /// Declares `value` as an output; `None` in `shape` is the row axis. Returns the output's name, which is
     /// `name` with underscores appended if it collides with an input.
-    pub(crate) fn output(
-        &mut self,
-        name: &str,
-        value: Value,
-        r#type: Type,
-        shape: &[Option<usize>],
-    ) -> String {
+    #[doc(hidden)]
+    pub fn output(&mut self, name: &str, value: Value, r#type: Type, shape: &[Option<usize>]) -> String {
         let mut name = name.to_string();
         while !self.taken.insert(name.clone()) {
             name.push('_');
@@ -140,7 +137,8 @@ impl Graph {
     }
 
     /// Serializes the graph as an ONNX file, with `metadata` as its `metadata_props`.
-    pub(crate) fn into_bytes(self, version: &str, metadata: &[(&str, String)]) -> Vec<u8> {
+    #[doc(hidden)]
+    pub fn into_bytes(self, version: &str, metadata: &[(&str, String)]) -> Vec<u8> {
         let mut graph = ProtoMessage::default();
         graph = self.nodes.iter().fold(graph, |graph, node| graph.message(1, node)).bytes(2, "dml");
         for (field, parts) in [(5, &self.constants), (11, &self.inputs), (12, &self.outputs)] {

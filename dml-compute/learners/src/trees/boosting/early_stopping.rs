@@ -49,20 +49,21 @@ pub(crate) struct ValidationLoss {
 
 /// The rule by which a fit chooses its [`ValidationSet`].
 #[derive(Clone, Copy, Serialize)]
-pub(crate) struct StoppingSplit {
+#[doc(hidden)]
+pub struct StoppingSplit {
     seed: u64,
     fraction: f64,
 }
 
 impl StoppingSplit {
     /// Returns the rule of a fit, or `None` if early stopping is disabled.
-    pub(crate) fn new(params: &Params, fit_seed: u64) -> Option<Self> {
+    pub fn new(params: &Params, fit_seed: u64) -> Option<Self> {
         let seed = rng::draw(fit_seed, u64::MAX);
         params.bool("early_stopping").then(|| Self { seed, fraction: params.float("validation_fraction") })
     }
 
     /// Returns for each row whether it is held out. `group_keys` is empty if the rows are not grouped.
-    pub(crate) fn held_out(
+    pub fn held_out(
         self,
         rows: &dyn Rows,
         row_ids: &[u64],

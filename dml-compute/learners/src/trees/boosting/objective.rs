@@ -422,7 +422,7 @@ fn weighted_mean(pairs: &[(f64, f64)]) -> Option<f64> {
 }
 
 /// Returns the columns with a monotone constraint, each with its direction.
-pub(crate) fn monotone_columns(params: &Params) -> impl Iterator<Item = (&str, i8)> {
+pub fn monotone_columns(params: &Params) -> impl Iterator<Item = (&str, i8)> {
     let columns = params
         .0
         .keys()

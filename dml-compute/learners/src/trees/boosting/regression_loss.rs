@@ -17,7 +17,8 @@ const PERCENTAGE_TOLERANCE: f64 = 1e-6;
 
 /// A value of the `objective` hyperparameter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ObjectiveKind {
+#[doc(hidden)]
+pub enum ObjectiveKind {
     SquaredError,
     AbsoluteError,
     Huber,
@@ -43,7 +44,7 @@ impl ObjectiveKind {
         "mae",
     ];
 
-    pub(crate) fn from_params(params: &Params) -> Self {
+    pub fn from_params(params: &Params) -> Self {
         match params.text("objective") {
             "absolute_error" | "l1" | "mae" => Self::AbsoluteError,
             "huber" => Self::Huber,
@@ -58,7 +59,7 @@ impl ObjectiveKind {
 
     /// Returns the objective that minimizes a metric, unless that is the default or needs a hyperparameter.
     #[allow(clippy::wildcard_enum_match_arm, reason = "the other metrics have no such objective")]
-    pub(crate) fn for_metric(metric: Metric) -> Option<Self> {
+    pub fn for_metric(metric: Metric) -> Option<Self> {
         match metric {
             Metric::Mae => Some(Self::AbsoluteError),
             Metric::Mape => Some(Self::AbsolutePercentageError),
@@ -67,17 +68,17 @@ impl ObjectiveKind {
         }
     }
 
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         Self::NAMES[self as usize]
     }
 
     /// Returns true if leaf values are quantiles of the residuals, which histograms cannot provide.
-    pub(crate) fn renews_leaves(self) -> bool {
+    pub fn renews_leaves(self) -> bool {
         matches!(self, Self::AbsoluteError | Self::Quantile | Self::AbsolutePercentageError)
     }
 
     /// Returns the nearest objective to a metric's that needs only histograms, as shards and monotone constraints do.
-    pub(crate) fn approximation(self) -> Self {
+    pub fn approximation(self) -> Self {
         match self {
             Self::AbsoluteError => Self::Huber,
             Self::AbsolutePercentageError => Self::SquaredLogError,
@@ -91,12 +92,12 @@ impl ObjectiveKind {
     }
 
     /// Returns true if the trees are fitted to a logarithm of the target.
-    pub(crate) fn is_relative(self) -> bool {
+    pub fn is_relative(self) -> bool {
         matches!(self, Self::SquaredLogError | Self::AbsolutePercentageError)
     }
 
     /// Returns the condition on the target that its minimum violates, if any.
-    pub(crate) fn violated_domain(self, min: f64) -> Option<&'static str> {
+    pub fn violated_domain(self, min: f64) -> Option<&'static str> {
         match self {
             Self::AbsolutePercentageError => (min <= 0.0).then_some("always positive"),
             Self::Poisson | Self::Tweedie | Self::SquaredLogError => (min < 0.0).then_some("never negative"),
@@ -304,7 +305,7 @@ pub(crate) fn quantile(values: &mut [f64], level: f64) -> Option<f64> {
 }
 
 /// Returns the [`quantile`] of `(value, weight)` pairs. Reorders them.
-pub(crate) fn weighted_quantile(values: &mut [(f64, f64)], level: f64) -> Option<f64> {
+pub fn weighted_quantile(values: &mut [(f64, f64)], level: f64) -> Option<f64> {
     // A total order makes the sums independent of the order in which the pairs are given.
     values.sort_unstable_by(|a, b| a.0.total_cmp(&b.0).then(a.1.total_cmp(&b.1)));
     let rank = level * values.iter().map(|&(_, weight)| weight).sum::<f64>();

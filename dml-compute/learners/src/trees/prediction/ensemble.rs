@@ -178,7 +178,8 @@ type AddScoresFn<'a> = dyn Fn(&[f64], usize, &mut [f64]) + Sync + 'a;
 
 impl TreeEnsemble {
     /// Creates an ensemble with these base scores and no trees.
-    pub(crate) fn new(link: Link, width: usize, base: Vec<f64>) -> Self {
+    #[doc(hidden)]
+    pub fn new(link: Link, width: usize, base: Vec<f64>) -> Self {
         Self {
             link: link.into(),
             width: width as u32,
@@ -239,13 +240,15 @@ impl TreeEnsemble {
     }
 
     /// Returns true if `bytes` start like a serialized ensemble of compact trees.
-    pub(crate) fn is_compact(bytes: &[u8]) -> bool {
+    #[doc(hidden)]
+    pub fn is_compact(bytes: &[u8]) -> bool {
         let header = postcard::take_from_bytes::<(Link, u32, Vec<f64>, usize, u32)>(bytes);
         header.is_ok_and(|((_, _, _, trees, tag), _)| trees > 0 && tag == COMPACT_TAG)
     }
 
     /// Appends trees. Fails if they do not match the ensemble's features or outputs.
-    pub(crate) fn with_trees(self, more: Vec<Tree>) -> Result<Self, WorkError> {
+    #[doc(hidden)]
+    pub fn with_trees(self, more: Vec<Tree>) -> Result<Self, WorkError> {
         let Self { link, width, base, trees, layout: _ } = self;
         let mut trees = Arc::unwrap_or_clone(trees);
         trees.extend(more);
@@ -319,7 +322,8 @@ impl TreeEnsemble {
     }
 
     /// Returns the raw scores before the first tree.
-    pub(crate) fn initial_scores(&self, x: &Array2<f64>) -> Array2<f64> {
+    #[doc(hidden)]
+    pub fn initial_scores(&self, x: &Array2<f64>) -> Array2<f64> {
         let shape = (x.nrows(), self.base.len());
         match self.trend() {
             Some(trend) => Array2::from_shape_fn(shape, |(row, _)| self.base[0] + trend.predict(x.row(row))),
@@ -329,7 +333,8 @@ impl TreeEnsemble {
 
     /// Adds one boosting iteration to the raw scores of `x`, and returns the predictions after it. Returns `None` past
     /// the last iteration.
-    pub(crate) fn add_iteration(
+    #[doc(hidden)]
+    pub fn add_iteration(
         &self,
         iteration: usize,
         x: &Array2<f64>,

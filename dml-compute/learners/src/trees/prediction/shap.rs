@@ -4,7 +4,7 @@ mod covers;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use covers::background;
+pub(super) use covers::background;
 use dml_compute_base::kernels::shap::{RoutedNode, RoutedTree, Walk, rule_size};
 
 use self::covers::{CoveredTree, NodeView, node};

@@ -129,7 +129,8 @@ pub(crate) fn plain_bytes(leaves: u64, outputs: usize) -> u64 {
 
 impl Tree {
     /// Visits the feature and the threshold of each split, without expanding a compact tree.
-    pub(crate) fn for_each_split(&self, visit: &mut dyn FnMut(usize, f64)) {
+    #[doc(hidden)]
+    pub fn for_each_split(&self, visit: &mut dyn FnMut(usize, f64)) {
         if let Some(compact) = &self.0.compact {
             let tests = compact.nodes().iter().filter_map(|node| node.test());
             return tests.for_each(|test| visit(test.feature as usize, test.threshold));
@@ -256,7 +257,8 @@ impl Tree {
 
 /// A builder that writes a tree node by node, in pre-order.
 #[derive(Debug)]
-pub(crate) struct TreeWriter {
+#[doc(hidden)]
+pub struct TreeWriter {
     outputs: u32,
     gains: BTreeMap<u32, f64>,
     /// Empty if the tree is written in the compact form.
@@ -266,19 +268,19 @@ pub(crate) struct TreeWriter {
 
 impl TreeWriter {
     /// Creates a writer for the plain form.
-    pub(crate) fn new(outputs: usize) -> Self {
+    pub fn new(outputs: usize) -> Self {
         Self { outputs: outputs as u32, gains: BTreeMap::new(), plain: PlainTree::default(), compact: None }
     }
 
     /// Creates a writer for a tree of `nodes` nodes in the compact form, unless it has too many outputs for that.
-    pub(crate) fn compact(outputs: usize, nodes: usize) -> Self {
+    pub fn compact(outputs: usize, nodes: usize) -> Self {
         let compact = (outputs <= MAX_OUTPUTS).then(|| CompactWriter::new(outputs, nodes));
         Self { compact, ..Self::new(outputs) }
     }
 
     /// Writes a split and returns its index. Write its left subtree next, then pass the index to
     /// [`TreeWriter::right`].
-    pub(crate) fn split(&mut self, feature: usize, threshold: f64, missing_left: bool, gain: f64) -> usize {
+    pub fn split(&mut self, feature: usize, threshold: f64, missing_left: bool, gain: f64) -> usize {
         let feature = feature as u32;
         let sum = self.gains.entry(feature).or_default();
         *sum = (*sum + gain).min(f64::MAX);
@@ -291,14 +293,14 @@ impl TreeWriter {
     }
 
     /// Marks the next node as the right child of `split`.
-    pub(crate) fn right(&mut self, split: usize) {
+    pub fn right(&mut self, split: usize) {
         if self.compact.is_none() {
             link_right_child(&mut self.plain.nodes, split);
         }
     }
 
     /// Writes a leaf.
-    pub(crate) fn leaf(&mut self, values: &[f64]) {
+    pub fn leaf(&mut self, values: &[f64]) {
         if let Some(writer) = &mut self.compact {
             return writer.leaf(values.iter().copied().enumerate());
         }
@@ -307,7 +309,7 @@ impl TreeWriter {
     }
 
     /// Returns the finished tree.
-    pub(crate) fn finish(self) -> Tree {
+    pub fn finish(self) -> Tree {
         match self.compact {
             Some(writer) => Tree::from_compact(self.outputs, self.gains, writer.finish()),
             None => Tree::from_plain(self.outputs, self.gains, self.plain),

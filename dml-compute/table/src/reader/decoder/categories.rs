@@ -7,10 +7,11 @@ use dml_core::ColumnType;
 use crate::convert::canonical_texts;
 
 /// The categories of a text feature, by their canonical text in another type.
-pub(crate) struct CategoriesByValue<'a>(BTreeMap<String, Vec<&'a str>>);
+#[doc(hidden)]
+pub struct CategoriesByValue<'a>(BTreeMap<String, Vec<&'a str>>);
 
 impl<'a> CategoriesByValue<'a> {
-    pub(crate) fn new(categories: &'a [String], found: ColumnType) -> Self {
+    pub fn new(categories: &'a [String], found: ColumnType) -> Self {
         let mut by_value: BTreeMap<String, Vec<&str>> = BTreeMap::new();
         for (category, canonical) in categories.iter().zip(canonical_texts(categories, found)) {
             if let Some(canonical) = canonical {
@@ -21,7 +22,7 @@ impl<'a> CategoriesByValue<'a> {
     }
 
     /// Returns the category of a value, or else its own text. Fails with the candidates if there are several.
-    pub(crate) fn find<'t>(&'t self, text: &'t str) -> Result<&'t str, Vec<String>> {
+    pub fn find<'t>(&'t self, text: &'t str) -> Result<&'t str, Vec<String>> {
         match self.0.get(text).map(Vec::as_slice) {
             None => Ok(text),
             Some([only]) => Ok(only),

@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
 use arrow_array::{ArrayRef, Float64Array, RecordBatch, StringArray};
-use dml_core::{ColumnType, Feature};
+use dml_core::ColumnType;
 use serde_json::{Value, json};
 
 use crate::*;

@@ -1,0 +1,84 @@
+//! The changes to a request that notes recommend.
+
+use alloc::{format, string::String};
+
+use serde::{Deserialize, Deserializer, Serialize, de::IgnoredAny};
+
+use crate::recipe::VERSION;
+
+/// A change to the request of a training. Each interface words it with its own flags or fields.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(tag = "action", rename_all = "kebab-case")]
+#[doc(hidden)]
+pub enum Remedy {
+    /// Leave a column out of the features.
+    Exclude { column: String },
+    /// Validate by a time column.
+    ValidateByTime { column: String },
+    /// Tune the decision threshold for F1, and declare a class positive if it is not already.
+    TuneThreshold { positive: Option<String> },
+    /// Use 5-fold cross-validation.
+    CrossValidate,
+    /// Ask for the current recipe, instead of a stored result of an earlier one.
+    UseCurrentRecipe,
+}
+
+impl Remedy {
+    /// Returns the clause that says when or why to follow it.
+    pub fn purpose(&self) -> &'static str {
+        match self {
+            Self::Exclude { .. } => "if it is not available at prediction time",
+            Self::ValidateByTime { .. } => "to validate on the latest rows",
+            Self::TuneThreshold { .. } => "to find more",
+            Self::CrossValidate => "to evaluate on all rows",
+            Self::UseCurrentRecipe => "for the current procedure",
+        }
+    }
+
+    /// Returns the end of a message that recommends it in no particular interface.
+    pub(crate) fn clause(&self) -> String {
+        let purpose = self.purpose();
+        match self {
+            Self::Exclude { .. } => format!("; {purpose}, exclude it from the features"),
+            Self::ValidateByTime { .. } => format!("; set the time option to this column {purpose}"),
+            Self::TuneThreshold { positive: None } => format!("; {purpose}, set the threshold option to f1"),
+            Self::TuneThreshold { positive: Some(class) } => {
+                format!("; {purpose}, set the threshold option to f1 and the positive option to '{class}'")
+            }
+            Self::CrossValidate => format!("; {purpose}, use 5-fold cross-validation"),
+            Self::UseCurrentRecipe => format!("; ask for recipe {VERSION} to train it anew"),
+        }
+    }
+}
+
+/// Reads the remedy of a later release as none. The message still has it.
+pub(crate) fn if_known<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Remedy>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged)]
+    enum AnyRemedy {
+        Known(Remedy),
+        Unknown(IgnoredAny),
+    }
+    Ok(match AnyRemedy::deserialize(deserializer)? {
+        AnyRemedy::Known(remedy) => Some(remedy),
+        AnyRemedy::Unknown(_) => None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Note;
+
+    #[test]
+    fn a_remedy_survives_json_and_an_unknown_one_is_ignored() {
+        let remedy = Remedy::TuneThreshold { positive: Some("a; b".into()) };
+        let note = Note::warning("rare-class-missed", "finds none; of 'a; b'").with_remedy(remedy);
+        let json = serde_json::to_string(&note).unwrap();
+        let received: Note = serde_json::from_str(&json).unwrap();
+        assert_eq!((&received, received.finding()), (&note, "finds none; of 'a; b'"));
+        let later: Note = serde_json::from_str(&json.replace("tune-threshold", "wait")).unwrap();
+        assert_eq!((later.finding(), &later.remedy), (note.message.as_str(), &None));
+    }
+}
