@@ -129,7 +129,7 @@ full_upgrade() {
 full_aarch64() {
     packages gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user
     cross_toolchain
-    cargo test --locked --ignore-rust-version --target aarch64-unknown-linux-gnu -p dml-core -p dml-compute --lib -- _golden
+    cargo test --locked --ignore-rust-version --target aarch64-unknown-linux-gnu -p dml-core -p 'dml-compute*' --lib -- _golden
 }
 
 full_type-check() {

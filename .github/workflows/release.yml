@@ -39,7 +39,7 @@ jobs:
       - name: Install Rust
         run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --no-self-update
       - name: Run the golden tests
-        run: cargo test --locked --profile dist -p dml-core -p dml-compute --lib -- _golden
+        run: cargo test --locked --profile dist -p dml-core -p 'dml-compute*' --lib -- _golden
       - name: Build the artifacts
         if: runner.os != 'Linux'
         run: python deploy/release.py --tag "$TAG"

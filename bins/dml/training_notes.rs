@@ -55,7 +55,7 @@ impl<'a> NotePrinter<'a> {
                 format!("add --threshold f1 --positive {}", quote(&class))
             }
             Remedy::CrossValidate => "use --folds 5".into(),
-            Remedy::UseCurrentRecipe => format!("add --recipe {}", dml_core::recipe::VERSION),
+            Remedy::UseRecipe { version } => format!("add --recipe {version}"),
         }
     }
 }

@@ -9,7 +9,7 @@ use core::cmp::{Ordering, Reverse};
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::{compat::job::*, stored::JobKind};
+pub use crate::{compat::job::*, stored::JobKind, task::Task};
 use crate::{
     ensemble::Bag,
     id::Digest,
@@ -22,17 +22,6 @@ use crate::{
     split::Split,
     study::StudySpec,
 };
-
-/// The type of learning task.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(rename_all = "lowercase")]
-pub enum Task {
-    /// The target is numeric.
-    Regression,
-    /// The target is one of several classes.
-    Classification,
-}
 
 /// The partitioning of a job into rounds and work units.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -94,6 +94,7 @@ mod stored;
 pub mod stream;
 pub mod study;
 pub mod swim;
+mod task;
 pub mod token;
 pub mod training;
 pub mod workflow;

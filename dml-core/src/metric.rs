@@ -2,7 +2,7 @@
 
 use core::{cmp::Ordering, fmt};
 
-use crate::Task;
+use crate::task::Task;
 
 /// An evaluation metric. Requests and reports refer to it by its [name](Self::name).
 ///

@@ -4,8 +4,6 @@ use alloc::{format, string::String};
 
 use serde::{Deserialize, Deserializer, Serialize, de::IgnoredAny};
 
-use crate::recipe::VERSION;
-
 /// A change to the request of a training. Each interface words it with its own flags or fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -21,7 +19,7 @@ pub enum Remedy {
     /// Use 5-fold cross-validation.
     CrossValidate,
     /// Ask for the current recipe, instead of a stored result of an earlier one.
-    UseCurrentRecipe,
+    UseRecipe { version: u32 },
 }
 
 impl Remedy {
@@ -32,7 +30,7 @@ impl Remedy {
             Self::ValidateByTime { .. } => "to validate on the latest rows",
             Self::TuneThreshold { .. } => "to find more",
             Self::CrossValidate => "to evaluate on all rows",
-            Self::UseCurrentRecipe => "for the current procedure",
+            Self::UseRecipe { .. } => "for the current procedure",
         }
     }
 
@@ -47,7 +45,7 @@ impl Remedy {
                 format!("; {purpose}, set the threshold option to f1 and the positive option to '{class}'")
             }
             Self::CrossValidate => format!("; {purpose}, use 5-fold cross-validation"),
-            Self::UseCurrentRecipe => format!("; ask for recipe {VERSION} to train it anew"),
+            Self::UseRecipe { version } => format!("; ask for recipe {version} to train it anew"),
         }
     }
 }

@@ -5,5 +5,5 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 export CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER="nice -n 19 qemu-x86_64 -cpu Nehalem"
-cargo test --workspace --locked --tests -- _golden trees::quickscorer table::number table::statistics \
+cargo test --workspace --locked --tests -- _golden prediction::quickscorer csv::number values::statistics \
     equal_catboosts match_the_libraries

@@ -32,6 +32,7 @@ mod formats;
 mod generated;
 mod health;
 mod hostile;
+mod import_cycles;
 mod inference;
 mod isolation;
 mod library;

@@ -10,6 +10,7 @@ mod forest;
 mod input;
 mod lightgbm;
 mod model;
+mod parse;
 #[cfg(test)]
 mod tests;
 mod tree;

@@ -4,16 +4,18 @@
 
 use std::{any::Any, collections::BTreeMap, sync::Arc};
 
-use dml_core::{ErrorCode, Params, Plan, Recipe, Task, Value, sort::SharedSort};
+use dml_core::{Params, Plan, Recipe, Task, Value, sort::SharedSort};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::value::RawValue;
 
-pub use crate::compat::registry::*;
+#[doc(hidden)]
+pub use crate::interface::algorithm_error::{closest_match, did_you_mean};
 use crate::{
     Algorithm, Fit, FitMemory, FitSize, Learner, Param, ParamError, Predict, Reduced, SearchDomain, Shape,
     SizeError, TrainingSize, WorkError, interface::explain::background, knn, linear_models, naive_bayes,
     neural_network, trees,
 };
+pub use crate::{compat::registry::*, interface::algorithm_error::AlgorithmError};
 
 /// A type-erased [`Learner::State`].
 pub type AnyState = Arc<dyn Any + Send + Sync>;
@@ -98,56 +100,6 @@ pub trait AnyLearner: Send + Sync {
 pub trait AnyModel: Predict {
     /// Returns the model's fitted parameters as JSON.
     fn json(&self) -> Result<Box<RawValue>, WorkError>;
-}
-
-/// The reason why an algorithm or its hyperparameters were rejected.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum AlgorithmError {
-    /// No algorithm has this name.
-    #[error("unknown algorithm '{name}'; available algorithms: {known}{}", did_you_mean(near))]
-    Unknown {
-        /// The requested name.
-        name: String,
-        /// The available algorithms.
-        known: String,
-        /// The closest matching name, if any.
-        near: Option<String>,
-    },
-    /// The algorithm does not support the task.
-    #[error("{kind} does not support {task}; algorithms that do: {known}")]
-    Task {
-        /// The algorithm.
-        kind: &'static str,
-        /// The task.
-        task: &'static str,
-        /// The algorithms that support the task.
-        known: String,
-    },
-    /// A hyperparameter is invalid.
-    #[error(transparent)]
-    Param(#[from] ParamError),
-    /// An algorithm with this name is already registered.
-    #[error("an algorithm named '{0}' is already registered")]
-    Taken(&'static str),
-}
-
-impl AlgorithmError {
-    /// Returns the stable error code used in API responses.
-    pub fn code(&self) -> &'static str {
-        if let Self::Taken(_) = self { "kind-taken" } else { self.error_code().name() }
-    }
-
-    #[doc(hidden)]
-    pub fn error_code(&self) -> ErrorCode {
-        match self {
-            Self::Unknown { .. } => ErrorCode::KindUnknown,
-            Self::Task { .. } => ErrorCode::KindTask,
-            Self::Param(ParamError::Unknown { .. }) => ErrorCode::ParamUnknown,
-            Self::Param(ParamError::Value { .. } | ParamError::Conflict { .. }) => ErrorCode::ParamValue,
-            Self::Taken(_) => ErrorCode::Internal,
-        }
-    }
 }
 
 /// The algorithms that can be trained, by name.
@@ -283,33 +235,6 @@ impl Registry {
 
 fn join_names<'a>(kinds: impl Iterator<Item = &'a Algorithm>) -> String {
     kinds.map(|kind| kind.name).collect::<Vec<_>>().join(", ")
-}
-
-/// Formats a suggestion to append to an error message.
-#[doc(hidden)]
-pub fn did_you_mean(near: &Option<String>) -> String {
-    near.as_ref().map_or_else(String::new, |near| format!(". Did you mean '{near}'?"))
-}
-
-/// Returns the candidate with the smallest case-insensitive edit distance from `word`, if that is at most a third of the
-/// word's length. Otherwise returns the shortest candidate that contains `word`, if `word` has more than two characters.
-#[doc(hidden)]
-pub fn closest_match<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    let word: Vec<char> = word.chars().take(100).flat_map(char::to_lowercase).collect();
-    let max_distance = word.len().div_ceil(3);
-    let substring: String = word.iter().collect();
-    let contains_word = |candidate: &str| word.len() > 2 && candidate.to_lowercase().contains(&substring);
-    let rank = |candidate: &'a str| match edits(&word, candidate) {
-        distance if distance <= max_distance => Some((false, distance, candidate)),
-        distance => contains_word(candidate).then_some((true, distance, candidate)),
-    };
-    candidates.take(10_000).filter_map(rank).min().map(|(_, _, candidate)| candidate)
-}
-
-/// Returns the Levenshtein distance from the lowercase `word` to the first 100 characters of `other`, lowercased.
-fn edits(word: &[char], other: &str) -> usize {
-    let other: Vec<char> = other.chars().take(100).flat_map(char::to_lowercase).collect();
-    strsim::generic_levenshtein(&word.to_vec(), &other)
 }
 
 /// Adapts a [`Learner`] to [`AnyLearner`].
@@ -475,18 +400,5 @@ mod tests {
         assert_eq!(rejection("logistic", Task::Regression, &Params::default()).0, "kind-task");
         let wrong = Params([("no_such".into(), dml_core::Value::Int(1))].into());
         assert_eq!(rejection("random_forest", Task::Regression, &wrong).0, "param-unknown");
-    }
-
-    #[test]
-    fn distances_are_those_of_the_textbook() {
-        let distance = |a: &str, b| edits(&a.chars().collect::<Vec<_>>(), b);
-        assert_eq!(distance("kitten", "sitting"), 3);
-        assert_eq!((distance("", "abc"), distance("abc", ""), distance("abc", "ABC")), (3, 3, 0));
-        assert_eq!(closest_match("speceis", ["sex", "species", "island"].into_iter()), Some("species"));
-        assert_eq!(closest_match("q", ["sex"].into_iter()), None);
-        let kinds = || Registry::default().learners.into_keys();
-        assert_eq!(closest_match("forest", kinds()), Some("random_forest"));
-        assert_eq!(closest_match("Boosting", kinds()), Some("gradient_boosting"));
-        assert_eq!(closest_match("li", kinds()), None, "too little to tell by");
     }
 }

@@ -357,6 +357,16 @@ impl Engine {
     /// Runs a whole job on this machine. Any cluster produces a bit-identical result. For a prediction, the
     /// result is the concatenation of the units' chunks.
     pub fn run(&self, job: &JobSpec, inputs: &dyn Inputs) -> Result<Vec<u8>, WorkError> {
+        self.run_observed(job, inputs, &mut || Ok(()))
+    }
+
+    /// Like [`Self::run`], and calls `after_unit` after each unit that runs on its own.
+    pub(crate) fn run_observed(
+        &self,
+        job: &JobSpec,
+        inputs: &dyn Inputs,
+        after_unit: &mut dyn FnMut() -> Result<(), WorkError>,
+    ) -> Result<Vec<u8>, WorkError> {
         let mut state: Option<Vec<u8>> = None;
         for round in 0..job.plan.rounds {
             let units = 0..job.plan.units;
@@ -368,7 +378,9 @@ impl Engine {
                     results.into_iter().collect::<Result<_, _>>()?
                 }
                 Work::Fit { .. } | Work::Evaluate { .. } | Work::Search { .. } | Work::Predict { .. } => {
-                    units.map(unit).collect::<Result<_, _>>()?
+                    let observed =
+                        units.map(|index| unit(index).and_then(|partial| after_unit().map(|()| partial)));
+                    observed.collect::<Result<_, _>>()?
                 }
             };
             if !job.plan.fold {

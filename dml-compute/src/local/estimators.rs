@@ -1,4 +1,4 @@
-//! DML's algorithms as [linfa](https://docs.rs/linfa/0.8) estimators, for use with its `Fit` and `Predict` traits and its
+//! DML's algorithms as [`linfa`] estimators, for use with its `Fit` and `Predict` traits and its
 //! cross-validation.
 //!
 //! ```

@@ -97,7 +97,7 @@ impl TrainedModel {
 
     /// Returns one of the [metrics](Self::metrics), if it was computed.
     pub fn score(&self, metric: Metric) -> Option<f64> {
-        self.metrics.as_ref()?.values.get(metric.name()).copied()
+        self.metrics.as_ref()?.score(metric)
     }
 
     /// Returns the metrics on held-out rows with their confidence intervals, or `None` after a plain fit or loading.

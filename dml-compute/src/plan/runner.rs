@@ -97,7 +97,7 @@ impl Runner<'_> {
         Ok((survey.and_then(|survey| jobs.get(&survey)?.result()), fitted))
     }
 
-    /// Runs a job like [`Engine::run`], and stores its result. Each unit advances the progress within `span`.
+    /// Runs a job, and stores its result. Each unit advances the progress within `span`.
     fn run(
         &mut self,
         job: &JobSpec,
@@ -105,29 +105,14 @@ impl Runner<'_> {
         span: Range<f64>,
     ) -> Result<Digest, WorkError> {
         let inputs = Interruptible { inputs: &*store, cancelled: self.cancelled };
-        if let Work::Prepare { .. } = job.work {
-            // The engine runs these units in parallel.
-            let result = self.engine.run(job, &inputs)?;
-            return Ok(store.put(result));
-        }
         let step = (span.end - span.start) / (f64::from(job.plan.rounds) * f64::from(job.plan.units));
         let mut progress = span.start;
-        let mut state: Option<Vec<u8>> = None;
-        for round in 0..job.plan.rounds {
-            let mut partials = Vec::new();
-            for index in 0..job.plan.units {
-                inputs.check_interrupt()?;
-                partials.push(self.engine.unit(job, round, index, state.as_deref(), &inputs)?);
-                progress = span.end.min(progress + step);
-                (self.on_progress)(MAX_PROGRESS * progress);
-            }
-            let outcome = self.engine.reduce(job, round, state.as_deref(), &partials, &inputs)?;
-            if outcome.finished {
-                return Ok(store.put(outcome.state));
-            }
-            state = Some(outcome.state);
-        }
-        Err(WorkError::Corrupt { what: "a plan", why: "it has no rounds".into() })
+        let result = self.engine.run_observed(job, &inputs, &mut || {
+            progress = span.end.min(progress + step);
+            (self.on_progress)(MAX_PROGRESS * progress);
+            inputs.check_interrupt()
+        })?;
+        Ok(store.put(result))
     }
 }
 

@@ -173,7 +173,7 @@ pub(super) fn word_remedy(remedy: Remedy) -> String {
             format!("with the threshold f1 and the positive class '{class}'")
         }
         Remedy::CrossValidate => "with 5-fold cross-validation".into(),
-        Remedy::UseCurrentRecipe => format!("with recipe {}", dml_core::recipe::VERSION),
+        Remedy::UseRecipe { version } => format!("with recipe {version}"),
     };
     format!("train again {change}")
 }

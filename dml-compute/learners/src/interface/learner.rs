@@ -156,7 +156,7 @@ pub trait Rows: Sync {
         None
     }
 
-    /// Returns the names of the encoded features, as in [`Pipeline::names`](crate::pipeline::Pipeline::names); empty
+    /// Returns the names of the encoded features, as in `Pipeline::names`; empty
     /// if unknown.
     fn feature_names(&self) -> Vec<String> {
         Vec::new()

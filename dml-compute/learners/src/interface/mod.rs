@@ -1,6 +1,7 @@
 //! What a learner implements, and what it is given. Nothing here knows of a particular algorithm.
 
 pub mod algorithm;
+pub(crate) mod algorithm_error;
 pub mod explain;
 pub mod learner;
 pub mod memory;

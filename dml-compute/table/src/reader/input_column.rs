@@ -47,7 +47,7 @@ impl InputColumn {
 }
 
 impl TableReader {
-    /// Like [`Model::reader`](crate::Model::reader), for a table that must have the columns `required` and may have
+    /// Like `Model::reader`, for a table that must have the columns `required` and may have
     /// those named in `optional`.
     pub fn for_columns(options: ReadOptions, required: &[InputColumn], optional: Vec<String>) -> Self {
         let formats = InputFormats::default();

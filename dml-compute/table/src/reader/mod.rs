@@ -117,7 +117,7 @@ pub struct TableSummary {
 /// Reads a table in any supported format, which it detects from the content.
 ///
 /// Memory use does not depend on the number of rows. Input that needs a second pass or random access is copied to a
-/// temporary file. To read rows for prediction, get a reader from [`Model::reader`](crate::Model::reader).
+/// temporary file. To read rows for prediction, get a reader from `Model::reader`.
 ///
 /// ```
 /// # fn main() -> Result<(), dml_compute::table::TableError> {
@@ -188,7 +188,7 @@ impl TableReader {
         Self { is_json, ..self }
     }
 
-    /// Makes a reader from [`Model::reader`](crate::Model::reader) skip the columns that neither the model nor an
+    /// Makes a reader from `Model::reader` skip the columns that neither the model nor an
     /// option names, without parsing them.
     #[must_use]
     pub fn skipping_unused_columns(self) -> Self {

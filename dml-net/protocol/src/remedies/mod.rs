@@ -180,7 +180,7 @@ impl Interface {
             }
             Remedy::CrossValidate if self.syntax == Syntax::Python => set("folds", "5"),
             Remedy::CrossValidate => set("validation", &format!("{{ {} }}", set("folds", "5"))),
-            Remedy::UseCurrentRecipe => set("recipe", &dml_core::recipe::VERSION.to_string()),
+            Remedy::UseRecipe { version } => set("recipe", &version.to_string()),
         };
         format!("use {change}")
     }

@@ -100,7 +100,10 @@ async fn choose_version(
             let version = reused.version();
             let code = if version == 1 { "recipe-1-reused" } else { "recipe-2-reused" };
             let note = Note::info(code, format!("this request was already submitted with recipe {version}"));
-            return Ok(Choice { note: Some(note.with_remedy(Remedy::UseCurrentRecipe)), ..reused });
+            return Ok(Choice {
+                note: Some(note.with_remedy(Remedy::UseRecipe { version: VERSION })),
+                ..reused
+            });
         }
     }
     let Some(mut node) = outdated else { return Ok(preferred) };

@@ -1,15 +1,13 @@
-//! The storage of a model's [background](crate::Predict::background), as a trailer of [`Model::learner`].
+//! The storage of a model's [background](crate::Predict::background), as a trailer of `Model::learner`.
 //!
 //! | bytes | content |
 //! |---|---|
 //! | n | the algorithm's serialized model |
 //! | m | the background, in the algorithm's own encoding |
 //! | 8 | m, little-endian |
-//! | 14 | [`MARKER`] |
+//! | 14 | `MARKER` |
 //!
 //! A model without a background has only the first part.
-//!
-//! [`Model::learner`]: crate::Model::learner
 
 use dml_core::Recipe;
 use serde::{Serialize, de::DeserializeOwned};

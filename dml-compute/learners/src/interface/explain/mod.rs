@@ -1,7 +1,7 @@
 //! Per-row explanations: additive contributions of the features to one prediction.
 //!
 //! An [`Explainer`] attributes a model's raw scores to its encoded features, relative to the model's *background*,
-//! which is a summary of the training rows. [`Predictor::explain`](crate::model::Predictor::explain) sums these
+//! which is a summary of the training rows. `Predictor::explain` sums these
 //! contributions per input column.
 
 #[doc(hidden)]

@@ -5,8 +5,9 @@
 //! as in the rescale rule of Shrikumar et al. 2017, "Learning Important Features Through Propagating Activation
 //! Differences". The results add up exactly, but only approximate the Shapley values on the new scale.
 
+use dml_compute_base::kernels::softmax;
+
 use super::{Explainer, Scale};
-use crate::linear_models::softmax::softmax;
 
 /// One output of a model for one row, as `base + sum of coefficients[k] * (raw score k - base score k)`.
 #[derive(Debug)]

@@ -1,5 +1,5 @@
 //! The ONNX graph writer. A model adds its operators to a [`Graph`] in [`Predict::onnx`](crate::Predict::onnx), and
-//! [`Model::to_onnx`](crate::Model::to_onnx) exports them together with the preprocessing pipeline.
+//! `Model::to_onnx` exports them together with the preprocessing pipeline.
 //!
 //! # Exported files
 //!

@@ -304,7 +304,7 @@ pub(crate) fn quantile(values: &mut [f64], level: f64) -> Option<f64> {
     Some(lower.map_or(value, |lower| lower.midpoint(value)))
 }
 
-/// Returns the [`quantile`] of `(value, weight)` pairs. Reorders them.
+/// Returns the `quantile` of `(value, weight)` pairs. Reorders them.
 pub fn weighted_quantile(values: &mut [(f64, f64)], level: f64) -> Option<f64> {
     // A total order makes the sums independent of the order in which the pairs are given.
     values.sort_unstable_by(|a, b| a.0.total_cmp(&b.0).then(a.1.total_cmp(&b.1)));

@@ -5,7 +5,7 @@ use dml_core::{Dataset, Params, Summary, Task, Value, job::LearningProblem};
 use super::NAME;
 use crate::{
     Domain, Param, ParamError,
-    registry::{AlgorithmError, closest_match, did_you_mean},
+    interface::algorithm_error::{AlgorithmError, closest_match, did_you_mean},
     trees::boosting::{
         objective::monotone_columns,
         regression_loss::{DEFAULT_QUANTILE, DEFAULT_VARIANCE_POWER, ObjectiveKind},
