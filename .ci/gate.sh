@@ -111,7 +111,7 @@ test_workspace() {
 
 gate_examples() {
     local example
-    for example in examples/*.rs building_blocks train release_examples; do
+    for example in examples/*.rs building_blocks three_nodes train release_examples; do
         echo "-- $example"
         "$target/debug/examples/$(basename "$example" .rs)"
     done
