@@ -125,6 +125,7 @@ async fn a_time_of_day_keeps_its_spelling_or_warns() {
     for (query, spellings, warns) in [
         ("select clock from t", json!({"clock": "%H:%M"}), false),
         ("select min(clock) as earliest from t", json!({}), true),
+        ("select min(clock) from t", json!({}), true),
     ] {
         let run = succeed(&client, &definition(json!({"query": query}))).await;
         let status = &run.steps["q"].status;
