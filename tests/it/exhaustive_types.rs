@@ -11,7 +11,8 @@ use std::{
 /// The exhaustive types of the releases. They are identified by name and members, so they can move but not grow.
 const RELEASED: &str = include_str!("../compat/exhaustive.txt");
 
-const LIBRARY_CRATES: [&str; 5] = ["", "dml-core", "dml-store", "dml-compute", "dml-net"];
+const LIBRARY_CRATES: [&str; 7] =
+    ["", "dml-core", "dml-store", "dml-compute", "dml-compute/learners", "dml-compute/table", "dml-net"];
 
 /// The crates below `dml-net/` of which nothing is re-exported.
 const INTERNAL_CRATES: [&str; 2] = ["macros", "services"];

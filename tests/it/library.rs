@@ -401,6 +401,20 @@ fn a_bad_hyperparameter_is_an_error_that_says_what_is_allowed() {
 }
 
 #[test]
+fn a_model_of_a_feature_set_refuses_raw_rows() {
+    let marker = format!("feature_set:default:logs@1#{}", "0".repeat(16));
+    let mut columns: Vec<_> = ["x0", "y"].map(|name| (name, batch()[name].clone())).into();
+    columns.push((&marker, Arc::new(Float64Array::from(vec![1.0; ROWS]))));
+    let derived = RecordBatch::try_from_iter(columns).unwrap();
+    let model = Trainer::new(&linear()).fit(&derived).unwrap();
+    assert_eq!(model.predict(derived).unwrap().values().unwrap().len(), ROWS);
+    let text = csv();
+    for raw in [batch().into(), Table::from_rows(rows()), Table::from_reader(text.as_bytes())] {
+        assert_fails(model.predict(raw), "feature set");
+    }
+}
+
+#[test]
 fn bad_rows_and_model_files_are_errors() {
     let model = fitted();
     for (table, expected) in [

@@ -18,7 +18,7 @@ use serde::Serialize;
 use super::{Error, arrays::Arrays, rows};
 use crate::{
     Model,
-    model::Predictor,
+    model::{FEATURE_SET_MARKER, Predictor},
     plan::TrainingRequest,
     table::{ReadOptions, RowDecoder, TableError, TableReader, pack_directory},
 };
@@ -132,9 +132,15 @@ impl<'a> Table<'a> {
 
     /// Decodes the rows by a model's input signature. Returns their chunks and the notes.
     pub(super) fn decode(
-        self,
+        mut self,
         predictor: &Predictor<Box<Model>>,
     ) -> Result<(Vec<RecordBatch>, Vec<Note>), Error> {
+        // A feature set is stored in the cluster, so here the rows must show that it has been applied.
+        let mut names = predictor.model().features.iter().map(|(name, _)| name);
+        let marker = names.find(|name| name.starts_with(FEATURE_SET_MARKER));
+        if let Some(marker) = marker {
+            self.options.set("keep", marker)?;
+        }
         let decoder = RowDecoder::new(Arc::clone(predictor.signature()), self.options.clone());
         let reader = decoder.reader().skipping_unused_columns();
         let mut chunks = Vec::new();
@@ -146,10 +152,17 @@ impl<'a> Table<'a> {
                 read_batches(&reader, &[arrays.into_prediction_batch(predictor.model())?], &mut chunks)
             }
         };
-        if let Err(Error::Table(TableError::HeaderOnly { .. })) = notes {
-            return Ok((Vec::new(), Vec::new()));
+        match notes {
+            Err(Error::Table(TableError::HeaderOnly { .. })) => Ok((Vec::new(), Vec::new())),
+            Err(Error::Table(TableError::MissingColumns { found, .. }))
+                if marker.is_some_and(|marker| !found.contains(marker)) =>
+            {
+                Err(Error::input(
+                    "the model needs the output of its feature set: predict in its cluster, or run `dml features apply` first",
+                ))
+            }
+            notes => Ok((chunks, notes?)),
         }
-        Ok((chunks, notes?))
     }
 }
 

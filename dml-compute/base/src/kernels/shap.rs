@@ -24,6 +24,7 @@ static RULE_64: LazyLock<Quadrature<64>> = LazyLock::new(Quadrature::new);
 
 /// Returns the size of the smallest rule that is exact for this many features on a path. Beyond 128 features, the
 /// largest rule is an approximation.
+#[inline]
 pub fn rule_size(path_features: usize) -> usize {
     [4, 8, 16].into_iter().find(|points| path_features <= 2 * points).unwrap_or(64)
 }

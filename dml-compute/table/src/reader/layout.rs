@@ -136,6 +136,11 @@ impl Layout {
         ))
     }
 
+    /// Returns true if a field is a row index, whether or not it is kept.
+    pub(super) fn is_index(&self, at: usize) -> bool {
+        self.roles.get(at).is_some_and(|role| *role == ColumnRole::Index || self.names[at] == DATE_INDEX)
+    }
+
     /// Returns a tokenizer for the rows.
     pub(super) fn record_reader(&self, limits: &Limits) -> RecordReader {
         let min_fields =

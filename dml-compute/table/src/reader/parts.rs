@@ -199,8 +199,11 @@ impl DelimitedParts {
         partition: &Partition,
     ) -> Result<(), TableError> {
         let constants = added_columns(partition, &layout.names);
-        let names: Vec<String> =
-            layout.names.iter().chain(constants.iter().map(|(name, _)| name)).cloned().collect();
+        // The name of a row index depends on its values, which a part may lack.
+        let names = layout.names.iter().enumerate().map(|(at, name)| {
+            if layout.is_index(at) && self.layout.is_index(at) { &self.layout.names[at] } else { name }
+        });
+        let names: Vec<String> = names.chain(constants.iter().map(|(name, _)| name)).cloned().collect();
         let order = align(&self.layout.names, &names)?;
         if layout.source != self.layout.source {
             self.layout.source = TextSource::Csv;

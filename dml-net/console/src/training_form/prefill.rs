@@ -1,5 +1,6 @@
 //! Converts a request into the form fields that yield it.
 
+use dml_compute::table::DATE_INDEX;
 use dml_net_protocol::{
     format::plain_value,
     view::{NewModel, TrainingRequest},
@@ -43,7 +44,7 @@ pub(super) fn fields(request: &TrainingRequest, columns: &[&str]) -> Vec<(String
 
 /// Returns `true` if the form has checkboxes and they can select these features in this order.
 fn fits_checkboxes(request: &TrainingRequest, features: &[String], columns: &[&str]) -> bool {
-    let special = [request.options.group.as_deref(), request.options.weight.as_deref()];
+    let special = [request.options.group.as_deref(), request.options.weight.as_deref(), Some(DATE_INDEX)];
     let mut remaining = columns.iter().copied().filter(|name| !special.contains(&Some(*name)));
     columns.len() <= MAX_LISTED_COLUMNS + 1
         && features.iter().all(|feature| remaining.any(|name| name == feature))

@@ -113,6 +113,21 @@ async fn an_upsert_updates_rows_without_their_required_columns() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the servers of tests/transfers/run.sh"]
+async fn an_index_of_dates_is_exported_only_on_request() {
+    for server in SERVERS {
+        let cluster = server.cluster().await;
+        let client = &cluster.client();
+        server.sql("create table indexed (n int)");
+        outputs(client, &exporting(client, ",n\n2025-01-30,1\n", "indexed", "mode = 'append'").await).await;
+        outputs(client, &exporting(client, ",n\n2025-01-31,2\n", "indexed", "add_columns = true").await)
+            .await;
+        assert_eq!(server.sql("select n from indexed where __index__ is null"), "1");
+        assert_eq!(server.sql("select __index__ from indexed where n = 2"), "2025-01-31");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the servers of tests/transfers/run.sh"]
 async fn text_columns_get_months_and_times_as_they_were_written() {
     for server in SERVERS {
         let cluster = server.cluster().await;

@@ -28,6 +28,7 @@ use crate::{
 
 /// The link function that converts the raw scores of a [`TreeEnsemble`] to predictions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
 pub enum Link {
     /// The raw score is the predicted value.
     Identity,

@@ -14,6 +14,7 @@ use crate::trees::prediction::flat_node::SplitTest;
 
 /// A node of a [`Tree`].
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[doc(hidden)]
 pub enum TreeNode {
     /// A split. Its left child is the next node.
     Split {

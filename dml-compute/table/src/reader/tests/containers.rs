@@ -62,6 +62,12 @@ fn parts_are_joined_in_natural_order_with_common_types() {
 }
 
 #[test]
+fn a_part_without_rows_fits_those_with_an_index_of_dates() {
+    let parts = zip(&[("part-1.csv", b",x,y\n2025-01-30,1,2\n2025-01-31,3,4\n"), ("part-2.csv", b",x,y\n")]);
+    assert_eq!(read(parts).csv(), "__index__,x,y\n2025-01-30,1,2\n2025-01-31,3,4\n");
+}
+
+#[test]
 fn partition_directories_become_columns() {
     for format in [OutputFormat::Csv, OutputFormat::NdJson, OutputFormat::Parquet] {
         let part = convert("x,n\n1.5,2\n", format);

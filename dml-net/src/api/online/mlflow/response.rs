@@ -160,9 +160,11 @@ pub(super) fn from_table(
             Datum::Array(probabilities.iter().map(|p| cell(p, row, LabelType::Text)).collect())
         })
     } else if let Some(prediction) = predicted.column_by_name("prediction") {
-        columns.each_row(|row| match library == Some(LibraryOutput::LabelArrays) {
-            true => Datum::Array(vec![cell(prediction, row, label_type)]),
-            false => cell(prediction, row, label_type),
+        columns.each_row(|row| {
+            match library == Some(LibraryOutput::LabelArrays) && dialect == Dialect::Mlflow {
+                true => Datum::Array(vec![cell(prediction, row, label_type)]),
+                false => cell(prediction, row, label_type),
+            }
         })
     } else {
         columns.each_row(|row| record(columns.all.iter().copied(), row))

@@ -42,6 +42,7 @@ pub(super) struct Classifier {
 
 /// The outputs from which the columns of the predictions come.
 #[derive(Debug)]
+#[non_exhaustive]
 pub struct OutputNames {
     /// The outputs whose values are the first columns, in order.
     pub values: Vec<String>,

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, fmt::Display};
 
-use dml_compute::table::TimeSpelling;
+use dml_compute::table::{DATE_INDEX, TimeSpelling};
 use dml_core::{ColumnType, Note};
 use dml_net_protocol::{format::count, view::DatasetDetails};
 use serde_json::Value;
@@ -97,6 +97,11 @@ pub(in crate::transfer) async fn write_table(
         options,
         context,
     };
+    if export.columns.len() < dataset.columns.len() {
+        let message =
+            "left out, because it is the row index; to export it, set add_columns = true (--add-columns)";
+        context.add_notes(&[Note::warning("index-column", message).in_column(DATE_INDEX)]);
+    }
     let rows = DatasetRows::download(dataset, context).await?;
     match source.database.dialect {
         Dialect::Postgres => postgres_export::write(&export, rows).await,
@@ -135,6 +140,9 @@ fn export_columns<'a>(
             }
         }
         let is_key = options.key.contains(&column.name);
+        if name == DATE_INDEX && !is_key && partition.is_none() && !options.add_columns {
+            continue;
+        }
         columns.push(ExportColumn {
             name,
             quoted: source.quote(name)?,

@@ -6,7 +6,7 @@ use std::{
 };
 
 use arrow_array::RecordBatch;
-use dml_compute::table::TimeSpellings;
+use dml_compute::table::{DATE_INDEX, TimeSpellings};
 use dml_core::{ColumnType, Note, Truncated};
 
 use super::{
@@ -106,10 +106,15 @@ impl<'a> CheckedRows<'a> {
             if let Some(batch) = self.unchecked.take().filter(|batch| batch.num_rows() > 0) {
                 break batch;
             }
-            let Some(batch) = self.rows.next().await? else {
+            let Some(mut batch) = self.rows.next().await? else {
                 self.warn_of_changes();
                 return Ok(None);
             };
+            if batch.num_columns() > self.targets.len()
+                && let Ok(index) = batch.schema_ref().index_of(DATE_INDEX)
+            {
+                batch.remove_column(index);
+            }
             self.unchecked = Some(self.text_columns.apply(&batch));
         };
         let mut rows = 0;
