@@ -240,6 +240,7 @@ fn a_plain_fit_is_the_final_model_of_a_cross_validation() {
         TrainingRequest::for_target("species"),
         request.clone().model("logistic"),
         request.clone().effort(Effort::Best),
+        request.clone().folds(3),
         request.metric(Metric::MacroF1),
     ] {
         assert_fails(Trainer::new(&request).fit(PENGUINS), "use train instead of fit");
@@ -375,6 +376,8 @@ fn a_bad_training_table_is_an_error() {
         (Table::from_arrays(&x, &with_nan), "index 5 is not finite"),
         (Table::from_arrays(&x, &y).names(["a"]), "2 columns, but 1 names"),
         (Table::from_arrays(&x, &y).names(["a", "y"]), "both named 'y'"),
+        (Table::from_arrays(&x, &y).names(["a", "a"]), "two columns are named 'a'"),
+        (Table::from_rows([json!({"x": 1, "y": 1}), json!({"X": 2, "y": 2})]), "earlier rows spell 'x'"),
         (Table::from_array(&x), "target column 'y' not found"),
         (Table::from(batch()).names(["a"]), "only the columns of an array"),
         (Table::from_batches(Vec::new()), "no rows"),
@@ -398,6 +401,25 @@ fn a_bad_hyperparameter_is_an_error_that_says_what_is_allowed() {
     ] {
         assert_fails(Trainer::new(&TrainingRequest::for_target("y").model(model)).fit(batch()), expected);
     }
+}
+
+#[test]
+fn an_array_without_names_gets_a_warning_if_the_features_have_them() {
+    let table = Table::from_arrays(&features(), &targets()).names(["a", "b"]);
+    let model = Trainer::new(&linear().features(["b", "a"])).fit(table).unwrap();
+    let row = array![[1.0, 2.0]];
+    let notes = |model: &TrainedModel, table: Table| model.predict(table).unwrap().notes().to_vec();
+    assert!(notes(&model, Table::from_array(&row))[0].message.contains("taken as a, b"));
+    assert_eq!(notes(&model, Table::from_array(&row).names(["b", "a"])), []);
+    assert_eq!(notes(&fitted(), Table::from_array(&row)), []);
+}
+
+#[test]
+fn integers_beyond_i64_stay_distinct() {
+    let row = |n: u64| json!({"id": u64::MAX - n % 2, "y": (n % 2) as f64 + 0.5});
+    let request = TrainingRequest::for_target("y").model("decision_tree");
+    let model = Trainer::new(&request).fit(Table::from_rows((0..60).map(row))).unwrap();
+    assert_eq!(model.predict(Table::from_rows([row(0), row(1)])).unwrap().labels().unwrap(), ["0.5", "1.5"]);
 }
 
 #[test]
@@ -463,6 +485,12 @@ fn linfa_labels_keep_their_type() {
     assert_learned(usize::MAX, 3);
     assert_learned(String::new(), "NA".to_string());
     assert_learned(None, Some("a"));
+    assert_learned("01", " 1");
+
+    let labels = features().column(0).mapv(|x0| if x0 < 2.0 { 10_usize } else { 110 });
+    let fitted = Classifier::new("decision_tree").fit(&Dataset::new(features(), labels)).unwrap();
+    let saved = TrainedModel::from_bytes(&fitted.model().model().to_bytes()).unwrap();
+    assert_eq!(saved.predict(Table::from_array(&array![[3.5, 1.0]])).unwrap().labels().unwrap(), ["110"]);
 }
 
 #[test]

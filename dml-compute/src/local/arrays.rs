@@ -1,9 +1,9 @@
 //! Conversion of `ndarray` arrays to an Arrow batch.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use arrow_array::{ArrayRef, Float64Array, RecordBatch};
-use dml_core::{Task, Value};
+use dml_core::{Note, Task, Value};
 use ndarray::{ArrayView2, Axis};
 
 use super::{Error, rows::to_array};
@@ -69,6 +69,19 @@ impl Arrays {
         self.into_batch(names)
     }
 
+    /// Warns if the columns have no names, but the model's features have. Their order need not be that of the request.
+    pub(super) fn order_note(&self, model: &Model) -> Option<Note> {
+        let features: Vec<&str> = model.features.iter().map(|(name, _)| name.as_str()).collect();
+        let has_names = features.iter().enumerate().any(|(index, name)| *name != default_name(index));
+        (self.names.is_none() && has_names && features.len() > 1).then(|| {
+            let message = format!(
+                "the array's columns were taken as {}, in the order of the training table; name them with Table::names",
+                features.join(", ")
+            );
+            Note::warning("columns-by-position", message)
+        })
+    }
+
     /// Returns the features. Without names of their own, they are those of `model`, in order.
     pub(super) fn into_prediction_batch(mut self, model: &Model) -> Result<RecordBatch, Error> {
         let found = self.columns.len();
@@ -90,6 +103,10 @@ impl Arrays {
     }
 
     fn check_names(&self, names: &[String]) -> Result<(), Error> {
+        let mut seen = BTreeSet::new();
+        if let Some(name) = names.iter().find(|name| !seen.insert(*name)) {
+            return Err(Error::Input(format!("two columns are named '{name}': rename one")));
+        }
         match self.columns.len() {
             0 => Err(Error::input("the array has no columns")),
             columns if columns == names.len() => Ok(()),

@@ -21,7 +21,7 @@
 //! linfa's `Predict` cannot return an error, so it panics on a wrong number of columns or outputs, as for linfa's own
 //! models. [`TrainedModel::predict`], which `model()` gives access to, returns an error instead.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dml_core::Value;
 use linfa::{
@@ -52,7 +52,8 @@ pub struct FittedRegressor(TrainedModel);
 #[derive(Debug)]
 pub struct FittedClassifier<L> {
     model: TrainedModel,
-    labels: Vec<L>,
+    /// The label of each of the model's classes.
+    labels: BTreeMap<String, L>,
 }
 
 impl Regressor {
@@ -87,14 +88,9 @@ impl FittedRegressor {
 }
 
 impl<L> FittedClassifier<L> {
-    /// Returns the model, for example to predict probabilities. Its classes are indices into [`Self::labels`].
+    /// Returns the model, for example to predict probabilities. Its classes are the labels as text.
     pub fn model(&self) -> &TrainedModel {
         &self.model
-    }
-
-    /// Returns the distinct training labels, in ascending order.
-    pub fn labels(&self) -> &[L] {
-        &self.labels
     }
 }
 
@@ -125,9 +121,14 @@ where
 
     fn fit(&self, dataset: &DatasetBase<ArrayBase<D, Ix2>, T>) -> Result<FittedClassifier<L>, Error> {
         let targets = dataset.targets.as_single_targets();
-        let labels: Vec<L> = targets.iter().collect::<BTreeSet<&L>>().into_iter().cloned().collect();
-        let indices = targets.iter().map(|label| labels.binary_search(label).ok().map(Value::from));
-        let arrays = Arrays::new(dataset.records.view(), Some(indices.collect()));
+        let distinct: BTreeSet<&L> = targets.iter().collect();
+        let labels: BTreeMap<String, L> =
+            distinct.iter().map(|label| (class_name(*label), L::clone(label))).collect();
+        if labels.len() < distinct.len() {
+            return Err(Error::input("two different labels have the same Debug output"));
+        }
+        let classes = targets.iter().map(|label| Some(Value::Text(class_name(label))));
+        let arrays = Arrays::new(dataset.records.view(), Some(classes.collect()));
         Ok(FittedClassifier { model: fit_arrays(&self.0, arrays, &dataset.weights)?, labels })
     }
 }
@@ -153,13 +154,20 @@ impl<F: Copy + Into<f64>, D: Data<Elem = F>, L: Label> PredictInplace<ArrayBase<
         assert_eq!(x.nrows(), y.len(), "there must be one output for each row");
         let predictions = self.model.predict(Table::from_array(x)).unwrap_or_else(|error| panic!("{error}"));
         for (label, class) in y.iter_mut().zip(predictions.labels().expect("the model is a classifier")) {
-            label.clone_from(&self.labels[class.parse::<usize>().expect("the classes are indices")]);
+            label.clone_from(&self.labels[class]);
         }
     }
 
     fn default_target(&self, x: &ArrayBase<D, Ix2>) -> Array1<L> {
         Array1::from_elem(x.nrows(), L::default())
     }
+}
+
+/// Returns a label as text, which only `Debug` provides. An ordinary string loses its quotes.
+fn class_name(label: &impl Label) -> String {
+    let text = format!("{label:?}");
+    let unquoted = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+    unquoted.filter(|inner| !inner.trim().is_empty() && !inner.contains('\\')).unwrap_or(&text).into()
 }
 
 /// Fits a model. `weights` is empty if the dataset has none.

@@ -12,6 +12,7 @@ use serde::{
 };
 
 use super::Error;
+use crate::table::loose_key;
 
 /// Returns the rows as one batch, or as none if there are no rows.
 pub(super) fn to_batches(rows: impl IntoIterator<Item = impl Serialize>) -> Result<Vec<RecordBatch>, Error> {
@@ -30,6 +31,14 @@ fn decode(encoded: &[u8]) -> Result<Vec<RecordBatch>, Error> {
     let mut positions: BTreeMap<String, usize> = BTreeMap::new();
     for (index, row) in rows.into_iter().enumerate() {
         for (name, value) in row.0 {
+            if index > 0
+                && !positions.contains_key(&name)
+                && let Some(earlier) = positions.keys().find(|earlier| loose_key(earlier) == loose_key(&name))
+            {
+                return Err(Error::Input(format!(
+                    "the row at index {index} has the field '{name}', which earlier rows spell '{earlier}'"
+                )));
+            }
             let position = *positions.entry(name).or_insert_with_key(|name| {
                 columns.push((name.clone(), vec![None; count]));
                 columns.len() - 1
@@ -73,6 +82,14 @@ fn convert_all<T>(values: &[Option<Value>], convert: impl Fn(&Value) -> Option<T
     values.iter().map(convert_present).collect()
 }
 
+/// The value of a field. [`Value`] alone would round an integer above `i64::MAX`, such as a hashed ID.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Field {
+    Unsigned(u64),
+    Other(Value),
+}
+
 /// The fields of a row, in the order of their declaration.
 struct Row(Vec<(String, Option<Value>)>);
 
@@ -91,11 +108,15 @@ impl<'de> Visitor<'de> for Row {
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
         while let Some(name) = map.next_key::<String>()? {
-            let Ok(value) = map.next_value::<Option<Value>>() else {
+            let Ok(value) = map.next_value::<Option<Field>>() else {
                 let message =
                     format!("the field '{name}' is not a number, boolean or string: flatten or skip it");
                 return Err(de::Error::custom(message));
             };
+            let value = value.map(|field| match field {
+                Field::Unsigned(integer) => integer.into(),
+                Field::Other(value) => value,
+            });
             self.0.push((name, value));
         }
         Ok(self)

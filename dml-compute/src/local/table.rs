@@ -83,7 +83,8 @@ impl<'a> Table<'a> {
     }
 
     /// Takes a matrix in any memory layout, with NaN for missing values. Unless they have [names](Self::names), its
-    /// columns are `x0`, `x1` and so on in training, and the model's features in order in prediction.
+    /// columns are `x0`, `x1` and so on in training, and in prediction the model's features in the order of the
+    /// training table.
     pub fn from_array<F: Copy + Into<f64>>(features: &ArrayBase<impl Data<Elem = F>, Ix2>) -> Self {
         Self::of_arrays(Arrays::new(features.view(), None))
     }
@@ -149,7 +150,10 @@ impl<'a> Table<'a> {
             Source::Reader(mut bytes) => read(&reader, &mut bytes, &mut chunks),
             Source::Batches(batches) => read_batches(&reader, &batches, &mut chunks),
             Source::Arrays(arrays) => {
-                read_batches(&reader, &[arrays.into_prediction_batch(predictor.model())?], &mut chunks)
+                let order_note = arrays.order_note(predictor.model());
+                let batch = arrays.into_prediction_batch(predictor.model())?;
+                read_batches(&reader, &[batch], &mut chunks)
+                    .map(|notes| notes.into_iter().chain(order_note).collect())
             }
         };
         match notes {

@@ -88,6 +88,9 @@ impl LocalTable {
         if let Some(effort) = request.options.effort.filter(|effort| *effort != Effort::Fast) {
             return Err(needs_validation(&format!("effort {}", effort.name())));
         }
+        if request.options.validation.is_some() {
+            return Err(needs_validation("a request with folds or a holdout"));
+        }
         // With cross-validation, the last split has all rows.
         request.options.validation = Some(NewValidation::Folds(2));
         let spec = self.plan(request, runner.engine)?;
