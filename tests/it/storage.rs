@@ -56,10 +56,15 @@ impl DiskCluster {
     /// Stops the cluster, and returns its data directory.
     async fn stop(self) -> tempfile::TempDir {
         let Self { cluster, client, data } = self;
+        let others = (2..=cluster.dbs().len()).map(|number| data.path().join(format!("db-{number}")));
+        let directories: Vec<_> = others.chain([data.path().into()]).collect();
         drop(client);
         cluster.stop().await;
-        let is_closed = async || dml::store::DiskStore::open(data.path()).ok().map(drop);
-        until("the data directory is closed", is_closed).await;
+        // Stopping waits only briefly for each node's store.
+        for directory in directories {
+            let is_closed = async || dml::store::DiskStore::open(&directory).ok().map(drop);
+            until("the data directory is closed", is_closed).await;
+        }
         data
     }
 
