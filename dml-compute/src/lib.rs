@@ -9,7 +9,7 @@
 //! #[derive(serde::Serialize)]
 //! struct Penguin { bill_length_mm: f64, flipper_length_mm: f64 }
 //!
-//! # std::env::set_current_dir("..")?;
+//! # std::env::set_current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))?;
 //! # let directory = tempfile::tempdir()?;
 //! # let path = directory.path().join("penguins.dml");
 //! let request = TrainingRequest::for_target("species")

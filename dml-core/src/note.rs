@@ -26,6 +26,7 @@ pub struct Note {
     pub message: String,
     /// The change to a training's request that ends the message, unless an interface has worded it already.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "remedy::if_known")]
+    #[cfg_attr(feature = "schema", schemars(skip))]
     #[doc(hidden)]
     pub remedy: Option<Remedy>,
 }

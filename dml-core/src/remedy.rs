@@ -6,7 +6,6 @@ use serde::{Deserialize, Deserializer, Serialize, de::IgnoredAny};
 
 /// A change to the request of a training. Each interface words it with its own flags or fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(tag = "action", rename_all = "kebab-case")]
 #[doc(hidden)]
 pub enum Remedy {

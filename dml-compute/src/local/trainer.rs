@@ -16,7 +16,7 @@ use crate::{
 /// use std::sync::atomic::AtomicBool;
 /// use dml_compute::{Trainer, TrainingRequest};
 ///
-/// # std::env::set_current_dir("..")?;
+/// # std::env::set_current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))?;
 /// let stop = AtomicBool::new(false); // any thread may set it
 /// let request = TrainingRequest::for_target("price").model("ridge").folds(5);
 /// let model = Trainer::new(&request)

@@ -8,8 +8,9 @@
 //! [`NdJson`], [`ArrowTable`] and [`ParquetTable`].
 //!
 //! ```
-//! # fn main() -> Result<(), dml_compute_table::TableError> {
-//! use dml_compute_table::{Importer, Limits};
+//! # mod dml_compute { pub use dml_compute_table as table; }
+//! # fn main() -> Result<(), dml_compute::table::TableError> {
+//! use dml_compute::table::{Importer, Limits};
 //!
 //! let mut importer = Importer::new(tempfile::tempfile()?, Limits::default());
 //! let mut chunks = importer.push(b"name,weight\nTux,23.5\nPin")?; // the input may be split anywhere

@@ -33,6 +33,7 @@ pub(super) struct TypeOverride {
 /// The command line, the REST API and the console all set options by name, with [`ReadOptions::set`].
 ///
 /// ```
+/// # mod dml_compute { pub use dml_compute_table as table; }
 /// # fn main() -> Result<(), dml_compute::table::TableError> {
 /// let options = dml_compute::table::ReadOptions::from_pairs([("decimal", ","), ("type", "zip=category")])?;
 /// assert_eq!(options.pairs().count(), 2);

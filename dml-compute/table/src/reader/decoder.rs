@@ -43,6 +43,7 @@ pub enum BadRows {
 /// Reads files, JSON rows and typed batches by a signature.
 ///
 /// ```
+/// # mod dml_compute { pub use dml_compute_table as table; }
 /// # fn main() -> Result<(), dml_compute::table::TableError> {
 /// use dml_compute::table::{BadRows, InputSignature, ReadOptions, RowDecoder, RowErrors};
 ///

@@ -120,6 +120,7 @@ pub struct TableSummary {
 /// temporary file. To read rows for prediction, get a reader from `Model::reader`.
 ///
 /// ```
+/// # mod dml_compute { pub use dml_compute_table as table; }
 /// # fn main() -> Result<(), dml_compute::table::TableError> {
 /// use dml_compute::table::{ReadOptions, TableReader, to_json_rows};
 ///
