@@ -1,4 +1,4 @@
-//! What the crates of `dml-compute` have in common. It is internal, with no stable API.
+//! Types and numerical kernels shared by the crates of `dml-compute`. This crate is internal, with no stable API.
 
 pub mod as_bytes;
 mod error;

@@ -96,7 +96,7 @@ pub(super) fn import(file: Vec<u8>, spec: &Spec) -> Result<Imported, ImportError
     Ok(Imported { content: Content::Model(Box::new(model)), notes })
 }
 
-/// What the library of an imported classifier predicts, if that is not a plain label.
+/// The output form of an imported classifier's original library, if it is not a plain label.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LibraryOutput {

@@ -1,4 +1,4 @@
-//! What each version of the recipe does.
+//! The behavior of each recipe version.
 
 /// The behavior that differs between the versions from 2 on. Code tests a rule, and never the version.
 ///

@@ -1,4 +1,4 @@
-//! What a learner implements, and what it is given. Nothing here knows of a particular algorithm.
+//! The traits that learners implement, and their inputs. This module is independent of any algorithm.
 
 pub mod algorithm;
 pub(crate) mod algorithm_error;
