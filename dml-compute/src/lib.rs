@@ -76,7 +76,7 @@ pub use dml_compute_table as table;
 pub use {arrow_array, arrow_schema, ndarray};
 
 pub use compat::root::*;
-pub use dml_core::{Effort, Metric, Note, Task};
+pub use dml_core::{Effort, Metric, Note, SuggestedOption, Task};
 pub use engine::{Engine, Inputs, MemoryInputs, RoundOutcome};
 #[doc(hidden)]
 pub use local::open_table;

@@ -70,6 +70,7 @@ pub mod merge;
 mod metric;
 pub mod node;
 mod note;
+mod option_remedy;
 pub mod param;
 pub mod parent;
 pub mod recipe;
@@ -115,6 +116,9 @@ pub use node::Node;
 pub use note::Note;
 #[doc(hidden)]
 pub use note::Truncated;
+#[doc(hidden)]
+pub use option_remedy::OptionRemedy;
+pub use option_remedy::SuggestedOption;
 pub use param::{Params, Value};
 pub use parent::Parent;
 pub use recipe::{Effort, Recipe, Threshold};

@@ -1,14 +1,17 @@
 //! Notes and warnings for the user.
 
-use alloc::{string::String, vec, vec::Vec};
+use alloc::{boxed::Box, string::String, vec, vec::Vec};
 use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::remedy::{self, Remedy};
+use crate::{
+    option_remedy::{OptionRemedy, SuggestedOption},
+    remedy::{self, Remedy},
+};
 
 /// Something that was inferred, skipped or changed, or that makes a result doubtful.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Note {
@@ -29,6 +32,18 @@ pub struct Note {
     #[cfg_attr(feature = "schema", schemars(skip))]
     #[doc(hidden)]
     pub remedy: Option<Remedy>,
+    /// Not serialized, because the notes of an upload are part of its hashed description.
+    #[serde(skip)]
+    pub(crate) option_remedy: Option<Box<OptionRemedy>>,
+}
+
+/// Compares what is serialized, so that a note equals its stored form.
+impl PartialEq for Note {
+    fn eq(&self, other: &Self) -> bool {
+        let Self { code, warning, columns, more_columns, message, remedy, option_remedy: _ } = self;
+        (code, warning, columns) == (&other.code, &other.warning, &other.columns)
+            && (more_columns, message, remedy) == (&other.more_columns, &other.message, &other.remedy)
+    }
 }
 
 fn is_zero(count: &u32) -> bool {
@@ -45,6 +60,7 @@ impl Note {
             more_columns: 0,
             message: message.into(),
             remedy: None,
+            option_remedy: None,
         }
     }
 
@@ -64,6 +80,27 @@ impl Note {
     #[must_use]
     pub fn with_remedy(self, remedy: Remedy) -> Self {
         Self { message: self.message + &remedy.clause(), remedy: Some(remedy), ..self }
+    }
+
+    /// Ends the message with `words` and a reading option. The first call's `words` start with `; `.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn suggest(mut self, words: &str, name: &'static str, value: Option<&str>) -> Self {
+        let earlier = *self.option_remedy.take().unwrap_or_default();
+        let written = earlier.text.len();
+        let remedy = earlier.suggest(words, name, value);
+        self.message.push_str(&remedy.text[written..]);
+        Self { option_remedy: Some(Box::new(remedy)), ..self }
+    }
+
+    /// Returns the reading options that the message suggests, as alternatives. A deserialized note has none.
+    pub fn suggested_options(&self) -> &[SuggestedOption] {
+        self.option_remedy().map_or(&[], |remedy| &remedy.options)
+    }
+
+    #[doc(hidden)]
+    pub fn option_remedy(&self) -> Option<&OptionRemedy> {
+        self.option_remedy.as_deref()
     }
 
     /// Returns the message without its [remedy](Self::remedy).

@@ -478,7 +478,7 @@ fn linfa_labels_keep_their_type() {
     fn assert_learned<L: linfa::Label>(low: L, high: L) {
         let labels = features().column(0).mapv(|x0| if x0 < 2.0 { low.clone() } else { high.clone() });
         let model = Classifier::new("decision_tree").fit(&Dataset::new(features(), labels)).unwrap();
-        let predicted: Array1<L> = model.predict(&array![[0.5, 1.0], [3.5, 1.0]]);
+        let predicted: Array1<L> = model.predict(&array![[0.5, 1.0], [3.5, 1.0]]).unwrap();
         assert_eq!(predicted.to_vec(), [low, high]);
     }
     assert_learned(false, true);
@@ -494,13 +494,74 @@ fn linfa_labels_keep_their_type() {
 }
 
 #[test]
+fn linfa_models_return_an_error_for_a_wrong_shape() {
+    let dataset = Dataset::new(features(), targets());
+    let regressor = Regressor::new("linear").fit(&dataset).unwrap();
+    let labels = features().column(0).mapv(|x0| x0 < 2.0);
+    let classifier = Classifier::new("decision_tree").fit(&Dataset::new(features(), labels)).unwrap();
+    for shape in [(2, 0), (2, 1), (2, 3), (0, 3)] {
+        assert_fails(regressor.predict(&Array2::<f64>::zeros(shape)), "the model has 2 features");
+        assert_fails(classifier.predict(&Array2::<f32>::zeros(shape)), "the model has 2 features");
+    }
+    assert!(classifier.predict(&Array2::<f64>::zeros((0, 2))).unwrap().is_empty());
+    let by_trait: Array1<f64> = Predict::predict(&regressor, &dataset);
+    assert_eq!(regressor.predict(&dataset).unwrap(), by_trait);
+    let by_trait: Array1<bool> = Predict::predict(&classifier, &dataset);
+    assert_eq!(classifier.predict(&dataset).unwrap(), by_trait);
+}
+
+#[test]
+fn notes_suggest_options_of_the_table() {
+    let lines: String = (0..ROWS).map(|row| format!("1.{:03};{row}\n", row * 7 + 1)).collect();
+    let text = format!("x;y\n{lines}");
+    let table = || Table::from_reader(text.as_bytes());
+    let ambiguous = |notes: &[Note]| notes.iter().find(|note| note.code == "ambiguous-number").cloned();
+    for model in [Trainer::new(&linear()).fit(table()), Trainer::new(&linear()).train(table())] {
+        let note = ambiguous(model.unwrap().notes()).unwrap();
+        let [option] = note.suggested_options() else { panic!("{note:?}") };
+        let value = option.value.as_deref().unwrap();
+        assert!(
+            note.message.ends_with(&format!("; if not, use Table::option(\"decimal\", {value:?})")),
+            "{note}"
+        );
+
+        let followed = Trainer::new(&linear()).fit(table().option(option.name, value)).unwrap();
+        assert_eq!(ambiguous(followed.notes()), None);
+        assert!(followed.notes().iter().all(|note| !note.message.contains("--")), "{:?}", followed.notes());
+    }
+
+    let predictions = fitted().predict(Table::from_reader(&b"x0,x1,caf\xE9\n1,2,3\n"[..])).unwrap();
+    let note = predictions.notes().iter().find(|note| note.code == "encoding").unwrap();
+    assert!(note.message.ends_with(r#"use Table::option("encoding", …)"#), "{note}");
+}
+
+#[test]
+fn errors_suggest_options_of_the_table() {
+    let fit = |table: Table<'_>| Trainer::new(&linear()).fit(table);
+    let ragged = csv().replacen("\n0,0,0\n", "\n0,0,0\n1,2,3\n1,2,3,4,5\n", 1);
+    let error = fit(Table::from_reader(ragged.as_bytes())).unwrap_err();
+    let names: Vec<&str> = error.suggested_options().iter().map(|option| option.name).collect();
+    assert_eq!(names, ["delimiter", "skip_rows", "skip_footer"], "{error}");
+    assert!(error.to_string().ends_with(r#" or Table::option("skip_footer", …)"#), "{error}");
+    assert!(std::error::Error::source(&error).is_none());
+
+    for (name, value, expected) in [
+        ("decimal", "--sheet", r#"'--sheet' is not a valid Table::option("decimal", …): use"#),
+        ("header", "yes", r#"'yes' is not a valid Table::option("header", …): use"#),
+        ("type", "z=text", r#"Table::option("type", …) names 'z'"#),
+    ] {
+        assert_fails(fit(Table::from_reader(csv().as_bytes()).option(name, value)), expected);
+    }
+}
+
+#[test]
 fn linfa_weights_are_sample_weights() {
     let mut y = targets();
     y[0] = 1e6;
     let weights = Array1::from_shape_fn(ROWS, |row| if row == 0 { 0.0_f32 } else { 1.0 });
     let dataset = Dataset::new(features(), y).with_weights(weights);
     let model = Regressor::new("linear").fit(&dataset).unwrap();
-    let predicted: Array1<f64> = model.predict(&array![[3.0, 1.0]]);
+    let predicted = model.predict(&array![[3.0, 1.0]]).unwrap();
     assert!((predicted[0] - 5.0).abs() < 0.01, "{predicted}");
     assert_fails(Regressor::new("linear").fit(&dataset.with_weights(array![1.0])), "1 weights");
 }

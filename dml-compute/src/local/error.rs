@@ -5,6 +5,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use dml_core::SuggestedOption;
+
+use super::wording;
 use crate::{WorkError, model::PredictError, plan::PlanError, table::TableError};
 
 /// A failure to train, predict, save or load.
@@ -27,8 +30,8 @@ pub enum Error {
     #[error("{0}")]
     Input(String),
     /// The table is malformed, or does not have the columns and types that the model needs.
-    #[error(transparent)]
-    Table(#[from] TableError),
+    #[error("{}", wording::error(.0))]
+    Table(TableError),
     /// The request does not suit the table, or no model could be fitted.
     #[error(transparent)]
     Training(#[from] PlanError),
@@ -40,7 +43,20 @@ pub enum Error {
     Linfa(#[from] linfa::Error),
 }
 
+// The table's error is not a source, because its own message names command-line flags.
+impl From<TableError> for Error {
+    fn from(error: TableError) -> Self {
+        Self::Table(error)
+    }
+}
+
 impl Error {
+    /// Returns the alternative arguments of [`Table::option`](super::Table::option) that may fix a misread layout,
+    /// encoding or date order.
+    pub fn suggested_options(&self) -> Vec<SuggestedOption> {
+        if let Self::Table(error) = self { error.option_remedy().options } else { Vec::new() }
+    }
+
     pub(super) fn file(path: &Path, error: io::Error) -> Self {
         Self::File { path: path.into(), error }
     }

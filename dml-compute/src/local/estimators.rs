@@ -9,7 +9,8 @@
 //! let y = x.column(0).mapv(|x| x > 4.0);
 //! let forest = Classifier::new(NewModel::new("random_forest").param("n_estimators", 20));
 //! let model = forest.fit(&Dataset::new(x, y))?;
-//! assert_eq!(model.predict(&array![[1.0], [8.0]]), array![false, true]);
+//! assert_eq!(model.predict(&array![[1.0], [8.0]])?, array![false, true]);
+//! assert!(model.predict(&array![[1.0, 2.0]]).is_err()); // too many columns
 //! # Ok::<(), dml_compute::Error>(())
 //! ```
 //!
@@ -18,8 +19,9 @@
 //!
 //! # Panics
 //!
-//! linfa's `Predict` cannot return an error, so it panics on a wrong number of columns or outputs, as for linfa's own
-//! models. [`TrainedModel::predict`], which `model()` gives access to, returns an error instead.
+//! `model.predict(…)` calls the model's own method, which returns an error for invalid input. Generic code, such as
+//! linfa's cross-validation, calls linfa's `Predict` instead. That trait cannot return an error, so it panics on a wrong
+//! number of columns or outputs, as for linfa's own models.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -81,13 +83,24 @@ impl Classifier {
 }
 
 impl FittedRegressor {
+    /// Predicts each row of an array, a dataset or any other [`Table`]. Fails if it lacks the model's features.
+    pub fn predict<'t>(&self, rows: impl Into<Table<'t>>) -> Result<Array1<f64>, Error> {
+        self.0.predict(rows)?.values().cloned()
+    }
+
     /// Returns the model, for example to save it.
     pub fn model(&self) -> &TrainedModel {
         &self.0
     }
 }
 
-impl<L> FittedClassifier<L> {
+impl<L: Label> FittedClassifier<L> {
+    /// Predicts each row of an array, a dataset or any other [`Table`]. Fails if it lacks the model's features.
+    pub fn predict<'t>(&self, rows: impl Into<Table<'t>>) -> Result<Array1<L>, Error> {
+        let predictions = self.model.predict(rows)?;
+        Ok(predictions.labels()?.into_iter().map(|class| self.labels[class].clone()).collect())
+    }
+
     /// Returns the model, for example to predict probabilities. Its classes are the labels as text.
     pub fn model(&self) -> &TrainedModel {
         &self.model
@@ -138,8 +151,7 @@ impl<F: Copy + Into<f64>, D: Data<Elem = F>> PredictInplace<ArrayBase<D, Ix2>, A
 {
     fn predict_inplace(&self, x: &ArrayBase<D, Ix2>, y: &mut Array1<f64>) {
         assert_eq!(x.nrows(), y.len(), "there must be one output for each row");
-        let predictions = self.0.predict(Table::from_array(x)).unwrap_or_else(|error| panic!("{error}"));
-        y.assign(predictions.values().expect("the model is a regression"));
+        *y = self.predict(x).unwrap_or_else(|error| panic!("{error}"));
     }
 
     fn default_target(&self, x: &ArrayBase<D, Ix2>) -> Array1<f64> {
@@ -152,10 +164,7 @@ impl<F: Copy + Into<f64>, D: Data<Elem = F>, L: Label> PredictInplace<ArrayBase<
 {
     fn predict_inplace(&self, x: &ArrayBase<D, Ix2>, y: &mut Array1<L>) {
         assert_eq!(x.nrows(), y.len(), "there must be one output for each row");
-        let predictions = self.model.predict(Table::from_array(x)).unwrap_or_else(|error| panic!("{error}"));
-        for (label, class) in y.iter_mut().zip(predictions.labels().expect("the model is a classifier")) {
-            label.clone_from(&self.labels[class]);
-        }
+        *y = self.predict(x).unwrap_or_else(|error| panic!("{error}"));
     }
 
     fn default_target(&self, x: &ArrayBase<D, Ix2>) -> Array1<L> {

@@ -8,6 +8,7 @@ mod predictions;
 mod rows;
 mod table;
 mod trainer;
+mod wording;
 
 pub use error::Error;
 pub use model::TrainedModel;

@@ -9,7 +9,7 @@ use std::{
 
 use dml_core::{Digest, Metric, Note};
 
-use super::{Error, Predictions, Table};
+use super::{Error, Predictions, Table, wording};
 use crate::{
     Model, Registry,
     metrics::Report,
@@ -77,7 +77,8 @@ impl TrainedModel {
         }
         let model = self.model();
         let scores = concat_scores(model.task, model.classes.len(), parts);
-        Ok(Predictions::new(model, scores, warnings_first(notes.into_iter().chain(categories.notes()))))
+        let notes = warnings_first(notes.into_iter().chain(categories.notes()));
+        Ok(Predictions::new(model, scores, wording::notes(notes)))
     }
 
     /// Returns the model's description, such as its algorithm, features and classes, and its exports.

@@ -12,6 +12,7 @@ use arrow_array::RecordBatch;
 use arrow_ipc::writer::StreamWriter;
 use arrow_schema::ArrowError;
 use dml_core::{Note, Value};
+use linfa::DatasetBase;
 use ndarray::{ArrayBase, Data, Ix2};
 use serde::Serialize;
 
@@ -23,7 +24,7 @@ use crate::{
     table::{ReadOptions, RowDecoder, TableError, TableReader, pack_directory},
 };
 
-/// Rows to train on or to predict. A path or an Arrow batch converts to a table by itself.
+/// Rows to train on or to predict. A path, an Arrow batch or a matrix converts to a table by itself.
 ///
 /// Constructing a table never fails: the call that uses it returns the error.
 ///
@@ -190,6 +191,19 @@ impl From<RecordBatch> for Table<'_> {
 impl From<&RecordBatch> for Table<'_> {
     fn from(batch: &RecordBatch) -> Self {
         Self::from_batches([batch.clone()])
+    }
+}
+
+impl<F: Copy + Into<f64>, D: Data<Elem = F>> From<&ArrayBase<D, Ix2>> for Table<'_> {
+    fn from(features: &ArrayBase<D, Ix2>) -> Self {
+        Self::from_array(features)
+    }
+}
+
+/// Takes only the records, for prediction.
+impl<F: Copy + Into<f64>, D: Data<Elem = F>, T> From<&DatasetBase<ArrayBase<D, Ix2>, T>> for Table<'_> {
+    fn from(dataset: &DatasetBase<ArrayBase<D, Ix2>, T>) -> Self {
+        Self::from_array(&dataset.records)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::{Error, Table, TrainedModel};
+use super::{Error, Table, TrainedModel, wording};
 use crate::{
     Engine, Registry,
     plan::{LocalTable, NEVER_CANCELLED, Runner, TrainingRequest},
@@ -96,10 +96,10 @@ fn train(
 ) -> Result<TrainedModel, Error> {
     let training = table.train(request, runner)?;
     let model = TrainedModel::new(training.model, runner.engine.registry())?;
-    Ok(model.with_results(Some(training.id), Some(training.metrics), training.notes))
+    Ok(model.with_results(Some(training.id), Some(training.metrics), wording::notes(training.notes)))
 }
 
 fn fit(table: LocalTable, request: TrainingRequest, runner: &mut Runner<'_>) -> Result<TrainedModel, Error> {
     let (model, notes) = table.fit(request, runner)?;
-    Ok(TrainedModel::new(model, runner.engine.registry())?.with_results(None, None, notes))
+    Ok(TrainedModel::new(model, runner.engine.registry())?.with_results(None, None, wording::notes(notes)))
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 pub use dml_core::Truncated;
-use dml_core::{ColumnType, ErrorCode};
+use dml_core::{ColumnType, ErrorCode, OptionRemedy};
 
 use crate::Limits;
 
@@ -87,8 +87,7 @@ pub enum TableError {
     /// A row has more or fewer values than the header has names.
     #[error(
         "{place} has {found} value(s) where the header has {expected}: add or remove delimiters, and put values that \
-         contain the delimiter in double quotes; if the layout was misread, use --delimiter, --skip-rows or \
-         --skip-footer"
+         contain the delimiter in double quotes{}", self.option_remedy()
     )]
     RaggedRow {
         /// The location of the error.
@@ -109,8 +108,7 @@ pub enum TableError {
     },
     /// The file contains invalid UTF-8.
     #[error(
-        "{place}: byte 0x{byte:02X} is not UTF-8, so the table may be Latin-1 or Windows-1252: name its encoding \
-         with --encoding, or convert it, for example with 'iconv -f WINDOWS-1252 -t UTF-8'"
+        "{place}: byte 0x{byte:02X} is not UTF-8, so the table may be Latin-1 or Windows-1252{}", self.option_remedy()
     )]
     NotUtf8 {
         /// The location of the error.
@@ -122,7 +120,7 @@ pub enum TableError {
     #[error("the table is in UTF-16: save it as 'CSV UTF-8', or convert it with 'iconv -f UTF-16 -t UTF-8'")]
     Utf16,
     /// The file is not valid in the encoding that was detected or chosen.
-    #[error("the table is not valid {encoding} near byte {offset}: name its encoding with --encoding")]
+    #[error("the table is not valid {encoding} near byte {offset}{}", self.option_remedy())]
     BadEncoding {
         /// The name of the encoding.
         encoding: &'static str,
@@ -318,8 +316,8 @@ pub enum TableError {
     },
     /// A column must hold dates, but its values do not show whether the day or the month comes first.
     #[error(
-        "column '{}': '{}' may have the day or the month first: choose with --date-format dmy or --date-format mdy",
-        Truncated(.column), Truncated(.value)
+        "column '{}': '{}' may have the day or the month first{}",
+        Truncated(.column), Truncated(.value), self.option_remedy()
     )]
     AmbiguousDate {
         /// The column.
@@ -356,17 +354,35 @@ impl TableError {
     /// Returns the message for a row's cell in the column of errors. Any interface may show it, so it names no flags.
     pub(super) fn row_message(&self) -> String {
         let message = self.to_string();
-        if matches!(self, Self::AmbiguousDate { .. })
-            && let Some((finding, _)) = message.rsplit_once(": ")
-        {
-            return format!("{finding}: write it as YYYY-MM-DD");
+        match (self, message.strip_suffix(&self.option_remedy().text)) {
+            (Self::AmbiguousDate { .. }, Some(finding)) => format!("{finding}: write it as YYYY-MM-DD"),
+            (Self::RaggedRow { .. }, Some(finding)) => finding.into(),
+            _ => message,
         }
-        if matches!(self, Self::RaggedRow { .. })
-            && let Some((finding, _)) = message.rsplit_once("; ")
-        {
-            return finding.into();
+    }
+
+    /// Returns the end of the message that suggests options. It is empty for the variants that hold only text.
+    #[doc(hidden)]
+    #[allow(clippy::wildcard_enum_match_arm, reason = "most errors suggest no option")]
+    pub fn option_remedy(&self) -> OptionRemedy {
+        let remedy = OptionRemedy::default();
+        match self {
+            Self::RaggedRow { .. } => remedy
+                .suggest("; if the layout was misread, use", "delimiter", None)
+                .suggest(",", "skip_rows", None)
+                .suggest(" or", "skip_footer", None),
+            Self::NotUtf8 { .. } => {
+                let mut remedy = remedy.suggest(": name its encoding with", "encoding", None);
+                remedy.text.push_str(", or convert it, for example with 'iconv -f WINDOWS-1252 -t UTF-8'");
+                remedy
+            }
+            Self::BadEncoding { .. } => remedy.suggest(": name its encoding with", "encoding", None),
+            Self::AmbiguousDate { .. } => remedy
+                .suggest(": choose with", "date_format", Some("dmy"))
+                .suggest(" or", "date_format", Some("mdy")),
+            Self::InFile { error, .. } => error.option_remedy(),
+            _ => remedy,
         }
-        message
     }
 
     /// Returns the stable error code.

@@ -115,10 +115,10 @@ impl InputFormats {
             value::classify(marker) != ValueType::Code
                 && value::parse_float(marker).is_some_and(|number| [*min, *max].contains(&number))
         })?;
-        let message = format!(
-            "another spelling of '{marker}' was kept as a number, but is missing in predictions; to add that spelling, use --missing"
-        );
-        column.r#type.is_numeric().then(|| Note::warning("unmatched-marker", message).in_column(&column.name))
+        let message =
+            format!("another spelling of '{marker}' was kept as a number, but is missing in predictions");
+        let note = Note::warning("unmatched-marker", message).in_column(&column.name);
+        column.r#type.is_numeric().then(|| note.suggest("; to add that spelling, use", "missing", None))
     }
 
     /// Combines the options of an upload with the formats that its columns turned out to have.

@@ -27,6 +27,8 @@
 //! ```
 
 mod arrow;
+#[doc(hidden)]
+pub mod clauses;
 mod columnar;
 mod compat;
 mod convert;

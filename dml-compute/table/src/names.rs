@@ -188,8 +188,8 @@ pub(super) fn is_generated_index_name(name: &str) -> bool {
 
 /// Returns the note for a row index that was left out.
 pub(super) fn index_note(name: &str) -> Note {
-    let message = "left out, because it is a row index; to keep it, give it a type with --type";
-    Note::warning("index-column", message).in_column(name)
+    let note = Note::warning("index-column", "left out, because it is a row index").in_column(name);
+    note.suggest("; to keep it, give it a type with", "type", None)
 }
 
 pub(super) fn date_index_note() -> Note {

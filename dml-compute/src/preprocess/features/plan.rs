@@ -74,9 +74,9 @@ impl FeaturePlan {
         let identifier = |message| Some(Note::warning("identifier-column", message));
         let note = |role: &Role| match role {
             Role::IntegerIdentifier => identifier(
-                "left out as an identifier, because of its name and because nearly all values are distinct; to use \
-                 it as a number, read it with --type COLUMN=float",
-            ),
+                "left out as an identifier, because of its name and because nearly all values are distinct",
+            )
+            .map(|note| note.suggest("; to use it as a number, read it with", "type", Some("COLUMN=float"))),
             Role::TextIdentifier { has_missing: false } => {
                 identifier("left out as an identifier, because nearly all values are distinct")
             }

@@ -87,14 +87,14 @@ impl Archive {
         let skipped: Vec<String> = skipped.map(|(name, _)| name.clone()).collect();
         if !skipped.is_empty() && context.options.member.is_none() {
             let count = counted(skipped.len() as u64, "file");
-            let message =
-                format!("skipped {count}: {}; to choose the files, use --member", NameList(&skipped));
+            let message = format!("skipped {count}: {}", NameList(&skipped));
             let has_table = skipped.iter().any(|name| extension_rank(name).is_some());
-            context.note(if has_table {
+            let note = if has_table {
                 Note::warning("skipped-files", message)
             } else {
                 Note::info("skipped-files", message)
-            });
+            };
+            context.note(note.suggest("; to choose the files, use", "member", None));
         }
         if let Some(name) = self.names.iter().find(|name| is_staged(name) && !name.ends_with('/')) {
             let message = format!(

@@ -41,7 +41,8 @@ pub(super) fn detect<'a>(
     }
     let sample = choose(context, first_guess, text, text.len() < length);
     if sample.delimiter == b' ' {
-        context.note(Note::info("delimiter", "fields are separated by spaces; if not, use --delimiter"));
+        let note = Note::info("delimiter", "fields are separated by spaces");
+        context.note(note.suggest("; if not, use", "delimiter", None));
         return split_on_spaces(context, input);
     }
     if sample.delimiter != b',' && sample.width > 1 {

@@ -37,11 +37,14 @@ pub(super) fn merged_numbers(
                 let Some(number) = value::parse_float(text).filter(|_| may_be_code) else { return true };
                 match spellings.get(&number.to_bits()) {
                     Some(first) if first != text => {
-                        let message = format!(
-                            "'{first}' and '{text}' were read as the same number; if they are versions or codes, \
-                             use --type COLUMN=text"
-                        );
-                        notes.push(Note::warning("merged-numbers", message).in_column(&reader.names()[*column]));
+                        let message = format!("'{first}' and '{text}' were read as the same number");
+                        let note =
+                            Note::warning("merged-numbers", message).in_column(&reader.names()[*column]);
+                        notes.push(note.suggest(
+                            "; if they are versions or codes, use",
+                            "type",
+                            Some("COLUMN=text"),
+                        ));
                         return false;
                     }
                     None if spellings.len() < MAX_SPELLINGS / columns.len() => {

@@ -76,9 +76,8 @@ impl Utf8Reader<'_> {
         if is_binary || valid * 4 >= invalid {
             return Ok(State::Utf8);
         }
-        let message =
-            "the text is not UTF-8, and was decoded from windows-1252; if letters look wrong, use --encoding";
-        self.context.note(Note::warning("encoding", message));
+        let note = Note::warning("encoding", "the text is not UTF-8, and was decoded from windows-1252");
+        self.context.note(note.suggest("; if letters look wrong, use", "encoding", None));
         Ok(State::Decoding(WINDOWS_1252.new_decoder_without_bom_handling()))
     }
 

@@ -146,11 +146,12 @@ fn detect(context: &ReadContext, layout: &Layout, lines: &[&[u8]]) -> usize {
     }
     if let Some(footnote) = footnote {
         let message = format!(
-            "skipped {} below the table, with '{}'; to choose the number, use --skip-footer",
+            "skipped {} below the table, with '{}'",
             counted((lines.len() - kept) as u64, "line"),
             Truncated(&footnote)
         );
-        context.note(Note::warning("skipped-footer", message));
+        let note = Note::warning("skipped-footer", message);
+        context.note(note.suggest("; to choose the number, use", "skip_footer", None));
     } else if empty_rows > 0 {
         context.note(Note::info(
             "empty-rows",

@@ -252,11 +252,12 @@ impl<'a> HeaderSearch<'a> {
         let first = two_rows.as_ref().map_or(at, |(first, _)| *first);
         if first > 0 {
             let message = format!(
-                "skipped {} above the table, starting with '{}'; to choose the number, use --skip-rows",
+                "skipped {} above the table, starting with '{}'",
                 counted(self.records[first].start.lines, "line"),
                 Truncated(self.records[0].fields.join(" ").trim()),
             );
-            self.context.note(Note::warning("skipped-lines", message));
+            let note = Note::warning("skipped-lines", message);
+            self.context.note(note.suggest("; to choose the number, use", "skip_rows", None));
         }
         if let Some((_, header)) = two_rows {
             return header;
@@ -267,20 +268,21 @@ impl<'a> HeaderSearch<'a> {
         let has_units = self.context.options.header.is_none() && self.is_units_row(at + 1);
         if has_units {
             let message = format!(
-                "skipped the line below the header, which looks like units or labels ('{}'); to keep it, use --header",
+                "skipped the line below the header, which looks like units or labels ('{}')",
                 Truncated(self.records[at + 1].fields.join(" ").trim()),
             );
-            self.context.note(Note::warning("units-row", message));
+            let note = Note::warning("units-row", message);
+            self.context.note(note.suggest("; to keep it, use", "header", Some("true")));
         } else if self.context.options.header.is_none()
             && !self.context.reader.is_for_prediction()
             && self.has_unit_above_numbers(at + 1)
         {
             let message = format!(
-                "the line below the header looks like units ('{}'), but was kept as a row; delete it, \
-                 or confirm it with --header",
+                "the line below the header looks like units ('{}'), but was kept as a row",
                 Truncated(self.records[at + 1].fields.join(" ").trim()),
             );
-            self.context.note(Note::warning("units-row", message));
+            let note = Note::warning("units-row", message);
+            self.context.note(note.suggest("; delete it, or confirm it with", "header", Some("true")));
         }
         let cells = self.cells(at).unwrap_or_else(|| record.fields.clone());
         if self.context.reader.is_for_prediction() && cells[1..] == record.fields {
@@ -496,12 +498,14 @@ impl<'a> HeaderSearch<'a> {
             Resemblance::Header | Resemblance::Unknown => recurring >= 2 && recurring * 2 > words.len(),
         };
         if is_data {
-            let message = "the first row looks like data, so the columns are named column_1, column_2 and so on; if it is \
-                           the header, use --header";
-            self.context.note(Note::warning("no-header", message));
+            let message =
+                "the first row looks like data, so the columns are named column_1, column_2 and so on";
+            let note = Note::warning("no-header", message);
+            self.context.note(note.suggest("; if it is the header, use", "header", Some("true")));
         } else if resemblance == Resemblance::Data {
-            let message = "the first row was taken for the header, although it has numbers or dates; if it is data, use --no-header";
-            self.context.note(Note::warning("numeric-header", message));
+            let message = "the first row was taken for the header, although it has numbers or dates";
+            let note = Note::warning("numeric-header", message);
+            self.context.note(note.suggest("; if it is data, use", "header", Some("false")));
         }
         !is_data
     }

@@ -210,11 +210,15 @@ impl<'a> Output<'a> {
     /// supports `--skip-footer`.
     pub(super) fn warn_about(&self, last_row: LastRow, rows: u64, can_skip: bool) {
         if last_row != LastRow::Ordinary && self.context.options.skip_footer.is_none() {
-            let remedy = if can_skip { "use --skip-footer 1" } else { "remove it from the file" };
-            let message = format!(
-                "the last row (row {rows}) may hold totals or averages, but was kept; to leave it out, {remedy}"
-            );
-            self.context.note(Note::warning("total-row", message));
+            let message = format!("the last row (row {rows}) may hold totals or averages, but was kept");
+            self.context.note(match can_skip {
+                true => Note::warning("total-row", message).suggest(
+                    "; to leave it out, use",
+                    "skip_footer",
+                    Some("1"),
+                ),
+                false => Note::warning("total-row", message + "; to leave it out, remove it from the file"),
+            });
         }
     }
 }

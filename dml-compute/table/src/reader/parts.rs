@@ -143,7 +143,7 @@ fn describe(paths: &[String]) -> Note {
     let message = format!("read {} files as one table, starting with {listed}", paths.len());
     match paths.iter().map(without_numbers).collect::<BTreeSet<_>>().len() {
         1 => Note::info("parts", message),
-        _ => Note::warning("parts", format!("{message}; to read only some, use --member")),
+        _ => Note::warning("parts", message).suggest("; to read only some, use", "member", None),
     }
 }
 

@@ -35,11 +35,12 @@ pub(super) fn warnings(statistics: &Statistics) -> Vec<Note> {
             .take(3)
             .map(|group| format!("'{}' and '{}'", Truncated(group[0]), Truncated(group[1])));
         let message = format!(
-            "{} spelled in ways that differ only in case, spacing or Unicode form ({}); to merge them, use --type COLUMN=category",
+            "{} spelled in ways that differ only in case, spacing or Unicode form ({})",
             if groups.len() == 1 { "1 value is".into() } else { format!("{} values are", groups.len()) },
             examples.collect::<Vec<_>>().join("; "),
         );
-        (!groups.is_empty()).then(|| Note::warning("spellings", message).in_column(name))
+        let note = Note::warning("spellings", message).in_column(name);
+        (!groups.is_empty()).then(|| note.suggest("; to merge them, use", "type", Some("COLUMN=category")))
     };
     statistics.string_counts().filter_map(warning).collect()
 }

@@ -80,15 +80,12 @@ pub(super) fn read_from(
     };
     // The row of totals may have changed a column's type, so infer the types again without it.
     let last = summary.rows;
-    let message = match count {
-        1 => format!(
-            "left out the last row (row {last}), because it holds totals or averages; to keep it, use --skip-footer 0"
-        ),
-        _ => format!(
-            "left out the last {count} rows, because they hold totals or averages; to keep them, use --skip-footer 0"
-        ),
+    let (rows, remedy) = match count {
+        1 => (format!("row (row {last}), because it holds"), "; to keep it, use"),
+        _ => (format!("{count} rows, because they hold"), "; to keep them, use"),
     };
-    context.note(Note::warning("total-row", message));
+    let note = Note::warning("total-row", format!("left out the last {rows} totals or averages"));
+    context.note(note.suggest(remedy, "skip_footer", Some("0")));
     output.restart();
     let mut inference = new_inference();
     spool.rewind()?;

@@ -105,12 +105,9 @@ pub(super) fn read(
     let others: Vec<String> =
         candidates.iter().filter(|at| **at != chosen).map(|at| sheets[*at].name.clone()).collect();
     if !others.is_empty() {
-        let message = format!(
-            "read sheet '{}' and left out {}; choose a sheet with --sheet",
-            Truncated(&sheets[chosen].name),
-            NameList(&others)
-        );
-        notes.push(Note::warning("other-sheets", message));
+        let message =
+            format!("read sheet '{}' and left out {}", Truncated(&sheets[chosen].name), NameList(&others));
+        notes.push(Note::warning("other-sheets", message).suggest("; choose a sheet with", "sheet", None));
     }
     notes.extend(grid.merged.notes());
     notes.extend(formula_note(formulas));

@@ -1,16 +1,16 @@
 //! Rewords the remedies in notes and errors for the interface that shows them.
 //!
 //! Messages are written and stored with command-line flags. An [`Interface`] spells each flag in its own syntax, and
-//! replaces a remedy whose option it does not accept.
+//! replaces a remedy whose option it does not accept. It takes the options from a note's typed remedy, and parses
+//! only text that has none, such as a stored note or the detail of a problem.
 
-mod clauses;
 mod options;
 #[cfg(test)]
 mod tests;
 
-use dml_core::Remedy;
+use dml_compute::table::clauses::{self, Clause};
+use dml_core::{OptionRemedy, Remedy};
 
-use self::clauses::{Clause, Flag};
 pub use self::options::form_label;
 use crate::{
     leaderboard::{with_remedy, without_remedy},
@@ -102,7 +102,7 @@ impl Interface {
     pub fn note(self, note: &Note) -> Note {
         let mut worded = note.clone();
         let column = note.columns.first().filter(|_| note.columns.len() == 1);
-        worded.message = self.reword(&note.message, column.map(String::as_str));
+        worded.message = self.reword(&note.message, note.option_remedy(), column.map(String::as_str));
         if matches!(self.syntax, Syntax::Flags | Syntax::Console) {
             // These two word a training's remedies with its leaderboard.
             worded
@@ -119,16 +119,16 @@ impl Interface {
 
     /// Returns an error message with its remedies reworded.
     pub fn error(self, message: &str) -> String {
-        self.reword(message, None)
+        self.reword(message, None, None)
     }
 
     fn accepts(self, group: OptionGroup) -> bool {
         self.groups & (1 << group as u8) != 0
     }
 
-    fn reword(self, message: &str, column: Option<&str>) -> String {
+    fn reword(self, message: &str, remedy: Option<&OptionRemedy>, column: Option<&str>) -> String {
         let mut worded = String::with_capacity(message.len());
-        for clause in clauses::split(message) {
+        for clause in clauses::split(message, remedy, options::takes_value) {
             if let Some(text) = self.clause(&clause, column) {
                 worded.push_str(clause.separator);
                 worded.push_str(&text);
@@ -144,8 +144,8 @@ impl Interface {
             let (syntax, place) = self.upload();
             return Some(spelled(syntax).replace(IN_UPLOAD, place));
         }
-        let Some(Flag { option, .. }) = clause.flags.iter().find(|flag| !self.accepts(flag.option.group))
-        else {
+        let mut named = clause.flags.iter().filter_map(|flag| options::find(flag.name));
+        let Some(option) = named.find(|option| !self.accepts(option.group)) else {
             return Some(spelled(self.syntax));
         };
         // The first clause is the finding. It can only mention options that were given.

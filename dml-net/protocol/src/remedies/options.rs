@@ -1,6 +1,8 @@
 //! The options that remedies name, and their spelling in each syntax.
 
-use super::{OptionGroup, Syntax, clauses::Flag};
+use dml_compute::table::clauses::Flag;
+
+use super::{OptionGroup, Syntax};
 use crate::routes::escape;
 
 /// An option of a request.
@@ -83,10 +85,6 @@ const fn reading(
 }
 
 impl KnownOption {
-    pub(super) fn takes_value(&self) -> bool {
-        !matches!(self.value, ValueKind::Switch(_))
-    }
-
     /// Returns the name of the parameter, field or argument.
     fn name(&self) -> String {
         self.flag.trim_start_matches("no-").trim_end_matches("=false").replace('-', "_")
@@ -97,6 +95,10 @@ pub(super) fn find(flag: &str) -> Option<&'static KnownOption> {
     OPTIONS.iter().find(|option| option.flag == flag)
 }
 
+pub(super) fn takes_value(flag: &str) -> Option<bool> {
+    find(flag).map(|option| !matches!(option.value, ValueKind::Switch(_)))
+}
+
 /// Returns the label of the console's form field for an option such as `skip_rows`.
 pub fn form_label(name: &str) -> &str {
     find(&name.replace('_', "-")).map_or(name, |option| option.label)
@@ -104,7 +106,7 @@ pub fn form_label(name: &str) -> &str {
 
 /// Spells a flag and its value. `column` replaces the placeholder `COLUMN`.
 pub(super) fn spell(flag: &Flag<'_>, syntax: Syntax, column: Option<&str>) -> String {
-    let option = flag.option;
+    let Some(option) = find(flag.name) else { return flag.text.into() };
     let name = option.name();
     let value = match (option.value, column, flag.value.and_then(|value| value.strip_prefix("COLUMN="))) {
         (ValueKind::Switch(is_on), ..) => Some(is_on.to_string()),

@@ -1,3 +1,5 @@
+use dml_compute::table::{Location, TableError, TableReader};
+
 use super::*;
 use crate::view::ReadOptions;
 
@@ -93,4 +95,90 @@ fn the_remedies_of_a_training_need_its_options() {
     let worded = |accepted: &[OptionGroup]| Interface::new(Syntax::Python, accepted).note(&note).message;
     assert_eq!(worded(&[OptionGroup::Training]), r#"dated; to validate on the latest rows, use time="day""#);
     assert_eq!(worded(&[]), "dated");
+}
+
+/// Returns each syntax with each set of option groups.
+fn all_interfaces() -> impl Iterator<Item = Interface> {
+    let syntaxes =
+        [Syntax::Flags, Syntax::Query, Syntax::Json, Syntax::Python, Syntax::Workflow, Syntax::Console];
+    syntaxes.into_iter().flat_map(|syntax| (0..64).map(move |groups| Interface { syntax, groups }))
+}
+
+fn read(table: &[u8], options: &[(&str, &str)]) -> Result<Vec<Note>, TableError> {
+    let reader = TableReader::new(ReadOptions::from_pairs(options.iter().copied())?);
+    Ok(reader.read(&mut &table[..], &mut Vec::new())?.notes)
+}
+
+#[test]
+fn typed_and_parsed_notes_are_worded_alike() {
+    let tables: [&[u8]; 15] = [
+        b"x;y\n1.234;a\n2.345;b\n",
+        b"x,y\n\"1,234\",a\n\"2,345\",b\n",
+        b"day,y\n01/02/2004,a\n03/04/2004,b\n",
+        b"day,y\n01/02/04,a\n13/04/04,b\n",
+        b"a b,y\n01.5,a\n02.5,b\n",
+        b"x,y\n1,a\n?,b\ninf,c\n2,d\n",
+        b"country,y\nNA,1\nUS,2\nDE,3\nNA,4\n",
+        b",x\n0,a\n1,b\n2,c\n",
+        b"x,y\ncaf\xE9,1\nb,2\n",
+        b"It's a report; of 2004\n\nx,y,z\n1,2,3\n4,5,6\n\nSource: us\n",
+        b"1,2.5\n3,4.5\n5,6.5\n",
+        b"name,2003,2004\na,1,2\nb,3,4\n",
+        b"name,x,y\na,1,2\nb,3,4\nc,5,7\nTotal,9,13\n",
+        b"x,y\nRed,1.1\nred,1.10\nBlue,1.2\nblue,1.3\n",
+        b"x y\n1 2\n3 4\n",
+    ];
+    let mut notes: Vec<Note> = tables.iter().flat_map(|table| read(table, &[]).unwrap()).collect();
+    for note in &notes {
+        assert_eq!(note.message.contains(" --"), !note.suggested_options().is_empty(), "{note}");
+    }
+    let suggested: Vec<&str> = notes.iter().flat_map(Note::suggested_options).map(|it| it.name).collect();
+    for name in ["type", "decimal", "date_format", "encoding", "header", "skip_rows", "skip_footer"] {
+        assert!(suggested.contains(&name), "{name} is not among {suggested:?}");
+    }
+    for (name, value) in [("missing", "none"), ("missing", "NA"), ("missing", ""), ("header", "false")] {
+        notes.push(Note::warning("code", "a finding").suggest("; if not, use", name, Some(value)));
+    }
+    // These have been reworded once, so their text no longer ends with their typed remedy.
+    notes.extend(Interface::of_dataset().notes(&notes));
+    for note in &notes {
+        let stored: Note = serde_json::from_value(serde_json::to_value(note).unwrap()).unwrap();
+        assert!(stored == *note && stored.suggested_options().is_empty(), "{note}");
+        for interface in all_interfaces() {
+            assert_eq!(interface.note(note), interface.note(&stored), "{interface:?}");
+        }
+    }
+}
+
+#[test]
+fn typed_and_parsed_errors_are_worded_alike() {
+    let ragged = || read(b"x,y\n1,2\n3,4\n5,6,7,8\n9,10\n11,12\n", &[]).unwrap_err();
+    let layout = "; if the layout was misread, use --delimiter, --skip-rows or --skip-footer";
+    for (error, ending) in [
+        (ragged(), layout),
+        (TableError::InFile { file: "a.csv".into(), error: Box::new(ragged()) }, layout),
+        (
+            TableError::NotUtf8 { place: Location::default(), byte: 0xE9 },
+            "1252: name its encoding with --encoding, or convert it, for example with 'iconv -f WINDOWS-1252 -t UTF-8'",
+        ),
+        (TableError::BadEncoding { encoding: "UTF-16LE", offset: 2 }, "2: name its encoding with --encoding"),
+        (
+            read(b"day,y\n01/02/2004,a\n03/04/2004,b\n", &[("type", "day=date")]).unwrap_err(),
+            "first: choose with --date-format dmy or --date-format mdy",
+        ),
+    ] {
+        let message = error.to_string();
+        let remedy = error.option_remedy();
+        assert!(message.ends_with(ending) && !remedy.options.is_empty(), "{message}");
+        for interface in all_interfaces() {
+            let typed = interface.reword(&message, Some(&remedy), None);
+            assert_eq!(typed, interface.error(&message), "{interface:?}");
+        }
+    }
+}
+
+#[test]
+fn the_finding_of_a_typed_note_is_not_parsed() {
+    let note = Note::warning("code", "skipped 'a' --sheet b'").suggest("; use", "skip_rows", None);
+    assert_eq!(reading(Syntax::Python).note(&note).message, "skipped 'a' --sheet b'; use `skip_rows`");
 }

@@ -278,13 +278,11 @@ impl ColumnResolver<'_> {
         } else {
             return None;
         };
-        let remedy = "to keep the column as written, use --type COLUMN=text";
-        self.notes.push(match partial_dates.spelling() {
-            Some(_) => Note::info("date-format", format!("read as {meaning}; {remedy}")),
-            None => {
-                Note::warning("date-format", format!("read as {meaning}, and its spelling is lost; {remedy}"))
-            }
-        });
+        let note = match partial_dates.spelling() {
+            Some(_) => Note::info("date-format", format!("read as {meaning}")),
+            None => Note::warning("date-format", format!("read as {meaning}, and its spelling is lost")),
+        };
+        self.notes.push(note.suggest("; to keep the column as written, use", "type", Some("COLUMN=text")));
         Some(format)
     }
 
@@ -303,8 +301,8 @@ impl ColumnResolver<'_> {
     }
 
     fn note_codes(&mut self, reason: &str) {
-        let message = format!("read as text, because {reason}; for numbers, use --type COLUMN=float");
-        self.notes.push(Note::info("codes", message));
+        let note = Note::info("codes", format!("read as text, because {reason}"));
+        self.notes.push(note.suggest("; for numbers, use", "type", Some("COLUMN=float")));
     }
 
     fn infer_numbers(&mut self) -> Option<ColumnFormat> {
@@ -320,9 +318,8 @@ impl ColumnResolver<'_> {
         }
         let is_digits = is_integral && numbers.plain_integer && !numbers.formatted.any();
         if self.table.rules.source == TextSource::Json && is_digits && !strings.unquoted {
-            let message =
-                "read as text, because its digits are JSON strings; for numbers, use --type COLUMN=integer";
-            self.notes.push(Note::warning("codes", message));
+            let note = Note::warning("codes", "read as text, because its digits are JSON strings");
+            self.notes.push(note.suggest("; for numbers, use", "type", Some("COLUMN=integer")));
             return None;
         }
         if let Some(conflict) = number_conflict(numbers) {
@@ -332,11 +329,9 @@ impl ColumnResolver<'_> {
         }
         let is_comma_delimited = self.table.rules.source == TextSource::Csv && self.table.delimiter == b',';
         if self.may_be_lists() && self.table.marks[DecimalMark::Point as usize] && is_comma_delimited {
-            let message = format!(
-                "read as text, because '{}' may be a list; if its comma is a decimal comma, use --decimal ','",
-                numbers.separated.example()
-            );
-            self.notes.push(Note::warning("ambiguous-number", message));
+            let message = format!("read as text, because '{}' may be a list", numbers.separated.example());
+            let note = Note::warning("ambiguous-number", message);
+            self.notes.push(note.suggest("; if its comma is a decimal comma, use", "decimal", Some(",")));
             return None;
         }
         let decimal = self.decimal_mark()?;
@@ -381,9 +376,10 @@ impl ColumnResolver<'_> {
             let dash = if numbers.has_accounting_zero { ", and a dash beside it is 0" } else { "" };
             let message = format!("read as numbers{separator}{unit}{dash}");
             self.notes.push(match self.may_be_lists() {
-                true => Note::warning(
-                    "number-format",
-                    format!("{message}; if they are lists, use --type COLUMN=text"),
+                true => Note::warning("number-format", message).suggest(
+                    "; if they are lists, use",
+                    "type",
+                    Some("COLUMN=text"),
                 ),
                 false => Note::info("number-format", message),
             });
@@ -405,16 +401,15 @@ impl ColumnResolver<'_> {
             _ => DecimalMark::Point,
         };
         let example = numbers.separated.example();
-        let (role, remedy) = match (mark, example.contains('.')) {
-            (DecimalMark::Point, true) => ("a decimal point", ','),
-            (DecimalMark::Point, false) => ("a thousands comma", ','),
-            (DecimalMark::Comma, true) => ("a thousands point", '.'),
-            (DecimalMark::Comma, false) => ("a decimal comma", '.'),
+        let (role, other) = match (mark, example.contains('.')) {
+            (DecimalMark::Point, true) => ("a decimal point", ","),
+            (DecimalMark::Point, false) => ("a thousands comma", ","),
+            (DecimalMark::Comma, true) => ("a thousands point", "."),
+            (DecimalMark::Comma, false) => ("a decimal comma", "."),
         };
-        let message = format!(
-            "'{example}' is ambiguous, and was read as having {role}; if not, use --decimal '{remedy}'"
-        );
-        self.notes.push(Note::warning("ambiguous-number", message));
+        let message = format!("'{example}' is ambiguous, and was read as having {role}");
+        let note = Note::warning("ambiguous-number", message);
+        self.notes.push(note.suggest("; if not, use", "decimal", Some(other)));
         mark
     }
 
@@ -431,13 +426,13 @@ impl ColumnResolver<'_> {
             let message = "read as text, because it mixes dates with the day first and the month first; write them alike";
             Note::warning("mixed-formats", message)
         } else {
-            let options: Vec<_> = orders.iter().map(|order| format!("--date-format {}", order.name())).collect();
             let message = format!(
-                "read as text, because no value shows the order of day and month in dates such as '{}'; use {}",
+                "read as text, because no value shows the order of day and month in dates such as '{}'",
                 dates.formatted.example(),
-                options.join(" or ")
             );
-            Note::warning("ambiguous-date", message)
+            orders.iter().enumerate().fold(Note::warning("ambiguous-date", message), |note, (at, order)| {
+                note.suggest(if at == 0 { "; use" } else { " or" }, "date_format", Some(order.name()))
+            })
         });
         None
     }
@@ -466,12 +461,11 @@ impl ColumnResolver<'_> {
         if dates.has_short_year {
             let may_be_year_first =
                 dates.order_matters && order != DateOrder::Ymd && !dates.excluded[DateOrder::Ymd as usize];
-            let remedy =
-                if may_be_year_first { "; if the year comes first, use --date-format ymd" } else { "" };
-            self.notes.push(Note::warning(
-                "two-digit-year",
-                format!("two-digit years were read as 1969 to 2068{remedy}"),
-            ));
+            let note = Note::warning("two-digit-year", "two-digit years were read as 1969 to 2068");
+            self.notes.push(match may_be_year_first {
+                true => note.suggest("; if the year comes first, use", "date_format", Some("ymd")),
+                false => note,
+            });
         }
         Some(order)
     }
@@ -482,12 +476,14 @@ impl ColumnResolver<'_> {
             [(&self.evidence.placeholders, "missing-marker"), (&self.evidence.infinities, "infinite")]
         {
             if gaps.any() {
-                let message = format!(
-                    "{} such as '{}' read as missing; to keep the column as written, use --type COLUMN=text",
-                    counted(gaps.count, "value"),
-                    gaps.example()
-                );
-                self.notes.push(Note::warning(code, message));
+                let message =
+                    format!("{} such as '{}' read as missing", counted(gaps.count, "value"), gaps.example());
+                let note = Note::warning(code, message);
+                self.notes.push(note.suggest(
+                    "; to keep the column as written, use",
+                    "type",
+                    Some("COLUMN=text"),
+                ));
             }
         }
     }
@@ -528,14 +524,11 @@ impl ColumnResolver<'_> {
             let rows = counted(count, "row");
             self.notes.push(if is_category {
                 literal.push(marker);
-                let message = format!(
-                    "'{marker}' ({rows}) was read as a category; if it means missing, use --missing {marker}"
-                );
-                Note::warning("marker-as-category", message)
+                Note::warning("marker-as-category", format!("'{marker}' ({rows}) was read as a category"))
+                    .suggest("; if it means missing, use", "missing", Some(marker))
             } else {
-                let message =
-                    format!("'{marker}' ({rows}) was read as missing; if it is a category, use --missing ''");
-                Note::warning("marker-as-missing", message)
+                Note::warning("marker-as-missing", format!("'{marker}' ({rows}) was read as missing"))
+                    .suggest("; if it is a category, use", "missing", Some(""))
             });
         }
         literal
@@ -544,12 +537,10 @@ impl ColumnResolver<'_> {
 
 /// Returns the warning for a column that is text because of `count` values such as `example`.
 pub(crate) fn stray_note(example: &str, expected: &str, count: u64) -> Note {
-    let message = format!(
-        "read as text, because '{example}' is not {expected} ({} in all); correct such values, or declare them with \
-         --missing",
-        counted(count, "value"),
-    );
-    Note::warning("stray-values", message)
+    let message =
+        format!("read as text, because '{example}' is not {expected} ({} in all)", counted(count, "value"));
+    let note = Note::warning("stray-values", message);
+    note.suggest("; correct such values, or declare them with", "missing", None)
 }
 
 fn date_type(has_time: bool) -> ColumnType {

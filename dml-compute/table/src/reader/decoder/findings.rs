@@ -137,27 +137,25 @@ impl CellDecoder<'_> {
         };
         let mut notes = Vec::new();
         let evident = if findings.marks == [false; 2] { table.marks } else { findings.marks };
-        for (mark, other, remedy) in [(Point, Comma, ','), (Comma, Point, '.')] {
+        for (mark, other, symbol) in [(Point, Comma, ","), (Comma, Point, ".")] {
             let values = &findings.ambiguous[mark as usize];
             let is_unconfirmed = findings.has_guesses && only_mark(evident) != Some(mark);
             if values.any()
                 && (is_unconfirmed || findings.marks[other as usize] || self.assumed.decimal == Some(mark))
             {
                 let message = format!(
-                    "'{}' is ambiguous, and was read as in a file with a {}; if not, use --decimal '{remedy}'",
+                    "'{}' is ambiguous, and was read as in a file with a {}",
                     values.example(),
                     mark.description(),
                 );
-                notes.push(Note::warning("ambiguous-number", message));
+                let note = Note::warning("ambiguous-number", message);
+                notes.push(note.suggest("; if not, use", "decimal", Some(symbol)));
             }
         }
         if let Some(order) = self.assumed.date_order {
-            let message = format!(
-                "read as {} dates, as other values suggest; to state the order, use --date-format {}",
-                order.description(),
-                order.name(),
-            );
-            notes.push(Note::warning("ambiguous-date", message));
+            let message = format!("read as {} dates, as other values suggest", order.description());
+            let note = Note::warning("ambiguous-date", message);
+            notes.push(note.suggest("; to state the order, use", "date_format", Some(order.name())));
         }
         if findings.local_times.any() {
             notes.push(missing_offset_note(&such(&findings.local_times)));

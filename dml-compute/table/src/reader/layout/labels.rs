@@ -64,8 +64,8 @@ impl HeaderSearch<'_> {
         {
             return None;
         }
-        let message = "the column names were joined from two rows; for a header of one row, use --header";
-        self.context.note(Note::warning("two-row-header", message));
+        let note = Note::warning("two-row-header", "the column names were joined from two rows");
+        self.context.note(note.suggest("; for a header of one row, use", "header", Some("true")));
         Some((pair.first, Header { cells: Some(cells), rows_start: self.records[last].end }))
     }
 
