@@ -84,9 +84,12 @@ pub(super) async fn upload(
             Err(error) = send_frames(store, resource, sender) => return Err(error),
             result = client.import_records(key, body) => result,
         };
-        match result {
-            Err(error) if error.is_outage() && retries < MAX_RETRIES => retries += 1,
-            result => return Ok(result?),
+        match result.map_err(SnapshotError::from) {
+            // A record is not found if it was deleted before it was acknowledged, as by the compaction of a stream.
+            Err(error) if (error.is_outage() || error.is_not_found()) && retries < MAX_RETRIES => {
+                retries += 1
+            }
+            result => return result,
         }
     }
 }

@@ -38,7 +38,8 @@ pub(super) struct SavedSegments {
 
 impl SavedSegments {
     pub(super) fn iter(&self) -> impl Iterator<Item = (Digest, Digest)> {
-        self.current.iter().chain(&self.foreign).map(|(id, records)| (*id, *records))
+        let foreign = self.foreign.iter().filter(|(id, _)| !self.current.contains_key(id));
+        self.current.iter().chain(foreign).map(|(id, records)| (*id, *records))
     }
 
     /// Saves the segments that `actor` may read. Returns `false` if it could not list them.

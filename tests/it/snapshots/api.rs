@@ -65,7 +65,7 @@ type Responses = BTreeMap<String, (u16, Value)>;
 pub(crate) struct Api {
     pub(crate) cluster: Cluster,
     pub(crate) client: Client,
-    router: Router,
+    pub(crate) router: Router,
 }
 
 impl Api {

@@ -1,8 +1,20 @@
 //! A place keeps its earlier snapshots, and only a good snapshot of its own cluster becomes the current one.
 
-use std::{fs, num::NonZeroUsize};
+use std::{
+    fs,
+    num::NonZeroUsize,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+};
 
-use dml::snapshot::{Report, RestoreOptions, SaveOptions, Snapshot, SnapshotError, SnapshotState::*};
+use axum::{Router, extract::Request, routing::post};
+use dml::{
+    Peer,
+    net::Problem,
+    snapshot::{Report, RestoreOptions, SaveOptions, Snapshot, SnapshotError, SnapshotState::*},
+};
 use serde_json::{Value, json};
 
 use super::{api::Api, files, restored, save};
@@ -77,6 +89,25 @@ async fn another_cluster_replaces_a_snapshot_only_after_a_restore_or_on_request(
     options.take_over = true;
     snapshot.save(&Api::start(1, None).await.client, options).await.unwrap();
     assert_eq!(states().await, [Current, Earlier]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_outlasts_the_compaction_of_the_segments_that_it_is_storing() {
+    let directory = tempfile::tempdir().unwrap();
+    let snapshot = Snapshot::in_directory(directory.path());
+    save(&snapshot, &serving().await).await;
+    let copy = Api::start(1, None).await;
+    let worker = Peer::router(copy.router.clone());
+    let calls = Arc::new(AtomicUsize::new(0));
+    // A db node responds like this if a record is deleted before its creation is durable.
+    let deleted_at_first = post(async move |request: Request| {
+        let response = worker.call(request).await.unwrap();
+        let is_first = calls.fetch_add(1, Ordering::Relaxed).is_multiple_of(2);
+        if is_first { Err(Problem::not_found("there is no such record")) } else { Ok(response) }
+    });
+    let client = copy.client_with(Router::new().route("/v1/backup/records", deleted_at_first));
+    snapshot.clone().only("deployment/logged").restore(&client, RestoreOptions::default()).await.unwrap();
+    assert_eq!(logged_rows(&copy, "logged").await, 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -42,7 +42,10 @@ impl SegmentUpload {
     /// Creates the record, and returns when it is durable.
     pub(super) async fn finish(self) -> Result<(), Problem> {
         let response = self.upload.create(Body::Dataset(self.segment.record()), None).await?;
-        if matches!(response, Response::Created { .. }) { Ok(()) } else { Err(unexpected(response)) }
+        // A compaction may merge the segment before its creation is acknowledged. The merged one is then durable.
+        let is_stored =
+            matches!(response, Response::Created { .. } | Response::Refused(Refusal::NotFound { .. }));
+        if is_stored { Ok(()) } else { Err(unexpected(response)) }
     }
 }
 

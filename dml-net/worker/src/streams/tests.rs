@@ -102,6 +102,31 @@ async fn overlapping_and_interrupted_compactions_neither_lose_nor_repeat_a_row()
 }
 
 #[tokio::test]
+async fn a_write_succeeds_if_its_segment_is_merged_before_it_is_acknowledged() {
+    let db = Db::in_memory().unwrap();
+    let has_refused = Arc::new(AtomicBool::new(false));
+    let flag = has_refused.clone();
+    let layer = from_fn(move |request: Request, next: Next| {
+        let flag = flag.clone();
+        async move {
+            let (head, body) = next.run(request).await.into_parts();
+            let body = axum::body::to_bytes(body, usize::MAX).await.unwrap();
+            let response = serde_json::from_slice::<node::Extended<node::Response>>(&body);
+            if !response.is_ok_and(|response| matches!(response.value, node::Response::Created { .. })) {
+                return (head, body).into_response();
+            }
+            flag.store(true, SeqCst);
+            let refusal = node::Refusal::NotFound { what: "record".into(), text: String::new() };
+            Json(node::Extended::from(node::Response::Refused(refusal))).into_response()
+        }
+    });
+    let streams = Streams::new(Link::new([Peer::router(db.router().layer(layer))]));
+    streams.write(&log("hr"), now_ms(), numbers([7])).await.unwrap();
+    assert!(has_refused.load(SeqCst));
+    assert_eq!(column(open(&streams).await, "n").await, [7]);
+}
+
+#[tokio::test]
 async fn a_read_takes_one_chunk_at_a_time_and_survives_a_compaction() {
     let db = Db::in_memory().unwrap();
     let collected = Arc::new(Mutex::new(Vec::<String>::new()));
