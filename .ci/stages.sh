@@ -22,6 +22,8 @@ run_stages() {
         set +m
         wait
     done
+    # Whoever reads only the end of the output should still see why a test failed.
+    grep -sh -A4 'panicked at' "$logs"/*.log | cut -c1-400 | tail -n 40 || true
     printf '\n== summary\n%-16s %7s %7s\n' step time CPU
     cat "$logs/summary"
     printf '%-16s %5d s\n' total "$SECONDS"
