@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
-use dml_net::discovery::SeedAddress;
+use dml_net::discovery::{SeedAddress, address_cache::is_valid_node_address};
 use tokio::net::TcpListener;
 
 use crate::advertise::{Advertise, Subnet};
@@ -96,7 +96,20 @@ pub async fn advertised_address(
     let external: [IpAddr; 2] = [[192, 0, 2, 1].into(), [0x2001, 0xdb8, 0, 0, 0, 0, 0, 1].into()];
     let local_ip =
         external.into_iter().find_map(|external| local_ip_for(SocketAddr::new(external, 9), listen_addr));
+    let local_ip = local_ip.or_else(|| only_interface_ip(listen_addr));
     local_ip.map(with_port).ok_or(ListenError::NoRoutableAddress(listen_addr))
+}
+
+/// Returns this machine's address on a network without a router, unless it has several.
+fn only_interface_ip(listen_addr: SocketAddr) -> Option<IpAddr> {
+    let networks = sysinfo::Networks::new_with_refreshed_list().ok()?;
+    let all = networks.values().flat_map(|network| network.ip_networks()).map(|network| network.addr);
+    let mut usable = all.filter(|ip| {
+        !ip.is_loopback()
+            && ip.is_ipv4() == listen_addr.is_ipv4()
+            && is_valid_node_address(SocketAddr::new(*ip, 1))
+    });
+    usable.next().filter(|_| usable.next().is_none())
 }
 
 /// Returns the local IP that routes to `peer`, if it is usable with `listen_addr`. Connecting a UDP socket

@@ -330,5 +330,7 @@ error_codes! {
             "A node requested a certificate with an invalid lifetime or too many names, or the renewal of one that is not \
              its own."
         BadKey "bad-key" [422] "The public key of a joining machine is invalid."
+        WrongClock "wrong-clock" [409] "The clock of a joining machine differs from the cluster's by more than four minutes."
+        BlockedPort "blocked-port" [409] "The cluster cannot connect to a joining machine. Open the port in its firewall."
     }
 }

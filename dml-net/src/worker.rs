@@ -86,7 +86,9 @@ impl Worker {
         Box::new(move |request, problem| trail.record(&unrouted_refusal(request, problem)))
     }
 
-    pub(crate) fn expose_metrics_of(&self, db: &dml_net_db::Db) {
+    /// Adds the metrics of a db node in the same process to those of this worker.
+    #[doc(hidden)]
+    pub fn expose_metrics_of(&self, db: &dml_net_db::Db) {
         self.shared.embedded_db_metrics.get_or_init(|| db.metrics_source());
     }
 

@@ -25,6 +25,8 @@ pub(super) struct Removal {
     pub(super) removed: BTreeSet<NodeId>,
     /// Set once a peer has reported this node as removed.
     is_confirmed: bool,
+    /// Set if this node's drain may leave fewer nodes than the replication factor.
+    may_shrink: bool,
 }
 
 /// The reason why a node cannot be removed now.
@@ -90,6 +92,11 @@ impl Node {
     /// Returns `true` if this node wants no new replicas and no ownership.
     pub(super) fn declines_writes(&self) -> bool {
         self.disk.is_excused || self.is_draining()
+    }
+
+    /// Lets this node drain even if fewer nodes than the replication factor remain. Each of them must then take everything.
+    pub fn allow_shrinking(&mut self) {
+        self.removal.may_shrink = true;
     }
 
     /// Checks that the other nodes can take over this node's replicas.
@@ -248,11 +255,12 @@ impl Node {
         }
     }
 
-    /// Returns `wanted`, limited to the size of the cluster without this node, but at least the replication factor.
-    /// Missing nodes count, so that a partition cannot lower the result.
+    /// Returns `wanted`, limited to the size of the cluster without this node, but at least the replication factor
+    /// unless the cluster may shrink. Missing nodes count, so that a partition cannot lower the result.
     fn keepers_for_drain(&self, wanted: u32) -> usize {
         let remaining = self.active_peers().len() + self.missing_members().count();
-        remaining.min(wanted as usize).max(self.settings.replication.max(1) as usize)
+        let keepers = remaining.min(wanted as usize).max(self.settings.replication as usize);
+        if self.removal.may_shrink { keepers.min(remaining).max(1) } else { keepers.max(1) }
     }
 
     /// Chooses the keepers of a draining node's resource: its other holders, and then the least loaded nodes.

@@ -6,7 +6,7 @@
 
 use axum::http::{HeaderMap, header};
 use dml_core::{
-    Body, ErrorCode, RecordKind, Scope, Token,
+    Body, Digest, ErrorCode, RecordKind, Scope, Token,
     node::{Claim, Extended, Request, Response},
 };
 use dml_net_protocol::{
@@ -154,9 +154,13 @@ fn secret(headers: &HeaderMap) -> Option<Secret> {
 
 /// Returns the token with this secret, if it is currently valid.
 pub(super) async fn valid_token(db: &Db, secret: &Secret) -> Result<Option<Token>, Problem> {
-    let id = Token::id_of(secret.reveal());
+    let token = find_token(db, Token::id_of(secret.reveal())).await?;
+    Ok(token.filter(|token| token.accepts(secret.reveal(), now().as_millis() as u64)))
+}
+
+/// Returns a stored token, which may have expired.
+pub(super) async fn find_token(db: &Db, id: Digest) -> Result<Option<Token>, Problem> {
     let found = dispatch(db, Request::Watch { id, seen: 0, wait_ms: 0 }).await?;
     let found = if let Response::Family { entries, .. } = found { entries.into_iter().next() } else { None };
-    let token = found.and_then(|entry| entry.record.body?.into_token());
-    Ok(token.filter(|token| token.accepts(secret.reveal(), now().as_millis() as u64)))
+    Ok(found.and_then(|entry| entry.record.body?.into_token()))
 }

@@ -96,7 +96,7 @@ pub(super) async fn renew(
     Ok(audit::attributed(Some(principal.name()), credential, response))
 }
 
-fn cluster_key(db: &Db) -> Result<&ClusterKey, Problem> {
+pub(super) fn cluster_key(db: &Db) -> Result<&ClusterKey, Problem> {
     let detail = "this db node does not have the cluster's key: use one started with cluster.pem";
     db.state.key.as_deref().ok_or_else(|| Problem::of(ErrorCode::NoKey, detail))
 }

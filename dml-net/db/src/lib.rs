@@ -27,6 +27,7 @@ mod compat;
 mod disk_health;
 mod dispatch;
 mod health;
+mod invitations;
 mod isolation;
 mod join;
 mod ledger;
@@ -521,6 +522,14 @@ pub fn node_id(store: &dyn Store) -> Result<NodeId, DbError> {
 #[doc(hidden)]
 pub fn has_ledger(store: &dyn Store) -> Result<bool, DbError> {
     Ok(store.records()?.iter().any(|(id, _)| is_ledger_key(id)))
+}
+
+/// Returns `true` if the node in `store` has no data, and has never been part of a cluster.
+#[doc(hidden)]
+pub fn is_unused(store: &dyn Store) -> Result<bool, DbError> {
+    let has_met_others = !saved_list::<KnownMember>(store, MEMBERS_KEY)?.is_empty()
+        || !saved_list::<NodeId>(store, REMOVED_KEY)?.is_empty();
+    Ok(!has_met_others && store.records()?.is_empty())
 }
 
 /// Sets the node ID of a store that has none, typically to the ID in a certificate. An existing ID is kept.

@@ -15,7 +15,8 @@ use dml_net_protocol::{
 use dml_net_transport::identity::{Caller, Principal, RevocationList, revoked_response};
 
 /// Routes that need no certificate. Some of them require a token instead.
-const PUBLIC_PATHS: [&str; 5] = ["/healthz", "/readyz", routes::REPLICATED, routes::JOIN, routes::METRICS];
+const PUBLIC_PATHS: [&str; 6] =
+    ["/healthz", "/readyz", routes::REPLICATED, routes::JOIN, routes::ADMIT, routes::METRICS];
 
 /// Admits nodes of the cluster to the routes for their role.
 pub(crate) async fn require_node_certificate(

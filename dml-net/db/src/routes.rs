@@ -20,8 +20,8 @@ use dml_net_protocol::{
     json::Json,
     problem::Problem,
     routes::{
-        BATCH, BatchResponses, EXTENDED, EXTENDED_BATCH, ISOLATION, JOIN, LEVEL, MAX_BATCH, MAX_BLOB_BYTES,
-        MESSAGES, METRICS, OWNED, RECIPE, RENEW, REVOKED, parse_digest,
+        ADMIT, BATCH, BatchResponses, EXTENDED, EXTENDED_BATCH, ISOLATION, JOIN, LEVEL, MAX_BATCH,
+        MAX_BLOB_BYTES, MESSAGES, METRICS, OWNED, RECIPE, RENEW, REVOKED, parse_digest,
     },
     view::DiskView,
 };
@@ -44,7 +44,7 @@ use crate::{
     audit::{self, BatchProblems},
     authorization,
     dispatch::{dispatch_extended, leaving, refuse_if_slow, store_problem},
-    isolation, join, log_search,
+    invitations, isolation, join, log_search,
     messaging::{DecodedMessage, MESSAGES_MEDIA_TYPE, MessageDecoder},
     metrics_endpoint,
     node_auth::require_node_certificate,
@@ -122,6 +122,7 @@ fn base_router(db: Db) -> Router {
         .route(RECIPE, get(async || Json(dml_core::recipe::VERSION)))
         .route(REVOKED, get(revoked))
         .route(JOIN, post(join::join).layer(DefaultBodyLimit::max(MAX_JOIN_BYTES)))
+        .route(ADMIT, post(invitations::admit).layer(DefaultBodyLimit::max(MAX_JOIN_BYTES)))
         .route(RENEW, post(join::renew).layer(DefaultBodyLimit::max(MAX_JOIN_BYTES)))
         .route(OUTBOX, post(audit::exchange))
         .route(METRICS, get(metrics_endpoint::page))

@@ -97,6 +97,9 @@ pub const METRICS: &str = "/metrics";
 /// Exchanges a join token for a certificate.
 pub const JOIN: &str = "/v1/join";
 
+/// Exchanges an invitation for the credentials of its role.
+pub const ADMIT: &str = "/v1/join/invitation";
+
 /// Extends the certificate of the calling node.
 pub const RENEW: &str = "/v1/renew";
 

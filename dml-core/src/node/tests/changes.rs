@@ -107,6 +107,23 @@ fn drains_never_go_below_the_replication_factor() {
 }
 
 #[test]
+fn a_cluster_that_may_shrink_keeps_everything_on_all_remaining_nodes() {
+    let mut net = TestCluster::new(3);
+    let datasets = net.create_datasets(4);
+    net.call(1, Node::allow_shrinking);
+    net.call(1, Node::start_drain).expect("two nodes remain");
+    net.advance(30);
+    assert!(net.nodes[&1].is_drained());
+    assert!(datasets.iter().all(|root| net.holders(*root) == [2, 3]));
+
+    let mut net = TestCluster::new(3);
+    net.create_datasets(4);
+    net.partition(&[3]);
+    net.call(1, Node::allow_shrinking);
+    assert_eq!(net.call(1, Node::start_drain), Err(RemovalError::TooFewNodes { remaining: 1, required: 2 }));
+}
+
+#[test]
 fn a_missing_node_does_not_lower_the_replicas_of_content() {
     let mut net = TestCluster::new(5);
     net.partition(&[5]);

@@ -94,7 +94,11 @@ pub(super) async fn perform(db: &Db, command: Command) -> Result<NodeReport, Pro
         return Ok(NodeReport { replicas: replicas.clone(), has_passed, ..NodeReport::default() });
     }
     let state = Arc::downgrade(&db.state);
+    let may_shrink = tracker.is_full_member.load(Ordering::Relaxed);
     let report = db.state.inbox.command(move |node| {
+        if may_shrink {
+            node.allow_shrinking();
+        }
         let was_draining = node.is_draining();
         let report = apply(node, command);
         // This is done here because the caller may be cancelled before it sees the report.

@@ -26,6 +26,13 @@ impl Db {
     pub fn set_embedded(&self) {
         self.state.changes.is_embedded.store(true, Ordering::Relaxed);
     }
+
+    /// Marks this node as that of a full member. It then gives the cluster key to invited members, and may leave a
+    /// cluster of any size.
+    #[doc(hidden)]
+    pub fn set_full_member(&self) {
+        self.state.changes.is_full_member.store(true, Ordering::Relaxed);
+    }
 }
 
 pub(super) fn router() -> Router<Db> {

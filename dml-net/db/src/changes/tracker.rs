@@ -17,6 +17,8 @@ pub(crate) struct ChangeTracker {
     pub(super) drain: Arc<tokio::sync::Mutex<()>>,
     /// Set if the node cannot stop without stopping the rest of its cluster.
     pub(super) is_embedded: AtomicBool,
+    /// Set if the node belongs to a full member of a shared cluster.
+    pub(crate) is_full_member: AtomicBool,
 }
 
 impl Default for ChangeTracker {
@@ -27,6 +29,7 @@ impl Default for ChangeTracker {
             discovered_at: Mutex::new(Instant::now()),
             drain: Default::default(),
             is_embedded: AtomicBool::new(false),
+            is_full_member: AtomicBool::new(false),
         }
     }
 }

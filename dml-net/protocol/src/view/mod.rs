@@ -20,6 +20,7 @@ mod level;
 #[cfg(feature = "compute")]
 mod lineage;
 mod login;
+mod machine;
 mod max_failed;
 #[cfg(feature = "compute")]
 mod model;
@@ -100,6 +101,7 @@ pub use level::{LevelView, NodeLevel};
 #[cfg(feature = "compute")]
 pub use lineage::{LineageQuery, LineageView, RunLineage, StepLineage};
 pub use login::{LoginView, NewSession, SessionView, UserView};
+pub use machine::MachineRole;
 pub use max_failed::MaxFailed;
 #[cfg(feature = "compute")]
 pub use model::{FeatureView, ModelDetails, ModelView};

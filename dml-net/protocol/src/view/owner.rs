@@ -7,7 +7,7 @@ use dml_core::{Note, Scope};
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::{NewToken, TokenView};
+use super::{MachineRole, NewToken, TokenView};
 
 /// A request to create a token.
 #[derive(Debug, Clone, Serialize, JsonSchema)]
@@ -27,12 +27,17 @@ pub struct TokenRequest {
     /// Limits the token to online requests to these deployments of its owner, at most 100. The scope must be `read`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub deployments: Vec<String>,
+    /// Makes the secret that of a single-use invitation for this role. The scope must be `db` for a member, and
+    /// otherwise `worker`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub invitation: Option<MachineRole>,
 }
 
 impl TokenRequest {
     /// Creates a request for a token that has the default owner and never expires.
     pub fn new(label: impl Into<String>, scope: Scope) -> Self {
-        Self { label: label.into(), scope, expires_in: None, owner: None, deployments: Vec::new() }
+        let label = label.into();
+        Self { label, scope, expires_in: None, owner: None, deployments: Vec::new(), invitation: None }
     }
 }
 
@@ -53,10 +58,11 @@ impl<'de> Deserialize<'de> for TokenRequest {
             expires_in: Option<String>,
             #[serde(default, deserialize_with = "not_empty")]
             deployments: Vec<String>,
+            invitation: Option<MachineRole>,
         }
         object_or_array::<NewToken, _, _, _>(deserializer, "NewToken", |fields| {
-            let Fields { owner, label, scope, expires_in, deployments } = fields;
-            Self { label, scope, expires_in, owner, deployments }
+            let Fields { owner, label, scope, expires_in, deployments, invitation } = fields;
+            Self { label, scope, expires_in, owner, deployments, invitation }
         })
     }
 }

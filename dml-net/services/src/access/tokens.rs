@@ -49,6 +49,7 @@ impl Credentials<'_> {
         is_valid.map_err(|error| Problem::of(ErrorCode::BadName, error.to_string()))?;
         let label = check_name(&new.label)?;
         let deployments = check_deployments(&new)?;
+        check_invitation(&new)?;
         let is_limited = !deployments.is_empty();
         if is_limited {
             dml_net_worker::audit::note("deployments", deployments.join(", "));
@@ -66,11 +67,14 @@ impl Credentials<'_> {
         }
         let secret = if is_limited { Secret::random_for_deployments() } else { Secret::random() };
         let secret = secret.map_err(|_| no_randomness())?;
-        let token = Token::new(
-            secret.deployment_key().as_deref().unwrap_or(secret.reveal()),
-            new.scope,
-            expires.map(millis),
-        );
+        let token = match new.invitation {
+            Some(role) => role.token(&secret, expires.map(millis)),
+            None => Token::new(
+                secret.deployment_key().as_deref().unwrap_or(secret.reveal()),
+                new.scope,
+                expires.map(millis),
+            ),
+        };
         let view = TokenView {
             id: token.id(),
             label: Some(label.clone()),
@@ -166,6 +170,12 @@ fn details(view: TokenView, owner: Option<&str>, deployments: Vec<String>) -> To
     let mut details = TokenDetails::new(view, Some(owner.unwrap_or(DEFAULT_OWNER).into()));
     details.deployments = deployments;
     details
+}
+
+fn check_invitation(new: &TokenRequest) -> Result<(), Problem> {
+    let Some(role) = new.invitation.filter(|role| role.scope() != new.scope) else { return Ok(()) };
+    let detail = format!("the invitation of a {} must have the scope {}", role.name(), role.scope().name());
+    Err(Problem::of(ErrorCode::BadField, detail))
 }
 
 /// Returns the names of a new token's deployments, without their owner.

@@ -18,7 +18,7 @@ use dml_net_protocol::{
 use http_body_util::{BodyExt, Limited};
 use hyper::{Request, header};
 use rcgen::KeyPair;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, pem::PemObject};
 
 use super::{
@@ -184,7 +184,7 @@ impl JoinToken {
             },
         };
         let key = KeyPair::generate().map_err(IdentityError::from)?;
-        let digits = key.public_key_raw().iter().map(|byte| format!("{byte:02x}")).collect();
+        let digits = public_key_digits(&key);
         let secret = self.secret.clone();
         let role = self.role;
         let addresses = options.names.iter().filter_map(SubjectName::address).collect();
@@ -213,6 +213,15 @@ async fn request_certificate(
     body: &impl Serialize,
     key: PrivatePkcs8KeyDer<'static>,
 ) -> Result<Identity, JoinError> {
+    let joined: JoinResponse = post(peer, path, body).await?;
+    with_key(&joined.certificates, key)
+}
+
+pub(super) async fn post<T: DeserializeOwned>(
+    peer: &Peer,
+    path: &str,
+    body: &impl Serialize,
+) -> Result<T, JoinError> {
     let body = serde_json::to_vec(body).expect("serializable fields");
     let request = Request::post(path).header(header::CONTENT_TYPE, "application/json").body(Body::from(body));
     let response = tokio::time::timeout(REQUEST_TIMEOUT, peer.call(request.expect("valid request"))).await;
@@ -227,11 +236,18 @@ async fn request_certificate(
     if !status.is_success() {
         return Err(serde_json::from_slice::<Problem>(&bytes).map_or(JoinError::Garbled, JoinError::Refused));
     }
-    let joined: JoinResponse = serde_json::from_slice(&bytes).map_err(|_| JoinError::Garbled)?;
-    let certificates: Result<Vec<_>, _> =
-        CertificateDer::pem_slice_iter(joined.certificates.as_bytes()).collect();
+    serde_json::from_slice(&bytes).map_err(|_| JoinError::Garbled)
+}
+
+/// Combines a certificate and the CA certificate, in PEM format, with the private key.
+pub(super) fn with_key(certificates: &str, key: PrivatePkcs8KeyDer<'static>) -> Result<Identity, JoinError> {
+    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(certificates.as_bytes()).collect();
     let [own, ca] = certificates.ok().and_then(|both| both.try_into().ok()).ok_or(JoinError::Garbled)?;
     Ok(Identity::new(own, ca, key)?)
+}
+
+pub(super) fn public_key_digits(key: &KeyPair) -> String {
+    key.public_key_raw().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Parses the public key of a [`JoinRequest`].
@@ -263,7 +279,7 @@ mod tests {
     #[test]
     fn a_public_key_must_be_an_uncompressed_point() {
         let key = KeyPair::generate().expect("the system has randomness");
-        let digits: String = key.public_key_raw().iter().map(|byte| format!("{byte:02x}")).collect();
+        let digits = public_key_digits(&key);
         assert_eq!(parse_public_key(&digits).as_deref(), Some(key.public_key_raw()));
         for bad in ["", "04", &digits[2..], &digits.replacen("04", "05", 1), &"é".repeat(65)] {
             assert_eq!(parse_public_key(bad), None, "{bad}");

@@ -12,6 +12,8 @@
 pub mod admin_proof;
 mod certificate;
 #[doc(hidden)]
+pub mod invitation;
+#[doc(hidden)]
 pub mod join;
 mod key;
 mod principal;

@@ -113,8 +113,11 @@ fn explain(error: io::Error, has_system_roots: bool) -> BoxError {
             }
             return why.to_string().into();
         }
-        if matches!(why, CertificateError::ExpiredContext { .. }) {
-            return why.to_string().into();
+        if matches!(
+            why,
+            CertificateError::ExpiredContext { .. } | CertificateError::NotValidYetContext { .. }
+        ) {
+            return format!("{why}; check this machine's clock").into();
         }
         return format!("its certificate is not valid for this role in this cluster ({why})").into();
     }

@@ -1,0 +1,163 @@
+//! The handler that exchanges an invitation for the credentials of its role.
+
+use std::{net::SocketAddr, sync::atomic::Ordering, time::Duration};
+
+use axum::{
+    extract::State,
+    http::StatusCode,
+    response::{IntoResponse, Response as HttpResponse},
+};
+use dml_core::{
+    Body, Digest, ErrorCode, Scope, Token,
+    node::{Request, Response},
+};
+use dml_net_protocol::{
+    clock::now,
+    format::utc_time,
+    json::Json,
+    problem::Problem,
+    secret::Secret,
+    view::{MachineRole, NodeDetails},
+};
+use dml_net_transport::{
+    discovery::address_cache::is_valid_node_address,
+    identity::{
+        CertificateOptions, Principal,
+        invitation::{Admission, Application},
+        join::parse_public_key,
+    },
+};
+use futures_util::future::try_join_all;
+use tokio::{net::TcpStream, time::timeout};
+
+use crate::{Db, audit, authorization::find_token, dispatch::dispatch, join::cluster_key};
+
+/// The largest difference between two clocks. It is a little less than an administrator's proof tolerates.
+const MAX_SKEW: Duration = Duration::from_secs(4 * 60);
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A machine listens for a db node and a worker at most.
+const MAX_LISTENERS: usize = 2;
+
+/// The number of addresses of each type of node in a response.
+const MAX_ADDRESSES: usize = 32;
+
+pub(super) async fn admit(
+    State(db): State<Db>,
+    Json(application): Json<Application>,
+) -> Result<HttpResponse, Problem> {
+    let id = application.role.token(&application.secret, None).id();
+    let mut admission = check(&db, id, &application).await?;
+    let Some(key) = &application.key else {
+        return Ok(Json(admission).into_response());
+    };
+    let name = grant(&db, id, &application, key, &mut admission).await;
+    let credential = format!("token:{}", id.short());
+    Ok(audit::attributed(name.clone().ok(), credential, name.map(|_| Json(admission))))
+}
+
+/// Checks an application without consuming its invitation, and returns the part of the response that is not secret.
+async fn check(db: &Db, id: Digest, application: &Application) -> Result<Admission, Problem> {
+    let ca = cluster_key(db)?.certificate_pem();
+    if application.role == MachineRole::Member && !db.state.changes.is_full_member.load(Ordering::Relaxed) {
+        let detail = "only a machine that runs `dml up --share` or `dml join` admits members: invite a worker or a \
+                      client instead";
+        return Err(Problem::of(ErrorCode::NoKey, detail));
+    }
+    check_clock(application.time_ms)?;
+    let now_ms = now().as_millis() as u64;
+    let token = find_token(db, id).await?;
+    token.filter(|token| token.expires_ms.is_none_or(|end| now_ms < end)).ok_or_else(spent)?;
+    // Only the holder of a valid invitation can make this node open connections.
+    try_join_all(application.listeners.iter().take(MAX_LISTENERS).map(|address| check_port(*address)))
+        .await?;
+
+    let others = db.neighbors().into_iter().filter(|node| node.health.is_active());
+    let dbs = [db.address()].into_iter().chain(others.map(|node| node.member.address));
+    let workers = db.state.inbox.ask_extended(Request::Workers.into()).await.and_then(NodeDetails::workers);
+    let workers = workers.iter().flatten().filter(|worker| worker.active);
+    let workers = workers.filter_map(|worker| worker.address.as_deref()?.parse().ok());
+    Ok(Admission {
+        dbs: dbs.take(MAX_ADDRESSES).collect(),
+        workers: workers.take(MAX_ADDRESSES).collect(),
+        ca,
+        ..Admission::default()
+    })
+}
+
+fn check_clock(time_ms: u64) -> Result<(), Problem> {
+    let own = now();
+    let skew = own.abs_diff(Duration::from_millis(time_ms));
+    if skew <= MAX_SKEW {
+        return Ok(());
+    }
+    let minutes = skew.as_secs() / 60;
+    let detail = format!(
+        "this machine's clock differs by {minutes} minutes from the cluster's, which shows {}: correct the wrong one",
+        utc_time(own.as_millis() as u64)
+    );
+    Err(Problem::of(ErrorCode::WrongClock, detail))
+}
+
+async fn check_port(address: SocketAddr) -> Result<(), Problem> {
+    if is_valid_node_address(address)
+        && matches!(timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await, Ok(Ok(_)))
+    {
+        return Ok(());
+    }
+    let detail = format!(
+        "the cluster cannot connect to this machine at {address}: open TCP port {} in its firewall, or give its \
+         address with --listen",
+        address.port()
+    );
+    Err(Problem::of(ErrorCode::BlockedPort, detail))
+}
+
+/// Consumes the invitation, and adds the role's credentials. Returns a name for the machine.
+async fn grant(
+    db: &Db,
+    id: Digest,
+    application: &Application,
+    public_key: &str,
+    admission: &mut Admission,
+) -> Result<String, Problem> {
+    let key = cluster_key(db)?;
+    let bad_key =
+        || Problem::of(ErrorCode::BadKey, "the key must be an uncompressed P-256 point in hexadecimal");
+    let public_key = parse_public_key(public_key).ok_or_else(bad_key)?;
+    if dispatch(db, Request::Redeem { id }).await? != Response::Done {
+        return Err(spent());
+    }
+    let role = application.role;
+    let mut name = format!("{}-{}", role.name(), id.short());
+    if role == MachineRole::Worker {
+        let principal = Principal::worker();
+        let addresses = application.listeners.iter().take(MAX_LISTENERS).map(|address| address.ip().into());
+        let certificates = key.certify_key(principal, &public_key, &CertificateOptions::new(addresses, None));
+        admission.certificates = Some(certificates.map_err(|error| Problem::internal(error.to_string()))?);
+        name = principal.name();
+    }
+    if role == MachineRole::Member {
+        admission.cluster_key = Some(key.to_pem());
+    } else {
+        admission.token = Some((name.clone(), create_token(db, &name).await?));
+    }
+    tracing::info!(name, token = %id.short(), "machine joined with an invitation");
+    Ok(name)
+}
+
+async fn create_token(db: &Db, label: &str) -> Result<Secret, Problem> {
+    let secret = Secret::random()
+        .map_err(|_| Problem::internal("the system's random number generator is unavailable"))?;
+    let body = Body::Token(Token::new(secret.reveal(), Scope::Write, None));
+    if let Response::Refused(_) = dispatch(db, Request::Create { body, name: Some(label.into()) }).await? {
+        return Err(Problem::unavailable("the cluster cannot store a token now: get another invitation"));
+    }
+    Ok(secret)
+}
+
+fn spent() -> Problem {
+    let detail = "this invitation has already been used, or was withdrawn: get another with `dml invite`";
+    Problem::of(ErrorCode::UnknownToken, detail).with_status(StatusCode::FORBIDDEN)
+}
