@@ -20,6 +20,7 @@ use program::signal;
 use serde_json::json;
 
 use crate::{
+    args::StepUse,
     args::{KubernetesArgs, PoolCommand, ScalingArgs},
     connect::ConnectOptions,
     console::{Console, count, counted},
@@ -34,12 +35,12 @@ pub(crate) async fn run(
     connection: &ConnectOptions,
     command: PoolCommand,
 ) -> Result<(), CliError> {
-    if connection.is_embedded() {
+    if connection.is_local() {
         return Err(CliError::usage("autoscale needs a running cluster")
             .hint("pass a worker's address with --cluster http://HOST:PORT"));
     }
     let (query, options) = settings(command.scaling())?;
-    let client = connection.connect(console, false, false)?.client;
+    let client = connection.connect(console, false, StepUse::None).await?.client;
     let mut autoscaler = Autoscaler::new(client, query, options.clone());
     let mut pool = open(&command)?;
     // A pool that cannot be read at the start is more likely misconfigured than briefly down.

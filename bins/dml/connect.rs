@@ -1,4 +1,4 @@
-//! Connects to a remote cluster or starts an embedded one.
+//! Connects to a remote cluster, or to the embedded cluster of the data directory.
 
 use std::{
     path::{Path, PathBuf},
@@ -11,16 +11,23 @@ use std::{
 use dml_net::{
     Client, Cluster, cluster,
     db::LedgerOptions,
-    telemetry::logs::{DEFAULT_LOG_BYTES, LogBuffer},
+    telemetry::logs::LogBuffer,
     transport::{
         handshake::ClusterId,
         identity::{Credentials, ParseSecretError, Secret, Trust},
     },
     worker::Resources,
 };
-use program::{identity, log_files, onnx::OnnxArgs, signal, steps::StepArgs};
+use program::{identity, onnx::OnnxArgs, signal, steps::StepArgs};
 
-use crate::{console::Console, error::CliError, saved_sessions};
+pub(crate) use crate::shell::quote;
+use crate::{
+    args::StepUse,
+    attach::{Attachment, Profile},
+    console::Console,
+    error::CliError,
+    saved_cluster, saved_sessions,
+};
 
 /// The global options that select a cluster and the credentials for it.
 pub(crate) struct ConnectOptions {
@@ -40,35 +47,40 @@ pub(crate) struct ConnectOptions {
     pub(crate) logs: Arc<LogBuffer>,
 }
 
-/// A connection to a cluster. Owns the cluster if it is embedded.
+/// A connection to a cluster.
 pub(crate) struct Session<'a> {
     pub(crate) client: Client,
     pub(crate) console: &'a Console,
     pub(crate) connection: &'a ConnectOptions,
-    embedded: Option<Cluster>,
+    embedded: Option<Arc<Attachment>>,
     /// Set once the command has received a Ctrl-C and cleans up.
     is_cleaning_up: AtomicBool,
 }
 
 impl ConnectOptions {
-    /// Returns `true` if the cluster runs in this process.
+    /// Returns `true` if the cluster is that of the data directory alone, whichever process runs it.
+    pub(crate) fn is_local(&self) -> bool {
+        self.cluster.is_none() && !saved_cluster::is_shared(&self.data)
+    }
+
+    /// Returns `true` if the cluster runs only as long as commands do. Call it during a session.
     pub(crate) fn is_embedded(&self) -> bool {
-        self.cluster.is_none()
+        self.is_local() && !Profile::read(&self.data).is_ok_and(|holder| holder.is_server())
     }
 
     /// Opens a session. An embedded cluster creates its data directory only if the command `writes`, and
-    /// runs the steps of workflows only if the command `runs_steps`.
-    pub(crate) fn connect<'a>(
+    /// runs the steps of workflows only if the command uses them.
+    pub(crate) async fn connect<'a>(
         &'a self,
         console: &'a Console,
         writes: bool,
-        runs_steps: bool,
+        step_use: StepUse,
     ) -> Result<Session<'a>, CliError> {
         if let Some(addresses) = &self.cluster {
             if addresses.split(',').all(|address| address.trim().is_empty()) {
                 return Err(CliError::usage("--cluster has no address: expected http://HOST:PORT"));
             }
-            if runs_steps && !self.steps.permission_flags().is_empty() {
+            if step_use != StepUse::None && !self.steps.permission_flags().is_empty() {
                 console.eprint("note: --connections and --allow-exec are ignored with --cluster; set them on its workers");
             }
             return Ok(self.session(console, self.client(addresses)?, None));
@@ -79,31 +91,64 @@ impl ConnectOptions {
                 CliError::usage(message).hint("pass a worker's address with --cluster https://HOST:PORT")
             );
         }
+        if let Some((client, addresses)) = saved_cluster::client(&self.data)? {
+            if !console.json {
+                console.eprint(&format!("note: using the cluster at {addresses}"));
+            }
+            if self.token.is_some() {
+                console.eprint(
+                    "note: the token is ignored without --cluster; this machine has its own credentials",
+                );
+            }
+            if step_use != StepUse::None && !self.steps.permission_flags().is_empty() {
+                console.eprint(
+                    "note: --connections and --allow-exec are ignored; set them on the cluster's machines",
+                );
+            }
+            return Ok(self.session(console, client, None));
+        }
         if self.token.is_some() {
             console.eprint(
                 "note: the token is ignored because --cluster is not set and the embedded cluster does not use tokens",
             );
         }
         let data = (writes || self.data.exists()).then(|| self.data.clone());
-        let logs = Some(self.logs.clone());
         let mut resources = Resources::default();
         resources.storage = program::storage::StorageArgs::from_env().storage().map_err(CliError::usage)?;
         resources.onnx = OnnxArgs::from_env().map_err(CliError::usage)?.options(None);
         // This cluster stops with the command, so it must not begin work that the command does not wait for.
-        match runs_steps {
-            true => resources.workflows = self.steps.options().map_err(CliError::usage)?,
-            false => resources.workflows.slots = Some(0),
+        match step_use == StepUse::None {
+            true => resources.workflows.slots = Some(0),
+            false => resources.workflows = self.steps.options().map_err(CliError::usage)?,
         }
         let mut ledger = LedgerOptions::default();
         ledger.fires_triggers = false;
-        let cluster = start(cluster::Options { data, logs, ..Default::default() }, resources, ledger)?;
-        Ok(self.session(console, cluster.client(), Some(cluster)))
+        let profile = Profile::command(step_use, &self.steps, resources.storage.as_ref());
+        let directory = data.clone();
+        let logs = self.logs.clone();
+        let start = move || {
+            let options =
+                cluster::Options { data: data.clone(), logs: Some(logs.clone()), ..Default::default() };
+            Cluster::builder().options(options).resources(resources.clone()).ledger(ledger.clone()).start()
+        };
+        let attachment = Attachment::open(self.logs.clone(), console, directory, profile, start).await?;
+        Ok(self.session(console, attachment.client(), Some(attachment)))
     }
 
-    fn session<'a>(&'a self, console: &'a Console, client: Client, embedded: Option<Cluster>) -> Session<'a> {
+    fn session<'a>(
+        &'a self,
+        console: &'a Console,
+        client: Client,
+        embedded: Option<Arc<Attachment>>,
+    ) -> Session<'a> {
         let printer = console.clone();
         let client = client.on_notes(move |notes| printer.notes(notes));
         Session { client, console, connection: self, embedded, is_cleaning_up: AtomicBool::new(false) }
+    }
+
+    /// Returns the addresses of a remote cluster, as given or as saved in the data directory.
+    pub(crate) fn addresses(&self) -> Option<String> {
+        self.cluster.clone().or_else(|| saved_cluster::url(&self.data))
     }
 
     /// Returns the cluster's ID, taken from `--identity` or `--ca`.
@@ -116,6 +161,9 @@ impl ConnectOptions {
             (None, Some(file)) => {
                 let pem = std::fs::read(file).map_err(|error| CliError::file(file, &error))?;
                 Ok(ClusterId::of_pem(&pem)?)
+            }
+            (None, None) if self.cluster.is_none() && !self.is_local() => {
+                saved_cluster::cluster_id(&self.data)
             }
             (None, None) => {
                 let message = "join tokens require a cluster that uses certificates";
@@ -194,51 +242,10 @@ impl Session<'_> {
         }
     }
 
-    /// Stops the embedded cluster, if any. Its unfinished work resumes on the next start.
+    /// Stops the embedded cluster if it runs in this process. Its unfinished work resumes in the next one.
     pub(crate) async fn close(self) {
-        if let Some(cluster) = self.embedded {
-            cluster.stop().await;
+        if let Some(attachment) = self.embedded {
+            attachment.close().await;
         }
-    }
-}
-
-/// Starts an embedded cluster.
-pub(crate) fn start(
-    options: cluster::Options,
-    resources: Resources,
-    ledger: LedgerOptions,
-) -> Result<Cluster, CliError> {
-    let log_files = options.logs.clone().zip(options.data.clone());
-    let cluster = Cluster::builder()
-        .options(options)
-        .resources(resources)
-        .ledger(ledger)
-        .start()
-        .map_err(|error| CliError::failed(error.to_string()))?;
-    if let Some((logs, data)) = log_files {
-        log_files::in_data_directory(&logs, &data, DEFAULT_LOG_BYTES);
-    }
-    Ok(cluster)
-}
-
-/// Quotes `text` as a single shell word, if necessary.
-pub(crate) fn quote(text: &str) -> String {
-    let is_safe = |c: char| c.is_ascii_alphanumeric() || "-_./:=,+@%".contains(c);
-    if !text.is_empty() && text.chars().all(is_safe) {
-        return text.into();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn words_with_spaces_and_quotes_stay_one_word() {
-        assert_eq!(quote("penguins-species/ridge"), "penguins-species/ridge");
-        assert_eq!(quote("my table"), "'my table'");
-        assert_eq!(quote("it's"), r"'it'\''s'");
-        assert_eq!(quote(""), "''");
     }
 }

@@ -43,8 +43,7 @@ pub(crate) async fn run(session: &Session<'_>, options: LogsArgs) -> Result<(), 
 
 async fn follow(session: &Session<'_>, query: LogQuery) -> Result<(), CliError> {
     if session.connection.is_embedded() {
-        return Err(CliError::usage("--follow needs a running cluster")
-            .hint("start one with `dml up`, and pass its address with --cluster"));
+        return Err(CliError::usage("--follow needs a running cluster").hint("start one with `dml up`"));
     }
     let console = session.console;
     let mut follower = session.client.follow_logs(query);

@@ -18,7 +18,7 @@ const KEEP_RUNS: u32 = 10;
 ///
 /// `name` is the workflow's name, which is fixed for each command. Null fields of `arguments` are omitted, and
 /// `${params.NAME}` works as in any definition. Each of `params` is declared with the type of its value. The command
-/// must be listed in [`Command::runs_steps`](crate::args::Command::runs_steps).
+/// must be listed in [`Command::step_use`](crate::args::Command::step_use).
 pub(crate) async fn run(
     session: &Session<'_>,
     name: &str,
@@ -83,15 +83,6 @@ pub(crate) async fn execute(
             ))
         }
     }
-}
-
-/// Parses the value of `--param NAME=VALUE` for a command that declares no types. A number, `true` or `false` has its
-/// JSON type, and anything else is a string. Double quotes make a string of any value.
-pub(crate) fn parse_param(text: &str) -> Result<(String, Value), String> {
-    let (name, value) = crate::args::parse_assignment(text)?;
-    let typed = serde_json::from_str::<Value>(&value).ok();
-    let typed = typed.filter(|typed| typed.is_number() || typed.is_boolean() || typed.is_string());
-    Ok((name, typed.unwrap_or(Value::String(value))))
 }
 
 fn type_name(value: &Value) -> &'static str {

@@ -134,10 +134,10 @@ fn heading(log: &AttemptLog) -> String {
 /// Shows a run's progress until it ends, and fails unless it has succeeded. With `detach`, only prints its ID.
 pub(super) async fn follow(session: &Session<'_>, started: RunView, detach: bool) -> Result<(), CliError> {
     let console = session.console;
-    let is_embedded = session.connection.is_embedded();
+    let is_embedded = session.connection.is_local();
     let summary = &started.summary;
     if detach {
-        if is_embedded {
+        if session.connection.is_embedded() {
             let watch = command(session, "watch", &started);
             console
                 .eprint(&format!("note: the embedded cluster runs steps only during `{watch}` or `dml up`"));

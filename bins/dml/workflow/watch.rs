@@ -41,7 +41,7 @@ pub(super) async fn wait(
     let id = &started.summary.id;
     let mut latest = started.clone();
     let (report_stuck, stuck) = oneshot::channel();
-    let is_embedded = session.connection.is_embedded();
+    let is_embedded = session.connection.is_local();
     let mut report_stuck = Some(report_stuck).filter(|_| is_embedded || on_interrupt == OnInterrupt::Cancel);
     let mut stuck_since = None;
     let watching = client.watch_run(id, |run| {
@@ -100,7 +100,7 @@ fn missing_worker(run: &RunView, is_embedded: bool) -> Option<CliError> {
 pub(super) fn command(session: &Session<'_>, verb: &str, run: &RunView) -> String {
     let mut command =
         format!("{} run {verb} {}", session.connection.command_prefix(), quote(&run.summary.id));
-    if session.connection.is_embedded() && ["retry", "watch"].contains(&verb) {
+    if session.connection.is_local() && ["retry", "watch"].contains(&verb) {
         for (flag, value) in session.connection.steps.permission_flags() {
             command += &format!(" {flag} {}", quote(&value));
         }

@@ -13,6 +13,8 @@ import sys
 import tempfile
 from collections.abc import Iterable
 
+PREFIX = "dml-steps-"
+
 REFUSAL = (
     "this embedded cluster runs only the function steps that its own interpreter has run or applied: "
     "apply the workflow again, or pass options=['--allow-exec', sys.executable] to dml.local()"
@@ -23,7 +25,7 @@ class Launcher:
     """The private directory, with the launcher at ``path``."""
 
     def __init__(self) -> None:
-        self._directory = pathlib.Path(tempfile.mkdtemp(prefix="dml-steps-"))
+        self._directory = pathlib.Path(tempfile.mkdtemp(prefix=PREFIX))
         self.path = self._directory / "python3"
         # -I keeps this package's directory off the path, where its modules would hide others.
         command = shlex.join([sys.executable, "-I", __file__, str(self._directory)])

@@ -15,7 +15,7 @@ import threading
 from collections.abc import Callable, Iterable, Sequence
 from typing import IO
 
-from . import _address, _program
+from . import _address, _holder, _notes, _program
 from ._cluster import Cluster
 from ._http import NoAnswer, Problem
 from ._launcher import Launcher
@@ -46,6 +46,12 @@ class LocalCluster(Cluster):
         program = _program.find()
         if program is None:
             raise ProgramError(f"cannot start an embedded cluster, because {_program.NOT_INSTALLED}")
+        self._data = _data_directory(options)
+        if self._data is not None and _holder.is_shared(self._data):
+            raise ProgramError(
+                f"cannot start an embedded cluster, because {self._data} is part of a cluster of several "
+                "machines: connect to that with dml.Cluster(address, ...)"
+            )
         self._owner = os.getpid()
         self._users = 1
         self._launcher = Launcher()
@@ -65,6 +71,7 @@ class LocalCluster(Cluster):
             try:
                 self.url = self._read_url(errors)
                 super().__init__(self.url)
+                self._warn_of_foreign_permissions(options)
             except BaseException:
                 self.close()
                 raise
@@ -106,7 +113,26 @@ class LocalCluster(Cluster):
         return f"<LocalCluster {self.url}{'' if self._is_running() else ' (stopped)'}>"
 
     def _allow_scripts(self, scripts: Iterable[str]) -> None:
+        scripts = list(scripts)
         self._launcher.allow(scripts)
+        if not scripts or self._data is None:
+            return
+        # A request completes a takeover that is under way.
+        self.nodes()
+        permissions = _holder.foreign_permissions(self._data, self.pid)
+        if permissions is not None and "python3" not in permissions:
+            raise ProgramError(
+                f"another process has {self._data} open, and cannot run this interpreter's function steps: "
+                "stop that process"
+            )
+
+    def _warn_of_foreign_permissions(self, options: Sequence[str]) -> None:
+        permissions = None if self._data is None else _holder.foreign_permissions(self._data, self.pid)
+        has_own = any(option.startswith(("--allow-exec", "--connections")) for option in options)
+        if permissions is not None and (permissions or has_own):
+            flags = " ".join(permissions.values()) or "neither --connections nor --allow-exec"
+            message = f"another process has {self._data} open; until it ends, workflow steps run with {flags}"
+            _notes.warn([{"warning": True, "code": "attached", "message": message}])
 
     def _is_running(self) -> bool:
         # Only the parent can poll a process.
@@ -143,6 +169,8 @@ def local(
 
     The cluster keeps its data in the directory ``data``, or else in memory. It listens on the loopback
     interface, on ``port`` or a free one. ``options`` are further options of ``dml up``.
+
+    If another process has ``data`` open, the cluster attaches to it, and takes over when that ends.
 
     It stops on ``close()``, when the interpreter exits, or when each call that returned it has left its
     ``with`` block.
@@ -185,6 +213,10 @@ def find(address: str | Sequence[str] | None, **options: Scalar) -> Cluster | No
     if address is None and _is_worker(_address.DEFAULT_ADDRESS):
         return Cluster(_address.DEFAULT_ADDRESS, **options)
     return None
+
+
+def _data_directory(options: Sequence[str]) -> str | None:
+    return next((option.removeprefix("--data=") for option in options if option.startswith("--data=")), None)
 
 
 def _is_worker(address: str) -> bool:

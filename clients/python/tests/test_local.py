@@ -73,6 +73,36 @@ def test_a_data_directory_outlives_the_cluster(tmp_path):
     assert len(dml.local(tmp_path).dataset("rows")) == 20
 
 
+def test_a_second_cluster_attaches_and_takes_over(tmp_path: pathlib.Path) -> None:
+    flow = dml.Workflow("flow")
+
+    @flow.step
+    def answer() -> int:
+        return 42
+
+    answer()
+    with dml.local(tmp_path, options=["--allow-exec", "sh"]) as first:
+        first.upload(ROWS, name="rows")
+        with pytest.warns(dml.DMLWarning, match="--allow-exec sh"):
+            second = dml.local(tmp_path)
+        training = second.train("rows", "y", "linear")
+        with pytest.raises(dml.ProgramError, match="function steps"):
+            second.workflows.apply(flow)
+        os.kill(first.pid, signal.SIGKILL)
+    with second:
+        assert training.wait(120).best.metrics["r2"] > 0.99
+        assert second.workflows.apply(flow).run().wait(120).state == "succeeded"
+
+
+def test_a_machine_of_a_cluster_is_not_embedded(tmp_path: pathlib.Path) -> None:
+    share = [dml._program.find(), "up", "--share", "--listen=127.0.0.1:0", f"--data={tmp_path}"]
+    with subprocess.Popen(share, stdout=subprocess.PIPE, env=dml._program.environment()) as server:
+        assert server.stdout.readline()
+        server.kill()
+    with pytest.raises(dml.ProgramError, match="several machines"):
+        dml.local(tmp_path)
+
+
 def test_a_cluster_that_died_is_replaced():
     cluster = dml.local()
     os.kill(cluster.pid, signal.SIGKILL)

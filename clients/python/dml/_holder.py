@@ -1,0 +1,36 @@
+"""The process that has a data directory open, if an embedded cluster is attached to it."""
+
+from __future__ import annotations
+
+import json
+import pathlib
+from typing import Any
+
+from ._launcher import PREFIX
+
+
+def is_shared(data: str) -> bool:
+    """Returns whether the directory is one machine of a cluster."""
+    return pathlib.Path(data, "machine", "machine.json").exists()
+
+
+def foreign_permissions(data: str, pid: int) -> dict[str, str] | None:
+    """Returns what the holder's steps may use, as flags by name, or None if the process `pid` is the holder.
+
+    The launcher of another interpreter is left out, because it runs nothing for this one.
+    """
+    try:
+        holder: dict[str, Any] = json.loads(pathlib.Path(data, "endpoint", "holder.json").read_bytes())
+    except (OSError, ValueError):
+        return None
+    if holder["pid"] == pid:
+        return None
+    steps = holder["steps"] or {}
+    flags = {
+        name: f"--allow-exec {path}"
+        for name, path in steps.get("programs", {}).items()
+        if not pathlib.Path(path).parent.name.startswith(PREFIX)
+    }
+    if steps.get("connections"):
+        flags["--connections"] = f"--connections {steps['connections']}"
+    return flags
