@@ -37,6 +37,18 @@ pub(crate) async fn run(session: &Session<'_>, command: ChangeCommand) -> Result
 }
 
 async fn remove(session: &Session<'_>, request: NewRemoval) -> Result<(), CliError> {
+    let (node, view) = remove_node(session, request).await?;
+    session.console.show(&view, || match view.state == ChangeState::Done {
+        true => format!("{node} has been removed; delete its data directory before you start it again"),
+        false => format!("{node} stays in the cluster; `dml cluster rebalance` moves data back to it"),
+    })
+}
+
+/// Follows a removal to its end. Returns the node's ID and the final state.
+pub(crate) async fn remove_node(
+    session: &Session<'_>,
+    request: NewRemoval,
+) -> Result<(String, ChangeView), CliError> {
     let interrupted =
         format!("a drain continues; to stop it, run `dml cluster remove --cancel {}`", request.node);
     let request = RefCell::new(request);
@@ -48,11 +60,7 @@ async fn remove(session: &Session<'_>, request: NewRemoval) -> Result<(), CliErr
         Ok(view)
     };
     let view = follow(session.console, step, interrupted).await?;
-    let node = request.into_inner().node;
-    session.console.show(&view, || match view.state == ChangeState::Done {
-        true => format!("{node} has been removed; delete its data directory before you start it again"),
-        false => format!("{node} stays in the cluster; `dml cluster rebalance` moves data back to it"),
-    })
+    Ok((request.into_inner().node, view))
 }
 
 async fn rebalance(session: &Session<'_>, cancel: bool) -> Result<(), CliError> {

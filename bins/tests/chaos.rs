@@ -5,6 +5,7 @@
 //! Run with `.ci/run --full chaos`. `DML_CHAOS_ROUNDS=50` tests for longer. Timings go to stderr.
 
 mod cluster;
+mod machines;
 mod network;
 mod stall;
 mod users;

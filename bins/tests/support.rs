@@ -3,6 +3,7 @@
 pub(crate) mod checks;
 pub(crate) mod cluster;
 pub(crate) mod http;
+pub(crate) mod machine;
 
 use std::{
     io::Write,
@@ -17,12 +18,16 @@ pub(crate) fn eprint_uncaptured(line: &str) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 
-/// Removes the caller's `DML_*`, `AWS_*` and proxy settings from a command's environment, and keeps the command away
-/// from the caller's AWS profiles, the instance metadata service and Amazon's endpoints.
+/// Removes the caller's `DML_*`, `AWS_*`, proxy and width settings from a command's environment, and keeps the command
+/// away from the caller's AWS profiles, the instance metadata service and Amazon's endpoints.
 pub(crate) fn clean(command: &mut Command) -> &mut Command {
     for (name, _) in std::env::vars_os() {
         let upper = name.to_string_lossy().to_ascii_uppercase();
-        if upper.starts_with("DML_") || upper.starts_with("AWS_") || upper.ends_with("_PROXY") {
+        if upper.starts_with("DML_")
+            || upper.starts_with("AWS_")
+            || upper.ends_with("_PROXY")
+            || upper == "COLUMNS"
+        {
             command.env_remove(name);
         }
     }

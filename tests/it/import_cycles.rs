@@ -11,7 +11,7 @@ use std::{
 
 /// The cycles that remain, each after the directory of its crate. They may only shrink.
 const KNOWN_CYCLES: &[&str] = &[
-    "bins/dml: args connect console error listing progress remedies saved_sessions workflow",
+    "bins/dml: args console error remedies",
     "bins/dml: dataset sql",
     "bins/dml: model s3",
     "bins/program: onnx resources",

@@ -86,7 +86,7 @@ pub(crate) enum DeploymentCommand {
         /// The deployment
         name: String,
     },
-    /// Send tables or images to a deployment, and print the predictions as CSV
+    /// Send tables or images to a deployment, and print predictions as CSV
     ///
     /// Each file is one online request, and the exit code is 4 if any fails. For large batches, use
     /// `dml task submit`.
@@ -112,7 +112,7 @@ pub(crate) enum DeploymentCommand {
         #[command(flatten)]
         read: Box<super::table::ReadArgs>,
     },
-    /// Compare a deployment's recent queries and predictions with its training data
+    /// Compare recent queries and predictions with the training data
     #[command(after_help = "Examples:
   dml deployment drift penguins
   dml deployment drift penguins --feature body_mass_g      Show both distributions
@@ -153,7 +153,7 @@ An index within the noise of sampling counts as low.")]
         #[arg(long)]
         detach: bool,
     },
-    /// Remove a deployment and its log, keeping its models and the outputs of its tasks
+    /// Remove a deployment and its log, but not its models or task outputs
     #[command(after_help = "Example:\n  dml deployment rm penguins")]
     Rm {
         /// The deployment

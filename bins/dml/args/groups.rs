@@ -3,11 +3,12 @@
 use clap::Command;
 
 /// Headings, each with the names of its commands.
-type Groups = &'static [(&'static str, &'static [&'static str])];
+pub(crate) type Groups = &'static [(&'static str, &'static [&'static str])];
 
 /// The commands of `dml`. A test fails if one is missing.
 pub(super) const TOP_LEVEL: Groups = &[
     ("Main commands", &["train", "tune", "predict", "deploy", "up"]),
+    ("Machine commands", &["invite", "join", "leave"]),
     ("Data commands", &["dataset", "features", "file", "prune"]),
     ("Experiment commands", &["training", "study", "model"]),
     ("Serving commands", &["registry", "deployment", "task", "prediction"]),
@@ -28,6 +29,22 @@ pub(super) const CLUSTER: Groups = &[(
     &["init", "certify", "renew", "token", "join", "revoke", "revoked"],
 )];
 
+/// Returns the groups of a command, given its full name.
+pub(crate) fn of(name: &str) -> Groups {
+    match name {
+        "dml" => TOP_LEVEL,
+        "dml model" => MODEL,
+        "dml cluster" => CLUSTER,
+        _ => &[],
+    }
+}
+
+/// Returns the names of the subcommands that are in no group.
+pub(crate) fn ungrouped(command: &Command, groups: Groups) -> Vec<&str> {
+    let names = command.get_subcommands().map(Command::get_name);
+    names.filter(|name| !groups.iter().any(|(_, names)| names.contains(name))).collect()
+}
+
 /// Provides the attribute `#[command(grouped = …)]`.
 pub(super) trait Grouped {
     /// Lists the subcommands by group in the help. Those in no group come first, under "Commands".
@@ -36,8 +53,7 @@ pub(super) trait Grouped {
 
 impl Grouped for Command {
     fn grouped(self, groups: Groups) -> Self {
-        let mut ungrouped: Vec<&str> = self.get_subcommands().map(Command::get_name).collect();
-        ungrouped.retain(|name| !groups.iter().any(|(_, names)| names.contains(name)));
+        let ungrouped = ungrouped(&self, groups);
         let mut template = String::from("{about-with-newline}\n{usage-heading} {usage}\n\n");
         if !ungrouped.is_empty() {
             template += &section(&self, "Commands", &ungrouped);

@@ -65,7 +65,7 @@ pub(crate) struct OutcomesArgs {
     pub(crate) read: Box<ReadArgs>,
 }
 
-/// Show each version's metrics on its outcomes, beside those of its training
+/// Show each version's metrics on outcomes, beside those in training
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Example:\n  dml deployment quality churn --since 7d --history")]
 pub(crate) struct QualityArgs {

@@ -6,8 +6,8 @@ use clap::Subcommand;
 use dml_core::ColumnType;
 use serde_json::Value;
 
+use super::workflows::parse_param;
 use super::{ReadArgs, parse_assignment};
-use crate::workflow::one_step::parse_param;
 
 /// A query and the types of its result.
 #[derive(Debug, clap::Args)]

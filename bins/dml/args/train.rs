@@ -63,7 +63,7 @@ fn parse_budget(text: &str) -> Result<f64, &'static str> {
 pub(crate) enum EffortArg {
     /// Fit and evaluate each model once
     Fast,
-    /// Validate a small portfolio of models, and refit the best on all rows
+    /// Validate a small portfolio, and deliver an ensemble or, up to 600 rows, the best model
     Default,
     /// Validate a wider portfolio, and combine it into one weighted ensemble
     Best,

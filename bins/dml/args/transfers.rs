@@ -4,8 +4,8 @@ use clap::ArgGroup;
 use program::steps::StepArgs;
 use serde_json::Value;
 
+use super::workflows::parse_param;
 use super::{ReadArgs, parse_assignment};
-use crate::workflow::one_step::parse_param;
 
 #[derive(Debug, clap::Args)]
 #[command(group(ArgGroup::new("source").args(["url", "query", "table", "path"])))]

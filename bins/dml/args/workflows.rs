@@ -9,6 +9,19 @@ use serde_json::Value;
 
 use super::names::NamesArgs;
 
+/// The workflow steps that a command waits for.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum StepUse {
+    #[default]
+    None,
+    /// One step that uses neither connections nor programs.
+    Query,
+    /// One step that may use connections.
+    Transfer,
+    /// The steps of any workflow.
+    Workflow,
+}
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum WorkflowCommand {
     /// Check a definition for errors, without a cluster
@@ -120,6 +133,15 @@ impl ParamArgs {
     pub(crate) fn values(self) -> BTreeMap<String, Value> {
         self.params.into_iter().map(|(name, value)| (name, Value::String(value))).collect()
     }
+}
+
+/// Parses the value of `--param NAME=VALUE` for a command that declares no types. A number, `true` or `false` has its
+/// JSON type, and anything else is a string. Double quotes make a string of any value.
+pub(super) fn parse_param(text: &str) -> Result<(String, Value), String> {
+    let (name, value) = parse_assignment(text)?;
+    let typed = serde_json::from_str::<Value>(&value).ok();
+    let typed = typed.filter(|typed| typed.is_number() || typed.is_boolean() || typed.is_string());
+    Ok((name, typed.unwrap_or(Value::String(value))))
 }
 
 /// Splits `NAME=VALUE` at the first `=`.

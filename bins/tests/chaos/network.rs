@@ -104,6 +104,11 @@ impl Network {
         }
     }
 
+    /// Drops the attempts of one machine to open a connection to another, as a firewall does.
+    pub(crate) fn block_connections(&self, from: usize, to: usize) {
+        self.firewall(to, &["-s", &self.address(from).to_string(), "-p", "tcp", "--syn", "-j", "DROP"]);
+    }
+
     /// Drops all packets between the two groups, in both directions.
     pub(crate) fn cut(&self, one: &[usize], other: &[usize]) {
         self.cut_one_way(one, other);

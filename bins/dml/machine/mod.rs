@@ -1,0 +1,12 @@
+//! A data directory as one machine of a cluster: `dml up --share`, `dml invite`, `dml join` and `dml leave`.
+
+mod greeting;
+mod invite;
+mod join;
+mod leave;
+mod listeners;
+mod nodes;
+mod share;
+mod sign_in;
+
+pub(crate) use self::{invite::run as invite, join::run as join, leave::run as leave, share::run};
