@@ -9,8 +9,9 @@ mod columns;
 mod datasets;
 mod deployments;
 mod fit;
-mod groups;
+pub(crate) mod groups;
 mod logs;
+mod machines;
 mod models;
 mod names;
 pub(crate) mod prediction_log;
@@ -47,6 +48,7 @@ pub(crate) use self::{
     deployments::{DeployArgs, DeploymentCommand, SubmitArgs, TaskCommand, VersionComparisonArgs},
     fit::FitArgs,
     logs::LogsArgs,
+    machines::{INVITATION_LIFETIME, InviteArgs, JoinArgs},
     models::{CompareArgs, ModelCommand, ModelFormat},
     names::{DeclarationArgs, FileCommand, RegistryCommand, ShareArgs, VersionCommand},
     predictions::{PredictArgs, PredictionCommand},
@@ -59,7 +61,7 @@ pub(crate) use self::{
     table::{OutputArgs, ReadArgs},
     train::TrainArgs,
     transfers::{DatasetExportArgs, DatasetImportArgs},
-    workflows::{BackfillArgs, RunCommand, StartArgs, WorkflowCommand, parse_assignment},
+    workflows::{BackfillArgs, RunCommand, StartArgs, StepUse, WorkflowCommand, parse_assignment},
 };
 
 /// Train, compare and export machine learning models for tabular data.
@@ -87,6 +89,9 @@ pub(crate) struct Args {
     /// Print one JSON document instead of text
     #[arg(long, global = true, env = "DML_JSON", hide_env_values = true, help_heading = GLOBAL)]
     pub(crate) json: bool,
+    /// Show all columns of a table, even if the terminal is too narrow
+    #[arg(long, global = true, env = "DML_WIDE", hide_env_values = true, help_heading = GLOBAL)]
+    pub(crate) wide: bool,
     /// Log to stderr: -v for info, -vv for debug, -vvv for trace
     #[arg(short, long, global = true, action = ArgAction::Count, env = "DML_VERBOSE", hide_env_values = true, help_heading = GLOBAL)]
     pub(crate) verbose: u8,
@@ -114,13 +119,15 @@ fn parse_secret(text: &str) -> Result<Result<Secret, ParseSecretError>, Infallib
 const GLOBAL: &str = "Global options";
 
 const EXAMPLES: &str = "Examples:
-  dml train penguins.csv --target species       Train models and select the best
-  dml predict penguins-species new.csv          Predict with the best model
-  dml tune penguins.csv --target species        Search for better hyperparameters
+  dml dataset add --example penguins            Load a built-in table
+  dml train penguins --target species           Train models and select the best
+  dml predict penguins-species penguins         Predict with the best model
+  dml tune penguins --target species            Search for better hyperparameters
   dml deploy penguins-species --name penguins   Serve the best model
   dml workflow run weekly.toml                  Run a workflow
   dml model kinds                               List the available algorithms
   dml up                                        Serve the REST API and the web console
+  dml help train                                Show a command's help; -h is a summary
 
 Exit codes: 0 success; 1 failure; 2 usage error; 3 not found; 4 invalid input; 5 cluster or object store unreachable.";
 
@@ -129,13 +136,13 @@ pub(crate) enum Command {
     /// Train models on a table and compare them
     ///
     /// Each model is evaluated on rows that it was not trained on, and the results are printed as a
-    /// leaderboard. By default, the best model is then refitted on all rows. Missing values, categories, dates,
-    /// text and scaling are handled automatically.
+    /// leaderboard. By default, the result is an ensemble of the best models or, with 600 rows or fewer, the best
+    /// one, refitted on all rows. Missing values, categories, dates, text and scaling are handled automatically.
     ///
     /// Repeating a command resumes the training if it was interrupted, or prints the stored result if it has
     /// finished.
     #[command(after_help = "Examples:
-  Select a model and refit it on all rows:
+  Train with the defaults:
     dml train penguins.csv --target species
 
   Spend more work on a weighted ensemble:
@@ -338,8 +345,15 @@ With --json, the rows are printed under the `results` key, unless -o writes them
     #[command(after_help = "Examples:
   dml up
   dml up --workers 2 --listen 127.0.0.1:8080
-  dml --cluster http://127.0.0.1:7300 train penguins.csv --target species    (in another terminal)")]
+  dml --cluster http://127.0.0.1:7300 dataset add --example penguins    (in another terminal)")]
     Up(UpArgs),
+    Invite(InviteArgs),
+    Join(Box<JoinArgs>),
+    /// Take this machine out of its cluster
+    ///
+    /// A member first moves its data to the others, so its `dml up` must be running.
+    #[command(after_help = "Example:\n  dml leave")]
+    Leave,
     /// Back up the whole cluster to a directory or a bucket
     Snapshot(SnapshotArgs),
     /// Restore a snapshot into the same or another cluster
@@ -362,36 +376,51 @@ With --json, the rows are printed under the `results` key, unless -o writes them
 }
 
 impl Command {
-    /// Returns `true` if the command waits for the run of a workflow, so that an embedded cluster must run steps.
-    pub(crate) fn runs_steps(&self) -> bool {
-        matches!(self, Self::Workflow { command } if command.waits())
+    /// Returns the workflow steps that the command waits for, which an embedded cluster must run.
+    pub(crate) fn step_use(&self) -> StepUse {
+        if matches!(self, Self::Workflow { command } if command.waits())
             || matches!(self, Self::Run { command } if command.waits())
-            || matches!(
-                self,
-                Self::Dataset {
-                    command: DatasetCommand::Import(_) | DatasetCommand::Export(_) | DatasetCommand::Sql(_)
-                }
-            )
+        {
+            StepUse::Workflow
+        } else if matches!(
+            self,
+            Self::Dataset { command: DatasetCommand::Import(_) | DatasetCommand::Export(_) }
+        ) {
+            StepUse::Transfer
+        } else if matches!(self, Self::Dataset { command: DatasetCommand::Sql(_) }) {
+            StepUse::Query
+        } else {
+            StepUse::None
+        }
     }
 
-    /// Returns `true` if the command stores data, so that an embedded cluster needs a data directory.
+    /// Returns `true` if the command stores data, so that an embedded cluster needs a data directory. One whose input
+    /// is a stored resource does not: without a directory, it can only fail.
     pub(crate) fn writes(&self) -> bool {
+        let is_external =
+            |input: &str| input == "-" || input.contains("://") || std::path::Path::new(input).exists();
         match self {
-            Self::Train(_)
-            | Self::Tune(_)
-            | Self::Predict(_)
-            | Self::Deploy(_)
-            | Self::Dataset { command: DatasetCommand::Add(_) }
-            | Self::Dataset { command: DatasetCommand::Import(_) | DatasetCommand::Sql(_) }
-            | Self::Features { command: FeaturesCommand::Put(_) | FeaturesCommand::Apply(_) }
-            | Self::File { command: FileCommand::Put { .. } }
-            | Self::Model { command: ModelCommand::Registered(VersionCommand::Register { .. }) }
-            | Self::Registry { command: RegistryCommand::Version(VersionCommand::Register { .. }) }
-            | Self::Run { command: RunCommand::Start(_) }
-            | Self::Workflow { command: WorkflowCommand::Apply { .. } | WorkflowCommand::Run(_) }
-            | Self::Quota { command: QuotaCommand::Set { .. } }
-            | Self::Restore(_) => true,
-            Self::Dataset { .. }
+            Self::Train(TrainArgs { fit, .. }) | Self::Tune(TuneArgs { fit, .. }) => is_external(&fit.table),
+            Self::Deploy(args) => is_external(&args.model),
+            Self::Dataset { command: DatasetCommand::Add(args) } => {
+                args.file.as_deref().is_none_or(is_external)
+            }
+            Self::Features { command: FeaturesCommand::Put(args) } => is_external(&args.example),
+            Self::File { command: FileCommand::Put { local, .. } } => is_external(local),
+            Self::Model { command: ModelCommand::Registered(VersionCommand::Register { model, .. }) }
+            | Self::Registry { command: RegistryCommand::Version(VersionCommand::Register { model, .. }) } => {
+                is_external(model)
+            }
+            Self::Run { command: RunCommand::Start(args) }
+            | Self::Workflow { command: WorkflowCommand::Run(args) } => is_external(&args.workflow),
+            Self::Workflow { command: WorkflowCommand::Apply { definition, .. } } => {
+                is_external(&definition.file)
+            }
+            Self::Restore(args) => args.directory.to_str().is_none_or(is_external),
+            Self::Dataset { command: DatasetCommand::Import(_) | DatasetCommand::Sql(_) }
+            | Self::Quota { command: QuotaCommand::Set { .. } } => true,
+            Self::Predict(_)
+            | Self::Dataset { .. }
             | Self::Features { .. }
             | Self::File { .. }
             | Self::Training { .. }
@@ -421,6 +450,9 @@ impl Command {
             | Self::Logs(_)
             | Self::Audit(_)
             | Self::Up(_)
+            | Self::Invite(_)
+            | Self::Join(_)
+            | Self::Leave
             | Self::Completions { .. }
             | Self::Man { .. } => false,
         }
@@ -503,15 +535,15 @@ pub(crate) struct UpArgs {
     pub(crate) slots: Option<u16>,
     #[command(flatten)]
     pub(crate) resources: program::resources::ResourceArgs,
-    /// Listen on this address
-    #[arg(
-        long,
-        value_name = "ADDR",
-        env = "DML_LISTEN",
-        hide_env_values = true,
-        default_value = "127.0.0.1:7300"
-    )]
-    pub(crate) listen: SocketAddr,
+    /// Let other machines join, with TLS; by default on all addresses, on ports 7300 and 7301
+    #[arg(long)]
+    pub(crate) share: bool,
+    /// Listen on this address [default: 127.0.0.1:7300]
+    #[arg(long, value_name = "ADDR", env = "DML_LISTEN", hide_env_values = true)]
+    pub(crate) listen: Option<SocketAddr>,
+    /// When shared: tell the other machines this address, or this machine's address in this subnet
+    #[arg(long, value_name = "ADDR-or-NETWORK", env = "DML_ADVERTISE", hide_env_values = true)]
+    pub(crate) advertise: Option<program::advertise::Advertise>,
     #[command(flatten)]
     pub(crate) server: ServerArgs,
     /// Keep all data in memory instead of --data, and discard it on exit
@@ -523,4 +555,11 @@ pub(crate) struct UpArgs {
     /// Allow listening on a non-loopback address without --identity
     #[arg(long, env = "DML_INSECURE", hide_env_values = true)]
     pub(crate) insecure: bool,
+}
+
+impl UpArgs {
+    /// Returns the address on which a directory that is not shared is served.
+    pub(crate) fn local_address(&self) -> SocketAddr {
+        self.listen.unwrap_or(SocketAddr::from(([127, 0, 0, 1], 7300)))
+    }
 }

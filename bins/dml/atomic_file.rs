@@ -91,6 +91,20 @@ fn mentions(file: &Path) -> usize {
     named.count() + usize::from(is_same("/dev/stdin"))
 }
 
+/// Fails if `output` would replace a file in the directory `input`, whose files the command reads.
+pub(crate) fn refuse_inside(input: &str, output: Option<&Path>) -> Result<(), CliError> {
+    let Some(output) = output.filter(|output| output.is_file() && Path::new(input).is_dir()) else {
+        return Ok(());
+    };
+    match (fs::canonicalize(input), fs::canonicalize(output)) {
+        (Ok(directory), Ok(file)) if file.starts_with(&directory) => {
+            let message = format!("{} is both a part of the input {input} and the output", output.display());
+            Err(CliError::usage(message).hint("write the output to another directory"))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Writes `bytes` to `path` atomically, for a command that reads no file.
 pub(crate) fn save(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
     let mut file = AtomicFile::replace(path)?;

@@ -43,7 +43,16 @@ pub(crate) async fn show(session: &Session<'_>) -> Result<(), CliError> {
             "labels",
             "last seen",
         ];
-        let mut table = session.console.table(&headings);
+        let mut table = session.console.table(&headings).optional(&[
+            "last seen",
+            "under-replicated",
+            "memory",
+            "resources",
+            "labels",
+            "busy",
+            "slots",
+            "disk",
+        ]);
         for node in &nodes {
             let (role, is_worker) = match node.role {
                 Role::Db => ("db", false),
@@ -84,7 +93,7 @@ pub(crate) async fn show(session: &Session<'_>) -> Result<(), CliError> {
             _ => Some(format!("{} resources are under-replicated", count(under_replicated))),
         };
         let sections = [
-            Some(table.trim_fmt()),
+            Some(table.to_string()),
             ledger.as_ref().map(ledger::describe),
             level.as_ref().map(describe_level),
             (is_isolated == Some(true)).then(|| ISOLATED.into()),

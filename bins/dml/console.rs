@@ -2,15 +2,16 @@
 
 use std::io::{IsTerminal, Write, stderr, stdin, stdout};
 
-use comfy_table::{Attribute, Cell, CellAlignment, ContentArrangement, LineStyle, Table, TableStyle};
+use comfy_table::{Cell, CellAlignment};
 use dml_compute::table::Note;
 use dml_core::Digest;
 pub(crate) use dml_net::protocol::format::{ago, count, counted, number, rate, size, until};
 
-use crate::{error::CliError, remedies};
-
-/// Table style with a rule under the header and no other borders.
-const UNDERLINED: TableStyle = TableStyle::new().header_separator(LineStyle::none().fill('─'));
+use crate::{
+    error::CliError,
+    layout::{self, Table},
+    remedies,
+};
 
 /// The process's standard streams and its output mode.
 #[derive(Clone)]
@@ -20,6 +21,8 @@ pub(crate) struct Console {
     /// True if stderr is a terminal that can display progress bars.
     pub(crate) show_progress: bool,
     bold: bool,
+    /// True if tables keep all columns, whatever the terminal's width.
+    wide: bool,
 }
 
 impl Console {
@@ -31,7 +34,13 @@ impl Console {
             json,
             show_progress: stderr().is_terminal() && !dumb,
             bold: stdout().is_terminal() && color && !dumb,
+            wide: false,
         }
+    }
+
+    /// Applies `--wide`.
+    pub(crate) fn wide(self, wide: bool) -> Self {
+        Self { wide, ..self }
     }
 
     /// Returns a console that draws no progress bars.
@@ -108,22 +117,28 @@ impl Console {
         notes.iter().for_each(|note| self.eprint(&labeled_note(note)));
     }
 
-    /// Creates a table that is no wider than the terminal.
-    pub(crate) fn table(&self, headings: &[&str]) -> Table {
-        let mut table = Table::new();
-        // A terminal without a size, such as a script's pseudo-terminal, reports a width of 0.
-        let arrangement = match table.width() {
-            Some(0) => ContentArrangement::Disabled,
-            Some(_) | None => ContentArrangement::Dynamic,
-        };
-        table.load_style(UNDERLINED).set_content_arrangement(arrangement);
-        let heading = |text: &&str| {
-            let cell = Cell::new(text);
-            if self.bold { cell.add_attribute(Attribute::Bold) } else { cell }
-        };
-        table.set_header(headings.iter().map(heading));
-        table
+    /// Returns the width to which tables are fitted, or `None` if they show everything.
+    pub(crate) fn width(&self) -> Option<usize> {
+        terminal_width().filter(|_| !self.wide)
     }
+
+    /// Creates a table that is no wider than the terminal. Without headings, it is an indented list of fields.
+    pub(crate) fn table(&self, headings: &[&str]) -> Table {
+        Table::new(headings, self.width(), self.bold)
+    }
+
+    /// Wraps prose to the terminal's width.
+    pub(crate) fn wrap(&self, text: &str) -> String {
+        layout::wrap(text, self.width().unwrap_or(usize::MAX))
+    }
+}
+
+/// Returns `COLUMNS`, or else the width of the terminal on stdout. A pipe or a file has none.
+pub(crate) fn terminal_width() -> Option<usize> {
+    let columns = std::env::var("COLUMNS").ok().and_then(|columns| columns.parse().ok());
+    // A terminal without a size, such as a script's pseudo-terminal, reports a width of 0.
+    let of_terminal = || comfy_table::Table::new().width().map(usize::from);
+    columns.or_else(of_terminal).filter(|width| *width > 0)
 }
 
 /// Formats a note with its severity, and with the remedies that the running command accepts.

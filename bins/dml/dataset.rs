@@ -32,7 +32,7 @@ pub(crate) async fn run(session: &Session<'_>, command: DatasetCommand) -> Resul
         DatasetCommand::Add(options) => add(session, *options).await,
         DatasetCommand::Import(options) => {
             let dataset = crate::dataset_transfer::import(session, *options).await?;
-            console.show(&dataset, || schema_table(console, &dataset).trim_fmt())?;
+            console.show(&dataset, || schema_table(console, &dataset).to_string())?;
             let name = name_or_id(dataset.name.as_ref(), &dataset.id);
             dataset.notes.iter().for_each(|note| console.eprint(&labeled_note(note)));
             console.eprint(&format!("Imported {} as {name}", counted(dataset.rows, "row")));
@@ -83,7 +83,7 @@ async fn add(session: &Session<'_>, options: DatasetAddArgs) -> Result<(), CliEr
         (None, None) => return Err(CliError::usage("specify a file, or a built-in table with --example")),
     };
     let console = session.console;
-    console.show(&dataset, || schema_table(console, &dataset).trim_fmt())?;
+    console.show(&dataset, || schema_table(console, &dataset).to_string())?;
     let dml = session.connection.command_prefix();
     let name = quote(&name_or_id(dataset.name.as_ref(), &dataset.id));
     let target = options.example.map_or("COLUMN", Example::target);
@@ -98,7 +98,7 @@ fn describe(console: &Console, dataset: &DatasetDetails, first: &RowsView) -> St
     let bytes = size(dataset.bytes);
     let created = ago(dataset.created_ms);
     let id = dataset.id;
-    let schema = schema_table(console, dataset).trim_fmt();
+    let schema = schema_table(console, dataset).to_string();
     let (shown, hidden) = dataset.columns.split_at(dataset.columns.len().min(PREVIEW_COLUMNS));
     let preview = format_rows(console, shown, first);
     let note = match hidden.len() as u64 {
@@ -113,7 +113,7 @@ fn describe(console: &Console, dataset: &DatasetDetails, first: &RowsView) -> St
 }
 
 /// Returns a table of each column's name, type, missing value count and statistics.
-fn schema_table(console: &Console, dataset: &DatasetView) -> comfy_table::Table {
+fn schema_table(console: &Console, dataset: &DatasetView) -> crate::layout::Table {
     let mut table = console.table(&["column", "type", "missing", "values"]);
     for column in &dataset.columns {
         let missing = if column.nulls == 0 { String::new() } else { count(column.nulls) };
@@ -173,7 +173,7 @@ pub(crate) fn format_rows(console: &Console, columns: &[Column], page: &RowsView
             Some(value @ (Json::Bool(_) | Json::Array(_) | Json::Object(_))) => Cell::new(value),
         }));
     }
-    table.trim_fmt()
+    table.to_string()
 }
 
 #[cfg(test)]

@@ -27,6 +27,8 @@ const UNREACHABLE: u8 = 5;
 /// Ctrl-C. Shells report this code for a process killed by SIGINT.
 const INTERRUPTED: u8 = 130;
 
+const NO_ANSWER_HINT: &str = "start one with `dml up`, or omit --cluster to use the embedded cluster";
+
 /// An error that ends a command.
 #[derive(Debug)]
 pub(crate) struct CliError {
@@ -34,11 +36,13 @@ pub(crate) struct CliError {
     message: String,
     hint: Option<String>,
     problem: Option<Box<Problem>>,
+    /// True if the cluster lacks a resource, as opposed to a missing file.
+    is_missing_resource: bool,
 }
 
 impl CliError {
     fn new(code: u8, message: impl Into<String>) -> Self {
-        Self { code, message: message.into(), hint: None, problem: None }
+        Self { code, message: message.into(), hint: None, problem: None, is_missing_resource: false }
     }
 
     /// Returns the time after which to try again, if a worker was only busy.
@@ -59,6 +63,11 @@ impl CliError {
     /// Creates an error for a missing resource or file.
     pub(crate) fn not_found(message: impl Into<String>) -> Self {
         Self::new(NOT_FOUND, message)
+    }
+
+    /// Creates an error for a resource that the cluster does not have.
+    pub(crate) fn missing_resource(message: impl Into<String>) -> Self {
+        Self { is_missing_resource: true, ..Self::not_found(message) }
     }
 
     /// Creates an error for invalid input data.
@@ -97,6 +106,29 @@ impl CliError {
     pub(crate) fn add_hint(self, hint: &str) -> Self {
         let earlier = self.hint.as_ref().map(|earlier| format!("{earlier}\n  ")).unwrap_or_default();
         self.hint(earlier + hint)
+    }
+
+    /// Marks what is missing as something that no cluster stores, such as an algorithm.
+    pub(crate) fn without_place(self) -> Self {
+        Self { is_missing_resource: false, ..self }
+    }
+
+    /// Rewords the suggested commands, and adds the `place` in which a missing resource was looked for.
+    pub(crate) fn in_context(
+        mut self,
+        reword: impl Fn(&str) -> String,
+        place: impl FnOnce() -> String,
+    ) -> Self {
+        self.hint = self.hint.map(|hint| reword(&hint));
+        if self.is_interrupted() {
+            self.message = reword(&self.message);
+        }
+        if self.is_missing_resource { self.add_hint(&place()) } else { self }
+    }
+
+    /// Returns `true` if no worker has responded.
+    pub(crate) fn is_unanswered(&self) -> bool {
+        self.hint.as_deref() == Some(NO_ANSWER_HINT)
     }
 
     /// Returns `true` if the user pressed Ctrl-C.
@@ -157,8 +189,7 @@ impl From<ClientError> for CliError {
             E::NoAnswer(PeerError::Address(_) | PeerError::Untrusted(_) | PeerError::Open(_)) => {
                 Self::usage(message)
             }
-            E::NoAnswer(_) => Self::new(UNREACHABLE, message)
-                .hint("start one with `dml up`, or omit --cluster to use the embedded cluster"),
+            E::NoAnswer(_) => Self::new(UNREACHABLE, message).hint(NO_ANSWER_HINT),
             E::Garbled(_) | _ => Self::failed(message),
         }
     }
@@ -200,7 +231,14 @@ impl From<Problem> for CliError {
             _ => FAILED,
         };
         let message = if problem.detail.is_empty() { problem.title.clone() } else { problem.detail.clone() };
-        Self { code, hint: location_hint(&problem), message, problem: Some(Box::new(problem)) }
+        let is_missing_resource = code == NOT_FOUND;
+        Self {
+            code,
+            hint: location_hint(&problem),
+            message,
+            problem: Some(Box::new(problem)),
+            is_missing_resource,
+        }
     }
 }
 

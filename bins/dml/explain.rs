@@ -176,7 +176,7 @@ fn holder_table(console: &Console, routing: &RoutingView) -> String {
             Cell::new(if *deleted { "deleted" } else { role }),
         ]);
     }
-    table.trim_fmt()
+    table.to_string()
 }
 
 fn lease_table(console: &Console, leases: &[LeaseView]) -> String {
@@ -190,7 +190,7 @@ fn lease_table(console: &Console, leases: &[LeaseView]) -> String {
             right_aligned(format!("in {:.0} s", lease.left_ms as f64 / 1000.0)),
         ]);
     }
-    table.trim_fmt()
+    table.to_string()
 }
 
 #[cfg(test)]

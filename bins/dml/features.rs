@@ -9,6 +9,7 @@ use serde_json::json;
 
 use crate::{
     args::{FeaturesCommand, FitArgs},
+    atomic_file::refuse_inside,
     connect::Session,
     console::{Console, ago, counted, name_or_id, right_aligned},
     error::CliError,
@@ -36,6 +37,7 @@ pub(crate) async fn run(session: &Session<'_>, command: FeaturesCommand) -> Resu
             show(session.console, &version, &set)
         }
         FeaturesCommand::Apply(options) => {
+            refuse_inside(&options.table, options.output.as_deref())?;
             let file = options.output.as_deref().map(TableFile::create).transpose()?;
             let raw = input::dataset(session, &options.table, options.read.options(&[])?).await?;
             sql::show_result(session, &apply(session, &options.feature_set, &raw, options.name).await?, file)
@@ -119,6 +121,6 @@ fn show(console: &Console, version: &FeatureSetVersion, set: &FeatureSet) -> Res
         inputs.add_rows(set.inputs.iter().map(|column| [column.name.as_str(), column.r#type.name()]));
         let mut outputs = console.table(&["output", "type"]);
         outputs.add_rows(set.outputs.iter().map(|column| [column.name.as_str(), column.r#type.name()]));
-        format!("{version}\n\n{}\n\n{}\n\n{}", set.query.trim(), inputs.trim_fmt(), outputs.trim_fmt())
+        format!("{version}\n\n{}\n\n{inputs}\n\n{outputs}", set.query.trim())
     })
 }

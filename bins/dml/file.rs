@@ -70,7 +70,7 @@ pub(crate) async fn run(session: &Session<'_>, command: FileCommand) -> Result<(
                     replicas.holders.iter().filter(|holder| holder.active).count() as u64,
                     "active replica",
                 );
-                format!("{}@{}: {active}\n\n{}", replicas.name, replicas.version, table.trim_fmt())
+                format!("{}@{}: {active}\n\n{table}", replicas.name, replicas.version)
             })
         }
         FileCommand::Rm { name, expect } => {

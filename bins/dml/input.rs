@@ -65,7 +65,7 @@ pub(crate) async fn dataset_using(
     }
     let found = session.client.get_dataset(table).await.map_err(CliError::from);
     let dataset = found.map_err(|error| match error.is_not_found() {
-        true => CliError::not_found(format!("no file or dataset named '{table}'"))
+        true => CliError::missing_resource(format!("no file or dataset named '{table}'"))
             .hint(format!("`{} dataset ls` lists datasets", session.connection.command_prefix())),
         false => error,
     })?;

@@ -1,8 +1,10 @@
-//! Formats a training's models as a table, best first, followed by what the training delivers.
+//! Formats a training's result: the verdict, the finalists as a table, and what the training delivers.
+
+mod verdict;
 
 use comfy_table::{Cell, CellAlignment};
 use dml_compute::{
-    metrics::{Report, leaderboard_columns, primary, report_columns},
+    metrics::{Report, heading, leaderboard_columns, primary, report_columns},
     model::OTHER_CLASS,
 };
 use dml_core::{Method, Metric, Task, training::State};
@@ -15,24 +17,41 @@ use dml_net::{
         format::metric_mean,
         leaderboard::{columns, ensemble_weight, outcome, validation_method, validation_report},
     },
-    view::{EnsembleView, ModelDetails, NewValidation, TrainedView, TrainingDetails},
+    view::{EnsembleView, ModelDetails, NewValidation, TrainedView, TrainingDetails, TrainingView},
 };
 use serde_json::Value as Json;
 
-use crate::console::{Console, counted, name_or_id};
+use crate::{
+    console::{Console, counted, name_or_id},
+    layout::Table,
+    shell::quote,
+};
 
-/// Width beyond which a leaderboard loses its optional columns.
-const MAX_WIDTH: usize = 100;
+const INTERVAL: &str = "95 % interval";
 
-/// The metrics of the positive class, which a leaderboard shows whatever its width.
-const POSITIVE_CLASS_METRICS: [Metric; 4] =
-    [Metric::Precision, Metric::Recall, Metric::F1, Metric::AveragePrecision];
+/// The metrics that a narrow leaderboard drops last, in that order, after the others and the interval.
+const MAIN_METRICS: [Metric; 7] = [
+    Metric::RocAuc,
+    Metric::F1,
+    Metric::Precision,
+    Metric::Recall,
+    Metric::Mae,
+    Metric::R2,
+    Metric::Accuracy,
+];
 
 /// Formats the name and value of the ranking metric: `by`, or the task's default.
 pub(crate) fn headline(metrics: Option<&Json>, by: Option<&str>) -> Option<String> {
     let report = report(metrics)?;
     let name = by.unwrap_or(primary(report.task()?));
     Some(format!("{name} {}", metric(&report, name)))
+}
+
+/// Formats the name and the score of a training's best model.
+pub(crate) fn best_result(training: &TrainingView) -> Option<String> {
+    let best = training.models.iter().find(|model| Some(model.id) == training.best)?;
+    let score = headline(best.metrics.as_ref(), training.metric.as_deref());
+    Some(format!("{}, {}", best.name, score.unwrap_or_default()))
 }
 
 /// Formats a model's metrics on a table that includes the target.
@@ -45,7 +64,11 @@ pub(crate) fn evaluation_summary(task: Task, target: &str, report: &Report) -> S
     let unseen = report.confusion.as_ref().and_then(|confusion| {
         let row = confusion.labels.iter().position(|label| label == OTHER_CLASS)?;
         let rows = counted(confusion.matrix[row].iter().sum(), "row");
-        Some(format!("; {rows} have a class that was not seen in training"))
+        let option = quote(&format!("{target}=category"));
+        Some(format!(
+            "\nwarning: {rows} have a class that was not seen in training, and count as wrong; if only their \
+             spelling differs, add --type {option}"
+        ))
     });
     let weighted = if report.effective_rows().is_some() { ", with its sample weights" } else { "" };
     format!(
@@ -55,13 +78,14 @@ pub(crate) fn evaluation_summary(task: Task, target: &str, report: &Report) -> S
     )
 }
 
-/// Formats a training's title, leaderboard, outcome and failures. `best` is its best model.
+/// Formats a training's verdict, title, leaderboard, outcome and failures. `best` is its best model.
 pub(crate) fn render(console: &Console, training: &TrainingDetails, best: Option<&ModelDetails>) -> String {
     let (failed, rest): (Vec<_>, Vec<_>) =
         training.models.iter().partition(|model| model.state == State::Failed);
-    let mut text = format!("{}\n", title(training));
+    let verdict = verdict::render(training, best).map(|verdict| format!("{verdict}\n\n")).unwrap_or_default();
+    let mut text = console.wrap(&format!("{verdict}{}\n", title(training)));
     if !rest.is_empty() {
-        text.push_str(&format!("\n{}\n", table(console, training, &rest).trim_fmt()));
+        text.push_str(&format!("\n{}\n", table(console, training, &rest)));
     }
     if !failed.is_empty() {
         text.push_str("\nfailed:\n");
@@ -70,12 +94,40 @@ pub(crate) fn render(console: &Console, training: &TrainingDetails, best: Option
             text.push_str(&format!("  {}: {error}\n", model.name));
         }
     }
-    let statements = outcome(training, best);
+    let mut statements = outcome(training, best);
+    statements.extend(ensemble_rank(training).map(|reason| ("rank", reason)));
     if !statements.is_empty() {
         text.push('\n');
-        text.extend(statements.iter().map(|(label, statement)| format!("{label}: {statement}\n")));
+        text.extend(
+            statements.iter().map(|(label, statement)| console.wrap(&format!("{label}: {statement}\n"))),
+        );
     }
     text
+}
+
+/// Explains why the ensemble is first if another model has a better score.
+fn ensemble_rank(training: &TrainingDetails) -> Option<String> {
+    let selection = training.selection.as_ref().filter(|selection| !selection.weights.is_empty())?;
+    let ranking = Metric::from_name(training.ranked_by())?;
+    let own = selection.validation.score(ranking)?;
+    let is_better = |model: &&TrainedView| {
+        let score = validation_report(training, model).and_then(|report| report.score(ranking));
+        score.is_some_and(|score| ranking.compare(score, own).is_lt())
+    };
+    let rival = training.models.iter().filter(|model| !is_eliminated(training, model)).find(is_better)?;
+    Some(format!(
+        "the ensemble is always first. {} scores better, but the best single score is partly luck, and the \
+         ensemble's is corrected for that",
+        rival.name
+    ))
+}
+
+/// Returns `true` if the race did not train the model at full strength, and the ensemble does not use it.
+fn is_eliminated(training: &TrainingDetails, model: &TrainedView) -> bool {
+    // Only this note names them, at the end of its message.
+    let note = training.notes.iter().find(|note| note.code == "models-eliminated");
+    let names = note.and_then(|note| note.message.rsplit(": ").next()).unwrap_or_default();
+    names.split(", ").any(|name| name == model.name) && ensemble_weight(training, model).is_none()
 }
 
 /// Formats an ensemble's score on the metric `name`, and the errors of its members.
@@ -128,7 +180,8 @@ fn title(training: &TrainingDetails) -> String {
 
 /// A row of a leaderboard: a model, or the baseline.
 struct Row<'a> {
-    rank: usize,
+    /// `None` for the baseline and for an eliminated model.
+    rank: Option<usize>,
     model: Option<&'a TrainedView>,
     report: Option<Report>,
 }
@@ -138,20 +191,12 @@ struct Column<'a> {
     heading: &'a str,
     cells: Vec<String>,
     alignment: CellAlignment,
-    /// The order in which the column is dropped from a table that is too wide, highest first. 0 means never.
-    drop_order: u8,
 }
 
 impl<'a> Column<'a> {
     fn new(heading: &'a str, rows: &[Row], cell: impl Fn(&Row) -> Option<String>) -> Self {
         let cells = rows.iter().map(|row| cell(row).unwrap_or_default()).collect();
-        Self { heading, cells, alignment: CellAlignment::Right, drop_order: 0 }
-    }
-
-    /// Returns the width, including the padding.
-    fn width(&self) -> usize {
-        let texts = self.cells.iter().map(String::as_str).chain([self.heading]);
-        texts.map(|text| text.chars().count()).max().unwrap_or(0) + 2
+        Self { heading, cells, alignment: CellAlignment::Right }
     }
 
     fn is_empty(&self) -> bool {
@@ -159,56 +204,68 @@ impl<'a> Column<'a> {
     }
 }
 
-fn table(console: &Console, training: &TrainingDetails, models: &[&TrainedView]) -> comfy_table::Table {
-    let mut rows: Vec<Row> = (1..)
-        .zip(models)
-        .map(|(rank, model)| Row { rank, model: Some(model), report: validation_report(training, model) })
-        .collect();
-    rows.extend(training.baseline.clone().map(|baseline| Row {
-        rank: 0,
+fn table(console: &Console, training: &TrainingDetails, models: &[&TrainedView]) -> Table {
+    let (eliminated, finalists): (Vec<&TrainedView>, Vec<_>) =
+        models.iter().partition(|model| is_eliminated(training, model));
+    let row = |rank, model| Row { rank, model: Some(model), report: validation_report(training, model) };
+    let mut rows = Vec::from_iter((1..).zip(finalists).map(|(rank, model)| row(Some(rank), model)));
+    rows.extend(training.baseline.clone().map(|report| Row {
+        rank: None,
         model: None,
-        report: Some(baseline),
+        report: Some(report),
     }));
+    // The scores of short trials are not comparable with those of full fits, so they get no rank.
+    let hides_eliminated = console.width().is_some() && !eliminated.is_empty();
+    if !hides_eliminated {
+        rows.extend(eliminated.iter().map(|model| row(None, *model)));
+    }
 
     let mut columns = table_columns(training, &rows);
     columns.retain(|column| !column.is_empty());
-    while columns.iter().map(Column::width).sum::<usize>() > MAX_WIDTH {
-        // Of equals, `max_by_key` returns the last.
-        let optional = (0..columns.len()).filter(|index| columns[*index].drop_order > 0);
-        let Some(index) = optional.max_by_key(|index| columns[*index].drop_order) else { break };
-        columns.remove(index);
-    }
-
-    let mut table = console.table(&Vec::from_iter(columns.iter().map(|column| column.heading)));
-    for (table_column, column) in table.column_iter_mut().zip(&columns) {
-        table_column.set_cell_alignment(column.alignment);
-    }
+    let headings = Vec::from_iter(columns.iter().map(|column| column.heading));
+    let alignments = columns.iter().map(|column| column.alignment).collect();
+    let mut table = console.table(&headings).align_headings(alignments).optional(&drop_order(training));
     for row in 0..rows.len() {
-        table.add_row(columns.iter().map(|column| Cell::new(&column.cells[row])));
+        table.add_row(
+            columns.iter().map(|column| Cell::new(&column.cells[row]).set_alignment(column.alignment)),
+        );
+    }
+    if hides_eliminated {
+        table.omit(counted(eliminated.len() as u64, "eliminated model"));
     }
     table
 }
 
+/// Returns the headings of the columns that may be dropped, the least important first.
+fn drop_order(training: &TrainingDetails) -> Vec<&str> {
+    let main = MAIN_METRICS.map(Metric::label);
+    let others = columns(training).into_iter().rev().map(|(_, heading)| heading);
+    let order = others.filter(|heading| !main.contains(heading)).chain([INTERVAL]).chain(main);
+    order.filter(|other| *other != heading(training.ranked_by())).collect()
+}
+
 /// Returns every column that a leaderboard may have.
 fn table_columns<'a>(training: &'a TrainingDetails, rows: &[Row]) -> Vec<Column<'a>> {
-    let rank = Column::new("#", rows, |row| row.model.and(row.report.as_ref()).map(|_| row.rank.to_string()));
+    let rank = Column::new("#", rows, |row| row.report.as_ref().and(row.rank).map(|rank| rank.to_string()));
     let name =
         Column::new("model", rows, |row| Some(row.model.map_or("baseline", |model| &model.name).into()));
     let mut all = vec![rank, Column { alignment: CellAlignment::Left, ..name }];
     for (name, heading) in columns(training) {
         if name == training.ranked_by() {
             all.push(Column::new(heading, rows, |row| Some(metric(row.report.as_ref()?, name))));
-            let bounds = Column::new("95 % interval", rows, |row| interval(row.report.as_ref()?, name));
-            all.push(Column { drop_order: 2, ..bounds });
+            all.push(Column::new(INTERVAL, rows, |row| interval(row.report.as_ref()?, name)));
         } else {
-            let values = Column::new(heading, rows, |row| Some(metric_mean(row.report.as_ref()?, name)));
-            let is_kept = POSITIVE_CLASS_METRICS.iter().any(|kept| kept.name() == name);
-            all.push(Column { drop_order: u8::from(!is_kept), ..values });
+            all.push(Column::new(heading, rows, |row| Some(metric_mean(row.report.as_ref()?, name))));
         }
     }
     all.push(Column::new("weight", rows, |row| ensemble_weight(training, row.model?)));
-    if rows.iter().filter_map(|row| row.model).any(|model| model.state != State::Succeeded) {
-        let states = Column::new("state", rows, |row| row.model.map(state));
+    if rows
+        .iter()
+        .any(|row| row.model.is_some_and(|model| model.state != State::Succeeded || row.rank.is_none()))
+    {
+        let states = Column::new("state", rows, |row| {
+            row.model.map(|model| if row.rank.is_some() { state(model) } else { "eliminated".into() })
+        });
         all.push(Column { alignment: CellAlignment::Left, ..states });
     }
     all

@@ -25,7 +25,7 @@ pub(crate) async fn run(session: &Session<'_>, name: &str) -> Result<(), CliErro
                     if !error.is_not_found() {
                         return error;
                     }
-                    CliError::not_found(format!("there is no deployment or registered model '{name}'"))
+                    CliError::missing_resource(format!("there is no deployment or registered model '{name}'"))
                         .hint("`dml deployment ls` and `dml model registry` list them")
                 })?
             }

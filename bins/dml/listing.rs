@@ -15,6 +15,27 @@ use crate::{
     error::CliError,
 };
 
+/// The columns that a list drops first from a narrow terminal, in that order.
+const OPTIONAL: &[&str] = &[
+    "shared with",
+    "digest",
+    "author",
+    "from",
+    "owner",
+    "models",
+    "queued",
+    "running",
+    "workers",
+    "scheduled for",
+    "updated",
+    "created",
+    "target",
+    "tags",
+    "training",
+    "trigger",
+    "triggers",
+];
+
 /// Prints a page of resources, one per row.
 pub(crate) fn show<T: Serialize>(
     console: &Console,
@@ -41,11 +62,9 @@ pub(crate) fn show_page<T: Serialize>(
         return Ok(());
     }
     console.show(page, || {
-        let mut table = console.table(headings);
-        page.items.iter().for_each(|item| {
-            table.add_row(row(item));
-        });
-        table.trim_fmt()
+        let mut table = console.table(headings).optional(OPTIONAL);
+        table.add_rows(page.items.iter().map(row));
+        table.to_string()
     })?;
     if let Some(cursor) = page.next_cursor.as_ref().filter(|_| !console.json) {
         console.eprint(&format!("more results are available: continue with --cursor {}", quote(cursor)));
@@ -55,7 +74,7 @@ pub(crate) fn show_page<T: Serialize>(
 
 /// Tells an administrator of a cluster with certificates that a command left out the other owners.
 pub(crate) async fn note_other_owners(session: &Session<'_>, remedy: &str) {
-    let is_tls = session.connection.cluster.as_deref().is_some_and(|urls| urls.contains("https://"));
+    let is_tls = session.connection.addresses().is_some_and(|urls| urls.contains("https://"));
     if !is_tls || session.console.json {
         return;
     }

@@ -4,6 +4,7 @@
 mod annotate;
 mod args;
 mod atomic_file;
+mod attach;
 mod audit;
 mod autoscale;
 mod certificate;
@@ -22,8 +23,11 @@ mod explain;
 mod features;
 mod file;
 mod health;
+mod help;
+mod hints;
 mod input;
 mod isolation;
+mod layout;
 mod leaderboard;
 mod ledger;
 mod lineage;
@@ -31,10 +35,12 @@ mod listing;
 mod local_prediction;
 mod login;
 mod logs;
+mod machine;
 mod man_pages;
 mod model;
 mod model_comparison;
 mod model_file;
+mod moved_name;
 mod offline;
 mod output;
 mod poll;
@@ -46,13 +52,16 @@ mod quick_build;
 mod registry;
 mod remedies;
 mod s3;
+mod saved_cluster;
 mod saved_sessions;
+mod shell;
 mod snapshot;
 mod space_spec;
 mod sql;
 mod study;
 mod task;
 mod token;
+mod tolerance;
 mod top;
 mod train;
 mod training;
@@ -71,7 +80,7 @@ use dml_net::{
     telemetry::logs::LogBuffer,
     view::{Collection, Role},
 };
-use program::{config, log};
+use program::log;
 use tracing_subscriber::filter::LevelFilter;
 
 use args::{
@@ -87,7 +96,7 @@ fn main() -> ExitCode {
     // Any command may start an embedded worker.
     #[cfg(target_os = "linux")]
     program::allocator::configure();
-    let args: Args = config::parse();
+    let args = help::parse_or_exit();
     let level = match args.verbose {
         0 => LevelFilter::ERROR,
         1 => LevelFilter::INFO,
@@ -95,7 +104,7 @@ fn main() -> ExitCode {
         _ => LevelFilter::TRACE,
     };
     let logs = log::init(level, log::Format::Text);
-    let console = Console::new(args.json);
+    let console = Console::new(args.json).wide(args.wide);
     let runtime = match tokio::runtime::Runtime::new() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -155,6 +164,7 @@ async fn run(args: Args, console: &Console, logs: Arc<LogBuffer>) -> Result<(), 
         Command::Model { command: ModelCommand::Pull { source, output } } => {
             s3::pull(console, &source, output).await
         }
+        Command::Join(options) => machine::join(console, &connection, *options).await,
         Command::Up(options) => up::run(console, &connection, options).await,
         Command::Autoscale(options) => autoscale::run(console, &connection, options.pool).await,
         Command::Train(_)
@@ -178,6 +188,8 @@ async fn run(args: Args, console: &Console, logs: Arc<LogBuffer>) -> Result<(), 
         | Command::Token { .. }
         | Command::Login { .. }
         | Command::Logout
+        | Command::Invite(_)
+        | Command::Leave
         | Command::Whoami
         | Command::Top(_)
         | Command::Logs(_)
@@ -190,15 +202,18 @@ async fn run(args: Args, console: &Console, logs: Arc<LogBuffer>) -> Result<(), 
         | Command::Cert { .. }
         | Command::Annotate(_)
         | Command::Status { .. } => {
-            let session = connection.connect(console, command.writes(), command.runs_steps())?;
+            let session = connection.connect(console, command.writes(), command.step_use()).await?;
             // The command is polled first, so that one with its own Ctrl-C handling can print how to resume.
             let outcome = tokio::select! {
                 biased;
                 outcome = run_on_cluster(&session, command) => outcome,
                 () = session.unhandled_interrupt() => Err(CliError::interrupted("interrupted")),
             };
+            if connection.cluster.is_none() && outcome.is_ok() {
+                saved_cluster::refresh_addresses(&connection.data, &session.client).await;
+            }
             session.close().await;
-            outcome
+            outcome.map_err(|error| if console.json { error } else { hints::adapt(error, &connection) })
         }
     }
 }
@@ -256,6 +271,8 @@ async fn run_on_cluster(session: &Session<'_>, command: Command) -> Result<(), C
         Command::Restore(args) => snapshot::restore(session, &args).await,
         Command::Token { command } => token::run(session, command).await,
         Command::Login { owner } => login::login(session, owner).await,
+        Command::Invite(options) => machine::invite(session, options).await,
+        Command::Leave => machine::leave(session).await,
         Command::Logout => login::logout(session),
         Command::Whoami => login::whoami(session).await,
         Command::Annotate(options) => annotate::run(session, options).await,
@@ -277,6 +294,7 @@ async fn run_on_cluster(session: &Session<'_>, command: Command) -> Result<(), C
                 | CertCommand::Join { .. },
         }
         | Command::Up(_)
+        | Command::Join(_)
         | Command::Autoscale(_)
         | Command::Completions { .. }
         | Command::Man { .. } => Ok(()),

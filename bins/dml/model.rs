@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use comfy_table::{Cell, ContentArrangement, Table, presets};
+use comfy_table::Cell;
 use dml_compute::metrics::{Confusion, PermutationImportance, Report, report_columns};
 use dml_core::{Params, Task};
 use dml_net::{
@@ -145,14 +145,17 @@ fn describe(console: &Console, model: &ModelDetails, version: Option<&ModelVersi
     ];
     let fields = fields.into_iter().chain(version.map(registry::version_fields).unwrap_or_default());
     let fields = fields.filter(|(_, value)| !value.is_empty());
-    text.push_str(&borderless_table(fields.map(|(name, value)| vec![Cell::new(name), Cell::new(value)])));
+    text.push_str(&borderless_table(
+        console,
+        fields.map(|(name, value)| vec![Cell::new(name), Cell::new(value)]),
+    ));
     if let Some(signature) = &model.signature {
         text.push_str("\n\nInput signature\n");
-        text.push_str(&signature_table(signature));
+        text.push_str(&signature_table(console, signature));
     }
     if let Some(report) = leaderboard::report(model.metrics.as_ref()) {
         text.push_str(&format!("\n\nMetrics on {}\n", leaderboard::evaluated_rows(&report)));
-        text.push_str(&metrics_table(&report));
+        text.push_str(&metrics_table(console, &report));
         if let Some(confusion) =
             report.confusion.filter(|confusion| confusion.labels.len() <= MAX_SHOWN_CLASSES)
         {
@@ -163,6 +166,7 @@ fn describe(console: &Console, model: &ModelDetails, version: Option<&ModelVersi
     if let Some(importance) = &model.importance {
         text.push_str("\n\nFeature importance\n");
         text.push_str(&importance_chart(
+            console,
             importance
                 .iter()
                 .filter(|(name, _)| is_feature(name))
@@ -177,13 +181,13 @@ fn describe(console: &Console, model: &ModelDetails, version: Option<&ModelVersi
             permutation.change(),
             counted(permutation.rows, "row")
         ));
-        text.push_str(&permutation_chart(&permutation));
+        text.push_str(&permutation_chart(console, &permutation));
     }
     text
 }
 
 /// Lists the columns in training order, each with its type, its format and its values in training.
-fn signature_table(signature: &InputSignature) -> String {
+fn signature_table(console: &Console, signature: &InputSignature) -> String {
     let rows = signature.columns.iter().take(MAX_SHOWN_COLUMNS).map(|column| {
         let values = match (&column.range, &column.categories[..]) {
             _ if !column.required => "unused".into(),
@@ -202,7 +206,7 @@ fn signature_table(signature: &InputSignature) -> String {
             Cell::new(&column.format),
         ]
     });
-    let mut text = borderless_table(rows);
+    let mut text = borderless_table(console, rows);
     if signature.columns.len() > MAX_SHOWN_COLUMNS {
         text.push_str(&format!("\n  and {} more", signature.columns.len() - MAX_SHOWN_COLUMNS));
     }
@@ -216,7 +220,7 @@ fn format_hyperparameters(params: &Params) -> String {
     params.0.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(", ")
 }
 
-fn metrics_table(report: &Report) -> String {
+fn metrics_table(console: &Console, report: &Report) -> String {
     let columns = report_columns(report);
     let known = columns.iter().map(|(name, _)| *name);
     let others = report.metric_names().filter(|name| known.clone().all(|known| known != *name));
@@ -226,7 +230,7 @@ fn metrics_table(report: &Report) -> String {
         let cells = [name.to_string(), leaderboard::metric(report, name), bounds.unwrap_or_default()];
         cells.map(Cell::new).to_vec()
     };
-    borderless_table(names.into_iter().map(line))
+    borderless_table(console, names.into_iter().map(line))
 }
 
 fn confusion_table(console: &Console, confusion: &Confusion) -> String {
@@ -235,10 +239,10 @@ fn confusion_table(console: &Console, confusion: &Confusion) -> String {
     for (label, row) in confusion.labels.iter().zip(&confusion.matrix) {
         table.add_row([Cell::new(label)].into_iter().chain(row.iter().map(right_aligned)));
     }
-    table.trim_fmt()
+    table.to_string()
 }
 
-fn importance_chart(mut shares: Vec<(&str, f64)>) -> String {
+fn importance_chart(console: &Console, mut shares: Vec<(&str, f64)>) -> String {
     shares.sort_by(|a, b| b.1.total_cmp(&a.1).then(a.0.cmp(b.0)));
     let max = shares.first().map_or(1.0, |(_, share)| *share).max(f64::MIN_POSITIVE);
     let line = |(name, share): &(&str, f64)| {
@@ -248,7 +252,7 @@ fn importance_chart(mut shares: Vec<(&str, f64)>) -> String {
             Cell::new(chart::bar(share / max, 30)),
         ]
     };
-    let mut text = borderless_table(shares.iter().take(MAX_SHOWN_FEATURES).map(line));
+    let mut text = borderless_table(console, shares.iter().take(MAX_SHOWN_FEATURES).map(line));
     if shares.len() > MAX_SHOWN_FEATURES {
         text.push_str(&format!("\n  and {} more", shares.len() - MAX_SHOWN_FEATURES));
     }
@@ -256,14 +260,14 @@ fn importance_chart(mut shares: Vec<(&str, f64)>) -> String {
 }
 
 /// Draws permutation importance as a bar chart, most important feature first.
-fn permutation_chart(permutation: &PermutationImportance) -> String {
+fn permutation_chart(console: &Console, permutation: &PermutationImportance) -> String {
     let mut worse: Vec<(&String, f64)> = permutation.worse.iter().map(|(name, loss)| (name, *loss)).collect();
     worse.sort_by(|a, b| b.1.total_cmp(&a.1).then(a.0.cmp(b.0)));
     let max = worse.first().map_or(1.0, |(_, loss)| *loss).max(f64::MIN_POSITIVE);
     let line = |(name, loss): &(&String, f64)| {
         vec![Cell::new(name), right_aligned(number(*loss)), Cell::new(chart::bar(loss / max, 30))]
     };
-    let mut text = borderless_table(worse.iter().take(MAX_SHOWN_FEATURES).map(line));
+    let mut text = borderless_table(console, worse.iter().take(MAX_SHOWN_FEATURES).map(line));
     if worse.len() > MAX_SHOWN_FEATURES {
         text.push_str(&format!("\n  and {} more", worse.len() - MAX_SHOWN_FEATURES));
     }
@@ -271,12 +275,10 @@ fn permutation_chart(permutation: &PermutationImportance) -> String {
 }
 
 /// Formats rows as an indented table without borders.
-fn borderless_table(rows: impl IntoIterator<Item = Vec<Cell>>) -> String {
-    let mut table = Table::new();
-    table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
+fn borderless_table(console: &Console, rows: impl IntoIterator<Item = Vec<Cell>>) -> String {
+    let mut table = console.table(&[]);
     table.add_rows(rows);
-    let lines = table.lines().map(|line| format!(" {}", line.trim_end()));
-    lines.collect::<Vec<_>>().join("\n")
+    table.to_string()
 }
 
 async fn download(
@@ -322,22 +324,26 @@ async fn list_algorithms(session: &Session<'_>, only: Option<&str>) -> Result<()
         if kind.is_empty() {
             let known: Vec<&str> = all.iter().filter_map(|kind| kind["name"].as_str()).collect();
             let detail = format!("unknown algorithm '{name}'; the algorithms are {}", known.join(", "));
-            return Err(Problem::not_found(detail).into());
+            return Err(CliError::from(Problem::not_found(detail)).without_place());
         }
         kinds["items"] = Json::Array(kind);
     }
     session.console.show(&kinds, || {
-        let text = kinds["items"].as_array().into_iter().flatten().map(describe_algorithm);
+        let text = kinds["items"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .map(|kind| describe_algorithm(session.console, kind));
         text.collect::<Vec<_>>().join("\n\n")
     })
 }
 
-fn describe_algorithm(kind: &Json) -> String {
+fn describe_algorithm(console: &Console, kind: &Json) -> String {
     let tasks: Vec<&str> = kind["tasks"].as_array().into_iter().flatten().filter_map(Json::as_str).collect();
     let default = if kind["default"] == true { "; trained by default" } else { "" };
     let string_field = |field: &str| kind[field].as_str().unwrap_or_default().to_string();
-    let mut text =
-        format!("{} ({}{default})\n  {}", string_field("name"), tasks.join(", "), string_field("about"));
+    let about = borderless_table(console, [vec![Cell::new(string_field("about"))]]);
+    let mut text = format!("{} ({}{default})\n{about}", string_field("name"), tasks.join(", "));
     let params = kind["params"].as_array().filter(|params| !params.is_empty());
     if let Some(params) = params {
         let row = |param: &Json| {
@@ -350,7 +356,7 @@ fn describe_algorithm(kind: &Json) -> String {
                 Cell::new(about),
             ]
         };
-        text.push_str(&format!("\n{}", borderless_table(params.iter().map(row))));
+        text.push_str(&format!("\n{}", borderless_table(console, params.iter().map(row))));
     }
     text
 }
@@ -388,22 +394,25 @@ mod tests {
 
     #[test]
     fn feature_importance_is_sorted() {
-        let text = importance_chart(vec![("a", 0.1), ("b", 0.6), ("c", 0.3)]);
+        let text =
+            importance_chart(&Console::new(false).wide(true), vec![("a", 0.1), ("b", 0.6), ("c", 0.3)]);
         let lines: Vec<&str> = text.lines().map(str::trim).collect();
         assert_eq!(lines[0], format!("b  60.0 %  {}", "█".repeat(30)));
         assert_eq!(lines[1], format!("c  30.0 %  {}", "█".repeat(15)));
         assert_eq!(lines[2], "a  10.0 %  █████");
-        assert!(importance_chart((0..30).map(|_| ("x", 0.0)).collect()).ends_with("and 10 more"));
+        assert!(
+            importance_chart(&Console::new(false).wide(true), (0..30).map(|_| ("x", 0.0)).collect())
+                .ends_with("and 10 more")
+        );
     }
 
     #[test]
     fn permutation_importance_is_sorted() {
         let worse = [("a", 0.125), ("b", 0.25), ("c", -0.01)].map(|(name, loss)| (name.to_string(), loss));
-        let text = permutation_chart(&PermutationImportance {
-            metric: "accuracy".into(),
-            rows: 8,
-            worse: worse.into(),
-        });
+        let text = permutation_chart(
+            &Console::new(false).wide(true),
+            &PermutationImportance { metric: "accuracy".into(), rows: 8, worse: worse.into() },
+        );
         let lines: Vec<String> = text.lines().map(|line| line.trim().to_string()).collect();
         assert_eq!(lines[0], format!("b   0.25  {}", "█".repeat(30)));
         assert_eq!(lines[1], format!("a  0.125  {}", "█".repeat(15)));
@@ -418,7 +427,7 @@ mod tests {
             {"name": "rule", "about": "Which.", "type": "choice", "default": "a", "choices": ["a", "b"]},
             {"name": "n", "about": "How many.", "type": "int", "default": 3, "min": 1, "max": 9},
         ]});
-        let text = describe_algorithm(&kind);
+        let text = describe_algorithm(&Console::new(false).wide(true), &kind);
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(lines[0], "ridge (regression; trained by default)");
         assert_eq!(lines[1], "  Least squares.");

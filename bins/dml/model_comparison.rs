@@ -242,7 +242,9 @@ pub(crate) fn metrics_table(
     challenger: &str,
     metrics: &BTreeMap<String, MetricComparison>,
 ) -> String {
-    let mut table = console.table(&["metric", champion, challenger, "difference", "95% interval", "verdict"]);
+    let mut table = console
+        .table(&["metric", champion, challenger, "difference", "95% interval", "verdict"])
+        .optional(&["difference", "95% interval"]);
     for (name, metric) in metrics {
         let interval = metric.interval.map(|[low, high]| format!("{} to {}", number(low), number(high)));
         table.add_row([
@@ -254,5 +256,5 @@ pub(crate) fn metrics_table(
             Cell::new(metric.verdict.name()),
         ]);
     }
-    table.trim_fmt()
+    table.to_string()
 }

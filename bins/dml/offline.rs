@@ -2,20 +2,21 @@
 
 use dml_compute::{
     import::Content,
-    table::{ChunkSink, ChunkSpool, TableError, TimeSpellings},
+    table::{ChunkSink, ChunkSpool, TableError, TimeSpellings, is_identifier_name},
 };
 use dml_net::{Problem, sql::FeatureSetVersion};
 use serde_json::json;
 
 use crate::{
     args::PredictArgs,
+    atomic_file::refuse_inside,
     console::Console,
     error::CliError,
     input, leaderboard,
     local_prediction::LocalPredictor,
     model_file,
     output::TableFile,
-    prediction_output::{deliver, predicted_rows, target_name},
+    prediction_output::{deliver, predicted_rows, suggest_keep, target_name},
     quick_build,
 };
 
@@ -38,6 +39,7 @@ pub(crate) async fn run(console: &Console, options: &PredictArgs) -> Result<(), 
         )?
     };
     let model = predictor.model();
+    refuse_inside(&options.table, options.output.file())?;
     let file = options.output.file().map(TableFile::create).transpose()?;
 
     // A feature set is stored in the cluster, so here the rows must show that it has been applied.
@@ -109,5 +111,8 @@ pub(crate) async fn run(console: &Console, options: &PredictArgs) -> Result<(), 
     {
         console.eprint(&leaderboard::evaluation_summary(model.task, &model.target, &report));
     }
+    // The reader skips the columns that the model does not use.
+    let mut unused = model.pipeline.ignored().map(|(name, _)| name);
+    suggest_keep(console, &options.output, unused.find(|name| is_identifier_name(name)), false);
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::io::{Write, stdout};
 use comfy_table::Cell;
 use dml_compute::{
     Model,
-    table::{ChunkSpool, OutputFormat, find_columns},
+    table::{ChunkSpool, OutputFormat, find_columns, is_identifier_name},
 };
 use dml_core::{Digest, Recipe, training::State};
 use dml_net::{
@@ -19,6 +19,7 @@ use serde_json::json;
 
 use crate::{
     args::{ListArgs, OutputArgs, PredictArgs},
+    atomic_file::refuse_inside,
     connect::Session,
     console::{ago, counted, name_or_id},
     error::CliError,
@@ -26,7 +27,7 @@ use crate::{
     local_prediction::LocalPredictor,
     model_file,
     output::TableFile,
-    prediction_output::{Encoding, RowWriter, deliver, predicted_rows, target_name},
+    prediction_output::{Encoding, RowWriter, deliver, predicted_rows, suggest_keep, target_name},
     progress,
 };
 
@@ -53,6 +54,7 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
             "an ensemble training has no prediction intervals: name one of its models, or train with effort best",
         ));
     }
+    refuse_inside(&options.table, options.output.file())?;
     let file = options.output.file().map(TableFile::create).transpose()?;
     let local = match options.explain || options.threshold.is_some() || is_local_onnx {
         true => Some(download_model(session, &options, &model, is_ensemble).await?),
@@ -169,7 +171,19 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
     if let Some(evaluation) = evaluation {
         session.console.eprint(&evaluation);
     }
+    suggest_keep(session.console, &options.output, identifier(session, &model, &columns).await, true);
     Ok(())
+}
+
+/// Returns the column that the model's training left out as an identifier, or else one that is named like one.
+async fn identifier<'a>(session: &Session<'_>, model: &ModelView, columns: &[&'a str]) -> Option<&'a str> {
+    // An imported model has no training.
+    let training = session.client.get_training(&model.training.to_string()).await;
+    let notes = training.map(|training| training.notes).unwrap_or_default();
+    let detected =
+        notes.iter().filter(|note| note.code == "identifier-column").flat_map(|note| &note.columns);
+    let mut detected = detected.filter_map(|name| columns.iter().find(|column| *column == name));
+    detected.next().or_else(|| columns.iter().find(|name| is_identifier_name(name))).copied()
 }
 
 /// Downloads a model, or all members of an ensemble training, for local prediction. Also returns its description.

@@ -7,6 +7,8 @@ use dml_net::view::PredictOptions;
 use serde_json::Value as Json;
 
 use crate::{
+    args::OutputArgs,
+    connect::quote,
     console::{Console, count, counted},
     error::CliError,
     output::TableFile,
@@ -32,6 +34,20 @@ pub(crate) fn predicted_rows(rows: u64, failed: u64, options: &PredictOptions) -
         predicted
     } else {
         format!("{predicted} ({} failed)", count(failed))
+    }
+}
+
+/// Suggests `--keep` for the column that identifies the rows. `is_present` is false if only the training table is known
+/// to have it.
+pub(crate) fn suggest_keep(
+    console: &Console,
+    output: &OutputArgs,
+    identifier: Option<&str>,
+    is_present: bool,
+) {
+    if let Some(column) = identifier.filter(|_| output.keep.is_empty() && !console.json) {
+        let rows = if is_present { "each row's identifier" } else { "the identifier, if the table has it," };
+        console.eprint(&format!("note: to copy {rows} to the output, add --keep {}", quote(column)));
     }
 }
 

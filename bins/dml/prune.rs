@@ -47,7 +47,9 @@ fn add(total: &mut PruneView, next: PruneView) {
 }
 
 fn describe(console: &Console, view: &PruneView) -> String {
-    let mut table = console.table(&["type", "id", "name", "owner", "size", "last used"]);
+    let mut table = console
+        .table(&["type", "id", "name", "owner", "size", "last used"])
+        .optional(&["owner", "last used"]);
     for item in &view.items {
         table.add_row([
             Cell::new(&item.kind),
@@ -58,7 +60,7 @@ fn describe(console: &Console, view: &PruneView) -> String {
             Cell::new(ago(item.used_ms)),
         ]);
     }
-    let mut lines = Vec::from_iter((!view.items.is_empty()).then(|| table.trim_fmt()));
+    let mut lines = Vec::from_iter((!view.items.is_empty()).then(|| table.to_string()));
     let unlisted = view.count.saturating_sub(view.items.len() as u64);
     if unlisted > 0 {
         lines.push(format!("and {} more", count(unlisted)));

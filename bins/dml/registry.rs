@@ -234,5 +234,5 @@ fn history(console: &Console, alias: &AliasView) -> String {
         ]);
     }
     let state = alias.version.map_or("was removed".into(), |version| format!("points to version {version}"));
-    format!("{}@{} {state}\n\n{}", alias.name, alias.alias, table.trim_fmt())
+    format!("{}@{} {state}\n\n{table}", alias.name, alias.alias)
 }

@@ -56,7 +56,7 @@ pub(crate) async fn list(console: &Console, place: &Path) -> Result<(), CliError
             let labels = [exact_time(saved.created_ms), plain_value(&json!(saved.state))];
             table.add_row(labels.into_iter().chain(counts.map(|count| count.to_string())));
         }
-        table.trim_fmt()
+        table.to_string()
     })
 }
 

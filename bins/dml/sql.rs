@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use crate::{
     args::{DatasetSqlArgs, QueryArgs},
+    atomic_file::refuse_inside,
     connect::{Session, quote},
     console::{counted, name_or_id},
     dataset::format_rows,
@@ -29,6 +30,7 @@ const NO_ROWS: &str = "the query returned no rows, so no dataset was stored";
 
 pub(crate) async fn run(session: &Session<'_>, options: DatasetSqlArgs) -> Result<(), CliError> {
     let query = query_text(&options.query)?;
+    options.tables.iter().try_for_each(|(_, source)| refuse_inside(source, options.output.as_deref()))?;
     let file = options.output.as_deref().map(TableFile::create).transpose()?;
     let mut tables = BTreeMap::new();
     for (table, source) in &options.tables {

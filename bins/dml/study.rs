@@ -16,10 +16,13 @@ use crate::{
     connect::{Session, quote},
     console::{Console, ago, counted, name_or_id, number, right_aligned},
     error::CliError,
-    features, isolation, leaderboard, listing, progress,
+    features, isolation, leaderboard, listing,
+    moved_name::{NameHolder, default_name},
+    progress,
     space_spec::ParamSpec,
     training,
     training_notes::NotePrinter,
+    welcome,
 };
 
 /// Number of top trials to show.
@@ -28,6 +31,9 @@ const MAX_SHOWN_TRIALS: usize = 10;
 pub(crate) async fn tune(session: &Session<'_>, options: TuneArgs) -> Result<(), CliError> {
     let dataset = features::training_dataset(session, &options.fit).await?;
     let request = study_request(&options, &dataset)?;
+    let name =
+        request.name.clone().unwrap_or_else(|| format!("{}-tuned", default_name(&dataset, &request.target)));
+    let holder = NameHolder::find(session, name).await;
     let study = session.client.create_study(&request).await?;
     let console = session.console;
     let mut notes = NotePrinter::new(console, options.fit.columns.lists_features());
@@ -60,12 +66,14 @@ pub(crate) async fn tune(session: &Session<'_>, options: TuneArgs) -> Result<(),
     notes.print(&study.notes);
     if let Some(final_training) = &final_training {
         notes.print_results(final_training);
+        holder.report(session, final_training);
         let dml = session.connection.command_prefix();
         let name = quote(&name_or_id(final_training.name.as_ref(), &final_training.id));
         console.eprint(&format!(
-            "\nNext steps:\n  predict with the best model:\n    {dml} predict {name} {} -o predictions.csv\n  list all trials:\n    \
+            "\nNext steps:\n  predict with the best model:\n    {dml} predict {name} {} -o {}\n  list all trials:\n    \
              {dml} study trials {name}",
-            quote(options.fit.suggested_table())
+            quote(options.fit.suggested_table()),
+            welcome::output_name(options.fit.suggested_table())
         ));
     }
     outcome(&study)
@@ -299,7 +307,7 @@ fn render(console: &Console, study: &StudyDetails) -> String {
         let mut headings = vec!["#", "trial", &score_heading];
         headings.extend(multiple_algorithms.then_some("algorithm"));
         headings.push("hyperparameters");
-        let mut table = console.table(&headings);
+        let mut table = console.table(&headings).optional(&["trial"]);
         for (rank, trial) in leaders.iter().enumerate() {
             let mut cells = vec![right_aligned(rank + 1), right_aligned(trial.number)];
             cells.push(right_aligned(trial.score.map_or("".into(), number)));
@@ -307,7 +315,7 @@ fn render(console: &Console, study: &StudyDetails) -> String {
             cells.push(Cell::new(hyperparameters(&trial.params).join(" ")));
             table.add_row(cells);
         }
-        text.push_str(&format!("\n{}\n\n{SELECTION_SCORES}\n", table.trim_fmt()));
+        text.push_str(&format!("\n{table}\n\n{}\n", console.wrap(SELECTION_SCORES)));
     }
     let mut shares: Vec<_> = study.importance.iter().filter(|(_, share)| **share >= 0.01).collect();
     shares.sort_by(|a, b| b.1.total_cmp(a.1));

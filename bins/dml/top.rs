@@ -263,8 +263,10 @@ impl ClusterSample {
     }
 
     fn draw_nodes(&self, session: &Session<'_>, lines: usize) -> String {
-        let mut table =
-            session.console.table(&["node", "role", "address", "state", "resources", "busy", "slots"]);
+        let mut table = session
+            .console
+            .table(&["node", "role", "address", "state", "resources", "busy", "slots"])
+            .optional(&["resources", "address"]);
         let no_address = if session.connection.is_embedded() { "in this process" } else { "" };
         for node in self.nodes.iter().take(lines) {
             let (role, data, busy, slots) = match node.role {
@@ -281,12 +283,14 @@ impl ClusterSample {
                 right_aligned(slots),
             ]);
         }
-        with_overflow_note(table.trim_fmt(), self.nodes.len(), lines)
+        with_overflow_note(table.to_string(), self.nodes.len(), lines)
     }
 
     fn draw_trainings(&self, session: &Session<'_>, throughput: &Throughput, lines: usize) -> String {
-        let mut table =
-            session.console.table(&["training", "state", "progress", "", "models", "units", "units/s"]);
+        let mut table = session
+            .console
+            .table(&["training", "state", "progress", "", "models", "units", "units/s"])
+            .optional(&["units", "progress"]);
         for training in self.trainings.iter().take(lines) {
             let rate = throughput.get(&training.id).copied().unwrap_or(0.0);
             let status_cells =
@@ -297,11 +301,12 @@ impl ClusterSample {
                 right_aligned(format!("{rate:.1}")),
             ]));
         }
-        with_overflow_note(table.trim_fmt(), self.trainings.len(), lines)
+        with_overflow_note(table.to_string(), self.trainings.len(), lines)
     }
 
     fn draw_studies(&self, session: &Session<'_>, lines: usize) -> String {
-        let mut table = session.console.table(&["study", "state", "progress", "", "trials"]);
+        let mut table =
+            session.console.table(&["study", "state", "progress", "", "trials"]).optional(&["progress"]);
         let unfinished = || self.studies.iter().filter(|study| !study.state.is_final());
         for study in unfinished().take(lines) {
             let status_cells = status_cells(study.name.as_ref(), &study.id, study.state, study.progress);
@@ -311,11 +316,14 @@ impl ClusterSample {
                     .chain([right_aligned(format!("{} of {}", study.done, study.trials))]),
             );
         }
-        with_overflow_note(table.trim_fmt(), unfinished().count(), lines)
+        with_overflow_note(table.to_string(), unfinished().count(), lines)
     }
 
     fn draw_predictions(&self, session: &Session<'_>, throughput: &Throughput, lines: usize) -> String {
-        let mut table = session.console.table(&["prediction", "state", "progress", "", "units", "units/s"]);
+        let mut table = session
+            .console
+            .table(&["prediction", "state", "progress", "", "units", "units/s"])
+            .optional(&["progress"]);
         let unfinished = || self.predictions.iter().filter(|prediction| !prediction.state.is_final());
         for prediction in unfinished().take(lines) {
             let status_cells =
@@ -325,7 +333,7 @@ impl ClusterSample {
                 right_aligned(format!("{:.1}", throughput.get(&prediction.id).copied().unwrap_or(0.0))),
             ]));
         }
-        with_overflow_note(table.trim_fmt(), unfinished().count(), lines)
+        with_overflow_note(table.to_string(), unfinished().count(), lines)
     }
 }
 

@@ -8,7 +8,9 @@ use crate::{
     connect::{Session, quote},
     console::{ago, counted, name_or_id},
     error::CliError,
-    features, leaderboard, training,
+    features, leaderboard,
+    moved_name::{NameHolder, default_name},
+    training,
     training_notes::NotePrinter,
     welcome,
 };
@@ -17,6 +19,8 @@ pub(crate) async fn run(session: &Session<'_>, options: TrainArgs) -> Result<(),
     let dataset = features::training_dataset(session, &options.fit).await?;
     let request = training_request(&options, &dataset)?;
     data_notes(&dataset, &request).iter().for_each(|note| session.console.eprint(&format!("note: {note}")));
+    let name = request.name.clone().unwrap_or_else(|| default_name(&dataset, &request.target));
+    let holder = NameHolder::find(session, name).await;
     let training = match options.time_limit {
         Some(limit) => training::train_within(session, &request, limit).await?,
         None => session.client.create_training(&request).await?,
@@ -44,7 +48,10 @@ pub(crate) async fn run(session: &Session<'_>, options: TrainArgs) -> Result<(),
     } else {
         let models = counted(training.models.len() as u64, "model");
         session.console.eprint(&format!("training {name}: {models} to predict {}", training.target));
-        training::watch(session, &training.id.to_string()).await?
+        // A command that resumes the training could no longer tell that the name has moved.
+        training::watch(session, &training.id.to_string())
+            .await
+            .inspect_err(|_| holder.report(session, &training))?
     };
     let ensemble = match training.ensemble {
         Some(_) if training.state == State::Succeeded => {
@@ -55,12 +62,16 @@ pub(crate) async fn run(session: &Session<'_>, options: TrainArgs) -> Result<(),
     let best = training::best_model(session, &training).await;
     session.console.show(&training, || {
         let summary = ensemble.map(|ensemble| {
-            format!("\n{}\n", leaderboard::ensemble_summary(&ensemble, training.ranked_by()))
+            format!(
+                "\n{}\n",
+                session.console.wrap(&leaderboard::ensemble_summary(&ensemble, training.ranked_by()))
+            )
         });
         let leaderboard = leaderboard::render(session.console, &training, best.as_ref());
         format!("\n{leaderboard}{}", summary.unwrap_or_default())
     })?;
     notes.print_results(&training);
+    holder.report(session, &training);
     if training.state == State::Succeeded {
         session.console.eprint(&next_steps(session, &training, options.fit.suggested_table()));
     }

@@ -27,18 +27,12 @@ pub(crate) async fn run(session: &Session<'_>, command: TrainingCommand) -> Resu
                 session.connection.command_prefix()
             );
             listing::show(console, &list_args, &page, &headings, &hint, |training| {
-                let best = training.models.iter().find(|model| Some(model.id) == training.best);
-                let metrics = best.and_then(|model| {
-                    leaderboard::headline(model.metrics.as_ref(), training.metric.as_deref())
-                });
-                let best = best
-                    .map_or("".into(), |model| format!("{}, {}", model.name, metrics.unwrap_or_default()));
                 vec![
                     Cell::new(training.name.as_deref().unwrap_or("")),
                     Cell::new(training.id.short()),
                     Cell::new(state(training)),
                     right_aligned(training.models.len()),
-                    Cell::new(best),
+                    Cell::new(leaderboard::best_result(training).unwrap_or_default()),
                     Cell::new(ago(training.created_ms)),
                 ]
             })
@@ -76,10 +70,10 @@ async fn show(session: &Session<'_>, training: &TrainingDetails) -> Result<(), C
     Ok(())
 }
 
-/// Fetches the best model if the leaderboard needs it, which is to state its decision threshold. If that fails, the
-/// leaderboard is still worth showing.
+/// Fetches the best model for its main features and its decision threshold. If that fails, the leaderboard is still
+/// worth showing.
 pub(crate) async fn best_model(session: &Session<'_>, training: &TrainingDetails) -> Option<ModelDetails> {
-    let best = training.best.filter(|_| training.threshold.is_some() && !session.console.json)?;
+    let best = training.best.filter(|_| !session.console.json)?;
     session.client.get_model(&best.to_string()).await.ok()
 }
 

@@ -113,7 +113,8 @@ fn groups(
 }
 
 fn largest(console: &Console, view: &SpaceView) -> Option<String> {
-    let mut table = console.table(&["largest", "type", "owner", "storage", "ledger", "id"]);
+    let mut table =
+        console.table(&["largest", "type", "owner", "storage", "ledger", "id"]).optional(&["id", "owner"]);
     for item in &view.largest {
         table.add_row([
             Cell::new(&item.name),

@@ -11,6 +11,7 @@ use dml_net::{
 use serde_json::json;
 
 use crate::{
+    args::StepUse,
     connect::{ConnectOptions, quote},
     console::{Console, counted, name_or_id},
     error::CliError,
@@ -53,7 +54,7 @@ impl NextStep {
 
 /// Prints the suggestions and runs the one that the user picks.
 pub(crate) async fn run(console: &Console, connection: &ConnectOptions) -> Result<(), CliError> {
-    let session = connection.connect(console, false, false)?;
+    let session = connection.connect(console, false, StepUse::None).await?;
     let found = suggest(&session.client, connection).await;
     session.close().await;
     let (summary, suggestions) = found?;
@@ -66,15 +67,17 @@ pub(crate) async fn run(console: &Console, connection: &ConnectOptions) -> Resul
     let document = json!({ "version": version, "there": summary, "next": next.collect::<Vec<_>>() });
     console.show(&document, || {
         let width = commands.iter().map(|command| command.chars().count()).max().unwrap_or(0);
+        let longest = suggestions.iter().map(|suggestion| suggestion.description.chars().count()).max();
+        let is_narrow = console.width().is_some_and(|limit| width + longest.unwrap_or(0) + 7 > limit);
         let lines = commands.iter().zip(&suggestions).enumerate().map(|(index, (command, suggestion))| {
             let number = if console.can_prompt() { format!("{:>2}", index + 1) } else { String::new() };
-            format!("{number}  {command:width$}   {}\n", suggestion.description)
+            let gap =
+                if is_narrow { "\n      ".into() } else { " ".repeat(width - command.chars().count() + 3) };
+            format!("{number}  {command}{gap}{}\n", suggestion.description)
         });
         let lines: String = lines.collect();
-        format!(
-            "DML {version} trains models on tables. {summary}\n\n{lines}\nRun `{} --help` for all commands.",
-            connection.command_prefix()
-        )
+        let introduction = console.wrap(&format!("DML {version} trains models on tables. {summary}"));
+        format!("{introduction}\n\n{lines}\nRun `{} -h` for all commands.", connection.command_prefix())
     })?;
     let question = format!("Enter a number from 1 to {}, or press Enter to quit:", suggestions.len());
     let Some(answer) = console.prompt(&question).await else { return Ok(()) };
@@ -171,6 +174,11 @@ fn suggest_for_training(training: &TrainingView, table: Option<&DatasetView>) ->
     (format!("The newest training, {name}, {state}."), suggestions)
 }
 
+/// Returns a file name for the predictions of `table` that does not replace it.
+pub(crate) fn output_name(table: &str) -> &'static str {
+    if Path::new(table).ends_with("predictions.csv") { "predicted.csv" } else { "predictions.csv" }
+}
+
 /// Returns suggested commands for a training's best model, with `table` as the prediction input.
 pub(crate) fn suggest_for_models(training: &TrainingView, table: &str) -> [NextStep; 3] {
     let name = name_or_id(training.name.as_ref(), &training.id);
@@ -182,7 +190,7 @@ pub(crate) fn suggest_for_models(training: &TrainingView, table: &str) -> [NextS
                 Some(_) => "predict with the ensemble".into(),
                 None => format!("predict with the best model, {best}"),
             },
-            &["predict", &name, table, "-o", "predictions.csv"],
+            &["predict", &name, table, "-o", output_name(table)],
         ),
         NextStep::new(
             format!("show the metrics and feature importance of {best}"),

@@ -10,12 +10,14 @@ use toml::{Table, Value};
 /// Parses the command line, the environment and the `--config` file. Exits with code 2 on error, as clap
 /// does.
 pub fn parse<P: CommandFactory + FromArgMatches>() -> P {
+    try_parse().unwrap_or_else(|error| error.exit())
+}
+
+/// Like [`parse`], but returns the usage error or the help page.
+pub fn try_parse<P: CommandFactory + FromArgMatches>() -> Result<P, clap::Error> {
     let arguments: Vec<OsString> = std::env::args_os().collect();
     let environment = std::env::var_os("DML_CONFIG").filter(|file| !file.is_empty());
-    match parse_from(&arguments, environment) {
-        Ok(program) => program,
-        Err(error) => error.exit(),
-    }
+    parse_from(&arguments, environment)
 }
 
 fn parse_from<P: CommandFactory + FromArgMatches>(

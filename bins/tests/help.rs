@@ -21,14 +21,14 @@ pub(crate) const PROGRAMS: [(&str, &str); 3] = [
 fn run(path: &str, directory: &Path, arguments: &[&str]) -> (i32, String, String) {
     let mut command = Command::new(path);
     clean(&mut command);
-    command.env_remove("COLUMNS").env("NO_COLOR", "1").current_dir(directory).stdin(Stdio::null());
+    command.env("NO_COLOR", "1").current_dir(directory).stdin(Stdio::null());
     let output = command.args(arguments).output().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
     (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
 }
 
 #[track_caller]
-fn assert_snapshot(name: &str, text: &str) {
+pub(crate) fn assert_snapshot(name: &str, text: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("bins/tests/snapshots").join(name);
     if std::env::var_os("DML_REWRITE").is_some() {
         fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -40,7 +40,7 @@ fn assert_snapshot(name: &str, text: &str) {
     let at = |text: &str| text.lines().nth(line).unwrap_or("(the end)").to_string();
     assert!(
         expected == text,
-        "{} line {}:\n  was {}\n  is  {}\nIf this is intended: DML_REWRITE=1 cargo test --test programs help::",
+        "{} line {}:\n  was {}\n  is  {}\nIf this is intended: DML_REWRITE=1 cargo test --test programs -- help:: output::",
         path.display(),
         line + 1,
         at(&expected),
@@ -49,7 +49,7 @@ fn assert_snapshot(name: &str, text: &str) {
 }
 
 /// Returns the subcommands that a help page lists.
-fn commands(help: &str) -> Vec<String> {
+pub(crate) fn commands(help: &str) -> Vec<String> {
     let is_list = |section: &&str| {
         section.to_lowercase().lines().next().is_some_and(|line| line.ends_with("commands:"))
     };
@@ -135,8 +135,8 @@ fn error_messages_match_snapshot() {
         let words: Vec<&str> = line.split(' ').collect();
         let (code, out, err) = run(path, here, &words);
         assert!(code != 0 && out.is_empty(), "{name} {line}: {code}\n{out}{err}");
-        // Usage hints contain the program's path. Replace it with the name to keep the snapshot stable.
-        let err = err.replace(path, name);
+        // Hints contain the paths of the program and of the directory.
+        let err = err.replace(path, name).replace(here.canonicalize().unwrap().to_str().unwrap(), "[DIR]");
         all += &format!("$ {name} {line}\n{err}exit code {code}\n\n");
     }
     assert_snapshot("errors.txt", &all);

@@ -55,8 +55,9 @@ pub(super) async fn history(session: &Session<'_>, name: &str, days: u32) -> Res
         if page.items.is_empty() {
             return format!("no drift of {name} was measured within {}", counted(u64::from(days), "day"));
         }
-        let mut table =
-            console.table(&["from", "version", "queries", "output psi", "largest feature psi", "drifted"]);
+        let mut table = console
+            .table(&["from", "version", "queries", "output psi", "largest feature psi", "drifted"])
+            .optional(&["queries", "largest feature psi"]);
         for point in &page.items {
             table.add_row([
                 Cell::new(utc_time(point.since_ms)),
@@ -67,7 +68,7 @@ pub(super) async fn history(session: &Session<'_>, name: &str, days: u32) -> Res
                 Cell::new(abbreviate(&point.drifted.join(", "), 60)),
             ]);
         }
-        table.trim_fmt()
+        table.to_string()
     })
 }
 
@@ -100,7 +101,7 @@ fn describe(console: &Console, version: &DriftView, with_distributions: bool) ->
                 ),
             ]);
         }
-        parts.push(table.trim_fmt());
+        parts.push(table.to_string());
     }
     parts.join("\n\n")
 }
@@ -119,5 +120,5 @@ fn distributions(console: &Console, column: &ColumnDrift) -> String {
         table
             .add_row([Cell::new(&bin.label)].into_iter().chain(cells(bin.training)).chain(cells(bin.recent)));
     }
-    format!("{}\n\nPSI {:.3}: {} drift{}", table.trim_fmt(), column.psi, column.level(), note_suffix(column))
+    format!("{table}\n\nPSI {:.3}: {} drift{}", column.psi, column.level(), note_suffix(column))
 }

@@ -143,7 +143,7 @@ fn describe(console: &Console, deployment: &DeploymentView) -> String {
             let numbers = rates.map(rate).into_iter().chain(latencies(version)).map(right_aligned);
             table.add_row([Cell::new(&version.model)].into_iter().chain(numbers));
         }
-        parts.push(table.trim_fmt());
+        parts.push(table.to_string());
     }
     if !deployment.assignments.is_empty() {
         let mut table = console.table(&["worker", "state", "slots for tasks"]);
@@ -154,7 +154,7 @@ fn describe(console: &Console, deployment: &DeploymentView) -> String {
                 right_aligned(format!("{:.2}", assignment.slots)),
             ]);
         }
-        parts.push(table.trim_fmt());
+        parts.push(table.to_string());
     }
     parts.join("\n\n")
 }

@@ -67,21 +67,21 @@ fn describe(console: &Console, version: &VersionQuality, with_history: bool) -> 
         ]);
     }
     let history = if with_history { format!("\n\n{}", history(console, version)) } else { String::new() };
-    format!("{title}\n{}{history}", table.trim_fmt())
+    format!("{title}\n{table}{history}")
 }
 
 fn history(console: &Console, version: &VersionQuality) -> String {
     let names = HISTORY_METRICS.into_iter().map(Metric::name);
     let names = Vec::from_iter(names.filter(|name| version.metrics.contains_key(*name)));
     let headings = ["from", "predictions", "outcomes"].into_iter().chain(names.iter().copied().map(heading));
-    let mut table = console.table(&Vec::from_iter(headings));
+    let mut table = console.table(&Vec::from_iter(headings)).optional(&["predictions"]);
     for period in &version.periods {
         let mut cells = vec![Cell::new(utc_time(period.start_ms))];
         cells.extend([period.predictions, period.outcomes].map(|rows| right_aligned(count(rows))));
         cells.extend(names.iter().map(|name| estimate(name, &period.metrics, &period.intervals)));
         table.add_row(cells);
     }
-    table.trim_fmt()
+    table.to_string()
 }
 
 fn estimate(name: &str, values: &BTreeMap<String, f64>, intervals: &BTreeMap<String, [f64; 2]>) -> Cell {

@@ -19,7 +19,7 @@ fn lines(fields: Json) -> Vec<String> {
         "priority": 0, "created_ms": 0, "best": fields["models"][0]["id"],
     });
     training.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
-    let text = render(&Console::new(false), &serde_json::from_value(training).unwrap(), None);
+    let text = render(&Console::new(false).wide(true), &serde_json::from_value(training).unwrap(), None);
     text.lines().map(|line| line.trim_end().to_string()).collect()
 }
 
@@ -35,6 +35,8 @@ fn recipe_1_has_no_baseline_and_no_expected_score() {
     assert_eq!(
         lines(json!({"models": models})),
         [
+            "The best model, forest, is right for 98 % of the held-out rows.",
+            "",
             "t-y: classification of y, evaluated on 40 held-out rows",
             "",
             " #  model   accuracy  balanced  macro F1  log loss  ROC AUC",
@@ -61,6 +63,9 @@ fn the_table_has_validation_scores_and_the_outcome_has_the_corrected_one() {
     assert_eq!(
         lines(training),
         [
+            "The best model, ridge, beats the baseline on RMSE (2.5000 against 9.0000), but it is off by 1.0000 on \
+             average, against 1.0000 for a constant prediction.",
+            "",
             "t-y: regression of y, evaluated on 40 held-out rows, the latest period by 'day'",
             "",
             " #  model       RMSE     MAE      R²",
@@ -127,4 +132,55 @@ fn an_ensemble_of_one_model_names_it() {
         let lines = lines(json!({"recipe": 3, "models": models, "selection": selection}));
         assert!(lines.iter().any(|line| line == expected), "{lines:?}");
     }
+}
+
+/// Returns the verdict on a classifier of the class `Yes`, given its log loss, accuracy and recall.
+fn verdict_on([log_loss, accuracy, recall]: [f64; 3], notes: Json) -> String {
+    let score =
+        json!({"rows": 100, "log_loss": log_loss, "accuracy": accuracy, "recall": recall, "precision": 0.65});
+    let baseline = json!({"rows": 100, "log_loss": 0.57, "accuracy": 0.74,
+                          "confusion": {"labels": ["No", "Yes"], "matrix": [[74, 0], [26, 0]]}});
+    let models = [model("forest", "succeeded", score)];
+    let training = json!({"models": models, "baseline": baseline, "metric": "log_loss", "positive": "Yes", "notes": notes});
+    lines(training).remove(0)
+}
+
+#[test]
+fn the_verdict_claims_no_more_than_the_scores_show() {
+    assert_eq!(
+        verdict_on([0.44, 0.79, 0.48], json!([])),
+        "The best model, forest, beats the baseline: it is right for 79 % of the held-out rows, against 74 % for always \
+         predicting 'No'. It finds 48 % of the 'Yes' rows, and 65 % of its 'Yes' predictions are right."
+    );
+    let warning = json!([dml_core::Note::warning("no-better-than-baseline", "")]);
+    for (scores, notes, expected) in [
+        ([0.5, 0.74, 0.0], json!([]), "on log loss (0.5000 against 0.5700), but it is right for 74 % "),
+        ([0.5, 0.74, 0.0], json!([]), "finds none of the 'Yes' rows."),
+        ([0.5, 0.742, 0.9996], json!([]), "74.2 % of the held-out rows, against 74.0 % for"),
+        ([0.5, 0.742, 0.9996], json!([]), "finds 99.96 % of"),
+        (
+            [3.44, 0.75, 0.4],
+            json!([]),
+            "is not clearly better than the baseline on log loss (3.4400 against 0.5700)",
+        ),
+        ([0.56, 0.75, 0.4], warning, "is not clearly better"),
+    ] {
+        let verdict = verdict_on(scores, notes);
+        assert!(verdict.contains(expected), "{verdict}");
+    }
+}
+
+#[test]
+fn eliminated_models_have_no_rank_and_a_worse_ensemble_is_explained() {
+    let score = |accuracy: f64| json!({"rows": 40, "accuracy": accuracy});
+    let models = [("ensemble", 0.8), ("tree", 0.9), ("forest", 0.85), ("bayes", 0.7)];
+    let lines = lines(json!({
+        "models": models.map(|(name, accuracy)| model(name, "succeeded", score(accuracy))),
+        "selection": {"model": "ensemble", "validation": score(0.8), "weights": {"forest": 1.0}, "refitted": true},
+        "notes": [dml_core::Note::info("models-eliminated", "eliminated after a short trial: tree, bayes")],
+    }));
+    let starts = Vec::from_iter(lines[6..10].iter().map(|line| line[..12].trim_end()));
+    assert_eq!(starts, [" 1  ensemble", " 2  forest", "    tree", "    bayes"]);
+    assert!(lines[8].ends_with("eliminated"), "{lines:#?}");
+    assert!(lines.last().unwrap().contains("forest scores better"), "{lines:#?}");
 }

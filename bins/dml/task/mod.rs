@@ -15,6 +15,7 @@ use serde_json::json;
 use self::output::Destination;
 use crate::{
     args::{SubmitArgs, TaskCommand},
+    atomic_file::refuse_inside,
     connect::{Session, quote},
     console::{ago, count, counted, field_list, right_aligned},
     error::CliError,
@@ -72,6 +73,7 @@ async fn submit(session: &Session<'_>, options: SubmitArgs) -> Result<(), CliErr
     let console = session.console;
     // Validate the deployment and the output file before uploading anything.
     session.client.deployment(&options.deployment, Duration::ZERO).await?;
+    options.files.iter().try_for_each(|input| refuse_inside(input, options.output.as_deref()))?;
     let destination = options.output.as_deref().map(Destination::open).transpose()?;
     let format = options.format.map(Into::into).or(destination.as_ref().and_then(Destination::format));
     if let Some((destination, format)) = destination.as_ref().zip(format) {

@@ -56,15 +56,17 @@ impl DeploymentSample {
         if self.items.is_empty() {
             return self.error.as_ref().map(|error| format!("deployments are unavailable: {error}"));
         }
-        let mut table = console.table(&[
-            "deployment",
-            "serving",
-            "queries/s",
-            "last minute",
-            "p50/90/99 ms",
-            "errors/s",
-            "backlog",
-        ]);
+        let mut table = console
+            .table(&[
+                "deployment",
+                "serving",
+                "queries/s",
+                "last minute",
+                "p50/90/99 ms",
+                "errors/s",
+                "backlog",
+            ])
+            .optional(&["last minute", "serving", "p50/90/99 ms"]);
         let mut notes = String::new();
         for deployment in self.items.iter().take(lines) {
             let name = &deployment.name;
@@ -85,7 +87,7 @@ impl DeploymentSample {
             notes.extend(deployment.loading.as_ref().map(|model| format!("\n{name} is loading {model}")));
             notes.extend(deployment.lagging.as_ref().map(|reason| format!("\n{name} is lagging: {reason}")));
         }
-        Some(with_overflow_note(table.trim_fmt(), self.items.len(), lines) + &notes)
+        Some(with_overflow_note(table.to_string(), self.items.len(), lines) + &notes)
     }
 
     /// Renders the deployments of at most `lines` workers, or nothing if no worker has any.
@@ -101,12 +103,10 @@ impl DeploymentSample {
                 workers.entry(&assignment.worker).or_default().push(label);
             }
         }
-        let mut table = console.table(&["worker", "serves (slots for tasks)"]);
+        let mut table = console.table(&["worker", "serves (slots for tasks)"]).max_row_height(2);
         for (worker, labels) in workers.iter().take(lines) {
-            let mut row = comfy_table::Row::from([worker.to_string(), labels.join(", ")]);
-            row.max_height(2);
-            table.add_row(row);
+            table.add_row([worker.to_string(), labels.join(", ")]);
         }
-        (!workers.is_empty()).then(|| with_overflow_note(table.trim_fmt(), workers.len(), lines))
+        (!workers.is_empty()).then(|| with_overflow_note(table.to_string(), workers.len(), lines))
     }
 }

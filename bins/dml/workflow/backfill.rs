@@ -69,7 +69,7 @@ pub(super) async fn run(session: &Session<'_>, options: BackfillArgs) -> Result<
             let parts: Vec<_> = origin.into_iter().chain(state.map(|state| state.name())).collect();
             table.add_row([&run.time, &run.id, &parts.join(", ")]);
         }
-        table.trim_fmt()
+        table.to_string()
     })?;
     let is_unsuccessful = |state: &&RunState| [RunState::Failed, RunState::Cancelled].contains(state);
     match states.iter().flatten().filter(is_unsuccessful).count() as u64 {

@@ -46,7 +46,9 @@ pub(super) fn workflow(console: &Console, workflow: &WorkflowView, version: &Wor
     ]);
     let mut parts = vec![format!("{}@{}: {}\n{fields}", workflow.name, version.version, workflow.status())];
     if !definition.params.is_empty() {
-        let mut table = console.table(&["parameter", "type", "default", "choices", "description"]);
+        let mut table = console
+            .table(&["parameter", "type", "default", "choices", "description"])
+            .optional(&["choices", "type"]);
         for (name, parameter) in &definition.params {
             let default = parameter.default.as_ref().map_or("(required)".into(), plain_value);
             let choices = parameter.choices.iter().map(plain_value).collect::<Vec<_>>().join(", ");
@@ -58,9 +60,9 @@ pub(super) fn workflow(console: &Console, workflow: &WorkflowView, version: &Wor
                 &parameter.description,
             ]);
         }
-        parts.push(table.trim_fmt());
+        parts.push(table.to_string());
     }
-    let mut table = console.table(&["step", "kind", "needs", "when", "for each"]);
+    let mut table = console.table(&["step", "kind", "needs", "when", "for each"]).optional(&["kind"]);
     for step in &definition.steps {
         let when = step.when.as_deref().unwrap_or_default();
         table.add_row([
@@ -71,11 +73,11 @@ pub(super) fn workflow(console: &Console, workflow: &WorkflowView, version: &Wor
             step.for_each.as_deref().unwrap_or_default(),
         ]);
     }
-    parts.push(table.trim_fmt());
+    parts.push(table.to_string());
     if !workflow.recent_runs.is_empty() {
-        let mut table = console.table(&RUN_HEADINGS);
+        let mut table = console.table(&RUN_HEADINGS).optional(&["workflow", "scheduled for", "trigger"]);
         table.add_rows(workflow.recent_runs.iter().map(run_row));
-        parts.push(table.trim_fmt());
+        parts.push(table.to_string());
     }
     parts.join("\n\n")
 }
@@ -93,14 +95,16 @@ pub(super) fn run(console: &Console, run: &RunView) -> String {
         ("duration", summary.duration()),
         ("error", summary.error.clone()),
     ]);
-    let mut table = console.table(&["step", "kind", "state", "attempts", "duration", "result"]);
+    let mut table = console
+        .table(&["step", "kind", "state", "attempts", "duration", "result"])
+        .optional(&["attempts", "kind", "duration"]);
     for (name, step) in run.ordered_steps() {
         let state = [Some(step.status.state.name().to_string()), step.item_progress()];
         let names =
             [name, &step.kind, &state.into_iter().flatten().collect::<Vec<_>>().join(", ")].map(Cell::new);
         table.add_row(names.into_iter().chain(outcome_cells(&step.status)));
     }
-    format!("run {}: {}\n{fields}\n\n{}", summary.id, summary.state.name(), table.trim_fmt())
+    format!("run {}: {}\n{fields}\n\n{table}", summary.id, summary.state.name())
 }
 
 pub(super) fn step(console: &Console, name: &str, step: &StepView) -> String {
@@ -114,13 +118,15 @@ pub(super) fn step(console: &Console, name: &str, step: &StepView) -> String {
     ]);
     let mut parts = vec![format!("{name}: {}\n{fields}", progress::status(step))];
     if !step.items.is_empty() {
-        let mut table = console.table(&["index", "item", "state", "attempts", "duration", "result"]);
+        let mut table = console
+            .table(&["index", "item", "state", "attempts", "duration", "result"])
+            .optional(&["attempts", "duration"]);
         for (index, item) in step.items.iter().enumerate() {
             let value = abbreviate(&plain_value(&item.item), MAX_VALUE_CHARS);
             let cells = [right_aligned(index), Cell::new(value), Cell::new(item.status.state.name())];
             table.add_row(cells.into_iter().chain(outcome_cells(&item.status)));
         }
-        parts.push(table.trim_fmt());
+        parts.push(table.to_string());
     }
     if !status.outputs.is_empty() {
         parts.push(format!("{:#}", serde_json::json!(status.outputs)));

@@ -47,7 +47,9 @@ fn the_form_has_a_field_for_every_option() {
     for command in ["train", "tune"] {
         let (_, form) = console.send("GET", &format!("/{command}?dataset=penguins&target=sex"), "");
         let labeled: Vec<&str> = form.split(['<', '>', ' ']).filter(|word| word.starts_with("--")).collect();
-        let help = dml(directory.path(), &[command, "-h"]).done();
+        let help = dml(directory.path(), &[command, "--help"]).done();
+        // Blank lines separate both sections and options.
+        let help = help.replace("\n\n ", "\n ");
         let sections = help
             .split("\n\n")
             .filter(|section| !OTHER_SECTIONS.iter().any(|other| section.starts_with(other)));

@@ -5,7 +5,7 @@ use std::{fmt::Write, path::Path};
 use dml_core::rng::uniform;
 use serde_json::{Value, json};
 
-use super::{HOUSES, RunOutput, dml};
+use super::{HOUSES, RunOutput, dml, program};
 
 /// Runs `dml` with arguments that are separated by spaces.
 fn run(directory: &Path, line: &str) -> RunOutput {
@@ -85,8 +85,10 @@ fn the_best_effort_shows_the_weights_within_100_columns() {
     let here = directory.path();
     let models =
         "-m logistic -m gaussian_nb -m gradient_boosting:n_estimators=5 -m gradient_boosting:n_estimators=9";
+    let train = format!("train loans.csv -t status --features debt --effort best {models}");
+    let mut narrow = program(env!("CARGO_BIN_EXE_dml"), here);
     let leaderboard =
-        run(here, &format!("train loans.csv -t status --features debt --effort best {models}")).done();
+        RunOutput::of(narrow.args(train.split(' ')).env("COLUMNS", "100").output().unwrap()).done();
     assert_contains(line(&leaderboard, "#"), &["log loss", "precision", "recall", "F1", "weight"]);
     assert!(leaderboard.lines().all(|line| line.chars().count() <= 100), "{leaderboard}");
     let training = run(here, "training show loans-status --json").json();

@@ -25,11 +25,14 @@ fn the_help_groups_commands_and_sets_aliases_apart() {
     let directory = tempfile::tempdir().unwrap();
     let help = |line| run(directory.path(), line).done();
     assert_contains(
-        &help("-h"),
+        &help("--help"),
         &["\n\nMain commands:\n  train  ", "\n\nData commands:\n  dataset  ", "--cluster"],
     );
-    assert_contains(&help("model -h"), &["\nCommands:\n  ls  ", "`dml registry` commands:\n  register  "]);
-    assert_contains(&help("cluster -h"), &["\nCommands:\n  remove  ", "`dml cert` commands:\n  init  "]);
+    assert_contains(
+        &help("model --help"),
+        &["\nCommands:\n  ls  ", "`dml registry` commands:\n  register  "],
+    );
+    assert_contains(&help("cluster --help"), &["\nCommands:\n  remove  ", "`dml cert` commands:\n  init  "]);
 }
 
 #[test]

@@ -1,0 +1,137 @@
+//! States in plain words how a training's best model compares with the baseline, and which features it relies on.
+
+use dml_compute::metrics::{Report, heading};
+use dml_core::{Metric, Task, training::State};
+use dml_net::{
+    protocol::format::metric_mean,
+    sql::FeatureSetVersion,
+    view::{ModelDetails, TrainingDetails, report},
+};
+
+/// Maximum number of main features.
+const MAX_FEATURES: usize = 5;
+
+/// Minimum importance of a main feature, relative to the most important one.
+const MIN_IMPORTANCE: f64 = 0.05;
+
+/// Returns the verdict on a training that has succeeded, followed by the main features of `best`, its best model.
+pub(super) fn render(training: &TrainingDetails, best: Option<&ModelDetails>) -> Option<String> {
+    let winner = training.models.iter().find(|model| Some(model.id) == training.best)?;
+    let scores = report(winner.metrics.as_ref()).filter(|_| training.state == State::Succeeded)?;
+    let (plain, figures) = match training.task {
+        Task::Classification => (Metric::Accuracy, accuracy(&scores, training.baseline.as_ref())?),
+        Task::Regression => (Metric::Mae, mean_error(&scores, training.baseline.as_ref())?),
+    };
+    let role = if training.ensemble.is_some() { "member" } else { "model" };
+    let subject = format!("The best {role}, {},", winner.name);
+    let has_warning = training.notes.iter().any(|note| note.code == "no-better-than-baseline");
+    let ranking = Metric::from_name(training.ranked_by()).unwrap_or(plain);
+    let beats = |metric: Metric, baseline: &Report| {
+        let pair = scores.score(metric).zip(baseline.score(metric));
+        pair.is_some_and(|(own, trivial)| metric.compare(own, trivial).is_lt())
+    };
+    let is_useful =
+        !has_warning && training.baseline.as_ref().is_none_or(|baseline| beats(ranking, baseline));
+    let on_ranking = |baseline: &Report| {
+        let name = ranking.name();
+        format!(
+            "on {} ({} against {})",
+            heading(name),
+            metric_mean(&scores, name),
+            metric_mean(baseline, name)
+        )
+    };
+    let mut text = match &training.baseline {
+        None => format!("{subject} {figures}."),
+        Some(baseline) if is_useful && beats(plain, baseline) => {
+            format!("{subject} beats the baseline: it {figures}.")
+        }
+        Some(baseline) if is_useful => {
+            format!("{subject} beats the baseline {}, but it {figures}.", on_ranking(baseline))
+        }
+        Some(baseline) => {
+            format!(
+                "{subject} is not clearly better than the baseline {}. It {figures}.",
+                on_ranking(baseline)
+            )
+        }
+    };
+    text.extend(training.positive.as_ref().and_then(|class| positive_class(&scores, class)));
+    // The importances of a model that has learned nothing are noise.
+    text.extend(best.filter(|_| is_useful).and_then(main_features));
+    Some(text)
+}
+
+fn accuracy(scores: &Report, baseline: Option<&Report>) -> Option<String> {
+    let own = scores.score(Metric::Accuracy)?;
+    let Some((baseline, trivial)) =
+        baseline.and_then(|baseline| Some((baseline, baseline.score(Metric::Accuracy)?)))
+    else {
+        return Some(format!("is right for {} of the held-out rows", percent(own)));
+    };
+    let guess = match constant_class(baseline) {
+        Some(class) => format!("always predicting '{class}'"),
+        None => "a guess that ignores the features".into(),
+    };
+    let [own, trivial] = percents([own, trivial]);
+    Some(format!("is right for {own} of the held-out rows, against {trivial} for {guess}"))
+}
+
+/// Returns the class that the baseline predicts, unless it differs between folds.
+fn constant_class(baseline: &Report) -> Option<&str> {
+    let confusion = baseline.confusion.as_ref()?;
+    let is_predicted =
+        |class: usize| confusion.matrix.iter().any(|row| row.get(class).is_some_and(|rows| *rows > 0));
+    let mut predicted = confusion.labels.iter().enumerate().filter(|(class, _)| is_predicted(*class));
+    let (_, label) = predicted.next()?;
+    predicted.next().is_none().then_some(label)
+}
+
+fn mean_error(scores: &Report, baseline: Option<&Report>) -> Option<String> {
+    let error = |report: &Report| report.score(Metric::Mae).map(|_| metric_mean(report, Metric::Mae.name()));
+    let trivial =
+        baseline.and_then(error).map(|error| format!(", against {error} for a constant prediction"));
+    Some(format!("is off by {} on average{}", error(scores)?, trivial.unwrap_or_default()))
+}
+
+/// States recall and precision.
+fn positive_class(scores: &Report, class: &str) -> Option<String> {
+    let recall = scores.score(Metric::Recall)?;
+    if recall == 0.0 {
+        return Some(format!(" It finds none of the '{class}' rows."));
+    }
+    let precision = percent(scores.score(Metric::Precision)?);
+    Some(format!(
+        " It finds {} of the '{class}' rows, and {precision} of its '{class}' predictions are right.",
+        percent(recall)
+    ))
+}
+
+fn main_features(model: &ModelDetails) -> Option<String> {
+    // Permutation importance is measured on held-out rows, so it does not reward overfitting.
+    let scores =
+        model.permutation.as_ref().map(|permutation| &permutation.worse).or(model.importance.as_ref())?;
+    let marker = FeatureSetVersion::find(scores.keys().map(String::as_str)).map(|version| version.marker());
+    let mut ranked = Vec::from_iter(scores.iter().filter(|(name, _)| Some(*name) != marker.as_ref()));
+    ranked.sort_by(|a, b| b.1.total_cmp(a.1));
+    let largest = ranked.first().map(|(_, score)| **score).filter(|score| *score > 0.0)?;
+    let main = ranked.iter().take(MAX_FEATURES).filter(|(_, score)| **score >= MIN_IMPORTANCE * largest);
+    let names = Vec::from_iter(main.map(|(name, _)| name.as_str()));
+    Some(format!("\n\nMain features, most important first: {}", names.join(", ")))
+}
+
+fn percent(share: f64) -> String {
+    let [text] = percents([share]);
+    text
+}
+
+/// Formats shares with the fewest decimals that tell them from each other, and from 0 and 100 %.
+fn percents<const N: usize>(shares: [f64; N]) -> [String; N] {
+    let format = |share: f64, decimals: usize| format!("{:.decimals$} %", share * 100.0);
+    let is_clear = |decimals: &usize| {
+        let differs = |a: f64, b: f64| a == b || format(a, *decimals) != format(b, *decimals);
+        shares.iter().all(|a| shares.iter().chain(&[0.0, 1.0]).all(|b| differs(*a, *b)))
+    };
+    let decimals = (0..=4).find(is_clear).unwrap_or(4);
+    shares.map(|share| format(share, decimals))
+}
