@@ -5,9 +5,10 @@
 #   benches/builds.sh release COMMIT   a cold release build of `dml`
 #   benches/builds.sh db COMMIT        a cold build of a program that embeds a db node
 #   benches/builds.sh handler COMMIT   a rebuild of all tests after an edit to one handler
+#   benches/builds.sh learner COMMIT   a rebuild of a learner's tests after an edit to it
 set -euo pipefail
 cd "$(dirname "$0")/.."
-measure=${1:?first, both, release, db or handler} baseline=${2:?a commit}
+measure=${1:?first, both, release, db, handler or learner} baseline=${2:?a commit}
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 unset CARGO_TARGET_DIR CARGO_INCREMENTAL
@@ -46,6 +47,15 @@ handler() {
     cargo test --quiet --workspace --no-run
     grep -rlF '"datasets/{}"' dml-net/src/api | xargs sed -i 's|"datasets/{}"|"./datasets/{}"|'
     cpu_seconds cargo test --quiet --workspace --no-run
+}
+
+learner() {
+    cd "$1"
+    local package=dml-compute
+    [[ -d dml-compute/learners ]] && package=dml-compute-learners
+    cargo test --quiet -p $package --lib --no-run
+    find dml-compute -name decision_tree.rs -exec sed -i '0,/^    fn [a-z_]*(&self.*{$/s//& std::hint::black_box(1);/' {} +
+    cpu_seconds cargo test --quiet -p $package --lib --no-run
 }
 
 shopt -s inherit_errexit

@@ -186,7 +186,7 @@ fn next_steps(session: &Session<'_>, deployment: &DeploymentView) -> String {
             quote(model)
         );
     }
-    let http = match session.connection.cluster.as_deref().and_then(|urls| urls.split(',').next()) {
+    let http = match session.connection.addresses().as_deref().and_then(|urls| urls.split(',').next()) {
         Some(url) => {
             let path = deployment.predict_path();
             format!("Applications POST to {}{path}", url.trim().trim_end_matches('/'))

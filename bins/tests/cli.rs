@@ -1,5 +1,6 @@
 //! End-to-end tests of the command line, with real processes, files and sockets.
 
+mod attach;
 #[cfg(target_os = "linux")] // Finds processes in /proc.
 mod audit;
 mod commands;
@@ -385,9 +386,8 @@ fn dml_up_serves_remote_clients() {
         Server::start(env!("CARGO_BIN_EXE_dml"), here, &["up", "--workers", "2", "--listen", "127.0.0.1:0"]);
     let on_cluster = |arguments: &[&str]| dml(here, &[&["--cluster", &up.url], arguments].concat());
 
-    let taken = dml(here, &["dataset", "ls"]).failed(1);
-    assert!(taken.contains("another process uses") && taken.contains("--cluster"), "{taken}");
     on_cluster(&["train", PENGUINS, "-t", "species", "--model", "gaussian_nb", "--name", "mine"]).done();
+    assert!(dml(here, &["model", "ls"]).done().contains("mine/gaussian_nb"), "a local command attaches");
     let watched = on_cluster(&["training", "watch", "mine", "--json"]).json();
     assert_eq!(watched["state"], "succeeded");
     assert!(on_cluster(&["cluster"]).done().contains("active"));

@@ -68,6 +68,8 @@ fn members_join_restart_elsewhere_and_leave_until_one_has_everything() {
     assert_eq!(third.ok("predict species@1 penguins"), expected);
     third.ok("registry register m other");
     third.refuses("leave", "can hold only 0");
+    third.process = None;
+    third.refuses("dataset ls", "run `dml up` here");
 }
 
 #[test]

@@ -118,7 +118,7 @@ pub(super) async fn run(
         outcome = tokio::select! {
             () = signaled => Ok(()),
             left = greet => left,
-            failure = db_failure(db.as_ref()) => failure,
+            failure = db_failure(console, db.as_ref()) => failure,
         };
         holder.unpublish().await;
         worker.stop(SHUTDOWN_GRACE).await;
@@ -223,10 +223,16 @@ fn start_worker(
 }
 
 /// Completes when the db node stops by itself. Its removal from the cluster is no failure.
-async fn db_failure(db: Option<&(Db, Identity)>) -> Result<(), CliError> {
+async fn db_failure(console: &Console, db: Option<&(Db, Identity)>) -> Result<(), CliError> {
     let Some((db, _)) = db else { return std::future::pending().await };
     let error = db.failed().await;
-    if matches!(*error, DbError::Removed) { Ok(()) } else { Err(CliError::failed(error.to_string())) }
+    if !matches!(*error, DbError::Removed) {
+        return Err(CliError::failed(error.to_string()));
+    }
+    console.eprint(
+        "stopping, because this machine is no longer a member; it can join again with an empty directory",
+    );
+    Ok(())
 }
 
 async fn serve_db(

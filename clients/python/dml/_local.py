@@ -47,11 +47,6 @@ class LocalCluster(Cluster):
         if program is None:
             raise ProgramError(f"cannot start an embedded cluster, because {_program.NOT_INSTALLED}")
         self._data = _data_directory(options)
-        if self._data is not None and _holder.is_shared(self._data):
-            raise ProgramError(
-                f"cannot start an embedded cluster, because {self._data} is part of a cluster of several "
-                "machines: connect to that with dml.Cluster(address, ...)"
-            )
         self._owner = os.getpid()
         self._users = 1
         self._launcher = Launcher()
@@ -158,6 +153,31 @@ class LocalCluster(Cluster):
         raise ProgramError(f"cannot start an embedded cluster: {reason}")
 
 
+class _SavedCluster(LocalCluster):
+    """The cluster of several machines that a directory belongs to. It has no child process."""
+
+    def __init__(self, data: str) -> None:
+        self._data = data
+        addresses, credentials = _holder.saved_connection(data)
+        self.url = addresses[0]
+        Cluster.__init__(self, addresses, **credentials)
+
+    def close(self) -> None:
+        """Does nothing, because `dml up` runs the cluster."""
+
+    def __exit__(self, *_: object) -> None:
+        pass
+
+    def __reduce__(self) -> tuple[Callable[..., Cluster], tuple[str]]:
+        return _SavedCluster, (str(self._data),)
+
+    def __repr__(self) -> str:
+        return Cluster.__repr__(self)
+
+    def _allow_scripts(self, scripts: Iterable[str]) -> None:
+        pass
+
+
 def local(
     data: str | os.PathLike[str] | None = None,
     *,
@@ -170,11 +190,16 @@ def local(
     The cluster keeps its data in the directory ``data``, or else in memory. It listens on the loopback
     interface, on ``port`` or a free one. ``options`` are further options of ``dml up``.
 
-    If another process has ``data`` open, the cluster attaches to it, and takes over when that ends.
+    If another process has ``data`` open, the cluster attaches to it, and takes over when that ends. If
+    ``data`` belongs to a cluster of several machines, this connects to that with the machine's credentials.
 
     It stops on ``close()``, when the interpreter exits, or when each call that returned it has left its
     ``with`` block.
     """
+    if data is not None and _holder.is_shared(os.fspath(data)):
+        if port or workers != 1 or options:
+            raise ProgramError(f"{data} is part of a cluster of several machines: give options to its `dml up`")
+        return _SavedCluster(os.path.abspath(data))
     storage = "--in-memory" if data is None else f"--data={os.path.abspath(data)}"
     key = (storage, f"--listen=127.0.0.1:{port}", f"--workers={workers}", *options)
     with _lock:

@@ -94,13 +94,23 @@ def test_a_second_cluster_attaches_and_takes_over(tmp_path: pathlib.Path) -> Non
         assert second.workflows.apply(flow).run().wait(120).state == "succeeded"
 
 
-def test_a_machine_of_a_cluster_is_not_embedded(tmp_path: pathlib.Path) -> None:
-    share = [dml._program.find(), "up", "--share", "--listen=127.0.0.1:0", f"--data={tmp_path}"]
-    with subprocess.Popen(share, stdout=subprocess.PIPE, env=dml._program.environment()) as server:
-        assert server.stdout.readline()
-        server.kill()
-    with pytest.raises(dml.ProgramError, match="several machines"):
-        dml.local(tmp_path)
+def test_a_shared_directory_leads_to_its_cluster(tmp_path: pathlib.Path) -> None:
+    program, environment = dml._program.find(), dml._program.environment()
+    member, client = tmp_path / "member", tmp_path / "client"
+    share = [program, "up", "--share", "--listen=127.0.0.1:0", f"--data={member}"]
+    with subprocess.Popen(share, stdout=subprocess.PIPE, env=environment) as server:
+        try:
+            assert server.stdout.readline()
+            with dml.local(member) as cluster:
+                cluster.upload(ROWS, name="rows")
+            while len(cluster.nodes()) < 2:
+                time.sleep(0.05)
+            invitation = subprocess.check_output([program, "invite", "--client", f"--data={member}"], env=environment)
+            subprocess.run([program, "join", "-", f"--data={client}"], input=invitation, env=environment, check=True)
+            assert len(dml.local(client).dataset("rows")) == len(cluster.dataset("rows")) == 20
+            assert dml.local(client).whoami()["scope"] == "write"
+        finally:
+            server.kill()
 
 
 def test_a_cluster_that_died_is_replaced():

@@ -226,7 +226,11 @@ pub(super) fn spawn(
     };
     tokio::spawn(async move {
         if let Err(error) = state.run(receiver).await {
-            tracing::error!(%error, "db node is stopping on a fatal error");
+            if matches!(error, DbError::Removed) {
+                tracing::info!("db node is stopping, because it has been removed from the cluster");
+            } else {
+                tracing::error!(%error, "db node is stopping on a fatal error");
+            }
             error_sender.send_replace(Some(Arc::new(error)));
         }
     });
