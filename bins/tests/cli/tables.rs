@@ -311,13 +311,15 @@ fn an_evaluation_warns_of_classes_in_another_spelling_and_its_remedy_works() {
     let directory = tempfile::tempdir().unwrap();
     let here = directory.path();
     let row = |n: usize| format!("{},{}\n", n % 2, ["No", "yes", "no", "yes"][n % 4]);
-    fs::write(here.join("t.csv"), (0..80).map(row).fold("x,y\n".to_string(), |all, row| all + &row)).unwrap();
+    for (file, rows) in [("t.csv", 120), ("new.csv", 80)] {
+        fs::write(here.join(file), format!("x,y\n{}", String::from_iter((0..rows).map(row)))).unwrap();
+    }
     dml(here, &["train", "t.csv", "--target", "y", "--type", "y=category", "-m", "logistic"]).done();
-    let plain = dml(here, &["predict", "t-y", "t.csv"]).err;
+    let plain = dml(here, &["predict", "t-y", "new.csv"]).err;
     assert!(
         plain.contains("warning: 20 rows have a class") && plain.contains("add --type y=category"),
         "{plain}"
     );
-    let merged = dml(here, &["predict", "t-y", "t.csv", "--type", "y=category"]).err;
+    let merged = dml(here, &["predict", "t-y", "new.csv", "--type", "y=category"]).err;
     assert!(merged.contains("accuracy 1.0") && !merged.contains("have a class"), "{merged}");
 }
