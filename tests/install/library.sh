@@ -19,7 +19,9 @@ block rust >src/main.rs
 cp -r ../repository/data .
 cargo run
 [[ -s penguins.dml ]]
-if grep '^name = "tokio"' Cargo.lock; then
+# Cargo.lock also lists optional dependencies that are not built.
+tree=$(cargo tree --prefix none)
+if grep '^tokio ' <<<"$tree"; then
     echo "the example must not depend on tokio" >&2
     exit 1
 fi
