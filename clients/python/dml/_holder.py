@@ -15,11 +15,16 @@ def is_shared(data: str) -> bool:
 
 
 def saved_connection(data: str) -> tuple[list[str], dict[str, Any]]:
-    """Returns the addresses of a shared directory's cluster, and the arguments of `Cluster` that authenticate."""
+    """Returns the addresses of a shared directory's cluster, and its credentials for `Cluster`."""
     directory = pathlib.Path(data, "machine")
     machine = json.loads((directory / "machine.json").read_bytes())
-    credentials = {"token": machine["token"]} if machine["token"] else {"identity": str(directory / "admin.pem")}
-    return [f"https://{worker}" for worker in machine["workers"]], {"ca": str(directory / "ca.pem"), **credentials}
+    credentials = (
+        {"token": machine["token"]} if machine["token"] else {"identity": str(directory / "admin.pem")}
+    )
+    return [f"https://{worker}" for worker in machine["workers"]], {
+        "ca": str(directory / "ca.pem"),
+        **credentials,
+    }
 
 
 def foreign_permissions(data: str, pid: int) -> dict[str, str] | None:

@@ -198,7 +198,7 @@ def local(
     """
     if data is not None and _holder.is_shared(os.fspath(data)):
         if port or workers != 1 or options:
-            raise ProgramError(f"{data} is part of a cluster of several machines: give options to its `dml up`")
+            raise ProgramError(f"{data} is shared with other machines: give the options to its `dml up`")
         return _SavedCluster(os.path.abspath(data))
     storage = "--in-memory" if data is None else f"--data={os.path.abspath(data)}"
     key = (storage, f"--listen=127.0.0.1:{port}", f"--workers={workers}", *options)

@@ -105,8 +105,12 @@ def test_a_shared_directory_leads_to_its_cluster(tmp_path: pathlib.Path) -> None
                 cluster.upload(ROWS, name="rows")
             while len(cluster.nodes()) < 2:
                 time.sleep(0.05)
-            invitation = subprocess.check_output([program, "invite", "--client", f"--data={member}"], env=environment)
-            subprocess.run([program, "join", "-", f"--data={client}"], input=invitation, env=environment, check=True)
+            invitation = subprocess.check_output(
+                [program, "invite", "--client", f"--data={member}"], env=environment
+            )
+            subprocess.run(
+                [program, "join", "-", f"--data={client}"], input=invitation, env=environment, check=True
+            )
             assert len(dml.local(client).dataset("rows")) == len(cluster.dataset("rows")) == 20
             assert dml.local(client).whoami()["scope"] == "write"
         finally:
