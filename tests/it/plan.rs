@@ -163,6 +163,7 @@ where
             .replace(", `budget`", "")
             .replace(", `deployments`", "")
             .replace(", `formats`", "")
+            .replace(", `invitation`", "")
             .replace(", `max_failed`", "")
             .replace(", `interval`", "");
         detail.split(" at line ").next().map(String::from)
