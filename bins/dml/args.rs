@@ -542,7 +542,7 @@ pub(crate) struct UpArgs {
     #[arg(long, value_name = "ADDR", env = "DML_LISTEN", hide_env_values = true)]
     pub(crate) listen: Option<SocketAddr>,
     /// When shared: tell the other machines this address, or this machine's address in this subnet
-    #[arg(long, value_name = "ADDR-or-NETWORK", env = "DML_ADVERTISE", hide_env_values = true)]
+    #[arg(long, value_name = "ADDR", env = "DML_ADVERTISE", hide_env_values = true)]
     pub(crate) advertise: Option<program::advertise::Advertise>,
     #[command(flatten)]
     pub(crate) server: ServerArgs,

@@ -48,7 +48,7 @@ pub(crate) struct JoinArgs {
     #[arg(long, value_name = "ADDR", env = "DML_LISTEN", hide_env_values = true)]
     pub(crate) listen: Option<SocketAddr>,
     /// Tell the other machines this address, or this machine's address in this subnet
-    #[arg(long, value_name = "ADDR-or-NETWORK", env = "DML_ADVERTISE", hide_env_values = true)]
+    #[arg(long, value_name = "ADDR", env = "DML_ADVERTISE", hide_env_values = true)]
     pub(crate) advertise: Option<Advertise>,
     /// Concurrent work units [default: CPU cores]
     #[arg(long, value_name = "N", env = "DML_SLOTS", hide_env_values = true, value_parser = clap::value_parser!(u16).range(1..=1024))]
