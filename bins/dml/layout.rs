@@ -53,7 +53,7 @@ pub(crate) struct Table {
     rows: Vec<Vec<Cell>>,
     /// The headings of the columns to drop first. The others follow from right to left.
     optional: Vec<String>,
-    /// What the caller has left out, besides the dropped columns.
+    /// A description of the omitted rows, for the footnote.
     omitted: Option<String>,
     max_row_height: Option<usize>,
     width: Option<usize>,

@@ -65,7 +65,7 @@ pub(super) struct Endpoint {
 
 struct Shared {
     worker: Peer,
-    /// Whoever can reach the socket can also read and write the directory, and is thus an administrator.
+    /// An administrator, because access to the socket implies read and write access to the directory.
     caller: Caller,
     hand_over: Arc<Notify>,
     /// Each unrepeatable request in progress has a receiver.

@@ -1,4 +1,4 @@
-//! What a data directory remembers of its cluster, in the subdirectory `machine`.
+//! The saved credentials and node addresses of a shared data directory, in its subdirectory `machine`.
 
 mod addresses;
 
