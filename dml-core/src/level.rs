@@ -25,7 +25,7 @@ impl FeatureLevel {
     pub const UNSTATED: Self = Self(2);
 
     /// The level of this program.
-    pub const CURRENT: Self = Self(3);
+    pub const CURRENT: Self = Self(4);
 
     /// Creates a level from its number.
     pub const fn new(number: u32) -> Self {
@@ -103,6 +103,12 @@ pub enum Feature {
     ImportedModels,
     /// Prediction logs, shadow versions, sticky canaries, and the steps and triggers that use them.
     Monitoring,
+    /// Outcomes that name the time of their query.
+    OutcomeTimes,
+    /// Imported models with a positive class or a threshold.
+    DecisionRules,
+    /// The triggers `decay` and `trial`, and the steps and arguments that keep a deployment current.
+    Retraining,
 }
 
 impl Feature {
@@ -131,6 +137,7 @@ impl Feature {
             | Self::ImportedModels
             | Self::Monitoring
             | Self::TaskInput2 => FeatureLevel(3),
+            Self::OutcomeTimes | Self::DecisionRules | Self::Retraining => FeatureLevel(4),
         }
     }
 }
@@ -156,6 +163,9 @@ impl fmt::Display for Feature {
             Self::ImportedModels => "imported tree models and declared targets",
             Self::Quotas => "quotas",
             Self::Monitoring => "prediction logs, shadow versions and sticky canaries",
+            Self::OutcomeTimes => "outcomes with times",
+            Self::DecisionRules => "decision rules of imported models",
+            Self::Retraining => "automatic retraining and its steps",
             Self::LocalDates => "local dates of runs",
             Self::FeatureSet2 => "feature sets with the current SQL functions",
             Self::StoredNotes => "notes of tasks and steps",

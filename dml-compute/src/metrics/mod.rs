@@ -18,6 +18,7 @@ mod curves;
 mod decision_weights;
 mod interval;
 mod jackknife;
+mod labels;
 mod leaderboard;
 mod learning_curve;
 mod live;
@@ -49,6 +50,8 @@ pub(crate) use classification::{MAX_AUC_CLASSES, argmax};
 pub use curves::{Curves, RocCurve};
 pub(crate) use decision_weights::DecisionTuner;
 pub(crate) use jackknife::JACKKNIFE_BLOCKS;
+#[doc(hidden)]
+pub use labels::matching_class;
 pub use leaderboard::{OBJECTIVE_METRICS, heading, ranking_metrics, report_columns};
 pub(crate) use learning_curve::LearningTally;
 pub use learning_curve::{LearningCurve, LearningPoint};

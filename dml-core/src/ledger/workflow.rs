@@ -149,7 +149,7 @@ pub enum WorkflowChange {
     SetPaused(bool),
     /// Remove the workflow with its runs, all of which must have ended.
     Remove,
-    /// Create a manual run or that of a webhook, unless it exists.
+    /// Create a manual run, or that of a webhook or of a condition, unless it exists.
     Start {
         /// The seed of its [key](Workflow::run_key).
         seed: Digest,
@@ -218,8 +218,13 @@ impl WorkflowChange {
     pub(super) fn level(&self) -> FeatureLevel {
         if let Self::Define { definition, .. } = self {
             let levels = definition.steps.iter().filter_map(|step| step.requires.level);
-            let trigger = definition.triggers.quality.as_ref().map(|_| Feature::Monitoring.level());
-            return levels.chain(trigger).fold(FeatureLevel::UNSTATED, Ord::max);
+            let Triggers { quality, decay, trial, .. } = &definition.triggers;
+            let quality = quality.as_ref().map(|_| Feature::Monitoring.level());
+            let retraining = decay.as_ref().or(trial.as_ref()).map(|_| Feature::Retraining.level());
+            return levels.chain(quality).chain(retraining).fold(FeatureLevel::UNSTATED, Ord::max);
+        }
+        if let Self::Start { request: RunRequest { cause: Cause::Decay | Cause::Trial, .. }, .. } = self {
+            return Feature::Retraining.level();
         }
         if let Self::Quality { .. } | Self::RearmDrift | Self::RearmQuality = self {
             return Feature::Monitoring.level();

@@ -15,7 +15,7 @@ use super::{
     expression::Expression,
     nesting,
     parameter::Parameter,
-    run::RunState,
+    run::{Cause, RunState},
     schedule::{CatchUp, Schedule},
     value_bytes,
 };
@@ -92,8 +92,28 @@ pub struct Triggers {
     /// A deployment whose metric on real outcomes starts runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quality: Option<QualityTrigger>,
+    /// A deployment whose serving version starts runs while it is clearly worse than in its training.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub decay: Option<String>,
+    /// A deployment whose canary or shadow starts runs as its outcomes arrive.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trial: Option<String>,
     /// Set if calls of the webhook start runs.
     pub webhook: bool,
+}
+
+impl Triggers {
+    /// Returns the triggers that a worker polls, each with its deployment. The first that is due starts the run.
+    #[doc(hidden)]
+    pub fn conditions(&self) -> impl Iterator<Item = (Cause, &str)> {
+        let all = [
+            (Cause::Decay, self.decay.as_ref()),
+            (Cause::Quality, self.quality.as_ref().map(|trigger| &trigger.deployment)),
+            (Cause::Drift, self.drift.as_ref().map(|trigger| &trigger.deployment)),
+            (Cause::Trial, self.trial.as_ref()),
+        ];
+        all.into_iter().filter_map(|(cause, deployment)| Some((cause, deployment?.as_str())))
+    }
 }
 
 /// The treatment of a trigger that fires while `max_active_runs` runs are running.
@@ -124,7 +144,7 @@ pub struct RunTrigger {
     pub state: Option<RunState>,
 }
 
-/// A trigger on drift. It fires again only after the drift has receded, or for another serving version.
+/// A trigger that holds while a deployment's queries have drifted.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -141,8 +161,7 @@ fn significant_drift() -> f64 {
     0.25
 }
 
-/// A trigger on the serving version's metric on real outcomes. It fires again only after the metric has recovered, or for
-/// another serving version.
+/// A trigger that holds while the serving version's metric on real outcomes is beyond a limit.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -156,7 +175,7 @@ pub struct QualityTrigger {
     pub above: Option<f64>,
     /// Fire if the metric is below this value.
     pub below: Option<f64>,
-    /// The age in days up to which predictions are evaluated.
+    /// The number of days to evaluate. They end at the latest predictions that have had time to get their outcomes.
     #[serde(default = "default_days")]
     pub days: u16,
     /// The least number of those predictions that must have an outcome.

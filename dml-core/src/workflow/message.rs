@@ -61,6 +61,9 @@ pub struct Claim {
     /// The triggers on metrics that it evaluates, with their workflows.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub quality_watches: Vec<(Key, QualityTrigger)>,
+    /// The workflows whose triggers `decay` and `trial` it evaluates.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub watched_workflows: Vec<Key>,
 }
 
 /// The response to a [`Claim`].
@@ -76,6 +79,9 @@ pub struct Assignment {
     /// The triggers on metrics to evaluate from now on, if they have changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quality_watches: Option<Vec<(Key, QualityTrigger)>>,
+    /// The workflows whose triggers `decay` and `trial` to evaluate from now on, if they have changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub watched_workflows: Option<Vec<Key>>,
 }
 
 impl Assignment {
@@ -85,6 +91,7 @@ impl Assignment {
             && self.stops.is_empty()
             && self.watches.is_none()
             && self.quality_watches.is_none()
+            && self.watched_workflows.is_none()
     }
 }
 

@@ -136,6 +136,10 @@ pub enum Cause {
     Drift,
     /// A deployment's metric on real outcomes crossed a limit.
     Quality,
+    /// A deployment's serving version became worse than in its training.
+    Decay,
+    /// A deployment's canary or shadow got more outcomes.
+    Trial,
 }
 
 impl Cause {
@@ -151,6 +155,8 @@ impl Cause {
             Self::Run => "run",
             Self::Drift => "drift",
             Self::Quality => "quality",
+            Self::Decay => "decay",
+            Self::Trial => "trial",
         }
     }
 }

@@ -199,11 +199,13 @@ impl Scheduler {
         let is_watcher = self.workers.keys().next() == Some(&claim.worker);
         let watches = if is_watcher { drift_watches(ledger) } else { Vec::new() };
         let quality = if is_watcher { quality_watches(ledger) } else { Vec::new() };
+        let watched = if is_watcher { watched_workflows(ledger) } else { Vec::new() };
         Some(Assignment {
             grants,
             stops: stops.collect(),
             watches: Some(watches).filter(|new| *new != claim.watches),
             quality_watches: Some(quality).filter(|new| *new != claim.quality_watches),
+            watched_workflows: Some(watched).filter(|new| *new != claim.watched_workflows),
         })
     }
 
@@ -515,6 +517,14 @@ fn grant(run: &Run, definition: &Definition, index: usize, item: usize) -> Grant
             is_temporary: definition.cleanup,
         }),
     }
+}
+
+fn watched_workflows(ledger: &Ledger) -> Vec<Key> {
+    let watched = ledger.workflows().filter_map(|(key, workflow)| {
+        let triggers = &workflow.triggered()?.1.triggers;
+        (triggers.decay.is_some() || triggers.trial.is_some()).then(|| key.clone())
+    });
+    watched.collect()
 }
 
 fn quality_watches(ledger: &Ledger) -> Vec<(Key, QualityTrigger)> {

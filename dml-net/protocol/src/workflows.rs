@@ -137,6 +137,8 @@ pub fn describe_triggers(triggers: &Triggers) -> Vec<String> {
             let side = if on.above.is_some() { "above" } else { "below" };
             Some(format!("{} of {} {side} {}", on.metric, on.deployment, on.above.or(on.below)?))
         }),
+        triggers.decay.as_ref().map(|deployment| format!("decay of {deployment}")),
+        triggers.trial.as_ref().map(|deployment| format!("trial in {deployment}")),
         triggers.webhook.then(|| "webhook".into()),
     ];
     descriptions.into_iter().flatten().collect()

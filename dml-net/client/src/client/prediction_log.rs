@@ -1,4 +1,4 @@
-//! The [`Client`] calls for a deployment's prediction log, outcomes and quality.
+//! The [`Client`] calls for a deployment's prediction log, outcomes, quality and retraining.
 
 use axum::body::{Body, Bytes};
 use dml_compute::table::OutputFormat;
@@ -6,8 +6,8 @@ use dml_net_protocol::{
     compile_once,
     routes::{self, escape},
     view::{
-        DatasetDetails, NewLogDataset, Note, OutcomesQuery, OutcomesView, PredictionLogQuery, QualityQuery,
-        QualityView, ReadOptions,
+        DatasetDetails, DeploymentHealth, NewLogDataset, NewRetraining, Note, OutcomesQuery, OutcomesView,
+        PredictionLogQuery, QualityQuery, QualityView, ReadOptions, RetrainingView,
     },
 };
 use dml_net_transport::rpc::OCTET_STREAM;
@@ -23,7 +23,11 @@ fn path(name: &str, resource: &str, parameters: &[(&str, Option<&str>)]) -> Stri
 }
 
 fn outcomes_path(name: &str, query: &OutcomesQuery, read: &ReadOptions) -> String {
-    let mut parameters = vec![("column", query.column.as_deref()), ("dataset", query.dataset.as_deref())];
+    let mut parameters = vec![
+        ("column", query.column.as_deref()),
+        ("dataset", query.dataset.as_deref()),
+        ("time", query.time.as_deref()),
+    ];
     parameters.extend(read.pairs().map(|(name, value)| (name, Some(value))));
     path(name, "outcomes", &parameters)
 }
@@ -94,5 +98,20 @@ impl Client {
             ("stale", query.stale.then_some("true")),
         ];
         self.get(&path(name, "quality", &parameters)).await
+    }
+
+    /// Returns a deployment's alerts, and the state of its trial.
+    pub async fn deployment_health(&self, name: &str) -> Result<DeploymentHealth, ClientError> {
+        self.get(&path(name, "health", &[])).await
+    }
+
+    /// Applies the workflows that retrain a deployment, try the result as a shadow, and promote it if it is better.
+    pub async fn retrain(&self, name: &str, new: &NewRetraining) -> Result<RetrainingView, ClientError> {
+        self.post(&path(name, "retraining", &[]), new).await
+    }
+
+    /// Pauses the workflows of [`Self::retrain`].
+    pub async fn stop_retraining(&self, name: &str) -> Result<RetrainingView, ClientError> {
+        json(self.send_empty(Method::DELETE, &path(name, "retraining", &[])).await?).await
     }
 }

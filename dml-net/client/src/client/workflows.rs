@@ -6,7 +6,7 @@ use dml_net_protocol::{
     compile_once,
     routes::{escape, query},
     view::{
-        AttemptLog, BackfillView, NameQuery, NewBackfill, NewRun, NewWorkflow, Page, RunQuery, RunView,
+        AttemptLog, BackfillView, NameQuery, NewBackfill, NewRun, NewWorkflow, Page, RunQuery, RunView, TriggerState,
         WorkflowCheck, WorkflowVersionView, WorkflowView,
     },
 };
@@ -50,6 +50,12 @@ impl Client {
     /// Returns a workflow.
     pub async fn workflow(&self, name: &str) -> Result<WorkflowView, ClientError> {
         self.get(&workflow_path(name)).await
+    }
+
+    /// Returns the states of a workflow's triggers on conditions, however long their logs take to read.
+    pub async fn trigger_states(&self, name: &str) -> Result<Vec<TriggerState>, ClientError> {
+        let page: Page<TriggerState> = self.get(&format!("{}/triggers", workflow_path(name))).await?;
+        Ok(page.items)
     }
 
     /// Returns a page of a workflow's versions, newest first.

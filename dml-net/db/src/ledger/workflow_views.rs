@@ -157,6 +157,7 @@ impl Reader<'_> {
         });
         let (running, queued) = self.ledger.active_runs(key);
         literal!(WorkflowView {
+            trigger_states: Vec::new(),
             name: key.relative_to(self.own),
             owner: key.owner().into(),
             version: workflow.applied,

@@ -51,7 +51,7 @@ pub struct Alert {
     pub severity: AlertSeverity,
     /// The name, such as `DmlWorkflowFailing`. The Prometheus rule for the same condition has it too.
     pub name: String,
-    /// The workflow, owner or node concerned. Null for the whole cluster.
+    /// The workflow, deployment, owner or node concerned. Null for the whole cluster.
     pub subject: Option<String>,
     /// The problem and its remedy.
     pub message: String,

@@ -40,6 +40,7 @@ mod prune;
 mod reading;
 #[cfg(feature = "compute")]
 mod registry;
+mod retraining;
 mod run;
 mod scheduling;
 mod space;
@@ -118,7 +119,7 @@ pub use prediction::{
     PredictionRequest, PredictionView, RowsToPredict,
 };
 pub use prediction_log::{
-    LogSettingsView, NewLogDataset, OutcomesQuery, OutcomesView, PeriodQuality, PredictionLogQuery,
+    Decay, LogSettingsView, NewLogDataset, OutcomesQuery, OutcomesView, PeriodQuality, PredictionLogQuery,
     PredictionLogView, QualityQuery, QualityView, VersionQuality,
 };
 pub use promotion::{
@@ -131,6 +132,9 @@ pub use reading::read_options;
 #[cfg(feature = "compute")]
 pub use registry::{
     AliasView, AnnotationChange, Lineage, ModelVersionView, NewAlias, NewModelVersion, RegisteredModelView,
+};
+pub use retraining::{
+    DeploymentHealth, NewRetraining, RetrainingView, RetrainingWorkflow, TrialView, TriggerPhase, TriggerState,
 };
 pub use run::{
     AttemptLog, ItemView, NewRun, RunQuery, RunState, RunSummary, RunView, StepState, StepStatus, StepView,

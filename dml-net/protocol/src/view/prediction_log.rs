@@ -82,6 +82,9 @@ pub struct NewLogDataset {
     /// The rows and columns.
     #[serde(default)]
     pub view: PredictionLogView,
+    /// In the training view, leave out the rows whose label is no class of the serving version.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub known_labels: bool,
 }
 
 /// The options for adding outcomes.
@@ -95,13 +98,16 @@ pub struct OutcomesQuery {
     /// A dataset to read instead of the request's body.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dataset: Option<String>,
+    /// The column with the time or the date of the query that each outcome answers. Repeated IDs need it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time: Option<String>,
 }
 
 /// Outcomes that were added.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
 #[non_exhaustive]
 pub struct OutcomesView {
-    /// The number of rows that were stored. Each replaces any earlier outcome of its ID.
+    /// The number of rows that were stored. Each replaces any earlier outcome of its query.
     pub outcomes: u64,
     /// Warnings. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -134,8 +140,17 @@ pub struct QualityView {
     pub period_ms: u64,
     /// The number of queries that workers could not log.
     pub dropped: u64,
-    /// The number of IDs that have an outcome, but no logged prediction in the requested time.
+    /// The number of outcomes that have no logged prediction in the requested time. Corrections do not count.
     pub unmatched_outcomes: u64,
+    /// The time after a query within which nine in ten outcomes have arrived, in milliseconds. Null without outcomes.
+    #[serde(default)]
+    pub outcome_delay_ms: Option<u64>,
+    /// The time at which the latest outcomes arrived, in milliseconds since the Unix epoch. Null without outcomes.
+    #[serde(default)]
+    pub last_outcome_ms: Option<u64>,
+    /// The end of the latest period whose predictions have their usual share of outcomes. Null without outcomes.
+    #[serde(default)]
+    pub mature_ms: Option<u64>,
     /// The time at which the log was read, in milliseconds since the Unix epoch. 0 until there is a report.
     pub computed_ms: u64,
     /// Warnings. Absent if there are none.
@@ -163,6 +178,32 @@ pub struct VersionQuality {
     pub expected: BTreeMap<String, f64>,
     /// The periods that have predictions, oldest first.
     pub periods: Vec<PeriodQuality>,
+    /// The class to which precision, recall, F1 and average precision refer. Null unless there are two.
+    #[serde(default)]
+    pub positive: Option<String>,
+    /// The number of the outcomes that may belong to another query with the same ID. They decide no promotion.
+    #[serde(default)]
+    pub ambiguous: u64,
+    /// The quality in the version's last seven days up to `mature_ms`, or in as many more as give 100 outcomes.
+    #[serde(default)]
+    pub recent: Option<PeriodQuality>,
+    /// Set if the recent quality is clearly worse than expected.
+    #[serde(default)]
+    pub decay: Option<Decay>,
+}
+
+/// A loss that is significantly more than a tenth above the expected one.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
+#[non_exhaustive]
+pub struct Decay {
+    /// The metric: `rmse`, `log_loss` or, without probabilities, `accuracy`.
+    pub metric: String,
+    /// The recent value.
+    pub value: f64,
+    /// The value in training or, where that is unknown, on the version's earliest outcomes in the log.
+    pub expected: f64,
+    /// The estimated time of the first affected query, in milliseconds since the Unix epoch.
+    pub since_ms: u64,
 }
 
 /// The quality of the predictions that one version made in one period.

@@ -51,7 +51,7 @@ pub struct RunSummary {
     pub version: u64,
     /// The state.
     pub state: RunState,
-    /// The cause: `manual`, `schedule`, `backfill`, `webhook`, `file`, `alias`, `run`, `drift` or `quality`.
+    /// The cause: `manual`, `schedule`, `backfill`, `webhook`, `file`, `alias`, `run`, `drift`, `quality`, `decay` or `trial`.
     pub trigger: String,
     /// The time for which the schedule or a backfill created the run.
     pub scheduled_ms: Option<u64>,

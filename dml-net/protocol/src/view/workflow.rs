@@ -7,7 +7,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::run::{RunState, RunSummary};
+use super::{
+    TriggerState,
+    run::{RunState, RunSummary},
+};
 use crate::Literal;
 
 /// A definition to check or to store.
@@ -138,6 +141,9 @@ pub struct WorkflowView {
     pub paused: bool,
     /// A description of each trigger of the applied version.
     pub triggers: Vec<String>,
+    /// The states of those on conditions. Absent in lists, while the workflow is paused, and if they take too long to read.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub trigger_states: Vec<TriggerState>,
     /// The next five scheduled times, in RFC 3339 with the offset of the schedule's zone. A list has only the first.
     pub next_times: Vec<String>,
     /// The number of runs that are running.

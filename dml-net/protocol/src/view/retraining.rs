@@ -1,0 +1,126 @@
+//! Request and response types for keeping a deployment current. Times are in milliseconds since the Unix epoch.
+
+use dml_core::Note;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::{Alert, Decay};
+use crate::Literal;
+
+/// A request for the workflows that retrain a deployment.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Literal)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct NewRetraining {
+    /// Also retrain at this interval, such as `7d`. By default, only drift and decay start a retraining.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub every: Option<String>,
+    /// Return the definitions without applying them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
+}
+
+/// The workflows that retrain a deployment, as they were applied or paused.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
+#[non_exhaustive]
+pub struct RetrainingView {
+    /// The workflows.
+    pub workflows: Vec<RetrainingWorkflow>,
+    /// Warnings. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<Note>,
+}
+
+/// One of the workflows that retrain a deployment.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Literal)]
+#[non_exhaustive]
+pub struct RetrainingWorkflow {
+    /// The name.
+    pub name: String,
+    /// The description.
+    pub description: String,
+    /// The definition as TOML.
+    pub source: String,
+}
+
+/// The state of a deployment's models.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
+#[non_exhaustive]
+pub struct DeploymentHealth {
+    /// What needs attention. The subject of each alert is the deployment.
+    pub alerts: Vec<Alert>,
+    /// The trial of the canary, or else of the shadow. Null if there is neither.
+    pub trial: Option<TrialView>,
+    /// Set if the serving version is clearly worse than expected.
+    pub decay: Option<Decay>,
+    /// The start of the latest decay of any version in the log. Earlier rows follow another relation. Null if there was none.
+    pub changed_ms: Option<u64>,
+}
+
+/// The trial of a canary or a shadow.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Literal)]
+#[non_exhaustive]
+pub struct TrialView {
+    /// The version, as `NAME@NUMBER`.
+    pub challenger: String,
+    /// The time of its first logged prediction in this role, or else of the deployment's latest change.
+    pub since_ms: u64,
+    /// The number of its logged predictions.
+    pub predictions: u64,
+    /// The number of those that have an outcome which is not ambiguous.
+    pub outcomes: u64,
+    /// What the trial waits for, such as `waits for outcomes, which take about 20 days`.
+    pub message: String,
+}
+
+/// The state of a trigger on a condition.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
+#[non_exhaustive]
+pub struct TriggerState {
+    /// The trigger: `decay`, `quality`, `drift` or `trial`.
+    pub trigger: String,
+    /// The deployment that it watches.
+    pub deployment: String,
+    /// The phase.
+    pub phase: TriggerPhase,
+    /// The evidence, and what the trigger waits for.
+    pub message: String,
+    /// The `run.event` of the run that it starts. Null unless the condition holds.
+    pub event: Option<Value>,
+    /// The ID of the latest kept run that it has started.
+    pub last_run: Option<String>,
+}
+
+/// The phase of a trigger on a condition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum TriggerPhase {
+    /// The condition clearly does not hold.
+    Clear,
+    /// There is too little evidence either way.
+    Watching,
+    /// The condition holds, and a run is about to start.
+    Due,
+    /// The condition holds, but a run or a trial is open.
+    Waiting,
+    /// The condition holds and has had a run. The next one follows a back-off, and needs new rows unless that run failed.
+    Resting,
+    /// The trigger cannot fire until something is changed.
+    Blocked,
+}
+
+impl TriggerPhase {
+    /// Returns the name used in JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Clear => "clear",
+            Self::Watching => "watching",
+            Self::Due => "due",
+            Self::Waiting => "waiting",
+            Self::Resting => "resting",
+            Self::Blocked => "blocked",
+        }
+    }
+}
