@@ -241,6 +241,17 @@ impl Deployment {
             .chain(self.rollout.iter().map(|rollout| &rollout.model))
     }
 
+    /// Returns the version that is loading as the shadow, or with its percentage as the canary.
+    #[doc(hidden)]
+    pub fn loading_trial(&self) -> Option<(&ModelVersion, Option<u8>)> {
+        let rollout = self.rollout.as_ref()?;
+        match rollout.kind {
+            RolloutKind::Canary(percent) => Some((&rollout.model, Some(percent))),
+            RolloutKind::Shadow => Some((&rollout.model, None)),
+            RolloutKind::Full | RolloutKind::Rollback => None,
+        }
+    }
+
     /// Returns `true` if a rollout is about to replace the serving version.
     fn is_replacing(&self) -> bool {
         self.rollout

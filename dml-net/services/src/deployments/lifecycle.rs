@@ -22,7 +22,9 @@ use dml_net_protocol::{
 use dml_net_worker::audit;
 
 use super::{
-    Deployments, log_settings,
+    Deployments,
+    displaced_trials::{Role, Trials},
+    log_settings,
     review::Review,
     status::{self, own_key, version_name},
 };
@@ -74,7 +76,7 @@ impl Deployments<'_> {
         let current = status::find_deployment(&ledger, &key).await?.unwrap_or_default();
         log_settings::check(&ledger.cx, &monitoring, &current, &version).await?;
         let is_strict = new.strict_inputs.unwrap_or(current.strict_inputs);
-        let notes = Review { ledger: &ledger, key: &key }
+        let mut notes = Review { ledger: &ledger, key: &key }
             .admit(current.serving.as_ref(), &version, is_strict)
             .await?;
         let sticky = new.sticky.as_ref().or(current.sticky.as_ref());
@@ -82,16 +84,31 @@ impl Deployments<'_> {
             Review { ledger: &ledger, key: &key }.check_sticky(&current, &version, &notes).await?;
         }
 
-        let mut change = change(model, selector);
+        let trials = Trials { key: &key, own: ledger.own(), before: &current };
+        let mut number = version.version.number;
+        let kept = trials.kept_shadow(&new, &monitoring, (&model, number), &selector);
+        let deployed = ledger.named(&version.key, number).to_string();
+        notes.extend(trials.warnings(&deployed, Role::of(&new), kept));
+        notes.extend(kept.map(|shadow| trials.kept_note(shadow)));
+
+        let mut operation = change(model, selector);
         // A repeated request finds another serving version, which therefore must not identify it.
-        let mut request = Digest::of_value(&Operation::Deployment(change.clone().monitored(&monitoring)));
+        let mut request = Digest::of_value(&Operation::Deployment(operation.clone().monitored(&monitoring)));
         if let Some(strict_inputs) = new.strict_inputs {
             request = Digest::of_value(&(request, strict_inputs));
         }
-        if is_strict || current.strict_inputs {
-            change = change.compared(current.serving, version.version.number, is_strict);
+        if let Some(shadow) = kept {
+            number = shadow.number;
+            operation = change(shadow.name.clone(), Selector::Number(number));
+            monitoring.shadow = true;
+            // The ledger then refuses to bring back a shadow that has just been withdrawn.
+            let serving = current.serving.as_ref().filter(|_| current.shadow.as_ref() == kept);
+            monitoring.champion = serving.map(ToString::to_string);
         }
-        let operation = Operation::Deployment(change.monitored(&monitoring));
+        if is_strict || current.strict_inputs {
+            operation = operation.compared(current.serving.clone(), number, is_strict);
+        }
+        let operation = Operation::Deployment(operation.monitored(&monitoring));
         let written = ledger.write_for(idempotency, request, &key, operation).await;
         if let (Err(problem), Some(champion)) = (&written, &new.champion)
             && problem.is(ErrorCode::VersionConflict)
@@ -103,6 +120,11 @@ impl Deployments<'_> {
             return Err(Problem::of(ErrorCode::VersionConflict, detail));
         }
         written?;
+        // Deploying the serving version takes all requests off a canary, even if the shadow stays.
+        if let Some((canary, _)) = current.canary.as_ref().filter(|_| kept.is_some()) {
+            let withdrawal = Operation::Deployment(DeploymentChange::Withdraw(canary.clone()));
+            ledger.write(&IdempotencyKey::default(), &key, withdrawal).await?;
+        }
         let mut view = changed_view(&ledger, &key).await?;
         view.notes = notes;
         Ok(view)
@@ -245,10 +267,13 @@ async fn settled_view(
     };
     let status = status::poll(&ledger.cx, || status::deployment(ledger, key, stale), is_done).await?;
     let notes = if stale { Vec::new() } else { Review { ledger, key }.latest_step(&status.deployment).await };
-    let signature =
-        if stale { None } else { Review { ledger, key }.serving_signature(&status.deployment).await };
+    let contract =
+        if stale { None } else { Review { ledger, key }.serving_contract(&status.deployment).await };
     let mut view = view(status, ledger.own());
-    view.signature = signature;
+    if let Some(mut contract) = contract {
+        view.rule = contract.rule.take().and_then(|rule| rule.into_view());
+        view.signature = (!contract.columns.is_empty()).then(|| contract.into_signature());
+    }
     view.notes = notes;
     Ok(view)
 }
@@ -288,6 +313,7 @@ fn view(status: DeploymentStatus, own: &str) -> DeploymentView {
         },
         serving: deployment.serving.as_ref().map(name),
         signature: None,
+        rule: None,
         canary: deployment
             .canary
             .map(|(model, percent)| literal!(CanaryView { model: name(&model), percent })),

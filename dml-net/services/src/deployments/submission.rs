@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use arrow_array::{RecordBatch, new_empty_array};
-use dml_compute::table::{self, OutputFormat};
+use dml_compute::table::{self, OutputFormat, TimeSpellings};
 use dml_core::{
     Chunk, Dataset, ErrorCode, Feature, Note,
     ledger::{Item, Key, ListFilter, MAX_PARTS, Namespace, TaskChange},
@@ -20,7 +20,7 @@ use dml_net_worker::{
     ChunkOwner,
     serving::{
         InferencePipeline, Queries, TaskRows,
-        task_input::{ImageFile, MAX_IMAGE_BYTES, TaskInput, TaskLog, TaskPart},
+        task_input::{ImageFile, MAX_IMAGE_BYTES, TaskInput, TaskLog, TaskPart, TaskTrial},
     },
     streams::now_ms,
 };
@@ -113,7 +113,11 @@ pub(crate) async fn prepare(
     input.interval = new.interval;
     let settings = current.deployment.log.as_deref().filter(|settings| settings.enabled);
     input.log = settings.cloned().map(|settings| TaskLog { time_ms: now_ms(), settings });
+    let has_trial = current.deployment.canary.is_some() || current.deployment.shadow.is_some();
     let mut tables = TaskTables::new(cx, &destination, &model, options);
+    if has_trial && input.log.is_some() {
+        tables.trials = add_trials(cx, deployment, &mut input).await;
+    }
     let parts = if model.signature().takes_images {
         if new.files.is_empty() || !input.keep.is_empty() || !new.read.is_empty() {
             return Err(bad_task(
@@ -159,6 +163,23 @@ pub(crate) async fn prepare(
         parts: count,
     };
     Ok((change, notes))
+}
+
+/// Adds the canary and the shadow to the input, and returns their models. One that this worker cannot load is skipped.
+async fn add_trials(cx: &Context, deployment: &Key, input: &mut TaskInput) -> Vec<Arc<InferencePipeline>> {
+    let routes = cx.worker.serving.routes();
+    routes.refresh(Duration::ZERO).await;
+    let mut models = Vec::new();
+    for version in routes.trials(deployment) {
+        let Ok(model) = version.slot.load().await else {
+            version.mirror.skipped.inc();
+            continue;
+        };
+        models.push(model);
+        let model = version.slot.file.content;
+        input.trials.push(TaskTrial { model, tables: Vec::new(), text_inputs: TimeSpellings::default() });
+    }
+    models
 }
 
 fn in_file(problem: Problem, name: &str) -> Problem {

@@ -9,7 +9,10 @@ use dml_compute::table::{
 use dml_core::{Chunk, Dataset, ErrorCode, Note, ledger::Item};
 use dml_net_client::link::Upload;
 use dml_net_protocol::{problem::Problem, remedies::Interface};
-use dml_net_worker::serving::{InferencePipeline, request_ids, task_input::TaskInput};
+use dml_net_worker::serving::{
+    InferencePipeline, request_ids,
+    task_input::{TaskInput, TrialTable},
+};
 use tokio::runtime::Handle;
 
 use crate::{
@@ -38,6 +41,8 @@ pub(super) struct TaskTables<'a> {
     destination: &'a Upload,
     model: &'a InferencePipeline,
     options: ReadOptions,
+    /// The models of [`TaskInput::trials`].
+    pub(super) trials: Vec<Arc<InferencePipeline>>,
     pub(super) sources: Vec<Source>,
     /// The chunks that were stored for the task.
     pub(super) chunks: Vec<Chunk>,
@@ -50,7 +55,7 @@ impl<'a> TaskTables<'a> {
         model: &'a InferencePipeline,
         options: ReadOptions,
     ) -> Self {
-        Self { cx, destination, model, options, sources: Vec::new(), chunks: Vec::new() }
+        Self { cx, destination, model, options, trials: Vec::new(), sources: Vec::new(), chunks: Vec::new() }
     }
 
     /// Adds a dataset, which the parts decode.
@@ -61,8 +66,14 @@ impl<'a> TaskTables<'a> {
         input.dataset = Some(details.id);
         input.missing.clone_from(&details.formats.missing);
         let signature = self.model.signature();
-        if let Some(table) = signature.table.filter(|_| signature.feature_set.is_some()) {
-            input.text_inputs = text_columns(&details, table);
+        let text_inputs = |model: &InferencePipeline| {
+            let signature = model.signature();
+            let table = signature.table.filter(|_| signature.feature_set.is_some());
+            table.map(|table| text_columns(&details, table)).unwrap_or_default()
+        };
+        input.text_inputs = text_inputs(self.model);
+        for (trial, model) in input.trials.iter_mut().zip(&self.trials) {
+            trial.text_inputs = text_inputs(model);
         }
         input.kept_spellings = details.time_spellings.restricted_to(|name| input.is_kept(name));
         let notes = match signature.table {
@@ -84,19 +95,13 @@ impl<'a> TaskTables<'a> {
         let mut options = self.options.clone();
         input.keep.iter().try_for_each(|column| options.set("keep", column))?;
         let signature = self.model.signature();
-        // A feature set must see its marker and its optional inputs.
-        let skips_unused = signature.feature_set.is_none() && signature.table.is_some();
-        let reader = |options: ReadOptions| {
-            let reader = signature.decoder(options).reader();
-            if skips_unused { reader.skipping_unused_columns() } else { reader }
-        };
         let id_column = input.id_column().filter(|_| signature.table.is_some());
         let mut with_ids = options.clone();
         id_column.into_iter().try_for_each(|column| with_ids.set("keep", column))?;
-        let (table, mut notes, spellings) = match self.store(item, reader(with_ids)).await {
+        let (table, mut notes, spellings) = match self.store(item, reader(self.model, with_ids)).await {
             // A missing ID column must not fail the task.
             Err(problem) if id_column.is_some() && problem.is(ErrorCode::MissingColumn) => {
-                self.store(item, reader(options)).await?
+                self.store(item, reader(self.model, options.clone())).await?
             }
             stored => stored?,
         };
@@ -108,6 +113,17 @@ impl<'a> TaskTables<'a> {
         });
         let names = table.columns.iter().map(|column| column.name.as_str());
         notes.extend(signature.feature_set.and_then(|feature_set| feature_set.warning(names)));
+        // A trial may use other columns and formats. A pass of its own also keeps it from affecting the task's rows.
+        for (trial, model) in input.trials.iter_mut().zip(self.trials.clone()) {
+            let (chunks, error) = match self.store(item, reader(&model, options.clone())).await {
+                Ok((read, ..)) if read.rows == table.rows => (read.chunks, None),
+                Err(problem) if problem.status == 422 && !problem.is(ErrorCode::NotEnoughMemory) => {
+                    (Vec::new(), Some(problem.code))
+                }
+                Ok(_) | Err(_) => continue,
+            };
+            trial.tables.push(TrialTable { file: file.clone(), chunks, error });
+        }
         self.add(Source { file, table: Arc::new(table), notes }, input);
         Ok(())
     }
@@ -188,4 +204,12 @@ impl<'a> TaskTables<'a> {
         self.chunks.extend(table.chunks.iter().map(|chunk| Chunk { rows: 0, ..*chunk }));
         Ok((table, notes, spellings))
     }
+}
+
+fn reader(model: &InferencePipeline, options: ReadOptions) -> TableReader {
+    let signature = model.signature();
+    let reader = signature.decoder(options).reader();
+    // A feature set must see its marker and its optional inputs.
+    let skips_unused = signature.feature_set.is_none() && signature.table.is_some();
+    if skips_unused { reader.skipping_unused_columns() } else { reader }
 }

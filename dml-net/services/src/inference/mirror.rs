@@ -7,7 +7,7 @@
 use std::{sync::Arc, time::Instant};
 
 use arrow_array::StringArray;
-use dml_compute::model::OutputOptions;
+use dml_compute::{metrics::matching_class, model::OutputOptions};
 use dml_core::ErrorCode;
 use dml_net_protocol::problem::Problem;
 use dml_net_worker::serving::{
@@ -112,9 +112,14 @@ impl<S: 'static> AnsweredRequest<S> {
             return;
         };
         let started = Instant::now();
-        let target = Target { pipeline: pipeline.clone(), ..answered.clone() };
+        let target = Target { pipeline: pipeline.clone(), served: Some(version.clone()), ..answered.clone() };
         let mut output = OutputOptions::default();
-        output.threshold = self.output.threshold.filter(|_| target.classes() == answered.classes());
+        // The threshold refers to the same class as in the answer, however this version spells and orders its classes.
+        output.threshold = self.output.threshold.and_then(|mut threshold| {
+            let classes = target.classes().filter(|classes| classes.len() == 2)?;
+            threshold.positive = matching_class(answered.classes()?.get(threshold.positive)?, classes)?;
+            Some(threshold)
+        });
         let result = self.clone().predict(target, output, &permit).await;
         if result.as_ref().is_err_and(is_overload) {
             version.mirror.skipped.inc();
@@ -143,7 +148,7 @@ impl<S: 'static> AnsweredRequest<S> {
     ) -> Option<()> {
         let _running = serving.mirror.running.lock().await;
         let pipeline = serving.slot.load().await.ok()?;
-        let target = Target { pipeline: pipeline.clone(), ..canary.clone() };
+        let target = Target { pipeline: pipeline.clone(), served: Some(serving.clone()), ..canary.clone() };
         let result = self.predict(target, OutputOptions::default(), &permit).await;
         serving.mirror.skipped.inc_by(result.as_ref().is_err_and(is_overload).into());
         let (predictions, ids) = result.ok()?;

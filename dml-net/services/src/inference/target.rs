@@ -13,7 +13,8 @@ use dml_core::ledger::Namespace;
 use dml_net_protocol::{ledger::Consistency, problem::Problem, random::random, view::Note};
 use dml_net_transport::memory::{Purpose, require};
 use dml_net_worker::serving::{
-    InferencePipeline, Invocation, Mode, ModelSignature, OnlineRoute, Predictions, Queries, ServedVersion,
+    InferencePipeline, Invocation, Mode, ModelSignature, OnlineRoute, Predictions, Queries, RouteColumns,
+    ServedVersion,
 };
 
 use super::{
@@ -46,6 +47,7 @@ pub struct Target {
     pub(super) is_fast: bool,
     pub(super) mirrors: Option<Mirrors>,
     pub(super) sticky_column: Option<Arc<str>>,
+    pub(super) columns: RouteColumns,
     /// Set if the sticky column sends some queries to a canary instead.
     pub(super) canary: Option<Arc<StickyCanary>>,
     pub(super) routing_notes: Vec<Note>,
@@ -71,6 +73,7 @@ impl Target {
             is_fast,
             mirrors: None,
             sticky_column: None,
+            columns: RouteColumns::default(),
             canary: None,
             routing_notes: Vec::new(),
         }
@@ -81,7 +84,9 @@ impl Target {
         let signature = self.pipeline.signature();
         let id_column = self.logging.id_column.as_deref().filter(|_| signature.table.is_some());
         let ignored_column = self.sticky_column.as_deref().filter(|column| Some(*column) != id_column);
-        ModelSignature { id_column, ignored_column, is_logged: self.logging.log.is_some(), ..signature }
+        let trial_columns = self.served.as_ref().and_then(|version| self.columns.of(version));
+        let is_logged = self.logging.log.is_some();
+        ModelSignature { id_column, ignored_column, trial_columns, is_logged, ..signature }
     }
 
     pub(super) fn classes(&self) -> Option<&[String]> {
@@ -250,6 +255,7 @@ impl DeployedTarget {
         let pipeline =
             chosen.slot.load().await.inspect_err(|_| chosen.meter.record_request(started.elapsed(), true))?;
         let logging = Logging::of(&route);
+        let columns = route.columns().await;
         let target_of = |version: &Arc<ServedVersion>, pipeline: Arc<InferencePipeline>| {
             let label = version_name(&key, &version.slot.file.version, own).into();
             let is_fast = pipeline.is_fast();
@@ -258,6 +264,7 @@ impl DeployedTarget {
                 logging: logging.clone(),
                 mirrors: Mirrors::of(cx.worker.serving.mirrors(), &route, version),
                 sticky_column: route.sticky.as_deref().map(Into::into),
+                columns: columns.clone(),
                 ..Target::new(pipeline, Some(label), is_fast)
             }
         };

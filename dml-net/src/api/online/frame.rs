@@ -22,6 +22,7 @@ use super::{
     body::too_large,
     ids,
     json::{Datum, MAX_VALUES, quote},
+    trial_columns,
 };
 
 /// The strings to which Python converts a missing value in an array of objects.
@@ -130,6 +131,17 @@ impl<'a> Frame<'a> {
         }
         self.names.as_mut()?.remove(at);
         Some(to_ids(self.columns.remove(at)))
+    }
+
+    /// Removes the columns that only other versions of the deployment use.
+    pub(crate) fn remove_trial_columns(&mut self, signature: ModelSignature<'_>, keep: &[String]) {
+        let Some(names) = &mut self.names else { return };
+        for ignored in trial_columns::among(signature, &mut names.iter().map(String::as_str), keep) {
+            if let Some(at) = names.iter().position(|name| *name == ignored) {
+                names.remove(at);
+                self.columns.remove(at);
+            }
+        }
     }
 
     /// Returns each column with its name. A column without one is named after its position.

@@ -14,6 +14,7 @@ pub(super) mod predict;
 pub(super) mod rows;
 mod tables;
 mod tensors;
+mod trial_columns;
 
 use axum::{http::HeaderValue, response::Response};
 use dml_net_protocol::{

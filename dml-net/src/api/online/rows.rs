@@ -26,6 +26,7 @@ use super::{
     body::{SMALL_BODY_BYTES, decompress, read_limited_body},
     ids,
     json::json_problem,
+    trial_columns,
 };
 use crate::api::{
     note_headers,
@@ -102,6 +103,7 @@ impl RowsBody {
             let mut rows = parse_json(body, shapes).map_err(|error| json_problem(&error, ROWS_SHAPE))?;
             ids::take_json(ids::of_ignored(signature), &mut rows, keep);
             let given = ids::take_json(signature, &mut rows, keep);
+            trial_columns::remove_from_json(signature, &mut rows, keep);
             let mut decoded = decoder.decode_json(&rows, keep)?;
             decoded.rows = ids::attach(signature, decoded.rows, given, &mut decoded.notes)?;
             Ok(decoded)
@@ -134,6 +136,12 @@ impl RowsBody {
                 None | Some(Err(TableError::MissingColumns { .. })) => read(&decoder)?,
                 Some(result) => result?,
             };
+            // For a feature set, all columns are read.
+            let mut names = batch.schema_ref().fields().iter().map(|field| field.name().as_str());
+            let ignored = trial_columns::among(signature, &mut names, &options.keep);
+            notes.retain(|note| {
+                note.columns.is_empty() || !note.columns.iter().all(|name| ignored.contains(name))
+            });
             let batch = ids::attach(signature, batch, None, &mut notes)?;
             RequestRows { notes, ..RequestRows::new(batch, options) }
         };

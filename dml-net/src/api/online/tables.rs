@@ -142,6 +142,7 @@ impl ImportedColumns {
             (_, Self::Named(names)) => {
                 let mut frame = Frame::from_records(rows)?;
                 given = frame.take_ids(signature, keep);
+                frame.remove_trial_columns(signature, keep);
                 frame.completed(names, keep)?
             }
             (_, Self::Positional(_)) => self.select(Frame::from_records(rows)?)?,

@@ -18,6 +18,7 @@ mod part;
 mod part_log;
 mod part_notes;
 mod part_output;
+mod part_trial;
 mod pipeline;
 mod prediction_log;
 mod publish;
@@ -30,6 +31,7 @@ mod step;
 #[doc(hidden)]
 pub mod task_input;
 mod task_rows;
+mod trial_columns;
 mod turns;
 
 use std::sync::Arc;
@@ -51,6 +53,7 @@ pub use self::{
     routes::{OnlineRoute, ServedVersion},
     runtime::{LoadedModel, ModelSignature, Predictions, Queries},
     task_rows::TaskRows,
+    trial_columns::{RouteColumns, TrialColumns},
 };
 use dml_net_client::link::{InputCache, Link};
 

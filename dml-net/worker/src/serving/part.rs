@@ -30,6 +30,7 @@ use super::{
     part_log::PartEntries,
     part_notes::PartNotes,
     part_output::{Outcome, tabulate, with_unreadable, without_position},
+    part_trial::PartTrial,
     pipeline::InferencePipeline,
     request_ids::{self, GENERATED_ID_COLUMN},
     routes::ServedVersion,
@@ -50,7 +51,7 @@ const MAX_IMAGES_PER_CALL: usize = 64;
 const FETCH_CONCURRENCY: usize = 8;
 
 /// The queries of a part.
-enum PartQueries {
+pub(super) enum PartQueries {
     /// The rows, and the coverage of their prediction intervals.
     Rows(RecordBatch, Option<IntervalCoverage>),
     /// The content of each file, or the reason why it has none.
@@ -84,20 +85,31 @@ pub(super) async fn run(step: &RunningStep, index: u32) -> Result<(), StepError>
         TaskPart::Rows { .. } => 0,
         TaskPart::Images(files) => files.iter().map(|file| file.bytes.min(MAX_IMAGE_BYTES)).sum(),
     };
-    let _memory =
-        step.reserve_memory(input_bytes + model.signature().prediction_bytes(part.queries())).await?;
+    let trials = PartTrial::load(step, &input, &part).await;
+    let own_bytes = input_bytes + model.signature().prediction_bytes(part.queries());
+    let trial_bytes = trials.iter().map(PartTrial::bytes).max().unwrap_or(0);
+    let memory = step.reserve_memory(own_bytes + trial_bytes).await?;
     let PartInput { queries, unreadable, kept, mut notes, ids } = fetch(step, &model, &input, &part).await?;
     record(step, &version, Duration::ZERO, unreadable.failed(), unreadable.failed());
-    let count = part.queries() as usize - unreadable.failed();
     // The part's sample for drift stays apart from those of other requests and tasks.
     let sampled = Arc::new(Meter::default());
     sampled.drift.begin_part(input.parts.iter().map(TaskPart::queries).sum());
-    let mut outcomes = predict(step, &version, &model, &sampled, &queries, count, &mut notes.values).await?;
+    let predictor = Predictor {
+        step,
+        model: &model,
+        sampled: Some(sampled.clone()),
+        describe: |problem| without_position(&problem.detail),
+        record: &|time, done, failed| record(step, &version, time, done, failed),
+    };
+    let mut outcomes = match predictor.predict(&queries, &mut notes.values).await {
+        Ok(outcomes) => outcomes,
+        Err(problem) if problem.status == 503 => return Err(StepError::Transient(problem.detail)),
+        Err(problem) => return Err(StepError::Fatal(problem.detail)),
+    };
     if part.queries() == 0 {
         // The output for a table without rows still has the columns of the predictions.
-        let (columns, _) = call(&model, &sampled, &queries, 0..0)
-            .await
-            .map_err(|problem| StepError::Transient(problem.detail))?;
+        let (columns, _) =
+            predictor.call(&queries, 0..0).await.map_err(|problem| StepError::Transient(problem.detail))?;
         outcomes.push(Ok(columns));
     }
     if let Some(baseline) = model.baseline() {
@@ -105,8 +117,13 @@ pub(super) async fn run(step: &RunningStep, index: u32) -> Result<(), StepError>
             TaskPosition { id: step.grant.step.task.name().into(), part: index, parts: input.parts.len() };
         version.meter.drift.add_part(baseline, &sampled.drift, task);
     }
-    step.update_report(|report| report.is_computed = true);
-    serving.wake();
+    let finish_computing = || {
+        step.update_report(|report| report.is_computed = true);
+        serving.wake();
+    };
+    if trials.is_empty() {
+        finish_computing();
+    }
 
     let total = part.queries() as usize;
     let generates_ids = input.log.is_some() && input.id_column().is_none();
@@ -117,8 +134,16 @@ pub(super) async fn run(step: &RunningStep, index: u32) -> Result<(), StepError>
         let ids = generated.clone().or(ids).unwrap_or_else(|| StringArray::new_null(total));
         let inputs = if let PartQueries::Rows(rows, _) = &queries { Some(rows.clone()) } else { None };
         let entries = PartEntries { ids, unreadable: unreadable.clone(), inputs, outcomes: outcomes.clone() };
-        entries.write(step, model.clone(), log).await;
+        if let Some(logged) = entries.write(step, model.clone(), log).await {
+            for trial in &trials {
+                trial.mirror(&queries, &logged, &version.meter, memory.bytes()).await;
+            }
+        }
     }
+    if !trials.is_empty() {
+        finish_computing();
+    }
+    drop(trials);
 
     let owner = step.grant.step.task.owner().to_owned();
     let encode = move || {
@@ -207,7 +232,7 @@ async fn fetch(
 }
 
 /// Returns rows of a chunk of `dataset`, or else of the task's input.
-async fn fetch_rows(
+pub(super) async fn fetch_rows(
     step: &RunningStep,
     dataset: Option<Digest>,
     chunk: Digest,
@@ -257,62 +282,91 @@ async fn fetch_image(step: &RunningStep, file: &ImageFile) -> Result<Result<Byte
     Ok(Ok(content.into()))
 }
 
-/// Predicts all queries in order. A batch that fails is bisected until the bad queries stand alone.
-async fn predict(
-    step: &RunningStep,
-    version: &ServedVersion,
-    model: &Arc<InferencePipeline>,
-    sampled: &Arc<Meter>,
-    queries: &PartQueries,
-    count: usize,
-    report: &mut CategoryReport,
-) -> Result<Vec<Outcome>, StepError> {
-    let mut outcomes = Vec::new();
-    let mut turn: Option<Turn> = None;
-    let mut charged_until = Instant::now();
-    let mut next = 0;
-    // The size of the next batch is limited after a failure, and doubles again with each success.
-    let mut limit = usize::MAX;
-    let mut faults = 0;
-    while next < count {
-        if turn.as_ref().and_then(Turn::remaining).is_none() {
-            let next_turn = step.serving.turns.next(&step.grant.deployment, turn.take()).await;
-            charged_until = turn.insert(next_turn).started();
-        }
-        let time = turn.as_ref().and_then(Turn::remaining).unwrap_or(Duration::ZERO);
-        let size = model.queries_within(time).min(limit).min(count - next);
-        let size =
-            if matches!(queries, PartQueries::Images(_)) { size.min(MAX_IMAGES_PER_CALL) } else { size };
-        let (done, failed) = match call(model, sampled, queries, next..next + size).await {
-            Ok((predicted, found)) => {
-                report.merge(found);
-                outcomes.push(Ok(predicted));
-                limit = limit.saturating_mul(2);
-                faults = 0;
-                (size, 0)
+/// A model that predicts the queries of a part in the turns of its deployment.
+pub(super) struct Predictor<'a> {
+    pub(super) step: &'a RunningStep,
+    pub(super) model: &'a Arc<InferencePipeline>,
+    /// Receives the sample for drift.
+    pub(super) sampled: Option<Arc<Meter>>,
+    /// Returns the error of a query that has failed.
+    pub(super) describe: fn(&Problem) -> String,
+    /// Receives slot time, the number of queries that got a result or failed in it, and the number of the latter.
+    pub(super) record: &'a (dyn Fn(Duration, usize, usize) + Sync),
+}
+
+impl Predictor<'_> {
+    /// Predicts all queries in order. A batch that fails is bisected until the bad queries stand alone. Another attempt
+    /// may succeed only after a 503.
+    pub(super) async fn predict(
+        &self,
+        queries: &PartQueries,
+        report: &mut CategoryReport,
+    ) -> Result<Vec<Outcome>, Problem> {
+        let Self { step, model, .. } = *self;
+        let (count, max_size) = match queries {
+            PartQueries::Rows(rows, _) => (rows.num_rows(), usize::MAX),
+            PartQueries::Images(files) => (files.len(), MAX_IMAGES_PER_CALL),
+        };
+        let mut outcomes = Vec::new();
+        let mut turn: Option<Turn> = None;
+        let mut charged_until = Instant::now();
+        let mut next = 0;
+        // The size of the next batch is limited after a failure, and doubles again with each success.
+        let mut limit = usize::MAX;
+        let mut faults = 0;
+        while next < count {
+            if turn.as_ref().and_then(Turn::remaining).is_none() {
+                let next_turn = step.serving.turns.next(&step.grant.deployment, turn.take()).await;
+                charged_until = turn.insert(next_turn).started();
             }
-            Err(problem) if problem.status == 503 => return Err(StepError::Transient(problem.detail)),
-            Err(problem) if size > 1 => {
-                // Each attempt may take the whole time limit, so the faults of a model are not bisected.
-                limit = if problem.status >= 500 { 1 } else { size / 2 };
-                (0, 0)
-            }
-            Err(problem) => {
-                faults = if problem.status >= 500 { faults + 1 } else { 0 };
-                if faults == MAX_CONSECUTIVE_FAULTS {
-                    return Err(StepError::Fatal(format!(
-                        "the model failed on {faults} queries in a row: {problem}"
-                    )));
+            let time = turn.as_ref().and_then(Turn::remaining).unwrap_or(Duration::ZERO);
+            let size = model.queries_within(time).min(limit).min(count - next).min(max_size);
+            let (done, failed) = match self.call(queries, next..next + size).await {
+                Ok((predicted, found)) => {
+                    report.merge(found);
+                    outcomes.push(Ok(predicted));
+                    limit = limit.saturating_mul(2);
+                    faults = 0;
+                    (size, 0)
                 }
-                outcomes.push(Err(without_position(&problem.detail)));
-                (1, 1)
+                Err(problem) if problem.status == 503 => return Err(problem),
+                Err(problem) if size > 1 => {
+                    // Each attempt may take the whole time limit, so the faults of a model are not bisected.
+                    limit = if problem.status >= 500 { 1 } else { size / 2 };
+                    (0, 0)
+                }
+                Err(problem) => {
+                    faults = if problem.status >= 500 { faults + 1 } else { 0 };
+                    if faults == MAX_CONSECUTIVE_FAULTS {
+                        let detail = format!("the model failed on {faults} queries in a row: {problem}");
+                        return Err(Problem { detail, ..problem });
+                    }
+                    outcomes.push(Err((self.describe)(&problem)));
+                    (1, 1)
+                }
+            };
+            next += done;
+            let time = std::mem::replace(&mut charged_until, Instant::now()).elapsed();
+            (self.record)(time, done, failed);
+        }
+        Ok(outcomes)
+    }
+
+    async fn call(
+        &self,
+        queries: &PartQueries,
+        range: Range<usize>,
+    ) -> Result<(RecordBatch, CategoryReport), Problem> {
+        let (batch, interval) = match queries {
+            PartQueries::Rows(rows, interval) => {
+                (Queries::Rows(rows.slice(range.start, range.len())), *interval)
+            }
+            PartQueries::Images(files) => {
+                (Queries::Images(files[range].iter().cloned().collect::<Result<_, _>>()?), None)
             }
         };
-        next += done;
-        let time = std::mem::replace(&mut charged_until, Instant::now()).elapsed();
-        record(step, version, time, done, failed);
+        self.model.predict_batch(batch, interval, self.sampled.clone()).await
     }
-    Ok(outcomes)
 }
 
 /// Counts queries that got a result or failed, and their slot time.
@@ -322,19 +376,4 @@ fn record(step: &RunningStep, version: &ServedVersion, time: Duration, done: usi
         report.queries_done += done as u64;
         report.queries_failed += failed as u64;
     });
-}
-
-async fn call(
-    model: &Arc<InferencePipeline>,
-    sampled: &Arc<Meter>,
-    queries: &PartQueries,
-    range: Range<usize>,
-) -> Result<(RecordBatch, CategoryReport), Problem> {
-    let (batch, interval) = match queries {
-        PartQueries::Rows(rows, interval) => (Queries::Rows(rows.slice(range.start, range.len())), *interval),
-        PartQueries::Images(files) => {
-            (Queries::Images(files[range].iter().cloned().collect::<Result<_, _>>()?), None)
-        }
-    };
-    model.predict_batch(batch, interval, Some(sampled.clone())).await
 }

@@ -16,10 +16,15 @@ pub(super) type Outcome = Result<RecordBatch, String>;
 
 /// Inserts the errors of the unreadable rows among the outcomes of the others.
 pub(super) fn with_unreadable(outcomes: Vec<Outcome>, unreadable: &RowErrors) -> Vec<Outcome> {
+    with_errors(outcomes, unreadable.iter().map(|(row, error)| (row, without_position(error))).collect())
+}
+
+/// Inserts errors, which are ordered by their rows, among the outcomes of the other rows.
+pub(super) fn with_errors(outcomes: Vec<Outcome>, errors: Vec<(usize, String)>) -> Vec<Outcome> {
     let mut pending = VecDeque::from(outcomes);
     let mut all = Vec::new();
     let mut next = 0;
-    for (row, error) in unreadable.iter() {
+    for (row, error) in errors {
         while next < row
             && let Some(mut outcome) = pending.pop_front()
         {
@@ -33,7 +38,7 @@ pub(super) fn with_unreadable(outcomes: Vec<Outcome>, unreadable: &RowErrors) ->
             next += outcome.as_ref().map_or(1, RecordBatch::num_rows);
             all.push(outcome);
         }
-        all.push(Err(without_position(error)));
+        all.push(Err(error));
         next += 1;
     }
     all.extend(pending);
@@ -83,6 +88,15 @@ pub(super) fn tabulate(
             );
         }
     }
+    tabulate_after(columns, outcomes)
+}
+
+/// Returns `columns`, followed by the predictions and the errors.
+pub(super) fn tabulate_after(
+    mut columns: Vec<(String, ArrayRef, bool)>,
+    outcomes: &[Outcome],
+) -> Result<RecordBatch, ArrowError> {
+    let mut add = |name: &str, values: ArrayRef| columns.push((name.into(), values, true));
     let schema = outcomes.iter().flatten().next().map(RecordBatch::schema);
     for field in schema.iter().flat_map(|schema| schema.fields()) {
         let values = outcomes.iter().map(|outcome| match outcome {

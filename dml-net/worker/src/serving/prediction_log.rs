@@ -95,7 +95,7 @@ pub struct PredictionLog {
     streams: Arc<Streams>,
     settings: LogSettings,
     pub(super) predictions: Stream,
-    shadow: Stream,
+    pub(super) shadow: Stream,
     layouts: RwLock<Vec<Arc<Layout>>>,
 }
 
@@ -255,11 +255,11 @@ impl PredictionLog {
 #[derive(Clone)]
 #[doc(hidden)]
 pub struct LoggedRows {
-    log: Arc<PredictionLog>,
-    time_ms: i64,
-    ids: ArrayRef,
-    version: ModelVersion,
-    outputs: RecordBatch,
+    pub(super) log: Arc<PredictionLog>,
+    pub(super) time_ms: i64,
+    pub(super) ids: ArrayRef,
+    pub(super) version: ModelVersion,
+    pub(super) outputs: RecordBatch,
 }
 
 impl LoggedRows {
@@ -283,16 +283,25 @@ impl LoggedRows {
         predictions: &Predictions,
     ) {
         let count = self.ids.len();
-        let rows = output_table(model, predictions, count).and_then(|outputs| {
-            let mut fields = Vec::from([ID, MODEL, SERVED_MODEL].map(text_field));
-            fields.extend(prefixed(OUTPUT, outputs.schema_ref()));
-            fields.extend(prefixed(SERVED_OUTPUT, self.outputs.schema_ref()));
-            let mut columns = vec![self.ids.clone()];
-            columns.extend([version, &self.version].map(|version| constant(&version.to_string(), count)));
-            columns.extend(outputs.columns().iter().chain(self.outputs.columns()).cloned());
-            self.log.sample(RecordBatch::try_new(Arc::new(Schema::new(fields)), columns).ok()?).ok()
-        });
+        let outputs = output_table(model, predictions, count);
+        let rows = outputs.and_then(|outputs| self.shadow_rows(version, &outputs).ok());
         self.log.append_to(&self.log.shadow, self.time_ms, rows, count);
+    }
+
+    /// Returns a shadow's outputs for the sampled queries as they are stored.
+    pub(super) fn shadow_rows(
+        &self,
+        version: &ModelVersion,
+        outputs: &RecordBatch,
+    ) -> Result<RecordBatch, ArrowError> {
+        let count = self.ids.len();
+        let mut fields = Vec::from([ID, MODEL, SERVED_MODEL].map(text_field));
+        fields.extend(prefixed(OUTPUT, outputs.schema_ref()));
+        fields.extend(prefixed(SERVED_OUTPUT, self.outputs.schema_ref()));
+        let mut columns = vec![self.ids.clone()];
+        columns.extend([version, &self.version].map(|version| constant(&version.to_string(), count)));
+        columns.extend(outputs.columns().iter().chain(self.outputs.columns()).cloned());
+        self.log.sample(RecordBatch::try_new(Arc::new(Schema::new(fields)), columns)?)
     }
 }
 

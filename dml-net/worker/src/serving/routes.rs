@@ -19,13 +19,17 @@ use dml_net_protocol::{
     problem::Problem,
     serving::{RoutesRequest, StatusQuery, StatusRequest},
 };
-use tokio::time::{Instant, timeout};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, timeout},
+};
 
 use super::{
     meter::Meter,
     mirror_queue::MirrorLane,
     model_store::{ModelSlot, ModelStore},
     prediction_log::PredictionLog,
+    trial_columns::{ColumnLookup, RouteColumns},
 };
 use crate::streams::Streams;
 
@@ -38,6 +42,9 @@ const RETIRED_MODELS: Duration = Duration::from_secs(2);
 
 /// The time for which a request waits for a fresh table.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The number of deployments whose columns are looked up at the same time.
+const LOOKUP_CONCURRENCY: usize = 4;
 
 /// One version in one deployment.
 #[doc(hidden)]
@@ -63,9 +70,15 @@ pub struct OnlineRoute {
     pub log: Option<Arc<PredictionLog>>,
     /// The version of the rollout in progress.
     next: Option<Arc<ServedVersion>>,
+    columns: ColumnLookup,
 }
 
 impl OnlineRoute {
+    /// Returns the columns that each version ignores. It waits briefly if the versions have just changed.
+    pub async fn columns(&self) -> RouteColumns {
+        self.columns.columns().await
+    }
+
     pub(super) fn versions(&self) -> impl Iterator<Item = &Arc<ServedVersion>> {
         self.serving
             .iter()
@@ -91,6 +104,7 @@ pub struct Routes {
     pub(super) streams: Arc<Streams>,
     table: RwLock<Table>,
     versions: Mutex<Versions>,
+    lookups: Arc<Semaphore>,
     /// Set while a heartbeat keeps the table current.
     is_followed: AtomicBool,
     /// The time at which the latest refresh started, and whether it succeeded. Locked during one.
@@ -105,6 +119,7 @@ impl Routes {
             streams,
             table: RwLock::default(),
             versions: Mutex::default(),
+            lookups: Arc::new(Semaphore::new(LOOKUP_CONCURRENCY)),
             is_followed: AtomicBool::new(false),
             refreshed: Default::default(),
         }
@@ -128,6 +143,13 @@ impl Routes {
 
     pub(super) fn all(&self) -> Vec<(Key, Arc<OnlineRoute>)> {
         self.table().routes.iter().map(|(key, route)| (key.clone(), route.clone())).collect()
+    }
+
+    /// Returns a deployment's canary and shadow.
+    pub fn trials(&self, key: &Key) -> Vec<Arc<ServedVersion>> {
+        let table = self.table();
+        let Some(route) = table.routes.get(key) else { return Vec::new() };
+        route.canary.iter().map(|(canary, _)| canary).chain(&route.shadow).cloned().collect()
     }
 
     pub(super) fn set_followed(&self, is_followed: bool) {
@@ -211,6 +233,7 @@ impl Routes {
                 settings.map(|settings| Arc::new(PredictionLog::new(self.streams.clone(), key, settings)));
             let id_column =
                 route.log.as_ref().and_then(|settings| settings.id_column.as_deref()).map(Arc::from);
+            let columns = self.look_up_columns(route.files().map(version).collect(), table.routes.get(key));
             (
                 key.clone(),
                 Arc::new(OnlineRoute {
@@ -221,10 +244,26 @@ impl Routes {
                     id_column,
                     log,
                     next,
+                    columns,
                 }),
             )
         });
         *table = Table { version: Some(new.version), routes: routes.collect() };
+    }
+
+    /// Starts a lookup, unless the `previous` route has the same versions.
+    fn look_up_columns(
+        &self,
+        versions: Vec<Arc<ServedVersion>>,
+        previous: Option<&Arc<OnlineRoute>>,
+    ) -> ColumnLookup {
+        if let Some(previous) = previous
+            && previous.versions().map(Arc::as_ptr).eq(versions.iter().map(Arc::as_ptr))
+        {
+            return previous.columns.clone();
+        }
+        let previous = previous.map(|previous| &previous.columns);
+        ColumnLookup::start(self.link.clone(), self.lookups.clone(), versions, previous)
     }
 
     /// Returns a version of a deployment, whether or not it is serving.

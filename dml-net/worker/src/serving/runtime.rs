@@ -21,7 +21,7 @@ use dml_net_protocol::{
 use dml_net_sql::FeatureTransform;
 use futures_util::future::BoxFuture;
 
-use super::onnx::OutputNames;
+use super::{onnx::OutputNames, trial_columns::TrialColumns};
 
 /// The most rows in one call of a native model. It would predict more in parallel, on threads outside the slot.
 const MAX_NATIVE_ROWS: usize = 2048;
@@ -56,6 +56,8 @@ pub struct ModelSignature<'a> {
     pub id_column: Option<&'a str>,
     /// A further column that a request may have, although the model does not take it.
     pub ignored_column: Option<&'a str>,
+    /// The columns that a request may have for other versions of the deployment.
+    pub trial_columns: Option<&'a TrialColumns>,
     /// Set if the queries go to a prediction log.
     pub is_logged: bool,
 }

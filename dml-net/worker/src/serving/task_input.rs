@@ -50,6 +50,30 @@ pub struct TaskInput {
     /// The kept months and times of day, which keep their spelling in an output without types.
     #[serde(default, skip_serializing_if = "TimeSpellings::is_empty")]
     pub kept_spellings: TimeSpellings,
+    /// The canary and the shadow at the submission of a logged task. They do not affect its output, so any worker may
+    /// ignore them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub trials: Vec<TaskTrial>,
+}
+
+/// A version that also predicts a task's queries, for the log.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct TaskTrial {
+    /// The ID of the version's content record.
+    pub model: Digest,
+    /// The task's files, read by this version's signature.
+    pub tables: Vec<TrialTable>,
+    /// Its own [`TaskInput::text_inputs`].
+    pub text_inputs: TimeSpellings,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct TrialTable {
+    /// The file, as its parts name it.
+    pub file: Option<String>,
+    pub chunks: Vec<Chunk>,
+    /// The error's code, if the version cannot read the file.
+    pub error: Option<String>,
 }
 
 /// How a task's queries are logged.
@@ -113,6 +137,7 @@ impl TaskInput {
             log: None,
             text_inputs: TimeSpellings::default(),
             kept_spellings: TimeSpellings::default(),
+            trials: Vec::new(),
         }
     }
 
@@ -123,13 +148,7 @@ impl TaskInput {
 
     /// Returns the [`Self::kept_chunks`] that hold these rows of the table, with the rows within each.
     pub(super) fn kept_rows(&self, rows: Range<u64>) -> Vec<(Digest, Range<u64>)> {
-        let mut start = 0;
-        let ranges = self.kept_chunks.iter().map(|chunk| {
-            let within = rows.start.saturating_sub(start)..rows.end.saturating_sub(start).min(chunk.rows);
-            start += chunk.rows;
-            (chunk.digest, within)
-        });
-        ranges.filter(|(_, within)| !within.is_empty()).collect()
+        rows_of_chunks(&self.kept_chunks, rows)
     }
 
     /// Returns the column that identifies the queries in the log.
@@ -158,6 +177,17 @@ impl TaskInput {
             Ok(_) | Err(_) => Err("the task's input has a format that this worker does not know".into()),
         }
     }
+}
+
+/// Returns the chunks that hold these rows of their table, with the rows within each.
+pub(super) fn rows_of_chunks(chunks: &[Chunk], rows: Range<u64>) -> Vec<(Digest, Range<u64>)> {
+    let mut start = 0;
+    let ranges = chunks.iter().map(|chunk| {
+        let within = rows.start.saturating_sub(start)..rows.end.saturating_sub(start).min(chunk.rows);
+        start += chunk.rows;
+        (chunk.digest, within)
+    });
+    ranges.filter(|(_, within)| !within.is_empty()).collect()
 }
 
 #[cfg(test)]
@@ -207,6 +237,14 @@ mod tests {
             let stream = Stream::new(Some("team"), &name, std::time::Duration::from_secs(60));
             assert_eq!(part.stream(&key, settings), stream.within_quota());
         }
+        assert_eq!(input.encode(), stored.as_bytes());
+    }
+
+    #[test]
+    fn trials_need_no_later_format() {
+        let stored = include_str!("../../tests/fixtures/task-input-2-trials.json").trim_end();
+        let input = TaskInput::decode(stored.as_bytes()).unwrap();
+        assert_eq!(input.trials[0].tables[1].error.as_deref(), Some("missing-column"));
         assert_eq!(input.encode(), stored.as_bytes());
     }
 

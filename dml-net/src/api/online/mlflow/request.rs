@@ -13,7 +13,7 @@ use crate::api::online::{
     frame::{Frame, bad_field},
     ids, images,
     json::{Datum, JsonText},
-    predict::unsupported_interval,
+    predict::{ignored_threshold, unsupported_interval},
     tables,
     tensors::{self, Strings, bad_tensor},
 };
@@ -41,6 +41,7 @@ struct SplitFrame<D> {
 struct Params {
     predict_method: Option<String>,
     interval: Option<IgnoredAny>,
+    threshold: Option<IgnoredAny>,
 }
 
 /// The queries of a request, in any of its forms.
@@ -54,12 +55,14 @@ pub(crate) enum Input<'a> {
 /// Returns the queries, and the method if `params` has one. `reshape` is applied to `instances` or `inputs`.
 pub(crate) fn parse<'a>(
     text: &'a JsonText<'_>,
+    notes: &mut Vec<Note>,
     reshape: impl FnOnce(Datum<'a>) -> Datum<'a>,
 ) -> Result<(Input<'a>, Option<PredictMethod>), Problem> {
     let body: Invocation<Datum<'a>> = text.parse(FORMS)?;
     if body.params.as_ref().is_some_and(|params| params.interval.is_some()) {
         return Err(unsupported_interval());
     }
+    notes.extend(body.params.as_ref().and_then(|params| params.threshold).map(|_| ignored_threshold()));
     let method = body.params.and_then(|params| params.predict_method);
     let method = method.as_deref().map(PredictMethod::parse).transpose()?;
     let input = match (body.dataframe_split, body.dataframe_records, body.instances, body.inputs) {
@@ -105,8 +108,11 @@ impl<'a> Input<'a> {
         match signature.trained {
             Some(_) => tables::from_frame(signature, self.unwrap_tensor().into_frame()?, notes),
             None => {
-                let given =
-                    if let Self::Columns(frame) = &mut self { frame.take_ids(signature, &[]) } else { None };
+                let mut given = None;
+                if let Self::Columns(frame) = &mut self {
+                    given = frame.take_ids(signature, &[]);
+                    frame.remove_trial_columns(signature, &[]);
+                }
                 let queries = imported_queries(ModelSignature { id_column: None, ..signature }, self, notes)?;
                 ids::attach_to(signature, queries, given, notes)
             }

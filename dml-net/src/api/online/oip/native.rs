@@ -19,6 +19,7 @@ use crate::api::online::{
     labels::LabelType,
     tables,
     tensors::{self, Strings, bad_tensor},
+    trial_columns,
 };
 
 pub(super) const PREDICTION: &str = "prediction";
@@ -83,6 +84,7 @@ pub(crate) fn to_queries(
     {
         inputs.remove(at);
     }
+    remove_trial_columns(signature, &mut inputs);
     let mut given = None;
     if let Some(at) = ids::position(signature, inputs.iter().map(|input| input.tensor.name())) {
         given = inputs[at].elements().ok().map(to_ids);
@@ -95,6 +97,24 @@ pub(crate) fn to_queries(
     }
     let queries = decode(signature, inputs, notes)?;
     ids::attach_to(signature, queries, given, notes)
+}
+
+/// Removes the columns that only other versions of the deployment use. The IDs stay.
+fn remove_trial_columns(signature: ModelSignature<'_>, inputs: &mut Vec<Input>) {
+    let names = || inputs.iter().map(|input| input.tensor.name());
+    let mut ignored = trial_columns::among(signature, &mut names(), &[]);
+    if !ignored.is_empty()
+        && let Some(at) = ids::position(signature, names())
+    {
+        ignored.retain(|name| name != inputs[at].tensor.name());
+    }
+    inputs.retain(|input| {
+        !(is_column(&input.tensor) && ignored.iter().any(|name| name == input.tensor.name()))
+    });
+}
+
+fn is_column(tensor: &Tensor) -> bool {
+    matches!(tensor.shape(), [_] | [_, 1])
 }
 
 fn decode(
@@ -115,8 +135,7 @@ fn decode(
 
 /// Returns `true` if the only tensor of a request stands for all features, not for one.
 fn is_matrix(features: &Features, tensor: &Tensor) -> bool {
-    let is_column = matches!(tensor.shape(), [_] | [_, 1]);
-    !is_column || features.iter().all(|(name, _)| name != tensor.name())
+    !is_column(tensor) || features.iter().all(|(name, _)| name != tensor.name())
 }
 
 fn feature_list(features: &Features) -> String {
