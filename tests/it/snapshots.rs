@@ -2,6 +2,7 @@
 
 pub(crate) mod api;
 mod history;
+mod levels;
 mod omissions;
 mod random_state;
 

@@ -47,6 +47,21 @@ fn request_effort(worker: SocketAddr) -> u16 {
         .0
 }
 
+/// Applies a workflow that needs level 4, and returns the status and the body of the response.
+fn request_retraining(worker: SocketAddr) -> (u16, String) {
+    let workflow = json!({"source": "name = 'current'\ntrigger.decay = 'pay'\nsteps.one.set.value = 1"});
+    let (status, body) = http::send(
+        worker,
+        "POST",
+        "/v1/workflows",
+        "application/json",
+        workflow.to_string().as_bytes(),
+        TIMEOUT,
+    )
+    .unwrap();
+    (status, String::from_utf8_lossy(&body).into())
+}
+
 /// Stores a feature set with the current CLI, or returns its error message.
 fn put_feature_set(worker: SocketAddr, query: &str) -> Result<(), String> {
     let url = format!("http://{worker}");
@@ -205,6 +220,8 @@ fn from_0_3_0() {
             let view: Value = http::get(*old_api, "/v1/cluster/level").map_err(|error| error.to_string())?;
             if view["level"] == 3 { Ok(()) } else { Err(view.to_string()) }
         });
+        let (status, refusal) = request_retraining(*new_api);
+        assert!(status == 503 && refusal.contains("upgrade-incomplete"), "{upgraded} upgraded: {refusal}");
         for (index, [writer, reader]) in [[*old_api, *new_api], [*new_api, *old_api]].into_iter().enumerate()
         {
             let name = format!("step-{upgraded}-{index}");
@@ -318,6 +335,10 @@ fn upgrade(version: &str, check: impl Fn(&MixedCluster, usize)) {
     until(TIMEOUT, "format 2 is accepted", || {
         put_feature_set(new_api, "select lower(class) as x from input")
     });
+    until(TIMEOUT, "level 4 is accepted", || {
+        let (status, body) = request_retraining(new_api);
+        if status < 300 { Ok(()) } else { Err(body) }
+    });
     let selected: Value =
         serde_json::from_slice(&request(new_api, "GET", "/v1/trainings/selected?wait=80s", b"").unwrap())
             .unwrap();
@@ -330,8 +351,53 @@ fn upgrade(version: &str, check: impl Fn(&MixedCluster, usize)) {
 
 #[test]
 #[ignore = "needs the programs of the release: run tests/upgrade/run.sh"]
+fn before_the_barrier_release_0_3_0_takes_snapshots_and_can_return() {
+    let release = format!("{}/0.3.0", std::env::var("DML_RELEASES").unwrap());
+    let [old_db, old_dml] = ["db", "dml"].map(|name| format!("{release}/{name}"));
+    let mut cluster = DbCluster::<3>::allocate();
+    (0..3).for_each(|n| cluster.run_program(if n < 2 { DB } else { &old_db }, n));
+    cluster.wait_for_membership();
+    let (_worker, api) = cluster.worker(0);
+    let acknowledged = Acknowledged::default();
+    until(TIMEOUT, "the ledger accepts writes", || acknowledged.put(api, "mixed".into()).map(drop));
+    wait_for_voters(api, 3);
+    use_cluster(api, 0);
+    send(api, "POST", "/v1/registry/m/versions", &json!({"model": "m0"}));
+
+    let directory = tempfile::tempdir().unwrap();
+    for (n, writer) in [old_dml.as_str(), DML].into_iter().enumerate() {
+        let save = format!("--cluster http://{api} snapshot backup{n}");
+        let restore = format!("--data copy{n} restore backup{n}");
+        for (path, line) in [(writer, save), (old_dml.as_str(), restore)] {
+            let output = program(path).args(line.split(' ')).current_dir(&directory).output().unwrap();
+            assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+        }
+    }
+
+    for n in 0..2 {
+        assert!(cluster.end(n).success());
+        cluster.run_program(&old_db, n);
+        cluster.wait_for_membership();
+    }
+    until(TIMEOUT, "the ledger accepts writes", || acknowledged.put(api, "returned".into()).map(drop));
+    acknowledged.verify(api);
+    assert_eq!(predict(api, "m@1", 0), predict(api, "m0", 0));
+}
+
+#[test]
+#[ignore = "needs the programs of the release: run tests/upgrade/run.sh"]
 fn nodes_of_0_2_0_that_return_after_the_level_has_risen_do_no_harm() {
-    let release = format!("{}/0.2.0", std::env::var("DML_RELEASES").unwrap());
+    return_after_the_barrier("0.2.0", 2);
+}
+
+#[test]
+#[ignore = "needs the programs of the release: run tests/upgrade/run.sh"]
+fn nodes_of_0_3_0_that_return_after_the_level_has_risen_do_no_harm() {
+    return_after_the_barrier("0.3.0", 3);
+}
+
+fn return_after_the_barrier(version: &str, old_level: u32) {
+    let release = format!("{}/{version}", std::env::var("DML_RELEASES").unwrap());
     let old_db = format!("{release}/db");
     // The last node owns whatever it holds, so it is the one that would delete content and create jobs.
     let mut cluster = DbCluster::<4>::allocate();
@@ -342,19 +408,19 @@ fn nodes_of_0_2_0_that_return_after_the_level_has_risen_do_no_harm() {
     let acknowledged = Acknowledged::default();
     until(TIMEOUT, "the ledger accepts writes", || acknowledged.put(api, "before".into()).map(drop));
     use_cluster(api, 0);
-    let expect_level = |api, level: u32, ledger: u32, held_back_by: Value| {
-        let expected = json!({"level": level, "latest": 3, "ledger": ledger, "held_back_by": held_back_by});
+    let expect_level = |api, level: u32, held_back_by: Value| {
+        let expected = json!({"level": level, "latest": 4, "ledger": level, "held_back_by": held_back_by});
         until(Duration::from_secs(400), "the level is as expected", || {
             let view: Value = http::get(api, "/v1/cluster/level").map_err(|error| error.to_string())?;
             if view == expected { Ok(()) } else { Err(view.to_string()) }
         });
     };
-    expect_level(api, 2, 2, json!([{"node": old_id, "level": 2}]));
+    expect_level(api, old_level, json!([{"node": old_id, "level": old_level}]));
     cluster.kill(3);
     let before_barrier: LedgerView = http::get(api, "/v1/ledger").unwrap();
-    expect_level(api, 2, 2, json!([{"node": old_id, "level": null}]));
+    expect_level(api, old_level, json!([{"node": old_id, "level": null}]));
     // The level rises once the ledger has dropped the absent member.
-    expect_level(api, 3, 3, json!([]));
+    expect_level(api, 4, json!([]));
     acknowledged.put(api, "after".into()).unwrap();
     send(api, "POST", "/v1/registry/m/versions", &json!({"model": "m0"}));
     let id = http::get::<TrainingView>(api, "/v1/trainings/m0").unwrap().id;
@@ -376,7 +442,7 @@ fn nodes_of_0_2_0_that_return_after_the_level_has_risen_do_no_harm() {
     later.spec.seed += 1;
     let later_id = later.spec.id();
     let mut requirements = JobRequirements::default();
-    requirements.declared.level = Some(FeatureLevel::new(3));
+    requirements.declared.level = Some(FeatureLevel::new(old_level + 1));
     ask(
         cluster.dbs[0],
         &Request::Create {

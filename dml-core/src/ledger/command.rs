@@ -278,7 +278,7 @@ impl Operation {
         if matches!(self, Self::Restore { header, .. } if header.aliases.len() > super::entry::MAX_ITEMS) {
             return Feature::ManyAliases.level();
         }
-        if let Self::Import(_) = self { Feature::Restore.level() } else { FeatureLevel::UNSTATED }
+        if let Self::Import(state) = self { state.level() } else { FeatureLevel::UNSTATED }
     }
 
     /// Returns `true` if applying the operation again changes nothing, and no user waits for its outcome.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::body::Bytes;
 use dml_core::{
-    Digest, FeatureLevel, RecordKind,
+    Digest, Feature, FeatureLevel, RecordKind,
     ledger::{DEFAULT_OWNER, Key, Namespace, SavedItem, Version},
     record::Names,
 };
@@ -54,6 +54,9 @@ struct IndexFile<'a> {
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Index {
+    /// The highest level of the clusters that its items came from. [`IndexFile`] stores it.
+    #[serde(skip)]
+    pub(super) level: Option<FeatureLevel>,
     pub(super) created_ms: u64,
     /// The position in the history of its place, which does not depend on clocks.
     #[serde(default)]
@@ -111,7 +114,12 @@ impl Index {
         if Digest::of(index.get().as_bytes()) != digest {
             return Err(SnapshotError::damaged(path, "does not match its recorded digest"));
         }
-        serde_json::from_str(index.get()).map_err(invalid)
+        Ok(Self { level: Some(level), ..serde_json::from_str(index.get()).map_err(invalid)? })
+    }
+
+    /// Returns the feature level that a reader needs, and so does the cluster of a restore.
+    pub(super) fn needed_level(&self) -> FeatureLevel {
+        self.level.into_iter().fold(Feature::Restore.level(), Ord::max)
     }
 
     /// Returns the digests of all files in `records/` that a restore reads.
@@ -125,7 +133,7 @@ impl Index {
     pub(super) fn encode(&self) -> Bytes {
         let index = serde_json::value::to_raw_value(self).expect("the index has string keys");
         let digest = Digest::of(index.get().as_bytes());
-        let file = IndexFile { format: FORMAT, level: FeatureLevel::CURRENT, digest, index: &index };
+        let file = IndexFile { format: FORMAT, level: self.needed_level(), digest, index: &index };
         serde_json::to_vec(&file).expect("the index has string keys").into()
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dml_core::{Digest, Feature, RecordKind, Revocation, ledger::Namespace};
+use dml_core::{Digest, FeatureLevel, RecordKind, Revocation, ledger::Namespace};
 use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{backup::ListedResource, format::counted, ledger::level_too_low};
 use futures_util::{StreamExt, stream};
@@ -23,7 +23,7 @@ pub(super) async fn run(
     mut index: Index,
     paused: bool,
 ) -> Result<Report, SnapshotError> {
-    check_level(client).await?;
+    check_level(client, index.needed_level()).await?;
     // Without items to restore, the cluster needs no majority.
     let existing = client.export_ledger(index.ledger.is_empty()).await?;
     let is_same_cluster = client.nodes().await?.iter().any(|node| index.db_nodes.contains(&node.id));
@@ -90,18 +90,21 @@ async fn restore_isolation(
     Ok(())
 }
 
-async fn check_level(client: &Client) -> Result<(), SnapshotError> {
-    let needed = Feature::Restore.level();
+/// Fails if a node would drop the parts of a snapshot that it does not know.
+async fn check_level(client: &Client, needed: FeatureLevel) -> Result<(), SnapshotError> {
     let node = match found(client.feature_level().await)? {
         Some(view) if view.level >= needed => None,
         Some(view) => {
-            view.held_back_by.into_iter().find(|node| node.level < Some(needed)).map(|node| node.node)
+            // A ledger that nothing holds back gets its barrier within a second.
+            let is_barrier_due = view.latest >= needed && view.ledger == Some(view.level);
+            let named = view.held_back_by.into_iter().find(|node| node.level < Some(needed));
+            named.map(|node| node.node).or_else(|| (!is_barrier_due).then(|| "the worker".into()))
         }
         None => Some("the worker".into()),
     };
     let Some(node) = node else { return Ok(()) };
     let detail = format!(
-        "a restore needs feature level {needed}, and {node} holds the cluster back: upgrade every node first"
+        "this restore needs feature level {needed}, and {node} holds the cluster back: upgrade every node first"
     );
     Err(ClientError::from(level_too_low(detail)).into())
 }

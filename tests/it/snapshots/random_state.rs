@@ -1,12 +1,41 @@
 //! Builds a cluster's state from random requests.
 
-use dml::core::rng;
+use dml::{
+    Digest, Peer,
+    core::{
+        ledger::{Actor, Command, Key, Operation, WorkflowChange},
+        rng,
+        workflow::Cause,
+    },
+    net::link::Link,
+};
 use serde_json::{Value, json};
 
 use super::api::{Api, NAMES};
 
 /// The number of types of change.
 const CHANGES: u64 = 16;
+
+/// Applies a workflow with the triggers `decay` and `trial`, and finishes a run for each of them.
+async fn add_retraining(api: &Api) {
+    let triggers = "trigger = { cron = '0 0 29 2 *', decay = 'strict', trial = 'strict' }";
+    let source = format!("name = 'current'\n{triggers}\nsteps.a.set.n = 1");
+    api.ok("POST", "/v1/workflows", json!({"source": source})).await;
+    // That deployment has no log, so neither trigger fires by itself while two clusters are compared.
+    let link = Link::new([Peer::router(api.cluster.dbs()[0].router())]);
+    let key: Key = "workflow:default:current".parse().unwrap();
+    let mut last_run = None;
+    for cause in [Cause::Decay, Cause::Trial] {
+        let fire = Operation::Workflow(WorkflowChange::condition(cause, json!({}), last_run.take()));
+        let actor = Actor::new("default", "scheduler", false);
+        let command = Command::new(Digest::of_value(&cause), actor, key.clone(), fire).unwrap();
+        link.write_ledger(&command).await.unwrap().unwrap();
+        let id = api.keys("/v1/runs").await.remove(0);
+        let run = api.get(&format!("/v1/runs/{id}?wait=120s")).await;
+        last_run = Some(id);
+        assert_eq!((&run["trigger"], &run["state"]), (&json!(cause.name()), &json!("succeeded")));
+    }
+}
 
 /// Makes each type of change once and then random ones, and returns the secrets of all tokens that it created.
 pub(super) async fn populate(api: &Api, seed: u64) -> Vec<String> {
@@ -24,7 +53,10 @@ pub(super) async fn populate(api: &Api, seed: u64) -> Vec<String> {
     api.get("/v1/deployments/logged?wait=60s").await;
     api.ok("POST", "/v1/deployments/logged/predict", "id,x\na,1\nb,2\n".into()).await;
     api.ok("POST", "/v1/deployments/logged/outcomes", "id,y\na,3.5\n".into()).await;
+    // This outcome would answer the second query if it lost its time.
+    api.ok("POST", "/v1/deployments/logged/outcomes?time=day", "id,y,day\nb,4.5,2020-01-01\n".into()).await;
     assert_eq!(api.get("/v1/deployments/logged/quality").await["versions"][0]["outcomes"], 1);
+    add_retraining(api).await;
     if seed % 3 == 2 {
         api.client.isolate().await.unwrap();
         api.upload("private", 26).await;

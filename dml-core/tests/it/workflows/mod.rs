@@ -4,6 +4,7 @@
 mod clocks;
 mod format;
 mod health;
+mod levels;
 mod model;
 mod monitoring;
 mod owners;

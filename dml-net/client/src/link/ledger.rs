@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::body::Bytes;
 use dml_core::{
-    Digest, ErrorCode,
+    Digest, ErrorCode, FeatureLevel,
     ledger::{Command, Key, Outcome},
     serving::{Directive, Heartbeat, RouteTable},
     workflow::{Assignment, Claim},
@@ -50,18 +50,23 @@ impl Link {
     #[doc(hidden)]
     pub async fn read_ledger(&self, request: &ReadRequest) -> Result<ReadResponse, Problem> {
         let rpc = post(ledger::READ, request);
-        let response: ReadResponse = self.ask_ledger(&rpc).await?;
-        if request.consistency == Consistency::Linearizable || response.level.is_some() {
+        let is_current = |response: &ReadResponse| response.level >= Some(FeatureLevel::CURRENT);
+        let mut response: ReadResponse = self.ask_ledger(&rpc).await?;
+        if request.consistency == Consistency::Linearizable || is_current(&response) {
             return Ok(response);
         }
         // A db node below the ledger's level gets no more entries, so its replica would be stale for good.
         let others = self.lock().by_preference().into_iter().skip(1);
         for node in others.filter(|node| node.active) {
             if let Ok((StatusCode::OK, bytes)) = self.attempt(&node, &rpc, IDLE_TIMEOUT).await
-                && let Some(response @ ReadResponse { level: Some(_), .. }) = decode_read_response(&bytes)
+                && let Some(other) = decode_read_response(&bytes)
+                && other.level > response.level
             {
                 self.lock().mark_preferred(node.key);
-                return Ok(response);
+                response = other;
+            }
+            if is_current(&response) {
+                break;
             }
         }
         Ok(response)
@@ -69,7 +74,10 @@ impl Link {
 
     #[doc(hidden)]
     pub async fn export_ledger(&self, request: &ExportRequest) -> Result<LedgerExport, Problem> {
-        self.ask_ledger(&RpcRequest { wait: RETRY_TIMEOUT, ..post(backup::EXPORT, request) }).await
+        let rpc = RpcRequest { wait: RETRY_TIMEOUT, ..post(backup::EXPORT, request) };
+        let export: LedgerExport = self.ask_ledger(&rpc).await?;
+        // Content and streams can have the level of the active nodes, even if an absent member holds the ledger back.
+        Ok(LedgerExport { level: export.level.max(self.lowest_level().await), ..export })
     }
 
     /// Returns `true` if the ledger's item under a key refers to a content record.
@@ -182,10 +190,7 @@ pub(super) fn post(path: &str, body: &impl Serialize) -> RpcRequest {
 #[cfg(test)]
 mod tests {
     use axum::{Json, Router, routing};
-    use dml_core::{
-        FeatureLevel,
-        ledger::{Actor, Operation, Quota},
-    };
+    use dml_core::ledger::{Actor, Operation, Query, Quota, Rejection};
     use dml_net_transport::peer::Peer;
 
     use super::*;
@@ -208,6 +213,33 @@ mod tests {
 
         let mixed = Link::new([node_at(FeatureLevel::UNSTATED), node_at(level)]);
         assert_eq!(mixed.write_ledger(&command).await.ok(), Some(Ok(3)));
+        Ok(())
+    }
+
+    #[tokio::test]
+    async fn a_stale_read_uses_the_newest_db_node() -> Result<(), Box<dyn std::error::Error>> {
+        let node = |level: Option<u32>| {
+            let level = level.map(FeatureLevel::new);
+            let respond =
+                async move || Json(ReadResponse { listing: Err(Rejection::NoName), min_replicas: 1, level });
+            Peer::router(Router::new().route(ledger::READ, routing::post(respond)))
+        };
+        let request = ReadRequest {
+            actor: Actor::new("hr", "admin", true),
+            query: Query::Describe { key: "file:hr:pay".parse()? },
+            consistency: Consistency::Stale,
+        };
+        for (levels, newest) in
+            [([Some(3), None, Some(4)], 4), ([None, Some(3), Some(4)], 4), ([None, Some(3), None], 3)]
+        {
+            let link = Link::new(levels.map(node));
+            let known = link.lock().by_preference();
+            for node in known {
+                link.lock().answered(node.key, Instant::now());
+            }
+            let response = link.read_ledger(&request).await;
+            assert_eq!(response.ok().and_then(|response| response.level), Some(FeatureLevel::new(newest)));
+        }
         Ok(())
     }
 }

@@ -65,6 +65,16 @@ impl Link {
         literal!(LevelView { level, latest, ledger, held_back_by: earlier.chain(absent).collect() })
     }
 
+    /// Returns the level whose features [`Self::require`] allows.
+    pub(super) async fn lowest_level(&self) -> FeatureLevel {
+        self.node_levels()
+            .await
+            .iter()
+            .flatten()
+            .map(|(_, level)| *level)
+            .fold(FeatureLevel::CURRENT, Ord::min)
+    }
+
     /// Records the levels of the db nodes, for the choice of the home node.
     pub(super) async fn refresh_levels(&self) {
         let nodes = self.lock().possibly_outdated();

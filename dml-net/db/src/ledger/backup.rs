@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dml_core::{Digest, FeatureLevel, ledger::Key};
+use dml_core::{Digest, Feature, ledger::Key};
 use dml_net_protocol::{
     backup::{ExportRequest, LedgerExport},
     ledger::{REQUEST_TIMEOUT, level_too_low},
@@ -26,12 +26,15 @@ impl Context {
     pub(super) async fn export(&self, request: ExportRequest) -> Result<LedgerExport, Problem> {
         let replica =
             if request.is_stale { self.local.replica().await } else { self.current_replica().await? };
-        let items = replica.map(|replica| replica.machine.read().ledger.export(&request.actor));
-        Ok(LedgerExport {
-            level: FeatureLevel::CURRENT,
-            actor: request.actor,
-            items: items.unwrap_or_default(),
-        })
+        let mut export =
+            LedgerExport { level: Feature::Restore.level(), actor: request.actor, items: Vec::new() };
+        if let Some(replica) = replica {
+            let state = replica.machine.read();
+            // Until the barrier, the previous release can still save and restore the items.
+            export.level = export.level.max(state.ledger.level());
+            export.items = state.ledger.export(&export.actor);
+        }
+        Ok(export)
     }
 
     /// Returns `true` if the item under a key refers to a content record.

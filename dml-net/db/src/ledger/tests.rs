@@ -7,11 +7,12 @@ use std::{
 
 use async_trait::async_trait;
 use dml_core::{
-    Digest, NodeId,
+    Digest, FeatureLevel, NodeId,
     ledger::{
         Actor, Annotations, Batch, Command, ContentRef, DeploymentChange, Key, LedgerId, Operation, Outcome,
-        PartResult, Query, Rejection, TaskChange,
+        PartResult, Query, Rejection, TaskChange, WorkflowChange,
     },
+    workflow::{Cause, Definition, StepDefinition},
 };
 use dml_store::StoreError;
 
@@ -234,7 +235,7 @@ fn sample_with_barrier() -> StoredReplica {
     let mut sample = sample_with_serving();
     let ledger = &mut sample.snapshot.as_mut().unwrap().ledger;
     let mut barrier = Batch::new(0, u64::MAX, Vec::new());
-    barrier.barrier = Some(dml_core::FeatureLevel::new(3));
+    barrier.barrier = Some(FeatureLevel::new(3));
     ledger.apply(&barrier);
     let parts = ledger.export(&admin()).into_iter().flat_map(|item| item.into_parts()).zip(200..);
     let imports = parts.map(|(part, id)| {
@@ -253,6 +254,73 @@ async fn version_3_is_written_identically_and_marks_the_barrier_and_the_snapshot
     assert!(written == VERSION_3, "the format has changed to:\n{written}");
     assert_eq!(StoredReplica::decode(&records(VERSION_3)).unwrap(), sample_with_barrier());
     assert_eq!(written.matches(r#""ledger_format":3"#).count(), 2);
+}
+
+/// Returns a batch that defines a workflow with the triggers `decay` and `trial`, and fires one of them. It also has
+/// an outdated evaluation, which starts no run.
+fn retraining(name: &str, cause: Cause, first_id: u8) -> Batch {
+    let mut definition = Definition::default();
+    definition.max_active_runs = 1;
+    definition.keep_runs = 10;
+    definition.steps = vec![StepDefinition::default()];
+    definition.triggers.decay = Some("pay".into());
+    definition.triggers.trial = Some("pay".into());
+    let define = WorkflowChange::Define { definition: definition.into(), applies: true, pauses: false };
+    let fire =
+        |last_run| WorkflowChange::condition(cause, serde_json::json!({"deployment": "pay"}), last_run);
+    let changes = [define, fire(Some("0123456789abcdef".into())), fire(None)].into_iter().zip(first_id..);
+    let commands = changes.map(|(change, id)| {
+        Command::new(digest(id), admin(), key(name), Operation::Workflow(change)).unwrap()
+    });
+    Batch::new(1_700_000_000_000, 1 << 30, commands.collect())
+}
+
+/// Returns [`sample`] with two barriers, and with [`retraining`] in its snapshot and in its log.
+fn sample_with_retraining() -> StoredReplica {
+    let barrier = |level| {
+        let mut batch = Batch::new(0, u64::MAX, Vec::new());
+        batch.barrier = Some(FeatureLevel::new(level));
+        batch
+    };
+    let mut sample = sample();
+    for batch in [barrier(3), barrier(4), retraining("workflow:team:stored", Cause::Decay, 0x40)] {
+        sample.snapshot.as_mut().unwrap().ledger.apply(&batch);
+    }
+    let replayed = retraining("workflow:team:replayed", Cause::Trial, 0x80);
+    for (index, batch) in (6..).zip([barrier(3), barrier(4), replayed]) {
+        let position = LogPosition { term: 4, leader: 11, index };
+        sample.entries.insert(index, LogEntry { position, payload: Payload::Batch(batch) });
+    }
+    sample
+}
+
+#[tokio::test]
+async fn version_4_is_written_identically_and_replayed() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/ledger-4.txt");
+    let written = written(sample_with_retraining()).await;
+    // Even `DML_REWRITE=1` only creates the fixture, and never changes it.
+    if std::env::var_os("DML_REWRITE").is_some() && !std::fs::exists(path).unwrap() {
+        std::fs::write(path, &written).unwrap();
+    }
+    let fixture = std::fs::read_to_string(path).unwrap();
+    assert!(written == fixture, "the format has changed to:\n{written}");
+    // Release 0.3.0 reads the first barrier, and refuses the second one and the snapshot.
+    assert_eq!([3, 4].map(|format| fixture.matches(&format!(r#""ledger_format":{format}"#)).count()), [1, 2]);
+
+    let stored = StoredReplica::decode(&records(&fixture)).unwrap();
+    assert_eq!(stored, sample_with_retraining());
+    let mut state = stored.snapshot.unwrap();
+    for entry in stored.entries.values() {
+        state.apply(entry);
+    }
+    assert_eq!(state.ledger.level(), FeatureLevel::new(4));
+    for (name, cause) in [("workflow:team:stored", Cause::Decay), ("workflow:team:replayed", Cause::Trial)] {
+        let workflow = key(name);
+        let triggers = &state.ledger.workflow(&workflow).unwrap().current().definition.triggers;
+        assert_eq!(Vec::from_iter(triggers.conditions()), [(Cause::Decay, "pay"), (Cause::Trial, "pay")]);
+        let causes = state.ledger.runs_of(&workflow, u64::MAX).map(|run| run.request.cause);
+        assert_eq!(Vec::from_iter(causes), [cause]);
+    }
 }
 
 #[tokio::test]
@@ -280,8 +348,8 @@ fn version_1_is_read_and_replayed() {
 fn a_newer_version_of_any_record_is_refused() {
     for n in 0..records(VERSION_1).len() {
         let mut records = records(VERSION_1);
-        records[n].1 = br#"{"v":255,"ledger_format":4,"other":[]}"#.into();
-        assert!(matches!(StoredReplica::decode(&records), Err(DiskError::Version(4))), "record {n}");
+        records[n].1 = br#"{"v":255,"ledger_format":5,"other":[]}"#.into();
+        assert!(matches!(StoredReplica::decode(&records), Err(DiskError::Version(5))), "record {n}");
     }
 }
 

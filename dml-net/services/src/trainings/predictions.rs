@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dml_compute::{engine::UnitRows, table::OutputFormat};
 use dml_core::{
-    Body, ErrorCode, Feature, Job, JobSpec, Scope, Work,
+    Body, ErrorCode, Feature, Job, JobSpec, Recipe, Scope, Work,
     record::{Metadata, RecordKind},
     training::State,
 };
@@ -105,6 +105,11 @@ impl Predictions<'_> {
         if predictor.model().params.rules().has_model_sections {
             cx.worker.link.require(Feature::Recipe3).await?;
             requirements.declared.level = Some(Feature::Recipe3.level());
+        }
+        // An imported model has a recipe only for its decision rule.
+        if predictor.model().is_imported() && Recipe::from_params(&predictor.model().params).is_some() {
+            cx.worker.link.require(Feature::DecisionRules).await?;
+            requirements.declared.level = Some(Feature::DecisionRules.level());
         }
         let dataset = dataset_record::fetch(&cx, dataset_id).await?.view;
         let inputs = literal!(PredictionInputs {

@@ -46,18 +46,19 @@ async fn workers_with_one_seed_spread_and_return_while_user_requests_stay() {
 
 #[tokio::test(start_paused = true)]
 async fn an_earlier_db_node_becomes_a_home_node_only_after_its_upgrade() {
-    let (network, nodes) = stubs::<2>();
-    let upgrade = |node: &Stub| {
-        network.insert(at(node.n), node.router().route(LEVEL, get(async || Json(FeatureLevel::CURRENT))));
+    let (network, nodes) = stubs::<3>();
+    let set_level = |node: &Stub, level: FeatureLevel| {
+        network.insert(at(node.n), node.router().route(LEVEL, get(async move || Json(level))));
     };
     for node in &nodes {
-        *node.others.lock().unwrap() = vec![(1, true), (2, true)];
+        *node.others.lock().unwrap() = vec![(1, true), (2, true), (3, true)];
     }
-    upgrade(&nodes[1]);
+    set_level(&nodes[1], FeatureLevel::CURRENT);
+    set_level(&nodes[2], FeatureLevel::new(3));
     let links: Vec<Link> = (0..30).map(|_| discovering_link(&network, &[1]).balanced()).collect();
     sleep(Duration::from_secs(5)).await;
     assert_eq!(responders(&links).await, [2; 30]);
-    upgrade(&nodes[0]);
+    set_level(&nodes[0], FeatureLevel::CURRENT);
     sleep(Duration::from_secs(6)).await;
     assert!(responders(&links).await.contains(&1));
 }
