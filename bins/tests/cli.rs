@@ -12,6 +12,7 @@ mod names;
 mod parity;
 mod prune;
 mod quick_build;
+mod retraining;
 mod sql;
 mod tables;
 mod training;
@@ -265,6 +266,20 @@ fn an_mlflow_directory_is_predicted_and_deployed() {
     run(&["snapshot", "kept"]);
     run(&["--data", "other", "restore", "kept"]);
     assert_eq!(run(&["--data", "other", "predict", "mlflow@1", rows]), offline);
+}
+
+#[test]
+fn an_imported_model_is_deployed_with_a_decision_rule() {
+    let directory = tempfile::tempdir().unwrap();
+    let run = |arguments: &[&str]| dml(directory.path(), arguments);
+    let model = concat!(env!("CARGO_MANIFEST_DIR"), "/dml-compute/src/import/fixtures/mlflow/model.lgb");
+    let rows = concat!(env!("CARGO_MANIFEST_DIR"), "/dml-compute/src/import/fixtures/rows.csv");
+    run(&["deploy", model, "--name", "m", "--positive", "0", "--threshold", "0.01"]).done();
+    assert_eq!(run(&["deployment", "query", "m", rows]).done().matches("\n0,").count(), 5);
+    assert!(run(&["deployment", "show", "m"]).done().contains("positive class 0, threshold 0.01"));
+    assert!(run(&["model", "show", "m@1"]).done().contains("predicts 0 if its probability is at least 0.01"));
+    run(&["registry", "register", model, "m", "--positive", "0"]).done();
+    assert!(run(&["deploy", "m@2"]).err.contains("the threshold is none instead of 0.01"));
 }
 
 #[test]

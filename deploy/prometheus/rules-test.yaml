@@ -256,3 +256,29 @@ tests:
           - { labels: '{alertname="DmlBucketFailing"}', value: 1 }
           - { labels: '{alertname="DmlClockSkew", instance="w"}', value: 1 }
           - { labels: '{alertname="DmlDeploymentDrifted"}', value: 1 }
+
+  - name: lasting trouble with a deployment or a trigger alerts once, and resolves
+    interval: 1m
+    input_series:
+      - { series: 'dml_health_current', values: 1x130 }
+      - { series: 'dml_deployment_alert{instance="a", deployment="a", alert="DmlQualityFalling"}', values: 0 1x20 0x10 }
+      - { series: 'dml_deployment_alert{instance="b", deployment="a", alert="DmlQualityFalling"}', values: 0 1x8 stale }
+      - { series: 'dml_deployment_alert{deployment="b", alert="DmlOutcomesMissing"}', values: 0 1x8 stale _x2 1x8 0x10 }
+      - { series: 'dml_deployment_alert{deployment="c", alert="DmlOutcomesUnusable"}', values: 0 1x20 0x10 }
+      - { series: 'dml_deployment_alert{deployment="d", alert="DmlTrialStalled"}', values: 0 1x20 0x10 }
+      - { series: 'dml_workflow_alert{owner="hr", workflow="pay", alert="DmlTriggerBlocked"}', values: 0 1x20 0x10 }
+    promql_expr_test:
+      - eval_time: 10m
+        expr: *firing
+        exp_samples: []
+      - eval_time: 20m
+        expr: count by (alertname, deployment, owner, workflow) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - { labels: '{alertname="DmlQualityFalling", deployment="a"}', value: 1 }
+          - { labels: '{alertname="DmlOutcomesMissing", deployment="b"}', value: 1 }
+          - { labels: '{alertname="DmlOutcomesUnusable", deployment="c"}', value: 1 }
+          - { labels: '{alertname="DmlTrialStalled", deployment="d"}', value: 1 }
+          - { labels: '{alertname="DmlTriggerBlocked", owner="hr", workflow="pay"}', value: 1 }
+      - eval_time: 25m
+        expr: *firing
+        exp_samples: []

@@ -25,6 +25,43 @@ groups:
         annotations:
           summary: 'A run of {{ with $labels.workflow }}{{ $labels.owner }}:{{ . }}{{ else }}an unnamed workflow{{ end }} is overdue'
           description: '`dml status` gives the reason.'
+      - alert: DmlTriggerBlocked
+        expr: max by (job, owner, workflow) (last_over_time(dml_workflow_alert{alert="DmlTriggerBlocked"}[5m])) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: 'A trigger of {{ with $labels.workflow }}{{ $labels.owner }}:{{ . }}{{ else }}an unnamed workflow{{ end }} cannot fire'
+          description: '`dml workflow show` gives the reason.'
+  - name: dml-deployments
+    rules:
+      - alert: DmlQualityFalling
+        expr: max by (job, deployment) (last_over_time(dml_deployment_alert{alert="DmlQualityFalling"}[5m])) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.deployment }} is clearly worse on recent outcomes than expected'
+          description: 'See `dml deployment quality` and `dml deployment retrain`.'
+      - alert: DmlOutcomesMissing
+        expr: max by (job, deployment) (last_over_time(dml_deployment_alert{alert="DmlOutcomesMissing"}[5m])) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The outcomes of {{ $labels.deployment }} are overdue'
+          description: 'Check the job that runs `dml deployment outcomes`.'
+      - alert: DmlOutcomesUnusable
+        expr: max by (job, deployment) (last_over_time(dml_deployment_alert{alert="DmlOutcomesUnusable"}[5m])) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The outcomes of {{ $labels.deployment }} cannot be used to evaluate it'
+          description: '`dml deployment show` gives the reason.'
+      - alert: DmlTrialStalled
+        expr: max by (job, deployment) (last_over_time(dml_deployment_alert{alert="DmlTrialStalled"}[5m])) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The canary or shadow of {{ $labels.deployment }} is not getting a verdict'
+          description: '`dml deployment show` says what the trial waits for.'
   - name: dml-space
     rules:
       - alert: DmlLedgerFilling
@@ -164,7 +201,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: 'No worker reports the current state of workflows, owners and snapshots'
+          summary: 'No worker reports the current state of workflows, deployments, owners and snapshots'
           description: 'Their alerts may be missing. Check that the workers are scraped, and see `dml cluster`.'
       - alert: DmlCertificateExpiring
         expr: dml_certificate_expiry_timestamp_seconds - time() < clamp_max(dml_certificate_lifetime_seconds / 4, 30 * 86400)

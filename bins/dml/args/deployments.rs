@@ -10,8 +10,8 @@ use dml_net::{
 };
 
 use super::{
-    names::{DeclarationArgs, NamesArgs},
-    prediction_log::{OutcomesArgs, PredictionLogArgs, QualityArgs},
+    names::{DeclarationArgs, NamesArgs, RuleArgs},
+    prediction_log::{OutcomesArgs, PredictionLogArgs, QualityArgs, RetrainArgs},
     table::ReadArgs,
 };
 
@@ -67,6 +67,8 @@ pub(crate) struct DeployArgs {
     pub(crate) log_exclude: Option<Vec<String>>,
     #[command(flatten)]
     pub(crate) declaration: DeclarationArgs,
+    #[command(flatten)]
+    pub(crate) rule: RuleArgs,
     /// Report drift against this dataset or file:NAME [default: the training dataset]
     #[arg(long, value_name = "DATASET")]
     pub(crate) reference: Option<String>,
@@ -80,7 +82,7 @@ pub(crate) enum DeploymentCommand {
     /// List deployments in name order
     #[command(visible_alias = "list")]
     Ls(NamesArgs),
-    /// Show a deployment's versions, statistics and workers
+    /// Show a deployment's versions, alerts, statistics and workers
     #[command(after_help = "Example:\n  dml deployment show penguins")]
     Show {
         /// The deployment
@@ -144,6 +146,7 @@ An index within the noise of sampling counts as low.")]
     Log(PredictionLogArgs),
     Outcomes(OutcomesArgs),
     Quality(QualityArgs),
+    Retrain(RetrainArgs),
     /// Stop a rollout, or else remove the canary or the shadow, or else return to the previous version
     #[command(after_help = "Example:\n  dml deployment rollback penguins")]
     Rollback {

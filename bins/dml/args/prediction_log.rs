@@ -1,4 +1,4 @@
-//! Arguments of `dml deployment log`, `outcomes` and `quality`.
+//! Arguments of `dml deployment log`, `outcomes`, `quality` and `retrain`.
 
 use std::path::PathBuf;
 
@@ -26,6 +26,9 @@ pub(crate) struct PredictionLogArgs {
     /// Store the table as a dataset with this name
     #[arg(long, value_name = "NAME", conflicts_with = "output")]
     pub(crate) dataset: Option<String>,
+    /// Leave out of the training view the rows whose label is no class of the serving version
+    #[arg(long, requires = "dataset")]
+    pub(crate) known_labels: bool,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -50,9 +53,12 @@ pub(crate) struct PredictionRange {
 
 /// Add the true values of a deployment's logged predictions
 ///
-/// Each row replaces any earlier outcome of its ID, so a table can be sent again or corrected.
+/// List every outcome that is known, of all classes. Each replaces any earlier outcome of its query, so a table
+/// can be sent again or corrected.
 #[derive(Debug, clap::Args)]
-#[command(after_help = "Example:\n  dml deployment outcomes churn cancellations.csv")]
+#[command(after_help = "Examples:
+  dml deployment outcomes churn outcomes.csv                    Who stayed, and who left
+  dml deployment outcomes churn outcomes.csv --time scored_on   If a customer is scored repeatedly")]
 pub(crate) struct OutcomesArgs {
     /// The deployment
     pub(crate) name: String,
@@ -61,6 +67,9 @@ pub(crate) struct OutcomesArgs {
     /// Read the true values from this column [default: the model's target, or outcome]
     #[arg(long)]
     pub(crate) column: Option<String>,
+    /// Read the time or the UTC date of each outcome's query from this column, which repeated IDs need
+    #[arg(long, value_name = "COLUMN")]
+    pub(crate) time: Option<String>,
     #[command(flatten)]
     pub(crate) read: Box<ReadArgs>,
 }
@@ -76,4 +85,28 @@ pub(crate) struct QualityArgs {
     /// Also show the metrics of each hour or day
     #[arg(long)]
     pub(crate) history: bool,
+}
+
+/// Retrain a deployment when its queries drift or its quality falls
+///
+/// Applies two ordinary workflows. NAME-retrain trains like the serving version on the logged outcomes, and deploys
+/// the result as a shadow. NAME-review promotes the shadow if its outcomes are better. The deployment needs a
+/// prediction log.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  dml deployment retrain churn
+  dml deployment retrain churn --every 7d
+  dml deployment retrain churn --print > loop.toml     Edit it, then `dml workflow apply loop.toml`")]
+pub(crate) struct RetrainArgs {
+    /// The deployment
+    pub(crate) name: String,
+    /// Also retrain at this interval, such as 7d
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) every: Option<String>,
+    /// Print the definitions instead of applying them
+    #[arg(long)]
+    pub(crate) print: bool,
+    /// Pause the workflows
+    #[arg(long, conflicts_with_all = ["every", "print"])]
+    pub(crate) off: bool,
 }

@@ -31,6 +31,7 @@ pub(crate) enum WorkflowCommand {
     #[command(after_help = "Example:
   dml --cluster http://127.0.0.1:7300 workflow apply weekly.toml
 
+A file may have several definitions, each after a line `# --- workflow NAME ---`.
 Without --cluster, schedules fire only while `dml up` serves the same data directory.")]
     Apply {
         #[command(flatten)]

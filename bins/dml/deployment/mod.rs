@@ -5,14 +5,16 @@ mod drift;
 mod prediction_log;
 mod quality;
 mod query;
+mod retrain;
 
-use std::time::Duration;
+use std::{slice, time::Duration};
 
 use comfy_table::Cell;
 use dml_net::{
     protocol::literal,
-    view::{DeploymentView, PredictOptions, VersionStats},
+    view::{Alert, DeploymentHealth, DeploymentView, PredictOptions, VersionStats},
 };
+use serde::Serialize;
 use serde_json::json;
 
 use crate::{
@@ -22,8 +24,16 @@ use crate::{
     console::{Console, ago, count, field_list, rate, right_aligned},
     deploy,
     error::CliError,
-    listing,
+    health, listing,
 };
+
+/// The JSON output of `dml deployment show`.
+#[derive(Serialize)]
+struct Details {
+    #[serde(flatten)]
+    deployment: DeploymentView,
+    health: Option<DeploymentHealth>,
+}
 
 pub(crate) async fn run(session: &Session<'_>, command: DeploymentCommand) -> Result<(), CliError> {
     let console = session.console;
@@ -42,10 +52,12 @@ pub(crate) async fn run(session: &Session<'_>, command: DeploymentCommand) -> Re
                     )
                 }
             };
+            let names = Vec::from_iter(page.items.iter().map(|deployment| deployment.name.as_str()));
+            let alerts = health::AlertColumn::read(session, Alert::ON_DEPLOYMENTS, &names).await;
             let headings =
-                ["name", "state", "serving", "rollout", "workers", "queries/s", "backlog", "updated"];
-            listing::show_page(console, &page, &headings, &empty, |deployment| {
-                vec![
+                vec!["name", "state", "serving", "rollout", "workers", "queries/s", "backlog", "updated"];
+            listing::show_page(console, &page, &alerts.headings(headings), &empty, |deployment| {
+                let cells = vec![
                     Cell::new(&deployment.name),
                     Cell::new(deployment.state.name()),
                     Cell::new(deployment.serving.as_deref().unwrap_or_default()),
@@ -54,14 +66,11 @@ pub(crate) async fn run(session: &Session<'_>, command: DeploymentCommand) -> Re
                     right_aligned(rate(deployment.queries_per_second)),
                     right_aligned(count(deployment.backlog)),
                     Cell::new(ago(deployment.updated_ms)),
-                ]
+                ];
+                alerts.row(&deployment.name, cells)
             })
         }
-        DeploymentCommand::Show { name } => {
-            let deployment = client.deployment(&name, Duration::ZERO).await?;
-            console.notes(&deployment.notes);
-            console.show(&deployment, || describe(console, &deployment))
-        }
+        DeploymentCommand::Show { name } => show(session, &name).await,
         DeploymentCommand::Query { name, files, max_failed, interval, read } => {
             let options = literal!(PredictOptions { max_failed, interval, ..PredictOptions::default() });
             query::run(session, &name, &files, &options, &read.options(&[])?).await
@@ -77,6 +86,7 @@ pub(crate) async fn run(session: &Session<'_>, command: DeploymentCommand) -> Re
         DeploymentCommand::Log(args) => prediction_log::read(session, args).await,
         DeploymentCommand::Outcomes(args) => prediction_log::add_outcomes(session, args).await,
         DeploymentCommand::Quality(args) => quality::run(session, args).await,
+        DeploymentCommand::Retrain(args) => retrain::run(session, args).await,
         DeploymentCommand::Rollback { name, detach } => deploy::roll_back(session, &name, detach).await,
         DeploymentCommand::Rm { name } => {
             let had_log = client.deployment(&name, Duration::ZERO).await.is_ok_and(|view| view.log.is_some());
@@ -87,6 +97,21 @@ pub(crate) async fn run(session: &Session<'_>, command: DeploymentCommand) -> Re
             console.show(&json!({ "removed": name }), || format!("removed the deployment {name}"))
         }
     }
+}
+
+async fn show(session: &Session<'_>, name: &str) -> Result<(), CliError> {
+    let console = session.console;
+    let deployment = session.client.deployment(name, Duration::ZERO).await?;
+    console.notes(&deployment.notes);
+    if session.connection.is_embedded() {
+        health::update_quality(session, slice::from_ref(&deployment), health::BRIEF_TIMEOUT).await;
+    }
+    let health = session.client.deployment_health(name).await;
+    if let Err(error) = &health {
+        console.eprint(&format!("note: the deployment's alerts could not be read: {error}"));
+    }
+    let details = Details { deployment, health: health.ok() };
+    console.show(&details, || describe(console, &details))
 }
 
 /// Summarizes the canary, the shadow, the rollout in progress or its failure, and the followed alias.
@@ -101,7 +126,9 @@ fn rollout(deployment: &DeploymentView) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
-fn describe(console: &Console, deployment: &DeploymentView) -> String {
+fn describe(console: &Console, details: &Details) -> String {
+    let Details { deployment, health } = details;
+    let trial = health.as_ref().and_then(|health| health.trial.as_ref());
     let canary = deployment.canary.as_ref();
     let failure = deployment.failure.as_ref();
     let history = &deployment.rate_history;
@@ -112,12 +139,20 @@ fn describe(console: &Console, deployment: &DeploymentView) -> String {
     );
     let fields = field_list([
         ("serving", deployment.serving.clone()),
+        ("decision rule", deployment.rule.as_ref().map(ToString::to_string)),
         (
             "canary",
             canary.map(|canary| format!("{}, {}% of the online requests", canary.model, canary.percent)),
         ),
         ("sticky by", deployment.sticky.clone()),
         ("shadow", deployment.shadow.clone()),
+        ("trial", trial.map(|trial| format!("{} {}", trial.challenger, trial.message))),
+        (
+            "trial rows",
+            trial.map(|trial| {
+                format!("{}, {} with an outcome", count(trial.predictions), count(trial.outcomes))
+            }),
+        ),
         ("loading", deployment.loading.clone()),
         ("failed", failure.map(|failure| format!("{}: {}", failure.model, failure.reason))),
         ("follows", deployment.follows.clone()),
@@ -135,6 +170,9 @@ fn describe(console: &Console, deployment: &DeploymentView) -> String {
         ("updated", Some(format!("{} by {}", ago(deployment.updated_ms), deployment.author))),
     ]);
     let mut parts = vec![format!("{}: {}\n{fields}", deployment.name, deployment.state.name())];
+    if let Some(health) = health.as_ref().filter(|health| !health.alerts.is_empty()) {
+        parts.push(console.wrap(&Vec::from_iter(health.alerts.iter().map(health::describe)).join("\n")));
+    }
     if !deployment.versions.is_empty() {
         let mut table =
             console.table(&["version", "queries/s", "requests/s", "errors/s", "p50 ms", "p90 ms", "p99 ms"]);

@@ -47,6 +47,7 @@ pub(super) async fn read(session: &Session<'_>, args: PredictionLogArgs) -> Resu
     new.since = query.since;
     new.until = query.until;
     new.view = query.view;
+    new.known_labels = args.known_labels;
     let spinner = progress::spinner(session.console, String::from("reading the log"));
     let dataset = session.client.store_prediction_log(&args.name, &new).await?;
     drop(spinner);
@@ -93,10 +94,11 @@ async fn download(
 
 pub(super) async fn add_outcomes(session: &Session<'_>, args: OutcomesArgs) -> Result<(), CliError> {
     let console = session.console;
-    let OutcomesArgs { name, table, column, read } = args;
+    let OutcomesArgs { name, table, column, time, read } = args;
     let read = read.options(&[])?;
     let mut query = OutcomesQuery::default();
     query.column = column;
+    query.time = time;
     let added = if input::is_file(&table) && !table.starts_with(FILE_PREFIX) {
         let (input, size) = input::open(console, &table, &read)?;
         let send = |chunks: transfer::Chunks| {

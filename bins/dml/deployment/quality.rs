@@ -6,14 +6,14 @@ use comfy_table::Cell;
 use dml_compute::metrics::heading;
 use dml_core::Metric;
 use dml_net::{
-    protocol::format::utc_time,
+    protocol::format::{span, utc_time},
     view::{QualityQuery, VersionQuality},
 };
 
 use crate::{
     args::prediction_log::QualityArgs,
     connect::Session,
-    console::{Console, count, counted, number, right_aligned},
+    console::{Console, ago, count, counted, number, right_aligned},
     error::CliError,
     progress,
 };
@@ -37,6 +37,15 @@ pub(super) async fn run(session: &Session<'_>, args: QualityArgs) -> Result<(), 
         if parts.is_empty() {
             parts.push("there are no logged predictions".into());
         }
+        parts.extend(report.outcome_delay_ms.map(|delay_ms| {
+            let latest =
+                report.last_outcome_ms.map(|time_ms| format!("; the latest arrived {}", ago(time_ms)));
+            format!(
+                "9 in 10 outcomes arrive within {}{}",
+                span(delay_ms.div_ceil(1000)),
+                latest.unwrap_or_default()
+            )
+        }));
         if report.unmatched_outcomes > 0 {
             parts.push(format!(
                 "{} matched none of these predictions; `dml deployment log` shows the logged IDs",
@@ -58,16 +67,40 @@ fn describe(console: &Console, version: &VersionQuality, with_history: bool) -> 
     if version.outcomes == 0 {
         return format!("{title}; `dml deployment outcomes` adds them");
     }
-    let mut table = console.table(&["metric", "live (95% interval)", "in training"]);
+    let recent = version.recent.as_ref().filter(|recent| recent.outcomes < version.outcomes);
+    let mut headings = vec!["metric", "live (95% interval)", "in training"];
+    headings.extend(recent.map(|_| "recent"));
+    let mut table = console.table(&headings);
     for name in version.metrics.keys() {
-        table.add_row([
+        let mut cells = vec![
             Cell::new(heading(name)),
             estimate(name, &version.metrics, &version.intervals),
             estimate(name, &version.expected, &BTreeMap::new()),
-        ]);
+        ];
+        cells.extend(recent.map(|recent| estimate(name, &recent.metrics, &BTreeMap::new())));
+        table.add_row(cells);
     }
-    let history = if with_history { format!("\n\n{}", history(console, version)) } else { String::new() };
-    format!("{title}\n{table}{history}")
+    let mut lines = vec![title, table.to_string()];
+    lines.extend(version.positive.as_ref().map(|class| format!("the positive class is '{class}'")));
+    lines.extend(recent.map(|recent| {
+        format!(
+            "recent: {} of queries from {}",
+            counted(recent.outcomes, "outcome"),
+            utc_time(recent.start_ms)
+        )
+    }));
+    lines.extend(version.decay.as_ref().map(|decay| {
+        let [value, expected] = [decay.value, decay.expected].map(number);
+        format!(
+            "decay: {} is {value} instead of {expected}, since about {}",
+            decay.metric,
+            utc_time(decay.since_ms)
+        )
+    }));
+    if with_history {
+        lines.push(format!("\n{}", history(console, version)));
+    }
+    lines.join("\n")
 }
 
 fn history(console: &Console, version: &VersionQuality) -> String {

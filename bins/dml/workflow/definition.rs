@@ -6,7 +6,11 @@ use std::{
     path::Path,
 };
 
-use dml_net::{view::DefinitionError, workflows};
+use dml_net::{
+    view::{DefinitionError, WorkflowCheck},
+    workflows,
+};
+use serde::Serialize;
 
 use crate::{
     console::{Console, counted},
@@ -15,6 +19,9 @@ use crate::{
 
 /// The most that is read from a file. It exceeds the limit on a definition, which the checker reports.
 const MAX_FILE_BYTES: u64 = 1 << 20;
+
+/// The start of the comment that precedes each definition in a file with several.
+pub(crate) const SEPARATOR: &str = "# --- workflow ";
 
 /// The number of characters that are quoted on each side of an error.
 const EXCERPT_RADIUS: usize = 70;
@@ -50,22 +57,74 @@ pub(super) fn read_valid(file: &str) -> Result<String, CliError> {
     if errors.is_empty() { Ok(source) } else { Err(invalid(file, &source, &errors)) }
 }
 
+/// Like [`read_valid`], for a file that may have several definitions.
+pub(super) fn read_all_valid(file: &str) -> Result<Vec<String>, CliError> {
+    let source = read(file)?;
+    let (texts, checks) = check_all(&source);
+    require_valid(file, &source, &checks)?;
+    Ok(texts)
+}
+
+/// Returns the definitions in a file, and their checks. The lines of errors refer to the file.
+fn check_all(source: &str) -> (Vec<String>, Vec<WorkflowCheck>) {
+    let mut parts = vec![(0, String::new())];
+    for (index, line) in source.lines().enumerate() {
+        match parts.last_mut() {
+            Some((_, text)) if !line.starts_with(SEPARATOR) => text.extend([line, "\n"]),
+            Some(_) | None => parts.push((index + 1, String::new())),
+        }
+    }
+    let is_comment = |line: &str| line.trim().is_empty() || line.trim().starts_with('#');
+    parts.retain(|(_, text)| !text.lines().all(is_comment));
+    // In a file that is valid as a whole, a separator is only a comment or part of a string.
+    let whole = workflows::check(source);
+    if parts.len() < 2 || whole.errors.is_empty() {
+        return (vec![source.into()], vec![whole]);
+    }
+    let checked = parts.into_iter().map(|(offset, text)| {
+        let text = format!("{}\n", text.trim_end());
+        let mut check = workflows::check(&text);
+        check.errors.iter_mut().for_each(|error| error.line += offset);
+        (text, check)
+    });
+    checked.unzip()
+}
+
+fn require_valid(file: &str, source: &str, checks: &[WorkflowCheck]) -> Result<(), CliError> {
+    let errors = Vec::from_iter(checks.iter().flat_map(|check| check.errors.clone()));
+    if errors.is_empty() { Ok(()) } else { Err(invalid(file, source, &errors)) }
+}
+
+/// Prints a result for each definition of a file. In JSON, several results are an array.
+pub(super) fn show_each<T: Serialize>(
+    console: &Console,
+    results: &[T],
+    describe: &dyn Fn(&T) -> String,
+) -> Result<(), CliError> {
+    let text = || Vec::from_iter(results.iter().map(describe)).join("\n");
+    match results {
+        [only] => console.show(only, text),
+        _ => console.show(&results, text),
+    }
+}
+
 /// Implements `dml workflow check`.
 pub(crate) fn check(console: &Console, file: &str) -> Result<(), CliError> {
     let source = read(file)?;
-    let check = workflows::check(&source);
-    let Some(definition) = &check.definition else {
-        if console.json {
-            console.show(&check, String::new)?;
-        }
-        return Err(invalid(file, &source, &check.errors));
-    };
-    console.notes(&check.notes);
-    console.show(&check, || {
-        let mut parts = vec![counted(definition.steps.len() as u64, "step")];
-        parts.extend(definition.triggers.iter().cloned());
-        format!("{file}: {} is valid: {}", definition.name, parts.join("; "))
-    })
+    let (_, checks) = check_all(&source);
+    let validity = require_valid(file, &source, &checks);
+    if validity.is_ok() {
+        checks.iter().for_each(|check| console.notes(&check.notes));
+    }
+    if validity.is_ok() || console.json {
+        show_each(console, &checks, &|check| {
+            let Some(definition) = &check.definition else { return String::new() };
+            let mut parts = vec![counted(definition.steps.len() as u64, "step")];
+            parts.extend(definition.triggers.iter().cloned());
+            format!("{file}: {} is valid: {}", definition.name, parts.join("; "))
+        })?;
+    }
+    validity
 }
 
 /// Implements `dml workflow schema`.

@@ -32,6 +32,15 @@ fn joined(parts: &[String], separator: &str) -> Option<String> {
     (!parts.is_empty()).then(|| parts.join(separator))
 }
 
+/// Returns a table of the triggers on conditions, if there are any.
+pub(super) fn trigger_states(console: &Console, workflow: &WorkflowView) -> Option<String> {
+    let mut table = console.table(&["trigger", "phase", "reason"]);
+    for state in &workflow.trigger_states {
+        table.add_row([state.trigger.as_str(), state.phase.name(), &state.message]);
+    }
+    (!workflow.trigger_states.is_empty()).then(|| table.to_string())
+}
+
 pub(super) fn workflow(console: &Console, workflow: &WorkflowView, version: &WorkflowVersionView) -> String {
     let definition = &version.definition;
     let applied = workflow.version.map_or("none".into(), |applied| applied.to_string());
@@ -45,6 +54,7 @@ pub(super) fn workflow(console: &Console, workflow: &WorkflowView, version: &Wor
         ("runs", is_active.then(|| format!("{} running, {} queued", workflow.running, workflow.queued))),
     ]);
     let mut parts = vec![format!("{}@{}: {}\n{fields}", workflow.name, version.version, workflow.status())];
+    parts.extend(trigger_states(console, workflow));
     if !definition.params.is_empty() {
         let mut table = console
             .table(&["parameter", "type", "default", "choices", "description"])

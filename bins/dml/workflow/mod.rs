@@ -9,7 +9,7 @@ pub(crate) mod runs;
 mod watch;
 
 use comfy_table::Cell;
-use dml_net::view::{NameQuery, NewRun, NewWorkflow, WorkflowView};
+use dml_net::view::{Alert, NameQuery, NewRun, NewWorkflow, WorkflowView};
 use serde_json::json;
 
 use crate::{
@@ -17,6 +17,7 @@ use crate::{
     connect::{Session, quote},
     console::{ago, right_aligned},
     error::CliError,
+    health::AlertColumn,
     listing,
 };
 
@@ -36,7 +37,7 @@ pub(crate) async fn run(session: &Session<'_>, command: WorkflowCommand) -> Resu
         }
         WorkflowCommand::Resume(workflow) => {
             let workflow = client.resume_workflow(&workflow.name).await?;
-            report_triggers(session, &workflow, format!("resumed {}", workflow.name))
+            report_triggers(session, &[workflow], |workflow| format!("resumed {}", workflow.name))
         }
         WorkflowCommand::Backfill(options) => backfill::run(session, options).await,
         WorkflowCommand::Rm(workflow) => {
@@ -58,32 +59,50 @@ async fn start(session: &Session<'_>, options: StartArgs) -> Result<(), CliError
 }
 
 async fn apply(session: &Session<'_>, file: &str, paused: bool) -> Result<(), CliError> {
-    let mut new = NewWorkflow::new(definition::read_valid(file)?);
-    new.paused = paused;
-    let workflow = session.client.apply_workflow(&new).await?;
-    let version = workflow.version.unwrap_or(workflow.latest_version);
-    report_triggers(session, &workflow, format!("applied {}@{version}", workflow.name))
+    let mut workflows = Vec::new();
+    for source in definition::read_all_valid(file)? {
+        let mut new = NewWorkflow::new(source);
+        new.paused = paused;
+        workflows.push(session.client.apply_workflow(&new).await?);
+    }
+    report_triggers(session, &workflows, |workflow| {
+        format!("applied {}@{}", workflow.name, workflow.version.unwrap_or(workflow.latest_version))
+    })
 }
 
-/// Prints `outcome` with the next scheduled time, or with the reason why no trigger will fire.
-fn report_triggers(session: &Session<'_>, workflow: &WorkflowView, outcome: String) -> Result<(), CliError> {
+/// Prints each workflow's `outcome` with the next scheduled time, or with the reason why no trigger will fire.
+fn report_triggers(
+    session: &Session<'_>,
+    workflows: &[WorkflowView],
+    outcome: fn(&WorkflowView) -> String,
+) -> Result<(), CliError> {
     let dml = session.connection.command_prefix();
-    let name = quote(&workflow.name);
-    session.console.show(workflow, || match workflow.next_times.first() {
-        _ if workflow.paused => format!("{outcome}; it is paused until `{dml} workflow resume {name}`"),
-        Some(time) => format!("{outcome}; the next run is at {time}"),
-        None if workflow.triggers.is_empty() => {
-            format!("{outcome}; start it with `{dml} workflow run {name}`")
-        }
-        None => format!("{outcome}; triggers: {}", workflow.triggers.join("; ")),
+    definition::show_each(session.console, workflows, &|workflow| {
+        let name = quote(&workflow.name);
+        let next = match workflow.next_times.first() {
+            _ if workflow.paused => format!("it is paused until `{dml} workflow resume {name}`"),
+            Some(time) => format!("the next run is at {time}"),
+            None if workflow.triggers.is_empty() => format!("start it with `{dml} workflow run {name}`"),
+            None => format!("triggers: {}", workflow.triggers.join("; ")),
+        };
+        let states = describe::trigger_states(session.console, workflow).map(|table| format!("\n{table}"));
+        format!("{}; {next}{}", outcome(workflow), states.unwrap_or_default())
     })?;
-    session.console.notes(&workflow.notes);
-    if session.connection.is_embedded() && !workflow.triggers.is_empty() {
+    workflows.iter().for_each(|workflow| session.console.notes(&workflow.notes));
+    if workflows.iter().any(|workflow| !workflow.triggers.is_empty()) {
+        note_idle_triggers(session);
+    }
+    Ok(())
+}
+
+/// Says that triggers need a server, if the cluster stops with this command.
+pub(crate) fn note_idle_triggers(session: &Session<'_>) {
+    if session.connection.is_embedded() {
+        let dml = session.connection.command_prefix();
         session.console.eprint(&format!(
             "note: schedules and other triggers need a running cluster; start one with `{dml} up`"
         ));
     }
-    Ok(())
 }
 
 async fn list(session: &Session<'_>, query: &NameQuery) -> Result<(), CliError> {
@@ -96,11 +115,13 @@ async fn list(session: &Session<'_>, query: &NameQuery) -> Result<(), CliError> 
             session.connection.command_prefix()
         ),
     };
-    let headings = ["name", "version", "state", "triggers", "next run", "running", "queued", "last run"];
-    listing::show_page(session.console, &page, &headings, &empty, |workflow| {
+    let names = Vec::from_iter(page.items.iter().map(|workflow| workflow.name.as_str()));
+    let alerts = AlertColumn::read(session, Alert::ON_WORKFLOWS, &names).await;
+    let headings = vec!["name", "version", "state", "triggers", "next run", "running", "queued", "last run"];
+    listing::show_page(session.console, &page, &alerts.headings(headings), &empty, |workflow| {
         let last_run =
             workflow.recent_runs.first().map(|run| format!("{}, {}", run.state.name(), ago(run.created_ms)));
-        vec![
+        let cells = vec![
             Cell::new(&workflow.name),
             right_aligned(workflow.version.unwrap_or(workflow.latest_version)),
             Cell::new(workflow.status()),
@@ -109,7 +130,8 @@ async fn list(session: &Session<'_>, query: &NameQuery) -> Result<(), CliError> 
             right_aligned(workflow.running),
             right_aligned(workflow.queued),
             Cell::new(last_run.unwrap_or_default()),
-        ]
+        ];
+        alerts.row(&workflow.name, cells)
     })
 }
 

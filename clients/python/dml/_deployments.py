@@ -181,12 +181,15 @@ class Deployment(Resource, Annotated):
         ``"shadow"`` has the predictions of shadow versions."""
         return PredictionLog(self, f"{_path(self.name)}/log", {"view": view, **time_range(since, until)})
 
-    def add_outcomes(self, table: Dataset | Table, *, column: str | None = None, **reading: Json) -> int:
-        """Adds true values, and returns their number. Each replaces any earlier outcome of its ID.
+    def add_outcomes(
+        self, table: Dataset | Table, *, column: str | None = None, time: str | None = None, **reading: Json
+    ) -> int:
+        """Adds true values, and returns their number. Each replaces any earlier outcome of its query.
 
         The table has the ID column, and the model's target or ``column``. ``reading`` is as for an upload.
+        If IDs repeat, ``time`` names the column with the time or the UTC date of each outcome's query.
         """
-        path = with_query(f"{_path(self.name)}/outcomes", [("column", column)])
+        path = with_query(f"{_path(self.name)}/outcomes", [("column", column), ("time", time)])
         if (dataset := self._cluster._stored(table)) is not None:
             path = with_query(path, [("dataset", dataset), *read_options(reading)])
             return warned(write(self._cluster._workers, "POST", path))["outcomes"]
@@ -213,6 +216,24 @@ class Deployment(Resource, Annotated):
         )
         return VersionComparison(self._cluster, self._report("comparison", **query))
 
+    def health(self) -> View:
+        """Returns the ``alerts``, the ``trial`` of a canary or a shadow, and any ``decay``."""
+        return self._report("alerts")
+
+    def retrain(
+        self, every: str | datetime.timedelta | None = None, *, dry_run: bool = False
+    ) -> Listing[View]:
+        """Applies the workflows that retrain on drift or decay, and promote a shadow that is better.
+
+        ``every`` also retrains at an interval. Returns each workflow's ``name`` and its ``source`` in TOML.
+        With ``dry_run``, nothing is applied.
+        """
+        return self._retraining("POST", given(every=time_text(every), dry_run=dry_run))
+
+    def stop_retraining(self) -> Listing[View]:
+        """Pauses the workflows of :meth:`retrain`, and returns them."""
+        return self._retraining("DELETE")
+
     def withdraw(self, version: ModelVersion | str) -> Deployment:
         """Removes a canary or a shadow. Unlike :meth:`rollback`, this never changes the serving version."""
         body = {"model": _version(version)}
@@ -233,6 +254,10 @@ class Deployment(Resource, Annotated):
     def _report(self, route: str, **query: Json) -> View:
         path = with_query(f"{_path(self.name)}/{route}", query.items())
         return warned(self._cluster._workers.json("GET", path))
+
+    def _retraining(self, method: str, body: View | None = None) -> Listing[View]:
+        response = write(self._cluster._workers, method, f"{_path(self.name)}/retraining", body)
+        return Listing(warned(response)["workflows"], ("name", "description"))
 
     def _key_columns(self) -> list[str | None]:
         """Returns the columns that identify and route a query."""

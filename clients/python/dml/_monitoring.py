@@ -67,11 +67,14 @@ class PredictionLog(Downloadable):
             save(answer, path)
             warn(header_notes(answer))
 
-    def to_dataset(self, name: str | None = None) -> Dataset:
-        """Stores the rows in the cluster, for training or SQL, without downloading them."""
+    def to_dataset(self, name: str | None = None, *, known_labels: bool = False) -> Dataset:
+        """Stores the rows in the cluster, for training or SQL, without downloading them.
+
+        ``known_labels`` leaves out the training rows whose label is no class of the serving version."""
         from ._cluster import Dataset
 
-        view = write(self._workers, "POST", f"{self._path}/datasets", given(name=name, **self._query))
+        body = given(name=name, known_labels=known_labels or None, **self._query)
+        view = write(self._workers, "POST", f"{self._path}/datasets", body)
         return Dataset(self._deployment._cluster, warned(view))
 
     def _to_frame(self, library: Library) -> DataFrame:

@@ -110,6 +110,11 @@ class AppliedWorkflow(Resource, Annotated):
         self.view = write(self._cluster._workers, "POST", f"{_path(self.name)}/resume", {})
         return self
 
+    def trigger_states(self) -> Listing[View]:
+        """Returns the ``phase`` of each trigger on a deployment, and a ``message`` with what it waits for."""
+        states = self._cluster._workers.json("GET", f"{_path(self.name)}/triggers")["items"]
+        return Listing(states, ("trigger", "deployment", "phase", "message", "last_run"))
+
     def backfill(
         self,
         start: datetime.date | str,
@@ -161,7 +166,7 @@ class Workflows(Routes):
     def apply(self, definition: Definition, *, paused: bool = False) -> AppliedWorkflow:
         """Stores a definition as the version that triggers and runs by name use."""
         body = {"source": self._prepare(definition), "paused": paused}
-        return AppliedWorkflow(self._cluster, write(self._workers, "POST", "/v1/workflows", body))
+        return AppliedWorkflow(self._cluster, warned(write(self._workers, "POST", "/v1/workflows", body)))
 
     def get(self, name: str) -> AppliedWorkflow:
         """Returns a workflow."""

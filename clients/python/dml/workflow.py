@@ -248,6 +248,7 @@ class Workflow:
     """A graph of steps, for ``cluster.workflows.run`` or ``cluster.workflows.apply``.
 
     ``trigger`` has keys such as ``cron``, ``zone``, ``every``, ``file``, ``drift`` and ``quality``.
+    Its keys ``decay`` and ``trial`` take the name of a deployment.
     ``public_env`` names the environment variables that are not secret, whose values may enter the
     definition without a warning.
     ``cleanup`` removes what a run created once it is no longer among the ``keep_runs``.
@@ -355,6 +356,7 @@ class Workflow:
     register = _step_method("register", "model")
     alias = _step_method("alias", "model")
     deploy = _step_method("deploy", "deployment")
+    deployment = _step_method("deployment", "serving")
     log = _step_method("log", "dataset")
     outcomes = _step_method("outcomes", "outcomes")
     promote = _step_method("promote", "decision")

@@ -208,3 +208,55 @@ def test_a_shadow_is_compared_and_withdrawn(remote):
 def test_drift_within_the_noise_or_with_a_note_is_not_significant():
     columns = [{"psi": 0.4, "noise": 0.5}, {"psi": 0.4, "note": "a date"}, {"psi": 0.4, "noise": 0.1}]
     assert list(map(drift_level, columns)) == ["low", "moderate", "significant"]
+
+
+def test_retraining_is_previewed_started_and_stopped(remote):
+    deployment = deploy(remote, id_column="id")
+    names = [f"{deployment.name}-retrain", f"{deployment.name}-review"]
+    preview = deployment.retrain(dry_run=True)
+    assert [workflow["name"] for workflow in preview] == names
+    assert not remote.workflows.check(preview[0]["source"])
+    assert not remote.workflows.list(deployment.name)
+
+    deployment.retrain(every=pd.Timedelta(days=7))
+    workflow = remote.workflows.get(names[0])
+    assert workflow.next_times
+    assert {state["trigger"] for state in workflow.trigger_states()} == {"decay", "drift"}
+    health = deployment.health()
+    assert (health["alerts"], health["trial"]) == ([], None)
+
+    deployment.stop_retraining()
+    assert [workflow.paused for workflow in remote.workflows.list(deployment.name)] == [True, True]
+
+
+@pytest.mark.filterwarnings("ignore::dml.DMLWarning")
+def test_outcomes_have_times_and_a_workflow_reads_the_known_labels(remote):
+    deployment = deploy(remote, ["a", "b"], id_column="id")
+    rows = table(["a", "b"], seed=1)
+    predict(deployment, rows)
+    now = pd.Timestamp.now(tz="UTC")
+    outcomes = rows[["y"]].assign(asked=[now] * 200 + [now - pd.Timedelta(days=3)] * 100)
+    outcomes.loc["r0", "y"] = "pending"
+    deployment.add_outcomes(outcomes, time="asked")
+    log = deployment.prediction_log(view="training")
+    assert (len(log.to_dataset()), len(log.to_dataset(known_labels=True))) == (200, 199)
+
+    name = deployment.name
+    flow = dml.Workflow(f"w-{uuid.uuid4().hex}", trigger={"decay": name, "trial": name})
+    state = flow.deployment("state", name=name)
+    flow.set("copy", serving=state)
+    flow.log(deployment=name, known_labels=True)
+    run = remote.workflows.run(flow).wait()
+    assert run.outputs("copy")["serving"] == deployment.serving
+    assert len(remote.dataset(run.outputs("log")["dataset"])) == 199
+
+
+def test_applying_a_trigger_that_cannot_fire_warns(remote):
+    name = deploy(remote, id_column="id").name
+    remote.deployments.deploy(f"{name}-quiet", f"{name}@1").wait()
+    flow = dml.Workflow(name, trigger={"decay": f"{name}-quiet"})
+    flow.set(n=1)
+    with pytest.warns(dml.DMLWarning, match="trigger"):
+        workflow = remote.workflows.apply(flow)
+    assert [state["phase"] for state in workflow.trigger_states()] == ["blocked"]
+    workflow.delete()

@@ -9,19 +9,25 @@ use crate::{
     cluster, datasets, health,
     layout::{Layout, PageResult},
     list::List,
+    live::Throttle,
     trainings,
 };
 
 /// Number of recent trainings and datasets shown.
 const RECENT_ITEMS: usize = 8;
 
-pub(super) async fn page(Extension(client): Extension<Client>, layout: Layout) -> PageResult {
-    let (nodes, health) = tokio::join!(client.nodes(), client.health());
+pub(super) async fn page(
+    Extension(client): Extension<Client>,
+    layout: Layout,
+    throttle: Throttle,
+) -> PageResult {
+    let health = throttle.read(async { health::section(&client.health().await) });
+    let (nodes, health) = tokio::join!(client.nodes(), health);
     let nodes = nodes.map_err(layout.error_page())?;
     let recent = Paging::newest(RECENT_ITEMS);
     let trainings = client.list_trainings(&recent).await.map_err(layout.error_page())?.items;
     let datasets = client.datasets(&recent).await.map_err(layout.error_page())?.items;
-    Ok(layout.page("Overview", render(&nodes, &health::section(&health), &trainings, &datasets)))
+    Ok(layout.page("Overview", render(&nodes, &health, &trainings, &datasets)))
 }
 
 fn render(

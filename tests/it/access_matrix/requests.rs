@@ -79,6 +79,7 @@ POST /bulk/{collection} action=delete&id={id}
 POST /bulk/{collection} action=tag&tag=changed&id={id}
 POST /datasets/{id}/retype column=x&type=float
 POST /deployments name=<deployments>&model=<registry>@1
+POST /deployments/{name}/retraining every=7d
 POST /deployments/{name}/tasks dataset=<datasets>&format=csv
 POST /deployments/{name}/withdraw?model=absent@9
 POST /files --b|content-disposition: form-data; name="name"||<files>|FILE

@@ -1,4 +1,4 @@
-//! The page of one deployment: its versions, statistics, quality, drift and tasks, and how to call it.
+//! The page of one deployment: its versions, alerts, statistics, quality, drift and tasks, and how to call it.
 
 use std::{slice, time::Duration};
 
@@ -16,13 +16,16 @@ use dml_net_protocol::{
 use maud::{Markup, html};
 use serde::Deserialize;
 
-use super::{charts, drift, errors_per_second, forms, is_live_update, lagging_notice, quality, status};
+use super::{
+    charts, drift, errors_per_second, forms, is_live_update, lagging_notice, quality, retraining, status,
+};
 use crate::{
     annotations,
     extract::LenientQuery,
-    format,
+    format, health,
     layout::{Layout, PageResult},
     list::List,
+    live::Throttle,
     names::{self, model_link},
     tasks,
 };
@@ -42,6 +45,7 @@ pub(super) async fn page(
     Path(name): Path<String>,
     LenientQuery(query): LenientQuery<PageQuery>,
     headers: HeaderMap,
+    throttle: Throttle,
 ) -> PageResult {
     let read = |stale| read(&client, &name, stale);
     let (deployment, is_stale) = names::read_or_stale(read).await.map_err(layout.error_page())?;
@@ -62,15 +66,17 @@ pub(super) async fn page(
     let dataset_query = Paging::newest(100);
     let histories = async {
         if is_live_update(&headers) {
-            return (html! {}, html! {});
+            return (html! {}, html! {}, html! {});
         }
         tokio::join!(
             quality::section(&client, &deployment, query.metric.as_deref()),
-            drift::history(&client, name, DRIFT_DAYS)
+            drift::history(&client, name, DRIFT_DAYS),
+            retraining::section(&client, name)
         )
     };
     // The page is still useful if any of these fail.
-    let (drift, recent, datasets, suggestions, (quality, drift_history)) = tokio::join!(
+    let (alerts, drift, recent, datasets, suggestions, (quality, drift_history, retraining)) = tokio::join!(
+        throttle.read(alerts(&client, name)),
         client.drift(name),
         client.tasks(&task_query),
         client.datasets(&dataset_query),
@@ -85,6 +91,7 @@ pub(super) async fn page(
         div #rollout data-live {
             (rollout(&deployment))
         }
+        div #alerts data-live { (alerts) }
         div #controls data-live { (forms::controls(&deployment)) }
         div #live data-live {
             (summary(&deployment))
@@ -100,6 +107,7 @@ pub(super) async fn page(
         (forms::rollout(&deployment, &suggestions))
         h2 #quality { "Quality" }
         (quality)
+        @if deployment.log.is_some() { h2 #retraining { "Retraining" } (retraining) }
         h2 { "Drift" }
         (drift_history)
         div #drift data-live {
@@ -136,6 +144,23 @@ async fn read(client: &Client, name: &str, stale: bool) -> Result<DeploymentView
     found.ok_or_else(|| Problem::not_found(format!("there is no deployment '{name}'")).into())
 }
 
+/// Renders a deployment's alerts, and what its trial waits for.
+async fn alerts(client: &Client, name: &str) -> Markup {
+    let found = match client.deployment_health(name).await {
+        Ok(found) => found,
+        Err(error) => return html! { p.muted { "The alerts could not be read: " (error) } },
+    };
+    html! {
+        @if !found.alerts.is_empty() { ul.notes { @for alert in &found.alerts { li { (health::alert(alert)) } } } }
+        @if let Some(trial) = &found.trial {
+            p {
+                "The trial of " (model_link(&trial.challenger)) " " (health::message(&trial.message)) ". "
+                span.muted { "Outcomes for " (format::count(trial.outcomes)) " of " (format::counted(trial.predictions, "prediction")) "." }
+            }
+        }
+    }
+}
+
 fn rollout(deployment: &DeploymentView) -> Markup {
     let loaded = deployment.assignments.iter().filter(|assignment| assignment.loaded).count();
     let is_held = deployment.notes.iter().any(|note| note.code == "rollout-held");
@@ -149,6 +174,7 @@ fn rollout(deployment: &DeploymentView) -> Markup {
             @if let Some(alias) = &deployment.follows { ", and follows " code { (alias) } }
             ". " span.muted { "Changed " (format::ago(deployment.updated_ms)) " by " (deployment.author) "." }
         }
+        @if let Some(rule) = &deployment.rule { p { "Decision rule: " (rule.to_string()) "." } }
         @if let Some(shadow) = &deployment.shadow { p { "The shadow " (model_link(shadow)) " gets a copy of the online requests." } }
         @if let (Some(_), Some(column)) = (&deployment.canary, &deployment.sticky) { p { "The canary is sticky by " code { (column) } "." } }
         @if let Some(model) = &deployment.loading {

@@ -7,6 +7,7 @@ mod drift;
 pub(super) mod forms;
 mod history;
 mod quality;
+mod retraining;
 mod settings;
 
 use axum::{
@@ -17,14 +18,16 @@ use axum::{
 use dml_net_client::Client;
 use dml_net_protocol::{
     handlers::{get, post},
-    view::{Collection, DeploymentState, DeploymentView},
+    view::{Alert, Collection, DeploymentState, DeploymentView},
 };
 use maud::{Markup, html};
 
 use crate::{
     format,
+    health::ListAlerts,
     layout::{Layout, PageResult},
     list::{List, ListQuery, Row},
+    live::Throttle,
     names::{deployment_path, model_link},
     tasks,
 };
@@ -37,15 +40,23 @@ pub(super) fn router() -> Router {
         .route("/deployments/{name}/comparison", get(comparison::page))
         .route("/deployments/{name}/withdraw", post(forms::withdraw))
         .route("/deployments/{name}/rollback", post(forms::roll_back))
+        .route("/deployments/{name}/retraining", post(retraining::start))
+        .route("/deployments/{name}/retraining/stop", post(retraining::stop))
         .route("/deployments/{name}/remove", post(forms::remove))
         .route("/deployments/{name}/tasks", post(tasks::submit))
 }
 
-async fn list(Extension(client): Extension<Client>, layout: Layout, query: ListQuery) -> PageResult {
+async fn list(
+    Extension(client): Extension<Client>,
+    layout: Layout,
+    query: ListQuery,
+    throttle: Throttle,
+) -> PageResult {
+    let alerts = ListAlerts::read(&client, &throttle, Alert::ON_DEPLOYMENTS).await;
     let mut deployments = Vec::new();
     let to_row = |deployment: &DeploymentView| {
         deployments.push(deployment.clone());
-        row(deployment, deployments.len() - 1)
+        row(deployment, deployments.len() - 1, &alerts)
     };
     let list =
         List::records(&client, &query, Collection::Deployments, to_row).await.map_err(layout.error_page())?;
@@ -56,6 +67,7 @@ async fn list(Extension(client): Extension<Client>, layout: Layout, query: ListQ
             "A deployment serves a " a href="models" { "model" } " under a stable name, online and in batch tasks."
         }))
         div #live data-live[list.is_live()] {
+            (alerts.omission())
             @for deployment in &deployments { (lagging_notice(deployment)) }
             @if list.is_stale {
                 p.muted { "Deployments keep serving, but their statistics are unavailable." }
@@ -70,7 +82,7 @@ async fn list(Extension(client): Extension<Client>, layout: Layout, query: ListQ
 }
 
 /// Returns the row of a deployment that is this `series` in the charts.
-fn row(deployment: &DeploymentView, series: usize) -> Row {
+fn row(deployment: &DeploymentView, series: usize, alerts: &ListAlerts) -> Row {
     let rate = |row: Row, (column, rate): (&str, f64)| row.number(column, rate, format::rate(rate));
     let serving = html! {
         @if let Some(serving) = &deployment.serving { (model_link(serving)) }
@@ -78,7 +90,9 @@ fn row(deployment: &DeploymentView, series: usize) -> Row {
         @if let Some(shadow) = &deployment.shadow { ", shadow " (model_link(shadow)) }
     };
     let row = Row::new(&deployment.name, &deployment.name, deployment_path(&deployment.name))
-        .decorate_name(|link| html! { (charts::swatch(series)) (link) })
+        .decorate_name(|link| html! { (charts::swatch(series)) (link) });
+    let row = alerts
+        .mark(row, &deployment.name)
         .cell("Status", deployment.state.name(), status(deployment))
         .cell("Serving", deployment.serving.as_deref().unwrap_or_default(), serving);
     let rates = [

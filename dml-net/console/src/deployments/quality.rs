@@ -5,6 +5,7 @@ use std::{cmp::Reverse, collections::BTreeSet};
 use dml_core::Metric;
 use dml_net_client::Client;
 use dml_net_protocol::{
+    format::utc_time,
     literal,
     routes::escape,
     view::{DeploymentView, LogSettingsView, QualityQuery, QualityView, VersionQuality},
@@ -72,6 +73,8 @@ fn report(deployment: &DeploymentView, quality: &QualityView, metric: Option<&st
             }
             div.panels { @for (index, version) in versions.iter().enumerate() { (panel(&deployment.name, index, version)) } }
             p.muted { "Computed " (format::ago(quality.computed_ms)) "."
+                @if let Some(delay_ms) = quality.outcome_delay_ms { " 9 in 10 outcomes arrive within " (format::span(delay_ms.div_ceil(1000))) "." }
+                @if let Some(time_ms) = quality.last_outcome_ms { " The latest arrived " (format::ago(time_ms)) "." }
                 @if quality.unmatched_outcomes > 0 { " Outcomes without a logged prediction: " (format::count(quality.unmatched_outcomes)) "." }
                 @if quality.versions.len() > versions.len() { " For earlier versions, run " code { "dml deployment quality" } "." }
             }
@@ -93,15 +96,24 @@ fn series(version: &VersionQuality, metric: &str) -> Series {
 }
 
 fn panel(name: &str, index: usize, version: &VersionQuality) -> Markup {
+    let recent = version.recent.as_ref().filter(|recent| recent.outcomes < version.outcomes);
     html! {
         section.panel {
             p.heading {
                 strong { (swatch(index)) (model_link(&version.model)) @if version.shadow { " as a shadow" } }
                 span.muted { "Outcomes for " (format::count(version.outcomes)) " of " (format::counted(version.predictions, "prediction")) }
             }
+            @if let Some(decay) = &version.decay {
+                p {
+                    (format::badge("decay", "bad")) " " (decay.metric) " is " (format::number(decay.value)) " instead of "
+                    (format::number(decay.expected)) ", since about " (utc_time(decay.since_ms)) "."
+                }
+            }
             @if version.metrics.is_empty() { p.muted { "Add the true values with " code { "dml deployment outcomes" } "." } } @else {
                 div.wide { table.full {
-                    thead { tr { th { "Metric" } @for heading in ["Live", "95% interval", "Training"] { th.number { (heading) } } } }
+                    thead { tr { th { "Metric" } @for heading in ["Live", "95% interval", "Training"] { th.number { (heading) } }
+                        @if recent.is_some() { th.number { "Recent" } }
+                    } }
                     tbody {
                         @for (metric, value) in &version.metrics {
                             tr {
@@ -109,10 +121,17 @@ fn panel(name: &str, index: usize, version: &VersionQuality) -> Markup {
                                 td.number { (format::number(*value)) }
                                 td.number { @if let Some(bounds) = version.intervals.get(metric) { (history::interval(*bounds)) } }
                                 td.number { @if let Some(expected) = version.expected.get(metric) { (format::number(*expected)) } }
+                                @if let Some(recent) = recent {
+                                    td.number { @if let Some(value) = recent.metrics.get(metric) { (format::number(*value)) } }
+                                }
                             }
                         }
                     }
                 } }
+                @if let Some(class) = &version.positive { p.muted { "The positive class is " code { (class) } "." } }
+                @if let Some(recent) = recent {
+                    p.muted { "Recent: " (format::counted(recent.outcomes, "outcome")) " of queries from " (utc_time(recent.start_ms)) "." }
+                }
             }
         }
     }

@@ -5,7 +5,7 @@ use dml_net_client::Client;
 use dml_net_protocol::{
     literal,
     routes::query,
-    view::{Collection, RunQuery, StepNode, WorkflowVersionView, WorkflowView},
+    view::{Collection, RunQuery, StepNode, TriggerPhase, WorkflowVersionView, WorkflowView},
 };
 use maud::{Markup, html};
 use serde::Deserialize;
@@ -18,7 +18,7 @@ use super::{
 use crate::{
     annotations,
     extract::LenientQuery,
-    format,
+    format, health,
     layout::{Layout, PageResult, confirm_button},
     upload,
 };
@@ -109,6 +109,9 @@ fn schedule(workflow: &WorkflowView) -> Markup {
             p.muted { "None: runs start only on request." }
         }
         @for trigger in &workflow.triggers { p { code { (trigger) } } }
+        @for state in &workflow.trigger_states {
+            p { strong { (state.trigger) } " " (phase_badge(state.phase)) " " (health::message(&state.message)) }
+        }
         @if workflow.paused {
             p.muted { "Paused: no trigger starts runs." }
         } @else if !workflow.next_times.is_empty() {
@@ -116,6 +119,16 @@ fn schedule(workflow: &WorkflowView) -> Markup {
             ul.notes { @for next in &workflow.next_times { li { (time(next)) } } }
         }
     }
+}
+
+fn phase_badge(phase: TriggerPhase) -> Markup {
+    let class = match phase {
+        TriggerPhase::Clear => "good",
+        TriggerPhase::Blocked => "bad",
+        TriggerPhase::Due | TriggerPhase::Waiting | TriggerPhase::Resting => "busy",
+        TriggerPhase::Watching | _ => "idle",
+    };
+    format::badge(phase.name(), class)
 }
 
 fn graph_node(step: &StepNode) -> GraphNode<'_> {

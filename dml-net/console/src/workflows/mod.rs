@@ -12,14 +12,16 @@ use dml_net_client::Client;
 use dml_net_protocol::{
     handlers::{get, post},
     routes::escape,
-    view::{Collection, RunState, StepState, WorkflowView},
+    view::{Alert, Collection, RunState, StepState, WorkflowView},
 };
 use maud::{Markup, html};
 
 use crate::{
     format,
+    health::ListAlerts,
     layout::{Layout, PageResult},
     list::{List, ListQuery, Row},
+    live::Throttle,
 };
 
 pub(super) fn router() -> Router {
@@ -109,25 +111,35 @@ fn time(rfc_3339: &str) -> Markup {
     html! { time datetime=(rfc_3339) { (text) } }
 }
 
-async fn list(Extension(client): Extension<Client>, layout: Layout, query: ListQuery) -> PageResult {
+async fn list(
+    Extension(client): Extension<Client>,
+    layout: Layout,
+    query: ListQuery,
+    throttle: Throttle,
+) -> PageResult {
+    let alerts = ListAlerts::read(&client, &throttle, Alert::ON_WORKFLOWS).await;
+    let to_row = |workflow: &WorkflowView| row(workflow, &alerts);
     let list =
-        List::records(&client, &query, Collection::Workflows, row).await.map_err(layout.error_page())?;
+        List::records(&client, &query, Collection::Workflows, to_row).await.map_err(layout.error_page())?;
     let main = html! {
         h1 { "Workflows" }
         (list.render(html! { "A workflow fetches data, trains and deploys on a schedule or when an event occurs." }))
+        (alerts.omission())
         h2 { "Apply a definition" }
         (forms::definition("", &[]))
     };
     Ok(layout.page("Workflows", main))
 }
 
-fn row(workflow: &WorkflowView) -> Row {
+fn row(workflow: &WorkflowView, alerts: &ListAlerts) -> Row {
     let runs = &workflow.recent_runs;
     let squares =
         html! { @for run in runs { (state_square(run.state.name(), &run.id, &run_path(&run.id))) " " } };
     let states: Vec<&str> = runs.iter().map(|run| run.state.name()).collect();
     let triggers = html! { @for trigger in &workflow.triggers { div { (trigger) } } };
-    let mut row = Row::new(&workflow.name, &workflow.name, workflow_path(&workflow.name))
+    let row = Row::new(&workflow.name, &workflow.name, workflow_path(&workflow.name));
+    let mut row = alerts
+        .mark(row, &workflow.name)
         .cell("Status", workflow.status(), status_badge(workflow))
         .cell("Latest runs", states.join(" "), squares)
         .cell("Triggers", workflow.triggers.join("\n"), triggers);

@@ -29,6 +29,21 @@ pub struct HealthView {
 }
 
 impl HealthView {
+    /// Returns the distinct labels of the alerts on a subject. See [`Alert::label`].
+    #[doc(hidden)]
+    pub fn labels(&self, kinds: &[(&str, &'static str)], subject: &str) -> Vec<&'static str> {
+        let own = self.alerts.iter().filter(|alert| alert.subject.as_deref() == Some(subject));
+        let mut labels = Vec::from_iter(own.filter_map(|alert| alert.label(kinds)));
+        labels.dedup();
+        labels
+    }
+
+    /// Returns `false` if some alerts could not be read.
+    #[doc(hidden)]
+    pub fn is_complete(&self) -> bool {
+        self.alerts.iter().all(|alert| alert.name != "DmlHealthUnknown")
+    }
+
     /// Returns the figures as labels and texts.
     #[doc(hidden)]
     pub fn figures(&self) -> [(&'static str, Option<String>); 5] {
@@ -79,6 +94,31 @@ impl AlertSeverity {
 }
 
 impl Alert {
+    /// The names of the alerts whose subject is a deployment, each with its label in a list.
+    #[doc(hidden)]
+    pub const ON_DEPLOYMENTS: &[(&str, &str)] = &[
+        ("DmlDeploymentDrifted", "drift"),
+        ("DmlQualityFalling", "falling quality"),
+        ("DmlOutcomesMissing", "missing outcomes"),
+        ("DmlOutcomesUnusable", "unusable outcomes"),
+        ("DmlTrialStalled", "stalled trial"),
+    ];
+
+    /// The same for workflows.
+    #[doc(hidden)]
+    pub const ON_WORKFLOWS: &[(&str, &str)] = &[
+        ("DmlWorkflowFailing", "failing"),
+        ("DmlWorkflowRunFailed", "failed run"),
+        ("DmlWorkflowOverdue", "overdue"),
+        ("DmlTriggerBlocked", "blocked trigger"),
+    ];
+
+    /// Returns the alert's label, if it is one of `kinds`.
+    #[doc(hidden)]
+    pub fn label(&self, kinds: &[(&str, &'static str)]) -> Option<&'static str> {
+        kinds.iter().find(|(name, _)| *name == self.name).map(|(_, label)| *label)
+    }
+
     /// Creates a warning.
     #[doc(hidden)]
     pub fn warning(name: &str, subject: Option<&str>, message: impl Into<String>) -> Self {

@@ -104,8 +104,14 @@ impl Cluster<'_> {
         let ledger = self.0.ledger(user, Scope::Read)?;
         let mut page = dml_net_worker::metrics::page(&ledger.cx.worker);
         let link = &ledger.cx.worker.link;
-        let (report, bucket, ()) = tokio::join!(
-            link.health(&user.actor),
+        let deadline = tokio::time::Instant::now() + health::models::TIMEOUT;
+        let read_health = async {
+            let report = link.health(&user.actor).await.ok()?;
+            let models = health::models::ModelAlerts::read(self.0, &ledger, &report, deadline).await;
+            Some((report, models))
+        };
+        let (found, bucket, ()) = tokio::join!(
+            read_health,
             link.bucket_failure(),
             deployments::metrics::add_to(&mut page, &ledger)
         );
@@ -117,7 +123,7 @@ impl Cluster<'_> {
         if let Some(add_db_metrics) = ledger.cx.worker.embedded_db_metrics.get() {
             add_db_metrics(&mut page).await;
         }
-        health::metrics::add_to(&mut page, report.as_ref().ok());
+        health::metrics::add_to(&mut page, found.as_ref(), ledger.own());
         Ok(page)
     }
 }

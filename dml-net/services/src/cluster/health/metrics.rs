@@ -1,16 +1,22 @@
 //! The Prometheus metrics of the cluster's health. A series with empty labels stands for whatever the report does not name, so
 //! alerts fire with any token.
 
-use dml_net_protocol::health::{HealthReport, RunProblems};
+use dml_net_protocol::{
+    health::{HealthReport, RunProblems},
+    view::Alert,
+};
 use dml_net_transport::telemetry::metrics::MetricsPage;
 
-pub(crate) fn add_to(page: &mut MetricsPage, report: Option<&HealthReport>) {
+use super::models::ModelAlerts;
+
+/// Adds the metrics that the owner `own` may see.
+pub(crate) fn add_to(page: &mut MetricsPage, health: Option<&(HealthReport, ModelAlerts)>, own: &str) {
     page.gauge(
         "dml_health_current",
-        "1 if the metrics of workflows, owners and snapshots are current; 0 if they are outdated or missing",
-        report.is_some_and(|report| report.is_current).into(),
+        "1 if the metrics of workflows, deployments, owners and snapshots are current; 0 if they are outdated or missing",
+        health.is_some_and(|(report, models)| report.is_current && models.omission().is_none()).into(),
     );
-    let Some(report) = report else { return };
+    let Some((report, models)) = health else { return };
     page.gauge(
         "dml_last_snapshot_timestamp_seconds",
         "Unix time at which the last complete snapshot ended, or 0 if there was none",
@@ -18,6 +24,38 @@ pub(crate) fn add_to(page: &mut MetricsPage, report: Option<&HealthReport>) {
     );
     add_workflows(page, report);
     add_owners(page, report);
+    add_deployment_alerts(page, models);
+    if let Some(blocked) = &models.triggers {
+        add_trigger_alerts(page, report, blocked, own);
+    }
+}
+
+/// Adds a series for every alert that a deployment could have, so that its end is a sample too.
+fn add_deployment_alerts(page: &mut MetricsPage, models: &ModelAlerts) {
+    let mut series = Vec::new();
+    for (deployment, alerts) in models.deployments.iter().flatten() {
+        let Some(alerts) = alerts else { continue };
+        for (name, _) in Alert::ON_DEPLOYMENTS {
+            let is_raised = alerts.iter().any(|alert| alert.name == *name);
+            series.push(([("deployment", deployment.as_str()), ("alert", *name)], u64::from(is_raised)));
+        }
+    }
+    page.gauges("dml_deployment_alert", "1 if the deployment has the alert of this name", series);
+}
+
+fn add_trigger_alerts(page: &mut MetricsPage, report: &HealthReport, blocked: &[Alert], own: &str) {
+    let alert = ("alert", "DmlTriggerBlocked");
+    let mut unnamed = Vec::from_iter(blocked.iter().filter_map(|alert| alert.subject.as_deref()));
+    let mut series = Vec::new();
+    for workflow in &report.workflows {
+        let key = &workflow.key;
+        let name = key.relative_to(own);
+        let is_blocked = unnamed.contains(&name.as_str());
+        unnamed.retain(|other| *other != name);
+        series.push(([("owner", key.owner()), ("workflow", key.name()), alert], u64::from(is_blocked)));
+    }
+    series.push(([("owner", ""), ("workflow", ""), alert], u64::from(!unnamed.is_empty())));
+    page.gauges("dml_workflow_alert", "1 if the workflow has the alert of this name", series);
 }
 
 fn add_workflows(page: &mut MetricsPage, report: &HealthReport) {

@@ -2,22 +2,26 @@
 
 mod alerts;
 pub(super) mod metrics;
+pub(super) mod models;
 
 use dml_core::Scope;
 use dml_net_protocol::{
     clock::cluster_time, compile_once, health::fraction, literal, problem::Problem, view::HealthView,
 };
 use dml_net_transport::telemetry::activity::ActivityQuery;
+use tokio::time::Instant;
 
+use self::models::ModelAlerts;
 use super::Cluster;
 use crate::Requester;
 
 #[compile_once]
 impl Cluster<'_> {
-    /// Returns what needs attention. Only an administrator learns of other owners and their workflows.
+    /// Returns what needs attention. Only an administrator learns of other owners, their workflows and their deployments.
     pub async fn health(&self, user: &Requester) -> Result<HealthView, Problem> {
-        let cx = self.0.authorize(user, Scope::Read)?;
-        let link = &cx.worker.link;
+        let ledger = self.0.ledger(user, Scope::Read)?;
+        let deadline = Instant::now() + models::TIMEOUT;
+        let link = &ledger.cx.worker.link;
         let query = ActivityQuery::LatestUsage;
         let (report, nodes, activity, bucket) = tokio::join!(
             link.health(&user.actor),
@@ -52,6 +56,7 @@ impl Cluster<'_> {
         }
         alerts.extend(alerts::of_snapshot(report.last_snapshot_ms, now_ms));
         alerts.extend(alerts::of_workflows(&report, &user.actor));
+        alerts.extend(ModelAlerts::read(self.0, &ledger, &report, deadline).await.into_alerts());
         alerts.sort_by_key(|alert| alert.severity);
         let share = report.shares.iter().find(|share| share.owner == own);
         Ok(literal!(HealthView {

@@ -1,0 +1,106 @@
+//! The form that turns a deployment's automatic retraining on or off, and its handlers.
+
+use axum::{
+    Form,
+    extract::{Extension, Path},
+};
+use dml_net_client::{Client, ClientError};
+use dml_net_protocol::{
+    literal,
+    routes::escape,
+    view::{NameQuery, NewRetraining, WorkflowView},
+};
+use maud::{Markup, html};
+use serde::Deserialize;
+
+use crate::{
+    layout::{Layout, PageResult, redirect},
+    names::deployment_path,
+    upload,
+};
+
+/// Returns those of a deployment's two retraining workflows that are applied.
+async fn workflows(client: &Client, name: &str) -> Result<Vec<WorkflowView>, ClientError> {
+    let mut found = Vec::new();
+    for suffix in ["retrain", "review"] {
+        let wanted = format!("{name}-{suffix}");
+        // Unlike a read of the workflow, a list does not evaluate its triggers.
+        let query =
+            literal!(NameQuery { prefix: Some(wanted.clone()), limit: Some(1), ..NameQuery::default() });
+        let first = client.workflows(&query).await?.items.pop();
+        found.extend(first.filter(|first| first.name == wanted && first.version.is_some()));
+    }
+    Ok(found)
+}
+
+pub(super) async fn section(client: &Client, name: &str) -> Markup {
+    let workflows = match workflows(client, name).await {
+        Ok(workflows) => workflows,
+        Err(error) => return html! { p.bad { (error) } },
+    };
+    let is_on = workflows.iter().filter(|workflow| !workflow.paused).count() == 2;
+    let action = format!("{}/retraining", deployment_path(name));
+    html! {
+        p.muted { "Retrains on the log when the queries drift or the quality falls, tries the result as a shadow, \
+            and promotes it if its outcomes are better." }
+        @for workflow in &workflows {
+            p {
+                a href={ "workflows/" (escape(&workflow.name)) } { (workflow.name) } ": "
+                @if workflow.paused { "paused" } @else { (workflow.triggers.join("; ")) }
+            }
+        }
+        @if !is_on {
+            form.inline method="post" action=(action) {
+                @if workflows.len() < 2 { label { "Also every " input type="text" name="every" placeholder="7d"; } }
+                button { "Turn retraining on" }
+            }
+        }
+        @if workflows.iter().any(|workflow| !workflow.paused) {
+            form method="post" action={ (action) "/stop" } { button.secondary { "Turn retraining off" } }
+        }
+    }
+}
+
+#[derive(Deserialize)]
+pub(super) struct StartForm {
+    #[serde(default)]
+    every: String,
+}
+
+pub(super) async fn start(
+    Extension(client): Extension<Client>,
+    layout: Layout,
+    Path(name): Path<String>,
+    Form(form): Form<StartForm>,
+) -> PageResult {
+    let path = format!("{}#retraining", deployment_path(&name));
+    let every = Some(form.every.trim().to_string()).filter(|every| !every.is_empty());
+    let existing = workflows(&client, &name).await.map_err(layout.error_page())?;
+    // Applying them again would undo their interval and any edits.
+    if existing.len() == 2 && every.is_none() {
+        for workflow in &existing {
+            client.resume_workflow(&workflow.name).await.map_err(layout.error_page())?;
+        }
+        return Ok(redirect(&layout, &path));
+    }
+    let new = literal!(NewRetraining { every, dry_run: false });
+    let view = client.retrain(&name, &new).await.map_err(layout.error_page())?;
+    if view.notes.is_empty() {
+        return Ok(redirect(&layout, &path));
+    }
+    let main = html! {
+        h1 { "Retraining is on" }
+        (upload::notes("Notes", &view.notes))
+        p { a.button href=(path) { "Back to " (name) } }
+    };
+    Ok(layout.page("Retraining", main))
+}
+
+pub(super) async fn stop(
+    Extension(client): Extension<Client>,
+    layout: Layout,
+    Path(name): Path<String>,
+) -> PageResult {
+    client.stop_retraining(&name).await.map_err(layout.error_page())?;
+    Ok(redirect(&layout, &format!("{}#retraining", deployment_path(&name))))
+}
