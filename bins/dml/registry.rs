@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use comfy_table::Cell;
+use dml_compute::import::Spec;
 use dml_core::ledger::{Reference, Selector};
 use dml_net::{
     protocol::tensor::TensorSpec,
@@ -11,7 +12,7 @@ use dml_net::{
 use serde_json::json;
 
 use crate::{
-    args::{DeclarationArgs, VersionCommand},
+    args::VersionCommand,
     connect::{Session, quote},
     console::{Console, ago, name_or_id, right_aligned},
     error::CliError,
@@ -25,13 +26,14 @@ pub(crate) async fn run(session: &Session<'_>, command: VersionCommand) -> Resul
     let console = session.console;
     let client = &session.client;
     match command {
-        VersionCommand::Register { model, name, description, tags, expect, declaration, reference } => {
+        VersionCommand::Register { model, name, description, tags, expect, declaration, rule, reference } => {
+            let spec = rule.apply(model_file::declaration(&model, &declaration)?);
             let mut new = NewModelVersion::new(model);
             new.description = description.unwrap_or_default();
             new.tags.extend(tags);
             new.expect = expect;
             new.reference = reference;
-            register(session, &name, new, &declaration).await
+            register(session, &name, new, spec).await
         }
         VersionCommand::Versions { name, page } => {
             let page = client.model_versions(&name, &page.query()).await?;
@@ -128,10 +130,9 @@ async fn register(
     session: &Session<'_>,
     name: &str,
     mut new: NewModelVersion,
-    declaration: &DeclarationArgs,
+    spec: Spec,
 ) -> Result<(), CliError> {
     let console = session.console;
-    let spec = model_file::declaration(&new.model, declaration)?;
     let registered = if model_file::exists(&new.model) {
         ModelUpload::new(console, &new.model, spec)?.register(session, name, &new).await?
     } else {

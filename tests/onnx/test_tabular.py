@@ -229,6 +229,25 @@ def test_a_tabular_model_is_evaluated_thresholded_and_monitored(server):
     assert {feature["name"] for feature in features} == set(FEATURES)
 
 
+@pytest.mark.parametrize("labels", [["female", "male"], [-1, 7]])
+def test_a_declared_threshold_decides_tables_tensors_and_tasks(server, labels):
+    target = np.where(PENGUINS["sex"] == "female", *labels)
+    fitted = LogisticRegression(max_iter=1000).fit(X, target)
+    expected = np.where(fitted.predict_proba(X)[:, 0] >= 0.2, *labels).astype(str)
+    assert (expected != fitted.predict(X).astype(str)).any()
+    name = f"ruled{labels[1]}"
+    rule = {"columns": FEATURES, "positive": str(labels[0]), "threshold": 0.2}
+    server.deploy(name, to_onnx(fitted, X[:1]), rule)
+    TABLE.to_csv(server.directory / "queries.csv", index=False)
+
+    assert_array_equal(server.predict(name, TABLE)["prediction"].astype(str), expected)
+    assert_array_equal(server.infer(name, {"X": X})["output_label"].astype(str), expected)
+    assert_array_equal(server.task(name, "queries.csv")["prediction"].astype(str), expected)
+    server.dml("predict", f"{name}@1", "queries.csv", "-o", "labels.csv")
+    assert_array_equal(pd.read_csv(server.directory / "labels.csv")["prediction"].astype(str), expected)
+    assert "only DML applies" in server.dml("model", "get", f"{name}@1", "-o", "copy.onnx").stderr
+
+
 def test_converted_pandas_categories_get_a_warning(server):
     for dtype in ["category", "float"]:
         frame = pd.DataFrame({"plan": [10, 20, 30] * 100}).astype(dtype)

@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 
 use clap::Subcommand;
+use dml_compute::import::Spec;
 use dml_net::view::NameQuery;
 
-use super::annotations::EditArgs;
+use super::{annotations::EditArgs, predictions::parse_probability};
 
 /// Pagination of a list of names or versions.
 #[derive(Debug, clap::Args)]
@@ -155,6 +156,26 @@ pub(crate) struct DeclarationArgs {
     pub(crate) target: Option<String>,
 }
 
+/// The decision rule that a version of an imported model keeps.
+#[derive(Debug, clap::Args)]
+pub(crate) struct RuleArgs {
+    /// For an imported model: the class that precision, recall and thresholds refer to [default: the second]
+    #[arg(long, value_name = "CLASS")]
+    positive: Option<String>,
+    /// For an imported model: predict the positive class from this probability on
+    #[arg(long, value_name = "P", value_parser = parse_probability)]
+    threshold: Option<f64>,
+}
+
+impl RuleArgs {
+    /// Replaces the fields of a declaration for which an option is given.
+    pub(crate) fn apply(&self, mut spec: Spec) -> Spec {
+        spec.extend(self.positive.as_deref().map(|class| ("positive".to_string(), class.into())));
+        spec.extend(self.threshold.map(|probability| ("threshold".to_string(), probability.into())));
+        spec
+    }
+}
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum RegistryCommand {
     /// List registered models in name order
@@ -194,6 +215,8 @@ Use the result as penguins@1 or penguins@latest wherever a model is expected.")]
         expect: Option<u64>,
         #[command(flatten)]
         declaration: DeclarationArgs,
+        #[command(flatten)]
+        rule: RuleArgs,
         /// Report drift against this dataset or file:NAME [default: the training dataset]
         #[arg(long, value_name = "DATASET")]
         reference: Option<String>,

@@ -71,7 +71,7 @@ impl PredictArgs {
 /// The options of `dml predict` that apply only to a job on the cluster.
 const JOB_OPTIONS: [&str; 4] = ["name", "require_label", "require_slots", "require_memory"];
 
-fn parse_probability(text: &str) -> Result<f64, String> {
+pub(super) fn parse_probability(text: &str) -> Result<f64, String> {
     let probability = text.parse().ok().filter(|probability| (0.0..=1.0).contains(probability));
     probability.ok_or_else(|| "expected a probability from 0 to 1, such as 0.3".into())
 }

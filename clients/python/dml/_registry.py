@@ -77,6 +77,8 @@ class Registry(Routes):
         example: ArrayLike = None,
         spec: Spec | None = None,
         reference: Dataset | str | None = None,
+        positive: str | float | None = None,
+        threshold: float | None = None,
     ) -> ModelVersion:
         """Adds a version, which outlives its training.
 
@@ -89,12 +91,23 @@ class Registry(Routes):
 
         ``spec`` declares what an imported file lacks, and ``reference`` is the dataset against which drift is
         measured. With ``expect``, the write fails unless that is the newest version.
+
+        An imported binary classifier predicts the class ``positive`` if its probability is at least
+        ``threshold``. Precision and recall refer to that class, which by default is the second.
         """
         path = f"{_path(name)}/versions"
         baseline = getattr(reference, "id", reference)
-        model = self._prepare(model, example, spec or {})
+        # The cluster applies the rule, because a conversion is checked against the library's own labels.
+        spec = {**(spec or {}), **given(positive=positive, threshold=threshold)}
+        positive = spec.pop("positive", None)
+        threshold = spec.pop("threshold", None)
+        rule = given(
+            positive=None if positive is None else str(positive),
+            threshold=None if threshold is None else float(threshold),
+        )
+        model = self._prepare(model, example, spec)
         if isinstance(model, (bytes, os.PathLike)):
-            query = [("description", description), ("expect", expect), ("reference", baseline)]
+            query = [("description", description), ("expect", expect), ("reference", baseline), *rule.items()]
             path = with_query(
                 path, [*query, *(("tag", f"{key}={value}") for key, value in (tags or {}).items())]
             )
@@ -105,7 +118,7 @@ class Registry(Routes):
                     added = write_body(self._workers, "POST", path, file, "application/octet-stream")
         else:
             body = given(model=model, description=description, tags=tags and dict(tags), expect=expect)
-            body |= given(spec=spec and dict(spec), reference=baseline)
+            body |= given(spec=spec or None, reference=baseline, **rule)
             added = write(self._workers, "POST", path, body)
         return self.get(name, warned(added)["version"])
 

@@ -11,6 +11,7 @@ import numpy as np
 import pandas as pd
 import pytest
 import xgboost
+from sklearn.base import clone
 from sklearn.compose import make_column_transformer
 from sklearn.impute import SimpleImputer
 from sklearn.linear_model import LinearRegression, LogisticRegression
@@ -65,6 +66,15 @@ def test_a_classifier_keeps_its_columns_and_classes(remote, model, y):
 def test_a_regressor_keeps_its_predictions(remote, model, rows):
     version = remote.registry.register("fitted", model.fit(rows, Y), example=rows[:50])
     np.testing.assert_allclose(version.model.predict(rows)["prediction"], model.predict(rows), atol=1e-5)
+
+
+@pytest.mark.parametrize("model", [lightgbm.LGBMClassifier(**LIGHTGBM), pipeline()])
+def test_a_classifier_keeps_a_declared_rule(remote: dml.Cluster, model: object) -> None:
+    fitted = clone(model).fit(X, CHURN)
+    version = remote.registry.register("ruled", fitted, example=X[:50], positive="left", threshold=0.35)
+    assert (version.rule["positive"], version.rule["threshold"]) == ("left", 0.35)
+    expected = np.where(fitted.predict_proba(X)[:, 0] >= 0.35, "left", "stayed")
+    np.testing.assert_array_equal(version.model.predict(X)["prediction"], expected)
 
 
 @pytest.mark.parametrize(

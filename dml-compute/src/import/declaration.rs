@@ -23,6 +23,10 @@ const UNKNOWN_MISSING: &str = "XGBoost files do not record which value was missi
                                declare `missing` as the number given to `missing=`, as 0 if the model was trained on a \
                                sparse matrix, or as null to confirm NaN";
 
+const RULE_BYPASSED: &str = "MLflow's and KServe's clients get the probabilities of `Booster.predict`, whatever the \
+                             positive class and the threshold; for labels, send `predict_method=predict`, or declare \
+                             `default_output` as \"labels\"";
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct TreeDeclaration {
@@ -36,6 +40,8 @@ struct TreeDeclaration {
     #[serde(default)]
     types: BTreeMap<String, String>,
     default_output: Option<DefaultOutput>,
+    positive: Option<String>,
+    threshold: Option<f64>,
 }
 
 /// The default output of a classifier in the MLflow and KServe protocols.
@@ -58,8 +64,7 @@ enum DeclaredCategories {
 
 pub(super) fn import(file: Vec<u8>, spec: &Spec) -> Result<Imported, ImportError> {
     let trees = TreeModel::parse(&file).map_err(error)?;
-    let mut declared: TreeDeclaration = serde_json::from_value(spec.clone().into())
-        .map_err(|why| error(format!("the declaration is invalid: {why}")))?;
+    let mut declared = TreeDeclaration::parse(spec)?;
     let names = declared.names(&trees)?;
     declared.categories = by_column("categories", declared.categories, &names, &trees)?;
     declared.types = by_column("types", declared.types, &names, &trees)?;
@@ -73,8 +78,8 @@ pub(super) fn import(file: Vec<u8>, spec: &Spec) -> Result<Imported, ImportError
     let float32_features = declared.check_types(&features, &trees)?;
     let classes = declared.classes(&trees)?;
     let kind = trees.library().to_string().to_lowercase();
-    let mut model =
-        Model::imported(&kind, features, declared.target.unwrap_or_default(), classes).map_err(mismatch)?;
+    let target = declared.target.take().unwrap_or_default();
+    let mut model = Model::imported(&kind, features, target, classes).map_err(mismatch)?;
     let params = [
         // Metrics would take `objective` for the hyperparameter of DML's own boosting.
         ("library_objective".into(), Value::Text(trees.objective().into())),
@@ -83,7 +88,7 @@ pub(super) fn import(file: Vec<u8>, spec: &Spec) -> Result<Imported, ImportError
     model.params = Params(params.into());
     let has_probabilities =
         trees.classes().is_some() && !["multi:softmax", "binary:hinge"].contains(&trees.objective());
-    let output = match (declared.default_output, trees.outputs()) {
+    let output = match (&declared.default_output, trees.outputs()) {
         (Some(DefaultOutput::Probabilities), 1) if has_probabilities => Some("probability"),
         (Some(DefaultOutput::Probabilities), _) if has_probabilities => Some("probabilities"),
         (Some(DefaultOutput::LabelArrays), 2..) if trees.classes().is_some() => Some("label_arrays"),
@@ -93,7 +98,24 @@ pub(super) fn import(file: Vec<u8>, spec: &Spec) -> Result<Imported, ImportError
     model.pipeline.sections.imported = Some(ImportSection { missing: declared.missing });
     model.pipeline.sections.float32_features = (!float32_features.is_empty()).then_some(float32_features);
     model.learner = file;
-    Ok(Imported { content: Content::Model(Box::new(model)), notes })
+    declared.apply_rule(model, notes)
+}
+
+/// Gives a model that has been imported before another positive class or threshold. Its other fields are settled.
+pub(super) fn replace_rule(file: &[u8], spec: &Spec) -> Result<Imported, ImportError> {
+    if spec.keys().any(|field| field != "positive" && field != "threshold") {
+        return Err(error(
+            "a model in DML's format takes no declaration: omit it, or import the original file",
+        ));
+    }
+    let model = Model::from_bytes(file).map_err(error)?;
+    // The stored metrics of a trained model hold only for its own rule.
+    if !model.is_imported() {
+        return Err(error(
+            "only an imported model takes `positive` and `threshold`: train with these options",
+        ));
+    }
+    TreeDeclaration::parse(spec)?.apply_rule(model, Vec::new())
 }
 
 /// The output form of an imported classifier's original library, if it is not a plain label.
@@ -123,6 +145,22 @@ impl LibraryOutput {
 }
 
 impl TreeDeclaration {
+    fn parse(spec: &Spec) -> Result<Self, ImportError> {
+        serde_json::from_value(spec.clone().into())
+            .map_err(|why| error(format!("the declaration is invalid: {why}")))
+    }
+
+    fn apply_rule(&self, model: Model, mut notes: Vec<Note>) -> Result<Imported, ImportError> {
+        let model = model.with_declared_rule(self.positive.as_deref(), self.threshold).map_err(mismatch)?;
+        let is_bypassed = match LibraryOutput::of(&model) {
+            Some(LibraryOutput::Probability) => self.threshold.is_some() || model.positive_class() == Some(0),
+            Some(LibraryOutput::Probabilities) => self.threshold.is_some(),
+            Some(LibraryOutput::LabelArrays) | None => false,
+        };
+        notes.extend(is_bypassed.then(|| Note::warning("imported-model", RULE_BYPASSED)));
+        Ok(Imported { content: Content::Model(Box::new(model)), notes })
+    }
+
     fn names(&self, trees: &TreeModel) -> Result<Vec<String>, ImportError> {
         let stored: Vec<String> = trees.inputs().iter().map(|input| input.name.clone()).collect();
         let Some(names) = &self.columns else { return Ok(stored) };

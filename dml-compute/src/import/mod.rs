@@ -26,7 +26,8 @@ pub use self::declaration::LibraryOutput;
 use self::package::Package;
 use crate::Model;
 
-/// A declaration of what a model file lacks: `target`, `columns`, `labels`, `categories`, `types` and `missing`.
+/// A declaration of what a model file lacks: `target`, `columns`, `labels`, `categories`, `types`, `missing`,
+/// `positive` and `threshold`.
 pub type Spec = serde_json::Map<String, serde_json::Value>;
 
 /// The memory that an import needs, as a multiple of the uncompressed size.
@@ -101,9 +102,7 @@ pub fn from_bytes(bytes: Vec<u8>, spec: &Spec) -> Result<Imported, ImportError> 
 fn from_file(mut bytes: Vec<u8>, spec: &Spec) -> Result<Imported, ImportError> {
     let content = if Model::has_magic(&bytes) {
         if !spec.is_empty() {
-            return Err(error(
-                "a model in DML's format takes no declaration: omit it, or import the original file",
-            ));
+            return declaration::replace_rule(&bytes, spec);
         }
         Content::Model(Box::new(Model::from_bytes(&bytes).map_err(error)?))
     } else if onnx::has_magic(&bytes) {

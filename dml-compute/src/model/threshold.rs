@@ -64,15 +64,39 @@ impl Model {
 
     /// Returns the model with a threshold that its predictions, evaluations and exports use. Its probabilities do not
     /// change. See [`Self::decision_threshold`] for the arguments and errors.
-    pub fn with_threshold(mut self, probability: f64, positive: Option<&str>) -> Result<Self, WorkError> {
+    pub fn with_threshold(self, probability: f64, positive: Option<&str>) -> Result<Self, WorkError> {
         let threshold = self.decision_threshold(probability, positive)?;
+        Ok(self.with_rule(threshold.positive, Some(probability)))
+    }
+
+    /// Applies the fields `positive` and `threshold` of an imported model's declaration. An absent one keeps its value.
+    #[doc(hidden)]
+    pub fn with_declared_rule(self, positive: Option<&str>, threshold: Option<f64>) -> Result<Self, String> {
+        if positive.is_none() && threshold.is_none() {
+            return Ok(self);
+        }
+        if self.classes.len() != 2 {
+            return Err("`positive` and `threshold` need a classifier with two classes".into());
+        }
+        let declared = self.decision_threshold(threshold.unwrap_or(0.5), positive);
+        let class = declared.map_err(|error| error.to_string())?.positive;
+        if let Some(own) = self.threshold().filter(|own| threshold.is_none() && own.positive != class) {
+            return Err(format!(
+                "its threshold {} refers to '{}': declare `threshold` too",
+                own.probability, self.classes[own.positive]
+            ));
+        }
+        Ok(self.with_rule(class, threshold))
+    }
+
+    fn with_rule(mut self, positive: usize, threshold: Option<f64>) -> Self {
         let mut recipe = Recipe::from_params(&self.params).unwrap_or_default();
         recipe.formats = self.params.formats().map(Into::into);
-        recipe.threshold = Some(Threshold::Fixed(probability));
-        recipe.positive = Some(self.classes[threshold.positive].clone());
+        recipe.threshold = threshold.map(Threshold::Fixed).or(recipe.threshold);
+        recipe.positive = Some(self.classes[positive].clone());
         // Extending keeps the entries that belong to neither the recipe nor the algorithm, such as the test period.
         self.params.0.extend(recipe.apply(&Params::default()).0);
-        Ok(self)
+        self
     }
 }
 

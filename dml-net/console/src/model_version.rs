@@ -71,6 +71,7 @@ pub(super) async fn page(
         table { tbody {
             tr { th scope="row" { "Algorithm" } td { (lineage.kind) " (" (task_name(lineage.task)) ")" } }
             @if !lineage.target.is_empty() { tr { th scope="row" { "Target" } td { (lineage.target) } } }
+            @if let Some(rule) = &version.rule { tr { th scope="row" { "Decision rule" } td.text { (rule.to_string()) } } }
             @if let Some(training) = training { tr { th scope="row" { "Training" } td { (training) } } }
             @if let Some(dataset) = dataset { tr { th scope="row" { "Dataset" } td { (dataset) } } }
             @if let Some(run) = run { tr { th scope="row" { "Workflow run" } td { (run) } } }

@@ -37,6 +37,9 @@ pub struct RequestParameters {
     /// Set if the request asks for a prediction interval, which is refused.
     #[schemars(skip)]
     pub interval: Option<IgnoredAny>,
+    /// Set if the request has a threshold, which gets a warning.
+    #[schemars(skip)]
+    pub threshold: Option<IgnoredAny>,
 }
 
 /// A tensor in a request.

@@ -47,6 +47,8 @@ impl Client {
         let mut pairs = vec![("description", new.description.clone())];
         pairs.extend(new.tags.iter().map(|(key, value)| ("tag", format!("{key}={value}"))));
         pairs.extend(new.reference.clone().map(|dataset| ("reference", dataset)));
+        pairs.extend(new.positive.clone().map(|class| ("positive", class)));
+        pairs.extend(new.threshold.map(|probability| ("threshold", probability.to_string())));
         if !new.spec.is_empty() {
             pairs.push(("spec", serde_json::Value::from(new.spec.clone()).to_string()));
         }

@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-use super::ModelView;
+use super::{DecisionRuleView, ModelView};
 use crate::{Literal, tensor::TensorSpec};
 
 impl ModelView {
@@ -46,6 +46,13 @@ pub struct NewModelVersion {
     /// The dataset against which deployments report drift. By default, it is the training dataset, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reference: Option<String>,
+    /// The class of an imported binary classifier that thresholds, precision and recall refer to. Defaults to the second.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub positive: Option<String>,
+    /// The probability from which an imported binary classifier predicts its positive class.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 1))]
+    pub threshold: Option<f64>,
 }
 
 impl NewModelVersion {
@@ -123,6 +130,10 @@ pub struct ModelVersionView {
     pub digest: Digest,
     /// The model's origin.
     pub lineage: Lineage,
+    /// The positive class, the threshold and the feature set. Absent if the version has none of them, or was registered
+    /// without a rule.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rule: Option<DecisionRuleView>,
 }
 
 /// A name in the model registry.

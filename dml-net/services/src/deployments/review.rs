@@ -1,6 +1,5 @@
 //! Compares the version of a rollout with the serving one, and enforces strict inputs.
 
-use dml_compute::table::InputSignature;
 use dml_core::{
     ErrorCode, Note,
     ledger::{Deployment, DeploymentChange, Item, Key, ModelVersion, Operation, Selector},
@@ -10,9 +9,15 @@ use dml_net_protocol::{problem::Problem, serving::StatusQuery};
 
 use super::{
     differences,
+    displaced_trials::Trials,
+    rule_changes::{self, RuledVersion},
     status::{self, version_name},
 };
-use crate::{idempotency::IdempotencyKey, ledger::UserLedger, registry::contract::Contract};
+use crate::{
+    idempotency::IdempotencyKey,
+    ledger::UserLedger,
+    registry::{contract::Contract, decision_rule::DecisionRule, versions::version_view},
+};
 
 /// The number of deployments that are read at a time in the search for an alias's followers.
 const PAGE_SIZE: usize = 100;
@@ -48,7 +53,38 @@ impl Review<'_> {
         }
     }
 
-    /// Returns the notes on deploying `new`. If `is_strict`, any difference from the serving version is an error.
+    /// Returns the notes on how `new` changes the decision rule of `old`. Strict inputs refuse none of them.
+    async fn compare_rules(&self, old: Option<&ModelVersion>, new: &Item) -> Vec<Note> {
+        let is_other = |old: &&ModelVersion| old.number != new.version.number || old.key(self.key) != new.key;
+        let Some(old) = old.filter(is_other) else { return Vec::new() };
+        let compare = async {
+            // `compare` reports a version that is unavailable.
+            let Ok(old) = self.item(old).await else { return Ok(Vec::new()) };
+            let versions = self.ruled(&old).await?.zip(self.ruled(new).await?);
+            Ok::<_, Problem>(versions.map(|(old, new)| rule_changes::between(&old, &new)).unwrap_or_default())
+        };
+        Box::pin(compare).await.unwrap_or_else(|problem| {
+            let message =
+                format!("the decision rules of the versions cannot be compared: {}", problem.detail);
+            vec![Note::warning("inputs-not-compared", message)]
+        })
+    }
+
+    /// Returns a version with its rule, or `None` if its contract is unavailable.
+    async fn ruled(&self, version: &Item) -> Result<Option<RuledVersion>, Problem> {
+        let cx = &self.ledger.cx;
+        let Ok(contract) = Contract::of_version(cx, version).await else { return Ok(None) };
+        let rule = DecisionRule::of_version(cx, version, &contract).await?;
+        Ok(Some(RuledVersion {
+            name: self.ledger.named(&version.key, version.version.number).to_string(),
+            classes: contract.classes,
+            rule,
+            has_training: version_view(version, "")?.lineage.training.is_some(),
+        }))
+    }
+
+    /// Returns the notes on deploying `new`. If `is_strict`, any difference from the serving version's signature is an
+    /// error.
     pub(super) async fn admit(
         &self,
         serving: Option<&ModelVersion>,
@@ -61,6 +97,7 @@ impl Review<'_> {
             let remedy = "deploy it under another name, or update the clients; to accept the change, deploy with --strict-inputs=false";
             return Err(Problem::of(ErrorCode::InputsChanged, format!("{reason}; {remedy}")));
         }
+        notes.extend(self.compare_rules(serving, new).await);
         notes.extend(self.own_notes(new).await);
         Ok(notes)
     }
@@ -105,11 +142,10 @@ impl Review<'_> {
         notes
     }
 
-    /// Returns the input signature of the serving version, if it is available and names columns.
-    pub(super) async fn serving_signature(&self, deployment: &Deployment) -> Option<InputSignature> {
+    /// Returns the contract of the serving version, if it is available.
+    pub(super) async fn serving_contract(&self, deployment: &Deployment) -> Option<Contract> {
         let version = self.item(deployment.serving.as_ref()?).await.ok()?;
-        let contract = Box::pin(Contract::of_version(&self.ledger.cx, &version)).await.ok()?;
-        (!contract.columns.is_empty()).then(|| contract.into_signature())
+        Box::pin(Contract::of_version(&self.ledger.cx, &version)).await.ok()
     }
 
     /// Returns the notes on a rollback from the state `before`. Strict inputs never refuse one.
@@ -211,7 +247,14 @@ impl Followers {
         let mut notes = Vec::new();
         for DeploymentStatus { key, deployment, .. } in self.0 {
             let target = ledger.get(model.clone(), Selector::Number(number)).await?;
-            for mut note in (Review { ledger, key: &key }).follow(&deployment, &target).await? {
+            let review = Review { ledger, key: &key };
+            let mut found = review.follow(&deployment, &target).await?;
+            if found.iter().all(|note| note.code != "rollout-held") {
+                let trials = Trials { key: &key, own: ledger.own(), before: &deployment };
+                found.extend(trials.alias_warnings(&ledger.named(model, number).to_string()));
+            }
+            found.extend(review.compare_rules(deployment.serving.as_ref(), &target).await);
+            for mut note in found {
                 note.message =
                     format!("in the deployment '{}', {}", key.relative_to(ledger.own()), note.message);
                 notes.push(note);

@@ -1,7 +1,8 @@
 //! Warnings about what an exported model lacks.
 
 use dml_compute::Model;
-use dml_core::Note;
+use dml_core::{Note, Recipe};
+use dml_net_protocol::view::Lineage;
 use dml_net_sql::FeatureSetVersion;
 
 /// Returns the warnings for a model's file. Only the native format applies the formats of the training file.
@@ -15,6 +16,14 @@ pub(super) fn of(model: &Model, is_native: bool) -> Vec<Note> {
         ));
     }
     notes
+}
+
+/// Returns the warning for the file of an imported ONNX model with a declared threshold.
+pub(super) fn of_onnx(lineage: &Lineage) -> Vec<Note> {
+    let message = "the threshold is declared in the file's metadata, which only DML applies; elsewhere, compare the \
+                   probability of the positive class with it, and ignore the graph's labels";
+    let threshold = Recipe::from_params(&lineage.params).and_then(|recipe| recipe.threshold);
+    Vec::from_iter(threshold.map(|_| Note::warning("export-without-threshold", message)))
 }
 
 pub(crate) fn without_feature_set(version: &FeatureSetVersion) -> Note {

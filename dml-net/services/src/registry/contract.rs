@@ -10,7 +10,7 @@ use dml_net_transport::memory::MemoryUse;
 use dml_net_worker::serving::{LoadedModel, onnx::OnnxModel};
 use serde::{Deserialize, Serialize};
 
-use super::{registration::load_imported, versions::version_view};
+use super::{decision_rule::DecisionRule, registration::load_imported, versions::version_view};
 use crate::{Context, content::ContentReader, models::model_loader::load};
 
 /// The most categories of a column that are compared. A column with more, such as an ID, changes with every training.
@@ -45,6 +45,9 @@ pub(crate) struct Contract {
     /// The warnings from importing the model.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) warnings: Vec<Note>,
+    /// `None` for a version from before feature level 4. It is stored beside the contract, which may be too large to store.
+    #[serde(skip)]
+    pub(crate) rule: Option<DecisionRule>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -75,9 +78,15 @@ pub(crate) struct GraphContract {
 impl Contract {
     /// Returns the stored contract of a version, or else derives it from the model file.
     pub(crate) async fn of_version(cx: &Context, item: &Item) -> Result<Self, Problem> {
-        if let Ok(StoredContract { contract: Some(stored) }) = serde_json::from_str(&item.version.details) {
-            return Ok(stored);
-        }
+        let contract = match serde_json::from_str(&item.version.details) {
+            Ok(StoredContract { contract: Some(stored) }) => stored,
+            Ok(_) | Err(_) => Self::derive(cx, item).await?,
+        };
+        Ok(Self { rule: DecisionRule::stored(item), ..contract })
+    }
+
+    /// Returns the contract, with the rule, that follows from a version's model file.
+    pub(super) async fn derive(cx: &Context, item: &Item) -> Result<Self, Problem> {
         let version = version_view(item, "")?;
         let cache = || DERIVED.lock().expect("lock poisoned");
         if let Some(cached) = cache().get(&version.digest) {
@@ -110,8 +119,13 @@ impl Contract {
             }
             None => Self::of_inputs(loaded.signature()),
         };
-        let is_classifier = model.task == Task::Classification;
-        Ok(Self { is_classifier, target: model.target.clone(), classes: model.classes.clone(), ..inputs })
+        Ok(Self {
+            is_classifier: model.task == Task::Classification,
+            target: model.target.clone(),
+            classes: model.classes.clone(),
+            rule: Some(DecisionRule::of_native(model)),
+            ..inputs
+        })
     }
 
     pub(super) fn of_imported(model: &OnnxModel) -> Self {
@@ -129,6 +143,7 @@ impl Contract {
             graph: Some(graph),
             target: model.target().into(),
             warnings: model.notes().into(),
+            rule: Some(DecisionRule::of_onnx(model)),
             ..model.columns().map(|columns| Self::of_inputs(columns)).unwrap_or_default()
         }
     }

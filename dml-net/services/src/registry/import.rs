@@ -6,7 +6,7 @@ use dml_compute::{
     model::drift::Baseline,
 };
 use dml_core::{Digest, ErrorCode, Note};
-use dml_net_protocol::problem::Problem;
+use dml_net_protocol::{problem::Problem, view::NewModelVersion};
 use dml_net_transport::memory::MemoryUse;
 
 use super::baseline;
@@ -17,6 +17,14 @@ use crate::{
     lookup::internal_error,
     models::{model_loader::load, scan::check_values},
 };
+
+/// Returns a request's declaration, in which its `positive` and `threshold` replace those fields.
+pub(super) fn declaration(new: &NewModelVersion) -> Spec {
+    let mut spec = new.spec.clone();
+    spec.extend(new.positive.as_deref().map(|class| ("positive".to_string(), class.into())));
+    spec.extend(new.threshold.map(|probability| ("threshold".to_string(), probability.into())));
+    spec
+}
 
 /// Returns the file to register for an upload and its declaration, with the warnings. A replaced upload is
 /// garbage-collected.

@@ -2,6 +2,7 @@
 
 mod baseline;
 pub(crate) mod contract;
+pub(crate) mod decision_rule;
 mod import;
 pub(crate) mod registration;
 mod validation_scores;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dml_compute::{Model, model::drift::Baseline};
 use dml_core::{
-    Digest, ErrorCode, Feature, Note, Params, RecordKind, Scope,
+    Digest, ErrorCode, Feature, Note, Params, Recipe, RecordKind, Scope,
     ledger::{Annotations, Key, Namespace, Operation},
     training::State,
 };
@@ -27,6 +27,7 @@ use serde_json::Value;
 use super::{
     Registry, baseline,
     contract::{Contract, StoredContract},
+    decision_rule::{DecisionRule, StoredRule, default_positive_note},
     import,
 };
 use crate::{
@@ -63,6 +64,7 @@ impl Registry<'_> {
         let ledger = self.0.ledger(user, Scope::Write)?;
         let cx = &ledger.cx;
         let key = ledger.key(Namespace::Model, name)?;
+        let spec = import::declaration(&new);
         let annotations = Annotations::new(new.description, new.tags);
         annotations.check().map_err(bad_field)?;
         let writer = ContentWriter::open(&ledger, &key, None).await?;
@@ -73,16 +75,22 @@ impl Registry<'_> {
                 (writer.upload(body).await?, origin)
             }
         };
-        let (uploaded, warnings) = import::convert(cx, &writer, uploaded, new.spec.clone()).await?;
+        let (uploaded, warnings) = import::convert(cx, &writer, uploaded, spec.clone()).await?;
         let mut origin = Origin { warnings, reference: new.reference.clone(), ..origin };
-        // A declaration may rename the columns and classes of a copied baseline.
-        origin.baseline.take_if(|_| !new.spec.is_empty());
-        let (details, notes) = details(cx, &uploaded, origin).await?;
+        // A declaration may change the columns, classes and predictions of a copied baseline.
+        let has_lost_baseline = origin.baseline.take_if(|_| !spec.is_empty()).is_some();
+        let is_unmeasured = origin.reference.is_none() && origin.dataset.is_none();
+        let (details, mut notes) = details(cx, &uploaded, origin).await?;
+        if has_lost_baseline && is_unmeasured {
+            let message = "this version cannot report drift, because a new declaration invalidates the baseline of the \
+                           copied one: register it with a reference dataset";
+            notes.push(Note::warning("no-drift-baseline", message));
+        }
         // The source's name may refer to another model by the time the request is repeated.
         let source = if new.model.is_empty() { uploaded.digest } else { Digest::of_value(&new.model) };
         let mut request = Digest::of_value(&(source, &annotations, new.expect));
-        if !new.spec.is_empty() || new.reference.is_some() {
-            request = Digest::of_value(&(request, &new.spec, &new.reference));
+        if !spec.is_empty() || new.reference.is_some() {
+            request = Digest::of_value(&(request, &spec, &new.reference));
         }
         let (content, _) = writer.replicate(uploaded).await?;
         let append = Operation::Append { content, details, annotations, expect: new.expect };
@@ -126,6 +134,8 @@ struct Origin {
     source: Option<String>,
     /// The baseline of the registered version that is copied.
     baseline: Option<Baseline>,
+    /// The metric for which the threshold of that version was tuned.
+    tuned_for: Option<String>,
     trained: Option<baseline::Trained>,
     /// The dataset to measure the baseline on instead.
     reference: Option<String>,
@@ -174,6 +184,7 @@ async fn open_source(ledger: &UserLedger, text: &str) -> Result<(ByteStream, Ori
                 metrics,
                 source: resolved.version(),
                 baseline,
+                tuned_for: version.rule.as_ref().and_then(|rule| rule.tuned_for.clone()),
                 ..Origin::default()
             }
         }
@@ -208,7 +219,7 @@ async fn of_training(cx: &Context, snapshot: &TrainingSnapshot) -> Result<Origin
     })
 }
 
-/// Returns what the ledger stores about an uploaded model: its lineage, its contract and the baseline for drift. Also
+/// Returns what the ledger stores about an uploaded model: its lineage, contract, rule and baseline for drift. Also
 /// returns the notes on it.
 async fn details(
     cx: &Context,
@@ -223,16 +234,25 @@ async fn details(
         serving: VersionDetails,
         #[serde(flatten)]
         contract: StoredContract,
+        #[serde(flatten)]
+        rule: StoredRule,
     }
     let mut baseline = origin.baseline.take();
     let trained = origin.trained.take();
     let reference = origin.reference.take();
     let warnings = std::mem::take(&mut origin.warnings);
-    let (lineage, mut contract) = lineage(cx, uploaded, origin).await?;
+    let tuned_for = origin.tuned_for.take();
+    let Description { lineage, mut contract, mut rule, positive_note } =
+        describe(cx, uploaded, origin).await?;
+    rule.tuned_for = rule.tuned_for.or(tuned_for);
+    rule.add_tuning(cx, lineage.training).await?;
+    // Every rollout repeats the contract's warnings.
+    let (lasting, passing): (Vec<_>, Vec<_>) = positive_note.into_iter().partition(|note| note.warning);
     if let Some(contract) = &mut contract {
-        contract.warnings.extend(warnings);
+        contract.warnings.extend(warnings.into_iter().chain(lasting));
     }
     let mut notes = contract.as_ref().map(Contract::notes).unwrap_or_default();
+    notes.extend(passing);
     if let (Some(reference), Some(blob)) = (reference, uploaded.chunks.first()) {
         let (measured, warnings) = import::measure_reference(cx, blob.digest, &reference).await?;
         baseline = Some(measured);
@@ -252,8 +272,12 @@ async fn details(
             )),
         }
     }
-    let mut details =
-        Details { lineage, serving: VersionDetails { baseline }, contract: StoredContract { contract } };
+    let mut details = Details {
+        lineage,
+        serving: VersionDetails { baseline },
+        contract: StoredContract { contract },
+        rule: StoredRule { rule: Some(rule) },
+    };
     let to_json = |details: &Details| serde_json::to_string(details).expect("details have string keys");
     if to_json(&details).len() > MAX_DETAILS_BYTES {
         details.contract = StoredContract::default();
@@ -261,12 +285,16 @@ async fn details(
     Ok((to_json(&details), notes))
 }
 
+/// The properties of a model that has been loaded.
+struct Description {
+    lineage: Lineage,
+    contract: Option<Contract>,
+    rule: DecisionRule,
+    positive_note: Option<Note>,
+}
+
 /// Loads the uploaded model, which proves that it can be served, and describes it.
-async fn lineage(
-    cx: &Context,
-    uploaded: &UploadedChunks,
-    origin: Origin,
-) -> Result<(Lineage, Option<Contract>), Problem> {
+async fn describe(cx: &Context, uploaded: &UploadedChunks, origin: Origin) -> Result<Description, Problem> {
     let blob = uploaded.chunks.first().ok_or_else(|| bad_model("it is empty"))?.digest;
     let memory = cx.worker.memory.reservation(MemoryUse::Cache);
     memory.grow_toward(uploaded.bytes * LOADED_SIZE_FACTOR).await?;
@@ -281,15 +309,25 @@ async fn lineage(
         if model.declares_target() {
             cx.worker.link.require(Feature::ImportedModels).await?;
         }
-        return Ok((imported_lineage(&model, origin.source), Some(Contract::of_imported(&model))));
+        if model.declares_rule() {
+            cx.worker.link.require(Feature::DecisionRules).await?;
+        }
+        return Ok(Description {
+            lineage: imported_lineage(&model, origin.source),
+            contract: Some(Contract::of_imported(&model)),
+            rule: DecisionRule::of_onnx(&model),
+            positive_note: model.described().and_then(default_positive_note),
+        });
     }
     memory.grow_to(loaded_bytes(&bytes)).await?;
     let cache = cx.worker.serving.model_cache();
     let loaded = cache.insert(blob, bytes, memory).await.map_err(|problem| bad_model(problem.detail))?;
-    if loaded.model().is_imported() {
-        cx.worker.link.require(Feature::ImportedModels).await?;
-    }
     let Model { kind, task, target, params, .. } = loaded.model();
+    if loaded.model().is_imported() {
+        let declares_rule = Recipe::from_params(params).is_some();
+        let feature = if declares_rule { Feature::DecisionRules } else { Feature::ImportedModels };
+        cx.worker.link.require(feature).await?;
+    }
     let (training, training_name) = origin.training.unzip();
     let (dataset, dataset_name) = origin.dataset.unzip();
     let lineage = literal!(Lineage {
@@ -307,8 +345,13 @@ async fn lineage(
         inputs: Vec::new(),
         outputs: Vec::new(),
     });
-    // The feature set may be restored later.
-    Ok((lineage, optional(Contract::of_native(cx, &loaded).await)?))
+    Ok(Description {
+        lineage,
+        // The feature set may be restored later.
+        contract: optional(Contract::of_native(cx, &loaded).await)?,
+        rule: DecisionRule::of_native(loaded.model()),
+        positive_note: default_positive_note(loaded.model()),
+    })
 }
 
 pub(super) async fn load_imported(
@@ -325,11 +368,12 @@ fn imported_lineage(model: &OnnxModel, source: Option<String>) -> Lineage {
         let is_small = serde_json::to_vec(specs).is_ok_and(|json| json.len() <= MAX_SIGNATURE_BYTES);
         if is_small { specs.to_vec() } else { Vec::new() }
     };
+    let declared = model.described().filter(|_| model.declares_rule());
     literal!(Lineage {
         kind: Lineage::ONNX.into(),
         task: model.task(),
         target: model.target().into(),
-        params: Params::default(),
+        params: declared.map_or_else(Params::default, |model| model.params.clone()),
         model: None,
         training: None,
         training_name: None,

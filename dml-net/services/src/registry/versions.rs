@@ -11,6 +11,7 @@ use dml_net_protocol::{
     view::{Lineage, ModelVersionView},
 };
 
+use super::decision_rule::DecisionRule;
 use crate::{Context, content::ContentReader, ledger::UserLedger, lookup::unexpected_response};
 
 /// Describes a registered version to the owner `own`.
@@ -32,6 +33,7 @@ pub(crate) fn version_view(item: &Item, own: &str) -> Result<ModelVersionView, P
         bytes: content.bytes,
         digest: content.digest,
         lineage,
+        rule: DecisionRule::stored(item).and_then(DecisionRule::into_view),
     }))
 }
 

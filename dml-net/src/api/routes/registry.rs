@@ -15,6 +15,7 @@ use dml_net_protocol::{
     },
 };
 use serde::Deserialize;
+use serde_json::json;
 
 use crate::api::{
     call::{Call, Change},
@@ -86,6 +87,12 @@ fn declare_versions(api: &mut Operations) {
         .query("tag", strings(), "A tag, as `KEY=VALUE`. Repeatable.")
 .query("spec", text(), "The declaration of an imported file, as a JSON object.")
 .query("reference", text(), "The dataset against which deployments report drift.")
+        .query("positive", text(), "The positive class of an imported binary classifier.")
+        .query(
+            "threshold",
+            json!({ "type": "number", "minimum": 0, "maximum": 1 }),
+            "The probability from which an imported binary classifier predicts its positive class.",
+        )
         .query(
             "expect",
             expected_version(),
@@ -254,7 +261,7 @@ async fn register(
 
 /// Reads the fields of [`NewModelVersion`] that accompany an uploaded file.
 fn from_query(query: &TableQuery) -> Result<NewModelVersion, Problem> {
-    query.allow_only(&["description", "tag", "expect", "spec", "reference"])?;
+    query.allow_only(&["description", "tag", "expect", "spec", "reference", "positive", "threshold"])?;
     let bad_query = |detail| Problem::of(ErrorCode::BadQuery, detail);
     let mut new = NewModelVersion::default();
     new.description.push_str(query.get("description")?.unwrap_or_default());
@@ -264,6 +271,11 @@ fn from_query(query: &TableQuery) -> Result<NewModelVersion, Problem> {
         .transpose()
         .map_err(|_| bad_query("expect must be a version number"))?;
     new.reference = query.get("reference")?.map(Into::into);
+    new.positive = query.get("positive")?.map(Into::into);
+    if let Some(text) = query.get("threshold")? {
+        let probability = text.parse::<f64>().ok().filter(|probability| probability.is_finite());
+        new.threshold = Some(probability.ok_or_else(|| bad_query("threshold must be a number from 0 to 1"))?);
+    }
     if let Some(json) = query.get("spec")? {
         new.spec = serde_json::from_str(json).map_err(|_| bad_query("spec must be a JSON object"))?;
     }

@@ -41,6 +41,10 @@ pub(crate) struct RegisterArguments {
     spec: serde_json::Map<String, serde_json::Value>,
     /// The dataset against which deployments report drift, instead of the training dataset.
     reference: Option<String>,
+    /// The class of an imported binary classifier that thresholds, precision and recall refer to. Defaults to the second.
+    positive: Option<String>,
+    /// The probability from which an imported binary classifier predicts its positive class.
+    threshold: Option<f64>,
 }
 
 /// A registered version.
@@ -73,6 +77,9 @@ impl Step for Register {
         if let Err(error) = Annotations::new(arguments.description.clone(), arguments.tags.clone()).check() {
             check.error("", error);
         }
+        if arguments.threshold.is_some_and(|probability| !(0.0..=1.0).contains(&probability)) {
+            check.error("threshold", "the threshold must be a probability from 0 to 1");
+        }
     }
 
     async fn run(
@@ -80,11 +87,30 @@ impl Step for Register {
         arguments: RegisterArguments,
         context: &StepContext,
     ) -> Result<VersionOutputs, StepError> {
-        let RegisterArguments { name, model, description, tags, expect, spec, reference } = arguments;
+        let RegisterArguments {
+            name,
+            model,
+            description,
+            tags,
+            expect,
+            spec,
+            reference,
+            positive,
+            threshold,
+        } = arguments;
         Ok(register_once(
             context,
             &name,
-            literal!(NewModelVersion { model, description, tags, expect, spec, reference }),
+            literal!(NewModelVersion {
+                model,
+                description,
+                tags,
+                expect,
+                spec,
+                reference,
+                positive,
+                threshold
+            }),
         )
         .await?
         .into())

@@ -34,6 +34,12 @@ pub struct Declaration {
     /// The name of each class, in the order of the scores.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) labels: Option<Vec<String>>,
+    /// The class that thresholds, precision and recall refer to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) positive: Option<String>,
+    /// The probability from which the positive class is predicted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) threshold: Option<f64>,
     /// True if the scores are logits.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) softmax: Option<bool>,
@@ -172,6 +178,8 @@ impl Declaration {
                 target: later.target.or(earlier.target),
                 output: later.output.or(earlier.output),
                 labels: later.labels.or(earlier.labels),
+                positive: later.positive.or(earlier.positive),
+                threshold: later.threshold.or(earlier.threshold),
                 softmax: later.softmax.or(earlier.softmax),
                 probabilities: later.probabilities.or(earlier.probabilities),
                 top_k: later.top_k.or(earlier.top_k),

@@ -30,7 +30,7 @@ use std::sync::Arc;
 use arrow_array::RecordBatch;
 use axum::body::Bytes;
 use dml_compute::{
-    Scores, import,
+    Model, Scores, import,
     model::{
         CategoryReport,
         drift::{Baseline, Sample},
@@ -149,6 +149,16 @@ impl OnnxModel {
         self.signature.declares_target
     }
 
+    /// Returns `true` if the declaration has `positive` or `threshold`, which nodes below feature level 4 refuse.
+    pub fn declares_rule(&self) -> bool {
+        self.signature.declares_rule
+    }
+
+    /// Returns the target, the classes and the decision rule of a tabular model.
+    pub fn described(&self) -> Option<&Model> {
+        self.signature.tabular.as_ref().ok()
+    }
+
     /// Returns the graph's inputs.
     pub fn inputs(&self) -> &[TensorSpec] {
         &self.signature.inputs
@@ -212,7 +222,18 @@ impl OnnxModel {
             return self.run_images(pipeline, files.collect()).await;
         }
         self.signature.check(&inputs)?;
-        self.pool.run(Request::Run { batch_size: None }, inputs).await
+        let outputs = self.pool.run(Request::Run { batch_size: None }, inputs).await?;
+        self.relabel(outputs).await
+    }
+
+    /// Applies the declared threshold to the graph's labels, so that tensors and tables get the same ones.
+    async fn relabel(&self, outputs: Vec<Tensor>) -> Result<Vec<Tensor>, Problem> {
+        if !self.signature.declares_rule {
+            return Ok(outputs);
+        }
+        let signature = self.signature.clone();
+        let values = value_count(&outputs);
+        convert(values, move || signature.predictions.relabel(outputs).map_err(pool::inference_failed)).await
     }
 
     /// Predicts the rows of a table, whose columns are cast to the types of the model's inputs.
@@ -224,7 +245,7 @@ impl OnnxModel {
             return Ok(predictions::empty());
         }
         let outputs = self.pool.run(Request::Run { batch_size: self.signature.batch_size }, inputs).await?;
-        self.predictions(outputs, rows.num_rows()).await
+        self.predictions(self.relabel(outputs).await?, rows.num_rows()).await
     }
 
     /// Predicts one row for each JPEG or PNG file.
@@ -267,7 +288,7 @@ impl OnnxModel {
 
     async fn predictions(&self, outputs: Vec<Tensor>, rows: usize) -> Result<RecordBatch, Problem> {
         let signature = self.signature.clone();
-        let values = outputs.iter().map(|output| output.shape().iter().product::<usize>()).sum();
+        let values = value_count(&outputs);
         convert(values, move || signature.predictions.table(&outputs, rows).map_err(pool::inference_failed))
             .await
     }
@@ -281,7 +302,7 @@ impl ModelRuntime for OnnxModel {
             outputs: self.outputs(),
             columns: self.signature.table.as_ref().and_then(|table| table.columns()),
             table: self.columns(),
-            described: self.signature.tabular.as_ref().ok(),
+            described: self.described(),
             label_type: self.signature.label_type,
             output_names: self.signature.output_names.as_ref(),
             takes_images: self.takes_images(),
@@ -332,6 +353,10 @@ impl ModelRuntime for OnnxModel {
     fn trim(&self) {
         self.pool.trim();
     }
+}
+
+fn value_count(tensors: &[Tensor]) -> usize {
+    tensors.iter().map(|tensor| tensor.shape().iter().product::<usize>()).sum()
 }
 
 fn bad_image(detail: impl Into<String>) -> Problem {

@@ -3,7 +3,7 @@
 use std::{collections::HashSet, sync::Arc};
 
 use arrow_array::{ArrayRef, BooleanArray, Float64Array, Int64Array, RecordBatch, StringArray};
-use dml_compute::table::Limits;
+use dml_compute::{metrics::DecisionThreshold, table::Limits};
 use dml_core::Task;
 use dml_net_protocol::tensor::{ElementType, Tensor, TensorSpec};
 
@@ -38,6 +38,8 @@ pub(super) struct Classifier {
     /// True if the scores are not known to be probabilities, even after `softmax`.
     is_raw: bool,
     top_k: Option<usize>,
+    /// The declared threshold, which overrules the graph's labels.
+    threshold: Option<DecisionThreshold>,
 }
 
 /// The outputs from which the columns of the predictions come.
@@ -106,7 +108,40 @@ impl PredictionColumns {
             softmax,
             is_raw,
             top_k,
+            threshold: None,
         }))
+    }
+
+    pub(super) fn set_threshold(&mut self, threshold: Option<DecisionThreshold>) {
+        if let Self::Classifier(classifier) = self {
+            classifier.threshold = threshold;
+        }
+    }
+
+    /// Replaces the labels among a graph's outputs with those at the declared threshold, in the graph's own encoding.
+    pub(super) fn relabel(&self, mut outputs: Vec<Tensor>) -> Result<Vec<Tensor>, String> {
+        let Self::Classifier(classifier) = self else { return Ok(outputs) };
+        let (Some(_), Some(label_output), Some(score_output)) =
+            (classifier.threshold, classifier.label_output, classifier.score_output)
+        else {
+            return Ok(outputs);
+        };
+        let labels = outputs.get(label_output).ok_or("the model returned too few outputs")?;
+        let rows: usize = labels.shape().iter().product();
+        if rows == 0 {
+            return Ok(outputs);
+        }
+        let (scores, width) = classifier.scores(Matrix::new(&outputs, score_output, rows)?)?;
+        let encoded = Vec::from_iter((0..width).map(|class| classifier.encode(class, labels.datatype())));
+        let mut data = Vec::new();
+        for row in scores.chunks_exact(width) {
+            let class =
+                classifier.decide(row).ok_or("the model returned NaN, to which no threshold applies")?;
+            data.extend_from_slice(&encoded[class]);
+        }
+        let relabeled = Tensor::new(labels.name(), labels.datatype(), labels.shape().into(), data.into());
+        outputs[label_output] = relabeled.map_err(|error| error.to_string())?;
+        Ok(outputs)
     }
 
     pub(super) fn output_names(&self, outputs: &[TensorSpec]) -> OutputNames {
@@ -247,8 +282,8 @@ impl Classifier {
         let noun = if self.is_raw { "score" } else { "probability" };
         let names = self.names(width)?;
         let rows = || scores.chunks_exact(width);
-        let predicted = predicted
-            .unwrap_or_else(|| strings(rows().map(|row| Some(&names[*top_classes(row, 1).first()?]))));
+        let predicted =
+            predicted.unwrap_or_else(|| strings(rows().map(|row| Some(&names[self.decide(row)?]))));
         let mut columns = vec![(PREDICTION.into(), predicted)];
         let Some(top_k) = self.top_k.map(|top_k| top_k.min(width)) else {
             check_width(width + 1)?;
@@ -268,6 +303,25 @@ impl Classifier {
             columns.push((format!("{name}_{noun}"), floats(values)));
         }
         Ok(columns)
+    }
+
+    /// Returns the class that follows from one query's scores, or `None` if they are NaN.
+    fn decide(&self, scores: &[f64]) -> Option<usize> {
+        let Some(DecisionThreshold { positive, probability, .. }) = self.threshold else {
+            return top_classes(scores, 1).first().copied();
+        };
+        let score = scores.get(positive).filter(|score| !score.is_nan())?;
+        Some(if *score >= probability { positive } else { 1 - positive })
+    }
+
+    /// Returns a class as an element of the label output.
+    fn encode(&self, class: usize, datatype: ElementType) -> Vec<u8> {
+        let value = self.classes.as_ref().and_then(|classes| classes.get(class).cloned());
+        let value = value.unwrap_or_else(|| class.to_string());
+        match datatype.size() {
+            Some(size) => value.parse::<i64>().unwrap_or(class as i64).to_le_bytes()[..size].to_vec(),
+            None => [&(value.len() as u32).to_le_bytes()[..], value.as_bytes()].concat(),
+        }
     }
 
     /// Returns the label output as strings, translated to the declared labels.

@@ -47,6 +47,8 @@ pub(super) struct Signature {
     /// Set for a model of MLflow whose declaration leaves its outputs as they are.
     pub(super) output_names: Option<OutputNames>,
     pub(super) declares_target: bool,
+    /// True if the declaration has `positive` or `threshold`.
+    pub(super) declares_rule: bool,
     /// The description of the model as one of DML's own, or the reason why it has none.
     pub(super) tabular: Result<Model, String>,
 }
@@ -91,7 +93,10 @@ impl Signature {
         let classes = exported_classes.or(model.classes);
         let classes = classes.filter(|classes| !classes.is_empty());
         let is_from_mlflow = model.metadata.contains_key(MLFLOW_KEY) && !declaration.changes_outputs();
-        let predictions =
+        let positive = declaration.positive.clone();
+        let threshold = declaration.threshold;
+        let declares_rule = positive.is_some() || threshold.is_some();
+        let mut predictions =
             PredictionColumns::new(&model.outputs, classes, &bounded, declaration).map_err(mismatch)?;
         let label_type =
             predictions.source().filter(|_| !is_exported).map(|index| model.outputs[index].datatype);
@@ -105,7 +110,15 @@ impl Signature {
             let described = Model::external(Lineage::ONNX, named, target.unwrap_or_default(), classes);
             Ok(Model { params, ..described.map_err(|error| error.to_string())? })
         };
-        let tabular = describe();
+        let mut tabular = describe();
+        if declares_rule {
+            let not_tabular =
+                |why| format!("`positive` and `threshold` need a tabular classifier, but {why}");
+            let described = tabular.map_err(not_tabular).map_err(mismatch)?;
+            let described = described.with_declared_rule(positive.as_deref(), threshold).map_err(mismatch)?;
+            predictions.set_threshold(described.threshold());
+            tabular = Ok(described);
+        }
         let first_dimensions = model.inputs.iter().filter_map(|input| input.shape.first());
         let batch_size = first_dimensions.filter(|size| **size > 0).map(|size| *size as usize).next();
         Ok(Self {
@@ -120,6 +133,7 @@ impl Signature {
             label_type,
             output_names,
             declares_target,
+            declares_rule,
             tabular,
         })
     }

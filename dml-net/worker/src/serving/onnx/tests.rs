@@ -147,6 +147,29 @@ fn a_single_score_is_a_value_unless_labels_are_declared() {
 }
 
 #[test]
+fn a_declared_threshold_decides_the_labels_of_tables_and_tensors() {
+    let mut declaration =
+        json!({"columns": ["a", "b"], "labels": ["fraud", "legit"], "positive": "fraud", "threshold": 0.25});
+    let with_label: Specs = &[("label", Int64, &[-1]), ("y", Fp32, &[-1, 2])];
+    let model = signature(FEATURES, with_label, declaration.clone()).unwrap();
+    let rule = model.tabular.as_ref().unwrap().threshold().unwrap();
+    assert_eq!((rule.positive, rule.probability), (0, 0.25));
+    for (fraud, position, label) in [(0.25, 0, "fraud"), (0.125, 1, "legit")] {
+        let scores = floats("y", &[1, 2], &[fraud, 1.0 - fraud]);
+        let outputs = model.predictions.relabel(vec![integer("label", 1), scores.clone()]).unwrap();
+        assert_eq!(outputs, [integer("label", position), scores.clone()]);
+        assert_eq!(predicted(with_label, declaration.clone(), &outputs)["prediction"], label);
+        assert_eq!(predicted(&with_label[1..], declaration.clone(), &[scores])["prediction"], label);
+    }
+
+    declaration["threshold"] = Value::Null;
+    let outputs = vec![integer("label", 1), floats("y", &[1, 2], &[0.75, 0.25])];
+    let model = signature(FEATURES, with_label, declaration).unwrap();
+    assert_eq!(model.predictions.relabel(outputs.clone()).unwrap(), outputs);
+    assert_eq!(model.tabular.unwrap().positive_class(), Some(0));
+}
+
+#[test]
 fn image_sizes_and_layout_default_to_those_of_the_input() {
     let pipeline =
         |inputs, image| signature(inputs, SCORES, json!({ "image": image })).unwrap().image.unwrap();
@@ -173,6 +196,8 @@ fn declarations_that_are_invalid_or_contradict_the_model_are_rejected() {
         (FEATURES, json!({"labels": ["a", "b"]}), "there are 2 labels, but the model has 3 classes"),
         (FEATURES, json!({"labels": ["a", "", "c"]}), "label 2 must have"),
         (FEATURES, json!({"output": "z"}), "the model has no output \"z\""),
+        (FEATURES, json!({"threshold": 0.2}), "need a tabular classifier, but it has no column names"),
+        (FEATURES, json!({"columns": ["a", "b"], "labels": ["x", "y", "z"], "positive": "x"}), "two classes"),
         (FEATURES, json!({"top_k": 0}), "`top_k` must be at least 1"),
         (FEATURES, json!({"image": {}}), "four dimensions"),
         (PIXELS, json!({"columns": ["a"]}), "`columns` needs inputs"),
