@@ -154,6 +154,9 @@ pub(crate) enum Command {
   Choose algorithms and hyperparameters:
     dml train houses.csv --target price -m ridge:alpha=2.5 -m random_forest:n_estimators=300
 
+  Train like a registered model on new rows:
+    dml train march.csv --like churn@champion
+
   Read the table from stdin:
     cat table.csv | dml train - --target y --name mine
 

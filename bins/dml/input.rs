@@ -116,6 +116,20 @@ pub(crate) async fn upload(
     send(session, file, &options).await
 }
 
+/// Like [`upload`], but reads the file with the formats and column types of `model`.
+pub(crate) async fn upload_like(
+    session: &Session<'_>,
+    file: &str,
+    model: &str,
+    read: ReadOptions,
+) -> Result<DatasetDetails, CliError> {
+    let mut options = UploadOptions::default();
+    options.name = Some(dataset_name(Path::new(file)));
+    options.model = Some(model.into());
+    options.read = read;
+    send(session, file, &options).await
+}
+
 /// Streams the input, so that memory use does not depend on its size.
 async fn send(
     session: &Session<'_>,

@@ -80,7 +80,7 @@ pub(crate) async fn tune(session: &Session<'_>, options: TuneArgs) -> Result<(),
 }
 
 fn study_request(options: &TuneArgs, dataset: &DatasetDetails) -> Result<StudyRequest, CliError> {
-    let mut request = StudyRequest::new(dataset.id.to_string(), &options.fit.target);
+    let mut request = StudyRequest::new(dataset.id.to_string(), options.fit.target());
     request.models = search_spaces(&options.models, &options.kinds, &options.params)?;
     request.strategy = Some(options.strategy.into());
     request.trials = options.trials;

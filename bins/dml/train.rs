@@ -1,23 +1,30 @@
 //! `dml train`: trains models on a table and prints their leaderboard.
 
 use dml_core::{Summary, Task, training::State};
-use dml_net::view::{DatasetDetails, DatasetView, NewEnsemble, TrainingRequest, TrainingView};
+use dml_net::view::{DatasetDetails, DatasetView, FitOptions, NewEnsemble, TrainingRequest, TrainingView};
 
 use crate::{
     args::TrainArgs,
     connect::{Session, quote},
     console::{ago, counted, name_or_id},
     error::CliError,
-    features, leaderboard,
+    features, input, leaderboard,
     moved_name::{NameHolder, default_name},
     training,
     training_notes::NotePrinter,
     welcome,
 };
 
-pub(crate) async fn run(session: &Session<'_>, options: TrainArgs) -> Result<(), CliError> {
-    let dataset = features::training_dataset(session, &options.fit).await?;
-    let request = training_request(&options, &dataset)?;
+pub(crate) async fn run(session: &Session<'_>, mut options: TrainArgs) -> Result<(), CliError> {
+    let mut notes = NotePrinter::new(session.console, options.fit.columns.lists_features());
+    let (dataset, request) = match options.like.take() {
+        Some(model) => request_like(session, &model, &mut options, &mut notes).await?,
+        None => {
+            let dataset = features::training_dataset(session, &options.fit).await?;
+            let request = training_request(&options, &dataset)?;
+            (dataset, request)
+        }
+    };
     data_notes(&dataset, &request).iter().for_each(|note| session.console.eprint(&format!("note: {note}")));
     let name = request.name.clone().unwrap_or_else(|| default_name(&dataset, &request.target));
     let holder = NameHolder::find(session, name).await;
@@ -25,7 +32,6 @@ pub(crate) async fn run(session: &Session<'_>, options: TrainArgs) -> Result<(),
         Some(limit) => training::train_within(session, &request, limit).await?,
         None => session.client.create_training(&request).await?,
     };
-    let mut notes = NotePrinter::new(session.console, options.fit.columns.lists_features());
     notes.print(&training.notes);
     if let Some(note) = task_note(&dataset, &request, training.task) {
         session.console.eprint(&format!("note: {note}"));
@@ -121,16 +127,69 @@ fn task_note(dataset: &DatasetView, request: &TrainingRequest, task: Task) -> Op
 const MAX_LIKELY_CLASSES: u64 = 10;
 
 fn training_request(options: &TrainArgs, dataset: &DatasetDetails) -> Result<TrainingRequest, CliError> {
-    let mut request = TrainingRequest::new(dataset.id.to_string(), &options.fit.target);
+    let mut request = stated_request(options, options.fit.fit_options(dataset)?);
+    request.dataset = dataset.id.to_string();
+    request.options.match_columns(&mut request.target, &dataset.columns);
+    Ok(request)
+}
+
+/// Returns the request without its dataset.
+fn stated_request(options: &TrainArgs, fit: FitOptions) -> TrainingRequest {
+    let mut request = TrainingRequest::for_target(options.fit.target());
     request.models.clone_from(&options.models);
     request.ensemble =
         options.ensemble.map(|method| NewEnsemble { method: method.into(), min_members: None });
     request.name.clone_from(&options.name);
-    request.options = options.fit.fit_options(dataset)?;
-    request.options.match_columns(&mut request.target, &dataset.columns);
+    request.options = fit;
     request.options.effort = options.effort.map(Into::into);
     request.options.budget = options.budget;
-    Ok(request)
+    request
+}
+
+/// Returns the new table, and the request that trains like `model` on it.
+async fn request_like(
+    session: &Session<'_>,
+    model: &str,
+    options: &mut TrainArgs,
+    notes: &mut NotePrinter<'_>,
+) -> Result<(DatasetDetails, TrainingRequest), CliError> {
+    // The model decides how the table is read, so it is resolved first.
+    let mut given = stated_request(options, options.fit.stated_options());
+    let champion = session.client.request_like(model, &given).await?;
+    notes.print(&champion.notes);
+    options.fit.target = Some(champion.request.target);
+    let fit = &options.fit;
+    let has_own_features = fit.columns.lists_features() || fit.feature_set.is_some();
+    let dataset = if input::is_file(&fit.table) && !has_own_features {
+        let read = fit.read_options()?;
+        if read.pairs().any(|(name, _)| name == "type") {
+            return Err(CliError::usage("with --like, the columns keep the model's types")
+                .hint("to use --type, also pass --features"));
+        }
+        input::upload_like(session, &fit.table, &champion.model, read).await?
+    } else {
+        features::training_dataset(session, fit).await?
+    };
+    given.dataset = dataset.id.to_string();
+    if fit.columns.lists_features() {
+        given.options.features = fit.columns.features(&dataset, fit.target())?;
+    }
+    let mut repeated = session.client.request_like(&champion.model, &given).await?;
+    repeated.notes.retain(|note| !dataset.notes.contains(note));
+    notes.print(&repeated.notes);
+    if let Some(version) = repeated.feature_set.filter(|_| repeated.request.dataset != given.dataset) {
+        session.console.eprint(&format!("applied the feature set {version}"));
+    }
+    let mut request = repeated.request;
+    // `--without` may name an output of the feature set.
+    if !fit.columns.lists_features()
+        && let Some(allowed) =
+            fit.columns.features(&session.client.dataset(&request.dataset).await?, fit.target())?
+        && let Some(features) = &mut request.options.features
+    {
+        features.retain(|name| allowed.contains(name));
+    }
+    Ok((dataset, request))
 }
 
 /// Returns suggested commands for the best model, ready to copy.

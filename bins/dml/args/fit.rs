@@ -23,8 +23,8 @@ pub(crate) struct FitArgs {
     #[arg(value_name = "FILE-or-DATASET")]
     pub(crate) table: String,
     /// The column to predict
-    #[arg(short, long, value_name = "COLUMN")]
-    pub(crate) target: String,
+    #[arg(short, long, value_name = "COLUMN", required = true)]
+    pub(crate) target: Option<String>,
     /// The type of learning task [default: inferred from the target]
     ///
     /// A target of text, booleans or two distinct numbers defaults to classification, and any other to
@@ -94,11 +94,24 @@ pub(crate) struct FitArgs {
 }
 
 impl FitArgs {
+    /// Returns the target, which is empty if `--like` has yet to supply it.
+    pub(crate) fn target(&self) -> &str {
+        self.target.as_deref().unwrap_or_default()
+    }
+
     /// Returns the options that apply to all models, except the effort.
     pub(crate) fn fit_options(&self, dataset: &DatasetDetails) -> Result<FitOptions, CliError> {
+        let mut options = self.stated_options();
+        options.features = self.columns.features(dataset, self.target())?;
+        // Another upload of the same table may have replaced the dataset's formats by now.
+        options.formats = Some(dataset.formats.for_training()).filter(|formats| !formats.is_empty());
+        Ok(options)
+    }
+
+    /// Returns those of [`Self::fit_options`] that do not depend on the table.
+    pub(crate) fn stated_options(&self) -> FitOptions {
         let mut options = FitOptions::default();
         options.task = self.task.map(Into::into);
-        options.features = self.columns.features(dataset, &self.target)?;
         options.group.clone_from(&self.columns.group);
         options.validation =
             self.folds.map(NewValidation::Folds).or(self.holdout.map(NewValidation::Holdout));
@@ -111,15 +124,13 @@ impl FitArgs {
         options.threshold.clone_from(&self.threshold);
         options.positive.clone_from(&self.positive);
         options.recipe = self.recipe;
-        // Another upload of the same table may have replaced the dataset's formats by now.
-        options.formats = Some(dataset.formats.for_training()).filter(|formats| !formats.is_empty());
-        Ok(options)
+        options
     }
 
     /// Returns the options for reading the table, if it is a file.
     pub(crate) fn read_options(&self) -> Result<ReadOptions, CliError> {
         let mut options = self.read.options(&[])?;
-        options.set("target", &self.target).map_err(|error| CliError::usage(error.to_string()))?;
+        options.set("target", self.target()).map_err(|error| CliError::usage(error.to_string()))?;
         Ok(options)
     }
 

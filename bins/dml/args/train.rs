@@ -12,7 +12,13 @@ use super::FitArgs;
 const MODEL: &str = "Model options";
 
 #[derive(Debug, clap::Args)]
+#[command(mut_arg("target", |target| target.required(false).required_unless_present("like")))]
 pub(crate) struct TrainArgs {
+    /// Repeat the request of this model, training or deployment on the table
+    ///
+    /// This includes its target, features, feature set, threshold, validation and models. Other options override them.
+    #[arg(long, value_name = "MODEL", help_heading = MODEL)]
+    pub(crate) like: Option<String>,
     /// How much work to spend on finding a good model [default: default, or fast with --model or --ensemble]
     #[arg(long, value_enum, value_name = "LEVEL", help_heading = MODEL)]
     pub(crate) effort: Option<EffortArg>,

@@ -233,3 +233,29 @@ fn a_prediction_reports_the_metric_of_the_training() {
     let predicted = run(here, "predict model.dml houses.csv");
     assert_contains(line(&predicted.err, "evaluated against"), &["RMSE ", "MAPE 0."]);
 }
+
+#[test]
+fn like_reads_a_file_as_the_champion_does() {
+    let directory = tempfile::tempdir().unwrap();
+    let here = directory.path();
+    // Without the champion's options, `zip` would be a number and -999 a size.
+    let row = |n: u32| {
+        let size = if n.is_multiple_of(10) { "-999".into() } else { format!("{}.5", n % 13) };
+        format!("{size},{},{}\n", 100 + n % 3, u8::from(n % 13 + n % 5 > 9))
+    };
+    for (file, rows) in [("old.csv", 0..100), ("new.csv", 100..220)] {
+        std::fs::write(here.join(file), format!("size,zip,y\n{}", String::from_iter(rows.map(row)))).unwrap();
+    }
+    let options = "-t y --missing=-999 --type zip=text -m logistic --threshold 0.2";
+    let champion = run(here, &format!("train old.csv {options} --name champion --json")).json();
+    assert_eq!(run(here, "train old.csv --like champion --json").json()["id"], champion["id"]);
+    let repeated = run(here, "train new.csv --like champion --json").json();
+    assert_eq!(run(here, &format!("train new.csv {options} --json")).json()["id"], repeated["id"]);
+
+    let changed = run(here, "train new.csv --like champion --without zip --seed 4 --json").json();
+    assert_eq!(
+        json!([changed["features"], changed["seed"], changed["threshold"]]),
+        json!([["size"], 4, 0.2])
+    );
+    assert_contains(&run(here, "train new.csv").failed(2), &["--target <COLUMN>"]);
+}

@@ -28,7 +28,7 @@ from ._registry import Registry
 from ._runs import Runs, Workflows
 from ._tables import Downloadable, Library, as_frame, infer_type, library_of, read_frame
 from ._time_limit import train_within
-from ._training_request import read_options, recipe_options, with_task
+from ._training_request import read_options, recipe_options, request_like, with_task
 from ._upload import Table, encode_frame, encode_table, json_rows, tracked
 
 
@@ -120,9 +120,10 @@ class Cluster:
     def train(
         self,
         dataset: Dataset | Table,
-        target: str,
+        target: str | None = None,
         models: Iterable[str | Mapping[str, Any]] = (),
         *,
+        like: str | Training | Model | None = None,
         task: str | None = None,
         features: Iterable[str] | None = None,
         holdout: float | None = None,
@@ -156,14 +157,36 @@ class Cluster:
         ``recipe=1`` selects the procedure of release 0.1.0, and ``recipe=2`` that of 0.2.0.
 
         ``budget`` scales the work of the portfolio, from 0.01 to 100. With ``time_limit`` in seconds, the call waits, and
-        returns the best training so far or raises TimeoutError. Its attribute ``budget`` reproduces it without a limit."""
+        returns the best training so far or raises TimeoutError. Its attribute ``budget`` reproduces it without a limit.
+
+        ``like`` is a model, a training, a registered version or a deployment's name. Its request is repeated on the new
+        rows, including its target, feature set and threshold. The other arguments override it."""
         features = None if features is None else list(features)
-        dataset = for_upload(dataset, [target, group, weight, time, *(features or ())])
+        wanted = [group, weight, time, *(features or ())]
+        champion = None
+        if like is not None:
+            reference = like if isinstance(like, str) else like._reference
+            champion = warned(request_like(self._workers, reference, {"target": None if target is None else str(target)}))
+            own = champion["request"]
+            target = own["target"]
+            wanted += [own.get("group"), own.get("weight"), own.get("time"), *own["features"]]
+        if target is None:
+            raise TypeError("Cluster.train() missing 1 required positional argument: 'target'")
+        dataset = for_upload(dataset, [target, *wanted])
         dataset, task = with_task(dataset, target, task)
+        # A frame has its own types.
+        if champion and features is None and as_frame(dataset) is None and self._stored(dataset) is None:
+            dataset = self.upload(dataset, model=champion["model"], target=target)
         new = _asked(self, dataset, target, models, features, holdout, folds, group)
         new |= {"task": task, "seed": seed, "name": name, "metric": metric, "priority": priority, "requires": requires}
         new |= {"effort": effort, **recipe_options(weight, time, threshold, positive, recipe)}
         new["ensemble"] = None if ensemble is None else {"method": ensemble, "min_members": min_members}
+        if champion:
+            repeated = request_like(self._workers, champion["model"], {**new, "budget": budget, "formats": None})
+            warn(note for note in repeated.get("notes", ()) if note not in champion.get("notes", ()))
+            new = repeated["request"]
+            budget = new.get("budget")
+            name = new.get("name")
 
         def start(budget: float | None, name: str | None = name) -> Training:
             request = _given({**new, "budget": budget, "name": name})

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from ._http import Workers, segment
 from ._tables import as_frame
 from ._upload import Table, json_value
 
@@ -35,6 +36,13 @@ def recipe_options(
         "positive": label,
         "recipe": recipe,
     }
+
+
+def request_like(workers: Workers, model: str, fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns the ``model``, ``request`` and ``notes`` for training like a model. The fields that are set override."""
+    given = {field: value for field, value in fields.items() if value is not None}
+    repeated: dict[str, Any] = workers.json("POST", f"/v1/models/{segment(model)}/request", given)
+    return repeated
 
 
 def read_options(options: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:

@@ -87,3 +87,14 @@ def test_estimators_take_weights_a_threshold_and_an_effort():
     assert 0 < (cautious.predict(X) == "up").sum() < (cautious.predict_proba(X)[:, 1] > 0.5).sum()
     selected = DMLClassifier(kind=None, effort="fast", threshold="f1", cluster=URL).fit(X, labels)
     assert 0 < selected.threshold_ < 1 and selected.score(X, labels) > 0.9
+
+
+def test_like_repeats_a_request_on_new_rows(cluster: dml.Cluster, loans: dml.Dataset) -> None:
+    champion = cluster.train(loans, "bad", "logistic", weight="amount", threshold=0.15, seed=5).wait(120)
+    assert cluster.train(loans, like=champion).id == champion.id
+    rows = [{"risk": n / 100, "day": n % 7, "bad": n % 3 > 0} for n in range(100)]
+    with pytest.warns(dml.DMLWarning, match="weight column"):
+        repeated = cluster.train(rows, like=champion.best, seed=6)
+    assert [repeated.view[name] for name in ("target", "threshold", "seed")] == ["bad", 0.15, 6]
+    with pytest.raises(TypeError, match="target"):
+        cluster.train(loans)

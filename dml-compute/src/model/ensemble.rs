@@ -69,6 +69,13 @@ impl Model {
         self.kind == KIND && self.learner.starts_with(MARKER)
     }
 
+    /// Returns the algorithm and the hyperparameters of each member of an ensemble. Any other model has none.
+    #[doc(hidden)]
+    pub fn member_params(&self) -> Result<Vec<(String, Params)>, WorkError> {
+        let members = self.decode_ensemble()?.into_iter().flat_map(|ensemble| ensemble.members);
+        Ok(members.map(|(member, _)| (member.kind, member.params)).collect())
+    }
+
     /// Decodes and validates the members of an ensemble. Returns `None` for any other model.
     pub(crate) fn decode_ensemble(&self) -> Result<Option<Ensemble<Model>>, WorkError> {
         let decoded = self.is_ensemble().then(|| Ensemble::decode(self, &self.learner[MARKER.len()..]));

@@ -80,6 +80,7 @@ pub struct FeatureColumn {
 }
 
 /// The inputs that one output depends on, by position.
+#[derive(Clone)]
 pub(super) struct Dependencies {
     pub(super) inputs: BTreeSet<usize>,
     pub(super) is_computed: bool,

@@ -22,6 +22,7 @@ const SLICE_ROWS: usize = 4096;
 
 /// A checked feature set, and the raw columns that its user cannot do without.
 #[doc(hidden)]
+#[derive(Clone)]
 pub struct FeatureTransform {
     set: FeatureSet,
     pub version: FeatureSetVersion,
@@ -33,6 +34,8 @@ pub struct FeatureTransform {
     has_formats: bool,
     /// True if the rows are for a model, and not for training one.
     is_for_prediction: bool,
+    /// The column that is copied from the raw rows if they lack its inputs.
+    target: Option<String>,
 }
 
 impl FeatureTransform {
@@ -61,6 +64,22 @@ impl FeatureTransform {
             signature,
             has_formats: !formats.is_empty(),
             is_for_prediction: used.is_some(),
+            target: None,
+        })
+    }
+
+    /// Returns the transform for training a successor of this one's model. It requires the same inputs and no others,
+    /// because a prediction log has only those and the `target`.
+    pub fn for_training(&self, target: &str) -> Self {
+        Self { is_for_prediction: false, target: Some(target.into()), ..self.clone() }
+    }
+
+    /// Returns `true` if an output is computed from the input of the same name.
+    pub fn replaces(&self, name: &str) -> bool {
+        let mut outputs = self.set.outputs.iter().zip(&self.dependencies);
+        outputs.any(|(output, dependencies)| {
+            let reads_itself = || dependencies.inputs.iter().any(|input| self.inputs()[*input].name == name);
+            output.name == name && dependencies.is_computed && reads_itself()
         })
     }
 
@@ -122,6 +141,12 @@ impl FeatureTransform {
                     .filter(|_| is_optional && dependencies.inputs.iter().any(is_copy));
                 columns.push((name, given.unwrap_or(array).clone(), true));
             }
+        }
+        if let Some(target) = &self.target
+            && columns.iter().all(|(name, ..)| name != target)
+            && let Ok(found) = find_columns(std::slice::from_ref(target), &names)
+        {
+            columns.push((target.clone(), rows.column(found[0]).clone(), true));
         }
         if self.is_for_prediction {
             // The other raw columns stay, so that they can be copied beside the predictions.

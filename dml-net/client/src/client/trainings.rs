@@ -6,7 +6,10 @@ use dml_core::RecordKind;
 use dml_net_protocol::{
     compile_once,
     routes::escape,
-    view::{ModelDetails, Page, Paging, StudyDetails, StudyRequest, TrainingDetails, TrainingRequest},
+    view::{
+        ModelDetails, Page, Paging, RepeatedRequest, StudyDetails, StudyRequest, TrainingDetails,
+        TrainingRequest,
+    },
 };
 
 use crate::{Client, ClientError};
@@ -16,6 +19,17 @@ impl Client {
     /// Creates a training, or resumes an identical existing one.
     pub async fn create_training(&self, request: &TrainingRequest) -> Result<TrainingDetails, ClientError> {
         self.post("/v1/trainings", request).await
+    }
+
+    /// Returns the request that trains like `model` on the dataset of `given`, for [`Self::create_training`]. `model` is a
+    /// training, one of its models, a registered version or a deployment. The fields that are set in `given` override the
+    /// model's, so `TrainingRequest::new(dataset, "")` keeps all of them.
+    pub async fn request_like(
+        &self,
+        model: &str,
+        given: &TrainingRequest,
+    ) -> Result<RepeatedRequest, ClientError> {
+        self.post(&format!("/v1/models/{}/request", escape(model)), given).await
     }
 
     /// Returns a training by ID or name, with the baseline, the outcome of model selection, and notes.

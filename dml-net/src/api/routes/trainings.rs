@@ -6,7 +6,9 @@ use dml_net_protocol::{
     json::{CachedJson, Json},
     permission::Permission::{Read, Write},
     problem::Problem,
-    view::{Annotated, Created, Paging, TrainingDetails, TrainingRequest},
+    view::{
+        Annotated, Created, Paging, RepeatedRequest, TrainingDetails, TrainingOverrides, TrainingRequest,
+    },
 };
 
 use super::{
@@ -44,6 +46,13 @@ pub(super) fn declare(api: &mut Operations) {
     api.post("/v1/trainings/{id}/cancel", Write, cancel, "Cancels a training's remaining work")
         .description("Creating it again resumes it.")
         .json::<TrainingDetails>("200", "The training.");
+    api.post("/v1/models/{id}/request", Write, request_like, "Builds a request that trains like a model")
+        .description(
+            "`id` may also be a deployment. The body's fields override the model's. It reads the dataset with the \
+             model's formats and applies its feature set, but starts no training.",
+        )
+        .json_request::<TrainingOverrides>()
+        .json::<RepeatedRequest>("200", "The request, with notes on what could not be repeated.");
 }
 
 async fn create(
@@ -72,6 +81,14 @@ async fn show(
 
 async fn request(Call(services, user): Call, Path(id): Path<String>) -> JsonResult<TrainingRequest> {
     services.trainings().request(&user, &id).await.map(Json)
+}
+
+async fn request_like(
+    Call(services, user): Call,
+    Path(id): Path<String>,
+    WellFormed(given): WellFormed<TrainingOverrides>,
+) -> JsonResult<RepeatedRequest> {
+    services.trainings().request_like(&user, &id, given.into()).await.map(Json)
 }
 
 async fn events(

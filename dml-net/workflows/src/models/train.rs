@@ -16,10 +16,12 @@ use dml_net_protocol::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Step, StepContext, StepError, sql::apply_feature_set};
+use crate::{Step, StepCheck, StepContext, StepError, sql::apply_feature_set};
 
 /// Trains models and returns the best one.
 pub(crate) struct Train;
+
+const MISSING_TARGET: &str = "missing field `target`";
 
 dml_compute::with_recipe_fields! {
     /// Trains models on a dataset and compares them.
@@ -28,8 +30,10 @@ dml_compute::with_recipe_fields! {
     pub(crate) struct TrainArguments {
         /// The dataset ID or name, or a versioned file as `file:NAME[@VERSION]`.
         dataset: String,
-        /// The target column.
-        target: String,
+        /// The target column. Required without `like`.
+        target: Option<String>,
+        /// A model, training or deployment whose request is repeated. The other arguments override it.
+        like: Option<String>,
         /// The models to train. Defaults to a portfolio that depends on the effort.
         #[serde(default)]
         models: Vec<NewModel>,
@@ -136,18 +140,39 @@ impl Step for Train {
     type Arguments = TrainArguments;
     type Outputs = TrainOutputs;
 
+    fn check(&self, arguments: &TrainArguments, check: &mut StepCheck) {
+        if arguments.target.is_none() && arguments.like.is_none() {
+            check.error("", MISSING_TARGET);
+        }
+    }
+
     async fn run(&self, arguments: TrainArguments, context: &StepContext) -> Result<TrainOutputs, StepError> {
+        // An expression may have yielded null.
+        if arguments.target.is_none() && arguments.like.is_none() {
+            return Err(StepError::permanent(MISSING_TARGET));
+        }
         let mut options = arguments.fit_options();
-        let data = TrainingData::prepare(context, arguments.dataset, arguments.features).await?;
+        let mut data = match (&arguments.like, arguments.features) {
+            // The cluster reads a versioned file as the model does.
+            (Some(_), None) => TrainingData { dataset: arguments.dataset, columns: None, feature_set: None },
+            (_, features) => TrainingData::prepare(context, arguments.dataset, features).await?,
+        };
         options.features = data.columns;
         options.effort = arguments.effort;
         options.budget = arguments.budget;
         options.requires = arguments.requires;
-        let mut request = TrainingRequest::new(data.dataset, arguments.target);
+        let mut request = TrainingRequest::new(data.dataset, arguments.target.unwrap_or_default());
         request.models = arguments.models;
         request.ensemble = arguments.ensemble;
         request.name = Some(arguments.name.unwrap_or_else(|| context.default_name()));
         request.options = options;
+        if let Some(model) = &arguments.like {
+            let repeated = context.client().request_like(model, &request).await?;
+            context.log(format!("repeating the request of {}", repeated.model));
+            context.add_notes(&repeated.notes);
+            request = repeated.request;
+            data.feature_set = repeated.feature_set;
+        }
         if let Some(limit) = &arguments.time_limit {
             request = affordable_request(context, &request, limit).await?;
         }

@@ -1,0 +1,81 @@
+//! Request and response types for repeating a model's training on new rows.
+
+use dml_core::{Effort, Note, Task};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{NewEnsemble, NewModel, NewRequirements, NewValidation, TrainingRequest};
+use crate::Literal;
+
+dml_compute::with_recipe_fields! {
+    /// The fields of a training that replace those of a model's request. The others keep that request's values.
+    #[doc(hidden)]
+    #[derive(Deserialize, JsonSchema)]
+    #[serde(deny_unknown_fields)]
+    pub struct TrainingOverrides {
+        /// The new rows: a dataset ID or name, or `file:NAME[@VERSION]`. Without it, the request has no dataset.
+        dataset: Option<String>,
+        /// The target column.
+        target: Option<String>,
+        /// The models to train.
+        #[serde(default)]
+        models: Vec<NewModel>,
+        /// The ensemble settings.
+        ensemble: Option<NewEnsemble>,
+        /// The amount of model selection.
+        effort: Option<Effort>,
+        /// The factor on the work of the portfolio.
+        budget: Option<f64>,
+        /// Regression or classification.
+        task: Option<Task>,
+        /// The feature columns.
+        features: Option<Vec<String>>,
+        /// The group column.
+        group: Option<String>,
+        /// The validation method.
+        validation: Option<NewValidation>,
+        /// The metric that ranks the models.
+        metric: Option<String>,
+    } .. {
+        /// The random seed.
+        seed: Option<u64>,
+        /// The new training's name.
+        name: Option<String>,
+        /// The scheduling priority.
+        priority: Option<i32>,
+        /// The resources that each work unit needs.
+        requires: Option<NewRequirements>,
+    }
+}
+
+impl From<TrainingOverrides> for TrainingRequest {
+    fn from(fields: TrainingOverrides) -> Self {
+        let options = fields.fit_options();
+        let mut request = Self::new(fields.dataset.unwrap_or_default(), fields.target.unwrap_or_default());
+        request.models = fields.models;
+        request.ensemble = fields.ensemble;
+        request.name = fields.name;
+        request.options = options;
+        request.options.effort = fields.effort;
+        request.options.budget = fields.budget;
+        request.options.features = fields.features;
+        request.options.requires = fields.requires.unwrap_or_default();
+        request
+    }
+}
+
+/// A request that trains like an existing model.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
+#[non_exhaustive]
+pub struct RepeatedRequest {
+    /// The model or training that is repeated, as an ID or as `NAME@NUMBER`.
+    pub model: String,
+    /// A body for `POST /v1/trainings`.
+    pub request: TrainingRequest,
+    /// The feature set that derived the request's dataset, as `NAME@NUMBER`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub feature_set: Option<String>,
+    /// Notes on what could not be repeated, with warnings first. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<Note>,
+}

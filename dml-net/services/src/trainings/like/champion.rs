@@ -1,0 +1,238 @@
+//! Finds the model that a training repeats, and recovers its request from its training or else from its file.
+
+use std::sync::Arc;
+
+use dml_compute::{Model, model::FEATURE_SET_MARKER, table::InputFormats};
+use dml_core::{Effort, Note, Params, Recipe, Threshold, ledger::Namespace};
+use dml_net_protocol::{
+    ledger::Consistency,
+    problem::Problem,
+    view::{FitOptions, ModelVersionView, NewEnsemble, NewModel, TrainingRequest},
+};
+use dml_net_worker::serving::LoadedModel;
+
+use super::portfolio;
+use crate::{
+    Context,
+    datasets::dataset_record,
+    deployments::status,
+    ledger::UserLedger,
+    lookup::{internal_error, optional},
+    models::{
+        model_loader::load,
+        model_resolution::resolve_uncached,
+        resolved_model::{ModelSource, ResolvedModel},
+    },
+    trainings::{long_running::LongRunning, training_status::TrainingSnapshot},
+};
+
+/// The model that a training repeats.
+pub(super) struct Champion {
+    /// An ID or `NAME@NUMBER`, which keeps its meaning if a name or an alias moves.
+    pub(super) reference: String,
+    pub(super) model: Arc<LoadedModel>,
+    /// The request, without a dataset. It lists the features.
+    pub(super) request: TrainingRequest,
+    /// The columns of the training table. Empty if that is gone.
+    pub(super) columns: Vec<String>,
+}
+
+/// The training that fitted a champion.
+struct Origin {
+    snapshot: Arc<TrainingSnapshot>,
+    /// The index of the one model to repeat. Without it, the choice among the models is repeated too.
+    member: Option<usize>,
+}
+
+impl Champion {
+    pub(super) async fn find(cx: &Context, text: &str, notes: &mut Vec<Note>) -> Result<Self, Problem> {
+        let resolved = resolve(cx, text, notes).await?;
+        let model = load(cx, resolved.digest).await?;
+        let (reference, origin, tuned_for) = match &resolved.source {
+            ModelSource::Training { snapshot, index, is_whole } => {
+                let id = if *is_whole { snapshot.id } else { resolved.id };
+                let origin = Origin { snapshot: snapshot.clone(), member: (!is_whole).then_some(*index) };
+                (id.to_string(), Some(origin), None)
+            }
+            ModelSource::Registry(version) => {
+                let tuned_for = version.rule.as_ref().and_then(|rule| rule.tuned_for.clone());
+                (
+                    format!("{}@{}", version.name, version.version),
+                    Origin::of_version(cx, version).await?,
+                    tuned_for,
+                )
+            }
+        };
+        let mut champion =
+            Self { reference, request: request_for(model.model()), model, columns: Vec::new() };
+        if let Some(origin) = origin {
+            champion.read_training(cx, &origin, notes).await?;
+            return Ok(champion);
+        }
+        if champion.model.model().is_imported() {
+            let message = format!(
+                "{} is imported, so only its target, its columns and its decision rule are repeated",
+                champion.reference
+            );
+            notes.push(Note::info("like-imported", message));
+        } else {
+            champion.read_file(notes).await?;
+        }
+        champion.read_rule(tuned_for);
+        Ok(champion)
+    }
+
+    async fn read_training(
+        &mut self,
+        cx: &Context,
+        origin: &Origin,
+        notes: &mut Vec<Note>,
+    ) -> Result<(), Problem> {
+        let spec = &origin.snapshot.training.spec;
+        let request = &mut self.request;
+        set_recipe(&mut request.options, spec.recipe());
+        request.options.group.clone_from(&spec.problem.group);
+        request.options.validation = Some(spec.validation.into());
+        request.options.metric.clone_from(&spec.metric);
+        request.options.seed = Some(spec.seed);
+        let mut dataset = None;
+        // The worker's cache may still hold a deleted dataset.
+        if let Some(table) = optional(dataset_record::fetch(cx, spec.problem.dataset).await)? {
+            dataset = optional(cx.dataset(table.id).await)?;
+            self.columns = table.view.columns.into_iter().map(|column| column.name).collect();
+        }
+        if let Some(index) = origin.member.filter(|index| *index < spec.candidate_count()) {
+            let params = origin.snapshot.model_params(cx, index).await?;
+            request.models = vec![new_model(&spec.models[index].kind, &params)];
+            return Ok(());
+        }
+        request.ensemble = spec
+            .ensemble
+            .map(|ensemble| NewEnsemble { method: ensemble.method, min_members: Some(ensemble.min_members) });
+        let worker = cx.worker.clone();
+        let snapshot = origin.snapshot.clone();
+        let open = request.clone();
+        let search =
+            move || portfolio::find(&worker.engine, &snapshot.training.spec, dataset.as_deref(), open);
+        match tokio::task::spawn_blocking(search).await.map_err(internal_error)? {
+            Some(portfolio::Budget::Known(budget)) => request.options.budget = budget,
+            Some(portfolio::Budget::Unknown) => {
+                let message = "the default budget is used, because the champion's cannot be determined";
+                notes.push(Note::info("like-default-budget", message));
+            }
+            None => {
+                let candidates = spec.models[..spec.candidate_count()].iter();
+                request.models = candidates.map(|model| new_model(&model.kind, &model.params)).collect();
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_file(&mut self, notes: &mut Vec<Note>) -> Result<(), Problem> {
+        let loaded = self.model.clone();
+        let members = tokio::task::spawn_blocking(move || loaded.model().member_params());
+        let members = members.await.map_err(internal_error)?.map_err(internal_error)?;
+        let model = self.model.model();
+        // The file of an ensemble may have a recipe only in its members.
+        let recipe = Recipe::from_params(members.first().map_or(&model.params, |(_, params)| params));
+        let is_fast = recipe.as_ref().is_none_or(|recipe| recipe.effort == Effort::Fast);
+        let request = &mut self.request;
+        set_recipe(&mut request.options, recipe);
+        if members.is_empty() {
+            request.models = vec![new_model(&model.kind, &model.params)];
+        } else if is_fast {
+            request.models = members.iter().map(|(kind, params)| new_model(kind, params)).collect();
+            let method = serde_json::from_value(model.params.text("method").into()).ok();
+            request.ensemble = method.map(|method| NewEnsemble { method, min_members: None });
+        }
+        let message = format!(
+            "the training of {} is not available, and a model file does not record its group, validation, seed, budget \
+             and ranking metric: set those that matter",
+            self.reference
+        );
+        notes.push(Note::warning("like-without-training", message));
+        Ok(())
+    }
+
+    /// Takes the decision rule from the model file, which has only the result of tuning a threshold for `tuned_for`.
+    fn read_rule(&mut self, tuned_for: Option<String>) {
+        let model = self.model.model();
+        let options = &mut self.request.options;
+        let fixed = model.threshold().map(|threshold| Threshold::Fixed(threshold.probability));
+        options.threshold = fixed.map(|fixed| tuned_for.map_or(fixed, Threshold::Tuned));
+        // Recipe 1 has no positive class, and an ensemble may have it only in its members.
+        if model.is_imported() || Recipe::from_params(&model.params).is_some() {
+            options.positive = model.positive_class().map(|index| model.classes[index].clone());
+        }
+    }
+}
+
+impl Origin {
+    /// Returns `None` if the version has no training, or if that is deleted or private. A winner stands for its training.
+    async fn of_version(cx: &Context, version: &ModelVersionView) -> Result<Option<Self>, Problem> {
+        let Some(id) = version.lineage.training else { return Ok(None) };
+        let Some(snapshot) = optional(TrainingSnapshot::fetch(cx, id, 0, 0).await)? else { return Ok(None) };
+        let index = version.lineage.model.and_then(|model| snapshot.model_index(model));
+        let is_winner =
+            snapshot.training.spec.ensemble.is_none() && index == snapshot.leaderboard(cx).await?.best();
+        Ok(Some(Self { snapshot: snapshot.into(), member: index.filter(|_| !is_winner) }))
+    }
+}
+
+/// Resolves a model, or else the serving version of a deployment.
+async fn resolve(cx: &Context, text: &str, notes: &mut Vec<Note>) -> Result<ResolvedModel, Problem> {
+    let resolved = match resolve_uncached(cx, text, Consistency::Available).await {
+        Err(problem) if problem.status == 404 => {
+            return optional(serving(cx, text).await)?.flatten().ok_or(problem);
+        }
+        resolved => resolved?,
+    };
+    // Trainings work without the ledger, so its errors do not count here.
+    if let ModelSource::Training { snapshot, .. } = &resolved.source
+        && snapshot.name.as_deref() == Some(text)
+        && let Ok(Some(ResolvedModel { source: ModelSource::Registry(version), .. })) =
+            serving(cx, text).await
+        && version.lineage.training != Some(snapshot.id)
+    {
+        let message = format!(
+            "the training '{text}' is repeated, but the deployment of that name serves another model: to repeat that, \
+             name {}@{}",
+            version.name, version.version
+        );
+        notes.push(Note::warning("like-ambiguous", message));
+    }
+    Ok(resolved)
+}
+
+async fn serving(cx: &Context, deployment: &str) -> Result<Option<ResolvedModel>, Problem> {
+    let ledger = UserLedger::new(cx, Consistency::Available);
+    let key = status::own_key(&ledger, Namespace::Deployment, deployment)?;
+    let Some(version) = status::deployment(&ledger, &key, true).await?.deployment.serving else {
+        return Ok(None);
+    };
+    let name = status::version_name(&key, &version, cx.own());
+    resolve_uncached(cx, &name, Consistency::Available).await.map(Some)
+}
+
+/// Returns the request with what every model file records.
+fn request_for(model: &Model) -> TrainingRequest {
+    let names = model.features.iter().map(|(name, _)| name.as_str());
+    let features = names.filter(|name| !name.starts_with(FEATURE_SET_MARKER));
+    TrainingRequest::for_target(&model.target).task(model.task).features(features)
+}
+
+fn set_recipe(options: &mut FitOptions, recipe: Option<Recipe>) {
+    options.recipe = Some(recipe.as_ref().map_or(1, |recipe| recipe.version));
+    let Some(recipe) = recipe else { return };
+    options.effort = Some(recipe.effort);
+    options.weight = recipe.weight;
+    options.time = recipe.time;
+    options.threshold = recipe.threshold;
+    options.positive = recipe.positive;
+    options.metric = recipe.metric;
+    options.formats = recipe.formats.as_deref().and_then(InputFormats::from_json);
+}
+
+fn new_model(kind: &str, params: &Params) -> NewModel {
+    NewModel { kind: kind.into(), params: params.hyperparameters() }
+}

@@ -1,0 +1,159 @@
+//! Builds the request that trains like an existing model, the champion, on new rows.
+
+mod champion;
+mod portfolio;
+mod table;
+
+use dml_compute::table::condense;
+use dml_core::{Effort, ErrorCode, Note, Scope};
+use dml_net_protocol::{
+    compile_once, literal,
+    problem::Problem,
+    view::{NewValidation, RepeatedRequest, TrainingRequest},
+};
+
+use self::champion::Champion;
+use super::Trainings;
+use crate::Requester;
+
+#[compile_once]
+impl Trainings<'_> {
+    /// Returns the request of a model for the dataset of `given`, whose other fields override if they are set. Stores the
+    /// rows that the model's formats and feature set yield, but creates no training.
+    pub async fn request_like(
+        &self,
+        user: &Requester,
+        model: &str,
+        given: TrainingRequest,
+    ) -> Result<RepeatedRequest, Problem> {
+        let cx = self.0.authorize(user, Scope::Write)?;
+        let mut notes = Vec::new();
+        let champion = Champion::find(&cx, model, &mut notes).await?;
+        let mut request = merge(champion.request.clone(), &given, &mut notes);
+        if request.target.is_empty() {
+            let detail = format!("{model} was imported without a target: name the target column");
+            return Err(Problem::of(ErrorCode::TargetMissing, detail));
+        }
+        let feature_set = match request.dataset.is_empty() {
+            true => None,
+            false => table::adapt(&cx, &champion, &given.options, &mut request, &mut notes).await?,
+        };
+        Ok(literal!(RepeatedRequest {
+            model: champion.reference,
+            request,
+            feature_set,
+            notes: condense(notes)
+        }))
+    }
+}
+
+/// Fills the fields that `given` leaves open from the champion's request, unless they contradict the others.
+fn merge(mut own: TrainingRequest, given: &TrainingRequest, notes: &mut Vec<Note>) -> TrainingRequest {
+    remove_contradictions(&mut own, given);
+    let mut request = given.clone();
+    if request.target.is_empty() {
+        request.target = own.target;
+    }
+    if request.models.is_empty() {
+        request.models = own.models;
+    }
+    let options = &mut request.options;
+    options.task = options.task.or(own.options.task);
+    options.features = options.features.take().or(own.options.features);
+    options.group = options.group.take().or(own.options.group);
+    options.validation = options.validation.or(own.options.validation);
+    options.metric = options.metric.take().or(own.options.metric);
+    options.seed = options.seed.or(own.options.seed);
+    options.effort = options.effort.or(own.options.effort);
+    options.budget = options.budget.or(own.options.budget);
+    options.weight = options.weight.take().or(own.options.weight);
+    options.time = options.time.take().or(own.options.time);
+    options.threshold = options.threshold.take().or(own.options.threshold);
+    options.positive = options.positive.take().or(own.options.positive);
+    options.formats = options.formats.take().or(own.options.formats);
+
+    let has_column = options.weight.is_some() || options.time.is_some();
+    let changes_fit = has_column || options.threshold.is_some();
+    let has_later_option =
+        changes_fit || options.effort.is_some() || options.budget.is_some() || options.positive.is_some();
+    options.recipe =
+        options.recipe.or(own.options.recipe.filter(|version| *version > 1 || !has_later_option));
+
+    let excludes_ensemble = changes_fit
+        || options.effort.is_some_and(|effort| effort != Effort::Fast)
+        || matches!(options.validation, Some(NewValidation::Folds(_)))
+        || request.models.len() == 1;
+    if request.ensemble.is_none() && own.ensemble.is_some() && excludes_ensemble {
+        let message = "the models are not combined as the champion's are, because an ensemble needs several models and a \
+                       holdout, and allows no effort, weight, time or threshold";
+        notes.push(Note::warning("like-option-dropped", message));
+    } else {
+        request.ensemble = request.ensemble.or(own.ensemble);
+    }
+    request
+}
+
+/// Removes the options of the champion that another option in `given` replaces.
+fn remove_contradictions(own: &mut TrainingRequest, given: &TrainingRequest) {
+    let options = &mut own.options;
+    if given.options.task.is_some_and(|task| Some(task) != options.task) {
+        options.metric = None;
+        options.threshold = None;
+        options.positive = None;
+    }
+    if given.options.time.is_some() || given.options.group.is_some() {
+        options.time = None;
+        options.group = None;
+    }
+    if given.ensemble.is_some() {
+        options.effort = None;
+        options.validation.take_if(|validation| matches!(validation, NewValidation::Folds(_)));
+    }
+    if given.ensemble.is_some() || !given.models.is_empty() || given.options.effort == Some(Effort::Fast) {
+        options.budget = None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// Merges two requests, each without its dataset and target, and returns the result likewise with the codes of the notes.
+    fn merged(own: Value, given: Value) -> (Value, Vec<String>) {
+        let [own, given] = [own, given].map(|mut fields| {
+            fields["dataset"] = "".into();
+            fields["target"] = "".into();
+            serde_json::from_value::<TrainingRequest>(fields).unwrap()
+        });
+        let mut notes = Vec::new();
+        let mut request = json!(merge(own, &given, &mut notes));
+        request.as_object_mut().unwrap().retain(|_, value| *value != "");
+        (request, notes.into_iter().map(|note| note.code).collect())
+    }
+
+    #[test]
+    fn an_override_also_replaces_the_options_that_contradict_it() {
+        let ridge = json!([{"kind": "ridge", "params": {}}]);
+        let voting = json!({"method": "voting"});
+        for (own, given) in [
+            (json!({"seed": 1}), json!({"seed": 2})),
+            (json!({"group": "g"}), json!({"time": "t"})),
+            (json!({"budget": 2.0}), json!({"models": ridge})),
+            (json!({"budget": 2.0}), json!({"effort": "fast"})),
+            (json!({"effort": "best", "validation": {"folds": 3}}), json!({"ensemble": voting})),
+            (
+                json!({"task": "classification", "metric": "f1", "threshold": 0.1}),
+                json!({"task": "regression"}),
+            ),
+            (json!({"recipe": 1}), json!({"threshold": 0.1})),
+        ] {
+            assert_eq!(merged(own, given.clone()), (given, Vec::new()));
+        }
+        let given = json!({"threshold": 0.1});
+        let (request, codes) = merged(json!({"ensemble": voting}), given.clone());
+        assert_eq!(request, given);
+        assert_eq!(codes, ["like-option-dropped"]);
+    }
+}

@@ -1,0 +1,62 @@
+//! Determines whether a training's models are a portfolio, and its budget. A training records only the models.
+
+use dml_compute::Engine;
+use dml_core::{Dataset, Effort, TrainingSpec};
+use dml_net_protocol::view::TrainingRequest;
+
+/// The budget of a portfolio.
+pub(super) enum Budget {
+    /// `None` stands for the default.
+    Known(Option<f64>),
+    Unknown,
+}
+
+/// Returns `None` if the training named its models. `request` is its request without models, and `dataset` its table if
+/// that still exists. This blocks.
+pub(super) fn find(
+    engine: &Engine,
+    spec: &TrainingSpec,
+    dataset: Option<&Dataset>,
+    mut request: TrainingRequest,
+) -> Option<Budget> {
+    let recipe = spec.recipe().unwrap_or_default();
+    if let Some(dataset) = dataset {
+        // The marker of a feature set counts as a column.
+        request.options.features = Some(spec.problem.features.clone());
+        // A budget has an effect only on a race.
+        let others = common_budgets().filter(|_| recipe.race.is_some());
+        for budget in [None].into_iter().chain(others.map(Some)) {
+            request.options.budget = budget;
+            if request.plan(engine, dataset).is_ok_and(|planned| has_same_models(&planned, spec)) {
+                return Some(Budget::Known(budget));
+            }
+        }
+    }
+    if recipe.race.is_some() {
+        return Some(Budget::Unknown);
+    }
+    if dataset.is_some() || recipe.effort == Effort::Fast {
+        return None;
+    }
+    // Without a race, the table decides only the hyperparameters, and whether sparse linear models follow.
+    let any_table = Dataset { rows: 1, columns: Vec::new(), chunks: Vec::new() };
+    let usual = engine.portfolio(&recipe, &any_table, &spec.problem);
+    let first_kinds = spec.models.iter().take(usual.len()).map(|model| &model.kind);
+    first_kinds.eq(usual.iter().map(|(kind, _)| kind)).then_some(Budget::Known(None))
+}
+
+/// Ignores the partitioning, which admission may have adapted to the workers.
+fn has_same_models(a: &TrainingSpec, b: &TrainingSpec) -> bool {
+    let others = b.models.iter().map(|model| (&model.kind, &model.params));
+    a.models.iter().map(|model| (&model.kind, &model.params)).eq(others)
+}
+
+/// Returns the budgets that a time limit yields, and all with two significant digits. Similar budgets can give the same
+/// models, so the round ones come first.
+fn common_budgets() -> impl Iterator<Item = f64> {
+    let round = (10..100).step_by(10);
+    let digits = round.chain((10..100).filter(|digits| digits % 10 != 0));
+    let scaled =
+        digits.flat_map(|digits: u32| [10.0, 100.0, 1.0, 1000.0].map(|scale| f64::from(digits) / scale));
+    [0.25, 0.0625, 0.01].into_iter().chain(scaled).chain([0.125, 100.0])
+}

@@ -1,0 +1,270 @@
+//! Prepares the new rows as the champion's were prepared, and adapts its request to their columns and classes.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use dml_compute::{
+    metrics::matching_class,
+    model::FEATURE_SET_MARKER,
+    table::{DATE_INDEX, InputFormats, match_names},
+};
+use dml_core::{Column, ColumnType, Dataset, ErrorCode, Note, Summary};
+use dml_net_protocol::{
+    format::abbreviate,
+    problem::Problem,
+    routes::FILE_PREFIX,
+    view::{DatasetDetails, FitOptions, TrainingRequest},
+};
+use dml_net_sql::FeatureSetVersion;
+
+use super::champion::Champion;
+use crate::{
+    Context,
+    datasets::{
+        dataset_record::record_formats, import::resolve_dataset, model_input::ModelInput,
+        model_reader::ModelReader,
+    },
+    trainings::default_name,
+};
+
+/// Adapts the parts of `request` that are not `given` to its dataset. Returns the feature set that derived the new dataset.
+pub(super) async fn adapt(
+    cx: &Context,
+    champion: &Champion,
+    given: &FitOptions,
+    request: &mut TrainingRequest,
+    notes: &mut Vec<Note>,
+) -> Result<Option<String>, Problem> {
+    let (raw, reader) = resolve(cx, champion, given, request, notes).await?;
+    let dataset = match &reader {
+        Some(reader) => {
+            let input = ModelInput::stored(cx, &raw.id.to_string(), reader).await?;
+            // The new model does not need the exact spelling of an imported one's categories.
+            notes.extend(input.notes.into_iter().filter(|note| note.code != "stored-categories"));
+            // Deriving a dataset that exists already has erased its formats.
+            if input.id != raw.id && !raw.formats.is_empty() {
+                record_formats(cx, input.id, &raw.formats).await?;
+            }
+            request.dataset = input.id.to_string();
+            input.dataset
+        }
+        None => cx.dataset(raw.id).await?,
+    };
+    if given.formats.is_none() {
+        let own = request.options.formats.take().filter(|_| reader.is_some());
+        request.options.formats = Some(merge_formats(own, &raw));
+    }
+    request.options.match_columns(&mut request.target, &dataset.columns);
+    if request.name.is_none() {
+        request.name = Some(default_name(cx, raw.id, &request.target).await?);
+    }
+    drop_absent_roles(given, &mut request.options, &dataset, notes);
+    let feature_set = FeatureSetVersion::find(names(&dataset.columns));
+    match &reader {
+        _ if given.features.is_some() => {}
+        Some(reader) => {
+            keep_features(champion, given, request, &dataset, notes)?;
+            notes.extend(unused_columns(champion, reader, request, &raw));
+        }
+        None => select_derived_features(champion, request, &dataset, notes),
+    }
+    if given.positive.is_none() {
+        match_positive(request, &dataset, notes)?;
+    }
+    Ok(feature_set.map(|version| match version.file.owner() {
+        owner if owner == cx.own() => version.to_string(),
+        owner => format!("{owner}:{version}"),
+    }))
+}
+
+/// Resolves the request's dataset. Also returns the champion's way to read it, unless the request has its own features.
+async fn resolve(
+    cx: &Context,
+    champion: &Champion,
+    given: &FitOptions,
+    request: &mut TrainingRequest,
+    notes: &mut Vec<Note>,
+) -> Result<(DatasetDetails, Option<ModelReader>), Problem> {
+    let mut reader = ModelReader::new(cx, &[&champion.model]).await?;
+    reader.feature_set = reader.feature_set.map(|set| Arc::new(set.for_training(&request.target)));
+    let is_applicable = given.features.is_none() || reader.feature_set.is_some();
+    let raw = resolve_dataset(cx, &request.dataset, is_applicable.then_some(&reader)).await?;
+    if request.dataset.starts_with(FILE_PREFIX) {
+        notes.extend_from_slice(&raw.notes);
+    }
+    request.dataset = raw.id.to_string();
+    if let Some(applied) = FeatureSetVersion::find(names(&raw.columns)) {
+        let is_own = reader.feature_set.as_ref().is_some_and(|set| set.version == applied);
+        return Ok((raw, is_own.then_some(reader)));
+    }
+    if let Some(set) = reader.feature_set.as_ref().filter(|set| set.replaces(&request.target)) {
+        let message = format!(
+            "the feature set {} transforms the target, which is wrong if the table has the outcomes of a prediction \
+             log; give the transformed target another name",
+            set.version
+        );
+        notes.push(Note::warning("like-target-transformed", message).in_column(&request.target));
+    }
+    Ok((raw, is_applicable.then_some(reader)))
+}
+
+fn names(columns: &[Column]) -> impl Iterator<Item = &str> {
+    columns.iter().map(|column| column.name.as_str())
+}
+
+/// Returns the champion's formats, in which its clients write their rows, unless the new table shows others.
+fn merge_formats(own: Option<InputFormats>, table: &DatasetDetails) -> InputFormats {
+    let found = table.formats.for_training();
+    let Some(mut formats) = own else { return found };
+    for column in &table.columns {
+        let format = found.column(&column.name);
+        if !format.is_empty() && format != formats.column(&column.name) {
+            formats.set_column(&column.name, column.r#type, format);
+        }
+    }
+    if !found.missing.is_empty() {
+        formats.missing = found.missing;
+    }
+    formats
+}
+
+/// Drops the champion's weight, group and time columns if the table lacks them, as a prediction log does.
+fn drop_absent_roles(given: &FitOptions, options: &mut FitOptions, dataset: &Dataset, notes: &mut Vec<Note>) {
+    let roles = [
+        (&given.weight, &mut options.weight, "weight column, so all rows count equally"),
+        (
+            &given.group,
+            &mut options.group,
+            "group column, so the split ignores groups and scores may be optimistic",
+        ),
+        (&given.time, &mut options.time, "time column, so the split is random and scores may be optimistic"),
+    ];
+    for (given, column, effect) in roles {
+        if let Some(name) = column.take_if(|name| given.is_none() && dataset.column(name).is_none()) {
+            let message = format!("the table lacks the champion's {effect}");
+            notes.push(Note::warning("like-option-dropped", message).in_column(&name));
+        }
+    }
+}
+
+/// Restricts the features to those of the champion that the table has. Fails if it lacks one that affects predictions.
+fn keep_features(
+    champion: &Champion,
+    given: &FitOptions,
+    request: &mut TrainingRequest,
+    dataset: &Dataset,
+    notes: &mut Vec<Note>,
+) -> Result<(), Problem> {
+    let model = champion.model.model();
+    let required = BTreeSet::from_iter(model.required_inputs().into_iter().map(|(name, _)| name));
+    let own = Vec::from_iter(model.features.iter().filter(|(name, _)| !name.starts_with(FEATURE_SET_MARKER)));
+    let wanted = Vec::from_iter(own.iter().map(|(name, _)| name.as_str()));
+    let positions = match_names(&wanted, &Vec::from_iter(names(&dataset.columns)));
+    // A column that is given as the group is no feature by default.
+    let group = request.options.group.as_ref().filter(|_| given.group.is_some());
+    let mut features = Vec::new();
+    let mut missing = Vec::new();
+    for ((name, r#type), position) in own.into_iter().zip(positions) {
+        let is_used = required.contains(name);
+        let Some(column) = position.map(|at| &dataset.columns[at]) else {
+            missing.extend(is_used.then_some(name.as_str()));
+            continue;
+        };
+        if column.name == request.target || Some(&column.name) == group {
+            continue;
+        }
+        let has_changed = (*r#type == ColumnType::Text) != (column.r#type == ColumnType::Text);
+        if is_used && has_changed && column.nulls < dataset.rows {
+            let message = format!(
+                "the type is {}, but was {} in the champion's training; train on the file instead of the dataset",
+                column.r#type.name(),
+                r#type.name()
+            );
+            notes.push(Note::warning("like-type-changed", message).in_column(&column.name));
+        }
+        features.push(column.name.clone());
+    }
+    if let Some(first) = missing.first().copied() {
+        let detail = format!(
+            "the table lacks features that the champion uses: '{}'; add them, or list the features to train on",
+            abbreviate(&missing.join("', '"), 400)
+        );
+        return Err(Problem::of(ErrorCode::FeatureMissing, detail).at(None, Some(first)));
+    }
+    request.options.features = Some(features);
+    Ok(())
+}
+
+/// Returns the target, and the other columns that are no features by default.
+fn special_columns(request: &TrainingRequest) -> impl Iterator<Item = &str> {
+    let roles = [&request.options.weight, &request.options.group].into_iter().flatten();
+    roles.chain([&request.target]).map(String::as_str).chain([DATE_INDEX])
+}
+
+/// Returns a note for each column of the table that is new to the champion.
+fn unused_columns(
+    champion: &Champion,
+    reader: &ModelReader,
+    request: &TrainingRequest,
+    table: &DatasetDetails,
+) -> Vec<Note> {
+    let inputs = reader.signature.columns.iter().map(|column| &column.name);
+    let used = request.options.features.iter().flatten().chain(&request.options.time);
+    let known = champion.columns.iter().chain(inputs).chain(used).map(String::as_str);
+    let known = BTreeSet::from_iter(known.chain(special_columns(request)));
+    let new =
+        names(&table.columns).filter(|name| !known.contains(name) && !name.starts_with(FEATURE_SET_MARKER));
+    let message = "not used, because it is no feature of the champion; to use it, list the features";
+    new.map(|name| Note::info("like-new-column", message).in_column(name)).collect()
+}
+
+/// Uses the outputs of a feature set that the champion does not have, except for the columns that its training left out.
+fn select_derived_features(
+    champion: &Champion,
+    request: &mut TrainingRequest,
+    dataset: &Dataset,
+    notes: &mut Vec<Note>,
+) {
+    let own = BTreeSet::from_iter(champion.request.options.features.iter().flatten());
+    let left_out = champion.columns.iter().filter(|name| !own.contains(name)).map(String::as_str);
+    let excluded = BTreeSet::from_iter(left_out.chain(special_columns(request)));
+    let features = names(&dataset.columns)
+        .filter(|name| !excluded.contains(name) && !name.starts_with(FEATURE_SET_MARKER));
+    let features: Vec<String> = features.map(Into::into).collect();
+    let message = "used as a feature, because the table's feature set replaces the champion's features";
+    let added = features.iter().filter(|name| !own.contains(name));
+    notes.extend(added.map(|name| Note::info("like-new-column", message).in_column(name)));
+    request.options.features = Some(features);
+}
+
+/// Spells the champion's positive class as the table does. A threshold must not move to another class.
+fn match_positive(
+    request: &mut TrainingRequest,
+    dataset: &Dataset,
+    notes: &mut Vec<Note>,
+) -> Result<(), Problem> {
+    // The planner has better words for a target that is absent, blank or constant.
+    let Some(Summary::Numeric { counts, .. } | Summary::Categories { top: counts, .. }) =
+        dataset.column(&request.target).map(|column| &column.summary)
+    else {
+        return Ok(());
+    };
+    let Some(positive) = request.options.positive.take_if(|_| counts.len() != 1) else { return Ok(()) };
+    let classes = Vec::from_iter(counts.iter().map(|count| count.value.clone()));
+    if let Some(index) = matching_class(&positive, &classes).filter(|_| classes.len() == 2) {
+        request.options.positive = Some(classes[index].clone());
+        return Ok(());
+    }
+    let (finding, remedy) = match &classes[..] {
+        [a, b] => (format!("has the classes '{a}' and '{b}'"), "set the positive class"),
+        _ => ("has more than two values".into(), "correct the labels"),
+    };
+    let target = &request.target;
+    let finding =
+        format!("the champion has two classes, of which '{positive}' is positive, but '{target}' {finding}");
+    if request.options.threshold.is_some() {
+        let detail = format!("{finding}, so the threshold cannot be repeated: {remedy}");
+        return Err(Problem::of(ErrorCode::BadPositive, detail).at(None, Some(target.as_str())));
+    }
+    notes.push(Note::warning("like-option-dropped", format!("{finding}; {remedy}")));
+    Ok(())
+}
