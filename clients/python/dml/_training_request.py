@@ -39,7 +39,7 @@ def recipe_options(
 
 
 def request_like(workers: Workers, model: str, fields: Mapping[str, Any]) -> dict[str, Any]:
-    """Returns the ``model``, ``request`` and ``notes`` for training like a model. The fields that are set override."""
+    """Returns the ``model``, ``request`` and ``notes`` for training like a model. ``fields`` override."""
     given = {field: value for field, value in fields.items() if value is not None}
     repeated: dict[str, Any] = workers.json("POST", f"/v1/models/{segment(model)}/request", given)
     return repeated
