@@ -23,6 +23,7 @@ gate_fair-scaling() {
     run_tests --test programs deployments::query_rates_of_two -- --ignored --nocapture
 }
 
+gate_replay() { packages faketime && bash tests/replay/run.sh; }
 gate_onnx() { bash tests/onnx/run.sh; }
 gate_import() { bash tests/import/run.sh; }
 gate_clients() { bash tests/clients/run.sh; }

@@ -39,7 +39,7 @@ pub(crate) async fn run(session: &Session<'_>, options: DeployArgs) -> Result<()
     new.log_retention.clone_from(&options.log_retention);
     new.log_exclude.clone_from(&options.log_exclude);
     let mut notes = Vec::new();
-    let spec = model_file::declaration(&options.model, &options.declaration)?;
+    let spec = options.rule.apply(model_file::declaration(&options.model, &options.declaration)?);
     if model_file::exists(&options.model) || !spec.is_empty() || options.reference.is_some() {
         (new.model, notes) = register_unless_latest(session, &name, &options, spec).await?;
     }

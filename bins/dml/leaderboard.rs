@@ -5,7 +5,7 @@ mod verdict;
 use comfy_table::{Cell, CellAlignment};
 use dml_compute::{
     metrics::{Report, heading, leaderboard_columns, primary, report_columns},
-    model::OTHER_CLASS,
+    model::unknown_class_note,
 };
 use dml_core::{Method, Metric, Task, training::State};
 pub(crate) use dml_net::{
@@ -24,7 +24,6 @@ use serde_json::Value as Json;
 use crate::{
     console::{Console, counted, name_or_id},
     layout::Table,
-    shell::quote,
 };
 
 const INTERVAL: &str = "95 % interval";
@@ -61,15 +60,7 @@ pub(crate) fn evaluation_summary(task: Task, target: &str, report: &Report) -> S
     let scores = common.iter().copied().chain(specific).filter(|(name, _)| report.get(name).is_some());
     let scores: Vec<String> =
         scores.map(|(name, heading)| format!("{heading} {}", metric(report, name))).collect();
-    let unseen = report.confusion.as_ref().and_then(|confusion| {
-        let row = confusion.labels.iter().position(|label| label == OTHER_CLASS)?;
-        let rows = counted(confusion.matrix[row].iter().sum(), "row");
-        let option = quote(&format!("{target}=category"));
-        Some(format!(
-            "\nwarning: {rows} have a class that was not seen in training, and count as wrong; if only their \
-             spelling differs, add --type {option}"
-        ))
-    });
+    let unseen = unknown_class_note(report).map(|note| format!("\nwarning: {}", note.message));
     let weighted = if report.effective_rows().is_some() { ", with its sample weights" } else { "" };
     format!(
         "evaluated against the table's {target} column{weighted}: {}{}",

@@ -128,13 +128,24 @@ fn describe(console: &Console, model: &ModelDetails, version: Option<&ModelVersi
     let threshold = model.threshold.zip(model.positive.as_ref()).map(|(threshold, positive)| {
         format!("predicts {positive} if its probability is at least {}", number(threshold))
     });
+    let rule = version.and_then(|version| version.rule.clone()).unwrap_or_default();
+    let tuning = rule.tuned_for.map(|metric| format!("tuned for {metric}"));
     let fields = [
         match model.kind.as_str() {
             Lineage::ONNX => ("task", task.into()),
             _ => ("target", format!("{} ({task}{classes})", model.target)),
         },
-        ("threshold", threshold.unwrap_or_default()),
-        ("feature set", feature_set.map(|version| version.to_string()).unwrap_or_default()),
+        ("positive class", rule.positive.unwrap_or_default()),
+        match threshold {
+            Some(threshold) => {
+                ("threshold", Vec::from_iter([threshold].into_iter().chain(tuning)).join(", "))
+            }
+            None => ("decision weights", tuning.unwrap_or_default()),
+        },
+        (
+            "feature set",
+            rule.feature_set.or(feature_set.map(|version| version.to_string())).unwrap_or_default(),
+        ),
         ("features", used.join(", ")),
         ("unused", unused.join("; ")),
         ("algorithm", model.kind.clone()),

@@ -9,7 +9,7 @@ use dml_compute::{
     import::{Content, Spec},
     model::{
         PredictError, Predictor,
-        comparison::{self, Contender},
+        comparison::{self, Contender, TRAINING_DATA, UNKNOWN_TRAINING_DATA},
     },
     table::{ChunkSpool, ReadOptions, RowDecoder, RowErrors},
 };
@@ -125,7 +125,7 @@ struct LocalModel {
     predictor: Predictor<Box<Model>>,
     rows: ChunkSpool,
     notes: Vec<Note>,
-    is_training_data: Option<bool>,
+    training_notes: Option<Vec<Note>>,
 }
 
 impl LocalModel {
@@ -162,7 +162,7 @@ impl LocalModel {
             (rows, table.map_err(|error| CliError::from(Problem::from(error)).with_input_name(name))?.notes)
         };
         notes.extend(read_notes);
-        Ok(Self { name: model.into(), predictor, rows, notes, is_training_data: None })
+        Ok(Self { name: model.into(), predictor, rows, notes, training_notes: None })
     }
 
     /// Downloads a model of the cluster, and its rows after any feature set.
@@ -183,13 +183,9 @@ impl LocalModel {
                     .map_err(|error| CliError::failed(error.to_string()).hint("upgrade dml"))?,
             )?
         };
-        let trained = client.dataset(&model.dataset.to_string()).await.ok();
-        let is_training_data = trained.map(|trained| {
-            trained.rows == dataset.rows
-                && comparison::has_same_statistics(&trained.columns, &dataset.columns)
-        });
+        let training_notes = find_training_rows(session, &model, stored, args).await;
         let rows = download_rows(session, &dataset).await?;
-        Ok(Self { name: model.name, predictor, rows, notes, is_training_data })
+        Ok(Self { name: model.name, predictor, rows, notes, training_notes })
     }
 
     fn contender(&mut self) -> Contender<'_> {
@@ -200,9 +196,26 @@ impl LocalModel {
                 self.rows.chunks().map(|chunk| Ok::<_, PredictError>(RowErrors::split(&chunk?))),
             ),
             notes: &self.notes,
-            is_training_data: self.is_training_data,
+            training_notes: self.training_notes.as_deref(),
         }
     }
+}
+
+/// Returns the warning if a model was trained on a dataset's rows, or `None` if that is unknown. The cluster finds out by
+/// comparing the model with itself, which saves the download of the training dataset.
+async fn find_training_rows(
+    session: &Session<'_>,
+    model: &ModelView,
+    dataset: String,
+    args: &CompareArgs,
+) -> Option<Vec<Note>> {
+    session.client.dataset(&model.dataset.to_string()).await.ok()?;
+    let mut request = args.predict_options().to_comparison(model.reference(), dataset);
+    request.target.clone_from(&args.target);
+    let _spinner = progress::spinner(session.console, "looking for training rows".into());
+    let notes = session.client.compare_models(&model.reference(), &request).await.ok()?.notes;
+    let is_finding = |note: &Note| [TRAINING_DATA, UNKNOWN_TRAINING_DATA].contains(&note.code.as_str());
+    Some(Vec::from_iter(notes.into_iter().find(is_finding)))
 }
 
 fn read_model(

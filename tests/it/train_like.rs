@@ -144,9 +144,17 @@ async fn the_request_adapts_to_the_new_columns_and_classes() {
     upload_whole(client, "new", flipped.into()).await;
     let repeated = like(client, "m@1", "new").await;
     let found = fields(&repeated, "features,weight,group,positive,threshold");
-    assert_eq!(found, json!([["x", "z"], null, null, "leave", 0.2]));
+    assert_eq!(found, json!([["x", "z", "unit"], null, null, "leave", 0.2]));
     assert_eq!(codes(&repeated), ["like-option-dropped", "like-option-dropped", "like-new-column"]);
-    assert!(train(client, &repeated.request).await.best.is_some());
+    // The successor still takes the requests that have the constant column.
+    let successor = train(client, &repeated.request).await.id;
+    send(
+        &cluster,
+        "POST",
+        &format!("/v1/models/{successor}/predict"),
+        json!([{"x": 1, "z": 1, "unit": "kg"}]),
+    )
+    .await;
 
     let member = champion.models.last().unwrap();
     assert_eq!(kinds(&like(client, &member.id.to_string(), "new").await), [member.kind.as_str()]);

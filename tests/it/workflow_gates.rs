@@ -1,11 +1,12 @@
 //! The steps that keep bad data and worse models out: `check` and `compare`.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::Range};
 
 use async_trait::async_trait;
 use dml::{
     Peer,
     compute::table::OutputFormat,
+    core::rng::uniform,
     net::workflows::{Step, StepContext, StepError, WorkflowOptions, check},
 };
 use serde_json::json;
@@ -187,5 +188,70 @@ async fn a_challenger_wins_only_if_it_is_better_or_the_first() {
     ] {
         let message = error(&client, &step).await;
         assert!(message.contains(expected), "{step}: {message}");
+    }
+}
+
+/// Returns one row for each customer. Its input is constant, and its label is drawn anew each week.
+fn customers(ids: Range<u64>, week: u64) -> String {
+    let row = |id| {
+        let x = uniform(0, id);
+        format!("{x:.9},{}\n", if uniform(week, id) < x { "yes" } else { "no" })
+    };
+    format!("x,y\n{}", String::from_iter(ids.map(row)))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_challenger_does_not_win_on_its_training_rows_or_on_one_class() {
+    let cluster = cluster_with("").await;
+    let client = cluster.client();
+    // The model `wrong` has the labels reversed, so it loses on any rows but its own.
+    let reversed = |table: String| table.replace("yes", "was").replace("no", "yes").replace("was", "no");
+    for (name, table) in [("good", customers(0..400, 1)), ("wrong", reversed(customers(400..800, 1)))] {
+        upload(&client, name, table.into_bytes()).await;
+        let step = format!(
+            "train = {{ dataset = '{name}', name = '{name}', target = 'y', effort = 'fast', models = [{{ kind = 'logistic' }}] }}"
+        );
+        outputs(&client, &step).await;
+    }
+    for (name, table) in [
+        ("mixed", customers(250..400, 1) + &customers(800..950, 1)[4..]),
+        ("respelled", customers(0..200, 1).replace("yes", "1").replace("no", "0")),
+        ("next-week", customers(0..400, 2)),
+        ("leavers", customers(800..1000, 1).replace("no", "")),
+        ("strays", customers(800..1000, 1) + "0.5,pending\n"),
+    ] {
+        upload(&client, name, table.into_bytes()).await;
+    }
+    let warnings = async |step: String| {
+        let status = succeed(&client, &one_step(&step)).await.steps["s"].status.clone();
+        let warnings = status.notes.iter().filter(|note| note.warning);
+        let text = String::from_iter(warnings.map(|note| format!("{}: {}\n", note.code, note.message)));
+        (status.outputs, text)
+    };
+    let compare = |models: &str, dataset: &str| {
+        format!("compare = {{ {models}, dataset = '{dataset}', metric = 'log_loss', significant = true }}")
+    };
+    for (dataset, wins, expected) in [
+        ("mixed", false, "compared-on-training-data: good/logistic was trained on 150 of these 300 rows"),
+        ("respelled", false, "200 of these 200 rows"),
+        ("next-week", true, ""),
+        ("leavers", false, "unusable-labels"),
+        ("strays", true, "different-classes"),
+    ] {
+        let (outputs, text) = warnings(compare("challenger = 'good', champion = 'wrong'", dataset)).await;
+        assert_eq!(outputs["challenger_wins"], wins, "{dataset}: {text}");
+        assert!(text.contains(expected) && text.contains("not-compared") != wins, "{dataset}: {text}");
+        assert_eq!(text.contains("was trained on"), expected.contains("rows"), "{dataset}: {text}");
+    }
+    // The champion's training rows only make it harder to win.
+    let table = customers(800..1100, 1) + &reversed(customers(400..460, 1))[4..];
+    upload(&client, "harder", table.into_bytes()).await;
+    let (outputs, text) = warnings(compare("challenger = 'good', champion = 'wrong'", "harder")).await;
+    assert!(outputs["challenger_wins"] == true && text.contains("champion-training-rows"), "{text}");
+    let (outputs, _) = warnings(compare("challenger = 'wrong', champion = 'good'", "mixed")).await;
+    assert!(outputs["champion_score"].is_number() && outputs["interval"].is_null(), "{outputs:?}");
+    for (dataset, expected) in [("mixed", "150 of these 300 rows"), ("strays", "unknown-class")] {
+        let (_, text) = warnings(format!("evaluate = {{ model = 'good', dataset = '{dataset}' }}")).await;
+        assert!(text.contains(expected), "{dataset}: {text}");
     }
 }

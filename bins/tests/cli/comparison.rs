@@ -113,6 +113,57 @@ fn a_trained_model_keeps_its_threshold_and_has_no_verdict_on_its_training_rows()
     }
 }
 
+#[test]
+fn training_rows_in_another_table_are_counted() {
+    let directory = prepare();
+    let here = directory.path();
+    let rows =
+        |last: u32| (0..last).map(|x| format!("{x}.25,{x}.125,{}\n", ["stay", "leave"][x as usize % 2]));
+    fs::write(here.join("all.csv"), format!("x,z,y\n{}", String::from_iter(rows(200)))).unwrap();
+    fs::write(here.join("mixed.csv"), format!("x,z,y\n{}", String::from_iter(rows(240).skip(140)))).unwrap();
+    run(here, "train all.csv -t y --name own --effort fast --model logistic").done();
+    run(here, "model register b.txt b --spec b.json").done();
+    for models in ["b@1 own", "own b@1", "b.txt own --spec-a b.json"] {
+        let output = run(here, &format!("model compare {models} --on mixed.csv"));
+        assert!(output.code == 0 && output.err.contains("warning"), "{models}: {}", output.err);
+        assert!(output.err.contains("was trained on 60 of these 100 rows"), "{models}: {}", output.err);
+    }
+    // The same inputs with other labels, which have the same statistics.
+    let swapped =
+        fs::read_to_string(here.join("all.csv")).unwrap().replace("stay", "-").replace("leave", "stay");
+    fs::write(here.join("later.csv"), swapped.replace('-', "leave")).unwrap();
+    let result = run(here, "--json model compare b@1 own --on later.csv").json();
+    assert!(!has_note(&result, "compared-on-training-data"), "{result}");
+}
+
+#[test]
+fn classes_match_by_meaning_and_unusable_labels_get_no_verdict() {
+    let directory = prepare();
+    let here = directory.path();
+    fs::write(here.join("b.json"), json!({"labels": ["Yes", "No"]}).to_string()).unwrap();
+    let rows =
+        fs::read_to_string(here.join("rows.csv")).unwrap().replace("leave", "true").replace("stay", "no");
+    let compare = |table: String| {
+        fs::write(here.join("t.csv"), table).unwrap();
+        run(here, "--json model compare a.txt b.txt --spec-b b.json -t y --on t.csv").json()
+    };
+    let result = compare(rows.clone());
+    assert_accuracy(&result, "champion", 0.75);
+    assert_accuracy(&result, "challenger", 0.95);
+    assert!(!has_note(&result, "different-classes"), "{result}");
+    let stray = "1,1,pending\n";
+    for (table, verdict) in [
+        (format!("{rows}{stray}"), "better"),
+        (format!("{rows}{}", stray.repeat(3)), "undecided"),
+        (rows.replace("no", "true"), "undecided"),
+        (rows.replace("no", "") + stray, "undecided"),
+    ] {
+        let result = compare(table);
+        assert_eq!(result["metrics"]["accuracy"]["verdict"], verdict, "{result}");
+        assert_eq!(has_note(&result, "unusable-labels"), verdict == "undecided", "{result}");
+    }
+}
+
 fn assert_accuracy(comparison: &Value, side: &str, expected: f64) {
     let found = comparison["metrics"]["accuracy"][side].as_f64().unwrap();
     assert!((found - expected).abs() < 1e-3, "{side}: {comparison}");

@@ -307,7 +307,7 @@ fn a_model_of_times_with_offsets_warns_of_a_time_without_one() {
 }
 
 #[test]
-fn an_evaluation_warns_of_classes_in_another_spelling_and_its_remedy_works() {
+fn an_evaluation_matches_labels_by_meaning_and_warns_of_unknown_ones() {
     let directory = tempfile::tempdir().unwrap();
     let here = directory.path();
     let row = |n: usize| format!("{},{}\n", n % 2, ["No", "yes", "no", "yes"][n % 4]);
@@ -315,11 +315,13 @@ fn an_evaluation_warns_of_classes_in_another_spelling_and_its_remedy_works() {
         fs::write(here.join(file), format!("x,y\n{}", String::from_iter((0..rows).map(row)))).unwrap();
     }
     dml(here, &["train", "t.csv", "--target", "y", "--type", "y=category", "-m", "logistic"]).done();
-    let plain = dml(here, &["predict", "t-y", "new.csv"]).err;
-    assert!(
-        plain.contains("warning: 20 rows have a class") && plain.contains("add --type y=category"),
-        "{plain}"
-    );
-    let merged = dml(here, &["predict", "t-y", "new.csv", "--type", "y=category"]).err;
-    assert!(merged.contains("accuracy 1.0") && !merged.contains("have a class"), "{merged}");
+    fs::write(here.join("numbers.csv"), "x,y\n0,0\n1,1\n").unwrap();
+    fs::write(here.join("stray.csv"), "x,y\n0,FALSE\n1,true\n1,pending\n1,True\n").unwrap();
+    for (table, accuracy, warns) in
+        [("new.csv", "1.0", false), ("numbers.csv", "1.0", false), ("stray.csv", "0.75", true)]
+    {
+        let err = dml(here, &["predict", "t-y", table]).err;
+        assert!(err.contains(&format!("accuracy {accuracy}")), "{err}");
+        assert_eq!(err.contains("warning: the metrics count 1 row as wrong"), warns, "{err}");
+    }
 }

@@ -50,5 +50,5 @@ def test_the_monitoring_guide(tmp_path, monkeypatch):
     assert 1.5 < names["healthy"]["metrics"]["rmse"] < 2.5 and names["decayed"]["metrics"]["rmse"] > 4
     assert "km" in names["drifted"] and "kg" not in names["drifted"]
     assert any("km" in point["drifted"] for point in names["eta"].drift_history(days=1))
-    assert names["result"]["decision"] == "promoted"
+    assert names["trial"]["challenger"] == "eta@2"
     assert names["cluster"].deployments.get("eta").serving == "eta@2"

@@ -34,7 +34,7 @@ const Z: f64 = 1.959_963_984_540_054;
 pub(super) type Interval = [f64; 2];
 
 /// Returns the Wilson score interval for a proportion observed in `rows` rows.
-pub(super) fn wilson(proportion: f64, rows: f64) -> Interval {
+pub(crate) fn wilson(proportion: f64, rows: f64) -> Interval {
     let z2 = Z * Z / rows;
     let center = (proportion + z2 / 2.0) / (1.0 + z2);
     let half = Z / (1.0 + z2) * (proportion * (1.0 - proportion) / rows + z2 / (4.0 * rows)).sqrt();

@@ -49,7 +49,9 @@ pub use classification::ClassificationTally;
 pub(crate) use classification::{MAX_AUC_CLASSES, argmax};
 pub use curves::{Curves, RocCurve};
 pub(crate) use decision_weights::DecisionTuner;
+pub(crate) use interval::wilson;
 pub(crate) use jackknife::JACKKNIFE_BLOCKS;
+pub(crate) use labels::label_value;
 #[doc(hidden)]
 pub use labels::matching_class;
 pub use leaderboard::{OBJECTIVE_METRICS, heading, ranking_metrics, report_columns};

@@ -1,9 +1,13 @@
 //! Scores two models on the same rows. Each decodes the table in its own way, so their batches need not line up.
 
+mod row_index;
+
+pub use row_index::{RowIndex, RowOverlap, TrainingLabel, row_hashes};
+
 use std::collections::BTreeMap;
 
 use arrow_array::RecordBatch;
-use dml_core::{Column, ColumnType, Note, Recipe, Summary, Task};
+use dml_core::{Column, ColumnType, Metric, Note, Recipe, Summary, Task};
 use ndarray::Array1;
 
 use super::{
@@ -12,9 +16,18 @@ use super::{
 };
 use crate::{
     learner::Scores,
-    metrics::{PairedDifference, PairedTally, Weight, decide},
-    table::{RowErrors, canonical_text, find_columns},
+    metrics::{PairedDifference, PairedTally, Weight, decide, matching_class},
+    table::{RowErrors, canonical_text, find_columns, loose_key},
 };
+
+/// The code of the warning that a model was trained on the table's rows.
+pub const TRAINING_DATA: &str = "compared-on-training-data";
+/// The code of the warning that the champion was trained on some rows. The challenger can still prove to be better.
+pub const CHAMPION_TRAINING_ROWS: &str = "champion-training-rows";
+/// The code of the note that a model's training rows could not be checked.
+pub const UNKNOWN_TRAINING_DATA: &str = "unknown-training-data";
+/// The code of the warning that the table's labels cannot tell which classifier is better.
+pub const UNUSABLE_LABELS: &str = "unusable-labels";
 
 /// The valid rows of each chunk, and the errors of the others.
 pub type DecodedBatches<'a> = Box<dyn Iterator<Item = Result<(RecordBatch, RowErrors), PredictError>> + 'a>;
@@ -26,8 +39,8 @@ pub struct Contender<'a> {
     pub batches: DecodedBatches<'a>,
     /// The warnings from reading the rows.
     pub notes: &'a [Note],
-    /// `None` if the model's training data is unknown.
-    pub is_training_data: Option<bool>,
+    /// The warnings from looking for the rows in the model's training data, or `None` if that is unknown.
+    pub training_notes: Option<&'a [Note]>,
 }
 
 /// The result of [`compare`].
@@ -109,7 +122,13 @@ pub fn compare(contenders: [Contender<'_>; 2], target: Option<&str>) -> Result<C
         });
     let mut tally = PairedTally::new(task, &classes, positive, models.map(|model| &model.params));
     let is_unknown = |truth: f64| task == Task::Classification && truth == classes.len() as f64;
+    let is_same_class = |truths: [f64; 2]| {
+        let label =
+            |truth: f64| classes.get(truth as usize).map(|class| TrainingLabel::of(&loose_key(class)));
+        task == Task::Classification && label(truths[0]) == label(truths[1])
+    };
     let mut unknown_rows = 0;
+    let mut class_rows = vec![0; classes.len()];
     loop {
         let pair = match (cursors[0].advance()?, cursors[1].advance()?) {
             (None, None) => break,
@@ -132,7 +151,7 @@ pub fn compare(contenders: [Contender<'_>; 2], target: Option<&str>) -> Result<C
         let truths = rows.each_ref().map(|row| row.truth);
         let has_target = truths.iter().all(|truth| truth.is_finite());
         let Some(weight) = rows[weight_side].weight.filter(|_| has_target) else { continue };
-        if truths[0] != truths[1] && !truths.into_iter().any(is_unknown) {
+        if truths[0] != truths[1] && !truths.into_iter().any(is_unknown) && !is_same_class(truths) {
             return Err(refusal(format!(
                 "they read different values of '{target}' in row {}: check their number formats and feature sets",
                 result.table_rows
@@ -141,6 +160,9 @@ pub fn compare(contenders: [Contender<'_>; 2], target: Option<&str>) -> Result<C
         // The index for unknown classes is the highest, so a class that either model knows prevails.
         let truth = truths[0].min(truths[1]);
         unknown_rows += u64::from(is_unknown(truth));
+        if let Some(count) = class_rows.get_mut(truth as usize) {
+            *count += 1;
+        }
         tally.record(
             [0, 1].map(|side| (&cursors[side].scores, rows[side].index, rows[side].decision)),
             truth,
@@ -162,10 +184,43 @@ pub fn compare(contenders: [Contender<'_>; 2], target: Option<&str>) -> Result<C
     if tally.rows > 0 {
         result.metrics = tally.differences((unknown_rows > 0).then_some(OTHER_CLASS));
     }
+    result.notes.extend(check_labels(target, &classes, &class_rows, unknown_rows));
     for cursor in cursors {
         cursor.finish(&mut result);
     }
+    remove_biased_intervals(&mut result);
     Ok(result)
+}
+
+/// Warns if the labels have one class, on which a constant prediction is best, or if unknown ones could tip the scores.
+fn check_labels(target: &str, classes: &[String], class_rows: &[u64], unknown_rows: u64) -> Option<Note> {
+    const ROWS_PER_UNKNOWN: u64 = 10;
+    let (most, class) = class_rows.iter().zip(classes).max()?;
+    let others = class_rows.iter().sum::<u64>() - most;
+    let message = if others == 0 {
+        format!(
+            "the only known class in '{target}' is '{class}', so there is no verdict; add rows of the other classes"
+        )
+    } else if unknown_rows * ROWS_PER_UNKNOWN > others {
+        format!(
+            "'{target}' has too many unknown classes for a verdict; correct those labels, or leave them empty"
+        )
+    } else {
+        return None;
+    };
+    Some(Note::warning(UNUSABLE_LABELS, message))
+}
+
+/// Removes the intervals, and with them the verdicts, that a bias in the rows could explain.
+fn remove_biased_intervals(result: &mut Comparison) {
+    let has_note = |code: &str| result.notes.iter().any(|note| note.code == code);
+    let is_unsound = has_note(TRAINING_DATA) || has_note(UNUSABLE_LABELS);
+    let favors_champion = has_note(CHAMPION_TRAINING_ROWS);
+    for (name, metric) in &mut result.metrics {
+        let is_loss = Metric::from_name(name).is_some_and(Metric::is_loss);
+        let is_gain = |[low, high]: [f64; 2]| if is_loss { high < 0.0 } else { low > 0.0 };
+        metric.interval.take_if(|interval| is_unsound || favors_champion && !is_gain(*interval));
+    }
 }
 
 fn common_target(models: [&Model; 2]) -> Result<&str, PredictError> {
@@ -179,7 +234,7 @@ fn common_target(models: [&Model; 2]) -> Result<&str, PredictError> {
     }
 }
 
-/// Returns the classes of both models, and the positions of each model's classes in them. `1`, `1.0` and `true` match.
+/// Returns the classes of both models, and the positions of each model's classes in them, matched by meaning.
 fn merge_classes([first, second]: [&Model; 2]) -> (Vec<String>, [Vec<usize>; 2]) {
     fn canonical(label: &str) -> String {
         let text = canonical_text(label, ColumnType::Float).unwrap_or_else(|| label.into());
@@ -191,7 +246,10 @@ fn merge_classes([first, second]: [&Model; 2]) -> (Vec<String>, [Vec<usize>; 2])
     let mut classes = first.classes.clone();
     let mut positions = Vec::new();
     for (label, exact) in second.classes.iter().zip(exact) {
-        let found = exact.or_else(|| respelled.remove(&canonical(label)));
+        let found = exact.or_else(|| respelled.remove(&canonical(label))).or_else(|| {
+            let synonym = &first.classes[matching_class(label, &first.classes)?];
+            respelled.remove(&canonical(synonym))
+        });
         positions.push(found.unwrap_or(classes.len()));
         if found.is_none() {
             classes.push(label.clone());
@@ -293,30 +351,23 @@ impl Cursor<'_, '_> {
         Ok(rows)
     }
 
-    /// Adds this model's notes. On its training data, also removes the intervals, which would not cover the bias.
+    /// Adds this model's notes.
     fn finish(self, result: &mut Comparison) {
-        let Contender { name, predictor, notes, is_training_data, .. } = self.contender;
+        let Contender { name, predictor, notes, training_notes, .. } = self.contender;
         // The comparison reports the failed rows of both models together.
         let notes = notes.iter().filter(|note| note.code != "failed-rows").cloned();
         for mut note in notes.chain(self.categories.notes()) {
             note.message = format!("for {name}, {}", note.message);
             result.notes.push(note);
         }
-        match is_training_data {
-            Some(false) => {}
-            Some(true) => {
-                let message = format!(
-                    "{name} was trained on these rows, so its scores are optimistic and there is no verdict; use held-out rows"
-                );
-                result.notes.push(Note::warning("compared-on-training-data", message));
-                result.metrics.values_mut().for_each(|metric| metric.interval = None);
-            }
+        match training_notes {
+            Some(notes) => result.notes.extend_from_slice(notes),
             None => {
                 let is_suspect = predictor.model().rows == result.table_rows;
                 let finding = if is_suspect { "has as many rows as this table" } else { "is unknown" };
                 let message =
                     format!("the training data of {name} {finding}; check that these rows were held out");
-                let mut note = Note::warning("unknown-training-data", message);
+                let mut note = Note::warning(UNKNOWN_TRAINING_DATA, message);
                 note.warning = is_suspect;
                 result.notes.push(note);
             }

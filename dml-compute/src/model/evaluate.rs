@@ -3,22 +3,34 @@
 use std::{collections::BTreeMap, ops::Deref};
 
 use arrow_array::{Array, RecordBatch, cast::AsArray, types::Float64Type};
-use dml_core::{ColumnType, Metric, Recipe, Task};
+use dml_core::{ColumnType, Metric, Note, Recipe, Task};
 use ndarray::Array1;
 
 use super::{Model, PredictError, Predictor, align_classes, inputs::column_names};
 use crate::{
     error::WorkError,
-    metrics::{Metrics, PartTally, Report, Scoring, Tally, Weight, WeightScale},
-    table::{canonical_text, cast, column_type},
+    metrics::{Metrics, PartTally, Report, Scoring, Tally, Weight, WeightScale, matching_class},
+    table::{canonical_text, cast, column_type, counted, loose_key},
 };
 
 /// The label that represents all classes that a model was not trained on.
 pub const OTHER_CLASS: &str = "(other)";
 
+/// Returns a warning if an evaluation found labels that mean none of the model's classes.
+#[doc(hidden)]
+pub fn unknown_class_note(report: &Report) -> Option<Note> {
+    let confusion = report.confusion.as_ref()?;
+    let row = confusion.labels.iter().position(|label| label == OTHER_CLASS)?;
+    let rows = counted(confusion.matrix[row].iter().sum(), "row");
+    let message = format!(
+        "the metrics count {rows} as wrong, whose class was not seen in training; correct such labels, or leave them empty"
+    );
+    Some(Note::warning("unknown-class", message))
+}
+
 impl<M: Deref<Target = Model> + Sync> Predictor<M> {
-    /// Evaluates the model on all rows of `batches`. Rows without a target are skipped. Any classes that the
-    /// model was not trained on are pooled as [`OTHER_CLASS`].
+    /// Evaluates the model on all rows of `batches`. Rows without a target are skipped. Labels match classes by meaning,
+    /// such as `No` and `false`. Any classes that the model was not trained on are pooled as [`OTHER_CLASS`].
     ///
     /// A model with a [`Recipe`] gets the metrics of a training with one, at its [threshold](Model::threshold). If it
     /// was trained with sample weights and the table has that column, the metrics are weighted, and the report has
@@ -181,9 +193,23 @@ impl Model {
             let mut types = [ColumnType::Boolean, ColumnType::Float].into_iter();
             types.find_map(|as_type| indices.get(&canonical_text(label, as_type)?))
         };
-        let index = |label: &str| {
-            indices.get(label).or_else(|| find_canonical(label)).map_or(self.classes.len(), |at| *at) as f64
+        // Training merges the spellings of a category by this key.
+        let find_merged = |label: &str| {
+            let key = loose_key(label);
+            self.classes.iter().position(|class| loose_key(class) == key)
         };
-        Ok(target.column(0).as_string::<i32>().iter().map(|label| label.map_or(f64::NAN, index)).collect())
+        let find = |label: &str| {
+            let found = indices.get(label).or_else(|| find_canonical(label)).copied();
+            found.or_else(|| matching_class(label, &self.classes)).or_else(|| find_merged(label))
+        };
+        let mut seen = BTreeMap::new();
+        let mut index =
+            |label| *seen.entry(label).or_insert_with(|| find(label).unwrap_or(self.classes.len()) as f64);
+        Ok(target
+            .column(0)
+            .as_string::<i32>()
+            .iter()
+            .map(|label| label.map_or(f64::NAN, &mut index))
+            .collect())
     }
 }

@@ -45,6 +45,8 @@ pub use categories::CategoryReport;
 pub use dependence::PartialDependence;
 pub(crate) use ensemble::MAX_MEMBERS;
 pub use evaluate::OTHER_CLASS;
+#[doc(hidden)]
+pub use evaluate::unknown_class_note;
 pub use explain::OutputOptions;
 #[doc(hidden)]
 pub use imported::ExternalScorer;

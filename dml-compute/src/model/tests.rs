@@ -246,7 +246,9 @@ fn class_labels_are_matched_by_value() {
         ];
         model.predictor(&Registry::default()).unwrap().evaluate([Ok(batch(columns))]).unwrap()
     };
-    assert_eq!(evaluate(vec!["False", "True"]).get("accuracy"), Some(1.0));
+    for labels in [["False", "True"], ["No", " yes"], ["0.0", "1"]] {
+        assert_eq!(evaluate(labels.into()).get("accuracy"), Some(1.0), "{labels:?}");
+    }
     let unsure = evaluate(vec!["False", "True", "unsure"]);
     assert_eq!((unsure.rows, unsure.get("roc_auc")), (3, Some(1.0)));
     assert!(unsure.confusion.unwrap().labels.contains(&OTHER_CLASS.to_string()));

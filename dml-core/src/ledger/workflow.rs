@@ -149,7 +149,7 @@ pub enum WorkflowChange {
     SetPaused(bool),
     /// Remove the workflow with its runs, all of which must have ended.
     Remove,
-    /// Create a manual run, or that of a webhook or of a condition, unless it exists.
+    /// Create a manual run or that of a webhook, unless it exists.
     Start {
         /// The seed of its [key](Workflow::run_key).
         seed: Digest,
@@ -201,12 +201,27 @@ pub enum WorkflowChange {
     RearmDrift,
     /// Let the trigger on a metric fire again for the same model.
     RearmQuality,
+    /// Create a run for a trigger whose condition holds, unless a run is open or has been created since it was evaluated.
+    #[non_exhaustive]
+    Condition {
+        /// The trigger.
+        cause: Cause,
+        /// The details.
+        event: Value,
+        /// The ID of the workflow's latest run at the time of the evaluation.
+        last_run: Option<String>,
+    },
 }
 
 impl WorkflowChange {
     /// Creates a [`Self::Quality`].
     pub fn quality(model: String, event: Value) -> Self {
         Self::Quality { model, event }
+    }
+
+    /// Creates a [`Self::Condition`].
+    pub fn condition(cause: Cause, event: Value, last_run: Option<String>) -> Self {
+        Self::Condition { cause, event, last_run }
     }
 
     /// Creates a [`Self::Rerun`].
@@ -217,13 +232,12 @@ impl WorkflowChange {
     /// Returns the level that the ledger needs for the change.
     pub(super) fn level(&self) -> FeatureLevel {
         if let Self::Define { definition, .. } = self {
-            let levels = definition.steps.iter().filter_map(|step| step.requires.level);
-            let Triggers { quality, decay, trial, .. } = &definition.triggers;
-            let quality = quality.as_ref().map(|_| Feature::Monitoring.level());
-            let retraining = decay.as_ref().or(trial.as_ref()).map(|_| Feature::Retraining.level());
-            return levels.chain(quality).chain(retraining).fold(FeatureLevel::UNSTATED, Ord::max);
+            return definition.level();
         }
-        if let Self::Start { request: RunRequest { cause: Cause::Decay | Cause::Trial, .. }, .. } = self {
+        if let Self::Start { request, .. } = self {
+            return request.cause.level();
+        }
+        if let Self::Condition { .. } = self {
             return Feature::Retraining.level();
         }
         if let Self::Quality { .. } | Self::RearmDrift | Self::RearmQuality = self {
@@ -245,7 +259,7 @@ impl WorkflowChange {
             | Self::Drift { .. }
             | Self::RearmDrift
             | Self::RearmQuality => true,
-            Self::Quality { event, .. } => nesting(event) <= MAX_NESTING,
+            Self::Quality { event, .. } | Self::Condition { event, .. } => nesting(event) <= MAX_NESTING,
         };
         is_valid.then_some(()).ok_or(InvalidInput::Metadata)
     }
@@ -264,6 +278,7 @@ impl WorkflowChange {
             | Self::Fire { .. }
             | Self::Drift { .. }
             | Self::Quality { .. }
+            | Self::Condition { .. }
             | Self::RearmDrift
             | Self::RearmQuality => None,
         }
@@ -331,6 +346,16 @@ impl Ledger {
                     if workflow.coverage.state(*interval).is_none() {
                         self.trigger(key, Cause::Schedule, Value::Null, *interval, author, batch);
                     }
+                }
+            }
+            WorkflowChange::Condition { cause, event, last_run } => {
+                let triggers =
+                    self.workflow_mut(key)?.triggered().map(|(_, definition)| &definition.triggers);
+                let is_on =
+                    triggers.is_some_and(|triggers| triggers.conditions().any(|(own, _)| own == *cause));
+                let latest = self.runs_of(key, u64::MAX).next().map(|run| run.key.name());
+                if is_on && latest == last_run.as_deref() && self.active_runs(key) == (0, 0) {
+                    self.trigger(key, *cause, event.clone(), Interval::at(batch.time_ms), author, batch);
                 }
             }
             WorkflowChange::RearmDrift => self.workflow_mut(key)?.drifted = None,

@@ -80,6 +80,9 @@ pub struct WorkflowResponse {
     /// The logs, each with the content record that holds its text, if there is one.
     pub logs: Vec<(AttemptLog, Option<Digest>)>,
     pub existing: Vec<Key>,
+    /// The triggers of those workflows in a list that poll a condition.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub conditions: Vec<(Key, Triggers)>,
     pub next_cursor: Option<String>,
 }
 

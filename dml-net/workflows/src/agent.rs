@@ -8,8 +8,8 @@ use std::{
 
 use dml_core::{
     ErrorCode, WorkerResources,
-    ledger::{Actor, Key, Workflow},
-    workflow::{Assignment, AttemptId, Claim, DriftWatch, QualityTrigger, StopReason},
+    ledger::{Actor, Workflow},
+    workflow::{Assignment, AttemptId, Claim, StopReason},
 };
 use dml_net_client::{Client, link::Link};
 use dml_net_protocol::{compile_once, ledger::LedgerStage};
@@ -23,7 +23,7 @@ use tokio::{
 use crate::{
     attempt::{self, Interruption},
     context::StepContext,
-    monitoring,
+    monitoring::{self, Watches},
     options::WorkflowOptions,
     sql::DuckDb,
 };
@@ -74,8 +74,7 @@ impl StepRunner {
         if self.idle.slots == 0 {
             return;
         }
-        let (watches, watched) = watch::channel(Vec::new());
-        let (quality_watches, quality_watched) = watch::channel(Vec::new());
+        let (watches, watched) = watch::channel(Watches::default());
         let mut agent = Agent {
             runner: self,
             connect: connect.clone(),
@@ -83,12 +82,10 @@ impl StepRunner {
             tasks: JoinSet::new(),
             news: Arc::default(),
             watches,
-            quality_watches,
         };
         tokio::select! {
             () = agent.follow(stop, self.abandoned.subscribe()) => {}
             () = monitoring::watch(&self.link, &*connect, watched) => {}
-            () = monitoring::watch(&self.link, &*connect, quality_watched) => {}
         }
     }
 
@@ -136,8 +133,7 @@ struct Agent<'a> {
     attempts: BTreeMap<AttemptId, RunningAttempt>,
     tasks: JoinSet<()>,
     news: Arc<Notify>,
-    watches: watch::Sender<Vec<DriftWatch>>,
-    quality_watches: watch::Sender<Vec<(Key, QualityTrigger)>>,
+    watches: watch::Sender<Watches>,
 }
 
 impl Agent<'_> {
@@ -199,8 +195,7 @@ impl Agent<'_> {
         claim.resources.free_memory = claim.resources.memory;
         claim.capabilities = self.runner.capabilities();
         claim.program_owners = self.runner.options.programs.owners().cloned();
-        claim.watches = self.watches.borrow().clone();
-        claim.quality_watches = self.quality_watches.borrow().clone();
+        self.watches.borrow().report(&mut claim);
         for (id, attempt) in self.attempts.iter().filter(|(_, attempt)| !attempt.is_revoked) {
             let report = attempt.context.report();
             if !report.is_waiting {
@@ -216,7 +211,8 @@ impl Agent<'_> {
         claim
     }
 
-    fn obey(&mut self, assignment: Assignment) {
+    fn obey(&mut self, mut assignment: Assignment) {
+        self.watches.send_if_modified(|watches| watches.update(&mut assignment));
         for (id, reason) in &assignment.stops {
             if let Some(attempt) = self.attempts.get_mut(id) {
                 attempt.is_revoked = true;
@@ -247,12 +243,6 @@ impl Agent<'_> {
             );
             let task = self.tasks.spawn(perform).id();
             self.attempts.insert(id, RunningAttempt { context, task, interrupt, is_revoked: false });
-        }
-        if let Some(watches) = assignment.quality_watches {
-            self.quality_watches.send_replace(watches);
-        }
-        if let Some(watches) = assignment.watches {
-            self.watches.send_replace(watches);
         }
     }
 }

@@ -3,12 +3,14 @@
 use std::sync::LazyLock;
 
 use dml_core::{Feature, FeatureLevel};
+use serde_json::Value;
 
 use crate::{
     Step,
     command::Command,
     models::{
-        Alias, Compare, Deploy, Evaluate, LogStep, OutcomesStep, Predict, Promote, Register, Train, Tune,
+        Alias, Compare, Deploy, DeploymentStep, Evaluate, LogStep, OutcomesStep, Predict, Promote, Register,
+        Train, Tune,
     },
     quality::CheckStep,
     registry::{StepKind, StepKinds},
@@ -17,8 +19,20 @@ use crate::{
     transfer::{ExportStep, HttpStep, ImportStep, WaitStep},
 };
 
-/// Returns the feature level that a worker needs for a kind, unless every release with workflows has it.
-pub(super) fn level_of(kind: &str) -> Option<FeatureLevel> {
+/// Returns the feature level that a worker needs for a step, unless every release with workflows has it.
+pub(super) fn level_of(kind: &str, arguments: &Value) -> Option<FeatureLevel> {
+    let later_arguments = [
+        (LogStep::NAME, "known_labels"),
+        (OutcomesStep::NAME, "time"),
+        (Promote::NAME, "max_duration"),
+        (Register::NAME, "positive"),
+        (Register::NAME, "threshold"),
+        (Train::NAME, "like"),
+    ];
+    let is_used = |(step, argument): (&str, &str)| step == kind && arguments.get(argument).is_some();
+    if kind == DeploymentStep::NAME || later_arguments.into_iter().any(is_used) {
+        return Some(Feature::Retraining.level());
+    }
     if [LogStep::NAME, OutcomesStep::NAME, Promote::NAME].contains(&kind) {
         return Some(Feature::Monitoring.level());
     }
@@ -33,6 +47,7 @@ pub(super) fn built_in() -> &'static StepKinds {
             StepKind::entry(Command),
             StepKind::entry(Compare),
             StepKind::entry(Deploy),
+            StepKind::entry(DeploymentStep),
             StepKind::entry(Evaluate),
             StepKind::entry(ExportStep),
             StepKind::entry(HttpStep),

@@ -49,6 +49,9 @@ const NOT_STATE: &[&str] = &[
     "/v1/deployments/{name}/drift",
     // It needs a challenger, and derives from the log, which is compared.
     "/v1/deployments/{name}/comparison",
+    // These derive from the log and the runs, and from the time.
+    "/v1/deployments/{name}/alerts",
+    "/v1/workflows/{name}/triggers",
 ];
 
 /// The fields that show a deployment's workers and its recent traffic.

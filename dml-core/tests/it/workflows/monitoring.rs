@@ -38,6 +38,25 @@ fn each_trigger_fires_once_until_it_is_rearmed() {
     assert_eq!(json!(restore(&model).ledger.workflow(&key("w")))["degraded"], stored["degraded"]);
 }
 
+#[test]
+fn two_watchers_of_a_condition_start_one_run_and_none_while_one_is_open() {
+    let mut definition = definition(vec![step("a", &[])]);
+    definition.triggers.decay = Some("d".into());
+    let mut model = upgraded(Model::new());
+    model.apply("w", definition);
+    let fire = |model: &mut Model, cause: Cause, seen: usize| {
+        let last_run = seen.checked_sub(1).map(|last| model.runs("w")[last].key.name().into());
+        let change = WorkflowChange::condition(cause, json!({}), last_run);
+        assert_eq!(Operation::Workflow(change.clone()).level(), Feature::Retraining.level());
+        model.change("w", change).unwrap();
+        model.runs("w").len()
+    };
+    assert_eq!([0, 0, 1].map(|seen| fire(&mut model, Cause::Decay, seen)), [1, 1, 1]);
+    model.work(|_| success());
+    assert_eq!(fire(&mut model, Cause::Trial, 1), 1);
+    assert_eq!([0, 1].map(|seen| fire(&mut model, Cause::Decay, seen)), [1, 2]);
+}
+
 /// Reports a change twice while runs are active and twice after them. Returns the states of the runs that it creates.
 fn triggered_while_busy(
     mut model: Model,

@@ -102,7 +102,7 @@ impl Client {
 
     /// Returns a deployment's alerts, and the state of its trial.
     pub async fn deployment_health(&self, name: &str) -> Result<DeploymentHealth, ClientError> {
-        self.get(&path(name, "health", &[])).await
+        self.get(&path(name, "alerts", &[])).await
     }
 
     /// Applies the workflows that retrain a deployment, try the result as a shadow, and promote it if it is better.

@@ -6,8 +6,8 @@ use dml_net_protocol::{
     compile_once,
     routes::{escape, query},
     view::{
-        AttemptLog, BackfillView, NameQuery, NewBackfill, NewRun, NewWorkflow, Page, RunQuery, RunView, TriggerState,
-        WorkflowCheck, WorkflowVersionView, WorkflowView,
+        AttemptLog, BackfillView, NameQuery, NewBackfill, NewRun, NewWorkflow, Page, RunQuery, RunView,
+        TriggerState, WorkflowCheck, WorkflowVersionView, WorkflowView,
     },
 };
 use hyper::Method;

@@ -92,6 +92,11 @@ impl Reader<'_> {
                         && after.as_ref().is_none_or(|after| after < *key)
                 });
                 let (listed, next) = page(listed, *limit, |(key, _)| key.to_string());
+                let applied = listed
+                    .iter()
+                    .filter_map(|(key, workflow)| Some((*key, &workflow.triggered()?.1.triggers)));
+                let polled = applied.filter(|(_, triggers)| triggers.conditions().next().is_some());
+                response.conditions = polled.map(|(key, triggers)| (key.clone(), triggers.clone())).collect();
                 response.workflows =
                     listed.into_iter().map(|(key, workflow)| self.workflow(key, workflow, 1)).collect();
                 response.next_cursor = next;

@@ -97,6 +97,9 @@ pub struct DeploymentView {
     #[cfg(feature = "compute")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signature: Option<super::InputSignature>,
+    /// The serving version's positive class, threshold and feature set, if it has any. Absent in lists.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rule: Option<super::DecisionRuleView>,
     /// The version that serves a percentage of the online requests.
     pub canary: Option<CanaryView>,
     /// The version that gets a copy of the online requests, and never answers one.

@@ -6,6 +6,7 @@ mod annotations;
 mod audit;
 mod backlog;
 mod cluster_changes;
+mod decision_rule;
 mod deployment;
 mod drift;
 #[cfg(feature = "compute")]
@@ -17,6 +18,8 @@ mod health;
 mod isolation;
 mod ledger;
 mod level;
+#[cfg(feature = "compute")]
+mod like;
 #[cfg(feature = "compute")]
 mod lineage;
 mod login;
@@ -77,6 +80,7 @@ pub use backlog::{BacklogQuery, BacklogView, ClassBacklog, SchedulingClass, Work
 #[doc(hidden)]
 pub use cluster_changes::NodeList;
 pub use cluster_changes::{ChangeState, ChangeView, NewRebalance, NewRemoval, ReplicationView};
+pub use decision_rule::DecisionRuleView;
 pub use deployment::{
     AssignmentView, CanaryView, DeploymentState, DeploymentView, NewDeployment, Percentiles, RolloutFailure,
     VersionStats,
@@ -99,6 +103,8 @@ pub use ledger::{
     BackupItem, LedgerMember, LedgerState, LedgerSummary, LedgerView, NameQuery, NamedVersion, NewRecovery,
 };
 pub use level::{LevelView, NodeLevel};
+#[cfg(feature = "compute")]
+pub use like::{RepeatedRequest, TrainingOverrides};
 #[cfg(feature = "compute")]
 pub use lineage::{LineageQuery, LineageView, RunLineage, StepLineage};
 pub use login::{LoginView, NewSession, SessionView, UserView};
@@ -134,7 +140,8 @@ pub use registry::{
     AliasView, AnnotationChange, Lineage, ModelVersionView, NewAlias, NewModelVersion, RegisteredModelView,
 };
 pub use retraining::{
-    DeploymentHealth, NewRetraining, RetrainingView, RetrainingWorkflow, TrialView, TriggerPhase, TriggerState,
+    DeploymentHealth, NewRetraining, RetrainingView, RetrainingWorkflow, TrialView, TriggerPhase,
+    TriggerState,
 };
 pub use run::{
     AttemptLog, ItemView, NewRun, RunQuery, RunState, RunSummary, RunView, StepState, StepStatus, StepView,

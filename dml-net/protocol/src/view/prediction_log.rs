@@ -196,7 +196,7 @@ pub struct VersionQuality {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
 #[non_exhaustive]
 pub struct Decay {
-    /// The metric: `rmse`, `log_loss` or, without probabilities, `accuracy`.
+    /// The metric: `rmse`, `log_loss` or, where that has no interval, `accuracy`.
     pub metric: String,
     /// The recent value.
     pub value: f64,

@@ -42,7 +42,7 @@ pub struct VersionComparison {
     pub challenger: String,
     /// The number of queries that both have predicted.
     pub pairs: u64,
-    /// The number of those that have an outcome.
+    /// The number of those whose outcome counts. Ambiguous ones, stray labels and training rows do not.
     pub outcomes: u64,
     /// The number of further queries that the champion accepts, but for which the challenger gave no prediction.
     pub failures: u64,
@@ -68,7 +68,7 @@ pub struct MetricComparison {
     pub challenger: f64,
     /// The challenger's value minus the champion's.
     pub difference: f64,
-    /// The 95% confidence interval of the difference. Null if there are too few outcomes.
+    /// The 95% confidence interval of the difference. Null if the outcomes are too few, or no fair sample.
     pub interval: Option<[f64; 2]>,
     /// The verdict on the challenger, by the interval.
     pub verdict: ComparisonVerdict,

@@ -64,13 +64,13 @@ pub struct DeploymentHealth {
 pub struct TrialView {
     /// The version, as `NAME@NUMBER`.
     pub challenger: String,
-    /// The time of its first logged prediction in this role, or else of the deployment's latest change.
+    /// The time of the deployment's latest change, such as the start of the trial.
     pub since_ms: u64,
     /// The number of its logged predictions.
     pub predictions: u64,
     /// The number of those that have an outcome which is not ambiguous.
     pub outcomes: u64,
-    /// What the trial waits for, such as `waits for outcomes, which take about 20 days`.
+    /// What the trial waits for, such as `waits for queries`.
     pub message: String,
 }
 
@@ -88,7 +88,7 @@ pub struct TriggerState {
     pub message: String,
     /// The `run.event` of the run that it starts. Null unless the condition holds.
     pub event: Option<Value>,
-    /// The ID of the latest kept run that it has started.
+    /// The ID of the workflow's latest run, whatever started it.
     pub last_run: Option<String>,
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use arrow_array::{ArrayRef, RecordBatch};
+use arrow_array::{ArrayRef, RecordBatch, new_null_array};
 use dml_compute::table::{
     self, BadRows, ERROR_COLUMN, InputFormats, InputSignature, Note, ReadOptions, RowDecoder, RowErrors,
     SignatureColumn, Statistics, TableError, TimeSpellings, condense, find_columns,
@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     Context,
-    lookup::unexpected_response,
+    lookup::{internal_error, unexpected_response},
     models::scan::{self, Batches},
 };
 
@@ -179,18 +179,37 @@ impl ModelInput {
     /// Replaces the dataset with an unnamed one that has the decoded rows.
     async fn store(&mut self, cx: &Context, reader: &ModelReader) -> Result<(), Problem> {
         let Some(decoder) = self.decoder.take() else { return Ok(()) };
+        let text_columns = self.text_columns.clone();
+        let decode = move |chunk, rows| Ok(decoder.decode_batch(&text_columns.apply(&chunk), rows)?.rows);
+        self.rewrite(cx, reader, Box::new(decode)).await
+    }
+
+    /// Replaces the dataset with an unnamed one that also has these columns, without values.
+    pub(crate) async fn add_blank_columns(
+        &mut self,
+        cx: &Context,
+        reader: &ModelReader,
+        blank: Vec<(String, ColumnType)>,
+    ) -> Result<(), Problem> {
+        let extend = move |chunk: RecordBatch, _| {
+            let names = chunk.schema_ref().fields().iter().map(|field| field.name());
+            let nulls = blank
+                .iter()
+                .map(|(name, r#type)| (name, new_null_array(&table::data_type(*r#type), chunk.num_rows())));
+            let columns = names.zip(chunk.columns().iter().cloned()).chain(nulls);
+            RecordBatch::try_from_iter_with_nullable(columns.map(|(name, values)| (name, values, true)))
+                .map_err(internal_error)
+        };
+        self.rewrite(cx, reader, Box::new(extend)).await
+    }
+
+    async fn rewrite(&mut self, cx: &Context, reader: &ModelReader, change: Rewrite) -> Result<(), Problem> {
         cx.user.require(Scope::Write)?;
         let destination = cx.worker.link.begin_upload().await?;
         let writer = cx.clone();
         let chunks_to = destination.clone();
-        let text_columns = self.text_columns.clone();
         let write = move |chunks: Batches| {
-            Ok(write_decoded(
-                &decoder,
-                &text_columns,
-                chunks,
-                ChunkUploader::new(&writer, &Handle::current(), &chunks_to),
-            ))
+            Ok(write_changed(&change, chunks, ChunkUploader::new(&writer, &Handle::current(), &chunks_to)))
         };
         let dataset = scan::run(cx, self.id, self.dataset.clone(), write).await??;
         reader.check_failures(&dataset)?;
@@ -202,6 +221,9 @@ impl ModelInput {
         Ok(())
     }
 }
+
+/// Changes a chunk, given the number of rows before it.
+type Rewrite = Box<dyn Fn(RecordBatch, u64) -> Result<RecordBatch, Problem> + Send + Sync>;
 
 /// Returns the doubts about a dataset's upload that matter to a model with this signature.
 pub(crate) fn upload_warnings(dataset: &DatasetDetails, signature: &InputSignature) -> Vec<Note> {
@@ -281,16 +303,15 @@ fn differs(stored: &RecordBatch, decoded: &RecordBatch) -> bool {
 }
 
 /// Stores the decoded chunks. Blocks.
-fn write_decoded(
-    decoder: &RowDecoder,
-    text_columns: &TimeSpellings,
+fn write_changed(
+    change: &Rewrite,
     chunks: Batches,
     mut uploader: ChunkUploader<'_>,
 ) -> Result<Dataset, Problem> {
     let mut rows = 0;
     let mut statistics = None;
     for chunk in chunks {
-        let decoded = decoder.decode_batch(&text_columns.apply(&chunk?), rows)?.rows;
+        let decoded = change(chunk?, rows)?;
         rows += decoded.num_rows() as u64;
         let fields = decoded.schema_ref().fields().iter();
         let types =

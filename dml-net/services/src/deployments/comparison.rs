@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use dml_compute::metrics::{LiveTally, PAIRED_BLOCKS, paired_differences};
-use dml_core::{ErrorCode, Note, Recipe, Scope, ledger::ModelVersion};
+use dml_core::{ErrorCode, Note, Scope, ledger::ModelVersion};
 use dml_net_protocol::{
     compile_once,
     format::counted,
@@ -19,12 +19,20 @@ use dml_net_worker::serving::{
 
 use super::{
     Deployments,
-    join::{DeploymentLog, JoinedBatch, Outputs, Side, update},
-    log_outputs::{strings, text},
+    class_index::ClassIndex,
+    deployment_log::DeploymentLog,
+    join::{Join, JoinOptions, update},
+    log_outputs::{Outputs, Side, strings, text},
+    outcome_index::{JoinedBatch, Match},
     positive_class,
     status::parse_version,
 };
-use crate::{Requester, audit::time_range, lookup::internal_error};
+use crate::{
+    Requester,
+    audit::time_range,
+    datasets::training_rows::{TrainingLabel, TrainingRows},
+    lookup::internal_error,
+};
 
 /// The relative difference above which two numeric predictions disagree.
 const TOLERANCE: f64 = 0.01;
@@ -50,11 +58,18 @@ impl Deployments<'_> {
         let ledger = self.0.ledger(user, Scope::Read)?;
         let log = DeploymentLog::open(&ledger, name).await?;
         let range = time_range(query.since.as_deref(), query.until.as_deref())?;
-        let mut tally = PairTally::new(&log, versions(&log, query)?).await?;
-        let warning = positive_class::warning(&log, &tally.versions, "refer to the former here").await?;
-        let mut join = log.join(LogPart::Shadow, range, false).await?;
-        while let Some(batch) = join.next_batch().await? {
-            update(&mut tally, move |tally| tally.record(&batch)).await?;
+        let versions = versions(&log, query)?;
+        let mut tally = PairTally::new(&log, versions.clone()).await?;
+        let warning = positive_class::warning(&log, &versions, "refer to the former here").await?;
+        let options =
+            JoinOptions { training_rows: training_rows(&log, &versions).await?, ..JoinOptions::default() };
+        let mut join = Join::new(&log, LogPart::Shadow, range, options).await?;
+        tally.add(&mut join).await?;
+        // Known inputs with new labels are no training rows, but the same customers or machines at another time.
+        if tally.relabeled > tally.trained / 100 {
+            tally = PairTally { keeps_known_inputs: true, ..PairTally::new(&log, versions).await? };
+            join.rewind();
+            tally.add(&mut join).await?;
         }
         if log.key.owner() != ledger.own() {
             tally.versions = tally.versions.map(|version| format!("{}:{version}", log.key.owner()));
@@ -62,7 +77,7 @@ impl Deployments<'_> {
         let mut view =
             tokio::task::spawn_blocking(move || tally.into_view()).await.map_err(internal_error)?;
         view.notes.extend(warning);
-        view.notes.extend(join.reversion_warning());
+        view.notes.extend(join.counts().warnings());
         Ok(view)
     }
 }
@@ -83,19 +98,43 @@ fn versions(log: &DeploymentLog, query: &VersionComparisonQuery) -> Result<[Stri
     ])
 }
 
+/// Indexes the rows on which the versions were trained, where they are known.
+async fn training_rows(log: &DeploymentLog, versions: &[String]) -> Result<Vec<TrainingRows>, Problem> {
+    let mut all = Vec::new();
+    for version in versions {
+        let Some(dataset) = log.lineage(version).await?.and_then(|lineage| lineage.dataset) else { continue };
+        let contract = log.contract(version).await?.unwrap_or_default();
+        let used = contract.columns.iter().filter(|column| !column.is_unused);
+        let mut inputs = Vec::from_iter(used.map(|column| column.name.as_str()));
+        inputs.retain(|name| !log.settings.exclude.iter().any(|excluded| excluded == name));
+        all.extend(TrainingRows::load(&log.cx, dataset, &inputs, &contract.target).await?);
+    }
+    Ok(all)
+}
+
 /// The statistics of two versions. Every array has the champion first.
 #[derive(Default)]
 struct PairTally {
     versions: [String; 2],
     is_classifier: bool,
-    /// The index of each label, for both versions. Of two classes, the champion's positive one is the second.
-    labels: BTreeMap<String, u32>,
+    /// The classes of both versions. Of two, the champion's positive one is the second.
+    classes: ClassIndex,
+    /// The number of those classes, or `None` if a version declares none.
+    known_classes: Option<u32>,
     pairs: u64,
     disagreements: u64,
     absolute_differences: f64,
     failures: u64,
     /// The pairs of a regression whose outcome is no number.
     unusable: u64,
+    /// The pairs whose outcome is no class of either version.
+    strays: u64,
+    /// The pairs whose outcome may belong to another query.
+    ambiguous: u64,
+    /// The pairs with the inputs of a training row, and those of them that have another label.
+    trained: u64,
+    relabeled: u64,
+    keeps_known_inputs: bool,
     /// The pairs with an outcome, by a hash of their IDs.
     blocks: BTreeMap<u64, [LiveTally; 2]>,
     is_quantized: bool,
@@ -106,7 +145,7 @@ impl PairTally {
     async fn new(log: &DeploymentLog, versions: [String; 2]) -> Result<Self, Problem> {
         let [champion, challenger] = &versions;
         let unknown = |version: &str| Problem::not_found(format!("the registry has no version {version}"));
-        let mut old = log.contract(champion).await?.ok_or_else(|| unknown(champion))?;
+        let old = log.contract(champion).await?.ok_or_else(|| unknown(champion))?;
         let new = log.contract(challenger).await?.ok_or_else(|| unknown(challenger))?;
         if old.is_classifier != new.is_classifier {
             let detail = format!(
@@ -114,20 +153,35 @@ impl PairTally {
             );
             return Err(Problem::of(ErrorCode::BadQuery, detail));
         }
-        let lineage = log.lineage(champion).await?;
-        let positive = lineage.and_then(|lineage| Recipe::from_params(&lineage.params)?.positive);
-        old.classes.sort_by_key(|class| Some(class) == positive.as_ref());
-        let mut tally = Self { versions, is_classifier: old.is_classifier, ..Self::default() };
-        for class in old.classes.iter().chain(&new.classes) {
-            tally.index(canonical(class));
+        let positive = log.lineage(champion).await?.and_then(|lineage| positive_class::of(&old, &lineage));
+        let mut classes = ClassIndex::new(&old.classes, positive.as_deref());
+        for class in &new.classes {
+            classes.index(canonical(class));
         }
-        Ok(tally)
+        let known_classes = (!old.classes.is_empty() && !new.classes.is_empty()).then(|| classes.count());
+        Ok(Self { versions, is_classifier: old.is_classifier, classes, known_classes, ..Self::default() })
     }
 
-    fn index(&mut self, label: &str) -> u32 {
-        let next = self.labels.len() as u32;
-        let known = self.labels.get(label).copied();
-        known.unwrap_or_else(|| *self.labels.entry(label.into()).or_insert(next))
+    async fn add(&mut self, join: &mut Join) -> Result<(), Problem> {
+        while let Some(batch) = join.next_batch().await? {
+            update(self, move |tally| tally.record(&batch)).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns `true` if an outcome is evidence about the versions, and otherwise counts the reason.
+    fn admits(&mut self, outcome: &str, found: Match) -> bool {
+        if found.is_ambiguous {
+            self.ambiguous += 1;
+        } else if self.known_classes.is_some_and(|known| self.classes.index(outcome) >= known) {
+            self.strays += 1;
+        } else if let Some(label) = found.trained.filter(|_| !self.keeps_known_inputs) {
+            self.trained += 1;
+            self.relabeled += u64::from(label != TrainingLabel::of(outcome));
+        } else {
+            return true;
+        }
+        false
     }
 
     fn record(&mut self, batch: &JoinedBatch) {
@@ -139,8 +193,11 @@ impl PairTally {
             let Some(sides) = orders.find(|sides| self.versions == sides.map(|side| side.model(row))) else {
                 continue;
             };
-            // Repeated queries share their outcome, so they belong in one block.
-            let outcome = batch.outcome(row).zip(text(ids, row));
+            let outcome = batch.outcome(row).zip(batch.matches[row]);
+            let outcome =
+                outcome.filter(|(outcome, found)| self.admits(outcome, *found)).map(|(outcome, _)| outcome);
+            // The queries of one ID are not independent, so they belong in one block.
+            let outcome = outcome.zip(text(ids, row));
             let outcome =
                 outcome.map(|(outcome, id)| (outcome, request_ids::key(id)[1] % PAIRED_BLOCKS as u64));
             if self.is_classifier {
@@ -178,12 +235,13 @@ impl PairTally {
 
     fn record_labels(&mut self, sides: [&Outputs<'_>; 2], row: usize, outcome: Option<(&str, u64)>) {
         let Some(labels) = self.count(sides.map(|side| side.label(row))) else { return };
-        self.disagreements += u64::from(labels[0] != labels[1]);
+        let predicted = labels.map(|label| self.classes.index(&label));
+        self.disagreements += u64::from(predicted[0] != predicted[1]);
         let Some((outcome, block)) = outcome else { return };
-        let probabilities = sides.map(|side| self.probabilities(side, row));
+        let probabilities = sides.map(|side| self.classes.probabilities(side, row));
         let classes = probabilities[0].len().max(probabilities[1].len());
-        let predicted = labels.map(|label| self.index(&label));
-        let truth = self.index(outcome);
+        let truth = self.classes.index(outcome);
+        self.classes.count_outcome(truth);
         let tallies = self.blocks.entry(block).or_default();
         for ((tally, predicted), mut probabilities) in tallies.iter_mut().zip(predicted).zip(probabilities) {
             // Metrics depend on the number of classes, so a version gets 0 for those that only the other has.
@@ -192,17 +250,6 @@ impl PairTally {
             }
             tally.record_class(predicted, truth, &probabilities);
         }
-    }
-
-    /// Returns a row's probabilities by the indices of their labels.
-    fn probabilities(&mut self, outputs: &Outputs<'_>, row: usize) -> Vec<f64> {
-        let mut probabilities = Vec::new();
-        for (class, probability) in outputs.probabilities(row) {
-            let index = self.index(class) as usize;
-            probabilities.resize(probabilities.len().max(index + 1), 0.0);
-            probabilities[index] = probability;
-        }
-        probabilities
     }
 
     fn limit_memory(&mut self) {
@@ -229,6 +276,24 @@ impl PairTally {
         })
     }
 
+    fn outcomes(&self) -> u64 {
+        self.blocks.values().map(|[champion, _]| champion.rows()).sum()
+    }
+
+    /// Returns the reason why the outcomes are no fair sample of the queries.
+    fn objection(&self) -> Option<Note> {
+        if self.ambiguous > self.outcomes() / 9 {
+            let rows = counted(self.ambiguous, "row");
+            return Some(Note::warning(
+                "not-compared",
+                format!("there is no verdict, because the outcomes of {rows} are ambiguous"),
+            ));
+        }
+        let message = "there is no verdict, because nearly all outcomes have the same class: if the other outcomes are implied, add them too";
+        (self.outcomes() >= MIN_OUTCOMES && self.classes.has_one_class())
+            .then(|| Note::warning("one-class-outcomes", message))
+    }
+
     fn notes(&self) -> Vec<Note> {
         let [champion, challenger] = &self.versions;
         let mut notes = Vec::new();
@@ -240,15 +305,19 @@ impl PairTally {
             notes.push(Note::warning("challenger-failed", message));
         } else if self.pairs == 0 {
             let message = format!(
-                "no logged query has a prediction of both {champion} and {challenger}: send online requests while logging is on"
+                "no logged query has a prediction of both {champion} and {challenger}: send queries while logging is on"
             );
             notes.push(Note::warning("not-compared", message));
         }
-        if self.unusable > 0 {
-            let message =
-                format!("the metrics leave out {} whose outcome is no number", counted(self.unusable, "row"));
-            notes.push(Note::warning("unusable-outcomes", message));
+        for (code, rows, reason) in [
+            ("unusable-outcomes", self.unusable, "whose outcome is no number"),
+            ("unknown-class", self.strays, "whose outcome is no class of either version"),
+            ("training-rows", self.trained, "on which one of the versions was trained"),
+        ] {
+            let message = format!("the metrics leave out {} {reason}", counted(rows, "row"));
+            notes.extend((rows > 0).then(|| Note::warning(code, message)));
         }
+        notes.extend(self.objection());
         if self.is_quantized {
             let state = if self.omits_rankings { "left out" } else { "approximate" };
             let message = format!(
@@ -260,11 +329,12 @@ impl PairTally {
     }
 
     fn into_view(self) -> VersionComparison {
-        let outcomes: u64 = self.blocks.values().map(|[champion, _]| champion.rows()).sum();
+        let outcomes = self.outcomes();
+        let is_testable = outcomes >= MIN_OUTCOMES && self.objection().is_none();
         let mut metrics = BTreeMap::new();
         for (name, paired) in paired_differences(self.blocks.len(), |omitted| self.metrics_without(omitted)) {
             let [champion, challenger] = paired.values;
-            let interval = paired.interval.filter(|_| outcomes >= MIN_OUTCOMES);
+            let interval = paired.interval.filter(|_| is_testable);
             let verdict = ComparisonVerdict::of(&name, interval, 0.0);
             metrics.insert(
                 name,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use dml_compute::model::drift::{ARRIVAL_MS, Baseline, ColumnTest, Comparison, Sample, WINDOW_QUERIES};
 use dml_core::{
     ErrorCode, Feature, Scope,
-    ledger::{Key, Namespace},
+    ledger::{Deployment, Key, Namespace, Selector},
     serving::{BinCounts, ModelFile},
 };
 use dml_net_protocol::{
@@ -84,6 +84,17 @@ impl Deployments<'_> {
         items.sort_by_key(|point| point.since_ms);
         Ok(Page { items, next_cursor: None })
     }
+}
+
+/// Returns `true` if the drift of a deployment's serving version can be measured.
+pub(crate) async fn has_baseline(
+    ledger: &UserLedger,
+    key: &Key,
+    deployment: &Deployment,
+) -> Result<bool, Problem> {
+    let Some(serving) = &deployment.serving else { return Ok(false) };
+    let item = ledger.get(serving.key(key), Selector::Number(serving.number)).await?;
+    Ok(VersionDetails::parse(&item.version.details).baseline.is_some())
 }
 
 /// Compares each hour with the baseline. An hour with too few queries joins the next.

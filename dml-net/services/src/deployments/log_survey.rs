@@ -10,7 +10,12 @@ use dml_net_worker::serving::{
     request_ids::canonical,
 };
 
-use super::join::{DeploymentLog, Join, JoinedBatch, Side, update};
+use super::{
+    deployment_log::DeploymentLog,
+    join::{Join, update},
+    log_outputs::Side,
+    outcome_index::JoinedBatch,
+};
 use crate::{datasets::dataset_record, registry::contract::Contract};
 
 /// The types that labels may have in a user's table. They are stored as text.
@@ -23,6 +28,8 @@ pub(super) struct LogSurvey {
     pub(super) notes: Vec<Note>,
     /// The versions of the rows that have an outcome.
     versions: BTreeSet<String>,
+    /// The classes that a training view's labels should have, until another is found. Typed labels have their own check.
+    classes: Vec<String>,
 }
 
 impl LogSurvey {
@@ -34,11 +41,14 @@ impl LogSurvey {
         is_training: bool,
     ) -> Result<Self, Problem> {
         let mut survey = Self { label_type: label_type(log, contract).await?, ..Self::default() };
+        if is_training && survey.label_type.is_none() {
+            survey.classes.clone_from(&contract.classes);
+        }
         if is_training || survey.label_type.is_some() || join.outcome_type().is_some() {
             while let Some(batch) = join.next_batch().await? {
                 update(&mut survey, move |survey| survey.add(&batch, is_training)).await?;
             }
-            survey.notes.extend(join.reversion_warning());
+            survey.notes.extend(join.counts().warnings());
             join.rewind();
         }
         if is_training {
@@ -64,6 +74,16 @@ impl LogSurvey {
             }
         }
         self.check_labels(&batch.stored);
+        let is_stray =
+            |label: &&str| !self.classes.is_empty() && !self.classes.iter().any(|class| class == label);
+        if let Some(label) = batch.outcomes.iter().flatten().find(is_stray) {
+            let message = format!(
+                "the label {:?} is no class of the serving version, and would become one: correct it if it is a mistake",
+                abbreviate(label, 40)
+            );
+            self.notes.push(Note::warning("unknown-class", message));
+            self.classes.clear();
+        }
         for (field, values) in batch.rows.schema_ref().fields().iter().zip(batch.rows.columns()) {
             if !is_training && is_prediction(field.name()) {
                 self.check_labels(values);

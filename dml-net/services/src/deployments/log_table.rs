@@ -24,8 +24,10 @@ use futures_util::{StreamExt, stream};
 
 use super::{
     Deployments,
-    join::{DeploymentLog, Join, JoinedBatch},
+    deployment_log::DeploymentLog,
+    join::{Join, JoinOptions},
     log_survey::{LogSurvey, is_prediction, parse_labels},
+    outcome_index::JoinedBatch,
 };
 use crate::{
     Requester,
@@ -52,7 +54,7 @@ impl Deployments<'_> {
     ) -> Result<(ByteStream, Vec<Note>), Problem> {
         let log = DeploymentLog::open(&self.0.ledger(user, Scope::Read)?, name).await?;
         let range = time_range(query.since.as_deref(), query.until.as_deref())?;
-        encode(&log, &log.serving_contract().await?, range, query.view, format).await
+        encode(&log, &log.serving_contract().await?, range, query.view, false, format).await
     }
 
     /// Stores the same table as a dataset.
@@ -67,7 +69,8 @@ impl Deployments<'_> {
         let import =
             TableImport { name: new.name.as_deref().map(check_name).transpose()?, ..TableImport::default() };
         let contract = log.serving_contract().await?;
-        let (bytes, mut notes) = encode(&log, &contract, range, new.view, OutputFormat::Arrow).await?;
+        let (bytes, mut notes) =
+            encode(&log, &contract, range, new.view, new.known_labels, OutputFormat::Arrow).await?;
         let mut dataset = import.of_bytes(&log.cx, bytes, false, &IdempotencyKey::default()).await?;
         audit::note("dataset", dataset.id.short());
         // A model that is trained on the log must read requests as the serving one does.
@@ -99,11 +102,18 @@ async fn encode(
     contract: &Contract,
     range: Selection,
     view: PredictionLogView,
+    known_labels: bool,
     format: OutputFormat,
 ) -> Result<(ByteStream, Vec<Note>), Problem> {
     let part = if view == PredictionLogView::Shadow { LogPart::Shadow } else { LogPart::Predictions };
-    let mut join = log.join(part, range, true).await?;
     let is_training = view == PredictionLogView::Training;
+    let options = JoinOptions {
+        with_inputs: true,
+        classes: contract.classes.clone(),
+        drops_strays: known_labels && is_training,
+        ..JoinOptions::default()
+    };
+    let mut join = Join::new(log, part, range, options).await?;
     let survey = LogSurvey::new(log, contract, &mut join, is_training).await?;
     let default_type = if contract.is_classifier { ColumnType::Text } else { ColumnType::Float };
     let outcome = join.outcome_type().or(is_training.then_some(default_type));
@@ -198,11 +208,11 @@ impl Encoder {
             Some(parse_labels(&restore_infinities(values), column.r#type))
         })?;
         if self.is_training {
-            // A query that was logged without inputs would train as a row of missing values.
+            // A query that was logged without inputs would train as a row of missing values, and a copy would leak into validation.
             let inputs = &rows.columns()[..rows.num_columns() - 1];
             let has_inputs = |row: usize| inputs.iter().any(|input| input.is_valid(row));
             let is_example: BooleanArray = (0..rows.num_rows())
-                .map(|row| Some(batch.outcomes.is_valid(row) && has_inputs(row)))
+                .map(|row| Some(batch.matches[row].is_some_and(|found| !found.is_copy) && has_inputs(row)))
                 .collect();
             rows = filter_record_batch(&rows, &is_example).map_err(internal_error)?;
         }
@@ -224,7 +234,7 @@ impl Encoder {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::deployments::join::{LABEL, VALUE};
+    use crate::deployments::outcome_index::{LABEL, QUERY_TIME, VALUE};
 
     #[test]
     fn the_stored_columns_of_version_1_are_read() {
@@ -237,6 +247,7 @@ mod tests {
             columns.map(|column| (column.source.unwrap(), column.name)).unzip();
         assert_eq!(found, (stored, shown));
         assert_eq!(outcomes, [ID, VALUE, LABEL]);
+        assert_eq!(QUERY_TIME, "query_ms");
     }
 
     #[test]

@@ -42,7 +42,7 @@ fn add_own_counters(page: &mut MetricsPage, ledger: &UserLedger) {
         .collect();
     page.counters(
         "dml_deployment_mirror_skipped_total",
-        "Copies of online requests that this worker had no capacity to predict with this version",
+        "Copies of online requests and of tasks' parts that this worker had no capacity to predict with this version",
         named.iter().map(|((deployment, model), version)| {
             ([("deployment", deployment.as_str()), ("version", model.as_str())], version.mirror.skipped.get())
         }),

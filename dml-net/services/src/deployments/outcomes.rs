@@ -3,15 +3,18 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use arrow_array::{
-    Array, ArrayRef, BooleanArray, RecordBatch, StringArray, cast::AsArray, types::Float64Type,
+    Array, ArrayRef, BooleanArray, RecordBatch, StringArray,
+    cast::AsArray,
+    types::{Float64Type, Int64Type, TimestampMillisecondType},
 };
 use arrow_select::filter::filter_record_batch;
-use dml_compute::table::{
-    self, ChunkSpool, InputSignature, OutputFormat, ReadOptions, RowDecoder, TableError,
+use dml_compute::{
+    metrics::matching_class,
+    table::{self, ChunkSpool, InputSignature, OutputFormat, ReadOptions, RowDecoder, TableError},
 };
-use dml_core::{ColumnType, ErrorCode, Note, Scope, ledger::Namespace};
+use dml_core::{ColumnType, ErrorCode, Feature, Note, Scope, ledger::Namespace};
 use dml_net_protocol::{
-    format::{abbreviate, counted},
+    format::{abbreviate, counted, span},
     literal,
     problem::Problem,
     routes::FILE_PREFIX,
@@ -19,15 +22,16 @@ use dml_net_protocol::{
 };
 use dml_net_worker::{
     audit,
-    serving::{LogPart, log_columns::ID, request_ids::canonical},
+    serving::{LogPart, log_columns::ID},
     streams::{Selection, now_ms},
 };
 use futures_util::{StreamExt, TryStreamExt};
 use tokio::runtime::Handle;
 
 use super::{
-    Deployments,
-    join::{DeploymentLog, LABEL, VALUE},
+    DAY_MS, Deployments,
+    deployment_log::DeploymentLog,
+    outcome_index::{LABEL, QUERY_TIME, VALUE},
 };
 use crate::{
     Requester,
@@ -54,9 +58,6 @@ const MAX_LABEL_BYTES: usize = 1024;
 /// The spellings that mean a missing value, unless they are classes.
 const MISSING: [&str; 6] = ["", "na", "n/a", "nan", "null", "none"];
 
-/// The spellings that training reads as each boolean.
-const BOOLEANS: [[&str; 5]; 2] = [["false", "no", "f", "n", "0"], ["true", "yes", "t", "y", "1"]];
-
 impl Deployments<'_> {
     /// Adds a table of outcomes. Once the upload is admitted, `unpack` finds the table in `bytes`.
     pub async fn add_outcomes<F: Future<Output = Result<TableUpload, Problem>>>(
@@ -70,7 +71,10 @@ impl Deployments<'_> {
     ) -> Result<OutcomesView, Problem> {
         let ledger = self.0.ledger(user, Scope::Write)?;
         let log = DeploymentLog::open(&ledger, name).await?;
-        let table = OutcomeTable::new(log.id_column(), query.column, log.serving_contract().await?)?;
+        let table = OutcomeTable::new(log.id_column(), &query, log.serving_contract().await?)?;
+        if query.time.is_some() {
+            log.cx.worker.link.require(Feature::OutcomeTimes).await?;
+        }
         let permit = log.cx.upload_permits.acquire().await?;
         let upload = match &query.dataset {
             Some(dataset) => TableUpload::new(stored_table(&ledger, dataset).await?, false),
@@ -103,28 +107,32 @@ async fn stored_table(ledger: &UserLedger, name: &str) -> Result<ByteStream, Pro
 
 /// Converts a user's table to stored outcomes.
 struct OutcomeTable {
-    /// The ID and the outcome.
-    columns: [(String, ColumnType); 2],
+    /// The ID, the outcome and, if there is one, the time of the query.
+    columns: Vec<(String, ColumnType)>,
     contract: Contract,
     /// The stored form of each label in the table, or `None` if it means a missing value.
     labels: BTreeMap<String, Option<String>>,
 }
 
 impl OutcomeTable {
-    fn new(id_column: &str, column: Option<String>, contract: Contract) -> Result<Self, Problem> {
-        let column = column.unwrap_or_else(|| contract.target.clone());
+    fn new(id_column: &str, query: &OutcomesQuery, contract: Contract) -> Result<Self, Problem> {
+        let column = query.column.clone().unwrap_or_else(|| contract.target.clone());
         if column == id_column {
             return Err(Problem::of(
                 ErrorCode::BadQuery,
                 format!("{column:?} is the ID column: name the column with the true values"),
             ));
         }
+        if let Some(time) = query.time.as_ref().filter(|time| **time == column || *time == id_column) {
+            let detail = format!(
+                "{time:?} has the IDs or the true values: name the column with the times of the queries"
+            );
+            return Err(Problem::of(ErrorCode::BadQuery, detail));
+        }
         let r#type = if contract.is_classifier { ColumnType::Text } else { ColumnType::Float };
-        Ok(Self {
-            columns: [(id_column.into(), ColumnType::Text), (column, r#type)],
-            contract,
-            labels: BTreeMap::new(),
-        })
+        let mut columns = vec![(id_column.into(), ColumnType::Text), (column, r#type)];
+        columns.extend(query.time.clone().map(|time| (time, ColumnType::DateTime)));
+        Ok(Self { columns, contract, labels: BTreeMap::new() })
     }
 
     /// Reads, checks and stores a table. Blocks.
@@ -152,14 +160,18 @@ impl OutcomeTable {
         };
         notes.retain(|note| note.warning);
         let mut outcomes = 0;
+        let mut times = QueryTimes::default();
         for chunk in spool.chunks() {
-            outcomes += self.convert(&chunk?)?.num_rows() as u64;
+            let rows = self.convert(&chunk?)?;
+            outcomes += rows.num_rows() as u64;
+            times.add(&rows, log);
         }
         if outcomes < spool.rows() {
-            let message =
-                format!("skipped {} without an ID or a value", counted(spool.rows() - outcomes, "row"));
+            let parts = if self.columns.len() > 2 { "an ID, a value or a time" } else { "an ID or a value" };
+            let message = format!("skipped {} without {parts}", counted(spool.rows() - outcomes, "row"));
             notes.push(Note::warning("incomplete-outcomes", message));
         }
+        notes.extend(times.warnings(log));
         notes.extend(self.unknown_classes());
         if outcomes > 0 {
             self.store(log, &mut spool, outcomes)?;
@@ -185,11 +197,12 @@ impl OutcomeTable {
         Ok(())
     }
 
-    /// Returns the rows that have both an ID and a value.
+    /// Returns the rows that have a value in each column.
     fn convert(&mut self, chunk: &RecordBatch) -> Result<RecordBatch, Problem> {
         let names: Vec<&str> =
             chunk.schema_ref().fields().iter().map(|field| field.name().as_str()).collect();
-        let found = table::find_columns(&self.columns.clone().map(|(name, _)| name), &names)?;
+        let found =
+            table::find_columns(&Vec::from_iter(self.columns.iter().map(|(name, _)| name.clone())), &names)?;
         let wanted =
             found.into_iter().zip(&self.columns).map(|(at, (_, r#type))| (names[at].to_string(), *r#type));
         let rows = table::cast(chunk, &Vec::from_iter(wanted))?;
@@ -197,14 +210,20 @@ impl OutcomeTable {
             Some(labels) => (LABEL, self.convert_labels(labels)?),
             None => (VALUE, rows.column(1).clone()),
         };
+        let times = rows.columns().get(2).map(|times| times.as_primitive::<TimestampMillisecondType>());
         let numbers = values.as_primitive_opt::<Float64Type>();
         let has_value =
             |row: usize| values.is_valid(row) && numbers.is_none_or(|numbers| numbers.value(row).is_finite());
+        let has_time = |row: usize| times.is_none_or(|times| times.is_valid(row));
         let ids = rows.column(0).as_string::<i32>().iter().enumerate();
-        let is_complete: Vec<bool> =
-            ids.map(|(row, id)| id.is_some_and(|id| !id.trim().is_empty()) && has_value(row)).collect();
-        let rows = RecordBatch::try_from_iter([(ID, rows.column(0).clone()), (name, values)])
-            .map_err(internal_error)?;
+        let is_complete: Vec<bool> = ids
+            .map(|(row, id)| id.is_some_and(|id| !id.trim().is_empty()) && has_value(row) && has_time(row))
+            .collect();
+        let mut columns = vec![(ID, rows.column(0).clone()), (name, values)];
+        columns.extend(
+            times.map(|times| (QUERY_TIME, Arc::new(times.reinterpret_cast::<Int64Type>()) as ArrayRef)),
+        );
+        let rows = RecordBatch::try_from_iter(columns).map_err(internal_error)?;
         filter_record_batch(&rows, &BooleanArray::from(is_complete)).map_err(internal_error)
     }
 
@@ -229,8 +248,9 @@ impl OutcomeTable {
         let classes = &self.contract.classes;
         let unknown =
             self.labels.values().flatten().find(|label| !classes.is_empty() && !classes.contains(*label))?;
+        let effect = if classes.len() == 2 { "are left out of its metrics" } else { "count as wrong" };
         let message = format!(
-            "the serving version has no class {:?}, so its predictions for such outcomes count as wrong; its classes are {}",
+            "the serving version has no class {:?}, so its predictions for such outcomes {effect}; its classes are {}",
             abbreviate(unknown, 40),
             abbreviate(&classes.join(", "), 200)
         );
@@ -238,18 +258,47 @@ impl OutcomeTable {
     }
 }
 
+/// The counts of the outcomes that name a time at which the log has no queries.
+#[derive(Default)]
+struct QueryTimes {
+    expired: u64,
+    future: u64,
+}
+
+impl QueryTimes {
+    fn add(&mut self, rows: &RecordBatch, log: &DeploymentLog) {
+        let Some(times) = rows.column_by_name(QUERY_TIME) else { return };
+        let times = times.as_primitive::<Int64Type>().values();
+        // The margins cover dates and time zones.
+        let earliest_ms = log.horizon().since_ms - DAY_MS;
+        let latest_ms = now_ms() + DAY_MS;
+        self.expired += times.iter().filter(|time_ms| **time_ms < earliest_ms).count() as u64;
+        self.future += times.iter().filter(|time_ms| **time_ms > latest_ms).count() as u64;
+    }
+
+    fn warnings(&self, log: &DeploymentLog) -> impl Iterator<Item = Note> {
+        let expired = format!(
+            "the queries of {} have expired, because the log keeps them for {}: deploy with a longer --log-retention",
+            counted(self.expired, "outcome"),
+            span(log.settings.retention_seconds)
+        );
+        let future = format!(
+            "the time of {} is in the future: give the time of each query",
+            counted(self.future, "outcome")
+        );
+        let all = [(self.expired, "short-retention", expired), (self.future, "misdated-outcomes", future)];
+        all.into_iter()
+            .filter(|(count, ..)| *count > 0)
+            .map(|(_, code, message)| Note::warning(code, message))
+    }
+}
+
 /// Returns a label as the model spells it, or `None` if it means a missing value.
 fn spelling<'a>(label: &'a str, classes: &'a [String]) -> Option<&'a str> {
-    let is_among =
-        |text: &str, words: &[&str]| words.iter().any(|word| word.eq_ignore_ascii_case(canonical(text)));
-    let is_synonym = |class: &&String| {
-        canonical(class).eq_ignore_ascii_case(canonical(label))
-            || class.parse::<f64>().is_ok_and(|number| label.trim().parse::<f64>() == Ok(number))
-            || (classes.len() == 2
-                && BOOLEANS.iter().any(|words| is_among(class, words) && is_among(label, words)))
-    };
-    let class = classes.iter().find(|class| *class == label).or_else(|| classes.iter().find(is_synonym));
-    class.map(String::as_str).or_else(|| (!is_among(label, &MISSING)).then(|| label.trim()))
+    let class = matching_class(label, classes).map(|class| classes[class].as_str());
+    class.or_else(|| {
+        Some(label.trim()).filter(|label| !MISSING.iter().any(|word| word.eq_ignore_ascii_case(label)))
+    })
 }
 
 #[cfg(test)]

@@ -1,10 +1,20 @@
-//! Detects versions with different positive classes. The default is the rarer class, so retraining can change it.
+//! The positive class of a version. The default is the rarer class, so retraining can change it.
 
+use dml_compute::metrics::matching_class;
 use dml_core::{Note, Recipe};
-use dml_net_protocol::{format::abbreviate, problem::Problem};
+use dml_net_protocol::{format::abbreviate, problem::Problem, view::Lineage};
 use dml_net_worker::serving::request_ids::canonical;
 
-use super::join::DeploymentLog;
+use super::deployment_log::DeploymentLog;
+use crate::registry::contract::Contract;
+
+/// Returns `None` unless the version has two classes.
+pub(super) fn of(contract: &Contract, lineage: &Lineage) -> Option<String> {
+    let [_, second] = contract.classes.as_slice() else { return None };
+    let declared = contract.rule.as_ref().and_then(|rule| rule.positive.clone());
+    let positive = declared.or_else(|| Recipe::from_params(&lineage.params)?.positive);
+    Some(canonical(positive.as_ref().unwrap_or(second)).to_string())
+}
 
 /// Warns of the first of `versions` whose positive class differs from those before it, and states the `consequence`.
 pub(super) async fn warning(
@@ -12,11 +22,14 @@ pub(super) async fn warning(
     versions: &[String],
     consequence: &str,
 ) -> Result<Option<Note>, Problem> {
-    let mut first: Option<(String, String)> = None;
+    let mut first: Option<(&String, String)> = None;
     for version in versions {
-        let Some(class) = positive_class(log, version).await? else { continue };
-        let (first_version, first_class) = first.get_or_insert_with(|| (version.clone(), class.clone()));
-        if *first_class != class {
+        let Some((contract, lineage)) = log.contract(version).await?.zip(log.lineage(version).await?) else {
+            continue;
+        };
+        let Some(class) = of(&contract, &lineage) else { continue };
+        let (first_version, first_class) = first.get_or_insert_with(|| (version, class.clone()));
+        if matching_class(first_class, &contract.classes) != matching_class(&class, &contract.classes) {
             let message = format!(
                 "the positive class is {:?} in {first_version} but {:?} in {version}; precision, recall, F1 and average \
                  precision {consequence}: to keep one class, train with the option `positive`",
@@ -27,13 +40,4 @@ pub(super) async fn warning(
         }
     }
     Ok(None)
-}
-
-/// Returns `None` unless the version exists and has two classes.
-async fn positive_class(log: &DeploymentLog, version: &str) -> Result<Option<String>, Problem> {
-    let contract = log.contract(version).await?.unwrap_or_default();
-    let [_, second] = contract.classes.as_slice() else { return Ok(None) };
-    let lineage = log.lineage(version).await?;
-    let positive = lineage.and_then(|lineage| Recipe::from_params(&lineage.params)?.positive);
-    Ok(Some(canonical(positive.as_ref().unwrap_or(second)).to_string()))
 }

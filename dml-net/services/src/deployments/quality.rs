@@ -6,7 +6,7 @@ use arrow_array::{ArrayRef, RecordBatch, StringArray};
 use dml_core::{Digest, Note, Scope};
 use dml_net_protocol::{
     compile_once,
-    format::counted,
+    format::{counted, span},
     problem::Problem,
     view::{QualityQuery, QualityView},
 };
@@ -17,28 +17,26 @@ use dml_net_worker::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Deployments,
-    join::{DeploymentLog, Side, update},
-    log_outputs::{strings, text},
+    DAY_MS, Deployments, HOUR_MS,
+    deployment_log::DeploymentLog,
+    join::{Join, JoinOptions, update},
+    log_outputs::{Side, strings, text},
     positive_class,
     quality_tally::{QualityTally, VersionTally},
 };
 use crate::{Requester, audit::time_range, lookup::internal_error};
 
-const HOUR_MS: i64 = 3_600_000;
-const DAY_MS: i64 = 24 * HOUR_MS;
-
 /// The most periods that a report's time is divided into.
 const MAX_PERIODS: i64 = 72;
 
 /// The number of rows up to which even a page waits for a current report.
-const SMALL_LOG_ROWS: u64 = 20_000;
+pub(crate) const SMALL_LOG_ROWS: u64 = 20_000;
 
 /// The pause between updates in the background, as a multiple of the time that one takes.
 const PAUSE_FACTOR: i64 = 20;
 
 /// The column of the stored report. Its name has the format's version, and a report that cannot be read is computed again.
-const REPORT: &str = "report_1";
+const REPORT: &str = "report_2";
 
 #[derive(Serialize, Deserialize)]
 struct StoredReport {
@@ -89,7 +87,7 @@ impl Deployments<'_> {
         };
         let predictions = log.stream(LogPart::Predictions);
         report.dropped += log.cx.worker.streams.dropped_without_rows(&predictions, extent.range).await?;
-        add_warnings(&mut report);
+        add_warnings(&log, &mut report);
         if log.key.owner() != log.cx.own() {
             report
                 .versions
@@ -100,7 +98,7 @@ impl Deployments<'_> {
     }
 }
 
-fn add_warnings(report: &mut QualityView) {
+fn add_warnings(log: &DeploymentLog, report: &mut QualityView) {
     if report.dropped > 0 {
         let message = format!(
             "{} could not be logged: check the db nodes and the storage quota, or log a sample",
@@ -108,10 +106,25 @@ fn add_warnings(report: &mut QualityView) {
         );
         report.notes.push(Note::warning("dropped-predictions", message));
     }
+    let retention = span(log.settings.retention_seconds);
     if report.unmatched_outcomes > 0 && report.versions.iter().all(|version| version.outcomes == 0) {
-        let message =
-            "no outcome has the ID of one of these predictions: compare them with `dml deployment log`";
+        let mut message = String::from(
+            "no outcome has the ID of one of these predictions: compare them with `dml deployment log`",
+        );
+        if !log.horizon().is_complete {
+            message += &format!("; outcomes that take more than {retention} need a longer --log-retention");
+        }
         report.notes.push(Note::warning("unmatched-outcomes", message));
+    }
+    if let Some(delay_ms) =
+        report.outcome_delay_ms.filter(|delay_ms| 2 * *delay_ms as i64 > log.retention_ms())
+    {
+        let message = format!(
+            "outcomes take {}, and predictions are kept for only {retention}, so few rows have one: deploy with --log-retention {}d",
+            span(delay_ms / 1000),
+            (4 * delay_ms).div_ceil(DAY_MS as u64).min(3650)
+        );
+        report.notes.push(Note::warning("short-retention", message));
     }
 }
 
@@ -190,7 +203,7 @@ async fn compute(log: &DeploymentLog, extent: Extent) -> Result<QualityView, Pro
     let mut report = QualityView::default();
     report.computed_ms = now_ms() as u64;
     report.period_ms = extent.period_ms as u64;
-    report.unmatched_outcomes = add_part(log, LogPart::Predictions, extent, &mut report).await?;
+    add_part(log, LogPart::Predictions, extent, &mut report).await?;
     if extent.has_shadow {
         add_part(log, LogPart::Shadow, extent, &mut report).await?;
     }
@@ -201,14 +214,14 @@ async fn compute(log: &DeploymentLog, extent: Extent) -> Result<QualityView, Pro
     Ok(report)
 }
 
-/// Adds the versions of one stream. Returns the number of outcomes that have no prediction in it.
+/// Adds the versions of one stream.
 async fn add_part(
     log: &DeploymentLog,
     part: LogPart,
     extent: Extent,
     report: &mut QualityView,
-) -> Result<u64, Problem> {
-    let mut join = log.join(part, extent.range, false).await?;
+) -> Result<(), Problem> {
+    let mut join = Join::new(log, part, extent.range, JoinOptions::default()).await?;
     let mut tally = QualityTally::default();
     while let Some(batch) = join.next_batch().await? {
         let outputs = batch.side(Side::Own);
@@ -222,15 +235,19 @@ async fn add_part(
         update(&mut tally, move |tally| tally.record(&batch, extent.period_ms)).await?;
     }
     update(report, move |report| tally.finish(part == LogPart::Shadow, report)).await?;
-    if part == LogPart::Predictions && join.repeats() > 0 {
+    if part == LogPart::Shadow {
+        return Ok(());
+    }
+    let counts = join.counts();
+    if counts.shared > 0 {
         let message = format!(
             "{} repeated an ID and got the same outcome, which makes the intervals too narrow: give each query its own ID",
-            counted(join.repeats(), "prediction")
+            counted(counts.shared, "prediction")
         );
         report.notes.push(Note::warning("repeated-ids", message));
     }
-    if part == LogPart::Predictions {
-        report.notes.extend(join.reversion_warning());
-    }
-    Ok(join.unmatched)
+    report.notes.extend(counts.warnings());
+    report.unmatched_outcomes = counts.unmatched;
+    report.last_outcome_ms = join.last_outcome_ms().map(|time_ms| time_ms as u64);
+    Ok(())
 }

@@ -2,10 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use arrow_array::{
-    cast::AsArray,
-    types::{Int64Type, TimestampMillisecondType},
-};
+use arrow_array::{cast::AsArray, types::Int64Type};
 use dml_compute::metrics::{LiveTally, Metrics, Report};
 use dml_core::{Note, Recipe};
 use dml_net_protocol::{
@@ -13,18 +10,30 @@ use dml_net_protocol::{
     literal,
     view::{Lineage, PeriodQuality, QualityView, VersionQuality},
 };
-use dml_net_worker::{serving::request_ids::canonical, streams::DROPPED_COLUMN};
+use dml_net_worker::streams::DROPPED_COLUMN;
 
-use super::join::{JoinedBatch, Outputs, Side};
+use super::{
+    DAY_MS, HOUR_MS,
+    class_index::ClassIndex,
+    decay::{self, Estimates, MIN_OUTCOMES},
+    log_outputs::{Outputs, Side},
+    outcome_index::{JoinedBatch, times},
+    positive_class,
+};
 use crate::registry::contract::Contract;
 
 /// The most probabilities that are kept for exact ranking metrics. Each is kept twice, in 16 bytes.
 const MAX_EXACT_SCORES: usize = 1_000_000;
 
+/// The time that a version's recent quality covers, if that has enough outcomes.
+const RECENT_MS: i64 = 7 * DAY_MS;
+
 /// The statistics of one stream of predictions.
 #[derive(Default)]
 pub(super) struct QualityTally {
     pub(super) versions: BTreeMap<String, VersionTally>,
+    /// The number of outcomes by their delay, which is rounded down to a second, a minute or an hour.
+    delays: BTreeMap<i64, u64>,
     dropped: u64,
     is_quantized: bool,
 }
@@ -33,32 +42,41 @@ pub(super) struct QualityTally {
 pub(super) struct VersionTally {
     /// `None` for a purged version, until its first row shows it.
     is_classifier: Option<bool>,
-    /// The index of each label. The model's classes come first, and of two the positive one is the second.
-    labels: BTreeMap<String, u32>,
-    expected: BTreeMap<String, f64>,
+    classes: ClassIndex,
+    /// Set for a version with two classes.
+    positive: Option<String>,
+    expected: Estimates,
+    /// Set if the training weighted its rows, so that its metrics are no yardstick for live ones.
+    is_weighted: bool,
     first_ms: Option<i64>,
     total: LiveTally,
     /// The number of predictions and their statistics, by the start of the period.
     periods: BTreeMap<i64, (u64, LiveTally)>,
     /// The number of rows whose outcome or prediction does not suit the version's task.
     unusable: u64,
-    /// The current row's probabilities, by index.
-    probabilities: Vec<f64>,
+    /// The number of rows whose outcome is neither of two classes.
+    strays: u64,
+    ambiguous: u64,
+    has_many_scores: bool,
 }
 
 impl QualityTally {
     /// Adds rows whose versions are all in [`Self::versions`].
     pub(super) fn record(&mut self, batch: &JoinedBatch, period_ms: i64) {
         let outputs = batch.side(Side::Own);
-        let times = batch.rows.column(0).as_primitive::<TimestampMillisecondType>();
-        for (row, time_ms) in times.values().iter().copied().enumerate() {
+        for (row, time_ms) in times(&batch.rows).iter().copied().enumerate() {
             let Some(version) = self.versions.get_mut(outputs.model(row)) else { continue };
             version.first_ms = Some(version.first_ms.map_or(time_ms, |first| first.min(time_ms)));
             let period = time_ms - time_ms.rem_euclid(period_ms);
             version.periods.entry(period).or_default().0 += 1;
-            if let Some(outcome) = batch.outcome(row)
-                && version.record(period, &outputs, row, outcome).is_none()
-            {
+            let Some((outcome, found)) = batch.outcome(row).zip(batch.matches[row]) else { continue };
+            let unit = [HOUR_MS, 60_000].into_iter().find(|unit| found.delay_ms >= *unit).unwrap_or(1000);
+            *self.delays.entry(found.delay_ms.max(0) / unit * unit).or_default() += 1;
+            if version.positive.is_some() && version.classes.index(outcome) >= 2 {
+                version.strays += 1;
+            } else if version.record(period, &outputs, row, outcome).is_some() {
+                version.ambiguous += u64::from(found.is_ambiguous);
+            } else {
                 version.unusable += 1;
             }
         }
@@ -73,9 +91,12 @@ impl QualityTally {
         }
     }
 
-    /// Adds the versions to a report.
+    /// Adds the versions to a report. Those that have served come first, and set its times.
     pub(super) fn finish(self, is_shadow: bool, report: &mut QualityView) {
         report.dropped += self.dropped;
+        if !is_shadow {
+            self.set_times(report);
+        }
         let note = Note::info(
             "approximate-ranking",
             "ROC AUC and average precision are approximate, because there are more than a million probabilities; a shorter time gives exact ones",
@@ -86,43 +107,47 @@ impl QualityTally {
         let mut versions = Vec::from_iter(self.versions);
         versions.sort_by_key(|(_, version)| version.first_ms);
         for (model, version) in versions {
-            if version.unusable > 0 {
-                let rows = counted(version.unusable, "row");
-                let message = format!(
-                    "the metrics of {model} leave out {rows} whose prediction or outcome does not suit its task"
-                );
-                report.notes.push(Note::warning("unusable-outcomes", message));
-            }
-            report.versions.push(version.into_view(model, is_shadow));
+            report.notes.extend(version.warnings(&model, is_shadow));
+            let mature_ms = report.mature_ms.unwrap_or(0) as i64;
+            report.versions.push(version.into_view(model, is_shadow, mature_ms));
         }
+    }
+
+    fn set_times(&self, report: &mut QualityView) {
+        let mut periods: BTreeMap<i64, [u64; 2]> = BTreeMap::new();
+        for (start_ms, (predictions, tally)) in self.versions.values().flat_map(|version| &version.periods) {
+            let counts = periods.entry(*start_ms).or_default();
+            *counts = [counts[0] + predictions, counts[1] + tally.rows()];
+        }
+        report.mature_ms =
+            decay::last_mature_period(&periods).map(|start_ms| start_ms as u64 + report.period_ms);
+        let mut remaining = (self.delays.values().sum::<u64>() * 9).div_ceil(10);
+        let delay = self.delays.iter().find(|(_, count)| {
+            remaining = remaining.saturating_sub(**count);
+            remaining == 0
+        });
+        report.outcome_delay_ms = delay.map(|(delay_ms, _)| *delay_ms as u64);
     }
 }
 
 impl VersionTally {
     pub(super) fn new(contract: Option<Contract>, lineage: Option<Lineage>) -> Self {
         let Some((contract, lineage)) = contract.zip(lineage) else { return Self::default() };
-        let positive = Recipe::from_params(&lineage.params).and_then(|recipe| recipe.positive);
+        let positive = positive_class::of(&contract, &lineage);
+        let recipe = Recipe::from_params(&lineage.params);
         let report = lineage.metrics.and_then(|metrics| serde_json::from_value::<Report>(metrics).ok());
-        let metrics_of = |report: Report| {
-            BTreeMap::from_iter(report.metric_names().map(|name| (name.to_string(), report.values[name])))
+        let estimates = |report: Report| Estimates {
+            values: report.metric_names().map(|name| (name.to_string(), report.values[name])).collect(),
+            intervals: report.interval,
         };
-        let expected = report.map(metrics_of).unwrap_or_default();
-        let mut version = Self { is_classifier: Some(contract.is_classifier), expected, ..Self::default() };
-        let mut classes = contract.classes;
-        classes.sort_by_key(|class| Some(class) == positive.as_ref());
-        for class in &classes {
-            version.index(canonical(class));
+        Self {
+            is_classifier: Some(contract.is_classifier),
+            classes: ClassIndex::new(&contract.classes, positive.as_deref()),
+            positive,
+            expected: report.map(estimates).unwrap_or_default(),
+            is_weighted: recipe.is_some_and(|recipe| recipe.weight.is_some()),
+            ..Self::default()
         }
-        version
-    }
-
-    fn index(&mut self, label: &str) -> u32 {
-        if let Some(index) = self.labels.get(label) {
-            return *index;
-        }
-        let index = self.labels.len() as u32;
-        self.labels.insert(label.into(), index);
-        index
     }
 
     /// Returns `None` if the row cannot be evaluated.
@@ -135,16 +160,13 @@ impl VersionTally {
             self.periods.get_mut(&period)?.1.record_value(value, truth);
             return Some(());
         }
-        self.probabilities.clear();
-        for (class, probability) in outputs.probabilities(row) {
-            let index = self.index(class) as usize;
-            self.probabilities.resize(self.probabilities.len().max(index + 1), 0.0);
-            self.probabilities[index] = probability;
-        }
-        let predicted = self.index(&outputs.label(row)?);
-        let truth = self.index(outcome);
-        self.total.record_class(predicted, truth, &self.probabilities);
-        self.periods.get_mut(&period)?.1.record_class(predicted, truth, &self.probabilities);
+        let probabilities = self.classes.probabilities(outputs, row);
+        let predicted = self.classes.index(&outputs.label(row)?);
+        let truth = self.classes.index(outcome);
+        self.classes.count_outcome(truth);
+        self.has_many_scores |= probabilities.len() > 2;
+        self.total.record_class(predicted, truth, &probabilities);
+        self.periods.get_mut(&period)?.1.record_class(predicted, truth, &probabilities);
         Some(())
     }
 
@@ -152,29 +174,89 @@ impl VersionTally {
         self.total.quantize();
         for (_, tally) in self.periods.values_mut() {
             // A histogram for every class and period would take gigabytes.
-            if self.probabilities.len() > 2 {
+            if self.has_many_scores {
                 tally.omit_rankings();
             }
             tally.quantize();
         }
     }
 
-    fn into_view(self, model: String, shadow: bool) -> VersionQuality {
-        let predictions = self.periods.values().map(|(predictions, _)| *predictions).sum::<u64>();
-        let periods = self.periods.into_iter().map(|(start_ms, (predictions, tally))| {
-            let Metrics { rows: outcomes, values: metrics, interval: intervals, .. } = tally.into_metrics();
-            literal!(PeriodQuality { start_ms: start_ms as u64, predictions, outcomes, metrics, intervals })
+    fn has_one_class(&self) -> bool {
+        self.total.rows() >= MIN_OUTCOMES && self.classes.has_one_class()
+    }
+
+    fn warnings(&self, model: &str, is_shadow: bool) -> Vec<Note> {
+        let mut notes = Vec::new();
+        for (code, rows, reason) in [
+            ("unusable-outcomes", self.unusable, "prediction or outcome does not suit its task"),
+            ("unknown-class", self.strays, "outcome is neither of its classes"),
+        ] {
+            let message = format!("the metrics of {model} leave out {} whose {reason}", counted(rows, "row"));
+            notes.extend((rows > 0).then(|| Note::warning(code, message)));
+        }
+        if self.has_one_class() && !is_shadow {
+            let message = format!(
+                "nearly all outcomes of {model} have the same class: if the other outcomes are implied, add them too"
+            );
+            notes.push(Note::warning("one-class-outcomes", message));
+        }
+        notes
+    }
+
+    /// Merges periods, in the given order, until they cover [`RECENT_MS`] and have enough outcomes.
+    fn window<'a>(periods: impl Iterator<Item = (&'a i64, &'a (u64, LiveTally))>) -> Option<PeriodQuality> {
+        let mut periods = periods.filter(|(_, (_, tally))| tally.rows() > 0);
+        let (&anchor_ms, first) = periods.next()?;
+        let mut start_ms = anchor_ms;
+        let mut merged = first.clone();
+        for (&time_ms, (predictions, tally)) in periods {
+            if (time_ms - anchor_ms).abs() >= RECENT_MS && merged.1.rows() >= MIN_OUTCOMES {
+                break;
+            }
+            start_ms = start_ms.min(time_ms);
+            merged.0 += predictions;
+            merged.1.merge(tally.clone());
+        }
+        Some(period_view((start_ms, merged)))
+    }
+
+    fn into_view(self, model: String, shadow: bool, mature_ms: i64) -> VersionQuality {
+        let recent = Self::window(self.periods.range(..mature_ms).rev());
+        let earliest =
+            recent.as_ref().and_then(|recent| Self::window(self.periods.range(..recent.start_ms as i64)));
+        let is_trusted = !shadow && !self.has_one_class() && self.ambiguous * 10 <= self.total.rows();
+        let periods = Vec::from_iter(self.periods.into_iter().map(period_view));
+        let mature = &periods[..periods.partition_point(|period| (period.start_ms as i64) < mature_ms)];
+        let decay = recent.as_ref().filter(|_| is_trusted).and_then(|recent| {
+            if !self.expected.values.is_empty() && !self.is_weighted {
+                return decay::detect(&self.expected, recent, mature);
+            }
+            let earliest = earliest.filter(|earliest| earliest.outcomes >= MIN_OUTCOMES)?;
+            decay::detect(
+                &Estimates { values: earliest.metrics, intervals: earliest.intervals },
+                recent,
+                mature,
+            )
         });
         let Metrics { rows: outcomes, values: metrics, interval: intervals, .. } = self.total.into_metrics();
         literal!(VersionQuality {
             model,
             shadow,
-            predictions,
+            predictions: periods.iter().map(|period| period.predictions).sum(),
             outcomes,
             metrics,
             intervals,
-            expected: self.expected,
-            periods: periods.collect()
+            expected: self.expected.values,
+            periods,
+            positive: self.positive,
+            ambiguous: self.ambiguous,
+            recent,
+            decay,
         })
     }
+}
+
+fn period_view((start_ms, (predictions, tally)): (i64, (u64, LiveTally))) -> PeriodQuality {
+    let Metrics { rows: outcomes, values: metrics, interval: intervals, .. } = tally.into_metrics();
+    literal!(PeriodQuality { start_ms: start_ms as u64, predictions, outcomes, metrics, intervals })
 }

@@ -78,9 +78,14 @@ pub(crate) async fn deployment(
 
 /// Returns the durable state of a deployment, if it exists.
 pub(super) async fn find_deployment(ledger: &UserLedger, key: &Key) -> Result<Option<Deployment>, Problem> {
-    match deployment(ledger, key, false).await {
+    Ok(if_found(deployment(ledger, key, false).await)?.map(|status| status.deployment))
+}
+
+/// Converts a 404 to `None`.
+pub(crate) fn if_found<T>(result: Result<T, Problem>) -> Result<Option<T>, Problem> {
+    match result {
         Err(problem) if problem.status == 404 => Ok(None),
-        found => Ok(Some(found?.deployment)),
+        found => found.map(Some),
     }
 }
 

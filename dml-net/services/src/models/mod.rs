@@ -18,7 +18,7 @@ use bytes::Bytes;
 use dml_compute::{
     Algorithm, Model,
     metrics::Report,
-    model::CategoryReport,
+    model::{CategoryReport, unknown_class_note},
     onnx::OnnxError,
     table::{InputColumn, InputSignature},
 };
@@ -174,6 +174,11 @@ impl Models<'_> {
             details.export_notes = export_notes::of(model, false);
             details.threshold = model.threshold().map(|threshold| threshold.probability);
             details.positive = model.positive_class().and_then(|class| model.classes.get(class).cloned());
+        } else if let ModelSource::Registry(version) = &resolved.source {
+            let rule = version.rule.clone().unwrap_or_default();
+            details.export_notes = export_notes::of_onnx(&version.lineage);
+            details.threshold = rule.threshold;
+            details.positive = rule.positive;
         }
         // The evaluation may still be running, but the cache entry expires within a second.
         let is_settled = resolved.is_final && !model_resolution::may_be_registered(id_or_name);
@@ -219,6 +224,8 @@ impl Models<'_> {
                 // The native file of a model can be downloaded even if this worker lacks its algorithm.
                 Err(_) => {}
             }
+        } else if let ModelSource::Registry(version) = &resolved.source {
+            notes = export_notes::of_onnx(&version.lineage);
         }
         let memory = Reservation::of_request();
         let (digest, bytes) = if format == "native" || resolved.is_onnx() {
@@ -299,7 +306,8 @@ impl Models<'_> {
                 predictor.check_categories(&rows, &mut values)?;
                 Ok(rows)
             }))?;
-            Ok((report, [input.notes, values.notes()].concat()))
+            let notes = [input.notes, values.notes(), Vec::from_iter(unknown_class_note(&report))].concat();
+            Ok((report, notes))
         })
         .await
     }

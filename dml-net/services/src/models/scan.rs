@@ -104,7 +104,7 @@ pub(crate) async fn run_on_chunks<T: Send + 'static>(
 }
 
 /// Like [`run_on_chunks`], with `memory` that covers [`working_bytes`] and what `consume` keeps.
-pub(super) async fn run_reserved<T: Send + 'static>(
+pub(crate) async fn run_reserved<T: Send + 'static>(
     cx: &Context,
     dataset: Digest,
     chunks: Vec<Chunk>,

@@ -1,7 +1,7 @@
 //! Checking, applying, pausing and removing workflows.
 
 use dml_core::{
-    ErrorCode, Note, Scope,
+    ErrorCode, Scope,
     ledger::{Key, Namespace, Operation, WorkflowChange},
     workflow::Definition,
 };
@@ -15,10 +15,10 @@ use dml_net_workflows::{self as workflows, WorkflowOptions};
 use serde_json::Value;
 use tokio::time::{Duration, timeout};
 
-use super::{Workflows, query};
+use super::{Workflows, query, triggers};
 use crate::{
     Requester, Services,
-    deployments::{quality_trigger, status::own_key},
+    deployments::status::own_key,
     idempotency::IdempotencyKey,
     ledger::{UserLedger, limit},
     lookup::internal_error,
@@ -47,7 +47,7 @@ pub(super) async fn compile(ledger: &UserLedger, source: String) -> Result<(Key,
     Ok((ledger.key(Namespace::Workflow, &name)?, definition))
 }
 
-/// Returns a workflow, with a warning if its trigger on a metric cannot fire.
+/// Returns a workflow with the states of its triggers, and warnings about those that do not fire.
 async fn view_with_warnings(
     services: &Services,
     user: &Requester,
@@ -56,15 +56,13 @@ async fn view_with_warnings(
     stale: bool,
 ) -> Result<WorkflowView, Problem> {
     let mut view = query::workflow(ledger, key, stale).await?;
-    let inputs = WorkflowQuery::Inputs { workflow: key.clone(), version: None };
     // The workflow is still shown if its deployment cannot be read.
     if !view.triggers.is_empty()
-        && let Ok(response) = query::read(ledger, inputs, stale).await
-        && let Some(trigger) = response.inputs.and_then(|inputs| inputs.triggers.quality)
-        && let Ok(Ok(Some(reason))) =
-            timeout(TRIGGER_TIMEOUT, Box::pin(quality_trigger::obstacle(services, user, key, &trigger))).await
+        && let Ok(Ok(states)) =
+            timeout(TRIGGER_TIMEOUT, Box::pin(triggers::states(services, user, key, stale, true))).await
     {
-        view.notes.push(Note::warning("idle-trigger", format!("the quality trigger cannot fire: {reason}")));
+        view.notes.extend(states.iter().filter_map(triggers::warning));
+        view.trigger_states = states;
     }
     Ok(view)
 }
@@ -115,6 +113,12 @@ impl Workflows<'_> {
     pub async fn show(&self, user: &Requester, name: &str, stale: bool) -> Result<WorkflowView, Problem> {
         let ledger = self.0.ledger(user, Scope::Read)?;
         view_with_warnings(self.0, user, &ledger, &own_key(&ledger, Namespace::Workflow, name)?, stale).await
+    }
+
+    /// Returns the number of the version that a workflow's triggers use.
+    pub(crate) async fn applied_version(&self, user: &Requester, name: &str) -> Result<Option<u64>, Problem> {
+        let ledger = self.0.ledger(user, Scope::Read)?;
+        Ok(query::workflow(&ledger, &own_key(&ledger, Namespace::Workflow, name)?, false).await?.version)
     }
 
     /// Returns a page of a workflow's versions, newest first.

@@ -1,10 +1,12 @@
 //! Workflows and their runs.
 
 mod backfill;
+mod conditions;
 mod definitions;
 pub(crate) mod query;
 mod runs;
 mod start;
+mod triggers;
 
 use crate::Services;
 

@@ -11,7 +11,7 @@ use dml_compute::{
     model::{CategoryReport, OutputOptions},
     table::OutputFormat,
 };
-use dml_core::{ErrorCode, IntervalCoverage};
+use dml_core::{ErrorCode, IntervalCoverage, Note};
 use dml_net_protocol::problem::Problem;
 use dml_net_services::inference::{InferenceOptions, Target};
 use dml_net_worker::serving::{Predictions, Queries};
@@ -155,6 +155,13 @@ pub(super) fn unsupported_interval() -> Problem {
     let detail =
         "this protocol has no prediction intervals: use POST /v1/deployments/NAME/predict?interval=0.9";
     Problem::of(ErrorCode::NoIntervals, detail)
+}
+
+/// Returns the warning about a `threshold` parameter in the KServe and MLflow protocols.
+pub(super) fn ignored_threshold() -> Note {
+    let message = "this protocol ignores the parameter 'threshold', so the version's own rule decides: use POST \
+                   /v1/deployments/NAME/predict?threshold=0.2";
+    Note::warning("threshold-ignored", message)
 }
 
 async fn predict_images(target: &Target, query: &TableQuery, request: Request) -> Result<Response, Problem> {

@@ -1,4 +1,4 @@
-//! The operations on a deployment's prediction log, outcomes and quality.
+//! The operations on a deployment's prediction log, outcomes, quality and retraining.
 
 use axum::{
     body::Body,
@@ -14,8 +14,8 @@ use dml_net_protocol::{
     permission::Permission::{Read, Write},
     problem::Problem,
     view::{
-        DatasetDetails, NewLogDataset, OutcomesQuery, OutcomesView, PredictionLogQuery, PredictionLogView,
-        QualityQuery, QualityView,
+        DatasetDetails, DeploymentHealth, NewLogDataset, NewRetraining, OutcomesQuery, OutcomesView,
+        PredictionLogQuery, PredictionLogView, QualityQuery, QualityView, RetrainingView,
     },
 };
 use serde::Deserialize;
@@ -72,7 +72,7 @@ pub(super) fn declare(api: &mut Operations) {
     )
     .body_limit(usize::MAX)
     .description(
-        "The table has the ID column and the target. Each row replaces any earlier outcome of its ID.",
+        "The table has the ID column and the target. Each row replaces any earlier outcome of its query.",
     )
     .query(
         "column",
@@ -80,6 +80,7 @@ pub(super) fn declare(api: &mut Operations) {
         "The column with the true values. Defaults to the model's target, or to `outcome`.",
     )
     .query("dataset", text(), "A dataset, or a versioned file as `file:NAME`, to read instead of the body.")
+    .query("time", text(), "The column with the time or the date of the query that each outcome answers.")
     .read_options()
     .request_body(input_formats().chain([(JSON, json_table()), ("multipart/form-data", upload_form())]))
     .optional_body()
@@ -93,6 +94,19 @@ pub(super) fn declare(api: &mut Operations) {
             "For a large log, return the stored report and update it later.",
         )
         .json::<QualityView>("200", "The metrics, in all and per period.");
+    api.get("/v1/deployments/{name}/alerts", Read, health, "Shows a deployment's alerts and its trial")
+        .json::<DeploymentHealth>("200", "The alerts and the trial.");
+    api.post("/v1/deployments/{name}/retraining", Write, retrain, "Applies the workflows that retrain a deployment")
+        .description("They retrain on drift, decay or a schedule, try the result as a shadow, and promote it if it is better.")
+        .json_request::<NewRetraining>()
+        .json::<RetrainingView>("200", "The workflows.");
+    api.delete(
+        "/v1/deployments/{name}/retraining",
+        Write,
+        stop_retraining,
+        "Pauses the workflows that retrain a deployment",
+    )
+    .json::<RetrainingView>("200", "The workflows.");
 }
 
 #[derive(Deserialize)]
@@ -138,10 +152,11 @@ async fn add_outcomes(
     query: TableQuery,
     request: Request,
 ) -> JsonResult<OutcomesView> {
-    query.deny_unknown(&["column", "dataset"])?;
+    query.deny_unknown(&["column", "dataset", "time"])?;
     let column = query.get("column")?.map(String::from);
     let dataset = query.get("dataset")?.map(String::from);
-    let source = literal!(OutcomesQuery { column, dataset });
+    let time = query.get("time")?.map(String::from);
+    let source = literal!(OutcomesQuery { column, dataset, time });
     let (head, body) = request.into_parts();
     let unpack = |bytes| receive_table(head, bytes);
     services
@@ -157,4 +172,26 @@ async fn quality(
     QueryParams(query): QueryParams<QualityQuery>,
 ) -> JsonResult<QualityView> {
     services.deployments().quality(&user, &name, &query).await.map(Json)
+}
+
+async fn health(
+    Call(services, user): Call,
+    PathParams(name): PathParams<String>,
+) -> JsonResult<DeploymentHealth> {
+    services.deployments().health(&user, &name).await.map(Json)
+}
+
+async fn retrain(
+    Call(services, user): Call,
+    PathParams(name): PathParams<String>,
+    JsonBody(new): JsonBody<NewRetraining>,
+) -> JsonResult<RetrainingView> {
+    services.deployments().retrain(&user, &name, new).await.map(Json)
+}
+
+async fn stop_retraining(
+    Call(services, user): Call,
+    PathParams(name): PathParams<String>,
+) -> JsonResult<RetrainingView> {
+    services.deployments().stop_retraining(&user, &name).await.map(Json)
 }

@@ -14,7 +14,7 @@ use dml_net_protocol::{
     routes::escape,
     view::{
         AttemptLog, BackfillView, NameQuery, NewBackfill, NewRun, NewWorkflow, Page, RunQuery, RunView,
-        WorkflowCheck, WorkflowVersionView, WorkflowView,
+        TriggerState, WorkflowCheck, WorkflowVersionView, WorkflowView,
     },
 };
 use serde::Deserialize;
@@ -57,6 +57,8 @@ fn declare_definitions(api: &mut Operations) {
         .description("All its runs must have ended.")
         .idempotency_key()
         .no_content("The workflow was removed.");
+    api.get("/v1/workflows/{name}/triggers", Read, triggers, "Evaluates a workflow's triggers on conditions")
+        .json::<Page<TriggerState>>("200", "The state of each. There are none while the workflow is paused.");
     api.get("/v1/workflows/{name}/versions", Read, versions, "Lists a workflow's versions, newest first")
         .stale_option()
         .page::<WorkflowVersionView>();
@@ -144,6 +146,14 @@ async fn show(
     QueryParams(query): QueryParams<StaleQuery>,
 ) -> JsonResult<WorkflowView> {
     services.workflows().show(&user, &name, query.stale).await.map(Json)
+}
+
+async fn triggers(
+    Call(services, user): Call,
+    PathParams(name): PathParams<String>,
+) -> JsonResult<Page<TriggerState>> {
+    let items = services.workflows().trigger_states(&user, &name).await?;
+    Ok(Json(Page { items, next_cursor: None }))
 }
 
 async fn versions(

@@ -149,7 +149,7 @@ impl ParsedStep {
                     self.arguments = (with.into(), child(&path, ["with"]));
                     self.definition.capabilities.insert(format!("step={kind}"));
                 }
-                self.definition.requires.level = level_of(&key);
+                self.definition.requires.level = level_of(&key, &arguments);
                 self.definition.kind = key;
                 self.definition.arguments = arguments;
             }

@@ -68,6 +68,10 @@ pub(super) struct TriggerSyntax {
     pub(super) run: Option<RunTrigger>,
     pub(super) drift: Option<DriftTrigger>,
     pub(super) quality: Option<QualityTrigger>,
+    /// A deployment. Runs start while its serving version is clearly worse on outcomes than in its training.
+    pub(super) decay: Option<String>,
+    /// A deployment. Runs start while it has a canary or a shadow: as the outcomes of that grow, and once a day.
+    pub(super) trial: Option<String>,
     /// Set to let `POST /v1/workflows/NAME/webhook` start runs.
     pub(super) webhook: bool,
 }

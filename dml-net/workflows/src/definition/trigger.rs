@@ -58,6 +58,13 @@ pub(super) fn compile(document: &mut Document, workflow: &str, syntax: TriggerSy
     if let Some(quality) = &syntax.quality {
         check_quality(document, quality);
     }
+    for (key, deployment) in [("decay", &syntax.decay), ("trial", &syntax.trial)] {
+        if let Some(deployment) = deployment {
+            check_name(document, &at(&[key]), Namespace::Deployment, deployment);
+        }
+    }
+    triggers.decay = syntax.decay;
+    triggers.trial = syntax.trial;
     triggers.quality = syntax.quality;
     triggers.file = syntax.file;
     triggers.run = syntax.run;
@@ -112,6 +119,5 @@ pub(super) fn uses_defaults(triggers: &Triggers) -> bool {
         || triggers.file.is_some()
         || triggers.alias.is_some()
         || triggers.run.is_some()
-        || triggers.drift.is_some()
-        || triggers.quality.is_some()
+        || triggers.conditions().next().is_some()
 }

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use dml_compute::metrics::{OBJECTIVE_METRICS, ranking_metrics};
+use dml_compute::{
+    metrics::{OBJECTIVE_METRICS, ranking_metrics},
+    model::comparison::{TRAINING_DATA, UNUSABLE_LABELS},
+};
 use dml_core::{Metric, Note, Task};
 use dml_net_client::Client;
 use dml_net_protocol::{
@@ -196,8 +199,12 @@ impl CompareArguments {
         for (name, scores) in &comparison.metrics {
             context.log(format!("{name} {} against {}", number(scores.challenger), number(scores.champion)));
         }
-        if comparison.notes.iter().any(|note| note.code == "compared-on-training-data") {
-            return Ok(without_comparison(context, champion, false, "the rows are not held out"));
+        for (code, reason) in
+            [(TRAINING_DATA, "the rows are not held out"), (UNUSABLE_LABELS, "the labels support no verdict")]
+        {
+            if comparison.notes.iter().any(|note| note.code == code) {
+                return Ok(without_comparison(context, champion, false, reason));
+            }
         }
         let Some(scores) = comparison.metrics.get(&self.metric) else {
             let reason = format!("{} is undefined for these models and rows", self.metric);

@@ -3,9 +3,15 @@
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
-use dml_compute::metrics::Report;
+use dml_compute::{
+    metrics::Report,
+    model::{comparison::TRAINING_DATA, unknown_class_note},
+};
 use dml_net_client::Client;
-use dml_net_protocol::format::{evaluated_rows, metric};
+use dml_net_protocol::{
+    format::{evaluated_rows, metric},
+    view::ComparisonRequest,
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -68,6 +74,12 @@ async fn evaluate(context: &StepContext, model: &str, dataset: &str) -> Result<R
     context.progress(format!("evaluating {model}"));
     let report = context.client().evaluate(model, dataset).await?;
     context.add_notes(&context.client().check_categories(model, dataset).await?);
+    context.add_notes(unknown_class_note(&report).as_slice());
+    // A comparison looks for training rows. If it fails, the metrics still stand.
+    let comparison = context.client().compare_models(model, &ComparisonRequest::new(model, dataset)).await;
+    let mut notes = comparison.map(|comparison| comparison.notes).unwrap_or_default();
+    notes.retain(|note| note.code == TRAINING_DATA);
+    context.add_notes(&notes);
     let scores =
         Vec::from_iter(report.metric_names().map(|name| format!("{name} {}", metric(&report, name))));
     context.log(format!("{model} on {}: {}", evaluated_rows(&report), scores.join(", ")));

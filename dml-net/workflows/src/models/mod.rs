@@ -3,6 +3,7 @@
 mod alias;
 mod compare;
 mod deploy;
+mod deployment;
 mod evaluate;
 mod lineage;
 mod once;
@@ -24,6 +25,7 @@ pub(crate) use self::{
     alias::Alias,
     compare::Compare,
     deploy::Deploy,
+    deployment::DeploymentStep,
     evaluate::Evaluate,
     predict::Predict,
     prediction_log::{LogStep, OutcomesStep},

@@ -29,6 +29,9 @@ pub(crate) struct LogArguments {
     view: PredictionLogView,
     /// The dataset's name. Defaults to `WORKFLOW.STEP`.
     name: Option<String>,
+    /// In the training view, leave out the rows whose label is no class of the serving version.
+    #[serde(default)]
+    known_labels: bool,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -46,10 +49,10 @@ impl Step for LogStep {
     type Outputs = LogOutputs;
 
     async fn run(&self, arguments: LogArguments, context: &StepContext) -> Result<LogOutputs, StepError> {
-        let LogArguments { deployment, since, until, view, name } = arguments;
+        let LogArguments { deployment, since, until, view, name, known_labels } = arguments;
         let name = name.or_else(|| Some(context.default_name()));
         context.progress(format!("reading the log of {deployment}"));
-        let new = literal!(NewLogDataset { name, since, until, view });
+        let new = literal!(NewLogDataset { name, since, until, view, known_labels });
         let dataset = context.client().store_prediction_log(&deployment, &new).await?;
         context.add_notes(&dataset.notes);
         context.log(format!("stored {} of {deployment}", counted(dataset.rows, "row")));
@@ -60,7 +63,7 @@ impl Step for LogStep {
 /// Adds outcomes.
 pub(crate) struct OutcomesStep;
 
-/// Adds the true values of a deployment's logged predictions. Each replaces any earlier outcome of its ID.
+/// Adds the true values of a deployment's logged predictions. Each replaces any earlier outcome of its query.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct OutcomesArguments {
@@ -70,6 +73,8 @@ pub(crate) struct OutcomesArguments {
     dataset: String,
     /// The column with the true values. Defaults to the model's target, or to `outcome`.
     column: Option<String>,
+    /// The column with the time or the date of the query that each outcome answers. Repeated IDs need it.
+    time: Option<String>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -89,8 +94,8 @@ impl Step for OutcomesStep {
         arguments: OutcomesArguments,
         context: &StepContext,
     ) -> Result<OutcomesOutputs, StepError> {
-        let OutcomesArguments { deployment, dataset, column } = arguments;
-        let query = literal!(OutcomesQuery { column, dataset: Some(dataset) });
+        let OutcomesArguments { deployment, dataset, column, time } = arguments;
+        let query = literal!(OutcomesQuery { column, dataset: Some(dataset), time });
         context.progress(format!("adding outcomes to {deployment}"));
         let added = context.client().add_outcomes(&deployment, &query, Default::default()).await?;
         context.add_notes(&added.notes);

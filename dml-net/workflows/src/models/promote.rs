@@ -5,8 +5,12 @@ use std::time::Duration;
 use async_trait::async_trait;
 use dml_core::Note;
 use dml_net_protocol::{
+    format::parse_duration,
     literal,
-    view::{ComparisonVerdict, DeploymentView, NewDeployment, VersionComparison, VersionComparisonQuery},
+    view::{
+        ComparisonVerdict, DeploymentView, NewDeployment, QualityQuery, VersionComparison,
+        VersionComparisonQuery,
+    },
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -15,6 +19,8 @@ use super::{deploy::roll_out, metric_names, once::once};
 use crate::{PLACEHOLDER, Step, StepCheck, StepContext, StepError};
 
 const DEFAULT_MIN_OUTCOMES: u64 = 100;
+
+const BAD_DURATION: &str = "max_duration must be a duration such as 14d";
 
 /// Acts on the comparison of a deployment's versions.
 pub(crate) struct Promote;
@@ -43,6 +49,8 @@ pub(crate) struct PromoteArguments {
     since: Option<String>,
     /// Promote the challenger only to a canary with this percentage, from 1 to 99. A higher one is kept.
     canary: Option<u8>,
+    /// Remove a challenger that is still undecided when this much of its trial, such as `14d`, has had time to get its outcomes.
+    max_duration: Option<String>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -78,6 +86,13 @@ impl Step for Promote {
         if arguments.max_disagreement.is_some_and(|share| !(0.0..=1.0).contains(&share)) {
             check.error("max_disagreement", "the disagreement is a share from 0 to 1");
         }
+        if arguments
+            .max_duration
+            .as_ref()
+            .is_some_and(|text| !text.contains(PLACEHOLDER) && parse_duration(text).is_none())
+        {
+            check.error("max_duration", BAD_DURATION);
+        }
     }
 
     async fn run(
@@ -103,7 +118,9 @@ impl Step for Promote {
         let verdict = arguments.decide(context, &comparison);
         let (decision, after) = if verdict == ComparisonVerdict::Better {
             ("promoted", arguments.promote(context, &comparison).await?)
-        } else if verdict == ComparisonVerdict::Worse {
+        } else if verdict == ComparisonVerdict::Worse
+            || arguments.is_overdue(context, &before, &comparison).await?
+        {
             ("rolled_back", client.withdraw_version(name, &challenger).await?)
         } else {
             ("undecided", before)
@@ -184,6 +201,33 @@ impl PromoteArguments {
             return ComparisonVerdict::Undecided;
         }
         verdict
+    }
+
+    /// Returns `true` if the trial has had its time, and its evidence favors neither version.
+    async fn is_overdue(
+        &self,
+        context: &StepContext,
+        deployment: &DeploymentView,
+        comparison: &VersionComparison,
+    ) -> Result<bool, StepError> {
+        let Some(text) = &self.max_duration else { return Ok(false) };
+        let limit = parse_duration(text).ok_or_else(|| StepError::permanent(BAD_DURATION))?;
+        let is_tested = comparison.outcomes >= self.min_outcomes.unwrap_or(DEFAULT_MIN_OUTCOMES)
+            && comparison.metrics.get(&self.metric).is_some_and(|compared| compared.interval.is_some());
+        // A trial that lacks evidence stays open, and so raises an alert.
+        if !is_tested && comparison.failures == 0 {
+            return Ok(false);
+        }
+        let query = literal!(QualityQuery { since: None, until: None, stale: true });
+        let report = context.client().deployment_quality(&self.deployment, &query).await?;
+        let reached_ms = report.mature_ms.unwrap_or(0).min(report.computed_ms);
+        let is_overdue = reached_ms >= deployment.updated_ms.saturating_add(limit.as_millis() as u64);
+        if is_overdue {
+            context.log(format!(
+                "the outcomes of {text} have not shown that the challenger can replace the champion"
+            ));
+        }
+        Ok(is_overdue)
     }
 
     async fn promote(

@@ -37,7 +37,12 @@ pub(super) async fn adapt(
     let (raw, reader) = resolve(cx, champion, given, request, notes).await?;
     let dataset = match &reader {
         Some(reader) => {
-            let input = ModelInput::stored(cx, &raw.id.to_string(), reader).await?;
+            let mut input = ModelInput::stored(cx, &raw.id.to_string(), reader).await?;
+            // Clients go on sending the columns that the champion accepts and ignores. A log does not have them.
+            let ignored = absent_unused_features(champion, &input.dataset);
+            if given.features.is_none() && reader.feature_set.is_none() && !ignored.is_empty() {
+                input.add_blank_columns(cx, reader, ignored).await?;
+            }
             // The new model does not need the exact spelling of an imported one's categories.
             notes.extend(input.notes.into_iter().filter(|note| note.code != "stored-categories"));
             // Deriving a dataset that exists already has erased its formats.
@@ -144,6 +149,18 @@ fn drop_absent_roles(given: &FitOptions, options: &mut FitOptions, dataset: &Dat
             notes.push(Note::warning("like-option-dropped", message).in_column(&name));
         }
     }
+}
+
+fn absent_unused_features(champion: &Champion, dataset: &Dataset) -> Vec<(String, ColumnType)> {
+    let model = champion.model.model();
+    let required = model.required_inputs();
+    let wanted = Vec::from_iter(model.features.iter().map(|(name, _)| name.as_str()));
+    let positions = match_names(&wanted, &Vec::from_iter(names(&dataset.columns)));
+    let absent = model.features.iter().zip(positions).filter(|(_, position)| position.is_none());
+    absent
+        .map(|(feature, _)| feature.clone())
+        .filter(|feature| required.iter().all(|used| used.0 != feature.0))
+        .collect()
 }
 
 /// Restricts the features to those of the champion that the table has. Fails if it lacks one that affects predictions.

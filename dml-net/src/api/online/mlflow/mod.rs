@@ -105,11 +105,11 @@ pub(super) async fn invoke_on(
         let (body, offload) = body::receive(request).await?;
         let decode = move |target: &Target| {
             let text = JsonText::new(&body)?;
-            let (input, requested) = request::parse(&text, |instances| match dialect {
+            let mut notes = Vec::new();
+            let (input, requested) = request::parse(&text, &mut notes, |instances| match dialect {
                 Dialect::Mlflow => instances,
                 Dialect::KServe => kserve::concatenate_frames(instances, target.signature()),
             })?;
-            let mut notes = Vec::new();
             let queries = input.into_queries(target.signature(), &mut notes)?;
             Ok((queries, (requested.or(method), notes)))
         };

@@ -35,9 +35,9 @@ async fn infer_on(target: &Target, name: String, request: Request) -> Result<Res
     let decode = move |target: &Target| {
         let signature = target.signature();
         let strings = if signature.takes_images { Strings::Base64 } else { Strings::Text };
-        let (inputs, mut form) = request::parse(&body, json_length, strings)?;
-        form.check(&native::outputs(signature))?;
         let mut notes = Vec::new();
+        let (inputs, mut form) = request::parse(&body, json_length, strings, &mut notes)?;
+        form.check(&native::outputs(signature))?;
         let queries = native::to_queries(signature, inputs, &mut notes)?;
         target.identify_request(&mut form.id, queries.count(), &mut notes);
         Ok((queries, (form, notes)))

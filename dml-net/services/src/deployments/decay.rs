@@ -1,0 +1,113 @@
+//! Finds how far a log's outcomes reach, and whether and since when a version is worse than expected.
+
+use std::collections::BTreeMap;
+
+use dml_core::Metric;
+use dml_net_protocol::{
+    literal,
+    view::{Decay, PeriodQuality},
+};
+
+/// The fewest outcomes on which a version is evaluated.
+pub(crate) const MIN_OUTCOMES: u64 = 100;
+
+/// The factor on the expected loss that the whole confidence interval must exceed.
+const TOLERANCE: f64 = 1.1;
+
+/// The fraction of the usual share of outcomes from which a period has had time to get them.
+const MATURE_FRACTION: f64 = 0.8;
+
+/// The values and the confidence intervals of metrics.
+#[derive(Default)]
+pub(super) struct Estimates {
+    pub(super) values: BTreeMap<String, f64>,
+    pub(super) intervals: BTreeMap<String, [f64; 2]>,
+}
+
+/// Takes the numbers of predictions and outcomes by period. Returns the last that has its usual share of outcomes.
+pub(super) fn last_mature_period(periods: &BTreeMap<i64, [u64; 2]>) -> Option<i64> {
+    let share = |[predictions, outcomes]: [u64; 2]| outcomes as f64 / predictions as f64;
+    let mut total = [0; 2];
+    let mut last = None;
+    for (start_ms, counts) in periods {
+        total = [total[0] + counts[0], total[1] + counts[1]];
+        if counts[1] > 0 && share(*counts) >= MATURE_FRACTION * share(total) {
+            last = Some(*start_ms);
+        }
+    }
+    last
+}
+
+/// Tests the recent quality. `periods` end with those that it covers.
+pub(super) fn detect(
+    expected: &Estimates,
+    recent: &PeriodQuality,
+    periods: &[PeriodQuality],
+) -> Option<Decay> {
+    // The log loss has no interval while a class is rare.
+    let has = |metric: &Metric| {
+        expected.values.contains_key(metric.name()) && recent.intervals.contains_key(metric.name())
+    };
+    let metric = [Metric::Rmse, Metric::LogLoss, Metric::Accuracy].into_iter().find(has)?;
+    let name = metric.name();
+    let loss = |value: f64| if metric.is_loss() { value } else { 1.0 - value };
+    // The expected value is an estimate too. The floor keeps the rounding errors of a perfect model from counting.
+    let bounds = expected.intervals.get(name).into_iter().flatten().copied().map(loss);
+    let limit = bounds.fold(TOLERANCE * loss(expected.values[name]), f64::max).max(1e-9);
+    let is_worse = recent.intervals.get(name)?.iter().all(|bound| loss(*bound) > limit);
+    if !is_worse || recent.outcomes < MIN_OUTCOMES {
+        return None;
+    }
+    // The start is that of the greatest cumulative excess over the midpoint (Page 1954, "Continuous inspection schemes").
+    let mean_loss = |value: f64| if metric == Metric::Rmse { value * value } else { loss(value) };
+    let midpoint = f64::midpoint(mean_loss(expected.values[name]), mean_loss(recent.metrics[name]));
+    let mut excess = 0.0;
+    let mut best = (0.0, recent.start_ms);
+    for period in periods.iter().rev() {
+        let Some(value) = period.metrics.get(name) else { continue };
+        excess += period.outcomes as f64 * (mean_loss(*value) - midpoint);
+        if excess > best.0 {
+            best = (excess, period.start_ms);
+        }
+    }
+    Some(literal!(Decay {
+        metric: name.into(),
+        value: recent.metrics[name],
+        expected: expected.values[name],
+        since_ms: best.1
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn period(start_ms: u64, rmse: f64) -> PeriodQuality {
+        literal!(PeriodQuality {
+            start_ms,
+            predictions: 100,
+            outcomes: 100,
+            metrics: [("rmse".into(), rmse)].into(),
+            intervals: [("rmse".into(), [rmse - 0.2, rmse + 0.2])].into(),
+        })
+    }
+
+    #[test]
+    fn a_decay_is_significant_and_starts_where_the_loss_rose() {
+        let periods =
+            Vec::from_iter((0..).zip([1.0, 2.5, 0.9, 1.1, 3.0, 1.9, 3.1]).map(|(at, rmse)| period(at, rmse)));
+        let mut expected = Estimates { values: [("rmse".into(), 1.0)].into(), ..Estimates::default() };
+        assert_eq!(detect(&expected, &period(5, 2.6), &periods).unwrap().since_ms, 4);
+        assert_eq!(detect(&expected, &period(5, 1.25), &periods), None);
+        expected.intervals.insert("rmse".into(), [0.5, 2.5]);
+        assert_eq!(detect(&expected, &period(5, 2.6), &periods), None);
+    }
+
+    #[test]
+    fn a_period_with_only_its_early_outcomes_is_not_mature() {
+        let mature =
+            |outcomes: &[u64]| last_mature_period(&(0..).zip(outcomes.iter().map(|n| [100, *n])).collect());
+        assert_eq!(mature(&[50, 0, 48, 45, 3, 2, 0]), Some(3));
+        assert_eq!(mature(&[0, 0]), None);
+    }
+}

@@ -1,0 +1,188 @@
+//! Writes the two workflows that keep a deployment current.
+
+use dml_core::{
+    ErrorCode, Feature, Metric, Note, Scope,
+    ledger::{Key, Namespace},
+};
+use dml_net_protocol::{
+    compile_once,
+    format::{abbreviate, parse_duration},
+    literal,
+    problem::Problem,
+    view::{NewRetraining, NewWorkflow, RetrainingView, RetrainingWorkflow, WorkflowVersionView},
+};
+
+use super::{
+    Deployments,
+    deployment_log::DeploymentLog,
+    drift::has_baseline,
+    log_settings::TURN_ON,
+    status::{if_found, own_key},
+};
+use crate::{Requester, idempotency::IdempotencyKey, registry::contract::Contract};
+
+/// The suffix of each workflow's name, and its definition.
+const TEMPLATES: [(&str, &str); 2] =
+    [("retrain", include_str!("retrain.toml")), ("review", include_str!("review.toml"))];
+
+/// The keys of the lines that depend on the request or on the serving version.
+const VARIABLE_KEYS: [&str; 3] = ["every", "drift", "metric"];
+
+#[compile_once]
+impl Deployments<'_> {
+    /// Applies and resumes the workflows that retrain a deployment, try the result as a shadow, and promote it.
+    pub async fn retrain(
+        &self,
+        user: &Requester,
+        name: &str,
+        new: NewRetraining,
+    ) -> Result<RetrainingView, Problem> {
+        let ledger = self.0.ledger(user, Scope::Write)?;
+        let log = DeploymentLog::open(&ledger, name).await?;
+        let contract = log.serving_contract().await?;
+        let serving = log.deployment.serving.as_ref().map(ToString::to_string).unwrap_or_default();
+        if log.contract(&serving).await?.is_some_and(|declared| declared.target.is_empty()) {
+            let detail =
+                format!("{serving} was imported without a target: deploy its file again with --target");
+            return Err(Problem::of(ErrorCode::TargetMissing, detail));
+        }
+        check(&log, &contract, &new)?;
+        let has_baseline = has_baseline(&ledger, &log.key, &log.deployment).await?;
+        let mut view = RetrainingView::default();
+        let observation = self.observe(user, name).await?;
+        view.notes.extend(observation.report.notes.into_iter().filter(|note| note.warning));
+        if !has_baseline {
+            let message = "drift starts no retraining, because the serving version's training data is unknown: repeat this once another version serves";
+            view.notes.push(Note::warning("idle-trigger", message));
+        }
+        if !new.dry_run {
+            ledger.cx.worker.link.require(Feature::Retraining).await?;
+        }
+        for (suffix, template) in TEMPLATES {
+            let source =
+                render(template, log.key.name(), new.every.as_deref(), has_baseline, metric(&contract));
+            let workflow = workflow_name(&log.key, suffix, ledger.own());
+            let description = match new.dry_run {
+                true => dml_net_workflows::check(&source)
+                    .definition
+                    .map(|found| found.description)
+                    .unwrap_or_default(),
+                false => self.apply(user, &log.key, &workflow, &source, &mut view.notes).await?,
+            };
+            view.workflows.push(literal!(RetrainingWorkflow { name: workflow, description, source }));
+        }
+        Ok(view)
+    }
+
+    /// Pauses the workflows of [`Self::retrain`].
+    pub async fn stop_retraining(&self, user: &Requester, name: &str) -> Result<RetrainingView, Problem> {
+        let ledger = self.0.ledger(user, Scope::Write)?;
+        let key = own_key(&ledger, Namespace::Deployment, name)?;
+        let mut view = RetrainingView::default();
+        for (suffix, _) in TEMPLATES {
+            let name = workflow_name(&key, suffix, ledger.own());
+            let Some(applied) = self.applied(user, &name).await? else { continue };
+            self.0.workflows().set_paused(user, &name, true, &IdempotencyKey::default()).await?;
+            let WorkflowVersionView { definition, source, .. } = applied;
+            view.workflows.push(literal!(RetrainingWorkflow {
+                name,
+                description: definition.description,
+                source
+            }));
+        }
+        if view.workflows.is_empty() {
+            return Err(Problem::not_found(format!("no workflows retrain '{name}': see `dml workflow ls`")));
+        }
+        if let Some(trial) = if_found(self.observe(user, name).await)?.and_then(|found| found.trial()) {
+            let message = format!(
+                "nothing will decide on {} now: deploy it, or remove it with `dml deployment withdraw`",
+                trial.challenger
+            );
+            view.notes.push(Note::warning("trial-left-open", message));
+        }
+        Ok(view)
+    }
+
+    async fn applied(&self, user: &Requester, name: &str) -> Result<Option<WorkflowVersionView>, Problem> {
+        let workflows = self.0.workflows();
+        let Some(number) = if_found(workflows.applied_version(user, name).await)?.flatten() else {
+            return Ok(None);
+        };
+        workflows.version(user, name, number, false).await.map(Some)
+    }
+
+    /// Applies and resumes one workflow, and returns its description.
+    async fn apply(
+        &self,
+        user: &Requester,
+        deployment: &Key,
+        name: &str,
+        source: &str,
+        notes: &mut Vec<Note>,
+    ) -> Result<String, Problem> {
+        let edited =
+            self.applied(user, name).await?.filter(|old| !fixed_lines(&old.source).eq(fixed_lines(source)));
+        let mut new = NewWorkflow::new(source);
+        new.owner = Some(deployment.owner().into());
+        let workflows = self.0.workflows();
+        let view = workflows.apply(user, &IdempotencyKey::default(), new).await?;
+        if view.paused {
+            workflows.set_paused(user, name, false, &IdempotencyKey::default()).await?;
+        }
+        notes.extend(edited.map(|old| {
+            let message = format!(
+                "this replaces version {} of '{name}', which had other steps or settings: `dml workflow show` still has it",
+                old.version
+            );
+            Note::warning("workflow-replaced", message)
+        }));
+        Ok(view.description)
+    }
+}
+
+fn workflow_name(deployment: &Key, suffix: &str, own: &str) -> String {
+    format!("{}-{suffix}", deployment.relative_to(own))
+}
+
+/// Refuses a deployment whose log cannot give training rows.
+fn check(log: &DeploymentLog, contract: &Contract, new: &NewRetraining) -> Result<(), Problem> {
+    let is_used =
+        |name: &&String| contract.columns.iter().any(|column| column.name == **name && !column.is_unused);
+    let detail = if let Some(every) = new.every.as_ref().filter(|every| parse_duration(every).is_none()) {
+        format!("every must be a duration such as 7d, not {:?}", abbreviate(every, 40))
+    } else if !log.settings.enabled {
+        format!("retraining needs the prediction log, which is off: {TURN_ON}")
+    } else if contract.columns.is_empty() {
+        "the serving version's inputs have no column names, so its log has no training rows: declare its columns".into()
+    } else if let Some(column) = log.settings.exclude.iter().find(is_used) {
+        format!(
+            "the log leaves out {column:?}, which the serving version uses: deploy it with --log-exclude ''"
+        )
+    } else {
+        return Ok(());
+    };
+    Err(Problem::of(ErrorCode::BadField, detail))
+}
+
+fn metric(contract: &Contract) -> Metric {
+    match &contract.graph {
+        _ if !contract.is_classifier => Metric::Rmse,
+        Some(graph) if graph.has_raw_scores => Metric::Accuracy,
+        Some(_) | None => Metric::LogLoss,
+    }
+}
+
+/// Fills in a template. Neither a deployment's name nor a duration has a character that TOML or an expression would interpret.
+fn render(template: &str, name: &str, every: Option<&str>, has_baseline: bool, metric: Metric) -> String {
+    let is_wanted = |line: &&str| {
+        (every.is_some() || !line.starts_with("every")) && (has_baseline || !line.starts_with("drift"))
+    };
+    let text: String = template.split_inclusive('\n').filter(is_wanted).collect();
+    text.replace("<every>", every.unwrap_or_default())
+        .replace("<metric>", metric.name())
+        .replace("<name>", name)
+}
+
+fn fixed_lines(source: &str) -> impl Iterator<Item = &str> {
+    source.lines().filter(|line| !VARIABLE_KEYS.iter().any(|key| line.starts_with(key)))
+}
