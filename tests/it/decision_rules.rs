@@ -313,6 +313,10 @@ async fn a_version_without_a_stored_rule_is_compared_by_its_file() {
     let mut details: Value = serde_json::from_str(&item.version.details).unwrap();
     details.as_object_mut().unwrap().remove("rule_1").unwrap();
     item.version.details = details.to_string();
+    let file = client.backup_content(&item, false).await.unwrap();
+    let file = axum::body::to_bytes(file, usize::MAX).await.unwrap();
+    let content = client.restore_content(&item.key, futures_util::stream::iter([Ok(file)])).await.unwrap();
+    item.version.content = Some(content);
     item.version.number = 3;
     client.restore_item(&item).await.unwrap();
     assert_eq!(deploy(client, "d", "m@3").await.rule, None);

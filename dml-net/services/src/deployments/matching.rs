@@ -181,7 +181,9 @@ fn mark_reverted(mut history: Vec<(usize, (u64, u32))>, queries: &mut [Query]) {
             }
         }
         let (query, latest) = values[values.len() - 1];
-        if let Some(answer) = queries.get_mut(query).and_then(|query| query.answer.as_mut()) {
+        let own = queries.get(query).and_then(|query| query.answer).map(|answer| answer.latest);
+        let answers = queries.iter_mut().skip(query).map_while(|query| query.answer.as_mut());
+        for answer in answers.take_while(|answer| Some(answer.latest) == own) {
             answer.is_reverted = distinct[..distinct.len() - 1].contains(&latest);
         }
     }

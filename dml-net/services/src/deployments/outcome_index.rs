@@ -329,7 +329,13 @@ impl OutcomeIndex {
         }
         let is_ambiguous = answer.certainty == Certainty::Ambiguous;
         self.counts.shared += u64::from(answer.is_shared);
-        self.counts.reverted += u64::from(answer.is_reverted);
+        if answer.is_reverted {
+            // The ID counts once.
+            self.counts.reverted += 1;
+            let first = self.queries.partition_point(|query| query.group < group);
+            let own = self.queries[first..].iter_mut().take_while(|query| query.group == group);
+            own.filter_map(|query| query.answer.as_mut()).for_each(|answer| answer.is_reverted = false);
+        }
         self.counts.early += u64::from(answer.certainty == Certainty::Early);
         self.counts.uncertain += u64::from(is_ambiguous || answer.certainty == Certainty::Assumed);
         let trained = self.trained.binary_search_by_key(&key, |(query, _)| *query).ok();
