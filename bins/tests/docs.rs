@@ -1,6 +1,8 @@
-//! Runs the shell blocks of the README and the manual. A page's blocks run in order, with this build's
-//! programs, in a directory that contains only `data/`. Servers (`… &`, `dml up`) keep running until the page
-//! ends. Documented ports are remapped to free ones. A block that cannot run here is marked `sh no-run`.
+//! Runs the shell blocks of the README and the manual, and checks the output that they show.
+//!
+//! A page's blocks run in order, with this build's programs, in a new directory. Servers (`… &`, `dml up`) keep
+//! running until the page ends. Documented ports are remapped to free ones. A block that cannot run here is
+//! marked `sh no-run`. A block marked `text output` is an excerpt of what the `sh` block before it prints.
 
 use std::{
     collections::BTreeMap,
@@ -13,6 +15,9 @@ use crate::support::{clean, reserve_address};
 
 /// Maximum number of `sh no-run` blocks.
 const MAX_UNTESTED: usize = 12;
+
+/// Separates the output of the blocks.
+const BLOCK_START: &str = "== block ==";
 
 /// Shell setup for every page. Pages may use `$URL` for a worker's address and `$OTHER` for a second
 /// cluster's.
@@ -37,20 +42,24 @@ fn root() -> PathBuf {
     env!("CARGO_MANIFEST_DIR").into()
 }
 
-/// Returns a page's shell blocks, each as its info string and its lines.
-fn blocks(page: &str) -> Vec<(String, Vec<String>)> {
+/// A fenced block of a page.
+struct Block {
+    info: String,
+    lines: Vec<String>,
+}
+
+fn blocks(page: &str) -> Vec<Block> {
     let text = fs::read_to_string(root().join(page)).unwrap();
     let mut found = Vec::new();
     let mut open = None;
     for line in text.lines() {
         match (&mut open, line.strip_prefix("```")) {
-            (None, Some(info)) => open = Some((info.to_string(), Vec::new())),
+            (None, Some(info)) => open = Some(Block { info: info.into(), lines: Vec::new() }),
             (Some(_), Some(_)) => found.extend(open.take()),
-            (Some((_, lines)), None) => lines.push(line.to_string()),
+            (Some(block), None) => block.lines.push(line.to_string()),
             (None, None) => {}
         }
     }
-    found.retain(|(info, _)| info.split_whitespace().next() == Some("sh"));
     found
 }
 
@@ -75,14 +84,25 @@ fn script_line(line: &str) -> String {
 /// Runs a page's shell blocks.
 fn run(page: &str) {
     let directory = tempfile::tempdir().unwrap();
-    let data = directory.path().join("data");
-    fs::create_dir(&data).unwrap();
-    for table in ["penguins.csv", "houses.csv"] {
-        fs::copy(root().join("data").join(table), data.join(table)).unwrap();
+    // Guides must work with an installed program, which has no `data/` beside it.
+    if !["docs/getting-started", "docs/guides", "docs/operations"].iter().any(|part| page.starts_with(part)) {
+        let data = directory.path().join("data");
+        fs::create_dir(&data).unwrap();
+        for table in ["penguins.csv", "houses.csv"] {
+            fs::copy(root().join("data").join(table), data.join(table)).unwrap();
+        }
     }
-    let blocks = blocks(page);
-    let lines: Vec<String> =
-        blocks.into_iter().filter(|(info, _)| info == "sh").flat_map(|(_, lines)| lines).collect();
+    let mut lines = Vec::new();
+    let mut excerpts = Vec::new();
+    for block in blocks(page) {
+        if block.info == "sh" {
+            lines.push(format!("echo '{BLOCK_START}'"));
+            lines.extend(block.lines);
+            excerpts.push(Vec::new());
+        } else if block.info == "text output" {
+            excerpts.last_mut().expect("output follows a command").extend(block.lines);
+        }
+    }
     assert!(!lines.is_empty(), "{page} has no commands to run");
     let mut script = PRELUDE.to_string();
     for (name, port) in [("URL", 7398), ("OTHER", 7399)] {
@@ -104,6 +124,28 @@ fn run(page: &str) {
     let last: Vec<&str> = output.lines().rev().take(40).collect();
     let last: Vec<&str> = last.into_iter().rev().collect();
     assert!(status.success(), "the commands in {page} failed: {status}\n{}", last.join("\n"));
+    let is_trace = |line: &str| line.starts_with('+') && line.trim_start_matches('+').starts_with(' ');
+    let printed = output.lines().filter(|line| !is_trace(line)).collect::<Vec<_>>().join("\n");
+    for (printed, excerpt) in printed.split(BLOCK_START).skip(1).zip(excerpts) {
+        if let Some(missing) = first_missing(&excerpt.join("\n"), printed) {
+            panic!("{page} shows `{missing}`, but the commands printed:\n{printed}");
+        }
+    }
+}
+
+/// Returns the first piece of an excerpt that was not printed in its order. Spacing is ignored, lines may be
+/// left out, and `…` stands for any text.
+fn first_missing(excerpt: &str, printed: &str) -> Option<String> {
+    let respaced = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
+    let printed = respaced(printed);
+    let mut rest = printed.as_str();
+    for piece in excerpt.split(['…', '\n']).map(respaced) {
+        match rest.split_once(&piece) {
+            Some((_, after)) => rest = after,
+            None => return Some(piece),
+        }
+    }
+    None
 }
 
 /// Replaces each port marked with `@` by a free port.
@@ -157,7 +199,7 @@ fn the_quick_starts() {
 fn the_manual() {
     for page in pages() {
         let has_own_test = page == "README.md" || page.contains("quick-start");
-        if !has_own_test && blocks(&page).iter().any(|(info, _)| info == "sh") {
+        if !has_own_test && blocks(&page).iter().any(|block| block.info == "sh") {
             run(&page);
         }
     }
@@ -167,12 +209,20 @@ fn the_manual() {
 fn few_blocks_are_left_untested() {
     let mut untested = Vec::new();
     for page in pages() {
-        for (info, lines) in blocks(&page).into_iter().filter(|(info, _)| info != "sh") {
+        for Block { info, lines } in blocks(&page).into_iter().filter(|block| block.info.starts_with("sh ")) {
             assert_eq!(info, "sh no-run", "{page}");
             untested.push(format!("{page}: {}", lines[0]));
         }
     }
     assert!(untested.len() <= MAX_UNTESTED, "too many blocks are not tested:\n{}", untested.join("\n"));
+}
+
+#[test]
+fn an_excerpt_must_be_printed_in_its_order() {
+    let printed = "rank  model\n1     ridge   0.5 in 3 s\n2  forest";
+    assert_eq!(first_missing("rank model\n1 ridge 0.5 in … s", printed), None);
+    assert_eq!(first_missing("1 ridge 0.6", printed).unwrap(), "1 ridge 0.6");
+    assert_eq!(first_missing("forest\nridge", printed).unwrap(), "ridge");
 }
 
 #[test]

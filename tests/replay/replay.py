@@ -1,8 +1,8 @@
 """Replays 26 weeks on a moved clock, with only `dml deployment retrain` and the uploads of outcomes.
 
-Usage: replay.py DML DIRECTORY. The same customers are scored every week, and their outcomes arrive 20 days later.
-The relation behind `churn` changes in week 9, and its first retraining fails. That behind `spend` never changes,
-and it is retrained every week. All nodes restart whenever the clock moves.
+Usage: replay.py DML DIRECTORY. The same customers are scored every week, and their outcomes arrive 20 days
+later. The relation behind `churn` changes in week 9, and its first retraining fails. That behind `spend`
+never changes, and it is retrained every week. All nodes restart whenever the clock moves.
 """
 
 import datetime
@@ -135,7 +135,9 @@ def check_report(cluster, name, weeks):
     rows = pd.concat(week for day, week in weeks.items() if DELAY_DAYS <= cluster.day - day < 30)
     report = cluster.get(f"/v1/deployments/{name}/quality")
     assert round(report["outcome_delay_ms"] / 86_400_000) == DELAY_DAYS, report["outcome_delay_ms"]
-    found = {entry["model"]: entry for entry in report["versions"] if entry["outcomes"] and not entry["shadow"]}
+    found = {
+        entry["model"]: entry for entry in report["versions"] if entry["outcomes"] and not entry["shadow"]
+    }
     assert set(found) == set(rows.version), (set(found), set(rows.version))
     for version, own in rows.groupby("version"):
         expected = {"rmse" if name == "spend" else "log_loss": loss(name, own.y, own)}
@@ -173,7 +175,9 @@ def replay(cluster):
             for name in weeks:
                 weeks[name][day] = predict(cluster, name)
             served = {name: weeks[name][day] for name in weeks}
-            print(day, *(f"{rows.version[0]} {loss(name, rows.y, rows):.3f}" for name, rows in served.items()))
+            print(
+                day, *(f"{rows.version[0]} {loss(name, rows.y, rows):.3f}" for name, rows in served.items())
+            )
         elif answered in weeks["churn"]:
             # Without slots for steps, no trigger fires before the quota is set.
             cluster.start(day, *(["--step-slots", "0"] if answered == CHANGE_DAY else []))
