@@ -339,8 +339,8 @@ book() {
         count=$((count + 1))
         eval "$command" >"$work/answer" || fail "$command"
         grep -q '"members_used":5,"members_total":5' "$work/answer" || fail "$command: $(cat "$work/answer")"
-    done < <(sed -n "s/^curl -X POST localhost:80/curl -sS --max-time 60 -X POST localhost:$1/p" docs/guides/training.md)
-    [[ $count -eq 3 ]] || fail "docs/guides/training.md has $count commands for port 80"
+    done < <(sed -n "s/^curl -X POST localhost:80/curl -sS --max-time 60 -X POST localhost:$1/p" docs/reference/ensembles.md)
+    [[ $count -eq 3 ]] || fail "docs/reference/ensembles.md has $count commands for port 80"
 }
 
 ensembled() {

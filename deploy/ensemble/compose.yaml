@@ -1,4 +1,4 @@
-# Ensembles behind two load balancers (docs/guides/training.md#ensembles): three db nodes, three workers, and independent nginx
+# Ensembles behind two load balancers (docs/reference/ensembles.md): three db nodes, three workers, and independent nginx
 # instances on ports 80 and 81. From the repository root:
 #
 #   docker compose -f deploy/ensemble/compose.yaml up --build -d

@@ -34,7 +34,7 @@ start_nginx() {
 kills() { kill -9 "${process[$1]}" && wait "${process[$1]}" 2>/dev/null || true; }
 
 # The commands of the book, sent to another port: every one has to be answered with 200 and by all members.
-curls() { sed -n 's/^curl -X POST localhost:80/curl -sS -o "$work\/out" -D "$work\/head" -w "%{http_code}" -X POST localhost:$port/p' docs/guides/training.md; }
+curls() { sed -n 's/^curl -X POST localhost:80/curl -sS -o "$work\/out" -D "$work\/head" -w "%{http_code}" -X POST localhost:$port/p' docs/reference/ensembles.md; }
 all() {
     local port=$1 command status
     while read -r command; do
@@ -50,7 +50,7 @@ for n in 1 2 3; do start_db $n; done
 for n in 1 2 3; do start_worker $n; done
 start_nginx main $main
 start_nginx backup $backup
-[[ $(curls | wc -l) -ge 3 ]] || fail "docs/guides/training.md has no commands for port 80"
+[[ $(curls | wc -l) -ge 3 ]] || fail "docs/reference/ensembles.md has no commands for port 80"
 [[ $(ask $main evaluate) == 409 ]] && grep -q not-fitted "$work/out" || fail "evaluated before it was fitted"
 all $main "undisturbed"
 

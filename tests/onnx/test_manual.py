@@ -1,4 +1,4 @@
-"""The example in docs/guides/imported-models.md works as it is written."""
+"""The example in docs/reference/onnx-imports.md works as it is written."""
 
 import os
 import re
@@ -10,7 +10,7 @@ from server import DML, ROOT, environment
 
 
 def test_the_example(tmp_path):
-    page = (ROOT / "docs/guides/imported-models.md").read_text()
+    page = (ROOT / "docs/reference/onnx-imports.md").read_text()
     blocks = dict(re.findall(r"^```(\w+).*?\n(.*?)^```", page, re.DOTALL | re.MULTILINE))
     (tmp_path / "data").symlink_to(ROOT / "data")
     env = environment() | {"PATH": f"{DML.parent}:{os.environ['PATH']}"}

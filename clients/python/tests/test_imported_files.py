@@ -5,7 +5,6 @@ import os
 import pathlib
 import re
 import shlex
-import shutil
 import subprocess
 
 import catboost
@@ -78,15 +77,19 @@ def test_catboost_warns_of_a_stored_dataset_but_not_of_its_file(tmp_path):
     assert not warns("predict", "m@1", "rows.csv")
 
 
-def test_the_guide(tmp_path, monkeypatch):
+def test_the_guide(tmp_path, monkeypatch, capfd):
+    def run(block: str) -> None:
+        for line in block.splitlines():
+            subprocess.run([os.environ["DML_PROGRAM"], *shlex.split(line)[1:]], check=True)
+
     monkeypatch.chdir(tmp_path)
-    shutil.copytree(ROOT / "data", "data")
-    page = (ROOT / "docs/guides/tree-models.md").read_text()
-    blocks = dict(re.findall(r"```(python|sh no-run)\n(.*?)```", page, re.DOTALL))
+    page = (ROOT / "docs/guides/imported-models.md").read_text()
+    blocks = dict(re.findall(r"```(python|sh|sh no-run|text)\n(.*?)```", page, re.DOTALL))
+    run(blocks["sh"])
     names = {}
     exec(blocks["python"], names)
-    for line in blocks["sh no-run"].splitlines():
-        subprocess.run([os.environ["DML_PROGRAM"], *shlex.split(line)[1:]], check=True)
+    run(blocks["sh no-run"])
+    assert blocks["text"] in capfd.readouterr().err
     model = names["model"]
     expected = model.predict(names["table"][model.feature_name_])
     assert list(pd.read_csv("predictions.csv")["prediction"]) == list(expected)
