@@ -43,7 +43,7 @@ def test_the_production_page(tmp_path, monkeypatch):
 
 def test_the_monitoring_guide(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    page = (ROOT / "docs/guides/model-monitoring.md").read_text()
+    page = (ROOT / "docs/reference/retraining-in-python.md").read_text()
     blocks = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
     pathlib.Path("script.py").write_text("".join(blocks))
     names = runpy.run_path("script.py")
