@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks docs/operations/proxies.md with nginx, curl and openssl: path prefixes, default ports, TLS at the proxy, resumed compressed
+# Checks docs/reference/proxies.md with nginx, curl and openssl: path prefixes, default ports, TLS at the proxy, resumed compressed
 # downloads and certificates. Each server has its own loopback address, because ports 80, 443 and 7300 are under test.
 set -euo pipefail
 # shellcheck source=tests/prepare.sh
@@ -59,7 +59,7 @@ openssl req -x509 "${new_key[@]}" -subj /CN=site -keyout site.key -out site.pem 
 
 # Prints the manual's configuration, listening on the given address.
 documented() {
-    sed -n '/^```nginx/,/^```$/{/```/!p}' "$root/docs/operations/proxies.md" |
+    sed -n '/^```nginx/,/^```$/{/```/!p}' "$root/docs/reference/proxies.md" |
         sed "s/10.0.0.7/$secure/; /10.0.0.8/d; s|/etc/nginx|$work|; s/listen 443/listen $1/"
 }
 cat >nginx.conf <<CONFIG

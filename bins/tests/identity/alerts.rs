@@ -115,7 +115,7 @@ fn every_rule_is_tested_and_in_the_manual() {
         BTreeSet::from_iter(identifiers(text, "Dml").into_iter().map(|(name, _)| name.to_string()))
     };
     assert_eq!(names(&fs::read_to_string(RULE_TESTS).unwrap()), names(RULES));
-    assert_eq!(names(include_str!("../../../docs/operations/monitoring.md")), names(RULES));
+    assert_eq!(names(include_str!("../../../docs/reference/alerts.md")), names(RULES));
 }
 
 #[test]
