@@ -222,7 +222,23 @@ async fn a_repeated_batch_trains_once_and_training_rows_decide_nothing() {
 
     // With other labels, the same inputs are new observations.
     s.add_truth(1, None).await;
-    assert_eq!(s.comparison(2).await.outcomes, 2 * ROWS as u64);
+    let comparison = s.comparison(2).await;
+    assert!(comparison.outcomes == 2 * ROWS as u64 && codes(&comparison.notes).contains(&"training-rows"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_class_that_the_serving_version_has_lost_is_still_a_known_label() {
+    let s = Setup::new().await;
+    for (version, classes) in [("m@2", 3), ("m@3", 2)] {
+        s.register(10, |row| ["a", "b", "c"][row % classes].into()).await;
+        s.deploy(json!({"model": version})).await;
+    }
+    s.predict(0).await;
+    s.add(None, |row| Some(["a", "b", "c", "pending"][row % 4].into())).await;
+    let mut new = NewLogDataset::default();
+    new.view = PredictionLogView::Training;
+    new.known_labels = true;
+    assert_eq!(s.client().store_prediction_log("d", &new).await.unwrap().rows, ROWS as u64 / 4 * 3);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -126,7 +126,7 @@ def predict(cluster, name):
     version = cluster.serving(name)
     scored_at = cluster.now().isoformat(timespec="seconds")
     output = cluster.run("deployment", "query", name, "-", table=rows.drop(columns="y"))
-    predictions = pd.read_csv(io.StringIO(output), float_precision="round_trip")
+    predictions = pd.read_csv(io.StringIO(output))
     return pd.concat([rows, predictions], axis=1).assign(version=version, scored_at=scored_at)
 
 
@@ -205,14 +205,43 @@ def replay(cluster):
     assert cluster.alerts("churn") == cluster.alerts("spend") == set()
 
     # The outcomes of the last weeks never arrive.
-    cluster.start(7 * WEEKS + 7)
+    cluster.start(7 * WEEKS + 13)
     assert "DmlOutcomesMissing" in cluster.alerts("churn")
+
+
+def check_uneven_delays(cluster):
+    """Customers who leave are known at once, and the others after 20 days. Only the first batch is fair."""
+    start = cluster.day
+    cluster.run("deploy", "first-churn", "--name", "uneven", "--log-predictions", "--id-column", "id")
+    options = ["--target", "y", "--name", "other", "--model", "logistic", "--effort", "fast"]
+    cluster.run("train", "-", *options, table=sample("churn", 0))
+    cluster.run("deploy", "other", "--name", "uneven", "--shadow")
+
+    def add(rows, label):
+        outcomes = rows.loc[rows.y == label, ["id", "scored_at", "y"]]
+        cluster.run("deployment", "outcomes", "uneven", "-", "--time", "scored_at", table=outcomes)
+
+    first = predict(cluster, "uneven")
+    add(first, "leaves")
+    eventually("the shadow has answered", lambda: cluster.get("/v1/deployments/uneven/comparison")["pairs"])
+    cluster.start(start + DELAY_DAYS)
+    add(predict(cluster, "uneven"), "leaves")
+    add(first, "stays")
+
+    def compared():
+        comparison = cluster.get("/v1/deployments/uneven/comparison")
+        return comparison["pairs"] == 2 * CUSTOMERS and comparison
+
+    assert eventually("the shadow has answered", compared)["outcomes"] == CUSTOMERS
+    cluster.run("deployment", "log", "uneven", "--view", "training", "--known-labels", "--dataset", "fair")
+    assert cluster.get("/v1/datasets/fair")["rows"] == CUSTOMERS
 
 
 def main():
     cluster = Cluster(sys.argv[1], Path(sys.argv[2]))
     try:
         replay(cluster)
+        check_uneven_delays(cluster)
     finally:
         cluster.stop()
 

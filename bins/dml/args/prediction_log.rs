@@ -26,7 +26,7 @@ pub(crate) struct PredictionLogArgs {
     /// Store the table as a dataset with this name
     #[arg(long, value_name = "NAME", conflicts_with = "output")]
     pub(crate) dataset: Option<String>,
-    /// Leave out of the training view the rows whose label is no class of the serving version
+    /// Leave out of the training view the rows whose label is no class of the model, or too recent for its slowest class
     #[arg(long, requires = "dataset")]
     pub(crate) known_labels: bool,
 }

@@ -82,7 +82,7 @@ pub struct NewLogDataset {
     /// The rows and columns.
     #[serde(default)]
     pub view: PredictionLogView,
-    /// In the training view, leave out the rows whose label is no class of the serving version.
+    /// In the training view, leave out the rows whose label is no class of the model, or too recent for its slowest class.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub known_labels: bool,
 }

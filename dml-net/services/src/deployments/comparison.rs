@@ -66,8 +66,19 @@ impl Deployments<'_> {
         let mut join = Join::new(&log, LogPart::Shadow, range, options).await?;
         tally.add(&mut join).await?;
         // Known inputs with new labels are no training rows, but the same customers or machines at another time.
-        if tally.relabeled > tally.trained / 100 {
-            tally = PairTally { keeps_known_inputs: true, ..PairTally::new(&log, versions).await? };
+        let keeps_known_inputs = tally.relabeled > tally.trained / 100;
+        let known_inputs = keeps_known_inputs.then(|| {
+            let message = format!(
+                "the metrics include {} with the inputs of a training row, because {} of them have another label: if those are corrections, the rows favor the version that was trained on them",
+                counted(tally.trained, "row"),
+                tally.relabeled
+            );
+            Note::warning("training-rows", message)
+        });
+        let until_ms = join.fair_until_ms();
+        if keeps_known_inputs || until_ms.is_some() {
+            tally = PairTally { keeps_known_inputs, ..PairTally::new(&log, versions).await? };
+            join.end_at(until_ms.unwrap_or(i64::MAX));
             join.rewind();
             tally.add(&mut join).await?;
         }
@@ -76,7 +87,7 @@ impl Deployments<'_> {
         }
         let mut view =
             tokio::task::spawn_blocking(move || tally.into_view()).await.map_err(internal_error)?;
-        view.notes.extend(warning);
+        view.notes.extend(warning.into_iter().chain(known_inputs));
         view.notes.extend(join.counts().warnings());
         Ok(view)
     }

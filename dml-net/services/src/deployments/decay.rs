@@ -38,6 +38,14 @@ pub(super) fn last_mature_period(periods: &BTreeMap<i64, [u64; 2]>) -> Option<i6
     last
 }
 
+/// Returns `true` if a successor is still clearly worse than its predecessor was before a decay.
+pub(crate) fn persists(decay: &Decay, recent: &PeriodQuality) -> bool {
+    let loss = |value: f64| if decay.metric == Metric::Accuracy.name() { 1.0 - value } else { value };
+    let limit = TOLERANCE * loss(decay.expected);
+    let interval = recent.intervals.get(&decay.metric).filter(|_| recent.outcomes >= MIN_OUTCOMES);
+    interval.is_some_and(|interval| interval.iter().all(|bound| loss(*bound) > limit))
+}
+
 /// Tests the recent quality. `periods` end with those that it covers.
 pub(super) fn detect(
     expected: &Estimates,
@@ -99,6 +107,8 @@ mod tests {
         let mut expected = Estimates { values: [("rmse".into(), 1.0)].into(), ..Estimates::default() };
         assert_eq!(detect(&expected, &period(5, 2.6), &periods).unwrap().since_ms, 4);
         assert_eq!(detect(&expected, &period(5, 1.25), &periods), None);
+        let decay = detect(&expected, &period(5, 2.6), &periods).unwrap();
+        assert!(persists(&decay, &period(7, 1.8)) && !persists(&decay, &period(7, 1.25)));
         expected.intervals.insert("rmse".into(), [0.5, 2.5]);
         assert_eq!(detect(&expected, &period(5, 2.6), &periods), None);
     }

@@ -43,12 +43,13 @@ impl Deployments<'_> {
     pub async fn health(&self, user: &Requester, name: &str) -> Result<DeploymentHealth, Problem> {
         let observation = self.observe(user, name).await?;
         let drift = self.drift(user, name).await?.items.into_iter().next();
-        let decays = observation.report.versions.iter().filter_map(|version| version.decay.as_ref());
         Ok(literal!(DeploymentHealth {
             alerts: observation.alerts(drift.as_ref(), now_ms() as u64),
             trial: observation.trial(),
             decay: observation.serving().and_then(|version| version.decay.clone()),
-            changed_ms: decays.map(|decay| decay.since_ms).max(),
+            changed_ms: observation
+                .latest_decay()
+                .map(|decay| observation.pure_since_ms(decay).unwrap_or(decay.since_ms)),
         }))
     }
 
@@ -88,6 +89,22 @@ impl Observation {
     pub(crate) fn serving(&self) -> Option<&VersionQuality> {
         let model = self.serving_name()?;
         self.report.versions.iter().find(|version| version.model == model && !version.shadow)
+    }
+
+    pub(crate) fn latest_decay(&self) -> Option<&Decay> {
+        self.report
+            .versions
+            .iter()
+            .filter_map(|version| version.decay.as_ref())
+            .max_by_key(|decay| decay.since_ms)
+    }
+
+    /// Returns the end of a decay's first period, which may have rows from before the change, if enough outcomes follow it.
+    pub(crate) fn pure_since_ms(&self, decay: &Decay) -> Option<u64> {
+        let start_ms = decay.since_ms + self.report.period_ms;
+        let served = self.report.versions.iter().filter(|version| !version.shadow);
+        let later = served.flat_map(|version| &version.periods).filter(|period| period.start_ms >= start_ms);
+        (later.map(|period| period.outcomes).sum::<u64>() >= MIN_OUTCOMES).then_some(start_ms)
     }
 
     /// Returns a remark on the usual delay of outcomes, if that is worth mentioning.

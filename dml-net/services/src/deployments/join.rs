@@ -16,6 +16,7 @@ use dml_net_worker::{
 };
 
 use super::{
+    class_delays::ClassDelays,
     deployment_log::DeploymentLog,
     outcome_index::{JoinCounts, JoinedBatch, LABEL, OUTCOME_BYTES, OutcomeIndex, QUERY_BYTES},
 };
@@ -112,10 +113,21 @@ impl Join {
         (self.outcomes.max_rows() > 0).then_some(r#type)
     }
 
+    /// For a finished join, returns the time after which its outcomes favor the classes that are known sooner.
+    pub(super) fn fair_until_ms(&self) -> Option<i64> {
+        self.index.delays.fair_until_ms()
+    }
+
+    /// Ignores the outcomes of later queries.
+    pub(super) fn end_at(&mut self, until_ms: i64) {
+        self.index.until_ms = Some(until_ms);
+    }
+
     /// Starts a finished join again, on the same rows.
     pub(super) fn rewind(&mut self) {
         self.index.pass = 0;
         self.index.counts = JoinCounts::default();
+        self.index.delays = ClassDelays::default();
     }
 
     pub(super) async fn next_batch(&mut self) -> Result<Option<JoinedBatch>, Problem> {

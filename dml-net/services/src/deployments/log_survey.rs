@@ -4,7 +4,11 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use arrow_array::{ArrayRef, BooleanArray, Float64Array, Int64Array, cast::AsArray};
 use dml_core::{ColumnType, Note};
-use dml_net_protocol::{format::abbreviate, problem::Problem, view::DatasetDetails};
+use dml_net_protocol::{
+    format::{abbreviate, utc_time},
+    problem::Problem,
+    view::DatasetDetails,
+};
 use dml_net_worker::serving::{
     log_columns::{INPUT, OUTPUT, SERVED_OUTPUT},
     request_ids::canonical,
@@ -39,9 +43,10 @@ impl LogSurvey {
         contract: &Contract,
         join: &mut Join,
         is_training: bool,
+        known_labels: bool,
     ) -> Result<Self, Problem> {
         let mut survey = Self { label_type: label_type(log, contract).await?, ..Self::default() };
-        if is_training && survey.label_type.is_none() {
+        if is_training && !known_labels && survey.label_type.is_none() {
             survey.classes.clone_from(&contract.classes);
         }
         if is_training || survey.label_type.is_some() || join.outcome_type().is_some() {
@@ -49,6 +54,17 @@ impl LogSurvey {
                 update(&mut survey, move |survey| survey.add(&batch, is_training)).await?;
             }
             survey.notes.extend(join.counts().warnings());
+            if let Some(until_ms) = join.fair_until_ms().filter(|_| is_training) {
+                let remedy = if known_labels { "they are left out" } else { "leave them out with --until" };
+                let message = format!(
+                    "the rows after {} lack the outcomes of a class that takes longer: {remedy}",
+                    utc_time(until_ms.max(0) as u64)
+                );
+                survey.notes.push(Note::warning("uneven-delays", message));
+                if known_labels {
+                    join.end_at(until_ms);
+                }
+            }
             join.rewind();
         }
         if is_training {

@@ -42,6 +42,9 @@ use crate::{
     registry::contract::Contract,
 };
 
+/// The number of versions that are searched for lost classes.
+const MAX_EARLIER_VERSIONS: usize = 50;
+
 #[compile_once]
 impl Deployments<'_> {
     /// Streams a deployment's logged predictions with their outcomes, and returns the warnings about them.
@@ -107,14 +110,15 @@ async fn encode(
 ) -> Result<(ByteStream, Vec<Note>), Problem> {
     let part = if view == PredictionLogView::Shadow { LogPart::Shadow } else { LogPart::Predictions };
     let is_training = view == PredictionLogView::Training;
+    let drops_strays = known_labels && is_training;
     let options = JoinOptions {
         with_inputs: true,
-        classes: contract.classes.clone(),
-        drops_strays: known_labels && is_training,
+        classes: if drops_strays { known_classes(log, contract).await? } else { contract.classes.clone() },
+        drops_strays,
         ..JoinOptions::default()
     };
     let mut join = Join::new(log, part, range, options).await?;
-    let survey = LogSurvey::new(log, contract, &mut join, is_training).await?;
+    let survey = LogSurvey::new(log, contract, &mut join, is_training, known_labels).await?;
     let default_type = if contract.is_classifier { ColumnType::Text } else { ColumnType::Float };
     let outcome = join.outcome_type().or(is_training.then_some(default_type));
     let outcome = outcome.map(|r#type| Column { source: None, name: contract.target.clone(), r#type });
@@ -126,6 +130,22 @@ async fn encode(
     }
     let encoder = Encoder { writer: TableWriter::new(format), columns, is_training, has_rows: false };
     Ok((stream::try_unfold(Some((join, encoder)), next_bytes).boxed(), survey.notes))
+}
+
+/// Returns the serving version's classes, and those that it has lost. A rare class can be absent from one training, and must
+/// be able to return in the next.
+async fn known_classes(log: &DeploymentLog, contract: &Contract) -> Result<Vec<String>, Problem> {
+    let mut classes = contract.classes.clone();
+    let Some(serving) = log.deployment.serving.as_ref().filter(|_| !classes.is_empty()) else {
+        return Ok(classes);
+    };
+    for number in (1..serving.number).rev().take(MAX_EARLIER_VERSIONS) {
+        let earlier = log.contract(&format!("{}@{number}", serving.name)).await?.unwrap_or_default();
+        if classes.iter().all(|class| earlier.classes.contains(class)) {
+            classes = earlier.classes;
+        }
+    }
+    Ok(classes)
 }
 
 type Download = Option<(Join, Encoder)>;

@@ -11,6 +11,9 @@ use super::DAY_MS;
 /// The greatest distance between a query and the time that its outcome names.
 const TOLERANCE_MS: i64 = DAY_MS / 2;
 
+/// Times within this distance of a query name it equally well.
+const PRECISION_MS: i64 = 60_000;
+
 /// The most distinct values of one query that are checked for an undone correction.
 const MAX_HISTORY: usize = 32;
 
@@ -91,7 +94,9 @@ pub(super) fn answer(outcomes: &[Outcome], queries: &mut [Query], horizon: Horiz
     for (position, outcome) in (0..).zip(outcomes) {
         let earlier = queries.partition_point(|query| query.time_ms <= outcome.arrival_ms);
         let (range, certainty) = if outcome.query_ms != UNTIMED {
-            let Some(range) = named(outcome.query_ms, queries, earlier, horizon) else {
+            let range = named(outcome.query_ms, queries, earlier, horizon);
+            let Some(range) = range.filter(|range| !has_nearer(&queries[range.start], outcome, outcomes))
+            else {
                 unmatched.push(outcome.query_ms);
                 continue;
             };
@@ -156,6 +161,16 @@ fn named(time_ms: i64, queries: &[Query], earlier: usize, horizon: Horizon) -> O
         is_near.then(|| position(nearest)..position(nearest + 1))
     };
     search(&queries[..earlier]).or_else(|| search(queries))
+}
+
+/// Returns `true` if a query has an outcome whose time is nearer to its own, so that this one belongs to another moment.
+fn has_nearer(query: &Query, outcome: &Outcome, outcomes: &[Outcome]) -> bool {
+    let old = query.answer.map(|answer| &outcomes[answer.latest as usize]);
+    let Some(old) = old.filter(|old| old.query_ms != UNTIMED) else { return false };
+    let distance = |outcome: &Outcome| (outcome.query_ms - query.time_ms).abs();
+    // A later table may correct an outcome by its date.
+    let is_correction = outcome.query_ms % DAY_MS == 0 && outcome.arrival_ms > old.arrival_ms;
+    !is_correction && distance(outcome) > distance(old).max(PRECISION_MS)
 }
 
 fn assign(queries: &mut [Query], outcome: u32, certainty: Certainty) {
@@ -262,6 +277,19 @@ mod tests {
         assert_eq!(named(20 * HOUR_MS, &queries, 4, COMPLETE), Some(0..1));
         assert_eq!(named(20 * HOUR_MS, &queries, 4, Horizon { since_ms: 21 * HOUR_MS, ..COMPLETE }), None);
         assert_eq!(named(25 * HOUR_MS - 1, &queries, 1, COMPLETE), Some(0..1));
+    }
+
+    #[test]
+    fn of_hourly_readings_a_query_gets_the_one_of_its_hour() {
+        let reading = |hour: i64| {
+            let query_ms = hour * HOUR_MS;
+            Outcome { id: [0; 2], arrival_ms: DAY_MS, query_ms, value: hour as f64, label: 0, order: 0 }
+        };
+        for outcomes in [Vec::from_iter((0..24).map(reading)), Vec::from_iter((0..24).rev().map(reading))] {
+            let mut queries = [Query { time_ms: 9 * HOUR_MS + 5000, ..Query::default() }];
+            answer(&outcomes, &mut queries, COMPLETE);
+            assert_eq!(outcomes[queries[0].answer.unwrap().latest as usize].value, 9.0);
+        }
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Deployments and their tasks.
 
 mod bin_labels;
+mod class_delays;
 mod class_index;
 mod comparison;
 pub(crate) mod decay;

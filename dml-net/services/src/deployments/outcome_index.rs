@@ -17,6 +17,7 @@ use dml_net_worker::serving::{
 };
 
 use super::{
+    class_delays::ClassDelays,
     log_outputs::{Outputs, Side, strings, text},
     matching::{self, Certainty, Horizon, Outcome, Query, UNTIMED},
 };
@@ -78,6 +79,8 @@ pub(super) struct JoinCounts {
     /// The predictions whose outcome may belong to another query.
     uncertain: u64,
     stray: u64,
+    /// The rows that were left out for [`OutcomeIndex::until_ms`].
+    premature: u64,
 }
 
 impl JoinCounts {
@@ -109,6 +112,11 @@ impl JoinCounts {
         warn("unknown-class", self.stray, "row", &|rows| {
             format!("left out {rows} whose label is no class of the serving version")
         });
+        warn("uneven-delays", self.premature, "recent row", &|rows| {
+            format!(
+                "left out {rows}, because the outcomes of one class take longer, and have not arrived for that time"
+            )
+        });
         notes
     }
 }
@@ -124,7 +132,10 @@ pub(super) struct OutcomeIndex {
     /// Set to ignore the outcomes that are none of those classes.
     pub(super) drops_strays: bool,
     pub(super) training_rows: Vec<TrainingRows>,
+    /// Later queries get no outcome.
+    pub(super) until_ms: Option<i64>,
     pub(super) counts: JoinCounts,
+    pub(super) delays: ClassDelays,
     /// Sorted by ID and arrival, once all are added.
     outcomes: Vec<Outcome>,
     inserted: u32,
@@ -327,6 +338,10 @@ impl OutcomeIndex {
             self.counts.stray += 1;
             return None;
         }
+        if self.until_ms.is_some_and(|until_ms| time_ms > until_ms) {
+            self.counts.premature += 1;
+            return None;
+        }
         let is_ambiguous = answer.certainty == Certainty::Ambiguous;
         self.counts.shared += u64::from(answer.is_shared);
         if answer.is_reverted {
@@ -345,6 +360,7 @@ impl OutcomeIndex {
             is_copy: answer.is_shared && !is_ambiguous,
             trained: trained.map(|at| self.trained[at].1),
         };
+        self.delays.record(outcome.label, time_ms, found.delay_ms);
         Some((outcome, found))
     }
 

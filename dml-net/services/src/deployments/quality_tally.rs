@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use arrow_array::{cast::AsArray, types::Int64Type};
 use dml_compute::metrics::{LiveTally, Metrics, Report};
-use dml_core::{Note, Recipe};
+use dml_core::{Metric, Note, Recipe};
 use dml_net_protocol::{
     format::counted,
     literal,
@@ -27,6 +27,9 @@ const MAX_EXACT_SCORES: usize = 1_000_000;
 
 /// The time that a version's recent quality covers, if that has enough outcomes.
 const RECENT_MS: i64 = 7 * DAY_MS;
+
+/// The size beyond which a window does not grow for a rare class.
+const MAX_WINDOW_ROWS: u64 = 100_000;
 
 /// The statistics of one stream of predictions.
 #[derive(Default)]
@@ -203,14 +206,27 @@ impl VersionTally {
         notes
     }
 
+    /// The error rate is blind to a rare class, so a binary window grows until its log loss has an interval.
+    fn is_enough(&self, tally: &LiveTally) -> bool {
+        let is_testable = || {
+            let Metrics { values, interval, .. } = tally.clone().into_metrics();
+            values.contains_key(Metric::LogLoss.name()) == interval.contains_key(Metric::LogLoss.name())
+        };
+        tally.rows() >= MIN_OUTCOMES
+            && (self.positive.is_none() || tally.rows() > MAX_WINDOW_ROWS || is_testable())
+    }
+
     /// Merges periods, in the given order, until they cover [`RECENT_MS`] and have enough outcomes.
-    fn window<'a>(periods: impl Iterator<Item = (&'a i64, &'a (u64, LiveTally))>) -> Option<PeriodQuality> {
+    fn window<'a>(
+        &self,
+        periods: impl Iterator<Item = (&'a i64, &'a (u64, LiveTally))>,
+    ) -> Option<PeriodQuality> {
         let mut periods = periods.filter(|(_, (_, tally))| tally.rows() > 0);
         let (&anchor_ms, first) = periods.next()?;
         let mut start_ms = anchor_ms;
         let mut merged = first.clone();
         for (&time_ms, (predictions, tally)) in periods {
-            if (time_ms - anchor_ms).abs() >= RECENT_MS && merged.1.rows() >= MIN_OUTCOMES {
+            if (time_ms - anchor_ms).abs() >= RECENT_MS && self.is_enough(&merged.1) {
                 break;
             }
             start_ms = start_ms.min(time_ms);
@@ -221,9 +237,9 @@ impl VersionTally {
     }
 
     fn into_view(self, model: String, shadow: bool, mature_ms: i64) -> VersionQuality {
-        let recent = Self::window(self.periods.range(..mature_ms).rev());
+        let recent = self.window(self.periods.range(..mature_ms).rev());
         let earliest =
-            recent.as_ref().and_then(|recent| Self::window(self.periods.range(..recent.start_ms as i64)));
+            recent.as_ref().and_then(|recent| self.window(self.periods.range(..recent.start_ms as i64)));
         let is_trusted = !shadow && !self.has_one_class() && self.ambiguous * 10 <= self.total.rows();
         let periods = Vec::from_iter(self.periods.into_iter().map(period_view));
         let mature = &periods[..periods.partition_point(|period| (period.start_ms as i64) < mature_ms)];
@@ -259,4 +275,19 @@ impl VersionTally {
 fn period_view((start_ms, (predictions, tally)): (i64, (u64, LiveTally))) -> PeriodQuality {
     let Metrics { rows: outcomes, values: metrics, interval: intervals, .. } = tally.into_metrics();
     literal!(PeriodQuality { start_ms: start_ms as u64, predictions, outcomes, metrics, intervals })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_recent_quality_reaches_back_until_a_rare_class_can_be_tested() {
+        let mut day = LiveTally::default();
+        (0..300).for_each(|row| day.record_class(0, u32::from(row < 3), &[0.99, 0.01]));
+        let periods = (0..20).map(|at| (at * DAY_MS, (300, day.clone()))).collect();
+        let version = VersionTally { positive: Some("fraud".into()), periods, ..VersionTally::default() };
+        let recent = version.window(version.periods.iter().rev()).unwrap();
+        assert!(recent.outcomes == 3000 && recent.intervals.contains_key("log_loss"), "{recent:?}");
+    }
 }

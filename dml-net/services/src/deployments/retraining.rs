@@ -19,7 +19,11 @@ use super::{
     log_settings::TURN_ON,
     status::{if_found, own_key},
 };
-use crate::{Requester, idempotency::IdempotencyKey, registry::contract::Contract};
+use crate::{
+    Requester,
+    idempotency::IdempotencyKey,
+    registry::contract::{Contract, GraphContract},
+};
 
 /// The suffix of each workflow's name, and its definition.
 const TEMPLATES: [(&str, &str); 2] =
@@ -165,9 +169,13 @@ fn check(log: &DeploymentLog, contract: &Contract, new: &NewRetraining) -> Resul
 }
 
 fn metric(contract: &Contract) -> Metric {
+    let has_only_labels = |graph: &GraphContract| matches!(&graph.outputs[..], [only] if only.shape.iter().skip(1).all(|size| *size == 1));
     match &contract.graph {
         _ if !contract.is_classifier => Metric::Rmse,
-        Some(graph) if graph.has_raw_scores => Metric::Accuracy,
+        // The log loss needs the probabilities of all classes.
+        Some(graph) if graph.has_raw_scores || graph.selection.1.is_some() || has_only_labels(graph) => {
+            Metric::Accuracy
+        }
         Some(_) | None => Metric::LogLoss,
     }
 }
@@ -185,4 +193,25 @@ fn render(template: &str, name: &str, every: Option<&str>, has_baseline: bool, m
 
 fn fixed_lines(source: &str) -> impl Iterator<Item = &str> {
     source.lines().filter(|line| !VARIABLE_KEYS.iter().any(|key| line.starts_with(key)))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_champion_without_all_probabilities_is_compared_by_accuracy() {
+        let labels = json!({"name": "label", "datatype": "INT64", "shape": [-1]});
+        let scores = json!({"name": "scores", "datatype": "FP32", "shape": [-1, 3]});
+        for (graph, expected) in [
+            (json!({"outputs": [labels, scores]}), Metric::LogLoss),
+            (json!({"outputs": [labels]}), Metric::Accuracy),
+            (json!({"outputs": [scores], "selection": [null, 2]}), Metric::Accuracy),
+        ] {
+            let graph = serde_json::from_value(graph).unwrap();
+            assert_eq!(metric(&Contract { is_classifier: true, graph, ..Contract::default() }), expected);
+        }
+    }
 }

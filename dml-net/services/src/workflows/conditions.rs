@@ -9,7 +9,7 @@ use dml_net_protocol::{
     format::{exact_time, number},
     literal,
     problem::Problem,
-    view::{ColumnDrift, DriftView, PeriodQuality, QualityQuery, VersionQuality},
+    view::{ColumnDrift, Decay, DriftView, PeriodQuality, QualityQuery, VersionQuality},
 };
 use dml_net_worker::streams::now_ms;
 use serde_json::{Value, json};
@@ -18,7 +18,7 @@ use crate::{
     Requester, Services,
     deployments::{
         DAY_MS,
-        decay::MIN_OUTCOMES,
+        decay::{self, MIN_OUTCOMES},
         deployment_log::DeploymentLog,
         drift::has_baseline,
         health::{Observation, describe_decay},
@@ -183,15 +183,36 @@ fn on_decay(seen: &Observation, model: &str) -> Condition {
         let evidence = Evidence { event, latest_rows_ms: None, since_ms: decay.since_ms };
         return Condition::Holds(describe_decay(model, decay), evidence);
     }
-    let outcomes = version.and_then(|version| version.recent.as_ref()).map_or(0, |recent| recent.outcomes);
+    let recent = version.and_then(|version| version.recent.as_ref());
+    // A successor that was trained on rows from both sides of a change meets its own low expectation.
+    if let Some((decay, recent)) = seen.latest_decay().zip(recent)
+        && let Some(since_ms) = seen.pure_since_ms(decay).filter(|_| decay::persists(decay, recent))
+    {
+        let Decay { metric, expected, .. } = decay;
+        let value = recent.metrics[metric];
+        let message = format!(
+            "the {metric} of {model} is {}, and has not recovered to {}",
+            number(value),
+            number(*expected)
+        );
+        let event = json!({"metric": metric, "value": value, "expected": expected});
+        return Condition::Holds(message, Evidence { event, latest_rows_ms: None, since_ms });
+    }
+    let outcomes = recent.map_or(0, |recent| recent.outcomes);
     if outcomes < MIN_OUTCOMES {
         return Condition::Uncertain(format!(
             "{model} has {outcomes} of {MIN_OUTCOMES} outcomes{}",
             seen.delay_remark()
         ));
     }
+    let has_rare_class = recent.is_some_and(|recent| {
+        recent.metrics.contains_key("log_loss") && !recent.intervals.contains_key("log_loss")
+    });
     match seen.unusable_outcomes() {
         Some(reason) => Condition::Uncertain(reason),
+        None if has_rare_class => Condition::Uncertain(format!(
+            "a class of {model} has too few outcomes, so only its error rate can show a decay"
+        )),
         None if version.is_some_and(|version| version.expected.is_empty()) => Condition::Uncertain(format!(
             "the metrics of {model} in training are unknown, so only its earlier outcomes can show a decay"
         )),

@@ -214,7 +214,9 @@ impl<'a> Situation<'a> {
         let own = Vec::from_iter(self.runs.iter().filter(is_own));
         let Some(last) = own.first() else { return due };
         let has_failed = last.summary.state == RunState::Failed;
-        if let Some(challenger) = self.challenger.as_ref().filter(|_| cause != Cause::Trial) {
+        // A trial that is older than a failed run is not its result, and may be what it should replace.
+        let is_retry = has_failed && self.changed_ms < last.summary.created_ms;
+        if let Some(challenger) = self.challenger.as_ref().filter(|_| cause != Cause::Trial && !is_retry) {
             return (
                 TriggerPhase::Waiting,
                 format!("the next run waits for the trial of {challenger} to end"),
@@ -234,8 +236,8 @@ impl<'a> Situation<'a> {
             if 4 * outcomes(&evidence.event) > 5 * outcomes(&last.event) { 0 } else { DAY_MS }
         } else if evidence.latest_rows_ms <= Some(last.summary.created_ms) {
             return (TriggerPhase::Resting, "the next run needs new rows".into());
-        } else if self.changed_ms > finished_ms {
-            // The trial that has ended was the pause.
+        } else if self.changed_ms > finished_ms && own.len() == 1 {
+            // One rejected challenger gets a successor at once. More would loop while prompt outcomes reject them.
             0
         } else {
             back_off(AFTER_SUCCESS)
@@ -279,6 +281,9 @@ mod tests {
             (&["succeeded"], "m@1", true, 0, 950, DAY_MS, Waiting),
             (&["succeeded"], "m@1", false, 2000, 800, DAY_MS, Resting),
             (&["succeeded"], "m@1", false, 2000, 950, 1000, Due),
+            (&["succeeded"; 2], "m@1", false, 2000, 950, 1000, Resting),
+            (&["failed"], "m@1", true, 0, 0, 15_000, Due),
+            (&["failed"], "m@1", true, 950, 0, 15_000, Waiting),
             (&["succeeded"; 2], "m@1", false, 0, 950, HOUR_MS, Resting),
             (&["succeeded"; 2], "m@1", false, 0, 950, 2 * HOUR_MS, Due),
             (&["succeeded"; 99], "m@1", false, 0, 950, DAY_MS, Due),

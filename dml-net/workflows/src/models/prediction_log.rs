@@ -29,7 +29,7 @@ pub(crate) struct LogArguments {
     view: PredictionLogView,
     /// The dataset's name. Defaults to `WORKFLOW.STEP`.
     name: Option<String>,
-    /// In the training view, leave out the rows whose label is no class of the serving version.
+    /// In the training view, leave out the rows whose label is no class of the model, or too recent for its slowest class.
     #[serde(default)]
     known_labels: bool,
 }
