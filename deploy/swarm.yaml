@@ -53,7 +53,7 @@ services:
     volumes: ["db:/var/lib/dml"]
     networks: [cluster]
     stop_grace_period: 30s
-    # A db node is healthy once all data has its replicas, however long that takes (docs/operations/cluster-changes.md#rollouts).
+    # A db node is healthy once all data has its replicas, however long that takes (docs/reference/cluster-changes.md#rollouts).
     healthcheck:
       test: [CMD, /program, --check, --replicated]
       interval: 5s

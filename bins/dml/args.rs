@@ -178,8 +178,8 @@ The final training has the study's name, so you can pass that name to `dml predi
     /// Predict a table with a model, which need not be deployed
     ///
     /// The table becomes a dataset, and the results are stored as a batch prediction (see `dml prediction`). One
-    /// invalid row fails the command. Use `dml task submit` instead to query a deployment, which also takes images
-    /// and imported ONNX models, and reports errors row by row.
+    /// invalid row fails the command, unless --max-failed allows it. Use `dml task submit` instead to query a
+    /// deployment, which also takes images.
     #[command(after_help = "Examples:
   dml predict penguins-species new.csv                 Use the best model and print to stdout
   dml predict penguins-species/ridge new.csv -o out.parquet --keep island

@@ -7,11 +7,12 @@
 use std::{
     collections::BTreeMap,
     fs,
+    net::SocketAddr,
     path::{Path, PathBuf},
     process::{Command, Stdio},
 };
 
-use crate::support::{clean, reserve_address};
+use crate::support::{clean, reserve, reserve_address};
 
 /// Maximum number of `sh no-run` blocks.
 const MAX_UNTESTED: usize = 12;
@@ -96,7 +97,8 @@ fn run(page: &str) {
     let mut excerpts = Vec::new();
     for block in blocks(page) {
         if block.info == "sh" {
-            lines.push(format!("echo '{BLOCK_START}'"));
+            // The trace must start on a line of its own, even after output that ends without a newline.
+            lines.push(format!("echo; echo '{BLOCK_START}'"));
             lines.extend(block.lines);
             excerpts.push(Vec::new());
         } else if block.info == "text output" {
@@ -159,10 +161,21 @@ fn remap_ports(script: &str) -> String {
             text = text + "@" + part;
             continue;
         }
-        let address = reserved.entry(port).or_insert_with(reserve_address);
+        let address = reserved.entry(port).or_insert_with(reserve_two_ports);
         text += &(address.port().to_string() + &part[4..]);
     }
     text
+}
+
+/// Reserves an address and the next port, on which a member of a shared cluster listens too.
+fn reserve_two_ports() -> SocketAddr {
+    loop {
+        let address = reserve_address();
+        let next = SocketAddr::new(address.ip(), address.port().wrapping_add(1));
+        if reserve(next).is_ok() {
+            return address;
+        }
+    }
 }
 
 /// Returns the paths of all pages that may contain commands.

@@ -42,15 +42,20 @@ pub(crate) fn clean(command: &mut Command) -> &mut Command {
 
 /// Returns a free loopback address for a program that starts later, or more than once.
 pub(crate) fn reserve_address() -> SocketAddr {
-    let socket = tokio::net::TcpSocket::new_v4().unwrap();
-    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    socket.set_reuseaddr(true).unwrap();
-    let address = socket.local_addr().unwrap();
+    reserve(([127, 0, 0, 1], 0).into()).unwrap()
+}
+
+/// Reserves a given address, or any port for port 0.
+pub(crate) fn reserve(address: SocketAddr) -> std::io::Result<SocketAddr> {
+    let socket = tokio::net::TcpSocket::new_v4()?;
+    socket.bind(address)?;
+    socket.set_reuseaddr(true)?;
+    let address = socket.local_addr()?;
     // While this socket is open, Linux lets a program listen on the port, but never picks the port for another test.
     if cfg!(target_os = "linux") {
         std::mem::forget(socket);
     }
-    address
+    Ok(address)
 }
 
 /// Sends a signal to a child process.

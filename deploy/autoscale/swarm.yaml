@@ -1,4 +1,4 @@
-# Scales the workers of ../swarm.yaml by their backlog (docs/operations/scaling.md). Once the cluster runs, give the autoscaler the
+# Scales the workers of ../swarm.yaml by their backlog (docs/reference/autoscaling.md). Once the cluster runs, give the autoscaler the
 # CA certificate and a token, and deploy both files:
 #
 #   docker secret create dml_ca deploy/secrets/ca.pem

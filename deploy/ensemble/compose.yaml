@@ -29,7 +29,7 @@ x-db: &db
   networks:
     cluster:
       aliases: [db]
-  # A db node is healthy once all data has its replicas, however long that takes (docs/operations/cluster-changes.md#rollouts).
+  # A db node is healthy once all data has its replicas, however long that takes (docs/reference/cluster-changes.md#rollouts).
   healthcheck:
     test: [CMD, /program, --check, --replicated]
     interval: 5s

@@ -75,7 +75,7 @@ services:
     environment:
       <<: *environment
       DML_LISTEN: 0.0.0.0:7301
-    # A db node is healthy once all data has its replicas, however long that takes (docs/operations/cluster-changes.md#rollouts).
+    # A db node is healthy once all data has its replicas, however long that takes (docs/reference/cluster-changes.md#rollouts).
     healthcheck:
       test: [CMD, /program, --check, --replicated]
       interval: 5s

@@ -55,7 +55,7 @@ error_codes! {
         PatternTooExpensive "pattern-too-expensive" [422] "The pattern of a log search compiles to more than 256 KiB."
         UnknownNode "unknown-node" [404] "One of the `nodes` of a log search, or the `node` of a removal, matches no node."
         RemovalRefused "removal-refused" [409]
-            "[Removing the db node](../operations/cluster-changes.md#remove-a-node) could lose data or would leave too \
+            "[Removing the db node](cluster-changes.md#remove-a-node) could lose data or would leave too \
              few nodes, or can no longer be cancelled."
         BadLogFilter "bad-log-filter" [400] "`since`, `trace` or `nodes` of a log search is invalid."
         BadWait "bad-wait" [400] "`wait` is not a duration such as `30s` or `500ms`."
@@ -73,7 +73,7 @@ error_codes! {
         BodyTooLarge "body-too-large" [413]
             "The body exceeds the route's limit, or expands beyond [its format's limit](../guides/data.md#limits)."
         ExplanationTooLarge "explanation-too-large" [413]
-            "The request has more rows than the model [explains at once](../guides/prediction.md#limits-of-explanations)."
+            "The request has more rows than the model [explains at once](explanations.md#limits-of-explanations)."
         HeadTooSlow "head-too-slow" [408] "The request headers did not arrive in time."
         BodyTooSlow "body-too-slow" [408] "The request body arrived too slowly. Retry."
         BadPath "bad-path" [400] "The path is not valid UTF-8."
@@ -81,7 +81,7 @@ error_codes! {
         TlsOnly "tls-only" [400] "A plain HTTP request was sent to a TLS port."
         TooManyConnections "too-many-connections" [503] "The total or per-address connection limit is reached."
         TooMuchAtOnce "too-much-at-once" [503]
-            "Other work is using the [memory budget](../operations/scheduling.md#memory). Wait for `Retry-After`, or use another worker."
+            "Other work is using the [memory budget](scheduling.md#memory). Wait for `Retry-After`, or use another worker."
         TooManyUploads "too-many-uploads" [503]
             "The worker is at its limit of concurrent uploads, and none finished within 30 s. Retry, or use another worker."
         UploadGaveWay "upload-gave-way" [503]
@@ -91,29 +91,29 @@ error_codes! {
             "No db node responds, none that stores the resource responds, a name's latest resource is unreachable, or too \
              few replicas were written. Retry."
         StorageUnavailable "storage-unavailable" [503]
-            "The [object store](../operations/storage.md#failures) does not respond. Retry later."
+            "The [object store](object-storage.md#failures) does not respond. Retry later."
         StorageMisconfigured "storage-misconfigured" [503]
-            "A node's [storage setting](../operations/storage.md#turn-it-on), version or S3 permissions do not fit. The \
+            "A node's [storage setting](object-storage.md#turn-it-on), version or S3 permissions do not fit. The \
              message names the problem."
         ObjectDamaged "object-damaged" [500]
-            "An object in the bucket is [missing or corrupt](../operations/storage.md#failures). Upload the table again."
+            "An object in the bucket is [missing or corrupt](object-storage.md#failures). Upload the table again."
         DiskFull "disk-full" [507] "No db node has free space. Delete resources or add nodes."
     }
     "Authentication and authorization errors" {
         NoToken "no-token" [401] "The cluster requires a token or a client certificate."
         UnknownToken "unknown-token" [401, 403] "The token is unknown, revoked or expired."
-        LoginFailed "login-failed" [401] "A [sign-in](../operations/sso.md) has expired or was refused. Start it again."
+        LoginFailed "login-failed" [401] "A [sign-in](sso.md) has expired or was refused. Start it again."
         ProviderUnavailable "provider-unavailable" [503]
-            "The [identity provider](../operations/sso.md#key-rotation-and-outages) does not respond, or is misconfigured."
+            "The [identity provider](sso.md#key-rotation-and-outages) does not respond, or is misconfigured."
         Revoked "revoked" [403] "The client certificate is revoked."
         OutOfScope "out-of-scope" [403] "The token's scope does not permit this request."
         NoAdministrator "no-administrator" [403]
-            "The worker cannot [prove to a db node](../operations/security.md#administrative-requests) that an \
+            "The worker cannot [prove to a db node](authentication.md#administrative-requests) that an \
              administrator made the request. Use `dml --identity admin.pem` on a machine with a correct clock, or a token \
              with scope `admin`."
         ForeignPage "foreign-page" [403]
             "A browser sent a cross-origin request from an origin that is not \
-             [allowed](../operations/security.md#browser-protection)."
+             [allowed](threat-model.md#browser-protection)."
         UnknownHost "unknown-host" [403]
             "A request to a loopback address has an unrecognized `Host` header (DNS rebinding protection)."
         LastDbNode "last-db-node" [409] "The node to revoke is the only db node that responds. Start another first."
@@ -217,9 +217,9 @@ error_codes! {
              values for one hyperparameter."
         BadRequirements "bad-requirements" [422]
             "A label, the slots or the memory in `requires` is \
-             [invalid](../operations/scheduling.md#labels-and-requirements)."
+             [invalid](scheduling.md#labels-and-requirements)."
         NotEnoughMemory "not-enough-memory" [422]
-            "A job needs more [memory](../operations/scheduling.md#memory) than any active worker has, or a request more than this worker has."
+            "A job needs more [memory](scheduling.md#memory) than any active worker has, or a request more than this worker has."
         NoModels "no-models" [422] "No model is selected in the web console's form."
         TooManyModels "too-many-models" [422] "The training has more than 1,000 models, or more than 50 with effort `best`."
         TooManyFeatures "too-many-features" [422] "The features encode to more columns than the algorithm supports."
@@ -237,10 +237,10 @@ error_codes! {
         NotCancellable "not-cancellable" [409] "Only an unfinished training or study can be cancelled."
         NoModelYet "no-model-yet" [409] "The model is not finished. Wait for its training."
         NoIntervals "no-intervals" [422]
-            "The model has no [prediction intervals](../guides/prediction.md#prediction-intervals), or too few validation \
+            "The model has no [prediction intervals](predictions.md#prediction-intervals), or too few validation \
              rows for the requested coverage."
         NotExplainable "not-explainable" [422]
-            "The model has no [explanations](../guides/prediction.md#explanations): its algorithm has none, or it was \
+            "The model has no [explanations](explanations.md): its algorithm has none, or it was \
              trained with recipe 1."
         NotExportable "not-exportable" [422] "The model cannot be exported in this format."
         PredictionFailed "prediction-failed" [409] "The batch prediction failed. `detail` says why."
@@ -252,7 +252,7 @@ error_codes! {
         NothingToRollBack "nothing-to-roll-back" [409]
             "The alias or the deployment has no earlier version that still exists."
         BadFeatureSet "bad-feature-set" [422]
-            "A [feature set](../guides/sql.md#feature-sets) does not return one row for each row, or the rows are the \
+            "A [feature set](feature-sets.md) does not return one row for each row, or the rows are the \
              output of another one."
         FeatureSetMissing "feature-set-missing" [409]
             "The version of the feature set that the model was trained with has been purged."
@@ -271,10 +271,10 @@ error_codes! {
              for a slow disk."
         UpgradeIncomplete "upgrade-incomplete" [503]
             "A db node runs a version without the ledger, or the request needs a [feature \
-             level](../operations/upgrade.md#feature-level) that a node lacks. Finish the \
+             level](upgrade-steps.md#feature-level) that a node lacks. Finish the \
              [upgrade](../operations/upgrade.md)."
         LedgerConflict "ledger-conflict" [409]
-            "The db nodes have two ledgers. [Keep one](../operations/cluster.md#recovery)."
+            "The db nodes have two ledgers. [Keep one](ledger.md#recovery)."
         LedgerChanged "ledger-changed" [409]
             "The ledger changed during a recovery. Check `dml cluster`, and repeat it if needed."
         HasQuorum "has-quorum" [409] "The ledger has a majority, so it needs no recovery."

@@ -97,7 +97,7 @@ pub(crate) struct OutputArgs {
     /// Write the results to this file instead of stdout, in the format of its extension
     ///
     /// The extension may be csv, tsv, json, ndjson, jsonl, parquet, arrow, feather or arrows, optionally followed
-    /// by .gz. A file with any other extension gets CSV.
+    /// by .gz. Spreadsheets cannot be written. A file with an unknown extension gets CSV.
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
     /// Copy these input columns, such as an ID, in front of the predictions

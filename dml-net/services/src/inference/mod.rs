@@ -58,7 +58,7 @@ impl Inference<'_> {
         let (file, notes) = import_foreign(file).await?;
         let loaded = cx.worker.serving.model_cache().decode_uncached(file).await.map_err(|problem| {
             let why = problem.detail;
-            let detail = format!("cannot load the model: {why}; send a file that `dml model download` wrote");
+            let detail = format!("cannot load the model: {why}; send a file that `dml model get` wrote");
             Problem::of(ErrorCode::BadModel, detail)
         })?;
         let pipeline = Arc::new(InferencePipeline::undeployed(loaded, None));
