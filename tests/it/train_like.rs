@@ -133,21 +133,23 @@ async fn the_same_table_gives_the_same_training() {
 async fn the_request_adapts_to_the_new_columns_and_classes() {
     let cluster = cluster(1, 1);
     let client = &cluster.client;
-    store(client, "t", 0..120, "x,z,unit,w,shop,y").await;
+    store(client, "t", 0..120, "x,unit,z,w,shop,y").await;
     let models = json!([{"kind": "logistic"}, {"kind": "gaussian_nb"}]);
     let options = json!({"models": models, "weight": "w", "group": "shop", "threshold": 0.2, "name": "d"});
     let champion = register(client, &request("t", "y", options)).await;
     assert_eq!(champion.positive.as_deref(), Some("leave"));
 
     // Here `stay` is the rarer class, and would be positive by default.
-    let flipped = table(200..300, "x,z,amount,inverse").replace("inverse", "y");
+    let flipped = table(200..300, "z,x,amount,inverse").replace("inverse", "y");
     upload_whole(client, "new", flipped.into()).await;
     let repeated = like(client, "m@1", "new").await;
     let found = fields(&repeated, "features,weight,group,positive,threshold");
-    assert_eq!(found, json!([["x", "z", "unit"], null, null, "leave", 0.2]));
+    assert_eq!(found, json!([["x", "unit", "z"], null, null, "leave", 0.2]));
     assert_eq!(codes(&repeated), ["like-option-dropped", "like-option-dropped", "like-new-column"]);
-    // The successor still takes the requests that have the constant column.
-    let successor = train(client, &repeated.request).await.id;
+    // The successor still takes the requests that have the constant column, and its inputs by position.
+    let successor = train(client, &repeated.request).await;
+    assert_eq!(successor.features, champion.features);
+    let successor = successor.id;
     send(
         &cluster,
         "POST",

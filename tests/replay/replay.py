@@ -135,6 +135,7 @@ def check_report(cluster, name, weeks):
     rows = pd.concat(week for day, week in weeks.items() if DELAY_DAYS <= cluster.day - day < 30)
     report = cluster.get(f"/v1/deployments/{name}/quality")
     assert round(report["outcome_delay_ms"] / 86_400_000) == DELAY_DAYS, report["outcome_delay_ms"]
+    assert report["unmatched_outcomes"] == 0
     found = {
         entry["model"]: entry for entry in report["versions"] if entry["outcomes"] and not entry["shadow"]
     }

@@ -184,23 +184,27 @@ impl ModelInput {
         self.rewrite(cx, reader, Box::new(decode)).await
     }
 
-    /// Replaces the dataset with an unnamed one that also has these columns, without values.
-    pub(crate) async fn add_blank_columns(
+    /// Replaces the dataset with an unnamed one that starts with these columns. Those that it lacks are blank.
+    pub(crate) async fn lead_with(
         &mut self,
         cx: &Context,
         reader: &ModelReader,
-        blank: Vec<(String, ColumnType)>,
+        leading: Vec<(String, ColumnType)>,
     ) -> Result<(), Problem> {
-        let extend = move |chunk: RecordBatch, _| {
+        let arrange = move |chunk: RecordBatch, _| {
+            let blank = |r#type| new_null_array(&table::data_type(r#type), chunk.num_rows());
+            let first = leading.iter().map(|(name, r#type)| {
+                (name, chunk.column_by_name(name).cloned().unwrap_or_else(|| blank(*r#type)))
+            });
             let names = chunk.schema_ref().fields().iter().map(|field| field.name());
-            let nulls = blank
-                .iter()
-                .map(|(name, r#type)| (name, new_null_array(&table::data_type(*r#type), chunk.num_rows())));
-            let columns = names.zip(chunk.columns().iter().cloned()).chain(nulls);
-            RecordBatch::try_from_iter_with_nullable(columns.map(|(name, values)| (name, values, true)))
-                .map_err(internal_error)
+            let mut others = Vec::from_iter(names.zip(chunk.columns().iter().cloned()));
+            others.retain(|(name, _)| leading.iter().all(|(first, _)| first != *name));
+            RecordBatch::try_from_iter_with_nullable(
+                first.chain(others).map(|(name, values)| (name, values, true)),
+            )
+            .map_err(internal_error)
         };
-        self.rewrite(cx, reader, Box::new(extend)).await
+        self.rewrite(cx, reader, Box::new(arrange)).await
     }
 
     async fn rewrite(&mut self, cx: &Context, reader: &ModelReader, change: Rewrite) -> Result<(), Problem> {

@@ -55,7 +55,8 @@ impl DeploymentLog {
     pub(super) fn horizon(&self) -> Horizon {
         // Rows keep the retention that they were stored with, which may have been the default.
         let is_complete = now_ms() - (self.settings.epoch as i64) < self.retention_ms().min(30 * DAY_MS);
-        Horizon { since_ms: now_ms().saturating_sub(self.retention_ms()), is_complete }
+        let retention_ms = self.retention_ms();
+        Horizon { since_ms: now_ms().saturating_sub(retention_ms), retention_ms, is_complete }
     }
 
     /// Opens a stream. Segments expire whole, so it skips their rows that are past the retention.

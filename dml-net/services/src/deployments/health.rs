@@ -130,6 +130,10 @@ impl Observation {
             format!("cannot be compared, because {name} logs no predictions")
         } else if predictions == 0 {
             "waits for queries".into()
+        } else if outcomes + ambiguous == 0
+            && self.report.notes.iter().any(|note| note.code == "unusable-outcomes")
+        {
+            "has no prediction that can be scored: see `dml deployment compare`".into()
         } else if ambiguous > outcomes / 9 {
             "waits for outcomes that name the time of their queries, because the IDs repeat".into()
         } else if outcomes < MIN_OUTCOMES {
@@ -155,7 +159,11 @@ impl Observation {
         });
         let decayed = self.serving().and_then(|version| {
             let decay = describe_decay(&version.model, version.decay.as_ref()?);
-            Some(format!("the quality of '{name}' has fallen, as {decay}: see `dml deployment retrain`"))
+            let next = match self.trial() {
+                Some(trial) => format!("{} is on trial", trial.challenger),
+                None => "see `dml deployment retrain`".into(),
+            };
+            Some(format!("the quality of '{name}' has fallen, as {decay}: {next}"))
         });
         let is_unread = self.log().is_some() && self.report.computed_ms == 0;
         let unread =

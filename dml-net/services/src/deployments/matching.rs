@@ -78,8 +78,17 @@ pub(super) enum Certainty {
 pub(super) struct Horizon {
     /// Earlier queries are hidden by the retention.
     pub(super) since_ms: i64,
+    pub(super) retention_ms: i64,
     /// Set if no query can have expired yet.
     pub(super) is_complete: bool,
+}
+
+impl Horizon {
+    /// Returns `true` if an outcome arrived in time for the query that it names, which has expired since.
+    pub(super) fn has_passed(self, query_ms: i64, arrival_ms: i64) -> bool {
+        let latest_ms = if query_ms % DAY_MS == 0 { query_ms + DAY_MS } else { query_ms };
+        query_ms != UNTIMED && latest_ms < self.since_ms && arrival_ms - query_ms < self.retention_ms
+    }
 }
 
 /// Answers one ID's queries. Both lists are in the order of time. Returns the named times that have no query.
@@ -209,7 +218,7 @@ mod tests {
     use super::*;
 
     const HOUR_MS: i64 = DAY_MS / 24;
-    const COMPLETE: Horizon = Horizon { since_ms: 0, is_complete: true };
+    const COMPLETE: Horizon = Horizon { since_ms: 0, retention_ms: 0, is_complete: true };
 
     /// Plays one event per day at 09:00. A letter is a query with those inputs, and a digit an outcome with that value.
     /// `5@2` names the time of the event on day 2. Returns each query's value and the initial of its certainty.
@@ -277,6 +286,14 @@ mod tests {
         assert_eq!(named(20 * HOUR_MS, &queries, 4, COMPLETE), Some(0..1));
         assert_eq!(named(20 * HOUR_MS, &queries, 4, Horizon { since_ms: 21 * HOUR_MS, ..COMPLETE }), None);
         assert_eq!(named(25 * HOUR_MS - 1, &queries, 1, COMPLETE), Some(0..1));
+    }
+
+    #[test]
+    fn only_an_outcome_that_came_too_late_for_its_query_is_unmatched() {
+        let horizon = Horizon { since_ms: 10 * DAY_MS, retention_ms: 30 * DAY_MS, is_complete: false };
+        assert!(horizon.has_passed(HOUR_MS, 20 * DAY_MS));
+        assert!(!horizon.has_passed(HOUR_MS, 35 * DAY_MS));
+        assert!(!horizon.has_passed(11 * DAY_MS, 20 * DAY_MS) && !horizon.has_passed(UNTIMED, 0));
     }
 
     #[test]

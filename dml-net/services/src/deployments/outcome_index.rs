@@ -177,6 +177,9 @@ impl OutcomeIndex {
                 values.filter(|values| values.is_valid(row)).map_or(f64::NAN, |values| values.value(row));
             let query_ms =
                 named.filter(|times| times.is_valid(row)).map_or(UNTIMED, |times| times.value(row));
+            if self.horizon.has_passed(query_ms, arrival_ms) {
+                continue;
+            }
             // A table may give one ID so many rows that they overfill its partition.
             if self.outcomes.len() == self.outcomes.capacity() {
                 self.sort_outcomes();

@@ -29,8 +29,8 @@ use crate::{
 const TEMPLATES: [(&str, &str); 2] =
     [("retrain", include_str!("retrain.toml")), ("review", include_str!("review.toml"))];
 
-/// The keys of the lines that depend on the request or on the serving version.
-const VARIABLE_KEYS: [&str; 3] = ["every", "drift", "metric"];
+/// The keys of the lines that depend on the serving version.
+const VARIABLE_KEYS: [&str; 2] = ["drift", "metric"];
 
 #[compile_once]
 impl Deployments<'_> {

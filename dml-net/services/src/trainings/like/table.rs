@@ -38,10 +38,11 @@ pub(super) async fn adapt(
     let dataset = match &reader {
         Some(reader) => {
             let mut input = ModelInput::stored(cx, &raw.id.to_string(), reader).await?;
-            // Clients go on sending the columns that the champion accepts and ignores. A log does not have them.
-            let ignored = absent_unused_features(champion, &input.dataset);
-            if given.features.is_none() && reader.feature_set.is_none() && !ignored.is_empty() {
-                input.add_blank_columns(cx, reader, ignored).await?;
+            if given.features.is_none()
+                && reader.feature_set.is_none()
+                && let Some(inputs) = rearranged_inputs(champion, &input.dataset)
+            {
+                input.lead_with(cx, reader, inputs).await?;
             }
             // The new model does not need the exact spelling of an imported one's categories.
             notes.extend(input.notes.into_iter().filter(|note| note.code != "stored-categories"));
@@ -151,16 +152,22 @@ fn drop_absent_roles(given: &FitOptions, options: &mut FitOptions, dataset: &Dat
     }
 }
 
-fn absent_unused_features(champion: &Champion, dataset: &Dataset) -> Vec<(String, ColumnType)> {
+/// Returns the champion's inputs as the table spells them, unless the table has them in that order. Clients may send them by
+/// position, including those that the champion ignores and a log therefore lacks.
+fn rearranged_inputs(champion: &Champion, dataset: &Dataset) -> Option<Vec<(String, ColumnType)>> {
     let model = champion.model.model();
     let required = model.required_inputs();
     let wanted = Vec::from_iter(model.features.iter().map(|(name, _)| name.as_str()));
     let positions = match_names(&wanted, &Vec::from_iter(names(&dataset.columns)));
-    let absent = model.features.iter().zip(positions).filter(|(_, position)| position.is_none());
-    absent
-        .map(|(feature, _)| feature.clone())
-        .filter(|feature| required.iter().all(|used| used.0 != feature.0))
-        .collect()
+    if positions.is_sorted() && !positions.contains(&None) {
+        return None;
+    }
+    let input = |((name, r#type), position): (&(String, ColumnType), Option<usize>)| match position {
+        Some(at) => Some((dataset.columns[at].name.clone(), *r#type)),
+        // A used one that is absent is reported later.
+        None => required.iter().all(|used| used.0 != *name).then(|| (name.clone(), *r#type)),
+    };
+    model.features.iter().zip(positions).map(input).collect()
 }
 
 /// Restricts the features to those of the champion that the table has. Fails if it lacks one that affects predictions.
