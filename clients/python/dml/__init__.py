@@ -1,17 +1,19 @@
-"""A client of DML, the machine-learning cluster with no head. See :func:`connect`, :func:`local` and :class:`Cluster`."""
+"""The client of DML, a leaderless machine-learning cluster. See :func:`connect`, :func:`local` and :class:`Cluster`."""
 
 from ._api import OperationFailed
-from ._cluster import Cluster, Dataset, Model, Prediction, Study, Training, TrainingFailed
+from ._cluster import Cluster, Model
 from ._deployments import Deployment, Task
-from ._display import Listing, Plot
+from ._display import LazyListing, Listing, Plot
 from ._files import File
 from ._http import NoAnswer, Problem
+from ._leaderboard import Leaderboard
 from ._loaded_model import LoadedModel, load
 from ._local import LocalCluster, connect, local
 from ._monitoring import PredictionLog, Quality, VersionComparison
 from ._notes import DMLWarning
 from ._program import ProgramError
 from ._registry import ModelVersion, RegisteredModel
+from ._resources import Dataset, Prediction, Study, Training, TrainingFailed
 from ._runs import AppliedWorkflow, Run
 from .workflow import Workflow
 
@@ -22,6 +24,8 @@ __all__ = [
     "Dataset",
     "Deployment",
     "File",
+    "LazyListing",
+    "Leaderboard",
     "Listing",
     "LoadedModel",
     "LocalCluster",

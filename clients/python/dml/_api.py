@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import math
 import time
 import uuid
 from collections.abc import Callable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
 from . import _display
-from ._http import Body, Workers, encoded, left, segment, with_query
+from ._http import Body, NoAnswer, Problem, Workers, encoded, left, segment, with_query
 from ._notes import read_warned, warned
 from ._progress import INTERVAL, Progress
 
@@ -21,6 +22,8 @@ View: TypeAlias = dict[str, Any]
 """A resource as the REST API returns it."""
 
 Json: TypeAlias = Any
+
+R = TypeVar("R", bound="Refreshable")
 
 LONG_POLL = 20.0
 """Seconds for which a worker holds a request that waits."""
@@ -56,6 +59,32 @@ class Annotated:
         raise NotImplementedError
 
 
+class Refreshable:
+    """A resource that changes in the cluster."""
+
+    _cluster: Cluster
+    view: View
+
+    def refresh(self: R) -> R:
+        """Fetches the current fields, and returns this object."""
+        self.view = self._cluster._workers.json("GET", self._path())
+        return self
+
+    def _current(self) -> View:
+        """Returns the view, which is fetched again if it shows unfinished work."""
+        return self.refresh().view if self._is_pending() else self.view
+
+    def _refresh_for_display(self) -> None:
+        with contextlib.suppress(Problem, NoAnswer):
+            self._current()
+
+    def _is_pending(self) -> bool:
+        return False
+
+    def _path(self) -> str:
+        raise NotImplementedError
+
+
 class Resource:
     """A resource as of its last request. The fields of ``view`` can also be read as attributes."""
 
@@ -82,6 +111,21 @@ class Resource:
 
     def _title(self) -> str:
         return self.view.get("name") or self.view["id"]
+
+
+class LiveResource(Resource, Refreshable):
+    """A resource whose `_live_fields` are fetched on each read while it has unfinished work."""
+
+    _live_fields: tuple[str, ...] = ()
+
+    def __getattr__(self, name: str) -> Json:
+        if name in self._live_fields:
+            self._current()
+        return super().__getattr__(name)
+
+    def _repr_html_(self) -> str:
+        self._refresh_for_display()
+        return super()._repr_html_()
 
 
 def given(**fields: Json) -> View:

@@ -11,7 +11,19 @@ import warnings
 from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, cast
 
-from ._api import Annotated, Json, OperationFailed, Resource, Routes, View, flag, given, pages, poll, write
+from ._api import (
+    Annotated,
+    Json,
+    LiveResource,
+    OperationFailed,
+    Routes,
+    View,
+    flag,
+    given,
+    pages,
+    poll,
+    write,
+)
 from ._display import Listing
 from ._http import Problem, encoded, segment, with_query
 from ._index import index_levels, with_levels, without_index
@@ -27,20 +39,27 @@ from ._upload import Table, json_rows
 if TYPE_CHECKING:
     from ._cluster import Cluster, Dataset, Model, Training
 
+PENDING = ("ready", "waiting")
 
-class Task(Resource, Annotated, Downloadable):
-    """A batch of queries, with its ``state``, ``queries``, ``queries_done`` and ``outputs``."""
 
+class Task(LiveResource, Annotated, Downloadable):
+    """A batch of queries, with its ``state``, ``queries``, ``queries_done`` and ``outputs``.
+
+    ``state`` is ready or waiting, and finally success, failed or cancelled. Until then, each read of it or
+    of ``queries_done``, ``queries_failed`` or ``outputs`` is a request.
+    """
+
+    _live_fields = ("state", "queries_done", "queries_failed", "outputs")
     _summary_fields = ("state", "deployment", "model", "queries", "queries_done", "queries_failed", "error")
 
     def wait(self, timeout: float | None = None) -> Task:
         """Waits for the end. Raises OperationFailed unless the output is published, or TimeoutError."""
         views = poll(
             self._cluster._workers,
-            f"/v1/tasks/{self.id}",
+            self._path(),
             repr(self),
             timeout,
-            lambda view: view["state"] not in ("ready", "waiting"),
+            lambda view: view["state"] not in PENDING,
             lambda view: (
                 view["queries_done"] / max(view["queries"], 1),
                 f"{view['queries_done']:,} queries",
@@ -66,6 +85,12 @@ class Task(Resource, Annotated, Downloadable):
         """Removes a task that has ended. Its output stays."""
         write(self._cluster._workers, "DELETE", f"/v1/tasks/{self.id}")
 
+    def _is_pending(self) -> bool:
+        return self.view["state"] in PENDING
+
+    def _path(self) -> str:
+        return f"/v1/tasks/{self.id}"
+
     def _to_frame(self, library: Library) -> DataFrame:
         name = self.wait().outputs[0]
         if not name.endswith((".parquet", ".csv")):
@@ -85,9 +110,15 @@ class Task(Resource, Annotated, Downloadable):
         return f"/v1/annotations/tasks/{self.id}"
 
 
-class Deployment(Resource, Annotated):
-    """A served model, with its ``state``, ``serving`` version, ``workers`` and ``queries_per_second``."""
+class Deployment(LiveResource, Annotated):
+    """A served model, with its ``state``, ``serving`` version, ``workers`` and ``queries_per_second``.
 
+    ``state`` is undeployed or deployed, and ``loading`` is the version of a rollout in progress. Each read of
+    these is a request until the rollout ends. Call :meth:`refresh` to see later changes.
+    """
+
+    _allows_stale = False
+    _live_fields = ("state", "loading")
     _summary_fields = (
         "state",
         "serving",
@@ -251,6 +282,12 @@ class Deployment(Resource, Annotated):
         """Removes the deployment. Its registered versions stay."""
         write(self._cluster._workers, "DELETE", _path(self.name))
 
+    def _is_pending(self) -> bool:
+        return bool(self.view.get("loading")) or self.view.get("state") == "undeployed"
+
+    def _path(self) -> str:
+        return with_query(_path(self.name), [("stale", flag(self._allows_stale))])
+
     def _report(self, route: str, **query: Json) -> View:
         path = with_query(f"{_path(self.name)}/{route}", query.items())
         return warned(self._cluster._workers.json("GET", path))
@@ -335,6 +372,12 @@ class Deployments(Routes):
         ``log_predictions`` logs the share ``log_sample`` of the queries for ``log_retention``, without the
         columns ``log_exclude``. Outcomes are joined by ``id_column``, or by a generated ``prediction_id``.
         These settings stay until they are changed. ``""`` clears ``sticky`` and ``id_column``.
+
+        >>> deployment = cluster.deployments.deploy("valuation", model).wait()
+        >>> deployment.serving
+        'valuation@1'
+        >>> len(deployment.predict(houses.head()))
+        5
         """
         if isinstance(model, ModelVersion):
             model = model.reference
@@ -363,7 +406,9 @@ class Deployments(Routes):
                 raise
             self._workers.json("GET", f"/v2/models/{segment(name)}/ready")
             return OnlineDeployment(self._cluster, {"name": name})
-        return Deployment(self._cluster, view)
+        deployment = Deployment(self._cluster, view)
+        deployment._allows_stale = stale
+        return deployment
 
     def list(self, prefix: str | None = None, *, all_owners: bool = False) -> Listing[Deployment]:
         """Returns the deployments in name order."""

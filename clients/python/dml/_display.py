@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import datetime
 import html
+import itertools
 import os
 import pathlib
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from typing import Any, TypeVar
 
 from ._notes import describe
@@ -42,6 +43,43 @@ class Listing(list[T]):
         return table(self._views(), self._columns)
 
 
+class LazyListing(Iterator[T]):
+    """An iterator over resources that fetches pages as needed, and renders as a table.
+
+    Rendering and :meth:`to_pandas` read the list anew, and do not advance the iterator.
+    """
+
+    def __init__(self, start: Callable[[], Generator[T, None, None]], columns: Sequence[str]) -> None:
+        self._start = start
+        self._columns = columns
+        self._items = start()
+
+    def __next__(self) -> T:
+        return next(self._items)
+
+    def close(self) -> None:
+        """Ends the iteration, as for a generator."""
+        self._items.close()
+
+    def to_pandas(self) -> DataFrame:
+        """Returns a frame with all fields of each resource."""
+        return Listing(self._start()).to_pandas()
+
+    def __repr__(self) -> str:
+        views, omitted = self._first_views()
+        return f"{text_table(views, self._columns)}\n{omitted}".rstrip()
+
+    def _repr_html_(self) -> str:
+        views, omitted = self._first_views()
+        return table(views, self._columns) + (omitted and f"<p>{omitted}</p>")
+
+    def _first_views(self) -> tuple[list[Any], str]:
+        """Returns the views that a table shows, and a remark if there are more."""
+        views = Listing(itertools.islice(self._start(), MAX_ROWS + 1))._views()
+        named = [view | {"name": view.get("name") or view["id"][:12]} for view in views[:MAX_ROWS]]
+        return named, "and more" if len(views) > MAX_ROWS else ""
+
+
 class Plot:
     """A plot, whose ``svg`` is a complete SVG document."""
 
@@ -58,11 +96,12 @@ class Plot:
 
 def resource(title: str, collection: str, view: Mapping[str, Any]) -> str:
     """Renders a dataset, training, study, model or batch prediction."""
+    # The names that start with "dml." record the recipe, and are no hyperparameters.
+    params = {name: value for name, value in view.get("params", {}).items() if not name.startswith("dml.")}
+    view = {**view, "params": params}
     markup = summary(title, view, ("state", "rows", "task", "target", "kind", "params", "metric", "error"))
     if collection == "datasets":
         return markup + table(view.get("columns", []), ("name", "type", "nulls"))
-    if collection == "trainings":
-        return markup + leaderboard(view["models"], ("name", "state"))
     if collection == "studies":
         return markup + leaderboard(view["leaders"], ("kind", "params", "score"))
     if view.get("metrics"):
@@ -78,6 +117,18 @@ def table(rows: Sequence[Mapping[str, Any]], columns: Sequence[str] = ()) -> str
     cells = ["".join(f"<td>{_cell(name, row.get(name))}</td>" for name in columns) for row in shown]
     body = "".join(f"<tr>{row}</tr>" for row in cells)
     return f"<table><thead><tr>{head}</tr></thead><tbody>{body}</tbody></table>{_omitted(len(rows))}"
+
+
+def text_table(rows: Sequence[Mapping[str, Any]], columns: Sequence[str]) -> str:
+    """Renders these fields of the rows as plain text. Numbers are aligned to the right."""
+    padded = []
+    for name in columns:
+        cells = [name.removesuffix("_ms"), *(_plain_cell(name, row.get(name)) for row in rows)]
+        is_numeric = any(isinstance(row.get(name), (int, float)) for row in rows)
+        pad = str.rjust if is_numeric else str.ljust
+        width = max(map(len, cells))
+        padded.append([pad(cell, width) for cell in cells])
+    return "\n".join("  ".join(line).rstrip() for line in zip(*padded, strict=True))
 
 
 def summary(title: str, view: Mapping[str, Any], fields: Iterable[str]) -> str:
@@ -117,15 +168,19 @@ def _label(name: str) -> str:
 
 
 def _cell(name: str, value: Scalar) -> str:
+    return html.escape(_plain_cell(name, value))
+
+
+def _plain_cell(name: str, value: Scalar) -> str:
     if name in ("created_ms", "started_ms", "finished_ms", "updated_ms") and value is not None:
         return f"{datetime.datetime.fromtimestamp(value / 1000):%Y-%m-%d %H:%M:%S}"
     text = _text(value)
-    return html.escape(text if len(text) <= MAX_CELL_CHARS else text[:MAX_CELL_CHARS] + "…")
+    return text if len(text) <= MAX_CELL_CHARS else text[:MAX_CELL_CHARS] + "…"
 
 
 def _text(value: Scalar) -> str:
     if isinstance(value, float):
-        return f"{value:.4g}"
+        return f"{value:.0f}" if 1e4 <= abs(value) < 1e15 else f"{value:.4g}"
     if isinstance(value, dict):
         return ", ".join(f"{name}={_text(item)}" for name, item in value.items())
     if isinstance(value, list):

@@ -74,7 +74,7 @@ class DMLEstimator(BaseEstimator):
     identity: str | None = None
     keep: bool | None = None
     budget: float | None = None
-    time_limit: float | None = None
+    time_limit: float | str | None = None
     _hyperparameters: dict[str, Any] = {}
     model_file_: bytes
 
@@ -93,7 +93,7 @@ class DMLEstimator(BaseEstimator):
         identity: str | None = None,
         keep: bool | None = None,
         budget: float | None = None,
-        time_limit: float | None = None,
+        time_limit: float | str | None = None,
         **hyperparameters: Scalar,
     ) -> None:
         self.kind = kind

@@ -35,7 +35,11 @@ Body = bytes | BinaryIO | Callable[[], Iterable[bytes]]
 
 
 class Problem(Exception):
-    """The cluster refuses: what, where, and how to mend it (RFC 9457)."""
+    """The cluster rejected a request (RFC 9457).
+
+    It has a ``status``, a stable ``code``, a ``detail`` and, for an error in a table, ``row`` and ``column``. For invalid
+    input to an estimator, it is also a ValueError.
+    """
 
     def __init__(self, status: int, body: dict[str, Any]):
         self.status = status
@@ -53,7 +57,7 @@ class Problem(Exception):
 
 
 class NoAnswer(Exception):
-    """No worker answers."""
+    """No worker responds."""
 
 
 class Workers:

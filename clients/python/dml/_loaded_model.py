@@ -60,6 +60,10 @@ def load(
 
     ``spec`` declares what an imported file lacks, such as ``columns`` and ``labels``. ``threads`` limits the
     threads of one prediction; the default is one per core.
+
+    >>> model.download("price.dml")
+    >>> dml.load("price.dml").predict(houses).shape
+    (546,)
     """
     return LoadedModel(pack(model, spec), threads=threads)
 

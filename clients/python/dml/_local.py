@@ -39,7 +39,7 @@ _shared: dict[tuple[str, ...], LocalCluster] = {}
 
 
 class LocalCluster(Cluster):
-    """A cluster in a child process: see :func:`local`. ``url`` is its address, also for a browser."""
+    """A :class:`Cluster` in a child process, from :func:`local`. It has a ``url`` and a ``pid``."""
 
     def __init__(self, options: Sequence[str] = ("--in-memory", "--listen", "127.0.0.1:0")) -> None:
         """Starts ``dml up`` with these options."""
@@ -193,8 +193,12 @@ def local(
     If another process has ``data`` open, the cluster attaches to it, and takes over when that ends. If
     ``data`` belongs to a cluster of several machines, this connects to that with the machine's credentials.
 
-    It stops on ``close()``, when the interpreter exits, or when each call that returned it has left its
-    ``with`` block.
+    Calls with the same arguments share one cluster. It stops on ``close()``, when the last of their ``with``
+    blocks ends, or when the interpreter exits, even by SIGKILL.
+
+    >>> with dml.local() as cluster:
+    ...     cluster.url.startswith("http://127.0.0.1:")
+    True
     """
     if data is not None and _holder.is_shared(os.fspath(data)):
         if port or workers != 1 or options:

@@ -94,6 +94,11 @@ class Registry(Routes):
 
         An imported binary classifier predicts the class ``positive`` if its probability is at least
         ``threshold``. Precision and recall refer to that class, which by default is the second.
+
+        >>> version = cluster.registry.register("prices", model)
+        >>> version.set_alias("champion")
+        >>> cluster.registry.get("prices@champion").reference
+        'prices@1'
         """
         path = f"{_path(name)}/versions"
         baseline = getattr(reference, "id", reference)

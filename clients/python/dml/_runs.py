@@ -8,7 +8,19 @@ import pathlib
 from typing import TypeAlias
 
 from . import _display
-from ._api import Annotated, Json, OperationFailed, Resource, Routes, View, flag, given, pages, poll, write
+from ._api import (
+    Annotated,
+    Json,
+    LiveResource,
+    OperationFailed,
+    Routes,
+    View,
+    flag,
+    given,
+    pages,
+    poll,
+    write,
+)
 from ._display import Listing
 from ._http import Problem, segment, with_query
 from ._notes import warn_once, warned
@@ -22,13 +34,25 @@ ENDED = ("succeeded", "failed", "skipped", "cancelled")
 LOG_LINES_IN_ERROR = 20
 
 
-class Run(Resource):
-    """A run of a workflow. ``steps`` has the ``state``, ``attempts`` and ``outputs`` of each step by name."""
+class Run(LiveResource):
+    """A run of a workflow. ``steps`` has the ``state``, ``attempts`` and ``outputs`` of each step by name.
 
+    ``state`` ends as succeeded, failed, skipped or cancelled. Until then, each read of it or of ``steps``
+    is a request.
+    """
+
+    _live_fields = ("state", "steps")
     _summary_fields = ("workflow", "state", "trigger", "params", "started_ms", "finished_ms", "error")
 
     def wait(self, timeout: float | None = None) -> Run:
         """Waits for the end. Raises OperationFailed unless the run succeeds, or TimeoutError."""
+        self._until_succeeded(timeout)
+        for name, step in self.steps.items():
+            notes = [note for status in [step, *step.get("items", [])] for note in status.get("notes", [])]
+            warn_once(self, [note | {"message": f"{note['message']} (step {name})"} for note in notes])
+        return self
+
+    def _until_succeeded(self, timeout: float | None) -> None:
         views = poll(
             self._cluster._workers,
             self._path(),
@@ -44,18 +68,15 @@ class Run(Resource):
             raise TimeoutError(f"{error}; {_progress(self.view)[1]}") from None
         if self.state != "succeeded":
             raise OperationFailed(self._failure())
-        for name, step in self.steps.items():
-            notes = [note for status in [step, *step.get("items", [])] for note in status.get("notes", [])]
-            warn_once(self, [note | {"message": f"{note['message']} (step {name})"} for note in notes])
-        return self
 
     def outputs(self, step: str) -> View:
         """Returns a step's outputs. With ``for_each``, each output is a list in the order of the items."""
-        if step not in self.view.get("steps", {}) or self.steps[step]["state"] not in ENDED:
-            self.view = self._cluster._workers.json("GET", self._path())
-        if step not in self.steps:
-            raise KeyError(f"the workflow has no step {step!r}: its steps are {', '.join(self.steps)}")
-        return self.steps[step].get("outputs", {})
+        if step not in self.view.get("steps", {}) or self.view["steps"][step]["state"] not in ENDED:
+            self.refresh()
+        steps = self.view["steps"]
+        if step not in steps:
+            raise KeyError(f"the workflow has no step {step!r}: its steps are {', '.join(steps)}")
+        return steps[step].get("outputs", {})
 
     def logs(self, step: str | None = None, item: int | None = None) -> Listing[View]:
         """Returns the ``text`` and the ``error`` of each attempt."""
@@ -80,18 +101,20 @@ class Run(Resource):
         reason = f"run {self.id} of {self.workflow}: {self.view.get('error') or self.state}"
         return "\n".join([reason, *log.splitlines()[-LOG_LINES_IN_ERROR:]])
 
+    def _is_pending(self) -> bool:
+        return self.view["state"] not in ENDED
+
     def _path(self) -> str:
         return f"/v1/runs/{self.id}"
 
     def _repr_html_(self) -> str:
+        summary = super()._repr_html_()
         steps = [{"step": name, **step} for name, step in self.view.get("steps", {}).items()]
         steps.sort(key=lambda step: step["position"])
-        return super()._repr_html_() + _display.table(
-            steps, ("step", "kind", "state", "attempts", "note", "error")
-        )
+        return summary + _display.table(steps, ("step", "kind", "state", "attempts", "note", "error"))
 
 
-class AppliedWorkflow(Resource, Annotated):
+class AppliedWorkflow(LiveResource, Annotated):
     """A workflow in the cluster, with its ``version``, ``triggers``, ``next_times`` and ``recent_runs``."""
 
     _summary_fields = ("version", "description", "paused", "triggers", "next_times", "running", "queued")
@@ -146,6 +169,9 @@ class AppliedWorkflow(Resource, Annotated):
         """Removes the workflow with its versions and runs, all of which must have ended."""
         write(self._cluster._workers, "DELETE", _path(self.name))
 
+    def _path(self) -> str:
+        return _path(self.name)
+
     def _annotations_path(self) -> str:
         return f"/v1/annotations/workflows/{segment(self.name)}"
 
@@ -160,7 +186,13 @@ class Workflows(Routes):
         )
 
     def run(self, definition: Definition, /, **params: Json) -> Run:
-        """Starts a run of a definition, without enabling its triggers."""
+        """Starts a run of a definition, without enabling its triggers.
+
+        >>> flow = dml.Workflow("nightly")
+        >>> fit = flow.train("fit", dataset="houses", target="price", models=["ridge"])
+        >>> cluster.workflows.run(flow).wait().state
+        'succeeded'
+        """
         return self._start(source=self._prepare(definition), params=params)
 
     def apply(self, definition: Definition, *, paused: bool = False) -> AppliedWorkflow:

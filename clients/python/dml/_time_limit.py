@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import datetime
+import re
 import secrets
 import time
 from collections.abc import Callable
@@ -12,12 +14,25 @@ from ._http import NoAnswer, Problem
 from ._notes import warn_once
 
 if TYPE_CHECKING:
-    from ._cluster import Training
+    from ._resources import Training
 
 _MIN_BUDGET = 0.01
 _MAX_BUDGET = 100
 _MAX_SECONDS = 86_400
 _LADDER = (0.0, 0.0625, 0.25, 1.0)
+_UNIT_SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86_400}
+
+
+def to_seconds(limit: float | str | datetime.timedelta) -> float:
+    """Converts a time limit, which may be written as on the command line."""
+    if isinstance(limit, datetime.timedelta):
+        return limit.total_seconds()
+    if not isinstance(limit, str):
+        return limit
+    parts = re.fullmatch(r"(\d+(?:\.\d+)?)([smhd])", limit)
+    if parts is None:
+        raise ValueError(f"time_limit must be seconds or a duration such as '30s' or '5m', not {limit!r}")
+    return float(parts[1]) * _UNIT_SECONDS[parts[2]]
 
 
 def train_within(start: Callable[..., Training], budget: float, seconds: float) -> Training:

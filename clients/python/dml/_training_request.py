@@ -2,12 +2,95 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from typing import Any
+import unicodedata
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
 
 from ._http import Workers, segment
+from ._resources import Dataset
 from ._tables import as_frame
 from ._upload import Table, json_value
+
+if TYPE_CHECKING:
+    from ._cluster import Cluster
+
+DATE_INDEX = "__index__"
+"""The column for a file's unnamed index of dates, which is no feature by default."""
+
+
+def common_fields(
+    cluster: Cluster,
+    dataset: Dataset | Table,
+    target: str,
+    models: Iterable[str | Mapping[str, Any]],
+    features: Iterable[str] | None,
+    holdout: float | None,
+    folds: int | None,
+    group: str | None,
+) -> dict[str, Any]:
+    """Returns the fields that the requests for trainings and studies have in common."""
+    if holdout is not None and folds is not None:
+        raise ValueError("pass holdout or folds, not both")
+    if isinstance(models, (str, Mapping)):
+        models = [models]
+    validation = (
+        {"holdout": holdout} if holdout is not None else {"folds": folds} if folds is not None else None
+    )
+    return {
+        **_training_table(cluster, dataset),
+        "target": str(target),
+        "models": [{"kind": model} if isinstance(model, str) else dict(model) for model in models],
+        "features": None if features is None else list(features),
+        "group": group,
+        "validation": validation,
+    }
+
+
+def _training_table(cluster: Cluster, table: Dataset | Table) -> dict[str, Any]:
+    """Returns a request's dataset, and the formats of its upload if another upload has replaced them."""
+    stored = cluster._stored(table)
+    if stored is None:
+        uploaded = cluster.upload(table)
+        return {"dataset": uploaded.id, "formats": uploaded.view.get("formats")}
+    # Only the response to an upload has `replicas`.
+    if isinstance(table, Dataset) and table.view.get("replicas"):
+        formats = table.view.get("formats", {})
+        if formats != cluster.dataset(stored).view.get("formats", {}):
+            return {"dataset": stored, "formats": formats}
+    return {"dataset": stored}
+
+
+def features_without(
+    columns: Sequence[str],
+    without: str | Iterable[str],
+    features: Sequence[str] | None,
+    roles: Iterable[str | None],
+) -> list[str]:
+    """Returns the columns other than `without` and `roles`, such as the target."""
+    if features is not None:
+        raise ValueError("pass features or without, not both")
+    names = [without] if isinstance(without, str) else [str(name) for name in without]
+    for name in names:
+        if not _matches(name, columns):
+            raise ValueError(f"cannot exclude unknown column {name!r}; the columns are {', '.join(columns)}")
+    names += [str(role) for role in (*roles, DATE_INDEX) if role is not None]
+    excluded = {column for name in names for column in _matches(name, columns)}
+    return [column for column in columns if column not in excluded]
+
+
+def _matches(name: str, columns: Sequence[str]) -> list[str]:
+    """Finds a column as the cluster does: by its exact name, or else regardless of case and spacing."""
+    if name in columns:
+        return [name]
+    for key in (_loose_key, lambda text: _loose_key(text.strip().replace(" ", "_"))):
+        found = [column for column in columns if key(column) == key(name)]
+        if len(found) == 1:
+            return found
+    return []
+
+
+def _loose_key(name: str) -> str:
+    return " ".join(unicodedata.normalize("NFKC", name).lower().split())
 
 
 def with_task(dataset: Table, target: str, task: str | None) -> tuple[Table, str | None]:

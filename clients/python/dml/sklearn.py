@@ -47,11 +47,12 @@ class DMLRegressor(RegressorMixin, DMLEstimator):
     cluster : str, list of str or dml.Cluster, optional
         Where to train. The default is that of ``dml.connect``, except that a new embedded cluster stops with the fit.
     effort : {"fast", "default", "best"}, optional
-        Trades time for quality.
+        Trades time for quality. The default is "fast", or "default" with ``kind=None``.
     budget : float, optional
         With ``kind=None``, the factor on the work of the portfolio, from 0.01 to 100.
-    time_limit : float, optional
-        With ``kind=None``, the seconds after which the best model so far is kept. ``budget_`` then reproduces it.
+    time_limit : float or str, optional
+        With ``kind=None``, the seconds, or a duration such as ``"5m"``, after which the best model so far is kept.
+        ``budget_`` then reproduces it.
     holdout : float, optional
         Validate on this fraction of the rows instead of folds. At effort "fast", the model is not refitted on them.
     token, ca, identity : str, optional
@@ -107,6 +108,11 @@ class DMLClassifier(ClassifierMixin, DMLEstimator):
 
     For two classes, ``threshold`` is the probability from which ``classes_[1]`` is predicted, or a metric to tune it for,
     such as ``"f1"``. After ``fit``, ``threshold_`` is that probability, or None.
+
+    >>> from dml.sklearn import DMLClassifier
+    >>> X, y = houses.drop(columns="aircon"), houses["aircon"]
+    >>> DMLClassifier("logistic").fit(X, y).predict(X.head(2)).tolist()
+    ['no', 'no']
     """
 
     _task = "classification"
@@ -128,7 +134,7 @@ class DMLClassifier(ClassifierMixin, DMLEstimator):
         identity: str | None = None,
         keep: bool | None = None,
         budget: float | None = None,
-        time_limit: float | None = None,
+        time_limit: float | str | None = None,
         **hyperparameters: Any,
     ):
         super().__init__(

@@ -1,42 +1,55 @@
 """Runs the Python blocks of the manual in order."""
 
+import os
 import pathlib
 import re
 import runpy
+import shlex
 import shutil
+import subprocess
 
 ROOT = pathlib.Path(__file__).parents[3]
 
 
-def test_the_manual(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    shutil.copytree(ROOT / "data", "data")
+def run_guide(page, capsys):
+    """Runs a guide, and returns its variables. Each `text` block is all that the block before it prints."""
     names = {}
-    for block in re.findall(r"```python\n(.*?)```", (ROOT / "docs/guides/python.md").read_text(), re.DOTALL):
-        exec(block, names)
-    assert len(names["predictions"]) == len(names["penguins"])
+    printed = ""
+    for language, block in re.findall(r"```(\w+)\n(.*?)```", (ROOT / page).read_text(), re.DOTALL):
+        if language == "text":
+            assert printed.split() == block.split(), printed
+            printed = ""
+            continue
+        assert not printed, "the page does not show this output"
+        if language == "sh":
+            subprocess.run([os.environ["DML_PROGRAM"], *shlex.split(block)[1:]], check=True)
+        else:
+            exec(block, names)
+            printed = capsys.readouterr().out
+    assert not printed, "the page does not show this output"
+    return names
+
+
+def test_the_manual(tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    names = run_guide("docs/guides/python.md", capsys)
+    assert len(names["scored"]) == len(names["houses"])
+
+
+def test_the_guide_to_estimators(tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    names = run_guide("docs/guides/scikit-learn.md", capsys)
     assert names["loaded"].score(names["X"], names["y"]) > 0.95
 
 
-def test_the_page_on_model_files(tmp_path, monkeypatch):
+def test_the_page_of_details(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     shutil.copytree(ROOT / "data", "data")
-    page = (ROOT / "docs/guides/python-models.md").read_text()
-    names = {}
-    exec("".join(re.findall(r"```python\n(.*?)```", page, re.DOTALL)), names)
-    assert list(names["species"]) == list(names["fitted"].predict(names["X"]))
-
-
-def test_the_production_page(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    shutil.copytree(ROOT / "data", "data")
-    blocks = re.findall(
-        r"```python\n(.*?)```", (ROOT / "docs/guides/python-production.md").read_text(), re.DOTALL
-    )
+    page = (ROOT / "docs/reference/python-details.md").read_text()
     # A step's source must be in a file.
-    pathlib.Path("script.py").write_text("".join(blocks))
+    pathlib.Path("script.py").write_text("".join(re.findall(r"```python\n(.*?)```", page, re.DOTALL)))
     names = runpy.run_path("script.py")
-    assert len(names["scored"]) == len(names["penguins"])
+    assert list(names["species"]) == list(names["fitted"].predict(names["X"]))
     assert names["cluster"].deployments.get("sex").serving == "sex@1"
     assert names["weekly"].next_times
 

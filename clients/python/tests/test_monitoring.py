@@ -245,7 +245,7 @@ def test_outcomes_have_times_and_a_workflow_reads_the_known_labels(remote):
     flow = dml.Workflow(f"w-{uuid.uuid4().hex}", trigger={"decay": name, "trial": name})
     state = flow.deployment("state", name=name)
     flow.set("copy", serving=state)
-    flow.log(deployment=name, known_labels=True)
+    flow.log(deployment=name, view="training", known_labels=True)
     run = remote.workflows.run(flow).wait()
     assert run.outputs("copy")["serving"] == deployment.serving
     assert len(remote.dataset(run.outputs("log")["dataset"])) == 199

@@ -1,6 +1,7 @@
 """Progress bars, tables and plots, in a terminal and in a real Jupyter kernel."""
 
 import os
+import pathlib
 import pty
 import select
 import subprocess
@@ -52,6 +53,19 @@ def test_resources_render_in_a_notebook():
         shown = cell.outputs[-1].data
         assert expected in shown.get("text/html", shown.get("image/svg+xml", "")), cell.source
     assert any("<progress" in update and "nap: running" in update for update in updates)
+
+
+def test_the_example_notebook(tmp_path, monkeypatch):
+    notebook = nbformat.read(pathlib.Path(__file__).parents[3] / "examples/houses.ipynb", as_version=4)
+    nbformat.validate(notebook)
+    cells = [cell for cell in notebook.cells if cell.cell_type == "code"]
+    assert not any(cell.outputs or cell.execution_count for cell in cells), "clear the outputs"
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PATH", os.path.dirname(os.environ["DML_PROGRAM"]), prepend=os.pathsep)
+    nbclient.NotebookClient(notebook, timeout=300).execute()
+    shown = str([cell.outputs for cell in cells])
+    for expected in ("<td>baseline</td>", "Feature importance", "<svg", "contribution_lotsize", "prices@1"):
+        assert expected in shown
 
 
 def test_a_bar_is_drawn_in_a_terminal_only(tmp_path):

@@ -1,0 +1,54 @@
+"""The ranking of a training's models."""
+
+from __future__ import annotations
+
+from ._api import View
+from ._display import LEADERBOARD_METRICS, Listing, text_table
+from ._types import DataFrame
+
+
+class Leaderboard(Listing[View]):
+    """The rows of :attr:`Training.leaderboard`, as a :class:`Listing` of dicts that prints as a table."""
+
+    def to_pandas(self) -> DataFrame:
+        """Returns a frame with a row for each model, and one for the baseline."""
+        return super().to_pandas().astype({"rank": "Int64"})
+
+    def __repr__(self) -> str:
+        return text_table(self, self._columns)
+
+
+def leaderboard(training: View) -> Leaderboard:
+    """Returns the ranked models, the baseline, and then the models without a comparable score."""
+    selection = training.get("selection") or {}
+    eliminated = _eliminated(training) - selection.get("weights", {}).keys()
+    ranked: list[View] = []
+    unranked: list[View] = []
+    for model in training["models"]:
+        name = model["name"]
+        # The winner's own metrics may come from other rows, so they do not compare with the others.
+        metrics = selection["validation"] if name == selection.get("model") else model.get("metrics")
+        row = {**(metrics or {}), "model": name}
+        if not metrics or model.get("error"):
+            unranked.append(row | {"note": model.get("error") or model["state"]})
+        elif name in eliminated:
+            unranked.append(row | {"note": "short trial"})
+        else:
+            ranked.append(row | {"rank": len(ranked) + 1})
+    baseline = [training["baseline"] | {"model": "baseline"}] if training.get("baseline") else []
+    rows = ranked + baseline + unranked
+
+    ranked_by = training.get("metric") or ("accuracy" if training["task"] == "classification" else "rmse")
+    optional = dict.fromkeys([ranked_by, *LEADERBOARD_METRICS, "note"])
+    columns = [
+        "rank",
+        "model",
+        *(name for name in optional if any(row.get(name) is not None for row in rows)),
+    ]
+    return Leaderboard(({name: row.get(name) for name in columns} for row in rows), columns)
+
+
+def _eliminated(training: View) -> set[str]:
+    """Returns the models that the race did not train at full strength. Only a note names them."""
+    messages = [note["message"] for note in training.get("notes", ()) if note["code"] == "models-eliminated"]
+    return {name for message in messages for name in message.rpartition(": ")[2].split(", ")}
