@@ -1,7 +1,5 @@
 //! Formats a training's result: the verdict, the finalists as a table, and what the training delivers.
 
-mod verdict;
-
 use comfy_table::{Cell, CellAlignment};
 use dml_compute::{
     metrics::{Report, heading, leaderboard_columns, primary, report_columns},
@@ -15,7 +13,10 @@ pub(crate) use dml_net::{
 use dml_net::{
     protocol::{
         format::metric_mean,
-        leaderboard::{columns, ensemble_weight, outcome, validation_method, validation_report},
+        leaderboard::{
+            columns, ensemble_rank, ensemble_weight, is_eliminated, outcome, validation_method,
+            validation_report, verdict,
+        },
     },
     view::{EnsembleView, ModelDetails, NewValidation, TrainedView, TrainingDetails, TrainingView},
 };
@@ -73,7 +74,7 @@ pub(crate) fn evaluation_summary(task: Task, target: &str, report: &Report) -> S
 pub(crate) fn render(console: &Console, training: &TrainingDetails, best: Option<&ModelDetails>) -> String {
     let (failed, rest): (Vec<_>, Vec<_>) =
         training.models.iter().partition(|model| model.state == State::Failed);
-    let verdict = verdict::render(training, best).map(|verdict| format!("{verdict}\n\n")).unwrap_or_default();
+    let verdict = verdict(training, best).map(|verdict| format!("{verdict}\n\n")).unwrap_or_default();
     let mut text = console.wrap(&format!("{verdict}{}\n", title(training)));
     if !rest.is_empty() {
         text.push_str(&format!("\n{}\n", table(console, training, &rest)));
@@ -94,31 +95,6 @@ pub(crate) fn render(console: &Console, training: &TrainingDetails, best: Option
         );
     }
     text
-}
-
-/// Explains why the ensemble is first if another model has a better score.
-fn ensemble_rank(training: &TrainingDetails) -> Option<String> {
-    let selection = training.selection.as_ref().filter(|selection| !selection.weights.is_empty())?;
-    let ranking = Metric::from_name(training.ranked_by())?;
-    let own = selection.validation.score(ranking)?;
-    let is_better = |model: &&TrainedView| {
-        let score = validation_report(training, model).and_then(|report| report.score(ranking));
-        score.is_some_and(|score| ranking.compare(score, own).is_lt())
-    };
-    let rival = training.models.iter().filter(|model| !is_eliminated(training, model)).find(is_better)?;
-    Some(format!(
-        "the ensemble is always first. {} scores better, but the best single score is partly luck, and the \
-         ensemble's is corrected for that",
-        rival.name
-    ))
-}
-
-/// Returns `true` if the race did not train the model at full strength, and the ensemble does not use it.
-fn is_eliminated(training: &TrainingDetails, model: &TrainedView) -> bool {
-    // Only this note names them, at the end of its message.
-    let note = training.notes.iter().find(|note| note.code == "models-eliminated");
-    let names = note.and_then(|note| note.message.rsplit(": ").next()).unwrap_or_default();
-    names.split(", ").any(|name| name == model.name) && ensemble_weight(training, model).is_none()
 }
 
 /// Formats an ensemble's score on the metric `name`, and the errors of its members.

@@ -75,6 +75,7 @@ pub(crate) async fn run(session: &Session<'_>, command: ModelCommand) -> Result<
                 None => show(),
             }
         }
+        ModelCommand::Report { model, output } => write_report(session, &model, output).await,
         ModelCommand::Compare(args) => model_comparison::run(console, Some(session), &args).await,
         ModelCommand::Get { model, format, output } => download(session, &model, format, output).await,
         ModelCommand::Push { model, destination, all } => s3::push(session, &model, &destination, all).await,
@@ -290,6 +291,18 @@ fn borderless_table(console: &Console, rows: impl IntoIterator<Item = Vec<Cell>>
     let mut table = console.table(&[]);
     table.add_rows(rows);
     table.to_string()
+}
+
+async fn write_report(session: &Session<'_>, model: &str, output: Option<PathBuf>) -> Result<(), CliError> {
+    let model = session.client.get_model(model).await?;
+    let bytes = session.client.model_report(&model.reference()).await?;
+    let path = output.unwrap_or_else(|| format!("{}.html", file_name(&model.name)).into());
+    if path.as_os_str() == "-" {
+        return session.console.bytes(&bytes);
+    }
+    save(&path, &bytes)?;
+    let document = json!({ "model": model.id, "file": path, "bytes": bytes.len() });
+    session.console.show(&document, || format!("{}: {}", path.display(), size(bytes.len() as u64)))
 }
 
 async fn download(

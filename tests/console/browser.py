@@ -90,6 +90,12 @@ class Browser:
         """Clicks the button, link or disclosure with this label."""
         self.click(f"//main//*[self::button or self::a or self::summary][normalize-space()='{label}']")
 
+    def tab(self, label):
+        """Opens the tab with this label."""
+        tab = f"//*[@role='tab'][.='{label}']"
+        self.click(tab)
+        assert self.find(tab).get_attribute("aria-selected") == "true"
+
     def type(self, selector, text):
         field = self.until(lambda: self.find(selector))
         field.clear()
@@ -108,6 +114,11 @@ class Browser:
     def assert_fits(self):
         overflowing = self.driver.execute_script(OVERFLOWING, self.width)
         assert not overflowing, f"{self.driver.current_url} is wider than {self.width} px: {overflowing[:5]}"
+
+    def assert_unclipped(self, selector):
+        """Checks that an area which can scroll sideways does not need to."""
+        needed, shown = (self.attributes(selector, name)[0] for name in ("scrollWidth", "clientWidth"))
+        assert 0 < needed <= shown, f"{selector} needs {needed} px, and has {shown}"
 
     def check(self, name):
         """Saves a screenshot, and checks the layout, accessibility (WCAG 2 AA) and the browser's log."""

@@ -27,10 +27,11 @@ def explore(browser: Browser) -> None:
     assert browser.attributes("[name=models]", "value") == ["logistic"]
     browser.press("Start training")
     browser.wait_for("seed 5")
-    browser.wait_for("Best model")
+    browser.wait_for("Try the model")
+    browser.assert_unclipped(".ranking")
 
     browser.click(".leaderboard tbody a")
-    browser.until(lambda: browser.find("html.scripted #cut"))
+    browser.tab("Threshold")
     before = confusion_matrix(browser)
     browser.find("#cut").send_keys(Keys.HOME)
     after = confusion_matrix(browser)
@@ -38,6 +39,7 @@ def explore(browser: Browser) -> None:
     assert sum(after) == sum(before)
     browser.check("threshold")
 
+    browser.tab("Features")
     browser.press("Partial dependence")
     Select(browser.until(lambda: browser.find("select[name=feature]"))).select_by_value("bill_length_mm")
     browser.press("Show")

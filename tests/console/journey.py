@@ -65,6 +65,30 @@ def upload_and_train(browser, table):
     browser.press("Save")
     browser.wait_for("stage=baseline")
     browser.check("training")
+    browser.assert_unclipped(".ranking")
+
+
+def check_tabs(browser):
+    """Opens a model's tabs by a link, an anchor and the keyboard, and returns to the training."""
+
+    def expect_panels(names):
+        script = """return Array.from(document.querySelectorAll("[data-tab]"))
+            .filter((panel) => panel.checkVisibility()).map((panel) => panel.dataset.tab)"""
+        browser.until(lambda: browser.driver.execute_script(script) == names, f"not only {names} is open")
+
+    training = browser.driver.current_url
+    browser.press("Predict…")
+    expect_panels(["Batch prediction"])
+    browser.find("[role=tab][aria-selected=true]").send_keys(Keys.ARROW_RIGHT)
+    expect_panels(["Evaluation"])
+    browser.driver.refresh()
+    expect_panels(["Evaluation"])
+    browser.driver.execute_script("location.hash = 'result'")
+    expect_panels(["Try it"])
+    browser.driver.execute_cdp_cmd("Emulation.setEmulatedMedia", {"media": "print"})
+    expect_panels(browser.attributes("[role=tab]", "textContent"))
+    browser.driver.execute_cdp_cmd("Emulation.setEmulatedMedia", {"media": ""})
+    browser.driver.get(training)
 
 
 def deploy(browser):
@@ -183,7 +207,7 @@ def add_long_names(browser):
 
 
 def check_every_page(browser):
-    """Follows all links, to at most two pages of each type, and checks each with its disclosures open."""
+    """Follows all links, to at most two pages of each type, and checks their disclosures and tabs too."""
     queue = [f"{browser.url}/{path}" for path in ["", "datasets/missing", f"deployments/{LONG}/drift"]]
     visited = {}
     while queue:
@@ -200,11 +224,14 @@ def check_every_page(browser):
         browser.driver.save_screenshot(browser.screenshots / f"{browser.label}-page-{route}-{len(pages)}.png")
         browser.driver.execute_script("document.querySelectorAll('details').forEach((it) => it.open = true)")
         browser.assert_fits()
+        for label in browser.attributes("[role=tab]", "textContent"):
+            browser.tab(label)
+            browser.assert_fits()
         is_page = re.compile(re.escape(browser.url) + r"/(?!v1/|openapi|metrics)(?!.*\.svg)").match
         queue += filter(is_page, browser.attributes("a[href]:not(svg a, [download])", "href"))
         queue += [f"{browser.url}/{link['baseVal']}" for link in browser.attributes("svg a", "href")]
     sections = "datasets files trainings studies models registry deployments tasks predictions workflows"
-    others = "train tune cluster jobs jobs-id logs audit docs"
+    others = "train tune alerts cluster jobs jobs-id logs audit docs"
     others += " runs-id runs-id-steps-id registry-id-versions-id deployments-id-drift"
     expected = {*sections.split(), *(f"{section}-id" for section in sections.split()), *others.split()}
     assert expected <= visited.keys(), f"never reached: {expected - visited.keys()}"
@@ -225,8 +252,10 @@ def check_menu_without_javascript(browser):
         browser.click("button.menu")
         browser.driver.save_screenshot(browser.screenshots / "phone-menu.png")
     groups = browser.attributes("#menu [role=group] span", "innerText")
-    assert groups == ["Data", "Experiments", "Serving", "Automation", "System"], groups
+    assert groups == ["Data", "Training", "Serving", "Automation", "Operations"], groups
     browser.assert_fits()
+    browser.open("datasets/penguins")
+    assert browser.find("#tab-columns").is_displayed() and browser.find("#tab-replicas").is_displayed()
 
 
 def main(screen, url, table, screenshots):
@@ -234,6 +263,7 @@ def main(screen, url, table, screenshots):
     screenshots.mkdir(parents=True, exist_ok=True)
     with Browser(url, screen, *SCREENS[screen], screenshots) as browser:
         upload_and_train(browser, pathlib.Path(table).resolve())
+        check_tabs(browser)
         deploy(browser)
         schedule(browser)
         organize_trainings(browser)

@@ -6,9 +6,9 @@ set -euo pipefail
 export SE_OFFLINE=true
 screenshots=${1:-$work}
 table=$root/data/penguins.csv
-read -r api db1 db2 desktop phone < <("$python" -c '
+read -r api db1 db2 desktop phone live < <("$python" -c '
 import socket
-sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(5)]
+sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(6)]
 print(*("%s:%d" % free.getsockname() for free in sockets))')
 
 # The journeys run during the walk, each on a cluster of its own.
@@ -19,6 +19,10 @@ for screen in desktop phone; do
     "$python" "$root/tests/console/journey.py" "$screen" "http://${!screen}" "$table" "$screenshots" &
     journeys+=($!)
 done
+mkdir "$work/live"
+work=$work/live cluster "http://$live"
+"$python" "$root/tests/console/live_accuracy.py" "http://$live" "$table" "$screenshots" &
+journeys+=($!)
 
 "$programs/db" --log warn --listen "$db1" --data "$work/db1" &
 "$programs/db" --log warn --listen "$db2" --data "$work/db2" --join "$db1" &

@@ -70,6 +70,10 @@ def click(by, what):
     until(lambda: page.find_element(by, what).click() or True)
 
 
+def tab(label):
+    click(By.XPATH, f"//*[@role='tab'][.='{label}']")
+
+
 deadline = time.time() + 60
 while True:
     try:
@@ -84,6 +88,8 @@ clicks = 0
 page = browser("light")
 page.get(url)
 until(lambda: "No datasets yet" in text())
+assert "no complete snapshot" not in text() and "ledger used" not in text(), text()
+page.find_element(By.XPATH, "//summary[.='Cluster status']").click()
 until(lambda: "2 of 2\ndb nodes active" in text())
 seen("empty")
 
@@ -113,18 +119,23 @@ page.execute_cdp_cmd("Page.removeScriptToEvaluateOnNewDocument", untimed)
 seen("training")
 
 click(By.CSS_SELECTOR, "tbody a")
+until(lambda: "/models/" in page.current_url)
+model = page.current_url
+tab("Features")
 until(lambda: "Permutation importance" in text())
+tab("Evaluation")
 until(lambda: drawn("img.plot"))
 seen("model")
-model = page.current_url
 for format in ["native", "onnx", "json"]:
     link = page.find_element(By.CSS_SELECTOR, f"a[href$='download?format={format}']").get_attribute("href")
     assert len(urllib.request.urlopen(link).read()) > 100, link
 
+tab("Try it")
 click(By.XPATH, "//form[@id='try']//button")
 until(lambda: page.find_element(By.CSS_SELECTOR, ".answer td").text == "Adelie")
 seen("tried")
 
+tab("Batch prediction")
 click(By.XPATH, "//form[@action='predictions']//button")
 until(lambda: "succeeded" in text() and "Adelie" in page.find_element(By.ID, "results").text)
 seen("prediction")
@@ -156,8 +167,10 @@ def query_until(what):
     until(lambda: urllib.request.urlopen(urllib.request.Request(predict, rows, {"content-type": "text/csv"})).read() and what())
 
 
+tab("Drift")
 query_until(lambda: "significant, PSI" in text() and page.find_elements(By.TAG_NAME, "polyline"))
 assert page.execute_script("return window.same"), "the page was reloaded"
+tab("Rollout")
 page.find_element(By.CSS_SELECTOR, "#deploy [name=model]").send_keys("penguins-species/gaussian_nb")
 page.find_element(By.NAME, "canary").send_keys("20", Keys.ENTER)
 query_until(lambda: "canary, 20%" in text())
@@ -172,6 +185,7 @@ query_until(lambda: "body_mass_g" in text())
 seen("drift")
 
 page.get(deployment)
+tab("Tasks")
 click(By.XPATH, "//form[@id='submit']//option[.='penguins']")
 click(By.CSS_SELECTOR, "#submit button")
 until(lambda: "344 of 344\nqueries done" in text() and "Adelie" in page.find_element(By.ID, "results").text)
@@ -298,6 +312,7 @@ page.find_element(By.NAME, "read.type").send_keys("zip=category\namount=float")
 seen("reading-options")
 page.execute_script(drop, "Sales\n\n;day;zip;amount\n0;01/02/2026;10115;1,5\n1;03/04/2026;80331;-\n")
 until(lambda: "How the file was read" in text() and "2026-02-01 to 2026-04-03" in text())
+tab("How the file was read")
 assert "read as text, as “Column types” says" in text(), text()
 seen("notes")
 page.get(dropped)
@@ -318,7 +333,7 @@ tab_to("Start training")
 until(lambda: "/trainings/" in page.current_url)
 print("a table dropped, and a training by the keyboard alone: well")
 
-sections = "datasets trainings studies models registry deployments tasks workflows predictions files jobs logs"
+sections = "datasets trainings studies models registry deployments tasks workflows predictions files alerts jobs logs"
 for name in ["", *sections.split()]:
     page.get(f"{url}/{name}")
     seen(name or "overview")

@@ -21,7 +21,7 @@ async fn create(client: &Client, dataset: &str, target: &str, mut request: Value
 }
 
 /// Trains one model, and returns its ID.
-async fn train(client: &Client, dataset: &str, target: &str, kind: &str) -> String {
+pub(crate) async fn train(client: &Client, dataset: &str, target: &str, kind: &str) -> String {
     let id = create(client, dataset, target, json!({"models": [{"kind": kind}]})).await.id;
     client.watch(&id.to_string(), |_| ()).await.unwrap().best.unwrap().to_string()
 }

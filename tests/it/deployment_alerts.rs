@@ -84,13 +84,14 @@ async fn drift_decay_and_a_blocked_trigger_are_alerts_for_their_owner_only() {
     for name in ["DmlDeploymentDrifted", "DmlQualityFalling"] {
         pages.wait_for("/metrics", &gauge(name, 1)).await;
     }
-    pages.wait_for("/", "href=\"deployments/pricing\"").await;
+    assert_shows(&pages.wait_for("/", ">falling quality<").await, &["href=\"deployments/pricing\""]);
     assert_shows(&pages.wait_for("/deployments", ">falling quality<").await, &[">Alerts<", ">drift<"]);
     let page = pages.get("/deployments/pricing").await;
     assert_shows(
         &page,
         &["id=\"alerts\" data-live><ul", ">decay</span> rmse is ", "9 in 10 outcomes arrive within"],
     );
+    assert_shows(&page, &["This deployment needs attention: "]);
 
     // A regression has no F1 score.
     let trigger = "trigger.quality = { deployment = 'pricing', metric = 'f1', below = 0.5 }";

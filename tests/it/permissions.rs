@@ -27,6 +27,7 @@ pub(crate) fn expected_scope(method: &str, path: &str) -> Option<Scope> {
             | ["kserve", "v1", "models", _]
             | ["v1", "deployments", _, "predict" | "invocations"]
             | ["v2", "models", .., "infer"]
+            | ["deployments", _, "query"]
             | ["models", _],
         ) => Some(Scope::Read),
         _ => Some(Scope::Write),
@@ -34,7 +35,7 @@ pub(crate) fn expected_scope(method: &str, path: &str) -> Option<Scope> {
 }
 
 /// The console, unknown routes, and names that resemble other routes.
-const UNLISTED: [(&str, &str); 13] = [
+const UNLISTED: [(&str, &str); 18] = [
     ("GET", "/openapi.json"),
     ("GET", "/jobs"),
     ("GET", "/logs"),
@@ -42,6 +43,11 @@ const UNLISTED: [(&str, &str); 13] = [
     ("POST", "/models/best/anything"),
     ("POST", "/deployments"),
     ("POST", "/deployments/a/rollback"),
+    ("POST", "/deployments/a/log"),
+    ("POST", "/deployments/a/outcomes"),
+    ("GET", "/deployments/a/query"),
+    ("POST", "/deployments/a/query"),
+    ("POST", "/models/best/threshold"),
     ("PUT", "/v1/deployments/predict"),
     ("POST", "/v1/deployments/predict/rollback"),
     ("POST", "/v1/datasets/predict"),

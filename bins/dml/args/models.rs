@@ -30,6 +30,19 @@ pub(crate) enum ModelCommand {
         #[arg(long, value_name = "FILE.svg")]
         plot: Option<PathBuf>,
     },
+    /// Write a report on a model as one HTML file
+    ///
+    /// The report has the data, method, scores, plots and warnings. It opens in any browser, without DML.
+    #[command(after_help = "Examples:
+  dml model report penguins-species -o penguins.html
+  dml model report churn@champion")]
+    Report {
+        /// The name or ID of a model, a registered version, or a training to select its best model
+        model: String,
+        /// Write to this file, or - for stdout [default: named after the model]
+        #[arg(short, long, value_name = "FILE.html")]
+        output: Option<PathBuf>,
+    },
     /// Score two models on the same rows, with an interval for each difference
     #[command(after_help = "Examples:
   dml model compare churn@champion churn@latest --on march.csv

@@ -60,6 +60,18 @@ fn both_spellings_give_the_same_result() {
 }
 
 #[test]
+fn a_report_is_written_without_a_running_cluster() {
+    let directory = trained();
+    let at = directory.path();
+    assert_contains(&run(at, "model report birds -o birds.html").done(), &["birds.html: "]);
+    let report = fs::read_to_string(at.join("birds.html")).unwrap();
+    assert_contains(&report, &["<!DOCTYPE html>", "<h1>birds/", "<h2>Method</h2>", "data:image/svg+xml,"]);
+    assert_eq!(run(at, "model report birds -o -").done(), report);
+    run(at, "model report nothing -o nothing.html").failed(3);
+    assert!(!at.join("nothing.html").exists());
+}
+
+#[test]
 fn certificates_are_issued_without_a_cluster() {
     let directory = tempfile::tempdir().unwrap();
     let at = directory.path();

@@ -1,4 +1,4 @@
-// Progressive enhancement for the web console: live page updates, row selection, menus, sliders and upload progress.
+// Progressive enhancement for the web console: live page updates, tabs, row selection, menus, sliders and upload progress.
 "use strict";
 
 // Replaces each live section with the section of the same ID in `page`. Skips sections that the user is interacting
@@ -53,6 +53,53 @@ function startLiveUpdates() {
   document.addEventListener("visibilitychange", connect);
   if (hasLiveSections()) setInterval(flush, 1000);
   connect();
+}
+
+// Shows one panel at a time, with the roles and keys of the WAI-ARIA tabs pattern. The URL's anchor chooses the panel.
+function setUpTabs() {
+  const panels = Array.from(document.querySelectorAll(".tabs > [data-tab]"));
+  if (panels.length < 2) return;
+  const list = document.createElement("div");
+  list.role = "tablist";
+  list.ariaLabel = "Details";
+  const tabs = panels.map((panel) => {
+    const tab = Object.assign(document.createElement("button"), { id: panel.id + "-button", role: "tab", textContent: panel.dataset.tab });
+    tab.setAttribute("aria-controls", panel.id);
+    panel.setAttribute("aria-labelledby", tab.id);
+    Object.assign(panel, { role: "tabpanel", tabIndex: 0 });
+    return list.appendChild(tab);
+  });
+  panels[0].before(list);
+  const show = (chosen) => tabs.forEach((tab, index) => {
+    tab.ariaSelected = index === chosen;
+    tab.tabIndex = index === chosen ? 0 : -1;
+    panels[index].classList.toggle("closed", index !== chosen);
+  });
+  const choose = (index) => {
+    show(index);
+    tabs[index].focus();
+    // A bare anchor would be resolved against the page's base.
+    history.replaceState(null, "", location.pathname + location.search + "#" + panels[index].id);
+  };
+  const followAnchor = () => {
+    const target = document.getElementById(location.hash.slice(1));
+    const index = panels.findIndex((panel) => panel.contains(target));
+    if (index >= 0 || !location.hash) show(Math.max(index, 0));
+    // The browser cannot scroll to an element while its panel is closed.
+    if (index >= 0) target.scrollIntoView();
+  };
+  tabs.forEach((tab, index) => {
+    tab.addEventListener("click", () => choose(index));
+    tab.addEventListener("keydown", (event) => {
+      const next = { ArrowLeft: index - 1, ArrowRight: index + 1, Home: 0, End: -1 }[event.key];
+      if (next === undefined || event.altKey || event.metaKey) return;
+      event.preventDefault();
+      choose((next + tabs.length) % tabs.length);
+    });
+  });
+  addEventListener("hashchange", followAnchor);
+  show(0);
+  followAnchor();
 }
 
 // Adds "select all", ranges with Shift, and a count to the checkboxes of a list. The listener is on the document,
@@ -200,6 +247,7 @@ function errorDetail(request) {
 
 document.documentElement.classList.add("scripted");
 startLiveUpdates();
+setUpTabs();
 setUpSelection();
 setUpDropdowns();
 setUpThreshold();

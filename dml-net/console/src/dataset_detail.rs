@@ -1,4 +1,4 @@
-//! A dataset's page: one page of its columns with a preview, and its replicas.
+//! A dataset's page: the choice of a target, one page of its columns with a preview, and its replicas.
 
 use axum::extract::{Extension, Path};
 use dml_compute::table::format_date;
@@ -16,7 +16,7 @@ use crate::{
     layout::{self, Layout, PageResult},
     list::ListQuery,
     pager::Pager,
-    retype, upload,
+    retype, tabs, verdict,
 };
 
 /// Number of leading rows from which histograms are computed.
@@ -25,6 +25,8 @@ const SAMPLE_ROWS: u64 = 1000;
 const PREVIEW_ROWS: usize = 10;
 /// Number of columns per page.
 const PAGE_SIZE: usize = 50;
+/// Maximum number of columns that are all offered as the target. A wider table offers those on the page.
+const MAX_TARGETS: usize = 200;
 /// Number of bins in a histogram.
 const BINS: usize = 24;
 
@@ -50,21 +52,7 @@ pub(super) async fn page(
     };
     let routing = client.routing(&id).await.ok();
     let name = format::name(dataset.name.as_deref(), &dataset.id);
-    let main = html! {
-        h1 { (name) }
-        p { (format::counted(dataset.rows, "row")) ", " (format::counted(dataset.columns.len() as u64, "column")) ", "
-            (format::size(dataset.bytes)) ", created " (format::ago(dataset.created_ms)) ", ID " (format::id(&dataset.id))
-            @if let Some(routing) = &routing {
-                ", " (routing.copies) " of " (routing.factor) " replicas"
-                @if is_under_replicated(&client, routing).await { " " (format::badge("under-replicated", "busy")) }
-            }
-        }
-        (annotations::panel(&client, Collection::Datasets, &id).await)
-        div.actions {
-            (format::csv_links(&format!("v1/{path}/content"), &name))
-            (layout::confirm_button(&format!("{path}/delete"), "Delete", "Delete this dataset and all its names from every node? Models trained on it are kept."))
-        }
-        (upload::notes("How the file was read", &dataset.notes))
+    let columns_tab = html! {
         h2 { "Columns" }
         @if dataset.columns.len() > PAGE_SIZE || !search.is_empty() {
             form.search action=(path) role="search" {
@@ -77,12 +65,60 @@ pub(super) async fn page(
             (column_table(&dataset, &columns, &rows))
             (pager.render(&path, "Columns"))
             (retype::form(&dataset, &columns))
-            h2 { "Preview" }
-            (preview(&columns, &rows))
         }
-        @if let Some(routing) = &routing { (holders(routing)) }
+    };
+    let preview_tab = html! { @if !columns.is_empty() { h2 { "Preview" } (preview(&columns, &rows)) } };
+    let targets =
+        if dataset.columns.len() > MAX_TARGETS { columns } else { dataset.columns.iter().collect() };
+    let main = html! {
+        h1 { (name) }
+        p.muted { (format::size(dataset.bytes)) ", created " (format::ago(dataset.created_ms)) ", ID " (format::id(&dataset.id))
+            @if let Some(routing) = &routing {
+                ", " (routing.copies) " of " (routing.factor) " replicas"
+                @if is_under_replicated(&client, routing).await { " " (format::badge("under-replicated", "busy")) }
+            }
+        }
+        (annotations::panel(&client, Collection::Datasets, &id).await)
+        (verdict::render(&describe(&dataset)))
+        div.actions {
+            @if !targets.is_empty() { (target_form(&id, &targets)) }
+            (format::csv_links(&format!("v1/{path}/content"), &name))
+            (layout::confirm_button(&format!("{path}/delete"), "Delete", "Delete this dataset and all its names from every node? Models trained on it are kept."))
+        }
+        (verdict::warnings(&dataset.notes))
+        (tabs::render([
+            ("columns", "Columns", columns_tab),
+            ("preview", "Preview", preview_tab),
+            ("notes", "How the file was read", verdict::other_notes("How the file was read", &dataset.notes)),
+            ("replicas", "Replicas", routing.as_ref().map(holders).unwrap_or_default()),
+        ]))
     };
     Ok(layout.page(&name, main))
+}
+
+/// States the size of a table and how complete it is.
+fn describe(dataset: &DatasetView) -> String {
+    let missing = match dataset.columns.iter().filter(|column| column.nulls > 0).count() {
+        0 => "no missing values".into(),
+        incomplete => format!("missing values in {}", format::counted(incomplete as u64, "column")),
+    };
+    let rows = format::counted(dataset.rows, "row");
+    let columns = format::counted(dataset.columns.len() as u64, "column");
+    format!("This table has {rows} and {columns}, with {missing}.")
+}
+
+/// Renders the form that leads to the training form for one of `targets`.
+fn target_form(dataset: &str, targets: &[&Column]) -> Markup {
+    html! {
+        form #train.inline action="train" {
+            input type="hidden" name="dataset" value=(dataset);
+            select name="target" aria-label="Column to predict" required {
+                option value="" { "Column to predict" }
+                @for column in targets { option value=(column.name) { (column.name) } }
+            }
+            button { "Train…" }
+        }
+    }
 }
 
 /// Returns `true` if a resource needs another replica, and an active db node could hold one.

@@ -9,7 +9,10 @@ use axum::extract::{
 use dml_core::ErrorCode;
 use dml_net_client::{Client, ClientError, client::UploadChunk};
 use dml_net_protocol::{problem::Problem, view::StoredFile};
-use futures_util::stream;
+use futures_util::{
+    StreamExt,
+    stream::{self, BoxStream},
+};
 use maud::{Markup, html};
 use tokio::sync::mpsc;
 
@@ -18,7 +21,7 @@ use crate::{
     names::file_path,
 };
 
-/// Maximum size of the field `name`. It exceeds the longest valid name with its owner.
+/// Maximum size of a field with a name. It exceeds the longest valid name with its owner.
 const MAX_NAME_BYTES: usize = 2 << 10;
 
 /// Renders the form for a file of any name. `folder` is the initial value of the name.
@@ -63,7 +66,7 @@ async fn store(client: &Client, mut form: Multipart) -> Result<StoredFile, Clien
     let mut name = String::new();
     while let Some(field) = form.next_field().await.map_err(bad_form)? {
         match field.name() {
-            Some("name") => name = read_name(field).await?,
+            Some("name") => name = read_text(field).await?,
             Some("file") => {
                 if name.is_empty() || name.ends_with('/') {
                     name.push_str(field.file_name().unwrap_or_default());
@@ -71,7 +74,7 @@ async fn store(client: &Client, mut form: Multipart) -> Result<StoredFile, Clien
                 if name.is_empty() {
                     return Err(bad_form("it has no file, or the file has no name"));
                 }
-                return upload(client, &name, field).await;
+                return forward(field, |chunks| client.upload_file(&name, chunks, None)).await;
             }
             _ => return Err(bad_form("its fields must be 'name' and then 'file'")),
         }
@@ -79,7 +82,8 @@ async fn store(client: &Client, mut form: Multipart) -> Result<StoredFile, Clien
     Err(bad_form("it has no field 'file'"))
 }
 
-async fn read_name(mut field: Field<'_>) -> Result<String, ClientError> {
+/// Reads a field that holds a name.
+pub(super) async fn read_text(mut field: Field<'_>) -> Result<String, ClientError> {
     let mut name = Vec::new();
     while let Some(chunk) = field.chunk().await.map_err(bad_form)? {
         if name.len() + chunk.len() > MAX_NAME_BYTES {
@@ -91,7 +95,10 @@ async fn read_name(mut field: Field<'_>) -> Result<String, ClientError> {
 }
 
 /// Streams a field to the API. The field borrows the form, so it cannot be the request's body itself.
-async fn upload(client: &Client, name: &str, mut file: Field<'_>) -> Result<StoredFile, ClientError> {
+pub(super) async fn forward<F: Future>(
+    mut file: Field<'_>,
+    send: impl FnOnce(BoxStream<'static, UploadChunk>) -> F,
+) -> F::Output {
     let (sender, mut receiver) = mpsc::channel::<UploadChunk>(1);
     let forward = async move {
         // An error is forwarded too, or the API would store a truncated file.
@@ -103,13 +110,13 @@ async fn upload(client: &Client, name: &str, mut file: Field<'_>) -> Result<Stor
         }
     };
     let chunks = stream::poll_fn(move |context| receiver.poll_recv(context));
-    let mut stored = std::pin::pin!(client.upload_file(name, chunks, None));
+    let mut stored = std::pin::pin!(send(chunks.boxed()));
     tokio::select! {
         result = &mut stored => result,
         () = forward => stored.await,
     }
 }
 
-fn bad_form(why: impl std::fmt::Display) -> ClientError {
+pub(super) fn bad_form(why: impl std::fmt::Display) -> ClientError {
     Problem::of(ErrorCode::BadForm, format!("the form is not valid, and nothing was stored: {why}")).into()
 }

@@ -1,37 +1,69 @@
-//! Alerts on the overview page and in lists, and the overview's figures.
+//! The health page, and the alerts and figures that the overview and the lists show.
 
-use dml_net_client::{Client, ClientError};
+use axum::{extract::Extension, response::Response};
+use dml_net_client::Client;
 use dml_net_protocol::{
     routes::escape,
     view::{Alert, AlertSeverity, HealthView},
 };
 use maud::{Markup, html};
 
-use crate::{format, list::Row, live::Throttle, names::deployment_path};
+use crate::{format, layout::Layout, list::Row, live::Throttle, names::deployment_path};
 
 /// Number of alerts shown.
 const MAX_ALERTS: usize = 20;
 
-pub(super) fn section(health: &Result<HealthView, ClientError>) -> Markup {
-    html! {
-        h2 { "Health" }
-        @match health {
-            Ok(health) => { (details(health)) }
-            Err(error) => { div.alert role="alert" { "The cluster's health is unknown: " (error) "." } }
-        }
+/// The cluster's health, or the reason why it is unknown.
+type Health = Result<HealthView, String>;
+
+pub(super) async fn read(client: &Client, throttle: &Throttle) -> Health {
+    throttle.read(async { client.health().await.map_err(|error| error.to_string()) }).await
+}
+
+pub(super) async fn page(
+    Extension(client): Extension<Client>,
+    layout: Layout,
+    throttle: Throttle,
+) -> Response {
+    let health = read(&client, &throttle).await;
+    layout.page(
+        "Health",
+        html! { h1 { "Health" } div #live data-live { (alerts(&health)) (figures(&health)) } },
+    )
+}
+
+pub(super) fn alerts(health: &Health) -> Markup {
+    match health {
+        Ok(health) => html! {
+            ul.notes {
+                @for each in health.alerts.iter().take(MAX_ALERTS) { li { (alert(each)) (subject_link(each)) } }
+                @if health.alerts.is_empty() { li { (format::badge("healthy", "good")) " Nothing needs attention." } }
+                @if health.alerts.len() > MAX_ALERTS { li { code { "dml status" } " lists all " (health.alerts.len()) " alerts." } }
+            }
+        },
+        Err(error) => html! { div.alert role="alert" { "The cluster's health is unknown: " (error) "." } },
     }
 }
 
-fn details(health: &HealthView) -> Markup {
-    html! {
-        ul.notes {
-            @for each in health.alerts.iter().take(MAX_ALERTS) { li { (alert(each)) (subject_link(each)) } }
-            @if health.alerts.is_empty() { li { (format::badge("healthy", "good")) " Nothing needs attention." } }
-            @if health.alerts.len() > MAX_ALERTS { li { code { "dml status" } " lists all " (health.alerts.len()) " alerts." } }
+/// Renders the alerts of an empty installation, which has nothing to back up yet.
+pub(super) fn alerts_before_first_use(health: &Health) -> Markup {
+    let mut health = health.clone();
+    if let Ok(health) = &mut health {
+        health.alerts.retain(|alert| alert.name != "DmlSnapshotMissing");
+        if health.alerts.is_empty() {
+            return html! {};
         }
-        ul.summary {
-            @for (label, value) in health.figures() {
-                @if let Some(value) = value { li { strong { (value) } " " (label) } }
+    }
+    alerts(&health)
+}
+
+pub(super) fn figures(health: &Health) -> Markup {
+    html! {
+        @if let Ok(health) = health {
+            ul.summary {
+                @for (label, value) in health.figures() {
+                    @if let Some(value) = value { li { strong { (value) } " " (label) } }
+                }
             }
         }
     }
@@ -68,12 +100,16 @@ pub(super) struct ListAlerts {
 }
 
 impl ListAlerts {
+    pub(super) fn new(health: Option<HealthView>, kinds: &'static [(&'static str, &'static str)]) -> Self {
+        Self { health, kinds }
+    }
+
     pub(super) async fn read(
         client: &Client,
         throttle: &Throttle,
         kinds: &'static [(&'static str, &'static str)],
     ) -> Self {
-        Self { health: throttle.read(async { client.health().await.ok() }).await, kinds }
+        Self::new(read(client, throttle).await.ok(), kinds)
     }
 
     /// Adds a cell to the row of `name` if it has alerts.

@@ -1,8 +1,8 @@
 //! The web console, served by every worker. It is an in-process client of the REST API, so it can show and do only
 //! what the API allows.
 //!
-//! Pages are rendered on the worker and work without JavaScript. One small script adds live updates (`live`) and
-//! upload progress. No assets come from other origins, and the Content Security Policy enforces this (`layout`).
+//! Pages are rendered on the worker and work without JavaScript. One small script adds live updates (`live`), tabs
+//! and upload progress. No assets come from other origins, and the Content Security Policy enforces this (`layout`).
 
 mod annotations;
 mod audit;
@@ -34,15 +34,18 @@ mod names;
 mod navigation;
 mod overview;
 mod pager;
+mod prediction_order;
 mod prediction_results;
 mod predictions;
 mod reference;
 mod registration;
 mod registry;
+pub mod report;
 mod retype;
 mod sharing;
 mod space;
 mod studies;
+mod tabs;
 mod tasks;
 mod threshold;
 mod training_form;
@@ -50,6 +53,8 @@ mod trainings;
 mod try_it;
 mod upload;
 mod usage;
+mod verdict;
+mod welcome;
 mod workflows;
 
 use axum::{
@@ -68,6 +73,7 @@ use dml_net_protocol::{
 pub fn routers(stopping: live::Stopping) -> [(Permission, Router); 3] {
     // Predicting a row stores nothing.
     let try_model = Router::new().route("/models/{id}", get(models::page).merge(post(models::predict_row)));
+    let try_model = try_model.merge(deployments::query::router());
     let logs = Router::new()
         .route("/logs", get(logs::page))
         .route("/audit", get(audit::page))
@@ -81,6 +87,7 @@ pub fn routers(stopping: live::Stopping) -> [(Permission, Router); 3] {
 fn pages() -> Router {
     Router::new()
         .route("/", get(overview::page))
+        .route("/example", post(welcome::add_example))
         .route("/datasets", get(datasets::list).merge(post(upload::submit)))
         .route("/datasets/{id}", get(dataset_detail::page))
         .route("/datasets/{id}/delete", post(datasets::delete))
@@ -105,6 +112,7 @@ fn pages() -> Router {
         .route("/models/{id}/dependence", get(dependence::page))
         .route("/models/{id}/inputs", post(predictions::create_from_file))
         .route("/models/{id}/plot.svg", get(models::plot))
+        .route("/models/{id}/threshold", post(threshold::submit))
         .route("/predictions", get(predictions::list).merge(post(predictions::create)))
         .route("/predictions/{id}", get(predictions::page))
         .route("/predictions/{id}/delete", post(predictions::delete))
@@ -116,6 +124,7 @@ fn pages() -> Router {
         .merge(deployments::router())
         .merge(tasks::router())
         .merge(workflows::router())
+        .route("/alerts", get(health::page))
         .route("/jobs", get(jobs::page))
         .route("/jobs/{id}", get(jobs::timeline::page))
         .route("/cluster", get(cluster::page))

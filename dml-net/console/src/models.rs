@@ -13,9 +13,10 @@ use dml_core::{Metric, Params, Task};
 use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{
     format::{interval, metric_mean},
+    leaderboard::{model_verdict, verdict as training_verdict},
     problem::Problem,
     routes::escape,
-    view::{Collection, DatasetView, ModelView, Paging, report},
+    view::{Collection, DatasetView, ModelDetails, ModelView, Paging, report},
 };
 use maud::{Markup, html};
 use serde::Deserialize;
@@ -27,8 +28,9 @@ use crate::{
     format,
     layout::{Layout, PageResult},
     list::{List, ListQuery, Row},
-    names, registration, threshold, trainings,
+    names, registration, tabs, threshold, trainings,
     try_it::{TryIt, Values},
+    verdict,
 };
 
 /// Maximum number of features in an importance table, or in the list of unused features.
@@ -125,42 +127,69 @@ async fn render(
     let report = report(model.metrics.as_ref());
     let training_name = model.name.split_once('/').map_or("", |(training, _)| training);
     let registered = registered_version(&model);
+    let path = format!("models/{}", escape(&reference));
+    let try_tab = html! {
+        (try_it.render())
+        @if let (Some(threshold), Some(positive)) = (model.threshold, &model.positive) {
+            p { "Decision threshold: predicts " strong { (positive) } " if its probability is at least " (format::number(threshold)) "." }
+        }
+    };
+    let evaluation_tab = html! {
+        @if let Some(report) = &report {
+            (metrics(report))
+            (plots(&model))
+        }
+        div.actions { a.button.secondary href={ (path) "/compare" } { "Test a challenger" } }
+    };
+    let features_tab = html! {
+        (feature_importance(&model))
+        @if model.features.is_some() { div.actions { a.button.secondary href={ (path) "/dependence" } { "Partial dependence" } } }
+        (unused_features(&model))
+    };
+    let details_tab = html! {
+        h2 { "Download" }
+        div.actions {
+            (crate::report::link(&model, &reference))
+            @for (format, name) in [("native", "DML"), ("onnx", "ONNX"), ("json", "JSON")] {
+                a.button.secondary href={ "v1/" (path) "/download?format=" (format) } download { "Download " (name) }
+            }
+        }
+        @for note in &model.export_notes { p.notice { "Warning: " (note) } }
+        (hyperparameters(&model.params))
+    };
     let main = html! {
         h1 { (model.name) }
         (lineage(&model, &datasets))
+        // A registered version has its description and tags on its own page.
+        @if registered.is_none() { (annotations::panel(client, Collection::Models, &reference).await) }
+        @if let Some(text) = read_verdict(client, &model).await { (verdict::render(&text)) }
         @if let Some(report) = &report { (headline_metrics(report, model.task)) }
         div.panels.publish {
             section.panel { (registration::form(&reference, training_name, "model")) }
             section.panel { (deploy_this(&reference, registered.map_or(training_name, |(name, _)| name), "model")) }
         }
-        (try_it.render())
-        @if let (Some(threshold), Some(positive)) = (model.threshold, &model.positive) {
-            p { "Decision threshold: predicts " strong { (positive) } " if its probability is at least " (format::number(threshold)) "." }
-        }
-        // A registered version has its description and tags on its own page.
-        @if registered.is_none() { (annotations::panel(client, Collection::Models, &reference).await) }
-        @if !datasets.is_empty() { (batch_form(model.task, &reference, &datasets)) }
-        h2 { "Download" }
-        div.actions {
-            @for (format, name) in [("native", "DML"), ("onnx", "ONNX"), ("json", "JSON")] {
-                a.button.secondary href={ "v1/models/" (escape(&reference)) "/download?format=" (format) } download { "Download " (name) }
-            }
-        }
-        @for note in &model.export_notes { p.notice { "Warning: " (note) } }
-        @if let Some(report) = &report {
-            (metrics(report))
-            (plots(&model))
-        }
-        (threshold::section(&model, &reference, query.cut))
-        (feature_importance(&model))
-        div.actions {
-            @if model.features.is_some() { a.button.secondary href={ "models/" (escape(&reference)) "/dependence" } { "Partial dependence" } }
-            a.button.secondary href={ "models/" (escape(&reference)) "/compare" } { "Test a challenger" }
-        }
-        (unused_features(&model))
-        (hyperparameters(&model.params))
+        (tabs::render([
+            ("try", "Try it", try_tab),
+            ("batch", "Batch prediction", batch_form(&model, &reference, &datasets)),
+            ("evaluation", "Evaluation", evaluation_tab),
+            ("threshold", "Threshold", threshold::section(&model, &reference, query.cut)),
+            ("features", "Features", features_tab),
+            ("details", "Details", details_tab),
+        ]))
     };
     Ok((model.name.clone(), main))
+}
+
+/// Returns the verdict on a model. Only the best model of a training has been tested against its baseline.
+async fn read_verdict(client: &Client, model: &ModelDetails) -> Option<String> {
+    // A registered version may have another threshold than its training, or no training at all.
+    let training = match registered_version(model) {
+        Some(_) => None,
+        None => client.get_training(&model.training.to_string()).await.ok(),
+    };
+    let won = training.as_ref().filter(|training| training.best == Some(model.id));
+    let baseline = training.as_ref().and_then(|training| training.baseline.as_ref());
+    won.and_then(|training| training_verdict(training, None)).or_else(|| model_verdict(model, baseline))
 }
 
 /// Renders where a model comes from. The name of its dataset is looked up among `datasets`.
@@ -170,7 +199,7 @@ fn lineage(model: &ModelView, datasets: &[DatasetView]) -> Markup {
         .find(|dataset| dataset.id == model.dataset)
         .and_then(|dataset| dataset.name.as_deref());
     html! {
-        p { (model.kind) " (" (trainings::task_name(model.task)) "), target " strong { (model.target) }
+        p.muted { (model.kind) " (" (trainings::task_name(model.task)) "), target " strong { (model.target) }
             @if let Some((name, version)) = registered_version(model) {
                 ", " a href=(names::version_path(name, version)) { "version " (version) } " of " a href=(names::model_path(name)) { (name) } ", registered "
             } @else {
@@ -183,7 +212,7 @@ fn lineage(model: &ModelView, datasets: &[DatasetView]) -> Markup {
     }
 }
 
-fn headline_metrics(report: &Report, task: Task) -> Markup {
+pub(super) fn headline_metrics(report: &Report, task: Task) -> Markup {
     // Macro F1 and balanced accuracy say much the same.
     let names = leaderboard_columns(task).iter().map(|(name, _)| *name);
     let names = names.filter(|name| *name != Metric::BalancedAccuracy.name());
@@ -197,19 +226,24 @@ fn headline_metrics(report: &Report, task: Task) -> Markup {
     }
 }
 
-fn batch_form(task: Task, reference: &str, datasets: &[DatasetView]) -> Markup {
+fn batch_form(model: &ModelView, reference: &str, datasets: &[DatasetView]) -> Markup {
+    if datasets.is_empty() && model.features.is_none() {
+        return html! {};
+    }
     html! {
         h2 { "Batch prediction" }
-        form.inline method="post" action="predictions" {
-            input type="hidden" name="model" value=(reference);
-            label { "Dataset " select name="dataset" {
-                @for dataset in datasets { option value=(dataset.id) { (format::name(dataset.name.as_deref(), &dataset.id)) } }
-            } }
-            @if task == Task::Regression { (crate::predictions::interval_field()) }
-            button { "Predict" }
+        @if !datasets.is_empty() {
+            form.inline method="post" action="predictions" {
+                input type="hidden" name="model" value=(reference);
+                label { "Dataset " select name="dataset" {
+                    @for dataset in datasets { option value=(dataset.id) { (format::name(dataset.name.as_deref(), &dataset.id)) } }
+                } }
+                @if model.task == Task::Regression { (crate::predictions::interval_field()) }
+                button { "Predict" }
+            }
         }
         form.inline method="post" action={ "models/" (escape(reference)) "/inputs" } enctype="multipart/form-data" {
-            label { "Or a file " input type="file" name="file" required; }
+            label { "File " input type="file" name="file" required; }
             button.secondary { "Upload and predict" }
         }
         p.muted { "A file is read with the formats of the training file. An invalid row gets an error instead of a prediction." }

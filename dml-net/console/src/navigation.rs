@@ -5,24 +5,20 @@ use maud::{Markup, html};
 
 use crate::login::account_menu;
 
-/// The heading of each group, and the path and label of its links.
+/// The heading of each group, and the path and label of its links, in the order of the job.
 const GROUPS: [(&str, &[(&str, &str)]); 6] = [
     ("", &[("", "Overview")]),
     ("Data", &[("datasets", "Datasets"), ("files", "Files")]),
-    ("Experiments", &[("trainings", "Trainings"), ("studies", "Studies"), ("models", "Models")]),
     (
-        "Serving",
-        &[
-            ("registry", "Registry"),
-            ("deployments", "Deployments"),
-            ("tasks", "Tasks"),
-            ("predictions", "Predictions"),
-        ],
+        "Training",
+        &[("trainings", "Trainings"), ("studies", "Studies"), ("models", "Models"), ("registry", "Registry")],
     ),
+    ("Serving", &[("predictions", "Predictions"), ("deployments", "Deployments"), ("tasks", "Tasks")]),
     ("Automation", &[("workflows", "Workflows")]),
     (
-        "System",
+        "Operations",
         &[
+            ("alerts", "Health"),
             ("cluster", "Cluster"),
             ("jobs", "Jobs"),
             ("usage", "Usage"),
@@ -39,6 +35,7 @@ pub(super) fn section_of(path: &str) -> &str {
     match segments.next().unwrap_or_default() {
         "train" | "compare" => "trainings",
         "tune" => "studies",
+        "example" => "datasets",
         "runs" => "workflows",
         "bulk" | "annotations" => segments.next().unwrap_or_default(),
         section => section,

@@ -13,7 +13,10 @@ use http_body_util::BodyExt;
 use maud::{Markup, html};
 use serde_json::{Map, Value as Json};
 
-use crate::{contributions::PROBABILITY_PREFIX, dataset_detail::cell, format, list::ListQuery, pager::Pager};
+use crate::{
+    contributions::PROBABILITY_PREFIX, dataset_detail::cell, format, list::ListQuery, pager::Pager,
+    prediction_order::Order,
+};
 
 /// Number of rows per page.
 const PAGE_SIZE: usize = 50;
@@ -34,6 +37,8 @@ pub(super) struct InputColumns<'a> {
     positions: Vec<usize>,
     /// The column that the user chose, or else the one that identifies the rows.
     pub(super) key: Option<&'a str>,
+    /// The parameters that choosing another column keeps.
+    order: Vec<(&'static str, String)>,
 }
 
 impl<'a> InputColumns<'a> {
@@ -51,7 +56,9 @@ impl<'a> InputColumns<'a> {
         if positions.is_empty() {
             positions.push(0);
         }
-        Self { dataset, positions, key: key.map(|position| columns[position].name.as_str()) }
+        let order = ["sort", "order"].into_iter().filter_map(|name| Some((name, query.get(name)?.into())));
+        let key = key.map(|position| columns[position].name.as_str());
+        Self { dataset, positions, key, order: order.collect() }
     }
 
     fn names(&self) -> impl Iterator<Item = &'a str> {
@@ -63,6 +70,7 @@ impl<'a> InputColumns<'a> {
         let columns = &self.dataset.columns;
         html! {
             form.inline action=(path) {
+                @for (name, value) in &self.order { input type="hidden" name=(name) value=(value); }
                 label { "Identify rows by "
                     @if columns.len() > MAX_LISTED_COLUMNS {
                         input type="text" name="keep" value=[self.key] placeholder="Column name";
@@ -107,24 +115,35 @@ pub(super) async fn table(
     query: &ListQuery,
 ) -> Result<Markup, ClientError> {
     let id = prediction.id.to_string();
-    let total = client.prediction_rows(&id, 0, 0).await?.total;
-    if total == 0 {
-        return Ok(html! { p.muted { "No results yet." } });
-    }
-    let pager = Pager::new(query, PAGE_SIZE, total as usize);
-    let offset = pager.range().start as u64;
-    let results = client.prediction_rows(&id, offset, PAGE_SIZE as u64).await?.rows;
+    let path = format!("predictions/{id}");
+    let start = client.prediction_rows(&id, 0, 1).await?;
+    let Some(first) = start.rows.first() else { return Ok(html! { p.muted { "No results yet." } }) };
+    let pager = Pager::new(query, PAGE_SIZE, start.total as usize);
+    let order = Order::new(prediction, first, start.total, query);
+    let positions: Vec<u64> = match order.positions(client, &id).await? {
+        Some(all) => all[pager.range()].to_vec(),
+        None => pager.range().map(|position| position as u64).collect(),
+    };
+    let mut results = Vec::new();
     let mut input_rows = Vec::new();
-    if let Some(inputs) = inputs {
-        let dataset = inputs.dataset.id.to_string();
-        input_rows =
-            client.rows_of_columns(&dataset, offset, PAGE_SIZE as u64, inputs.positions.clone()).await?.rows;
+    for run in positions.chunk_by(|a, b| a + 1 == *b) {
+        let count = run.len() as u64;
+        results.extend(client.prediction_rows(&id, run[0], count).await?.rows);
+        if let Some(inputs) = inputs {
+            let dataset = inputs.dataset.id.to_string();
+            input_rows.extend(
+                client.rows_of_columns(&dataset, run[0], count, inputs.positions.clone()).await?.rows,
+            );
+        }
     }
     let names: Vec<&str> = inputs.into_iter().flat_map(InputColumns::names).collect();
-    let outputs = results.first().into_iter().flat_map(Map::keys);
-    let classes: Vec<&str> = outputs.filter_map(|name| name.strip_prefix(PROBABILITY_PREFIX)).collect();
+    let mut classes: Vec<&str> =
+        first.keys().filter_map(|name| name.strip_prefix(PROBABILITY_PREFIX)).collect();
     let has_bounds = results.iter().any(|row| row.contains_key("lower"));
     let has_many_classes = classes.len() > MAX_CLASSES;
+    if has_many_classes {
+        classes = Vec::from_iter(order.column().and_then(|name| name.strip_prefix(PROBABILITY_PREFIX)));
+    }
     let value = |row: Option<&Map<String, Json>>, name: &str| {
         cell(row.and_then(|row| row.get(name)).unwrap_or(&Json::Null))
     };
@@ -133,29 +152,32 @@ pub(super) async fn table(
         html! { td.number { @if let Some(probability) = probability { (format!("{probability:.4}")) } } }
     };
     Ok(html! {
+        (order.form(&path, query))
         div.wide tabindex="0" { table #results {
             thead { tr {
                 th.number { "Row" }
                 @for name in &names { th { (name) } }
                 th { "Prediction" }
                 @if has_bounds { th.number { "Lower" } th.number { "Upper" } }
-                @if has_many_classes { th.number { "Probability" } } @else { @for class in &classes { th.number { "P(" (class) ")" } } }
+                @if has_many_classes { th.number { "Probability" } }
+                @for class in &classes { th.number { "P(" (class) ")" } }
             } }
             tbody {
                 @for (index, row) in results.iter().enumerate() {
                     tr {
-                        td.number.muted { (format::count(offset + index as u64 + 1)) }
+                        td.number.muted { (format::count(positions[index] + 1)) }
                         @for name in &names { (value(input_rows.get(index), name)) }
                         (value(Some(row), "prediction"))
                         @if has_bounds { (value(Some(row), "lower")) (value(Some(row), "upper")) }
                         @if has_many_classes {
                             (probability(row, &row.get("prediction").map(plain_value).unwrap_or_default()))
-                        } @else { @for class in &classes { (probability(row, class)) } }
+                        }
+                        @for class in &classes { (probability(row, class)) }
                     }
                 }
             }
         } }
-        (pager.render(&format!("predictions/{id}"), "Rows"))
+        (pager.render(&path, "Rows"))
     })
 }
 

@@ -1,5 +1,7 @@
 //! Batch prediction pages: the list, and the details with the results.
 
+use std::sync::mpsc;
+
 use axum::{
     Form,
     extract::{Extension, Path, Request},
@@ -23,8 +25,14 @@ use crate::{
     list::{List, ListQuery, Row},
     names,
     prediction_results::{self, InputColumns},
-    upload,
+    tabs, verdict,
 };
+
+/// Number of leading bytes of a form in which the name of its file is sought.
+const FORM_HEAD_BYTES: usize = 4096;
+
+/// Maximum number of characters that a file and a target each contribute to a name, which is limited to 200 bytes.
+const NAME_PART_CHARS: usize = 24;
 
 pub(super) async fn list(
     Extension(client): Extension<Client>,
@@ -110,11 +118,39 @@ pub(super) async fn create_from_file(
         max_failed: Some(MaxFailed::ANY),
         ..UploadOptions::default()
     });
-    let chunks = form.into_data_stream().map_err(std::io::Error::other);
+    // The form is streamed to the API, so its start is copied on the way.
+    let (copy, form_head) = mpsc::channel();
+    let mut wanted = FORM_HEAD_BYTES;
+    let chunks = form.into_data_stream().map_err(std::io::Error::other).inspect_ok(move |chunk| {
+        let start = &chunk[..chunk.len().min(wanted)];
+        wanted -= start.len();
+        if !start.is_empty() {
+            copy.send(start.to_vec()).ok();
+        }
+    });
     let uploaded =
         client.create_dataset(&options, content_type.unwrap_or("application/octet-stream"), chunks).await;
     let dataset = uploaded.map_err(layout.error_page())?;
-    start(&client, &layout, PredictionRequest::new(model, dataset.id.to_string())).await
+    let form_head = Vec::from_iter(form_head.try_iter().flatten());
+    let details = client.get_model(&model).await.ok();
+    let mut request = PredictionRequest::new(model, dataset.id.to_string());
+    // The dataset has no name, because it must not replace a table that is named after the same file.
+    request.name = details.and_then(|details| name_after_file(&form_head, &details.target));
+    start(&client, &layout, request).await
+}
+
+/// Returns `FILE-TARGET` for the file in a multipart form (RFC 7578, section 4.2).
+fn name_after_file(form_head: &[u8], target: &str) -> Option<String> {
+    let form_head = String::from_utf8_lossy(form_head);
+    let (_, rest) = form_head.split_once("filename=\"")?;
+    let (path, _) = rest.split_once('"')?;
+    let file = path.rsplit(['/', '\\']).next()?;
+    let sanitize = |text: &str| {
+        let allowed = text.chars().filter(|c| c.is_alphanumeric() || "-_".contains(*c));
+        String::from_iter(allowed.take(NAME_PART_CHARS))
+    };
+    let stem = sanitize(file.split('.').next()?);
+    (!stem.is_empty()).then(|| format!("{stem}-{}", sanitize(target)))
 }
 
 async fn start(client: &Client, layout: &Layout, mut request: PredictionRequest) -> PageResult {
@@ -150,13 +186,34 @@ pub(super) async fn page(
     };
     let download = format!("v1/predictions/{id}/results");
     let is_live = !prediction.state.is_final();
+    let summary = match prediction.state {
+        State::Succeeded => {
+            let total = client.prediction_rows(&id, 0, 0).await.map_err(layout.error_page())?.total;
+            format!("The results for {} are ready.", format::counted(total, "row"))
+        }
+        State::Queued => "This prediction is waiting for a worker.".into(),
+        State::Running => "The rows are being predicted.".into(),
+        State::Failed => "This prediction failed.".into(),
+        State::Cancelled => "This prediction was cancelled.".into(),
+    };
+    let results_tab = html! {
+        h2 { "Results" }
+        @if let Some(inputs) = &inputs { (inputs.form(&format!("predictions/{id}"))) }
+        div #rows data-live[is_live] { (results) }
+    };
+    let details_tab = html! {
+        div #diagnostics data-live[is_live] { (verdict::other_notes("Diagnostics", &notes)) }
+        h2 { "Details" }
+        p { "Created " (format::ago(prediction.created_ms)) ", ID " (format::id(&prediction.id))
+            ", " a href={ "jobs/" (id) } { "timeline" } }
+    };
     let main = html! {
         h1 { (name) }
+        (annotations::panel(&client, Collection::Predictions, &id).await)
         div #live data-live[is_live] {
-            p { (status(&prediction)) " Model " (model_link(&prediction)) ", dataset "
-                @if dataset.is_some() { a href={ "datasets/" (prediction.dataset) } { (dataset_name) } } @else { (dataset_name) " (unavailable)" }
-                ", created " (format::ago(prediction.created_ms)) ", ID " (format::id(&prediction.id))
-                ", " a href={ "jobs/" (id) } { "timeline" } }
+            p.muted { (status(&prediction)) " Model " (model_link(&prediction)) ", dataset "
+                @if dataset.is_some() { a href={ "datasets/" (prediction.dataset) } { (dataset_name) } } @else { (dataset_name) " (unavailable)" } }
+            (verdict::render(&summary))
             div.actions {
                 // A download before the end would silently lack rows.
                 @if prediction.state == State::Succeeded {
@@ -164,15 +221,15 @@ pub(super) async fn page(
                         a.button href={ (download) "?escape=formulas&keep=" (escape(key)) } download={ (name) ".csv" } { "Download CSV with " (key) }
                     }
                     (format::csv_links(&download, &name))
+                    @if let Some(model) = prediction.inputs.model_id.map(|id| id.to_string()).or(prediction.inputs.model_name.clone()) {
+                        a.button.secondary href={ "models/" (escape(&model)) "#deploy" } { "Deploy the model…" }
+                    }
                 }
                 (layout::confirm_button(&format!("predictions/{id}/delete"), "Delete", "Delete this prediction and all its names from every node?"))
             }
-            (upload::notes("Diagnostics", &notes))
+            (verdict::warnings(&notes))
         }
-        (annotations::panel(&client, Collection::Predictions, &id).await)
-        h2 { "Results" }
-        @if let Some(inputs) = &inputs { (inputs.form(&format!("predictions/{id}"))) }
-        div #rows data-live[is_live] { (results) }
+        (tabs::render([("results", "Results", results_tab), ("details", "Details", details_tab)]))
     };
     Ok(layout.page(&name, main))
 }
@@ -184,4 +241,18 @@ pub(super) async fn delete(
 ) -> PageResult {
     client.delete(RecordKind::Prediction, &id).await.map_err(layout.error_page())?;
     Ok(redirect(&layout, "predictions"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_prediction_is_named_after_its_file() {
+        let name =
+            |file: &str| name_after_file(format!("name=\"file\"; filename=\"{file}\"\r\n").as_bytes(), "y?");
+        assert_eq!(name("C:\\in\\new <1>.csv.gz").as_deref(), Some("new1-y"));
+        assert_eq!([name(""), name(".csv")], [None, None]);
+        assert!(name(&"𠀀".repeat(99)).is_some_and(|name| name.len() <= 100));
+    }
 }

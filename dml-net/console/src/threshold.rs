@@ -1,10 +1,24 @@
-//! The section of a model's page in which a slider moves the decision threshold.
+//! The section of a model's page in which a slider moves the decision threshold, and the training that applies it.
 
-use dml_core::Recipe;
-use dml_net_protocol::{routes::escape, view::ModelDetails};
+use axum::{
+    Form,
+    extract::{Extension, Path},
+};
+use dml_core::{ErrorCode, Recipe, Threshold};
+use dml_net_client::{Client, ClientError};
+use dml_net_protocol::{
+    problem::Problem,
+    routes::escape,
+    view::{ModelDetails, Note, TrainingDetails, TrainingRequest},
+};
 use maud::{Markup, html};
+use serde::Deserialize;
 
-use crate::format;
+use crate::{
+    format,
+    layout::{Layout, PageResult, redirect},
+    trainings, upload,
+};
 
 /// Renders the section for a binary classifier. `selected` is the index of a point of its curve.
 pub(super) fn section(model: &ModelDetails, reference: &str, selected: Option<usize>) -> Markup {
@@ -24,7 +38,7 @@ pub(super) fn section(model: &ModelDetails, reference: &str, selected: Option<us
     html! {
         section #threshold data-points=(for_script.join(";")) {
             h2 { "Decision threshold" }
-            form.inline action={ "models/" (escape(reference)) "#threshold" } {
+            form #slider.inline action={ "models/" (escape(reference)) "#threshold" } {
                 input #cut type="range" name="cut" min="0" max=(last) value=(selected) autocomplete="off";
                 label for="cut" { "Predict " strong { (positive) } " from a probability of " strong { (cell(0)) } }
                 noscript { button.secondary { "Show" } }
@@ -40,10 +54,68 @@ pub(super) fn section(model: &ModelDetails, reference: &str, selected: Option<us
                 @for (name, index) in [("precision", 5), ("recall", 6), ("F1", 7), ("accuracy", 8)] { li { (name) strong { (cell(index)) } } }
             }
             p.muted { "Counts of validation rows" @if is_weighted { ", weighted so that the mean weight is 1" }
-                ". A threshold that you choose on them may do worse on new rows. The slider does not change the model: predict or train with "
-                code { "--threshold " (cell(9)) } "." }
+                ". A threshold that you choose on them may do worse on new rows." }
+            div.inline {
+                label { "Name " input type="text" form="slider" name="name" value=(suggested_name(model)) required; }
+                button form="slider" formmethod="post" formaction={ "models/" (escape(reference)) "/threshold" } { "Train with this threshold" }
+            }
+            p.muted { "This trains the model again, so that its batch predictions and deployments use the threshold. \
+                For one prediction without training, pass " code { "--threshold " (cell(9)) } " to " code { "dml predict" } "." }
         }
     }
+}
+
+/// Returns a name for the new training that leaves the model's own training its name.
+fn suggested_name(model: &ModelDetails) -> String {
+    let training = model.name.split('/').next().unwrap_or_default();
+    // The name of a shared training starts with its owner.
+    let training = training.rsplit(':').next().unwrap_or_default();
+    format!("{training}-threshold")
+}
+
+#[derive(Deserialize)]
+pub(super) struct ThresholdForm {
+    /// The position of the slider. Without it, the model's own threshold is kept.
+    cut: Option<usize>,
+    name: String,
+}
+
+pub(super) async fn submit(
+    Extension(client): Extension<Client>,
+    layout: Layout,
+    Path(id): Path<String>,
+    Form(form): Form<ThresholdForm>,
+) -> PageResult {
+    let (training, notes) = train(&client, &id, &form).await.map_err(layout.error_page())?;
+    if notes.is_empty() {
+        return Ok(redirect(&layout, &format!("trainings/{}", training.id)));
+    }
+    let main = html! {
+        h1 { "Started " (trainings::link(&training)) }
+        (upload::notes("Differences from the model", &notes))
+    };
+    Ok(layout.page("Trainings", main))
+}
+
+/// Trains like a model on its own dataset. Also returns the notes on what could not be repeated.
+async fn train(
+    client: &Client,
+    id: &str,
+    form: &ThresholdForm,
+) -> Result<(TrainingDetails, Vec<Note>), ClientError> {
+    let model = client.get_model(id).await?;
+    let mut given = TrainingRequest::new("", "");
+    given.name = Some(form.name.trim().into());
+    if let Some(cut) = form.cut {
+        let point = model.thresholds.as_ref().and_then(|curve| curve.points.get(cut));
+        let detail = "the model's slider has no such position: choose the threshold on its page";
+        let [threshold, ..] = point.ok_or_else(|| Problem::of(ErrorCode::BadThreshold, detail))?;
+        given.options.threshold = Some(Threshold::Fixed(*threshold));
+    }
+    let mut repeated = client.request_like(&model.reference(), &given).await?;
+    // The model's formats and feature set have already been applied to this dataset.
+    repeated.request.dataset = model.dataset.to_string();
+    Ok((client.create_training(&repeated.request).await?, repeated.notes))
 }
 
 /// Formats a point: the rounded threshold, the confusion matrix by rows, four metrics, and the exact threshold.

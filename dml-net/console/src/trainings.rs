@@ -5,7 +5,10 @@ use dml_compute::metrics::primary;
 use dml_core::{RecordKind, Remedy, Task, training::State};
 use dml_net_client::Client;
 use dml_net_protocol::{
-    leaderboard::{outcome, training_notes, validation_method, validation_report},
+    leaderboard::{
+        ensemble_rank, outcome, training_notes, validation_method, validation_report,
+        verdict as training_verdict,
+    },
     view::{Collection, EnsembleView, ModelDetails, RoutingView, TrainingDetails, TrainingView},
 };
 use maud::{Markup, html};
@@ -17,7 +20,7 @@ use crate::{
     layout::{self, Layout, PageResult, redirect},
     leaderboard,
     list::{List, ListQuery, Row},
-    models, registration, upload,
+    models, registration, tabs, verdict,
 };
 
 pub(super) async fn list(
@@ -108,41 +111,84 @@ fn render(
 ) -> Markup {
     let id = training.id.to_string();
     let finished = training.state.is_final();
-    let outcome = outcome(training, best);
+    let mut outcome = outcome(training, best);
+    outcome.extend(ensemble_rank(training).map(|reason| ("rank", reason)));
+    let notes = training_notes(training, &word_remedy);
+    let leaderboard_tab = html! {
+        div #ranking data-live[!finished] {
+            h2 { "Leaderboard" }
+            (leaderboard::render(std::slice::from_ref(training)))
+            @if !outcome.is_empty() {
+                ul.notes.answer { @for (label, statement) in &outcome { li { strong { (label) ": " } (statement) } } }
+            }
+            @if let Some(routing) = routing { (progress_section(training, routing)) }
+            (verdict::other_notes("Diagnostics", &notes))
+        }
+    };
+    let best_tab = html! {
+        div #best data-live[!finished] {
+            @if let Some(best) = best {
+                h2 { "Best model: " a href={ "models/" (best.id) } { (best.name) } }
+                (models::plots(best))
+                (models::feature_importance(best))
+            } @else { p.muted { "No model has been selected." } }
+        }
+    };
     html! {
         div #live data-live[!finished] {
-            p { (format::state(training.state)) " " @if !finished { (format::progress(training.progress)) " " }
+            p.muted { (format::state(training.state)) " " @if !finished { (format::progress(training.progress)) " " }
                 (task_name(training.task)) ", target " strong { (training.target) } ", "
                 a href={ "datasets/" (training.dataset) } { (format::counted(training.features.len() as u64, "feature")) }
                 ", effort " (training.effort.name()) ", " (validation_method(training.validation, training.time.as_deref()))
                 @if let Some(weight) = &training.weight { ", weighted by '" (weight) "'" }
                 ", seed " (training.seed) ", created " (format::ago(training.created_ms)) ", ID " (format::id(&training.id))
                 @if let Some(ensemble) = &training.ensemble { " " (format::badge(&format!("{} ensemble", ensemble.method.name()), "idle")) } }
+            (verdict::render(&training_verdict(training, best).unwrap_or_else(|| describe_state(training.state).into())))
             @if let Some(evaluation) = evaluation { (ensemble_summary(evaluation)) }
-            @if !outcome.is_empty() {
-                ul.notes.answer { @for (label, statement) in &outcome { li { strong { (label) ": " } (statement) } } }
-            }
-            (upload::notes("Diagnostics", &training_notes(training, &word_remedy)))
-            h2 { "Leaderboard" }
-            (leaderboard::render(std::slice::from_ref(training)))
-            @if let Some(routing) = routing { (progress_section(training, routing)) }
-            @if let Some(best) = best {
-                h2 { "Best model: " a href={ "models/" (best.id) } { (best.name) } }
-                (models::plots(best))
-                (models::feature_importance(best))
-            }
-            @if training.ensemble.is_some() && training.state == State::Succeeded {
-                (deploy_this(&id, training.name.as_deref().unwrap_or_default(), "ensemble"))
-                (registration::form(&id, training.name.as_deref().unwrap_or_default(), "ensemble"))
-            }
-            @if !finished {
-                form method="post" action={ "trainings/" (id) "/cancel" } { button.secondary { "Cancel training" } }
-            }
         }
         div.actions {
+            div #next.actions data-live[!finished] { (next_actions(training)) }
             a.button.secondary href={ "trainings/" (id) "/rerun" } { "Edit and rerun" }
             a.button.secondary href={ "jobs/" (id) } { "Timeline" }
             (layout::confirm_button(&format!("trainings/{id}/delete"), "Delete", "Delete this training, its models and all its names from every node?"))
+        }
+        div #delivered data-live[!finished] {
+            @if training.ensemble.is_some() && training.state == State::Succeeded {
+                @let name = training.name.as_deref().unwrap_or_default();
+                div.panels.publish {
+                    section.panel { (registration::form(&id, name, "ensemble")) }
+                    section.panel { (deploy_this(&id, name, "ensemble")) }
+                }
+            }
+            (verdict::warnings(&notes))
+        }
+        (tabs::render([("leaderboard", "Leaderboard", leaderboard_tab), ("best", "Best model", best_tab)]))
+    }
+}
+
+/// Stands in for the verdict of a training that has no scores.
+fn describe_state(state: State) -> &'static str {
+    match state {
+        State::Queued => "This training is waiting for a worker.",
+        State::Running => "The models are being trained and compared.",
+        State::Succeeded => "This training has finished.",
+        State::Failed => "This training failed.",
+        State::Cancelled => "This training was cancelled.",
+    }
+}
+
+fn next_actions(training: &TrainingDetails) -> Markup {
+    // The best model of an ensemble is only one of its members.
+    let delivered =
+        training.best.filter(|_| training.state == State::Succeeded && training.ensemble.is_none());
+    html! {
+        @if let Some(model) = delivered {
+            a.button href={ "models/" (model) } { "Try the model" }
+            a.button href={ "models/" (model) "#tab-batch" } { "Predict…" }
+            a.button href={ "models/" (model) "#deploy" } { "Deploy…" }
+        }
+        @if !training.state.is_final() {
+            form method="post" action={ "trainings/" (training.id) "/cancel" } { button.secondary { "Cancel training" } }
         }
     }
 }

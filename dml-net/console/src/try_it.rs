@@ -1,4 +1,4 @@
-//! The "Try it" section of a model's page: a form with one row, and the explained prediction for that row.
+//! The "Try it" section: a form with one row, and the prediction of a model or of a deployment for that row.
 
 use std::collections::BTreeMap;
 
@@ -11,12 +11,12 @@ use dml_net_protocol::{
     problem::Problem,
     remedies::Interface,
     routes::escape,
-    view::{FeatureView, InputSignature, ModelDetails, Note, PredictOptions, RowsToPredict},
+    view::{DeploymentView, FeatureView, InputSignature, ModelDetails, Note, PredictOptions, RowsToPredict},
 };
 use maud::{Markup, html};
 use serde_json::{Map, Value as Json};
 
-use crate::{contributions, extract::normalize_newlines, format, layout, upload};
+use crate::{contributions, extract::normalize_newlines, format, layout, names, upload};
 
 /// Number of fields that are visible at first.
 const VISIBLE_FIELDS: usize = 12;
@@ -27,11 +27,20 @@ const MAX_FIELDS: usize = 60;
 /// The text of each feature, by name. An absent or empty text is a missing value.
 pub(super) type Values = BTreeMap<String, String>;
 
+/// The receiver of the row.
+#[derive(Clone, Copy)]
+enum Target<'a> {
+    /// The text that refers to a model in the API.
+    Model(&'a str),
+    Deployment(&'a DeploymentView),
+}
+
 pub(super) struct TryIt<'a> {
     model: &'a ModelDetails,
-    /// The text that refers to the model in the API.
-    reference: &'a str,
-    /// The features that the model uses, the most important first.
+    target: Target<'a>,
+    /// The column that identifies a query in a deployment's log.
+    id_column: Option<&'a str>,
+    /// The other features that the model uses, the most important first.
     features: Vec<&'a FeatureView>,
     /// The number of the dataset's row that the values started from, and the number of rows.
     source: Option<(u64, u64)>,
@@ -44,6 +53,8 @@ struct RowPrediction {
     /// The reason why the output has no contributions.
     unexplained: Option<String>,
     notes: Vec<Note>,
+    /// The version of a deployment that answered.
+    version: Option<String>,
 }
 
 impl<'a> TryIt<'a> {
@@ -55,27 +66,61 @@ impl<'a> TryIt<'a> {
         number: u64,
         submitted: Option<Values>,
     ) -> Result<Self, ClientError> {
-        let features = ranked_features(model);
-        let mut section =
-            Self { model, reference, features, source: None, values: Values::new(), result: None };
+        let mut section = Self::empty(model, Target::Model(reference));
         section.load_row(client, number.max(1)).await;
-        if let Some(fields) = &submitted {
-            for feature in section.features.iter().take(MAX_FIELDS) {
-                let text = fields.get(&normalize_newlines(&feature.name)).cloned().unwrap_or_default();
-                section.values.insert(feature.name.clone(), text);
-            }
-        }
         if submitted.is_some() || section.source.is_some() {
-            section.result = match section.predict(client).await {
-                Ok(prediction) => Some(Ok(prediction)),
-                Err(ClientError::Problem(problem)) => {
-                    let detail = Interface::without_options().error(&problem.detail);
-                    Some(Err(Problem { detail, ..problem }))
-                }
-                Err(error) => return Err(error),
-            };
+            section.submit(client, submitted).await?;
         }
         Ok(section)
+    }
+
+    /// Like [`Self::new`], for a deployment that serves `model`. Only a submitted form is predicted.
+    pub(super) async fn for_deployment(
+        client: &Client,
+        model: &'a ModelDetails,
+        deployment: &'a DeploymentView,
+        number: u64,
+        submitted: Option<Values>,
+    ) -> Result<Self, ClientError> {
+        let mut section = Self::empty(model, Target::Deployment(deployment));
+        section.load_row(client, number.max(1)).await;
+        section.id_column = deployment.log.as_ref().and_then(|log| log.id_column.as_deref());
+        if let Some(column) = section.id_column {
+            // With the ID of a real row, an experiment would get that row's outcome.
+            if section.features.iter().all(|feature| feature.name != column) {
+                section.values.remove(column);
+            }
+            section.features.retain(|feature| feature.name != column);
+        }
+        if submitted.is_some() && model.features.is_some() {
+            section.submit(client, submitted).await?;
+        }
+        Ok(section)
+    }
+
+    fn empty(model: &'a ModelDetails, target: Target<'a>) -> Self {
+        let features = ranked_features(model);
+        Self { model, target, id_column: None, features, source: None, values: Values::new(), result: None }
+    }
+
+    /// Applies the fields of a form, if there is one, and predicts the values.
+    async fn submit(&mut self, client: &Client, form: Option<Values>) -> Result<(), ClientError> {
+        if let Some(fields) = &form {
+            let features = self.features.iter().take(MAX_FIELDS).map(|feature| feature.name.as_str());
+            for name in features.chain(self.id_column) {
+                let text = fields.get(&normalize_newlines(name)).cloned().unwrap_or_default();
+                self.values.insert(name.into(), text);
+            }
+        }
+        self.result = match self.predict(client).await {
+            Ok(prediction) => Some(Ok(prediction)),
+            Err(ClientError::Problem(problem)) => {
+                let detail = Interface::without_options().error(&problem.detail);
+                Some(Err(Problem { detail, ..problem }))
+            }
+            Err(error) => return Err(error),
+        };
+        Ok(())
     }
 
     /// Takes the values from a row of the training dataset, if it is available.
@@ -96,26 +141,48 @@ impl<'a> TryIt<'a> {
         }
     }
 
-    /// Predicts the values, with an explanation if the model has one.
+    /// Returns the text in the field of the ID column, unless it is empty.
+    fn id(&self) -> Option<&str> {
+        Some(self.values.get(self.id_column?)?.trim()).filter(|id| !id.is_empty())
+    }
+
+    /// Predicts the values. A model also explains them, if it can.
     async fn predict(&self, client: &Client) -> Result<RowPrediction, ClientError> {
-        let rows = RowsToPredict {
-            rows: vec![parse_row(&self.features, self.model.signature.as_ref(), &self.values)?],
-        };
+        let mut row = parse_row(&self.features, self.model.signature.as_ref(), &self.values)?;
+        if let Some(column) = self.id_column {
+            // As a number, the ID 7 would be logged as 7.0.
+            row.insert(column.into(), self.id().into());
+        }
+        let rows = RowsToPredict { rows: vec![row] };
         let options = literal!(PredictOptions { explain: true, ..PredictOptions::default() });
-        let (result, unexplained) = match client.predict_online(self.reference, &rows, &options).await {
-            Err(ClientError::Problem(problem)) if problem.is(ErrorCode::NotExplainable) => (
-                client.predict_online(self.reference, &rows, &PredictOptions::default()).await?,
-                Some(problem.detail),
-            ),
-            explained => (explained?, None),
+        let (result, unexplained) = match self.target {
+            // An explanation would add its columns to the log.
+            Target::Deployment(deployment) => (client.query(&deployment.name, &rows).await?, None),
+            Target::Model(reference) => match client.predict_online(reference, &rows, &options).await {
+                Err(ClientError::Problem(problem)) if problem.is(ErrorCode::NotExplainable) => (
+                    client.predict_online(reference, &rows, &PredictOptions::default()).await?,
+                    Some(problem.detail),
+                ),
+                explained => (explained?, None),
+            },
         };
-        let output = result.view.predictions.into_iter().next().unwrap_or_default();
-        Ok(RowPrediction { output, unexplained, notes: Interface::without_options().notes(&result.notes) })
+        Ok(RowPrediction {
+            output: result.view.predictions.into_iter().next().unwrap_or_default(),
+            unexplained,
+            notes: Interface::without_options().notes(&result.notes),
+            version: result.model_version.filter(|_| matches!(self.target, Target::Deployment(_))),
+        })
     }
 
     pub(super) fn render(&self) -> Markup {
         if self.model.features.is_none() {
-            return html! { p.muted { "Only a deployment can run an imported ONNX model. Deploy it to try it." } };
+            let advice = match self.target {
+                Target::Model(_) => "Only a deployment can run an imported ONNX model. Deploy it to try it.",
+                Target::Deployment(_) => {
+                    "An imported ONNX model has no form. Submit a task, or call the API."
+                }
+            };
+            return html! { p.muted { (advice) } };
         }
         html! {
             div.panels.try {
@@ -123,13 +190,18 @@ impl<'a> TryIt<'a> {
                 section #result.panel {
                     h2 { "Prediction" }
                     @match &self.result {
-                        Some(Ok(RowPrediction { output, unexplained, notes })) => div.answer role="status" {
+                        Some(Ok(RowPrediction { output, unexplained, notes, version })) => div.answer role="status" {
                             (contributions::prediction(&self.model.target, output, &self.values))
                             @if let Some(why) = unexplained { p.muted { "No contributions: " (why) "." } }
+                            @if let Some(version) = version {
+                                @let id = self.id().or_else(|| output.get("prediction_id")?.as_str());
+                                p { "Answered by " (names::model_link(version)) "."
+                                    @if let Some(id) = id { " The query's ID is " code #query-id { (id) } "." } }
+                            }
                             (upload::notes("Diagnostics", notes))
                         }
                         Some(Err(problem)) => (layout::alert(problem))
-                        None => p.muted { "Fill in the form to see a prediction and its explanation." }
+                        None => p.muted { "Fill in the form to see a prediction." }
                     }
                 }
             }
@@ -137,7 +209,10 @@ impl<'a> TryIt<'a> {
     }
 
     fn form(&self) -> Markup {
-        let path = format!("models/{}", escape(self.reference));
+        let path = match self.target {
+            Target::Model(reference) => format!("models/{}", escape(reference)),
+            Target::Deployment(deployment) => format!("{}/query", names::deployment_path(&deployment.name)),
+        };
         let editable = &self.features[..self.features.len().min(MAX_FIELDS)];
         let (visible, folded) = editable.split_at(editable.len().min(VISIBLE_FIELDS));
         let fixed = self.features.len() - editable.len();
@@ -152,6 +227,9 @@ impl<'a> TryIt<'a> {
                 }
             }
             form #try method="post" action={ (path) @if let Some((number, _)) = self.source { "?row=" (number) } "#result" } {
+                @if let Some(column) = self.id_column {
+                    div.fields { label { span title=(column) { (column) " (ID)" } input type="text" name=(column) value=[self.id()]; } }
+                }
                 (self.fields(visible))
                 @if !folded.is_empty() {
                     details { summary { (format::counted(folded.len() as u64, "less important feature")) } (self.fields(folded)) }

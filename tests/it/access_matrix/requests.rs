@@ -79,6 +79,9 @@ POST /bulk/{collection} action=delete&id={id}
 POST /bulk/{collection} action=tag&tag=changed&id={id}
 POST /datasets/{id}/retype column=x&type=float
 POST /deployments name=<deployments>&model=<registry>@1
+POST /deployments/{name}/log id_column=x
+POST /deployments/{name}/outcomes --b|content-disposition: form-data; name="file"||x,topsecret|1,2|--b--|
+POST /deployments/{name}/query x=1
 POST /deployments/{name}/retraining every=7d
 POST /deployments/{name}/tasks dataset=<datasets>&format=csv
 POST /deployments/{name}/withdraw?model=absent@9
@@ -88,6 +91,7 @@ POST /kserve/v1/models/{name}:predict {"instances": [{"x": 1}]}
 POST /login/owner owner=<owners>
 POST /models/{id} x=1
 POST /models/{id}/inputs FILE
+POST /models/{id}/threshold name=again
 POST /predictions model=<models>&dataset=<datasets>
 POST /registry model=<models>&name=<registry>
 POST /registry/{name} description=changed

@@ -47,6 +47,8 @@ const NOT_STATE: &[&str] = &[
     "/v1/timelines",
     "/v1/usage",
     "/v1/deployments/{name}/drift",
+    // It derives from the model, its training and its dataset, which are compared.
+    "/v1/models/{id}/report",
     // It needs a challenger, and derives from the log, which is compared.
     "/v1/deployments/{name}/comparison",
     // These derive from the log and the runs, and from the time.

@@ -1,5 +1,6 @@
-//! The [`Client`] calls for retyping a column, editing a training, comparing models, and partial dependence.
+//! The [`Client`] calls for retyping a column, editing a training, comparing models, partial dependence and reports.
 
+use axum::body::Bytes;
 use dml_net_protocol::{
     compile_once,
     routes::{self, escape},
@@ -8,7 +9,9 @@ use dml_net_protocol::{
         TrainingRequest,
     },
 };
+use hyper::Method;
 
+use super::request::{error_for_status, read_body};
 use crate::{Client, ClientError};
 
 #[compile_once]
@@ -34,6 +37,13 @@ impl Client {
         request: &ComparisonRequest,
     ) -> Result<ModelComparison, ClientError> {
         self.post(&format!("/v1/models/{}/compare", escape(champion)), request).await
+    }
+
+    /// Returns a report on a model as one self-contained HTML file, with its data, method, scores, plots and warnings.
+    pub async fn model_report(&self, id: &str) -> Result<Bytes, ClientError> {
+        let path = format!("/v1/models/{}/report", escape(id));
+        let response = self.send(Method::GET, &path, Bytes::new(), None, "*/*").await?;
+        read_body(error_for_status(response).await?).await
     }
 
     /// Returns the partial dependence of a model on a feature.

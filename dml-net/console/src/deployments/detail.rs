@@ -11,7 +11,7 @@ use dml_net_protocol::{
     literal,
     problem::Problem,
     routes::escape,
-    view::{Collection, DeploymentView, NameQuery, Paging, TaskQuery, VersionStats},
+    view::{Alert, Collection, DeploymentView, NameQuery, Paging, TaskQuery, VersionStats},
 };
 use maud::{Markup, html};
 use serde::Deserialize;
@@ -26,8 +26,8 @@ use crate::{
     layout::{Layout, PageResult},
     list::List,
     live::Throttle,
-    names::{self, model_link},
-    tasks,
+    names::{self, deployment_path, model_link},
+    tabs, tasks,
 };
 
 const RECENT_TASKS: usize = 5;
@@ -66,7 +66,7 @@ pub(super) async fn page(
     let dataset_query = Paging::newest(100);
     let histories = async {
         if is_live_update(&headers) {
-            return (html! {}, html! {}, html! {});
+            return Default::default();
         }
         tokio::join!(
             quality::section(&client, &deployment, query.metric.as_deref()),
@@ -75,7 +75,7 @@ pub(super) async fn page(
         )
     };
     // The page is still useful if any of these fail.
-    let (alerts, drift, recent, datasets, suggestions, (quality, drift_history, retraining)) = tokio::join!(
+    let (alerts, drift, recent, datasets, suggestions, histories) = tokio::join!(
         throttle.read(alerts(&client, name)),
         client.drift(name),
         client.tasks(&task_query),
@@ -84,15 +84,9 @@ pub(super) async fn page(
         histories,
     );
     let datasets = datasets.map(|page| page.items).unwrap_or_default();
+    let ((live_quality, quality), drift_history, retraining) = histories;
     // Each section changes at its own pace, and one that has the focus is not replaced.
-    let main = html! {
-        h1 { (name) }
-        (annotations::editable(Collection::Deployments, name, &deployment.annotations))
-        div #rollout data-live {
-            (rollout(&deployment))
-        }
-        div #alerts data-live { (alerts) }
-        div #controls data-live { (forms::controls(&deployment)) }
+    let traffic_tab = html! {
         div #live data-live {
             (summary(&deployment))
             (lagging_notice(&deployment))
@@ -103,11 +97,20 @@ pub(super) async fn page(
             h2 { "Versions" }
             (versions(&deployment))
         }
-        h2 { "Roll out a version" }
-        (forms::rollout(&deployment, &suggestions))
+    };
+    let query_tab = html! {
+        (super::query::link(&deployment))
+        h2 { "Call it" }
+        (usage(&deployment))
+    };
+    let quality_tab = html! {
         h2 #quality { "Quality" }
         (quality)
+        (super::log_switch::form(&deployment))
+        (super::outcomes::form(&deployment))
         @if deployment.log.is_some() { h2 #retraining { "Retraining" } (retraining) }
+    };
+    let drift_tab = html! {
         h2 { "Drift" }
         (drift_history)
         div #drift data-live {
@@ -116,6 +119,12 @@ pub(super) async fn page(
                 Err(error) => p.bad { (error) },
             }
         }
+    };
+    let rollout_tab = html! {
+        h2 { "Roll out a version" }
+        (forms::rollout(&deployment, &suggestions))
+    };
+    let tasks_tab = html! {
         h2 { "Tasks" }
         div #tasks data-live {
             @match &recent {
@@ -128,10 +137,39 @@ pub(super) async fn page(
             }
         }
         (tasks::form(name, &datasets))
-        h2 { "Call it" }
-        (usage(&deployment))
+    };
+    let (verdict, alerts) = alerts;
+    let main = html! {
+        h1 { (name) }
+        (annotations::editable(Collection::Deployments, name, &deployment.annotations))
+        div #verdict data-live { (verdict) }
+        div #alerts data-live { (alerts) }
+        div #rollout data-live { (rollout(&deployment)) }
+        (live_quality)
+        div.actions {
+            (next_actions(&deployment))
+            div #controls data-live { (forms::controls(&deployment)) }
+        }
+        (tabs::render([
+            ("traffic", "Traffic", traffic_tab),
+            ("query", "Query", query_tab),
+            ("quality", "Quality", quality_tab),
+            ("drift", "Drift", drift_tab),
+            ("rollout", "Rollout", rollout_tab),
+            ("tasks", "Tasks", tasks_tab),
+        ]))
     };
     Ok(layout.page(name, main))
+}
+
+/// Renders the links to the steps that lead to metrics on real outcomes.
+fn next_actions(deployment: &DeploymentView) -> Markup {
+    let path = deployment_path(&deployment.name);
+    let is_logged = deployment.log.as_ref().is_some_and(|log| log.enabled);
+    html! {
+        a.button href={ (path) "#tab-quality" } { @if is_logged { "Add outcomes…" } @else { "Turn on the log…" } }
+        a.button.secondary href={ (path) "#tab-query" } { "Send queries…" }
+    }
 }
 
 async fn read(client: &Client, name: &str, stale: bool) -> Result<DeploymentView, ClientError> {
@@ -144,13 +182,21 @@ async fn read(client: &Client, name: &str, stale: bool) -> Result<DeploymentView
     found.ok_or_else(|| Problem::not_found(format!("there is no deployment '{name}'")).into())
 }
 
-/// Renders a deployment's alerts, and what its trial waits for.
-async fn alerts(client: &Client, name: &str) -> Markup {
+/// Renders the verdict on a deployment, and then its alerts and what its trial waits for.
+async fn alerts(client: &Client, name: &str) -> (Markup, Markup) {
     let found = match client.deployment_health(name).await {
         Ok(found) => found,
-        Err(error) => return html! { p.muted { "The alerts could not be read: " (error) } },
+        Err(error) => return (html! {}, html! { p.muted { "The alerts could not be read: " (error) } }),
     };
-    html! {
+    let mut labels =
+        Vec::from_iter(found.alerts.iter().filter_map(|alert| alert.label(Alert::ON_DEPLOYMENTS)));
+    labels.dedup();
+    let verdict = html! {
+        @if found.alerts.is_empty() { p.verdict { "This deployment has no alerts on drift or quality." } } @else {
+            p.verdict.attention { "This deployment needs attention" @if !labels.is_empty() { ": " (labels.join(", ")) } "." }
+        }
+    };
+    let details = html! {
         @if !found.alerts.is_empty() { ul.notes { @for alert in &found.alerts { li { (health::alert(alert)) } } } }
         @if let Some(trial) = &found.trial {
             p {
@@ -158,7 +204,8 @@ async fn alerts(client: &Client, name: &str) -> Markup {
                 span.muted { "Outcomes for " (format::count(trial.outcomes)) " of " (format::counted(trial.predictions, "prediction")) "." }
             }
         }
-    }
+    };
+    (verdict, details)
 }
 
 fn rollout(deployment: &DeploymentView) -> Markup {

@@ -21,7 +21,11 @@ use super::settings;
 use crate::{
     layout::{Layout, PageResult, confirm_button, redirect},
     names::deployment_path,
+    upload,
 };
+
+/// The codes of the notes that only the response to a rollout has. The deployment's page shows the others.
+const RESPONSE_NOTES: [&str; 2] = ["trial-ended", "shadow-kept"];
 
 /// Returns the aliases and the newest version of each registered model, for completion in a form.
 pub(super) async fn model_suggestions(client: &Client) -> Vec<String> {
@@ -167,7 +171,17 @@ pub(super) async fn deploy(
     }
     settings::apply(&form.settings, &mut new).map_err(layout.error_page())?;
     let deployment = client.deploy(form.name.trim(), &new).await.map_err(layout.error_page())?;
-    Ok(redirect(&layout, &deployment_path(&deployment.name)))
+    let path = deployment_path(&deployment.name);
+    if !deployment.notes.iter().any(|note| RESPONSE_NOTES.contains(&note.code.as_str())) {
+        return Ok(redirect(&layout, &path));
+    }
+    let title = format!("Changed {}", deployment.name);
+    let main = html! {
+        h1 { (title) }
+        (upload::notes("Notes on the rollout", &deployment.notes))
+        div.actions { a.button href=(path) { "Continue" } }
+    };
+    Ok(layout.page(&title, main))
 }
 
 pub(super) async fn roll_back(

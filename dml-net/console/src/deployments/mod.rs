@@ -6,19 +6,22 @@ mod detail;
 mod drift;
 pub(super) mod forms;
 mod history;
+mod log_switch;
+mod outcomes;
 mod quality;
+pub(super) mod query;
 mod retraining;
 mod settings;
 
 use axum::{
     Router,
-    extract::Extension,
+    extract::{DefaultBodyLimit, Extension},
     http::{HeaderMap, header},
 };
 use dml_net_client::Client;
 use dml_net_protocol::{
     handlers::{get, post},
-    view::{Alert, Collection, DeploymentState, DeploymentView},
+    view::{Alert, Collection, DeploymentState, DeploymentView, HealthView},
 };
 use maud::{Markup, html};
 
@@ -38,6 +41,8 @@ pub(super) fn router() -> Router {
         .route("/deployments/{name}", get(detail::page))
         .route("/deployments/{name}/drift", get(drift::page))
         .route("/deployments/{name}/comparison", get(comparison::page))
+        .route("/deployments/{name}/log", post(log_switch::turn_on))
+        .route("/deployments/{name}/outcomes", post(outcomes::submit).layer(DefaultBodyLimit::disable()))
         .route("/deployments/{name}/withdraw", post(forms::withdraw))
         .route("/deployments/{name}/rollback", post(forms::roll_back))
         .route("/deployments/{name}/retraining", post(retraining::start))
@@ -81,20 +86,36 @@ async fn list(
     Ok(layout.page("Deployments", main))
 }
 
-/// Returns the row of a deployment that is this `series` in the charts.
-fn row(deployment: &DeploymentView, series: usize, alerts: &ListAlerts) -> Row {
-    let rate = |row: Row, (column, rate): (&str, f64)| row.number(column, rate, format::rate(rate));
+/// Renders a short list of deployments, without their statistics.
+pub(super) fn preview(deployments: &[DeploymentView], health: Option<&HealthView>) -> Markup {
+    let alerts = ListAlerts::new(health.cloned(), Alert::ON_DEPLOYMENTS);
+    let row = |deployment: &DeploymentView| {
+        let row = Row::new(&deployment.name, &deployment.name, deployment_path(&deployment.name));
+        with_state(row, deployment, &alerts).time("Changed", deployment.updated_ms)
+    };
+    List::preview(deployments.iter().map(row).collect())
+}
+
+/// Adds a deployment's alerts, status and versions to its row.
+fn with_state(row: Row, deployment: &DeploymentView, alerts: &ListAlerts) -> Row {
     let serving = html! {
         @if let Some(serving) = &deployment.serving { (model_link(serving)) }
         @if let Some(canary) = &deployment.canary { ", " (canary.percent) "% " (model_link(&canary.model)) }
         @if let Some(shadow) = &deployment.shadow { ", shadow " (model_link(shadow)) }
     };
+    alerts.mark(row, &deployment.name).cell("Status", deployment.state.name(), status(deployment)).cell(
+        "Serving",
+        deployment.serving.as_deref().unwrap_or_default(),
+        serving,
+    )
+}
+
+/// Returns the row of a deployment that is this `series` in the charts.
+fn row(deployment: &DeploymentView, series: usize, alerts: &ListAlerts) -> Row {
+    let rate = |row: Row, (column, rate): (&str, f64)| row.number(column, rate, format::rate(rate));
     let row = Row::new(&deployment.name, &deployment.name, deployment_path(&deployment.name))
         .decorate_name(|link| html! { (charts::swatch(series)) (link) });
-    let row = alerts
-        .mark(row, &deployment.name)
-        .cell("Status", deployment.state.name(), status(deployment))
-        .cell("Serving", deployment.serving.as_deref().unwrap_or_default(), serving);
+    let row = with_state(row, deployment, alerts);
     let rates = [
         ("Queries/s", deployment.queries_per_second),
         ("In tasks", deployment.task_queries_per_second),

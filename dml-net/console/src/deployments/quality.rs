@@ -21,20 +21,52 @@ use crate::{
     names::{deployment_path, model_link},
 };
 
-/// Renders the quality of a deployment. A large log is not read: its stored report is shown.
-pub(super) async fn section(client: &Client, deployment: &DeploymentView, metric: Option<&str>) -> Markup {
+/// The metric that is shown by default, for regression and for classification.
+const MAIN_METRICS: [Metric; 2] = [Metric::Rmse, Metric::Accuracy];
+
+/// Renders the quality of a deployment in one sentence, and in full. A large log is not read: its stored report is shown.
+pub(super) async fn section(
+    client: &Client,
+    deployment: &DeploymentView,
+    metric: Option<&str>,
+) -> (Markup, Markup) {
     let Some(settings) = &deployment.log else {
-        return html! { p.muted { "To measure metrics on real outcomes, roll out a version with the prediction log on." } };
+        return (
+            html! { p { "Its quality on real outcomes is unknown, because the prediction log is off." } },
+            html! { p.muted { "To measure metrics on real outcomes, turn on the prediction log." } },
+        );
     };
     let query = literal!(QualityQuery { stale: true, ..QualityQuery::default() });
     let quality = client.deployment_quality(&deployment.name, &query).await;
-    html! {
+    let details = html! {
         (log(&deployment.name, settings))
         @match &quality {
             Ok(quality) => (report(deployment, quality, metric)),
             Err(error) => p.bad { (error) },
         }
+    };
+    (quality.map(|quality| headline(deployment, &quality)).unwrap_or_default(), details)
+}
+
+/// States the serving version's main metric. The sentence names the version, because a rollout does not update it.
+fn headline(deployment: &DeploymentView, quality: &QualityView) -> Markup {
+    let serving = quality.versions.iter().find(|version| is_serving(deployment, version));
+    let measured = serving.and_then(|version| {
+        let metric = MAIN_METRICS.into_iter().find(|metric| version.metrics.contains_key(metric.name()))?;
+        Some((version, metric))
+    });
+    let Some((version, metric)) = measured else {
+        return html! { p { "Its quality on real outcomes has not been measured yet." } };
+    };
+    html! {
+        p { "The live " (metric.label()) " of " (version.model) " is " strong { (format::number(version.metrics[metric.name()])) }
+            " on " (format::counted(version.outcomes, "outcome"))
+            @if let Some(expected) = version.expected.get(metric.name()) { ", against " (format::number(*expected)) " in training" } "." }
     }
+}
+
+fn is_serving(deployment: &DeploymentView, version: &VersionQuality) -> bool {
+    !version.shadow && deployment.serving.as_ref() == Some(&version.model)
 }
 
 /// Renders what is logged, and a link to the log.
@@ -53,13 +85,12 @@ fn log(name: &str, settings: &LogSettingsView) -> Markup {
 fn report(deployment: &DeploymentView, quality: &QualityView, metric: Option<&str>) -> Markup {
     let mut versions: Vec<&VersionQuality> = quality.versions.iter().rev().collect();
     versions.sort_by_key(|version| {
-        let is_serving = !version.shadow && deployment.serving.as_ref() == Some(&version.model);
-        Reverse((is_serving, version.periods.last().map(|period| period.start_ms)))
+        Reverse((is_serving(deployment, version), version.periods.last().map(|period| period.start_ms)))
     });
     versions.truncate(COLORS);
     let known: BTreeSet<&str> =
         versions.iter().flat_map(|version| version.metrics.keys()).map(String::as_str).collect();
-    let defaults: [&str; 2] = [Metric::Rmse.name(), Metric::Accuracy.name()];
+    let defaults: [&str; 2] = MAIN_METRICS.map(Metric::name);
     let metric = metric.into_iter().chain(defaults).find(|name| known.contains(name));
     let period = format::span(quality.period_ms / 1000);
     html! {

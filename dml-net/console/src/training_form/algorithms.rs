@@ -38,6 +38,9 @@ impl TrainingForm<'_> {
                     FormMode::Train => details open[self.submitted.get("kind").or(self.submitted.get("models")).is_some()] {
                         summary { "Select algorithms (by default, DML chooses them for the table and the effort)" }
                         (inputs)
+                        @let is_default = [self.submitted.get("effort"), self.submitted.get("algorithm_effort")].contains(&Some("default"));
+                        label { input type="checkbox" name="algorithm_effort" value="default" checked[is_default];
+                            " Validate and refit them as the default effort does, instead of fitting each once" }
                     },
                     FormMode::Tune => (inputs),
                 }

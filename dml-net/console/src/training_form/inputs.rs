@@ -204,35 +204,41 @@ impl TrainingForm<'_> {
         let current = recipe::VERSION.to_string();
         let recipes =
             [("1", "1, as in DML 0.1.0"), ("2", "2, as in DML 0.2.0"), (current.as_str(), current.as_str())];
+        let methods = [Method::Averaging, Method::Voting, Method::Stacking, Method::Bagging];
+        let is_set = |name: &&str| self.submitted.get(name).is_some();
         html! {
             fieldset {
                 legend { "Options" }
                 div.fields {
                     (field("Name", "--name", self.text("name", "DATASET-TARGET"), ""))
                     (field("Seed", "--seed", self.integer("seed", "0"), "The same seed produces bit-identical models."))
-                    (field("Recipe", "--recipe", self.select("recipe", "Automatic", recipes), "The version of the training procedure."))
                 }
-            }
-            fieldset {
-                legend { "Scheduling" }
-                div.fields {
-                    (field("Priority", "--priority", self.integer("priority", "0"), "Higher runs first on a busy cluster."))
-                    (field("Worker labels", "--require-label", self.text("labels", "gpu, zone=eu-1"), "Runs only on workers with all of these labels."))
-                    (field("Slots per work unit", "--require-slots", self.integer("slots", "1"), ""))
-                    (field("Memory per work unit", "--require-memory", self.text("memory", "Estimated"), "A size, such as 2GiB."))
+                details open[["ensemble", "recipe", "priority", "labels", "slots", "memory"].iter().any(is_set)] {
+                    summary { "Advanced options" }
+                    div.fields {
+                        @if self.mode == FormMode::Train {
+                            (field("Fault-tolerant ensemble", "--ensemble", self.select("ensemble", "Off", methods.map(|method| (method.name(), method.name()))),
+                                "Still predicts if some of its models are unavailable. It needs a holdout, and replaces the ensemble that an effort may build."))
+                        }
+                        (field("Recipe", "--recipe", self.select("recipe", "Automatic", recipes), "The version of the training procedure."))
+                        (field("Priority", "--priority", self.integer("priority", "0"), "Higher runs first on a busy cluster."))
+                        (field("Worker labels", "--require-label", self.text("labels", "gpu, zone=eu-1"), "Runs only on workers with all of these labels."))
+                        (field("Slots per work unit", "--require-slots", self.integer("slots", "1"), ""))
+                        (field("Memory per work unit", "--require-memory", self.text("memory", "Estimated"), "A size, such as 2GiB."))
+                    }
                 }
             }
         }
     }
 
     fn effort_fieldset(&self) -> Markup {
+        // The default has no value, because it depends on whether algorithms are selected.
         let levels = [
-            ("", "automatic", "Default, or fast if you select algorithms or an ensemble."),
             (Effort::Fast.name(), "fast", "Fits and evaluates each model once."),
             (
-                Effort::Default.name(),
+                "",
                 "default",
-                "Validates a small portfolio of models, and refits the best on all rows.",
+                "Validates a small portfolio, and delivers an ensemble or, up to 600 rows, the best model.",
             ),
             (
                 Effort::Best.name(),
@@ -240,20 +246,18 @@ impl TrainingForm<'_> {
                 "Validates a wider portfolio, and combines it into one weighted ensemble.",
             ),
         ];
-        let methods = [Method::Averaging, Method::Voting, Method::Stacking, Method::Bagging];
+        let chosen = self.submitted.get("effort").filter(|effort| *effort != Effort::Default.name());
         html! {
             fieldset {
                 legend { "Effort " code { "--effort" } }
                 @for (effort, name, about) in levels {
-                    @let checked = self.submitted.get("effort").unwrap_or_default() == effort;
+                    @let checked = chosen.unwrap_or_default() == effort;
                     label { input type="radio" name="effort" value=(effort) checked[checked]; " " strong { (name) } " " span.muted { (about) } }
                 }
                 div.fields {
                     (field("Budget", "--budget", self.text("budget", "1"), "Scales the work of the portfolio, from 0.01 to 100."))
                     (field("Time limit", "--time-limit", self.text("time_limit", "None"),
                         "A duration, such as 90s or 10m. Trains with growing budgets, and keeps the last training that finishes in time."))
-                    (field("Ensemble", "--ensemble", self.select("ensemble", "None", methods.map(|method| (method.name(), method.name()))),
-                        "Also combines the models into an ensemble that still predicts if some are unavailable. It needs a holdout."))
                 }
             }
         }

@@ -121,8 +121,12 @@ async fn render(
     let (banner, fields) = filled.unzip();
     let fields = fields.unwrap_or(FormFields(&[]));
     let dataset = client.get_dataset(&query.dataset).await?;
-    let Some(column) = dataset.columns.iter().find(|column| Some(&column.name) == query.target.as_ref())
-    else {
+    let target = query.target.as_ref();
+    let exact = dataset.columns.iter().find(|column| Some(&column.name) == target);
+    // The dataset's page submits the target with a form, in which browsers convert line endings.
+    let converted =
+        || dataset.columns.iter().find(|column| Some(&normalize_newlines(&column.name)) == target);
+    let Some(column) = exact.or_else(converted) else {
         return Ok(redirect(layout, &format!("datasets/{}", dataset.id)));
     };
     let algorithms = client.kinds().await?;

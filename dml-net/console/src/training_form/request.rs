@@ -102,7 +102,8 @@ impl<'a> FormFields<'a> {
         let threshold =
             |text| parse_threshold(text).map_err(|_| Self::invalid("threshold", "a probability or a metric"));
         let mut options = FitOptions::default();
-        options.effort = self.get("effort").map(effort).transpose()?;
+        // The form leaves the default effort unset, unless it is asked for along with selected algorithms.
+        options.effort = self.get("effort").or(self.get("algorithm_effort")).map(effort).transpose()?;
         options.budget = self.read("budget", "a number")?;
         if options.budget.is_some_and(|budget| !budget.is_finite()) {
             return Err(Self::invalid("budget", "a number"));

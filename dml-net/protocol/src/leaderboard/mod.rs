@@ -1,9 +1,10 @@
 //! The content and wording of leaderboards and study results, shared by the CLI and the web console.
 
 mod notes;
+mod verdict;
 
 use dml_compute::metrics::{Report, heading, leaderboard_columns, report_columns};
-use dml_core::{Params, Threshold, Value, recipe::RESERVED_FRACTION, training::State};
+use dml_core::{Metric, Params, Threshold, Value, recipe::RESERVED_FRACTION, training::State};
 
 use crate::{
     format::{counted, interval, metric_mean, number},
@@ -12,6 +13,7 @@ use crate::{
 
 pub(crate) use notes::without_remedy;
 pub use notes::{metric_notes, training_notes, with_remedy};
+pub use verdict::{model_verdict, verdict};
 
 /// Returns the metrics that rank a model. The winner's own `metrics` are corrected for its selection, so they are not
 /// comparable with those of the other models.
@@ -36,6 +38,31 @@ pub fn columns(training: &TrainingDetails) -> Vec<(&str, &str)> {
 pub fn ensemble_weight(training: &TrainingDetails, model: &TrainedView) -> Option<String> {
     let weight = training.selection.as_ref()?.weights.get(&model.name).filter(|weight| **weight > 0.0)?;
     Some(format!("{:.0} %", weight * 100.0))
+}
+
+/// Explains why the ensemble is first if another model has a better score.
+pub fn ensemble_rank(training: &TrainingDetails) -> Option<String> {
+    let selection = training.selection.as_ref().filter(|selection| !selection.weights.is_empty())?;
+    let ranking = Metric::from_name(training.ranked_by())?;
+    let own = selection.validation.score(ranking)?;
+    let is_better = |model: &&TrainedView| {
+        let score = validation_report(training, model).and_then(|report| report.score(ranking));
+        score.is_some_and(|score| ranking.compare(score, own).is_lt())
+    };
+    let rival = training.models.iter().filter(|model| !is_eliminated(training, model)).find(is_better)?;
+    Some(format!(
+        "the ensemble is always first. {} scores better, but the best single score is partly luck, and the \
+         ensemble's is corrected for that",
+        rival.name
+    ))
+}
+
+/// Returns `true` if the race did not train the model at full strength, and the ensemble does not use it.
+pub fn is_eliminated(training: &TrainingDetails, model: &TrainedView) -> bool {
+    // Only this note names them, at the end of its message.
+    let note = training.notes.iter().find(|note| note.code == "models-eliminated");
+    let names = note.and_then(|note| note.message.rsplit(": ").next()).unwrap_or_default();
+    names.split(", ").any(|name| name == model.name) && ensemble_weight(training, model).is_none()
 }
 
 /// Describes how the rows are split, such as `5-fold cross-validation`.

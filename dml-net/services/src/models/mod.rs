@@ -6,6 +6,7 @@ pub(crate) mod ensembles;
 pub(crate) mod export_notes;
 pub(super) mod model_loader;
 pub(super) mod model_resolution;
+mod report;
 pub(super) mod resolved_model;
 pub(super) mod scan;
 
@@ -133,53 +134,7 @@ impl Models<'_> {
             Err(epoch) => epoch,
         };
         let resolved = resolve(&cx, id_or_name).await?;
-        let mut details = ModelDetails::from(resolved.view(&cx).await?);
-        let view = &mut details.model;
-        if let ModelSource::Training { snapshot, index, .. } = &resolved.source
-            && let Some(report) = &snapshot.leaderboard(&cx).await?.reports[*index]
-        {
-            view.curves.clone_from(&report.curves);
-            if let Some(assessment) = &report.assessment {
-                details.calibration.clone_from(&assessment.calibration);
-                details.precision_recall.clone_from(&assessment.precision_recall);
-                details.thresholds.clone_from(&assessment.thresholds);
-            }
-        }
-        if !resolved.is_onnx() {
-            let predictor = load(&cx, resolved.digest).await?;
-            let model = predictor.model();
-            let unused: BTreeMap<&str, &str> = model.pipeline.ignored().collect();
-            let features = model.features.iter().map(|(name, r#type)| {
-                let unused = unused.get(name.as_str()).map(|why| (*why).into());
-                FeatureView { name: name.clone(), r#type: *r#type, unused }
-            });
-            // With a feature set, a prediction takes its inputs. The model stays visible if the feature set is purged.
-            view.features = Some(match cx.worker.serving.feature_sets().of(&[model]).await {
-                Ok(Some(feature_set)) => {
-                    details.signature = Some(InputSignature::clone(&feature_set.signature));
-                    raw_features(&feature_set, &model.target)
-                }
-                Err(problem) if problem.status >= 500 => return Err(problem),
-                Ok(None) | Err(_) => {
-                    details.categories = categories(model);
-                    // The training dataset has the exact ranges, but may have been deleted.
-                    let dataset = crate::lookup::optional(dataset_record::fetch(&cx, view.dataset).await)?;
-                    let columns = dataset.map(|dataset| dataset.view.columns).unwrap_or_default();
-                    details.signature =
-                        Some(InputSignature::clone(predictor.signature()).with_statistics(&columns));
-                    features.collect()
-                }
-            });
-            view.classes = Some(model.classes.clone()).filter(|classes| !classes.is_empty());
-            details.export_notes = export_notes::of(model, false);
-            details.threshold = model.threshold().map(|threshold| threshold.probability);
-            details.positive = model.positive_class().and_then(|class| model.classes.get(class).cloned());
-        } else if let ModelSource::Registry(version) = &resolved.source {
-            let rule = version.rule.clone().unwrap_or_default();
-            details.export_notes = export_notes::of_onnx(&version.lineage);
-            details.threshold = rule.threshold;
-            details.positive = rule.positive;
-        }
+        let details = resolved.details(&cx).await?;
         // The evaluation may still be running, but the cache entry expires within a second.
         let is_settled = resolved.is_final && !model_resolution::may_be_registered(id_or_name);
         Ok(cx.cache.insert_response(RecordKind::Model, id_or_name, &details, is_settled, epoch))
@@ -350,6 +305,57 @@ impl ResolvedModel {
         };
         let training = snapshot.name.clone().unwrap_or_else(|| snapshot.id.short());
         format!("{training}/{}", snapshot.training.spec.model_names()[*index])
+    }
+
+    async fn details(&self, cx: &Context) -> Result<ModelDetails, Problem> {
+        let mut details = ModelDetails::from(self.view(cx).await?);
+        let view = &mut details.model;
+        if let ModelSource::Training { snapshot, index, .. } = &self.source
+            && let Some(report) = &snapshot.leaderboard(cx).await?.reports[*index]
+        {
+            view.curves.clone_from(&report.curves);
+            if let Some(assessment) = &report.assessment {
+                details.calibration.clone_from(&assessment.calibration);
+                details.precision_recall.clone_from(&assessment.precision_recall);
+                details.thresholds.clone_from(&assessment.thresholds);
+            }
+        }
+        if !self.is_onnx() {
+            let predictor = load(cx, self.digest).await?;
+            let model = predictor.model();
+            let unused: BTreeMap<&str, &str> = model.pipeline.ignored().collect();
+            let features = model.features.iter().map(|(name, r#type)| {
+                let unused = unused.get(name.as_str()).map(|why| (*why).into());
+                FeatureView { name: name.clone(), r#type: *r#type, unused }
+            });
+            // With a feature set, a prediction takes its inputs. The model stays visible if the feature set is purged.
+            view.features = Some(match cx.worker.serving.feature_sets().of(&[model]).await {
+                Ok(Some(feature_set)) => {
+                    details.signature = Some(InputSignature::clone(&feature_set.signature));
+                    raw_features(&feature_set, &model.target)
+                }
+                Err(problem) if problem.status >= 500 => return Err(problem),
+                Ok(None) | Err(_) => {
+                    details.categories = categories(model);
+                    // The training dataset has the exact ranges, but may have been deleted.
+                    let dataset = crate::lookup::optional(dataset_record::fetch(cx, view.dataset).await)?;
+                    let columns = dataset.map(|dataset| dataset.view.columns).unwrap_or_default();
+                    details.signature =
+                        Some(InputSignature::clone(predictor.signature()).with_statistics(&columns));
+                    features.collect()
+                }
+            });
+            view.classes = Some(model.classes.clone()).filter(|classes| !classes.is_empty());
+            details.export_notes = export_notes::of(model, false);
+            details.threshold = model.threshold().map(|threshold| threshold.probability);
+            details.positive = model.positive_class().and_then(|class| model.classes.get(class).cloned());
+        } else if let ModelSource::Registry(version) = &self.source {
+            let rule = version.rule.clone().unwrap_or_default();
+            details.export_notes = export_notes::of_onnx(&version.lineage);
+            details.threshold = rule.threshold;
+            details.positive = rule.positive;
+        }
+        Ok(details)
     }
 
     async fn view(&self, cx: &Context) -> Result<ModelView, Problem> {

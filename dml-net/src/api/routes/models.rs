@@ -3,7 +3,7 @@
 use axum::{
     extract::Path,
     http::{HeaderMap, header},
-    response::{IntoResponse, Response},
+    response::{Html, IntoResponse, Response},
 };
 use dml_compute::{Algorithm, metrics::Report};
 use dml_net_protocol::{
@@ -56,6 +56,9 @@ pub(super) fn declare(api: &mut Operations) {
         )
         .supports_ranges()
         .response("200", "The file.", [(FILE, binary()), (JSON, json!({ "type": "object" }))]);
+    api.get("/v1/models/{id}/report", Read, html_report, "Downloads a report on a model as one HTML file")
+        .description("The file has the data, method, scores, plots and warnings, and no scripts or links.")
+        .response("200", "The report.", [("text/html", text())]);
     let new = api.json_body::<NewEvaluation>();
     let report = api.json_body::<Report>();
     api.post(
@@ -169,6 +172,17 @@ async fn download(
         note_headers::insert(response.headers_mut(), &file.notes);
     }
     Ok(response)
+}
+
+async fn html_report(Call(services, user): Call, Path(id): Path<String>) -> Result<Response, Problem> {
+    let found = services.models().report(&user, &id).await?;
+    let page = dml_net_console::report::render(
+        &found.model,
+        found.version.as_ref(),
+        found.training.as_ref(),
+        found.dataset.as_ref(),
+    );
+    Ok(([(header::CONTENT_DISPOSITION, "attachment")], Html(page)).into_response())
 }
 
 async fn evaluate(

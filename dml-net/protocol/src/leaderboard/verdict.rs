@@ -1,10 +1,13 @@
 //! States in plain words how a training's best model compares with the baseline, and which features it relies on.
 
-use dml_compute::metrics::{Report, heading};
+use dml_compute::{
+    metrics::{Report, heading},
+    model::FEATURE_SET_MARKER,
+};
 use dml_core::{Metric, Task, training::State};
-use dml_net::{
-    protocol::format::metric_mean,
-    sql::FeatureSetVersion,
+
+use crate::{
+    format::metric_mean,
     view::{ModelDetails, TrainingDetails, report},
 };
 
@@ -15,13 +18,10 @@ const MAX_FEATURES: usize = 5;
 const MIN_IMPORTANCE: f64 = 0.05;
 
 /// Returns the verdict on a training that has succeeded, followed by the main features of `best`, its best model.
-pub(super) fn render(training: &TrainingDetails, best: Option<&ModelDetails>) -> Option<String> {
+pub fn verdict(training: &TrainingDetails, best: Option<&ModelDetails>) -> Option<String> {
     let winner = training.models.iter().find(|model| Some(model.id) == training.best)?;
     let scores = report(winner.metrics.as_ref()).filter(|_| training.state == State::Succeeded)?;
-    let (plain, figures) = match training.task {
-        Task::Classification => (Metric::Accuracy, accuracy(&scores, training.baseline.as_ref())?),
-        Task::Regression => (Metric::Mae, mean_error(&scores, training.baseline.as_ref())?),
-    };
+    let (plain, figures) = figures(training.task, &scores, training.baseline.as_ref())?;
     let role = if training.ensemble.is_some() { "member" } else { "model" };
     let subject = format!("The best {role}, {},", winner.name);
     let has_warning = training.notes.iter().any(|note| note.code == "no-better-than-baseline");
@@ -60,6 +60,23 @@ pub(super) fn render(training: &TrainingDetails, best: Option<&ModelDetails>) ->
     // The importances of a model that has learned nothing are noise.
     text.extend(best.filter(|_| is_useful).and_then(main_features));
     Some(text)
+}
+
+/// States the scores of any model beside those of the baseline, without claiming that the difference is significant.
+pub fn model_verdict(model: &ModelDetails, baseline: Option<&Report>) -> Option<String> {
+    let scores = report(model.metrics.as_ref())?;
+    let (_, figures) = figures(model.task, &scores, baseline)?;
+    let mut text = format!("This model {figures}.");
+    text.extend(model.positive.as_ref().and_then(|class| positive_class(&scores, class)));
+    Some(text)
+}
+
+/// Returns the metric of a task that is easiest to understand, and a predicate that states it.
+fn figures(task: Task, scores: &Report, baseline: Option<&Report>) -> Option<(Metric, String)> {
+    Some(match task {
+        Task::Classification => (Metric::Accuracy, accuracy(scores, baseline)?),
+        Task::Regression => (Metric::Mae, mean_error(scores, baseline)?),
+    })
 }
 
 fn accuracy(scores: &Report, baseline: Option<&Report>) -> Option<String> {
@@ -111,8 +128,7 @@ fn main_features(model: &ModelDetails) -> Option<String> {
     // Permutation importance is measured on held-out rows, so it does not reward overfitting.
     let scores =
         model.permutation.as_ref().map(|permutation| &permutation.worse).or(model.importance.as_ref())?;
-    let marker = FeatureSetVersion::find(scores.keys().map(String::as_str)).map(|version| version.marker());
-    let mut ranked = Vec::from_iter(scores.iter().filter(|(name, _)| Some(*name) != marker.as_ref()));
+    let mut ranked = Vec::from_iter(scores.iter().filter(|(name, _)| !name.starts_with(FEATURE_SET_MARKER)));
     ranked.sort_by(|a, b| b.1.total_cmp(a.1));
     let largest = ranked.first().map(|(_, score)| **score).filter(|score| *score > 0.0)?;
     let main = ranked.iter().take(MAX_FEATURES).filter(|(_, score)| **score >= MIN_IMPORTANCE * largest);

@@ -1,0 +1,109 @@
+//! The report on a model, as one HTML file.
+
+use std::collections::BTreeSet;
+
+use dml::{
+    Client,
+    core::RecordKind,
+    net::protocol::format::metric_mean,
+    view::{NewModelVersion, report},
+};
+use serde_json::json;
+
+use crate::{
+    common::{cluster, houses, upload_whole},
+    console::{Browser, link},
+    console_exploration::train,
+};
+
+/// The elements that neither run nor load anything, and the image of the plots.
+const PASSIVE: &str = "!DOCTYPE html head meta title style body main section div span h1 h2 h3 p ul li strong code small q br \
+                       table caption thead tbody tr th td img svg rect line circle polygon";
+
+/// Returns a model's report, after checking that it is self-contained.
+async fn download(client: &Client, model: &str) -> String {
+    let page = String::from_utf8(client.model_report(model).await.unwrap().into()).unwrap();
+    let (head, rest) = page.split_once("<style>").unwrap();
+    let (styles, body) = rest.split_once("</style>").unwrap();
+    assert!(!styles.contains("url(") && !styles.contains("@import"));
+    let passive = BTreeSet::from_iter(PASSIVE.split(' '));
+    for element in [head, body].iter().flat_map(|part| part.split('<').skip(1)) {
+        let tag = element.split_once('>').unwrap().0.trim_start_matches('/');
+        assert!(passive.contains(tag.split(' ').next().unwrap()), "{tag}");
+        assert!(!tag.contains(" href=") && tag.contains(" src=") == tag.contains(" src=\"data:"), "{tag}");
+    }
+    body.into()
+}
+
+#[track_caller]
+fn assert_has(page: &str, expected: &[&str]) {
+    for text in expected {
+        assert!(page.contains(text), "no '{text}' in {page}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_report_has_data_method_scores_and_plots_and_outlives_its_training() {
+    let parts = cluster(1, 1);
+    let client = &parts.client;
+    upload_whole(client, "houses", houses()).await;
+    let id = train(client, "houses", "price", "ridge").await;
+    let model = client.get_model(&id).await.unwrap();
+    let rmse = metric_mean(&report(model.metrics.as_ref()).unwrap(), "rmse");
+    let page = download(client, "houses-price").await;
+    let plot = "src=\"data:image/svg+xml,%3Csvg";
+    assert_has(
+        &page,
+        &["<h1>houses-price/ridge</h1>", "houses, with 546 rows", ">bedrooms<", "holdout", &rmse, plot],
+    );
+
+    let browser = Browser(parts.api.clone());
+    let path = link(&browser.get(&format!("/models/{id}")).await, &format!("v1/models/{id}/report"));
+    assert!(browser.get(&path).await.text.ends_with(&page));
+    assert_eq!(browser.get("/v1/models/nothing/report").await.status, 404);
+
+    client.register("prices", &NewModelVersion::new(&id)).await.unwrap();
+    assert_has(
+        &download(client, "prices@1").await,
+        &["<h1>prices@1</h1>", "Registered", "holdout", &rmse, plot],
+    );
+    client.delete(RecordKind::Training, "houses-price").await.unwrap();
+    client.delete(RecordKind::Dataset, "houses").await.unwrap();
+    let page = download(client, "prices@latest").await;
+    assert_has(&page, &["training is not available", "houses, which is not available", ">bedrooms<", &rmse]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_report_shows_warnings_and_keeps_the_users_text_as_text() {
+    let parts = cluster(1, 1);
+    let client = &parts.client;
+    let row = |n: u32| format!("{}.5,<script>c{},<script>l{}\n", n % 7, n % 2, n % 2);
+    let table = format!("<script>x,</style><script>leak,<script>y\n{}", String::from_iter((0..200).map(row)));
+    upload_whole(client, "t", table.into()).await;
+    let request =
+        json!({"dataset": "t", "target": "<script>y", "name": "m", "models": [{"kind": "logistic"}]});
+    client.create_training(&serde_json::from_value(request).unwrap()).await.unwrap();
+    client.watch("m", |_| ()).await.unwrap();
+    let mut new = NewModelVersion::new("m");
+    new.description = "<script>alert(1)</script><a href=\"//example.org\">".into();
+    client.register("v", &new).await.unwrap();
+
+    let page = download(client, "v@1").await;
+    assert_has(
+        &page,
+        &[
+            "&lt;script&gt;x",
+            "&lt;/style&gt;&lt;script&gt;leak",
+            "&lt;script&gt;y",
+            "&lt;script&gt;c0",
+            "&lt;script&gt;l1",
+            "&lt;script&gt;alert(1)&lt;/script&gt;&lt;a href",
+            ">Warnings</h2>",
+            // The labels in the plots.
+            "%26lt%3Bscript%26gt%3Bl1",
+        ],
+    );
+    assert!(!page.contains("<script") && !page.contains("%3Cscript"), "{page}");
+    // No name can hold markup.
+    assert!(client.register("<script>", &new).await.is_err());
+}
