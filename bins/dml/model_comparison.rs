@@ -9,7 +9,7 @@ use dml_compute::{
     import::{Content, Spec},
     model::{
         PredictError, Predictor,
-        comparison::{self, Contender, TRAINING_DATA, UNKNOWN_TRAINING_DATA},
+        comparison::{self, CHAMPION_TRAINING_ROWS, Contender, TRAINING_DATA, UNKNOWN_TRAINING_DATA},
     },
     table::{ChunkSpool, ReadOptions, RowDecoder, RowErrors},
 };
@@ -125,7 +125,13 @@ struct LocalModel {
     predictor: Predictor<Box<Model>>,
     rows: ChunkSpool,
     notes: Vec<Note>,
-    training_notes: Option<Vec<Note>>,
+    training: Option<TrainingRows>,
+}
+
+/// What the cluster has found of a model's training rows in the table.
+struct TrainingRows {
+    notes: Vec<Note>,
+    is_whole_dataset: bool,
 }
 
 impl LocalModel {
@@ -162,7 +168,7 @@ impl LocalModel {
             (rows, table.map_err(|error| CliError::from(Problem::from(error)).with_input_name(name))?.notes)
         };
         notes.extend(read_notes);
-        Ok(Self { name: model.into(), predictor, rows, notes, training_notes: None })
+        Ok(Self { name: model.into(), predictor, rows, notes, training: None })
     }
 
     /// Downloads a model of the cluster, and its rows after any feature set.
@@ -183,9 +189,9 @@ impl LocalModel {
                     .map_err(|error| CliError::failed(error.to_string()).hint("upgrade dml"))?,
             )?
         };
-        let training_notes = find_training_rows(session, &model, stored, args).await;
+        let training = find_training_rows(session, &model, stored, args).await;
         let rows = download_rows(session, &dataset).await?;
-        Ok(Self { name: model.name, predictor, rows, notes, training_notes })
+        Ok(Self { name: model.name, predictor, rows, notes, training })
     }
 
     fn contender(&mut self) -> Contender<'_> {
@@ -196,7 +202,8 @@ impl LocalModel {
                 self.rows.chunks().map(|chunk| Ok::<_, PredictError>(RowErrors::split(&chunk?))),
             ),
             notes: &self.notes,
-            training_notes: self.training_notes.as_deref(),
+            training_notes: self.training.as_ref().map(|found| &found.notes[..]),
+            is_training_data: self.training.as_ref().is_some_and(|found| found.is_whole_dataset),
         }
     }
 }
@@ -208,14 +215,17 @@ async fn find_training_rows(
     model: &ModelView,
     dataset: String,
     args: &CompareArgs,
-) -> Option<Vec<Note>> {
+) -> Option<TrainingRows> {
     session.client.dataset(&model.dataset.to_string()).await.ok()?;
     let mut request = args.predict_options().to_comparison(model.reference(), dataset);
     request.target.clone_from(&args.target);
     let _spinner = progress::spinner(session.console, "looking for training rows".into());
     let notes = session.client.compare_models(&model.reference(), &request).await.ok()?.notes;
     let is_finding = |note: &Note| [TRAINING_DATA, UNKNOWN_TRAINING_DATA].contains(&note.code.as_str());
-    Some(Vec::from_iter(notes.into_iter().find(is_finding)))
+    let has_note = |code: &str| notes.iter().any(|note| note.code == code);
+    // As the champion, the model gets another code for only some of its rows.
+    let is_whole_dataset = has_note(TRAINING_DATA) && !has_note(CHAMPION_TRAINING_ROWS);
+    Some(TrainingRows { notes: Vec::from_iter(notes.into_iter().find(is_finding)), is_whole_dataset })
 }
 
 fn read_model(

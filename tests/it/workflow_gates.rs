@@ -249,7 +249,7 @@ async fn a_challenger_does_not_win_on_its_training_rows_or_on_one_class() {
     let (outputs, text) = warnings(compare("challenger = 'good', champion = 'wrong'", "harder")).await;
     assert!(outputs["challenger_wins"] == true && text.contains("champion-training-rows"), "{text}");
     let (outputs, _) = warnings(compare("challenger = 'wrong', champion = 'good'", "mixed")).await;
-    assert!(outputs["champion_score"].is_number() && outputs["interval"].is_null(), "{outputs:?}");
+    assert!(outputs["interval"].is_array() && outputs["challenger_wins"] == false, "{outputs:?}");
     for (dataset, expected) in [("mixed", "150 of these 300 rows"), ("strays", "unknown-class")] {
         let (_, text) = warnings(format!("evaluate = {{ model = 'good', dataset = '{dataset}' }}")).await;
         assert!(text.contains(expected), "{dataset}: {text}");

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
 import math
 import time
@@ -27,6 +26,12 @@ R = TypeVar("R", bound="Refreshable")
 
 LONG_POLL = 20.0
 """Seconds for which a worker holds a request that waits."""
+
+READ_TIMEOUT = 10.0
+"""Seconds for which reading an attribute waits for a worker."""
+
+MAX_FAILED_READS = 10
+"""The number of consecutive failures at which reading an attribute raises the error."""
 
 
 class OperationFailed(Exception):
@@ -64,6 +69,7 @@ class Refreshable:
 
     _cluster: Cluster
     view: View
+    _failed_reads = 0
 
     def refresh(self: R) -> R:
         """Fetches the current fields, and returns this object."""
@@ -72,11 +78,22 @@ class Refreshable:
 
     def _current(self) -> View:
         """Returns the view, which is fetched again if it shows unfinished work."""
-        return self.refresh().view if self._is_pending() else self.view
+        # Programs read attributes after deleting the resource or closing its cluster, so a failure leaves
+        # the last view. Only repeated failures raise, so that a polling loop still ends.
+        error = self._try_refresh()
+        self._failed_reads = 0 if error is None else self._failed_reads + 1
+        if error is not None and self._failed_reads >= MAX_FAILED_READS:
+            raise error
+        return self.view
 
-    def _refresh_for_display(self) -> None:
-        with contextlib.suppress(Problem, NoAnswer):
-            self._current()
+    def _try_refresh(self) -> Exception | None:
+        """Fetches the view if it shows unfinished work. Returns the error if that fails."""
+        if self._is_pending():
+            try:
+                self.view = self._cluster._workers.json("GET", self._path(), timeout=READ_TIMEOUT)
+            except (Problem, NoAnswer, OSError) as error:
+                return error
+        return None
 
     def _is_pending(self) -> bool:
         return False
@@ -124,7 +141,7 @@ class LiveResource(Resource, Refreshable):
         return super().__getattr__(name)
 
     def _repr_html_(self) -> str:
-        self._refresh_for_display()
+        self._try_refresh()
         return super()._repr_html_()
 
 

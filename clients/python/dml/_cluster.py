@@ -136,8 +136,9 @@ class Cluster:
     ) -> Dataset:
         """Runs a ``SELECT`` statement in the cluster, and returns the result as a dataset, by default named ``query``.
 
-        ``tables`` maps table names to datasets, frames or files. Any other name after ``FROM`` or ``JOIN`` is a dataset's.
+        ``tables`` maps table names to datasets, frames or files. Any other table in the query is a dataset's name.
         ``params`` has the values of placeholders such as ``:least``. ``engine`` is sqlite (the default) or duckdb.
+        The query and its values are stored in the workflow ``dataset-sql``. An interrupt cancels the query.
 
         >>> query = "select count(*) as sales from t where price > :least"
         >>> cluster.sql(query, {"t": houses}, params={"least": 90_000}).rows()
@@ -218,8 +219,9 @@ class Cluster:
             dataset = self.upload(dataset, model=champion["model"], target=target)
         new = common_fields(self, dataset, target, models, features, holdout, folds, group)
         if without is not None:
-            columns = champion["request"]["features"] if champion else self.dataset(new["dataset"]).columns
-            new["features"] = features_without(columns, without, features, [target, group, weight])
+            columns = self.dataset(new["dataset"]).columns
+            inherited = champion["request"]["features"] if champion else None
+            new["features"] = features_without(columns, without, features, [target, group, weight], inherited)
         new |= {"task": task, "seed": seed, "name": name, "metric": metric, "priority": priority, "requires": requires}
         new |= {"effort": effort, **recipe_options(weight, time, threshold, positive, recipe)}
         new["ensemble"] = None if ensemble is None else {"method": ensemble, "min_members": min_members}

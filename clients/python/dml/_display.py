@@ -7,9 +7,10 @@ import html
 import itertools
 import os
 import pathlib
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
 from typing import Any, TypeVar
 
+from ._http import NoAnswer, Problem
 from ._notes import describe
 from ._types import DataFrame, Scalar
 
@@ -43,10 +44,10 @@ class Listing(list[T]):
         return table(self._views(), self._columns)
 
 
-class LazyListing(Iterator[T]):
-    """An iterator over resources that fetches pages as needed, and renders as a table.
+class LazyListing(Generator[T, None, None]):
+    """A generator of resources that fetches pages as needed, and renders as a table.
 
-    Rendering and :meth:`to_pandas` read the list anew, and do not advance the iterator.
+    Rendering and :meth:`to_pandas` read the list anew, and do not advance the generator.
     """
 
     def __init__(self, start: Callable[[], Generator[T, None, None]], columns: Sequence[str]) -> None:
@@ -54,28 +55,32 @@ class LazyListing(Iterator[T]):
         self._columns = columns
         self._items = start()
 
-    def __next__(self) -> T:
-        return next(self._items)
+    def send(self, value: None) -> T:
+        """Returns the next resource, like ``next``."""
+        return self._items.send(value)
 
-    def close(self) -> None:
-        """Ends the iteration, as for a generator."""
-        self._items.close()
+    def throw(self, *error: Any) -> T:  # noqa: ANN401
+        """Raises an exception in the generator."""
+        return self._items.throw(*error)
 
     def to_pandas(self) -> DataFrame:
         """Returns a frame with all fields of each resource."""
         return Listing(self._start()).to_pandas()
 
     def __repr__(self) -> str:
-        views, omitted = self._first_views()
-        return f"{text_table(views, self._columns)}\n{omitted}".rstrip()
+        views, remark = self._first_views()
+        return f"{text_table(views, self._columns)}\n{remark}".rstrip()
 
     def _repr_html_(self) -> str:
-        views, omitted = self._first_views()
-        return table(views, self._columns) + (omitted and f"<p>{omitted}</p>")
+        views, remark = self._first_views()
+        return table(views, self._columns) + (remark and f"<p>{html.escape(remark)}</p>")
 
     def _first_views(self) -> tuple[list[Any], str]:
-        """Returns the views that a table shows, and a remark if there are more."""
-        views = Listing(itertools.islice(self._start(), MAX_ROWS + 1))._views()
+        """Returns the views that a table shows, and a remark if there are more or the request fails."""
+        try:
+            views = Listing(itertools.islice(self._start(), MAX_ROWS + 1))._views()
+        except (Problem, NoAnswer) as error:
+            return [], f"cannot read the list: {error}"
         named = [view | {"name": view.get("name") or view["id"][:12]} for view in views[:MAX_ROWS]]
         return named, "and more" if len(views) > MAX_ROWS else ""
 

@@ -95,17 +95,20 @@ def source(value: Json) -> str:
     raise TypeError(f"cannot use {value!r} in an expression: pass it to a step as an argument")
 
 
-def template(value: Json) -> Json:
-    """Returns an argument as JSON, with ``${…}`` for each expression. Other text stays as it is."""
+def template(value: Json, *, is_data: bool = False) -> Json:
+    """Returns an argument as JSON, with ``${…}`` for each expression. Other text stays as it is.
+
+    With ``is_data``, no string has an expression, even if it contains the delimiters."""
     if isinstance(value, Expression):
         value = str(value)
     value = _plain(value)
     if isinstance(value, str):
-        return PLACEHOLDER.sub(lambda match: f"${{{match[1]}}}", value.replace("${", "$${"))
+        escaped = value.replace("${", "$${")
+        return escaped if is_data else PLACEHOLDER.sub(lambda match: f"${{{match[1]}}}", escaped)
     if isinstance(value, Mapping):
-        return {str(name): template(item) for name, item in value.items()}
+        return {str(name): template(item, is_data=is_data) for name, item in value.items()}
     if isinstance(value, (list, tuple)):
-        return [template(item) for item in value]
+        return [template(item, is_data=is_data) for item in value]
     if value is None or isinstance(value, (int, float)):
         return value
     if getattr(value, "_kind", None) in ("datasets", "models", "trainings"):

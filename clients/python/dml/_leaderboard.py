@@ -21,7 +21,8 @@ class Leaderboard(Listing[View]):
 def leaderboard(training: View) -> Leaderboard:
     """Returns the ranked models, the baseline, and then the models without a comparable score."""
     selection = training.get("selection") or {}
-    eliminated = _eliminated(training) - selection.get("weights", {}).keys()
+    members = {name for name, weight in selection.get("weights", {}).items() if weight > 0}
+    eliminated = _eliminated(training) - members
     ranked: list[View] = []
     unranked: list[View] = []
     for model in training["models"]:

@@ -112,7 +112,7 @@ class Job(Stored, Refreshable):
         warn_once(self, self.view.get("notes"))
 
     def _repr_html_(self) -> str:
-        self._refresh_for_display()
+        self._try_refresh()
         return super()._repr_html_()
 
 
@@ -176,14 +176,14 @@ class Training(Job):
     @property
     def best(self) -> Model:
         """The best finished model."""
-        if self.view["best"] is None:
+        if self._current()["best"] is None:
             raise TrainingFailed(self._why() or "no model is finished yet: wait()")
         return self._cluster.model(self.view["best"])
 
     @property
     def baseline(self) -> dict[str, Any] | None:
         """The metrics of a model that ignores the features."""
-        return self.view.get("baseline")
+        return self._current().get("baseline")
 
     @property
     def notes(self) -> list[dict[str, Any]]:
@@ -226,7 +226,7 @@ class Training(Job):
         return self
 
     def __str__(self) -> str:
-        self._refresh_for_display()
+        self._try_refresh()
         view = self.view
         title = f"Training {self.name or self.id[:12]}: {view['task']} of {view['target']}, {view['state']}"
         return "\n".join([title, str(leaderboard(view)), *map(describe, self.notes)])

@@ -65,17 +65,21 @@ def features_without(
     without: str | Iterable[str],
     features: Sequence[str] | None,
     roles: Iterable[str | None],
+    inherited: Sequence[str] | None = None,
 ) -> list[str]:
-    """Returns the columns other than `without` and `roles`, such as the target."""
+    """Returns the `inherited` features or else the columns, except `without` and `roles`."""
     if features is not None:
         raise ValueError("pass features or without, not both")
-    names = [without] if isinstance(without, str) else [str(name) for name in without]
+    is_single = isinstance(without, str) or not isinstance(without, Iterable)
+    names = [str(name) for name in ([without] if is_single else without)]
+    # A feature set's outputs are features, but no columns of the new table.
+    columns = list(dict.fromkeys([*columns, *(inherited or ())]))
     for name in names:
         if not _matches(name, columns):
             raise ValueError(f"cannot exclude unknown column {name!r}; the columns are {', '.join(columns)}")
     names += [str(role) for role in (*roles, DATE_INDEX) if role is not None]
     excluded = {column for name in names for column in _matches(name, columns)}
-    return [column for column in columns if column not in excluded]
+    return [column for column in inherited or columns if column not in excluded]
 
 
 def _matches(name: str, columns: Sequence[str]) -> list[str]:

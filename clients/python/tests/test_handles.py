@@ -1,6 +1,8 @@
 """What the objects for trainings and other resources show, and when they ask the cluster again."""
 
+import collections.abc
 import datetime
+import os
 import pickle
 import time
 import uuid
@@ -89,6 +91,26 @@ def test_an_ended_training_needs_no_cluster():
     assert ended.state == "succeeded" and "ridge" in str(ended)
 
 
+def test_an_unfinished_training_keeps_its_last_state_until_it_is_polled():
+    with dml.local() as cluster:
+        deleted, orphaned = (cluster.train(table(), "y", "ridge", requires=NEVER) for _ in range(2))
+        deleted.delete()
+        assert deleted.state in ("queued", "running") and deleted.models[0]["kind"] == "ridge"
+        with pytest.raises(dml.Problem, match="not-found"):
+            wait_for(lambda: deleted.state == "succeeded")
+    assert orphaned.state in ("queued", "running")
+    with pytest.raises(dml.NoAnswer):
+        wait_for(lambda: orphaned.state == "succeeded")
+    assert "ridge" in str(orphaned)
+
+
+def test_the_best_model_and_the_baseline_need_no_wait(cluster):
+    rows = table()
+    first, second = (cluster.train(rows, "y", "ridge") for _ in range(2))
+    ended = cluster.training(first.id).wait()
+    assert (first.best.id, second.baseline) == (ended.best.id, ended.baseline)
+
+
 def test_the_leaderboard(training):
     frame = training.leaderboard.to_pandas()
     assert list(frame.columns[:3]) == ["rank", "model", "rmse"] and len(frame.columns) < 10
@@ -107,9 +129,10 @@ def test_only_comparable_scores_have_a_rank(cluster, training):
         return {"name": name, "state": "succeeded", "metrics": {"rmse": rmse}}
 
     failed = {"name": "d", "state": "failed", "error": "no memory"}
+    weights = {"a": 0.0, "b": 0.5, "c": 0.5}
     view = training.view | {
         "models": [model("ensemble", 9.0), model("a", 2.0), model("b", 3.0), model("c", 4.0), failed],
-        "selection": {"model": "ensemble", "validation": {"rmse": 1.0}, "weights": {"b": 0.5, "c": 0.5}},
+        "selection": {"model": "ensemble", "validation": {"rmse": 1.0}, "weights": weights},
         "notes": [{"code": "models-eliminated", "message": "eliminated after a short trial: a, b"}],
     }
     rows = dml.Training(cluster, view).leaderboard
@@ -136,6 +159,18 @@ def test_lists_show_as_tables_and_stay_iterators(cluster, training, monkeypatch)
     assert repr(cluster.models()).endswith("and more")
 
 
+def test_a_list_is_a_generator_and_prints_without_its_cluster(cluster, training):
+    models = cluster.models()
+    assert isinstance(models, collections.abc.Generator) and models.send(None).name.startswith("first/")
+    with pytest.raises(KeyError):
+        models.throw(KeyError())
+    closed = cluster.models()
+    closed.close()
+    assert list(models) == list(closed) == []
+    cluster.close()
+    assert "cannot read the list" in repr(models) and "cannot read the list" in models._repr_html_()
+
+
 def test_a_model_shows_its_importance_and_no_internal_parameters(cluster, training):
     model = training.best
     listed = next(each for each in cluster.models() if each.id == model.id)
@@ -151,6 +186,8 @@ def test_without_excludes_columns(cluster, training):
     study = cluster.tune(rows, "y", "ridge", trials=1, without=["z", "w", "Site"])
     assert study.wait().training.view["features"] == ["x"]
     assert cluster.train(rows, like=training, without=["x"]).view["features"] == ["z"]
+    assert cluster.train(rows, like=training, without=["x", "Site"]).view["features"] == ["z"]
+    assert cluster.train(pd.DataFrame(table().to_numpy()), 2, "ridge", without=0).view["features"] == ["1"]
     with pytest.raises(ValueError, match="unknown column 'q'; the columns are x, z, y"):
         cluster.train(rows, "y", without=["q"])
     with pytest.raises(ValueError, match="not both"):
@@ -170,6 +207,42 @@ def test_sql(cluster, engine):
     assert cluster.sql(f"select k from {name}", name="keys").id == cluster.dataset("keys").id
     with pytest.raises((dml.Problem, dml.OperationFailed), match="absent"):
         cluster.sql("select * from absent", engine=engine)
+
+
+@pytest.mark.parametrize("engine", [None, "duckdb"])
+def test_sql_finds_the_datasets_of_a_query(cluster, engine):
+    cluster.upload([{"k": 1}], "a")
+    cluster.upload([{"v": 2}], "my-b")
+    sources = ['a, "my-b"', '/* it\'s */ a -- from\n, "my-b"', '(select k, 1 as one from"a") as x, "my-b"']
+    for source in sources if engine else [*sources, "(`a`), [my-b]"]:
+        result = cluster.sql(f"select 'from \"' as s, k + v as n from {source}", engine=engine)
+        assert result.rows() == [{"s": 'from "', "n": 3}]
+
+
+@pytest.mark.filterwarnings("error::dml.DMLWarning")
+def test_the_values_of_a_query_stay_text(cluster, monkeypatch):
+    monkeypatch.setenv("REGION", "Europe-West-1234")
+    for text in ("\ufdd0run.id\ufdd1", "$${a}", os.environ["REGION"]):
+        assert cluster.sql("select :p as p", params={"p": text}).rows() == [{"p": text}]
+
+
+def test_a_query_without_its_engine_fails_and_is_cancelled(monkeypatch, tmp_path):
+    monkeypatch.setenv("PATH", str(tmp_path))
+    with dml.local() as cluster:
+        with pytest.raises(dml.OperationFailed, match="no worker has DuckDB"):
+            cluster.sql("select 1 as n", engine="duckdb")
+        wait_for(lambda: cluster.runs.list()[0].state == "cancelled")
+
+
+def test_an_interrupt_cancels_a_query(cluster, monkeypatch):
+    def interrupt(*_):
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr("dml._runs.poll", interrupt)
+    endless = "with recursive t(n) as (select 1 union all select n + 1 from t) select max(n) as n from t"
+    with pytest.raises(KeyboardInterrupt):
+        cluster.sql(endless)
+    wait_for(lambda: cluster.runs.list()[0].state == "cancelled")
 
 
 def test_a_time_limit_may_be_a_duration(cluster):

@@ -7,7 +7,7 @@ pub use row_index::{RowIndex, RowOverlap, TrainingLabel, row_hashes};
 use std::collections::BTreeMap;
 
 use arrow_array::RecordBatch;
-use dml_core::{Column, ColumnType, Metric, Note, Recipe, Summary, Task};
+use dml_core::{Column, ColumnType, Note, Recipe, Summary, Task};
 use ndarray::Array1;
 
 use super::{
@@ -41,6 +41,8 @@ pub struct Contender<'a> {
     pub notes: &'a [Note],
     /// The warnings from looking for the rows in the model's training data, or `None` if that is unknown.
     pub training_notes: Option<&'a [Note]>,
+    /// Set if the table is the model's training dataset.
+    pub is_training_data: bool,
 }
 
 /// The result of [`compare`].
@@ -188,7 +190,6 @@ pub fn compare(contenders: [Contender<'_>; 2], target: Option<&str>) -> Result<C
     for cursor in cursors {
         cursor.finish(&mut result);
     }
-    remove_biased_intervals(&mut result);
     Ok(result)
 }
 
@@ -209,18 +210,6 @@ fn check_labels(target: &str, classes: &[String], class_rows: &[u64], unknown_ro
         return None;
     };
     Some(Note::warning(UNUSABLE_LABELS, message))
-}
-
-/// Removes the intervals, and with them the verdicts, that a bias in the rows could explain.
-fn remove_biased_intervals(result: &mut Comparison) {
-    let has_note = |code: &str| result.notes.iter().any(|note| note.code == code);
-    let is_unsound = has_note(TRAINING_DATA) || has_note(UNUSABLE_LABELS);
-    let favors_champion = has_note(CHAMPION_TRAINING_ROWS);
-    for (name, metric) in &mut result.metrics {
-        let is_loss = Metric::from_name(name).is_some_and(Metric::is_loss);
-        let is_gain = |[low, high]: [f64; 2]| if is_loss { high < 0.0 } else { low > 0.0 };
-        metric.interval.take_if(|interval| is_unsound || favors_champion && !is_gain(*interval));
-    }
 }
 
 fn common_target(models: [&Model; 2]) -> Result<&str, PredictError> {
@@ -351,9 +340,12 @@ impl Cursor<'_, '_> {
         Ok(rows)
     }
 
-    /// Adds this model's notes.
+    /// Adds this model's notes. On its training data, also removes the intervals, which would not cover the bias.
     fn finish(self, result: &mut Comparison) {
-        let Contender { name, predictor, notes, training_notes, .. } = self.contender;
+        let Contender { name, predictor, notes, training_notes, is_training_data, .. } = self.contender;
+        if is_training_data {
+            result.metrics.values_mut().for_each(|metric| metric.interval = None);
+        }
         // The comparison reports the failed rows of both models together.
         let notes = notes.iter().filter(|note| note.code != "failed-rows").cloned();
         for mut note in notes.chain(self.categories.notes()) {

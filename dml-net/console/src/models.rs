@@ -149,7 +149,7 @@ async fn render(
     let details_tab = html! {
         h2 { "Download" }
         div.actions {
-            (crate::report::link(&model, &reference))
+            (report_link(&model, &reference))
             @for (format, name) in [("native", "DML"), ("onnx", "ONNX"), ("json", "JSON")] {
                 a.button.secondary href={ "v1/" (path) "/download?format=" (format) } download { "Download " (name) }
             }
@@ -342,4 +342,10 @@ pub(super) async fn plot(
     let missing = || ClientError::Problem(Problem::not_found("no plots are available for this model"));
     let svg = svg.ok_or_else(missing).map_err(layout.error_page())?;
     Ok(([(header::CONTENT_TYPE, "image/svg+xml")], svg).into_response())
+}
+
+/// Renders the button that downloads the report on `model`, which `reference` refers to in the API.
+fn report_link(model: &ModelDetails, reference: &str) -> Markup {
+    let file_name = format!("{}.html", model.name.replace(['/', ':'], "-"));
+    html! { a.button.secondary href={ "v1/models/" (escape(reference)) "/report" } download=(file_name) { "Download report" } }
 }

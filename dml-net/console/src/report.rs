@@ -23,12 +23,6 @@ const MAX_FEATURES: usize = 200;
 const MAX_CLASSES: usize = 20;
 const MAX_CATEGORIES: usize = 5;
 
-/// Renders the button that downloads the report on `model`, which `reference` refers to in the API.
-pub(crate) fn link(model: &ModelDetails, reference: &str) -> Markup {
-    let file_name = format!("{}.html", model.name.replace(['/', ':'], "-"));
-    html! { a.button.secondary href={ "v1/models/" (escape(reference)) "/report" } download=(file_name) { "Download report" } }
-}
-
 /// Returns the report. It leaves out what depends on a training or a dataset that is not available.
 pub fn render(
     model: &ModelDetails,

@@ -17,7 +17,7 @@ use serde::Deserialize;
 use crate::{
     format,
     layout::{Layout, PageResult, redirect},
-    trainings, upload,
+    upload,
 };
 
 /// Renders the section for a binary classifier. `selected` is the index of a point of its curve.
@@ -91,7 +91,7 @@ pub(super) async fn submit(
         return Ok(redirect(&layout, &format!("trainings/{}", training.id)));
     }
     let main = html! {
-        h1 { "Started " (trainings::link(&training)) }
+        h1 { "Started " a href={ "trainings/" (training.id) } { (format::name(training.name.as_deref(), &training.id)) } }
         (upload::notes("Differences from the model", &notes))
     };
     Ok(layout.page("Trainings", main))

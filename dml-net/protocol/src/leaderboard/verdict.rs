@@ -27,7 +27,8 @@ pub fn verdict(training: &TrainingDetails, best: Option<&ModelDetails>) -> Optio
     let has_warning = training.notes.iter().any(|note| note.code == "no-better-than-baseline");
     let ranking = Metric::from_name(training.ranked_by()).unwrap_or(plain);
     let beats = |metric: Metric, baseline: &Report| {
-        let pair = scores.score(metric).zip(baseline.score(metric));
+        let guess = best_guess(baseline).filter(|_| metric == Metric::Accuracy).map(|(accuracy, _)| accuracy);
+        let pair = scores.score(metric).zip(guess.or(baseline.score(metric)));
         pair.is_some_and(|(own, trivial)| metric.compare(own, trivial).is_lt())
     };
     let is_useful =
@@ -81,17 +82,28 @@ fn figures(task: Task, scores: &Report, baseline: Option<&Report>) -> Option<(Me
 
 fn accuracy(scores: &Report, baseline: Option<&Report>) -> Option<String> {
     let own = scores.score(Metric::Accuracy)?;
-    let Some((baseline, trivial)) =
-        baseline.and_then(|baseline| Some((baseline, baseline.score(Metric::Accuracy)?)))
-    else {
+    let Some((trivial, class)) = baseline.and_then(best_guess) else {
         return Some(format!("is right for {} of the held-out rows", percent(own)));
     };
-    let guess = match constant_class(baseline) {
+    let guess = match class {
         Some(class) => format!("always predicting '{class}'"),
         None => "a guess that ignores the features".into(),
     };
     let [own, trivial] = percents([own, trivial]);
     Some(format!("is right for {own} of the held-out rows, against {trivial} for {guess}"))
+}
+
+/// Returns the accuracy of the baseline, and its class. If a threshold makes it predict the rarer of two classes, the other is
+/// the fair comparison.
+fn best_guess(baseline: &Report) -> Option<(f64, Option<&str>)> {
+    let accuracy = baseline.score(Metric::Accuracy)?;
+    let class = constant_class(baseline);
+    Some(match (class, baseline.confusion.as_ref().map(|confusion| &confusion.labels[..])) {
+        (Some(class), Some([first, second])) if accuracy < 0.5 => {
+            (1.0 - accuracy, Some(if class == first { second } else { first }))
+        }
+        _ => (accuracy, class),
+    })
 }
 
 /// Returns the class that the baseline predicts, unless it differs between folds.
@@ -150,4 +162,20 @@ fn percents<const N: usize>(shares: [f64; N]) -> [String; N] {
     };
     let decimals = (0..=4).find(is_clear).unwrap_or(4);
     shares.map(|share| format(share, decimals))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn accuracy_is_compared_with_the_more_frequent_class() {
+        let confusion = json!({"labels": ["no", "yes"], "matrix": [[0, 77], [0, 23]]});
+        let read = |metrics| report(Some(&metrics)).unwrap();
+        let baseline = read(json!({"rows": 100, "accuracy": 0.23, "confusion": confusion}));
+        let sentence = accuracy(&read(json!({"rows": 100, "accuracy": 0.78})), Some(&baseline)).unwrap();
+        assert!(sentence.ends_with("against 77 % for always predicting 'no'"), "{sentence}");
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dml_compute::model::comparison::Comparison;
+use dml_compute::model::comparison::{CHAMPION_TRAINING_ROWS, Comparison, TRAINING_DATA, UNUSABLE_LABELS};
 use dml_core::{ErrorCode, Note};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -91,10 +91,17 @@ impl ModelComparison {
             let detail = format!("the table has no values of the target '{target}' to compare the models on");
             return Err(Problem::of(ErrorCode::TooFewRows, detail));
         }
+        let has_note = |code: &str| notes.iter().any(|note| note.code == code);
+        let is_unsound = has_note(TRAINING_DATA) || has_note(UNUSABLE_LABELS);
+        let favors_champion = has_note(CHAMPION_TRAINING_ROWS);
         let mut metrics = BTreeMap::new();
         for (name, metric) in comparison.metrics {
             let [champion, challenger] = metric.values;
-            let verdict = ComparisonVerdict::of(&name, metric.interval, 0.0);
+            let mut verdict = ComparisonVerdict::of(&name, metric.interval, 0.0);
+            // The interval does not cover a bias in the rows.
+            if is_unsound || favors_champion && verdict == ComparisonVerdict::Worse {
+                verdict = ComparisonVerdict::Undecided;
+            }
             metrics.insert(
                 name,
                 MetricComparison {

@@ -39,6 +39,7 @@ pub(super) async fn compute(
         true => first_overlap.clone(),
         false => second.find_overlap(cx, target.as_deref()).await,
     };
+    let is_identical = [&first_overlap, &second_overlap].map(|overlap| matches!(overlap, Overlap::Identical));
     let first_notes = first_overlap.notes(&first.name, CHAMPION_TRAINING_ROWS);
     let second_notes = second_overlap.notes(&second.name, TRAINING_DATA);
     let chunks = first.input.dataset.chunks.clone();
@@ -54,8 +55,11 @@ pub(super) async fn compute(
     let scanned = scan::run_reserved(cx, first.input.id, chunks, memory, move |batches| {
         let chunks = &second.input.dataset.chunks;
         let others = chunks.iter().map(|chunk| inputs.rows(chunk, chunks.len()).map_err(PredictError::from));
-        let champion = first.contender(batches, first_notes.as_deref());
-        comparison::compare([champion, second.contender(others, second_notes.as_deref())], target.as_deref())
+        let champion = first.contender(batches, first_notes.as_deref(), is_identical[0]);
+        comparison::compare(
+            [champion, second.contender(others, second_notes.as_deref(), is_identical[1])],
+            target.as_deref(),
+        )
     });
     ModelComparison::of(scanned.await?, &options)
 }
@@ -165,6 +169,7 @@ impl PreparedModel {
         &'a self,
         chunks: impl Iterator<Item = Result<RecordBatch, PredictError>> + 'a,
         training_notes: Option<&'a [Note]>,
+        is_training_data: bool,
     ) -> Contender<'a> {
         Contender {
             name: &self.name,
@@ -172,6 +177,7 @@ impl PreparedModel {
             batches: Box::new(chunks.map(|chunk| self.input.valid_rows(&chunk?).map_err(PredictError::from))),
             notes: &self.input.notes,
             training_notes,
+            is_training_data,
         }
     }
 }
