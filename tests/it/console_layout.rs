@@ -30,7 +30,7 @@ async fn an_empty_installation_leads_from_an_example_to_training() {
     let empty = browser.get("/").await;
     assert_shows(&empty, &["Welcome to DML", "<details><summary>Cluster status"]);
     assert_hides(&empty, &["no complete snapshot"]);
-    assert_shows(&browser.get("/alerts").await, &["<h1>Health</h1>", "ledger used"]);
+    assert_shows(&browser.get("/alerts").await, &["<h1>Health</h1>", "ledger used", "no complete snapshot"]);
 
     let form = submit(&browser, &action(&empty, "example"), "").await;
     assert_shows(&form, &["Train models for species", "Start training"]);
@@ -80,7 +80,7 @@ async fn each_page_has_its_verdict_and_next_action_above_its_tabs() {
         &["has no alerts", "because the prediction log is off", "Turn on the log…"],
         &["Traffic", "Query", "Quality", "Drift", "Rollout", "Tasks"],
     );
-    assert_shows(&browser.get("/models/birds@1").await, &["This model is right for "]);
+    assert_shows(&browser.get("/models/birds@1").await, &["against 44 % for always predicting"]);
     let overview = browser.wait_for("/", ">birds@1</a>").await;
     assert_shows(&overview, &["All deployments", "href=\"deployments/birds\""]);
 }

@@ -91,7 +91,7 @@ async fn drift_decay_and_a_blocked_trigger_are_alerts_for_their_owner_only() {
         &page,
         &["id=\"alerts\" data-live><ul", ">decay</span> rmse is ", "9 in 10 outcomes arrive within"],
     );
-    assert_shows(&page, &["This deployment needs attention: "]);
+    assert_shows(&page, &["On the recent outcomes, it is", "This deployment needs attention: "]);
 
     // A regression has no F1 score.
     let trigger = "trigger.quality = { deployment = 'pricing', metric = 'f1', below = 0.5 }";

@@ -148,6 +148,8 @@ function setUpThreshold() {
     slider.setAttribute("aria-valuetext", point[0]);
   };
   slider.addEventListener("input", show);
+  // Enter would press the form's first button, which starts a training.
+  slider.addEventListener("keydown", (event) => event.key === "Enter" && event.preventDefault());
   show();
 }
 

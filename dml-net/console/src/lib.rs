@@ -71,7 +71,7 @@ use dml_net_protocol::{
 /// Returns the console's routes, by the permission that they need. Each request must have a `Client` for its user as an
 /// extension. Pages stream live updates, and enforce time limits, until the worker stops.
 pub fn routers(stopping: live::Stopping) -> [(Permission, Router); 3] {
-    // Predicting a row stores nothing.
+    // Predicting a row needs no more rights here than through the API.
     let try_model = Router::new().route("/models/{id}", get(models::page).merge(post(models::predict_row)));
     let try_model = try_model.merge(deployments::query::router());
     let logs = Router::new()

@@ -182,11 +182,8 @@ async fn render(
 
 /// Returns the verdict on a model. Only the best model of a training has been tested against its baseline.
 async fn read_verdict(client: &Client, model: &ModelDetails) -> Option<String> {
-    // A registered version may have another threshold than its training, or no training at all.
-    let training = match registered_version(model) {
-        Some(_) => None,
-        None => client.get_training(&model.training.to_string()).await.ok(),
-    };
+    // An imported model has no training.
+    let training = client.get_training(&model.training.to_string()).await.ok();
     let won = training.as_ref().filter(|training| training.best == Some(model.id));
     let baseline = training.as_ref().and_then(|training| training.baseline.as_ref());
     won.and_then(|training| training_verdict(training, None)).or_else(|| model_verdict(model, baseline))

@@ -33,8 +33,11 @@ pub(super) async fn page(
     let recent = Paging::newest(RECENT_ITEMS);
     let trainings = client.list_trainings(&recent).await.map_err(layout.error_page())?.items;
     let datasets = client.datasets(&recent).await.map_err(layout.error_page())?.items;
-    let is_deployed = deployments.as_ref().is_ok_and(|deployments| !deployments.is_empty());
-    let is_empty = datasets.is_empty() && trainings.is_empty() && !is_deployed;
+    let is_empty = datasets.is_empty()
+        && trainings.is_empty()
+        && deployments.as_ref().is_ok_and(Vec::is_empty)
+        && client.registered_models(&query).await.is_ok_and(|page| page.items.is_empty())
+        && client.files(&query).await.is_ok_and(|page| page.items.is_empty());
     let main = html! {
         h1 { "Overview" }
         div #live data-live {

@@ -78,7 +78,7 @@ impl<'a> Order<'a> {
             form #sort.inline action=(path) {
                 @if let Some(column) = query.get("keep") { input type="hidden" name="keep" value=(column); }
                 label { "Sort by " select name="sort" {
-                    option value="" { "Row" }
+                    option value="" { "Nothing (dataset order)" }
                     @for (name, label) in self.outputs.iter().take(MAX_LISTED_CLASSES + 1) {
                         option value=(name) selected[self.column == Some(name)] { (label) }
                     }

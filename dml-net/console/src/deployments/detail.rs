@@ -192,9 +192,9 @@ async fn alerts(client: &Client, name: &str) -> (Markup, Markup) {
         Vec::from_iter(found.alerts.iter().filter_map(|alert| alert.label(Alert::ON_DEPLOYMENTS)));
     labels.dedup();
     let verdict = html! {
-        @if found.alerts.is_empty() { p.verdict { "This deployment has no alerts on drift or quality." } } @else {
-            p.verdict.attention { "This deployment needs attention" @if !labels.is_empty() { ": " (labels.join(", ")) } "." }
-        }
+        @if !labels.is_empty() { p.verdict.attention { "This deployment needs attention: " (labels.join(", ")) "." } }
+        @else if found.alerts.is_empty() { p.verdict { "This deployment has no alerts on drift or quality." } }
+        @else { p.verdict { "The health of this deployment is not known yet." } }
     };
     let details = html! {
         @if !found.alerts.is_empty() { ul.notes { @for alert in &found.alerts { li { (health::alert(alert)) } } } }

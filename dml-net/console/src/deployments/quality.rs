@@ -55,13 +55,32 @@ fn headline(deployment: &DeploymentView, quality: &QualityView) -> Markup {
         let metric = MAIN_METRICS.into_iter().find(|metric| version.metrics.contains_key(metric.name()))?;
         Some((version, metric))
     });
-    let Some((version, metric)) = measured else {
-        return html! { p { "Its quality on real outcomes has not been measured yet." } };
-    };
+    let is_stale = quality.notes.iter().any(|note| note.code == "stale-report");
     html! {
-        p { "The live " (metric.label()) " of " (version.model) " is " strong { (format::number(version.metrics[metric.name()])) }
-            " on " (format::counted(version.outcomes, "outcome"))
-            @if let Some(expected) = version.expected.get(metric.name()) { ", against " (format::number(*expected)) " in training" } "." }
+        p {
+            @match measured {
+                Some((version, metric)) => (measurement(version, metric)),
+                None => "Its quality on real outcomes has not been measured yet.",
+            }
+            @if is_stale { " The latest outcomes are not included yet." }
+            @if deployment.log.as_ref().is_some_and(|log| !log.enabled) { " The log is off, so newer queries are not measured." }
+        }
+    }
+}
+
+fn measurement(version: &VersionQuality, metric: Metric) -> Markup {
+    let name = metric.name();
+    // The mean over the whole log hides a decay.
+    let recent = version
+        .recent
+        .as_ref()
+        .filter(|_| version.decay.is_some())
+        .and_then(|recent| recent.metrics.get(name));
+    html! {
+        "The live " (metric.label()) " of " (version.model) " is " strong { (format::number(version.metrics[name])) }
+        " on " (format::counted(version.outcomes, "outcome"))
+        @if let Some(expected) = version.expected.get(name) { ", against " (format::number(*expected)) " in training" } "."
+        @if let Some(recent) = recent { " On the recent outcomes, it is " strong { (format::number(*recent)) } "." }
     }
 }
 

@@ -31,15 +31,16 @@ impl TrainingForm<'_> {
                 (field("Further models", "--model", self.textarea("models", example), "One per line. An algorithm may occur more than once."))
             }
         };
+        let has_selection = self.submitted.get("kind").or(self.submitted.get("models")).is_some();
         html! {
             fieldset {
                 legend { "Algorithms" }
                 @match self.mode {
-                    FormMode::Train => details open[self.submitted.get("kind").or(self.submitted.get("models")).is_some()] {
+                    FormMode::Train => details open[has_selection] {
                         summary { "Select algorithms (by default, DML chooses them for the table and the effort)" }
                         (inputs)
                         @let is_default = [self.submitted.get("effort"), self.submitted.get("algorithm_effort")].contains(&Some("default"));
-                        label { input type="checkbox" name="algorithm_effort" value="default" checked[is_default];
+                        label { input type="checkbox" name="algorithm_effort" value="default" checked[has_selection && is_default];
                             " Validate and refit them as the default effort does, instead of fitting each once" }
                     },
                     FormMode::Tune => (inputs),
