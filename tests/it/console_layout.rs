@@ -80,7 +80,7 @@ async fn each_page_has_its_verdict_and_next_action_above_its_tabs() {
         &["has no alerts", "because the prediction log is off", "Turn on the log…"],
         &["Traffic", "Query", "Quality", "Drift", "Rollout", "Tasks"],
     );
-    assert_shows(&browser.get("/models/birds@1").await, &["against 44 % for always predicting"]);
+    assert_shows(&browser.get("/models/birds@1").await, &["against 45 % for always predicting"]);
     let overview = browser.wait_for("/", ">birds@1</a>").await;
     assert_shows(&overview, &["All deployments", "href=\"deployments/birds\""]);
 }

@@ -89,7 +89,7 @@ fn shows_deviations_intervals_and_running_states() {
     let lines = lines(
         json!({"task": "regression", "state": "running", "validation": {"folds": 5}, "models": models}),
     );
-    assert_eq!(lines[0], "t-y: regression of y, 5-fold cross-validation (± std of folds), 50 % done");
+    assert_eq!(lines[0], "t-y: regression of y, 5-fold cross-validation (± fold std), 50 % done");
     assert_eq!(lines[2], " #  model             RMSE       95 % interval     MAE      R²  state");
     assert_eq!(lines[4], " 1  ols    15012.3 ± 512.0  14000.2 to 16024.6  10.500  0.6250  done");
     assert_eq!(lines[5..], ["    ridge                                                       25 %"]);

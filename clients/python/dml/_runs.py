@@ -71,7 +71,9 @@ class Run(LiveResource):
 
     def outputs(self, step: str) -> View:
         """Returns a step's outputs. With ``for_each``, each output is a list in the order of the items."""
-        if step not in self.view.get("steps", {}) or self.view["steps"][step]["state"] not in ENDED:
+        status = self.view.get("steps", {}).get(step, {})
+        # A list of runs omits the outputs.
+        if status.get("state") not in ENDED or not status.get("outputs"):
             self.refresh()
         steps = self.view["steps"]
         if step not in steps:

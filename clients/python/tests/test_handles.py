@@ -253,3 +253,9 @@ def test_a_time_limit_may_be_a_duration(cluster):
     rows = table(30)
     fitted = DMLRegressor(None, budget=0.01, time_limit="5m", cluster=cluster)
     assert fitted.fit(rows[["x", "z"]], rows["y"]).budget_ == 0.01
+
+
+def test_a_listed_run_has_its_outputs(cluster):
+    cluster.sql("select 1 as n")
+    run = cluster.runs.list()[0]
+    assert all(run.outputs(step) for step in list(run.view["steps"])) and run.steps

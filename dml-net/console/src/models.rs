@@ -264,7 +264,7 @@ pub(super) fn metrics(report: &Report) -> Markup {
     html! {
         h2 { "Metrics" }
         p.muted { "Evaluated on " (format::evaluated_rows(report)) "." }
-        div.wide tabindex="0" { table { tbody {
+        div.wide tabindex="0" { table.metrics { tbody {
             @for name in report.metric_names() {
                 tr { th scope="row" { (name) } td.number { (format::metric(report, name)) }
                     td.muted { @if let Some([low, high]) = report.interval.get(name) { "95% CI: " (format::number(*low)) " to " (format::number(*high)) } } }
@@ -304,7 +304,7 @@ pub(super) fn feature_importance(model: &ModelView) -> Markup {
         }
         @if let Some(scores) = &scores {
             h2 { "Feature importance" }
-            p.muted { "Each feature's share of the total gain during training." }
+            p.muted { "Each feature's share by the model's own measure, such as the gain of trees or the weights of a linear model." }
             (importance_table(scores, format::percent))
         }
     }
@@ -319,7 +319,7 @@ fn sorted_by_score(scores: &BTreeMap<String, f64>) -> Vec<(&str, f64)> {
 fn importance_table(scores: &[(&str, f64)], format_score: fn(f64) -> String) -> Markup {
     let max = scores.first().map_or(1.0, |(_, score)| *score).max(f64::MIN_POSITIVE);
     html! {
-        div.wide tabindex="0" { table { tbody {
+        div.wide tabindex="0" { table.importance { tbody {
             @for (name, score) in scores.iter().take(MAX_FEATURES) {
                 tr { th scope="row" { (name) } td.number { (format_score(*score)) } td { (format::bar(score / max)) } }
             }

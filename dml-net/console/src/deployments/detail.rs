@@ -201,7 +201,7 @@ async fn alerts(client: &Client, name: &str) -> (Markup, Markup) {
         @if let Some(trial) = &found.trial {
             p {
                 "The trial of " (model_link(&trial.challenger)) " " (health::message(&trial.message)) ". "
-                span.muted { "Outcomes for " (format::count(trial.outcomes)) " of " (format::counted(trial.predictions, "prediction")) "." }
+                span.muted { "It has made " (format::counted(trial.predictions, "prediction")) ", of which " (format::count(trial.outcomes)) " have an outcome." }
             }
         }
     };

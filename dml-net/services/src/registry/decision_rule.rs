@@ -96,13 +96,13 @@ impl DecisionRule {
     }
 }
 
-/// Names the positive class of an imported model that declares none, unless its classes are 0 and 1. That is a warning
-/// unless the class means "true", because libraries order classes alphabetically.
+/// Warns of the positive class of an imported model that declares none, unless that class means "true". Libraries order
+/// classes alphabetically.
 pub(super) fn default_positive_note(model: &Model) -> Option<Note> {
     let [first, second] = model.classes.as_slice() else { return None };
     let is_declared = Recipe::from_params(&model.params).is_some_and(|recipe| recipe.positive.is_some());
     let is_evident = matching_class("true", &model.classes) == Some(1);
-    if !model.is_imported() || is_declared || is_evident && second.parse::<f64>().is_ok() {
+    if !model.is_imported() || is_declared || is_evident {
         return None;
     }
     let message = format!(
@@ -111,8 +111,7 @@ pub(super) fn default_positive_note(model: &Model) -> Option<Note> {
         Truncated(second),
         Truncated(first)
     );
-    let code = "default-positive-class";
-    Some(if is_evident { Note::info(code, message) } else { Note::warning(code, message) })
+    Some(Note::warning("default-positive-class", message))
 }
 
 #[cfg(test)]
