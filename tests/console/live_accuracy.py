@@ -109,6 +109,14 @@ def read_accuracy(browser: Browser, url: str, outcomes: int) -> float:
     return float(browser.until(attempt, "the page has no live accuracy")[1])
 
 
+def check_link_to_outcomes(browser: Browser) -> None:
+    """The form is below the metrics, so opening its tab would not be enough."""
+    browser.press("Add outcomes…")
+    is_in_view = """const box = document.querySelector("#outcomes").getBoundingClientRect();
+        return box.top > 0 && box.bottom <= innerHeight"""
+    browser.until(lambda: browser.driver.execute_script(is_in_view), "the form for outcomes is out of view")
+
+
 def apply_threshold(browser: Browser, pages: dict[str, str]) -> None:
     browser.open("datasets/penguins")
     browser.click("//tr[td[1]='sex']//a")
@@ -169,6 +177,7 @@ def main(url: str, table: str, directory: str = "") -> None:
             expected = sum(predicted[row] == label for row, label in outcomes.items()) / len(outcomes)
             shown = read_accuracy(browser, pages["deployment"], len(outcomes))
             assert 0.5 <= expected < 1 and abs(shown - expected) < 1e-4, (shown, expected)
+            check_link_to_outcomes(browser)
             apply_threshold(browser, pages)
             save_report(browser, pages, work)
             check_pages(browser, pages)

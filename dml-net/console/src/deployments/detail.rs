@@ -167,7 +167,8 @@ fn next_actions(deployment: &DeploymentView) -> Markup {
     let path = deployment_path(&deployment.name);
     let is_logged = deployment.log.as_ref().is_some_and(|log| log.enabled);
     html! {
-        a.button href={ (path) "#tab-quality" } { @if is_logged { "Add outcomes…" } @else { "Turn on the log…" } }
+        @if is_logged { a.button href={ (path) "#outcomes" } { "Add outcomes…" } }
+        @else { a.button href={ (path) "#log" } { "Turn on the log…" } }
         a.button.secondary href={ (path) "#tab-query" } { "Send queries…" }
     }
 }
