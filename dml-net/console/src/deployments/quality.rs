@@ -24,6 +24,9 @@ use crate::{
 /// The metric that is shown by default, for regression and for classification.
 const MAIN_METRICS: [Metric; 2] = [Metric::Rmse, Metric::Accuracy];
 
+/// Below this number of outcomes, no decay is detected.
+const FEW_OUTCOMES: u64 = 100;
+
 /// Renders the quality of a deployment in one sentence, and in full. A large log is not read: its stored report is shown.
 pub(super) async fn section(
     client: &Client,
@@ -80,6 +83,7 @@ fn measurement(version: &VersionQuality, metric: Metric) -> Markup {
         "The live " (metric.label()) " of " (version.model) " is " strong { (format::number(version.metrics[name])) }
         " on " (format::counted(version.outcomes, "outcome"))
         @if let Some(expected) = version.expected.get(name) { ", against " (format::number(*expected)) " in training" } "."
+        @if version.outcomes < FEW_OUTCOMES { " These are too few outcomes to raise an alert." }
         @if let Some(recent) = recent { " On the recent outcomes, it is " strong { (format::number(*recent)) } "." }
     }
 }
