@@ -186,7 +186,7 @@ fn on_decay(seen: &Observation, model: &str) -> Condition {
     let recent = version.and_then(|version| version.recent.as_ref());
     // A successor that was trained on rows from both sides of a change meets its own low expectation.
     if let Some((decay, recent)) = seen.latest_decay().zip(recent)
-        && let Some(since_ms) = seen.pure_since_ms(decay).filter(|_| decay::persists(decay, recent))
+        && decay::persists(decay, recent)
     {
         let Decay { metric, expected, .. } = decay;
         let value = recent.metrics[metric];
@@ -195,6 +195,11 @@ fn on_decay(seen: &Observation, model: &str) -> Condition {
             number(value),
             number(*expected)
         );
+        let Some(since_ms) = seen.pure_since_ms(decay) else {
+            return Condition::Uncertain(format!(
+                "{message}; retraining waits for the outcomes of later queries"
+            ));
+        };
         let event = json!({"metric": metric, "value": value, "expected": expected});
         return Condition::Holds(message, Evidence { event, latest_rows_ms: None, since_ms });
     }
