@@ -7,7 +7,8 @@ set -euo pipefail
 mkdir "$work/package"
 cp -r "$root/clients/python/dml" "$work/package"
 cp "$programs/libdml_python.so" "$work/package/dml/_native.abi3.so"
-export DML_TEST_URL=http://127.0.0.1:7495 PYTHONPATH=$work/package
+# The environment has the program of DuckDB.
+export DML_TEST_URL=http://127.0.0.1:7495 PYTHONPATH=$work/package PATH=$PATH:$venv/bin
 VIRTUAL_ENV=$venv cluster "$DML_TEST_URL"
 cd "$work"
 DML_PROGRAM=$programs/dml "$python" -m pytest -q -p no:cacheprovider "$root/clients/python/tests"

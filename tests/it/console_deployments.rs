@@ -183,7 +183,8 @@ async fn outcomes_appear_as_metrics_and_a_shadow_is_compared_and_removed() {
     let log = client.deployment("birds", WAIT).await.unwrap().log.unwrap();
     assert_eq!((log.exclude.len(), log.retention_seconds), (2, 30 * 86_400));
 
-    let table = String::from_utf8(penguins()).unwrap();
+    // Another decade makes the rows new, because a comparison leaves out training rows.
+    let table = String::from_utf8(penguins()).unwrap().replace(",200", ",201");
     let ids = std::iter::once("ring".to_string()).chain((1..).map(|number: u32| number.to_string()));
     let lines: Vec<String> = ids.zip(table.lines()).map(|(id, line)| format!("{id},{line}\n")).collect();
     client.query_file("birds", "text/csv", lines.concat()).await.unwrap();
