@@ -163,7 +163,9 @@ impl Api {
     /// Creates something and waits for its end. Returns its ID.
     pub(crate) async fn finish(&self, path: &str, body: Value) -> String {
         let id = self.ok("POST", path, body).await["id"].as_str().unwrap().to_string();
-        self.get(&format!("/v1/{}/{id}?wait=120s", path.rsplit('/').next().unwrap())).await;
+        // One wait may end before the work does, on a busy machine.
+        let status = format!("/v1/{}/{id}?wait=120s", path.rsplit('/').next().unwrap());
+        while matches!(self.get(&status).await["state"].as_str(), Some("queued" | "running")) {}
         id
     }
 

@@ -213,10 +213,12 @@ impl TrainingForm<'_> {
                     (field("Name", "--name", self.text("name", "DATASET-TARGET"), ""))
                     (field("Seed", "--seed", self.integer("seed", "0"), "The same seed produces bit-identical models."))
                 }
-                details open[["ensemble", "recipe", "priority", "labels", "slots", "memory"].iter().any(is_set)] {
+                details open[["like", "ensemble", "recipe", "priority", "labels", "slots", "memory"].iter().any(is_set)] {
                     summary { "Advanced options" }
                     div.fields {
                         @if self.mode == FormMode::Train {
+                            (field("Train like", "--like", self.text("like", "A model or a deployment"),
+                                "Repeats its training on this table. The options that you set here replace its own."))
                             (field("Fault-tolerant ensemble", "--ensemble", self.select("ensemble", "Off", methods.map(|method| (method.name(), method.name()))),
                                 "Still predicts if some of its models are unavailable. It needs a holdout, and replaces the ensemble that an effort may build."))
                         }

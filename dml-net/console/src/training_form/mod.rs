@@ -12,10 +12,11 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use dml_compute::engine::{default_task, target_notes};
-use dml_core::Task;
+use dml_core::{ErrorCode, Task};
 use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{
     leaderboard::with_remedy,
+    problem::Problem,
     routes::escape,
     view::{DatasetView, Note},
 };
@@ -218,16 +219,27 @@ async fn create(
     let columns: Vec<&str> = dataset.columns.iter().map(|column| column.name.as_str()).collect();
     Ok(match mode {
         FormMode::Train => {
-            let request = training_request(fields.0, &columns)?;
+            let mut request = training_request(fields.0, &columns)?;
+            let mut warnings = Vec::new();
+            if let Some(model) = fields.get("like") {
+                let repeated = client.request_like(model, &request).await?;
+                request = repeated.request;
+                warnings.extend(repeated.notes.into_iter().filter(|note| note.warning));
+            }
             if let Some(limit) = fields.time_limit()? {
+                // The page of a time limit leads on by itself, so a warning there would go unread.
+                if let Some(warning) = warnings.first() {
+                    let detail = format!("{}; to train all the same, remove the time limit", warning.message);
+                    return Err(Problem::of(ErrorCode::BadField, detail).into());
+                }
                 return Ok(time_limit::start(client, layout, stopping, request, limit).await?);
             }
             let training = client.create_training(&request).await?;
-            created(layout, &format!("trainings/{}", training.id), &training.notes)
+            created(layout, &format!("trainings/{}", training.id), &training.notes, warnings)
         }
         FormMode::Tune => {
             let study = client.create_study(&study_request(fields.0, &columns)?).await?;
-            created(layout, &format!("studies/{}", study.id), &study.notes)
+            created(layout, &format!("studies/{}", study.id), &study.notes, Vec::new())
         }
     })
 }
@@ -257,17 +269,18 @@ async fn submit(
     Ok((status, page).into_response())
 }
 
-/// Leads to the page at `path`. The notes on a fallback to recipe 1 come first, because that page does not have them.
-fn created(layout: &Layout, path: &str, notes: &[Note]) -> Response {
+/// Leads to the page at `path`. The `warnings` and the notes on a fallback to recipe 1 come first, because that page does not
+/// have them.
+fn created(layout: &Layout, path: &str, notes: &[Note], mut warnings: Vec<Note>) -> Response {
+    let title = if warnings.is_empty() { "Submitted with recipe 1" } else { "Submitted with warnings" };
     let fallbacks = notes.iter().filter(|note| FALLBACK_NOTES.contains(&note.code.as_str()));
-    let fallbacks: Vec<Note> = fallbacks.map(|note| with_remedy(note, &word_remedy)).collect();
-    if fallbacks.is_empty() {
+    warnings.extend(fallbacks.map(|note| with_remedy(note, &word_remedy)));
+    if warnings.is_empty() {
         return redirect(layout, path);
     }
-    let title = "Submitted with recipe 1";
     let main = html! {
         h1 { (title) }
-        (upload::notes("Notes", &fallbacks))
+        (upload::notes("Notes", &warnings))
         div.actions { a.button href=(path) { "Continue" } }
     };
     layout.page(title, main)
