@@ -50,6 +50,11 @@ class Stored(Annotated):
         return self.view.get("name")
 
     @property
+    def state(self) -> str:
+        """The state of work that takes time. Datasets and models have none, and raise KeyError."""
+        return self.view["state"]
+
+    @property
     def _reference(self) -> str:
         """Identifies it in requests. A registered model outlives the training that its ID belongs to."""
         return self.view.get("model_version") or self.id

@@ -259,3 +259,7 @@ def test_a_listed_run_has_its_outputs(cluster):
     cluster.sql("select 1 as n")
     run = cluster.runs.list()[0]
     assert all(run.outputs(step) for step in list(run.view["steps"])) and run.steps
+
+
+def test_every_stored_resource_keeps_the_released_property():
+    assert all(isinstance(kind.state, property) for kind in (dml.Dataset, dml.Model))
