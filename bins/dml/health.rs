@@ -1,4 +1,4 @@
-//! What needs attention in the cluster: `dml status` without an argument, and the alerts in lists.
+//! The cluster's alerts: `dml status` without an argument, and the alerts in lists.
 
 use std::{collections::BTreeMap, time::Duration};
 

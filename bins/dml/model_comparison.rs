@@ -128,7 +128,7 @@ struct LocalModel {
     training: Option<TrainingRows>,
 }
 
-/// What the cluster has found of a model's training rows in the table.
+/// The result of the cluster's search for a model's training rows in the table.
 struct TrainingRows {
     notes: Vec<Note>,
     is_whole_dataset: bool,

@@ -199,7 +199,7 @@ impl RowIndex {
     }
 }
 
-/// What a table has in common with the indexed one.
+/// The overlap of a table with the indexed one.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct RowOverlap {

@@ -48,7 +48,7 @@ pub struct RetrainingWorkflow {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
 #[non_exhaustive]
 pub struct DeploymentHealth {
-    /// What needs attention. The subject of each alert is the deployment.
+    /// The active alerts. The subject of each is the deployment.
     pub alerts: Vec<Alert>,
     /// The trial of the canary, or else of the shadow. Null if there is neither.
     pub trial: Option<TrialView>,
@@ -70,7 +70,7 @@ pub struct TrialView {
     pub predictions: u64,
     /// The number of those that have an outcome which is not ambiguous.
     pub outcomes: u64,
-    /// What the trial waits for, such as `waits for queries`.
+    /// The trial's status, such as `waits for queries`.
     pub message: String,
 }
 

@@ -64,7 +64,7 @@ pub(super) async fn compute(
     ModelComparison::of(scanned.await?, &options)
 }
 
-/// What a table has in common with a model's training dataset.
+/// The overlap of a table with a model's training dataset.
 #[derive(Clone)]
 enum Overlap {
     /// The model is imported, or its dataset is deleted or private to another owner.

@@ -117,7 +117,7 @@ pub(super) async fn evaluate(
         _ => on_decay(seen, &model),
     };
     if let Condition::Holds(_, evidence) = &mut condition {
-        // A run refers to versions as its owner does, whoever reads the state.
+        // Names in the event are relative to the owner, not to the user who reads the state.
         evidence.event["deployment"] = seen.key().name().into();
         evidence.event["model"] = json!(seen.deployment.serving.as_ref().map(ToString::to_string));
         evidence.latest_rows_ms = evidence.latest_rows_ms.max(seen.report.last_outcome_ms);
