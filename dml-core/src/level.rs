@@ -109,6 +109,8 @@ pub enum Feature {
     DecisionRules,
     /// The triggers `decay` and `trial`, and the steps and arguments that keep a deployment current.
     Retraining,
+    /// Trainings and studies with recipe 4, and their model files.
+    Recipe4,
 }
 
 impl Feature {
@@ -137,7 +139,7 @@ impl Feature {
             | Self::ImportedModels
             | Self::Monitoring
             | Self::TaskInput2 => FeatureLevel(3),
-            Self::OutcomeTimes | Self::DecisionRules | Self::Retraining => FeatureLevel(4),
+            Self::OutcomeTimes | Self::DecisionRules | Self::Retraining | Self::Recipe4 => FeatureLevel(4),
         }
     }
 }
@@ -147,6 +149,7 @@ impl fmt::Display for Feature {
         f.write_str(match self {
             Self::Recipe2 => "recipe 2 and its options",
             Self::Recipe3 => "recipe 3 and its options",
+            Self::Recipe4 => "recipe 4 and its options",
             Self::ObjectStorage => "tables in an object store",
             Self::Annotations => "descriptions and tags",
             Self::Restore => "restores from snapshots",

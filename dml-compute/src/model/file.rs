@@ -17,6 +17,8 @@ const RECIPE_VERSION: u16 = 4;
 const FORMATS_VERSION: u16 = 5;
 /// The version of a model or ensemble with recipe 3 or optional sections.
 const SECTIONS_VERSION: u16 = 6;
+/// The version of a model or ensemble with recipe 4.
+const LATEST_VERSION: u16 = 7;
 /// The algorithms whose models can have compact trees.
 const COMPACT_ALGORITHMS: [&str; 3] = ["decision_tree", "extra_trees", "random_forest"];
 pub(super) const HEADER_LEN: usize = MAGIC.len() + 2;
@@ -46,7 +48,9 @@ impl Model {
         };
         let is_extended =
             |model: &Self| model.params.rules().has_model_sections || !model.pipeline.sections.is_empty();
-        if members.clone().chain([self]).any(is_extended) {
+        if members.clone().chain([self]).any(|model| model.params.rules().needs_model_file_7) {
+            LATEST_VERSION
+        } else if members.clone().chain([self]).any(is_extended) {
             SECTIONS_VERSION
         } else if self.params.formats().is_some() {
             FORMATS_VERSION
@@ -87,9 +91,9 @@ impl Model {
             return Err(corrupt(format!("it is truncated after {} bytes", bytes.len())));
         };
         let version = u16::from_le_bytes(*version);
-        if !(VERSION..=SECTIONS_VERSION).contains(&version) {
+        if !(VERSION..=LATEST_VERSION).contains(&version) {
             return Err(corrupt(format!(
-                "it has format version {version}, but this program supports versions {VERSION} to {SECTIONS_VERSION}"
+                "it has format version {version}, but this program supports versions {VERSION} to {LATEST_VERSION}"
             )));
         }
         let Some((content, checksum)) =
@@ -105,7 +109,7 @@ impl Model {
             Ok((_, [])) => Err(corrupt("its features do not match its preprocessing pipeline".into())),
             Ok((_, rest)) => Err(corrupt(format!("it has {} trailing bytes", rest.len()))),
             // Postcard drops the message of a failed check.
-            Err(postcard::Error::SerdeDeCustom) if version == SECTIONS_VERSION => Err(corrupt(
+            Err(postcard::Error::SerdeDeCustom) if version >= SECTIONS_VERSION => Err(corrupt(
                 "it has an invalid or unknown section: if a later release wrote it, upgrade this program"
                     .into(),
             )),

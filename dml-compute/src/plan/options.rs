@@ -69,10 +69,10 @@ pub struct FitOptions {
     /// The positive class of a binary target. Defaults to `1`, `true` or `yes`, or else to the rarer class.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub positive: Option<String>,
-    /// The version of the training procedure. Defaults to 3. Version 1 is that of release 0.1.0, and has none of the
+    /// The version of the training procedure. Defaults to 4. Version 1 is that of release 0.1.0, and has none of the
     /// options `effort`, `weight`, `time`, `threshold` and `positive`.
     #[serde(skip_serializing_if = "Option::is_none", default)]
-    #[cfg_attr(feature = "schema", schemars(range(min = 1, max = 3)))]
+    #[cfg_attr(feature = "schema", schemars(range(min = 1, max = 4)))]
     pub recipe: Option<u32>,
     /// The formats of the training file, as its upload reports them. The models read their input in these formats.
     /// Defaults to those of the dataset's latest upload. Recipe 1 stores none.
@@ -118,7 +118,7 @@ macro_rules! with_recipe_fields {
             threshold: Option<dml_core::Threshold>,
             /// The positive class of a binary target. Defaults to `1`, `true` or `yes`, or else to the rarer class.
             positive: Option<String>,
-            /// The version of the training procedure. Defaults to 3.
+            /// The version of the training procedure. Defaults to 4.
             recipe: Option<u32>,
             /// The formats of the training file. Defaults to those of the dataset's latest upload.
             formats: Option<$crate::table::InputFormats>,

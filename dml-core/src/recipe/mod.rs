@@ -25,7 +25,7 @@ use crate::Metric;
 pub use crate::stored::{PREFIX, UnknownRecipe};
 
 /// The recipe version of new trainings.
-pub const VERSION: u32 = 3;
+pub const VERSION: u32 = 4;
 
 /// The algorithm name of the weighted ensemble, which is the last model of a training that [has one](Recipe::has_ensemble).
 pub const ENSEMBLE: &str = "ensemble";

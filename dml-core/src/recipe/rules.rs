@@ -34,6 +34,10 @@ pub struct RecipeRules {
     pub bounds_rounds: bool,
     /// Models need model file 6, and workers that read it and the formats in it.
     pub has_model_sections: bool,
+    /// Models need model file 7, because release 0.3.0 would misread their sections and encodings.
+    pub needs_model_file_7: bool,
+    /// Algorithms, hyperparameters and options that release 0.3.0 would ignore are allowed.
+    pub has_fourth_options: bool,
 }
 
 impl RecipeRules {
@@ -54,6 +58,8 @@ impl RecipeRules {
             adapts_to_memory: since(3),
             bounds_rounds: since(3),
             has_model_sections: since(3),
+            needs_model_file_7: since(4),
+            has_fourth_options: since(4),
         }
     }
 }

@@ -106,7 +106,7 @@ impl Stage {
         let stage = Self::from_params(params);
         match params.0.get(VERSION_KEY) {
             None => Ok(stage),
-            Some(Value::Int(2 | 3)) if stage.is_some() || !params.0.contains_key(STAGE_KEY) => Ok(stage),
+            Some(Value::Int(2..=4)) if stage.is_some() || !params.0.contains_key(STAGE_KEY) => Ok(stage),
             Some(_) => Err(UnknownRecipe),
         }
     }
@@ -130,6 +130,7 @@ impl Params {
                 self.formats().map_or(Feature::Recipe2, |_| Feature::InputFormats).level()
             }
             Some(Value::Int(3)) if Stage::decode(self).is_ok() => Feature::Recipe3.level(),
+            Some(Value::Int(4)) if Stage::decode(self).is_ok() => Feature::Recipe4.level(),
             Some(_) => FeatureLevel::new(FeatureLevel::CURRENT.number() + 1),
         }
     }

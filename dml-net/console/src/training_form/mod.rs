@@ -37,8 +37,14 @@ use crate::{
 };
 
 /// The codes of the notes that only the response to a creation has.
-const FALLBACK_NOTES: [&str; 4] =
-    ["recipe-1-fallback", "recipe-1-reused", "recipe-2-fallback", "recipe-2-reused"];
+const FALLBACK_NOTES: [&str; 6] = [
+    "recipe-1-fallback",
+    "recipe-1-reused",
+    "recipe-2-fallback",
+    "recipe-2-reused",
+    "recipe-3-fallback",
+    "recipe-3-reused",
+];
 
 /// The type of resource that the form creates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -56,7 +56,8 @@ impl Choice {
         let feature = match self.version() {
             1 if runs_on_earlier_nodes(cx, &self.body) => return None,
             1 | 2 => Feature::Recipe2,
-            _ => Feature::Recipe3,
+            3 => Feature::Recipe3,
+            _ => Feature::Recipe4,
         };
         cx.worker.link.node_without(feature).await
     }
@@ -78,8 +79,10 @@ async fn choose_version(
         RequestedRecipe::Current(recipe) => (choice(Some(recipe))?, false),
         RequestedRecipe::Unspecified { mut recipe, names_models, allows_first } => {
             let preferred = choice(Some(recipe.clone()))?;
-            recipe.version = 2;
-            earlier.extend(choice(Some(recipe)).ok());
+            for version in (2..VERSION).rev() {
+                recipe.version = version;
+                earlier.extend(choice(Some(recipe.clone())).ok());
+            }
             if allows_first {
                 earlier.extend(choice(None).ok().filter(|first| runs_on_earlier_nodes(cx, &first.body)));
             }
@@ -98,7 +101,11 @@ async fn choose_version(
         if outdated.is_none() {
             let reused = earlier.remove(0);
             let version = reused.version();
-            let code = if version == 1 { "recipe-1-reused" } else { "recipe-2-reused" };
+            let code = match version {
+                1 => "recipe-1-reused",
+                2 => "recipe-2-reused",
+                _ => "recipe-3-reused",
+            };
             let note = Note::info(code, format!("this request was already submitted with recipe {version}"));
             return Ok(Choice {
                 note: Some(note.with_remedy(Remedy::UseRecipe { version: VERSION })),
@@ -113,7 +120,11 @@ async fn choose_version(
             continue;
         }
         let version = fallback.version();
-        let code = if version == 1 { "recipe-1-fallback" } else { "recipe-2-fallback" };
+        let code = match version {
+            1 => "recipe-1-fallback",
+            2 => "recipe-2-fallback",
+            _ => "recipe-3-fallback",
+        };
         let message = format!(
             "recipe {version} is used because {node} runs an earlier version; upgrade every node to use recipe {VERSION}"
         );
