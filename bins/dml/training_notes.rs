@@ -49,6 +49,7 @@ impl<'a> NotePrinter<'a> {
         match remedy {
             Remedy::Exclude { .. } if self.lists_features => "remove it from --features".into(),
             Remedy::Exclude { column } => format!("add --without {}", quote(&column)),
+            Remedy::ValidateByGroup { column } => format!("add --group {}", quote(&column)),
             Remedy::ValidateByTime { column } => format!("add --time {}", quote(&column)),
             Remedy::TuneThreshold { positive: None } => "add --threshold f1".into(),
             Remedy::TuneThreshold { positive: Some(class) } => {

@@ -13,6 +13,8 @@ pub enum Remedy {
     Exclude { column: String },
     /// Validate by a time column.
     ValidateByTime { column: String },
+    /// Keep the rows with the same value in a column on one side of each split.
+    ValidateByGroup { column: String },
     /// Tune the decision threshold for F1, and declare a class positive if it is not already.
     TuneThreshold { positive: Option<String> },
     /// Use 5-fold cross-validation.
@@ -27,6 +29,7 @@ impl Remedy {
         match self {
             Self::Exclude { .. } => "if it is not available at prediction time",
             Self::ValidateByTime { .. } => "to validate on the latest rows",
+            Self::ValidateByGroup { .. } => "to validate on new values",
             Self::TuneThreshold { .. } => "to find more",
             Self::CrossValidate => "to evaluate on all rows",
             Self::UseRecipe { .. } => "for the current procedure",
@@ -39,6 +42,7 @@ impl Remedy {
         match self {
             Self::Exclude { .. } => format!("; {purpose}, exclude it from the features"),
             Self::ValidateByTime { .. } => format!("; set the time option to this column {purpose}"),
+            Self::ValidateByGroup { .. } => format!("; set the group option to this column {purpose}"),
             Self::TuneThreshold { positive: None } => format!("; {purpose}, set the threshold option to f1"),
             Self::TuneThreshold { positive: Some(class) } => {
                 format!("; {purpose}, set the threshold option to f1 and the positive option to '{class}'")

@@ -93,6 +93,8 @@ pub struct Recipe {
     pub weight: Option<String>,
     /// The column that orders the rows in time. Models are then validated on rows later than their training rows.
     pub time: Option<String>,
+    /// The column whose values are the validation folds. A row without a value is always a training row. From version 4.
+    pub fold_column: Option<String>,
     /// The positive class of a binary target.
     pub positive: Option<String>,
     /// The decision threshold, or `None` to predict the most probable class.
@@ -122,6 +124,7 @@ impl Recipe {
             race: None,
             weight: None,
             time: None,
+            fold_column: None,
             positive: None,
             threshold: None,
             metric: None,

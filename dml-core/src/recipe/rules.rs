@@ -36,6 +36,8 @@ pub struct RecipeRules {
     pub has_model_sections: bool,
     /// Models need model file 7, because release 0.3.0 would misread their sections and encodings.
     pub needs_model_file_7: bool,
+    /// The survey looks for columns that identify entities with several rows.
+    pub finds_entities: bool,
     /// Algorithms, hyperparameters and options that release 0.3.0 would ignore are allowed.
     pub has_fourth_options: bool,
 }
@@ -59,6 +61,7 @@ impl RecipeRules {
             bounds_rounds: since(3),
             has_model_sections: since(3),
             needs_model_file_7: since(4),
+            finds_entities: since(4),
             has_fourth_options: since(4),
         }
     }

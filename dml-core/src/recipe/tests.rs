@@ -87,6 +87,7 @@ fn a_recipe_round_trips_through_hyperparameters() {
         effort: Effort::Best,
         weight: Some("w".into()),
         time: Some("day".into()),
+        fold_column: Some("fold".into()),
         positive: Some("1".into()),
         threshold: Some(Threshold::Fixed(0.25)),
         metric: Some("mape".into()),

@@ -19,6 +19,7 @@ const TRIAL_PERMILLE_KEY: &str = "dml.trial_permille";
 const TRIAL_KEY: &str = "dml.trial";
 const WEIGHT_KEY: &str = "dml.weight";
 const TIME_KEY: &str = "dml.time";
+const FOLD_COLUMN_KEY: &str = "dml.fold_column";
 const POSITIVE_KEY: &str = "dml.positive";
 const THRESHOLD_KEY: &str = "dml.threshold";
 const METRIC_KEY: &str = "dml.metric";
@@ -29,6 +30,7 @@ const COPIES_KEY: &str = "dml.copies";
 const RARE_ROWS_KEY: &str = "dml.rare_rows";
 const TEST_FROM_KEY: &str = "dml.test_from";
 const TEST_UNTIL_KEY: &str = "dml.test_until";
+const TEST_GROUPS_KEY: &str = "dml.test_groups";
 
 /// The algorithm name of the stages that fit no model.
 pub(crate) const STAGE_KIND: &str = "dml.stage";
@@ -54,6 +56,7 @@ impl Recipe {
             race: params.race(),
             weight: text(WEIGHT_KEY),
             time: text(TIME_KEY),
+            fold_column: text(FOLD_COLUMN_KEY),
             positive: text(POSITIVE_KEY),
             metric: text(METRIC_KEY),
             threshold,
@@ -75,6 +78,7 @@ impl Recipe {
             (TRIAL_PERMILLE_KEY, self.race.map(|race| Value::Int(race.trial_permille.into()))),
             (WEIGHT_KEY, self.weight.clone().map(Value::Text)),
             (TIME_KEY, self.time.clone().map(Value::Text)),
+            (FOLD_COLUMN_KEY, self.fold_column.clone().map(Value::Text)),
             (POSITIVE_KEY, self.positive.clone().map(Value::Text)),
             (THRESHOLD_KEY, threshold),
             (METRIC_KEY, self.metric.clone().map(Value::Text)),
@@ -200,6 +204,18 @@ impl Params {
     pub fn test_period(&self) -> Option<(f64, Option<f64>)> {
         let bound = |key| Some(self.float(key)).filter(|time| !time.is_nan());
         Some((bound(TEST_FROM_KEY)?, bound(TEST_UNTIL_KEY)))
+    }
+
+    /// Returns the encoded set of groups that a model with a [test period](Self::test_period) was not trained on.
+    #[doc(hidden)]
+    pub fn test_groups(&self) -> Option<&str> {
+        self.0.contains_key(TEST_GROUPS_KEY).then(|| self.text(TEST_GROUPS_KEY))
+    }
+
+    /// Sets [`Self::test_groups`].
+    #[doc(hidden)]
+    pub fn add_test_groups(&mut self, groups: &str) {
+        self.0.insert(TEST_GROUPS_KEY.into(), Value::Text(groups.into()));
     }
 
     /// Returns `true` if a model's split kept identical rows together.

@@ -213,6 +213,7 @@ fn ensemble_summary(evaluation: &EnsembleView) -> Markup {
 pub(super) fn word_remedy(remedy: Remedy) -> String {
     let change = match remedy {
         Remedy::Exclude { .. } => "without it among the features".into(),
+        Remedy::ValidateByGroup { column } => format!("with '{column}' as the group column"),
         Remedy::ValidateByTime { column } => format!("with '{column}' as the time column"),
         Remedy::TuneThreshold { positive: None } => "with the threshold f1".into(),
         Remedy::TuneThreshold { positive: Some(class) } => {

@@ -173,6 +173,7 @@ impl Interface {
         let set_text = |name, text: &str| set(name, &options::string(text));
         let change = match remedy {
             Remedy::Exclude { .. } => return "list the other columns in features".into(),
+            Remedy::ValidateByGroup { column } => set_text("group", &column),
             Remedy::ValidateByTime { column } => set_text("time", &column),
             Remedy::TuneThreshold { positive: None } => set_text("threshold", "f1"),
             Remedy::TuneThreshold { positive: Some(class) } => {
