@@ -38,6 +38,10 @@ pub struct RecipeRules {
     pub needs_model_file_7: bool,
     /// The survey looks for columns that identify entities with several rows.
     pub finds_entities: bool,
+    /// A missing or unseen category that the training rows say little about gets a typical effect.
+    pub has_category_fallbacks: bool,
+    /// The portfolio and its budgets take categorical features into account.
+    pub tunes_for_categories: bool,
     /// Algorithms, hyperparameters and options that release 0.3.0 would ignore are allowed.
     pub has_fourth_options: bool,
 }
@@ -62,6 +66,8 @@ impl RecipeRules {
             has_model_sections: since(3),
             needs_model_file_7: since(4),
             finds_entities: since(4),
+            has_category_fallbacks: since(4),
+            tunes_for_categories: since(4),
             has_fourth_options: since(4),
         }
     }
