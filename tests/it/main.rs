@@ -42,6 +42,7 @@ mod isolation;
 mod library;
 mod log_search;
 mod model_report;
+mod monotone;
 mod openapi;
 mod outages;
 mod outcomes;

@@ -1,9 +1,9 @@
 //! Options shared by `dml train` and `dml tune`.
 
 use clap::ValueEnum;
-use dml_core::{Task, Threshold};
+use dml_core::{Monotone, Task, Threshold};
 use dml_net::{
-    protocol::format::parse_threshold,
+    protocol::format::{parse_constraint, parse_threshold},
     view::{DatasetDetails, FitOptions, NewValidation, ReadOptions},
 };
 
@@ -38,6 +38,11 @@ pub(crate) struct FitArgs {
     pub(crate) feature_set: Option<String>,
     #[command(flatten)]
     pub(crate) columns: ColumnArgs,
+    /// Make the prediction never fall (up) or never rise (down) with this numeric column (repeatable)
+    ///
+    /// With two classes, this applies to the probability of the positive one. Only gradient boosting is then trained.
+    #[arg(long, value_name = "COLUMN=up|down", value_parser = parse_constraint)]
+    monotone: Vec<(String, Monotone)>,
     /// Rank models by this metric [default: log_loss or rmse]
     ///
     /// For classification: log_loss, accuracy, balanced_accuracy, macro_f1, precision, recall, mcc, brier, roc_auc,
@@ -123,6 +128,7 @@ impl FitArgs {
         options.time.clone_from(&self.time);
         options.threshold.clone_from(&self.threshold);
         options.positive.clone_from(&self.positive);
+        options.monotone = self.monotone.iter().cloned().collect();
         options.recipe = self.recipe;
         options
     }

@@ -171,6 +171,7 @@ class Cluster:
         time: str | None = None,
         threshold: float | str | None = None,
         positive: str | float | None = None,
+        monotone: Mapping[str, str] | None = None,
         recipe: int | None = None,
         priority: int | None = None,
         requires: Mapping[str, Any] | None = None,
@@ -187,7 +188,8 @@ class Cluster:
         column ``time``, models are validated on later rows. ``weight`` is a column of sample weights. ``threshold`` is the
         probability from which the class ``positive`` is predicted, or a metric to tune it for, such as f1. With
         ``ensemble`` (averaging, voting, stacking or bagging), the models also predict together: see :meth:`Training.predict`.
-        ``recipe=1`` selects the procedure of release 0.1.0, and ``recipe=2`` that of 0.2.0.
+        With ``monotone={"debt": "up"}``, the prediction, or the probability of the positive class, never falls as that column
+        rises; with ``"down"``, it never rises. ``recipe`` 1, 2 or 3 selects the procedure of release 0.1.0, 0.2.0 or 0.3.0.
 
         ``budget`` scales the work of the portfolio, from 0.01 to 100. With ``time_limit``, in seconds or as in ``"5m"``, the
         call waits, and returns the best training so far or raises TimeoutError. Its attribute ``budget``
@@ -223,7 +225,7 @@ class Cluster:
             inherited = champion["request"]["features"] if champion else None
             new["features"] = features_without(columns, without, features, [target, group, weight], inherited)
         new |= {"task": task, "seed": seed, "name": name, "metric": metric, "priority": priority, "requires": requires}
-        new |= {"effort": effort, **recipe_options(weight, time, threshold, positive, recipe)}
+        new |= {"effort": effort, **recipe_options(weight, time, threshold, positive, monotone, recipe)}
         new["ensemble"] = None if ensemble is None else {"method": ensemble, "min_members": min_members}
         if champion:
             repeated = request_like(self._workers, champion["model"], {**new, "budget": budget, "formats": None})
@@ -274,6 +276,7 @@ class Cluster:
         time: str | None = None,
         threshold: float | str | None = None,
         positive: str | float | None = None,
+        monotone: Mapping[str, str] | None = None,
         recipe: int | None = None,
         priority: int | None = None,
         requires: Mapping[str, Any] | None = None,
@@ -296,7 +299,7 @@ class Cluster:
             new["features"] = features_without(self.dataset(new["dataset"]).columns, without, features, [target, group, weight])
         new |= {"strategy": strategy, "trials": trials, "metric": metric, "keep": keep, "batch": batch}
         new |= {"reduction": reduction, "task": task, "seed": seed, "name": name, "priority": priority, "requires": requires}
-        new |= recipe_options(weight, time, threshold, positive, recipe)
+        new |= recipe_options(weight, time, threshold, positive, monotone, recipe)
         study = Study(self, self._workers.json("POST", "/v1/studies", _given(new)))
         warn_once(study, study.view.get("notes"))
         return study

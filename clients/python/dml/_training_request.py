@@ -111,6 +111,7 @@ def recipe_options(
     time: str | None,
     threshold: float | str | None,
     positive: str | float | None,
+    monotone: Mapping[str, str] | None,
     recipe: int | None,
 ) -> dict[str, Any]:
     """Returns the options of a recipe that trainings and studies have in common."""
@@ -121,6 +122,7 @@ def recipe_options(
         "time": time,
         "threshold": json_value(threshold),
         "positive": label,
+        "monotone": {str(column): direction for column, direction in monotone.items()} if monotone else None,
         "recipe": recipe,
     }
 

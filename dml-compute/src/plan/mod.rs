@@ -7,6 +7,7 @@ mod error;
 mod leaderboard;
 mod local;
 mod metric;
+mod monotone;
 mod notes;
 mod options;
 mod planner;
@@ -36,6 +37,7 @@ pub use training_request::{
 pub mod internal {
     pub use super::{
         leaderboard::{Leaderboard, StoredReport, default_metric, ranking_metric},
+        monotone::unshared_constraint_note,
         notes::{dataset_notes, group_note, race_note, result_notes, warnings_first},
         options::RequestedRecipe,
         planner::{needs_regression, resolve_task},

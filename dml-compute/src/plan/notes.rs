@@ -5,6 +5,7 @@ use dml_core::{Dataset, Recipe, Remedy, TrainingSpec, Validation, sort::SharedSo
 use super::{
     leaderboard::{Leaderboard, ranking_metric},
     metric::metric_note,
+    monotone::{reversed_constraint_note, undelivered_constraint_note},
     options::is_usable_date,
 };
 use crate::{
@@ -32,6 +33,7 @@ pub fn dataset_notes(dataset: &Dataset, spec: &TrainingSpec, recipe: Option<&Rec
         notes.push(Note::info("target-missing", message));
     }
     notes.extend(recipe.and_then(|recipe| metric_note(spec, recipe)));
+    notes.extend(recipe.and_then(|recipe| reversed_constraint_note(dataset, spec, recipe)));
     notes.extend(recipe.and_then(|recipe| resolution_note(dataset, spec, recipe)));
     let could_use_time = recipe.is_some_and(|recipe| recipe.time.is_none())
         && problem.group.is_none()
@@ -63,7 +65,8 @@ pub fn group_note(spec: &TrainingSpec, groups: Option<u64>) -> Option<Note> {
     (validated < MIN_VALIDATION_GROUPS).then(|| Note::warning("few-groups", message).in_column(column))
 }
 
-/// Returns the warnings about the best model: that it is suspiciously good, no better than the baseline, or untested.
+/// Returns the warnings about the best model: that it is suspiciously good, no better than the baseline, untested or
+/// unconstrained.
 pub fn result_notes(spec: &TrainingSpec, leaderboard: &Leaderboard) -> Vec<Note> {
     // An ensemble is not permuted itself, so its best member stands in for it.
     let single = leaderboard.order.iter().copied().find(|index| Some(*index) != spec.ensemble_index());
@@ -85,7 +88,8 @@ pub fn result_notes(spec: &TrainingSpec, leaderboard: &Leaderboard) -> Vec<Note>
                        folds or a larger holdout";
         Note::warning("no-validation-rows", message)
     });
-    leakage.into_iter().chain(no_gain).chain(untested).collect()
+    let unconstrained = undelivered_constraint_note(spec, leaderboard.winner.or(leaderboard.best()));
+    leakage.into_iter().chain(no_gain).chain(untested).chain(unconstrained).collect()
 }
 
 /// Returns a note that names the models which a race has eliminated, given the result of its shortlist job.

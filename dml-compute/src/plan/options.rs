@@ -1,9 +1,9 @@
 //! The options that trainings and studies share, and the recipe that follows from them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dml_core::{
-    Column, ColumnType, Dataset, Effort, ErrorCode, Params, Recipe, Summary, Task, Threshold,
+    Column, ColumnType, Dataset, Effort, ErrorCode, Monotone, Params, Recipe, Summary, Task, Threshold,
     dataset::Count,
     job::LearningProblem,
     recipe::{PREFIX, VERSION},
@@ -69,6 +69,10 @@ pub struct FitOptions {
     /// The positive class of a binary target. Defaults to `1`, `true` or `yes`, or else to the rarer class.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub positive: Option<String>,
+    /// The numeric features with which the prediction must never fall (`up`) or never rise (`down`). For two classes, this
+    /// applies to the probability of the positive one. Only gradient boosting is then trained.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
+    pub monotone: BTreeMap<String, Monotone>,
     /// The version of the training procedure. Defaults to 4. Version 1 is that of release 0.1.0, and has none of the
     /// options `effort`, `weight`, `time`, `threshold` and `positive`.
     #[serde(skip_serializing_if = "Option::is_none", default)]
@@ -98,6 +102,16 @@ impl FitOptions {
                 name.clone_from(&columns[at].name);
             }
         }
+        let respell = |name: String| index.find(&name).map_or(name, |at| columns[at].name.clone());
+        let constraints = std::mem::take(&mut self.monotone).into_iter();
+        self.monotone = constraints.map(|(name, direction)| (respell(name), direction)).collect();
+    }
+
+    /// Returns the name of an option that is set and that needs recipe 4.
+    #[doc(hidden)]
+    pub fn first_fourth_option(&self) -> Option<&'static str> {
+        let all = [("monotone", !self.monotone.is_empty())];
+        all.into_iter().find_map(|(name, is_set)| is_set.then_some(name))
     }
 }
 
@@ -118,6 +132,8 @@ macro_rules! with_recipe_fields {
             threshold: Option<dml_core::Threshold>,
             /// The positive class of a binary target. Defaults to `1`, `true` or `yes`, or else to the rarer class.
             positive: Option<String>,
+            /// The numeric features with which the prediction must never fall (`up`) or never rise (`down`).
+            monotone: Option<std::collections::BTreeMap<String, dml_core::Monotone>>,
             /// The version of the training procedure. Defaults to 4.
             recipe: Option<u32>,
             /// The formats of the training file. Defaults to those of the dataset's latest upload.
@@ -139,6 +155,7 @@ macro_rules! with_recipe_fields {
                 options.time.clone_from(&self.time);
                 options.threshold.clone_from(&self.threshold);
                 options.positive.clone_from(&self.positive);
+                options.monotone = self.monotone.clone().unwrap_or_default();
                 options.recipe.clone_from(&self.recipe);
                 options.formats.clone_from(&self.formats);
                 options
@@ -260,6 +277,7 @@ impl RecipeRequest<'_> {
         recipe.weight = options.weight.or(recipe.weight);
         recipe.time = options.time.or(recipe.time);
         recipe.threshold = options.threshold.or(recipe.threshold);
+        recipe.monotone.extend(options.monotone);
         recipe.formats = options.formats.as_ref().map_or(recipe.formats, stored_formats);
         recipe.is_nested = false;
         recipe
@@ -306,7 +324,7 @@ fn first_new_option(options: &FitOptions) -> Option<&'static str> {
         ("threshold", options.threshold.is_some()),
         ("positive", options.positive.is_some()),
     ];
-    all.into_iter().find_map(|(name, is_set)| is_set.then_some(name))
+    all.into_iter().find_map(|(name, is_set)| is_set.then_some(name)).or(options.first_fourth_option())
 }
 
 /// Returns the recipe among a model's hyperparameters. Rejects reserved entries that a response would not contain.
@@ -446,7 +464,7 @@ fn check_threshold(threshold: &Threshold) -> Result<(), PlanError> {
 }
 
 /// Returns the values of a column that has exactly two.
-fn two_classes(column: &Column) -> Option<&[Count; 2]> {
+pub(super) fn two_classes(column: &Column) -> Option<&[Count; 2]> {
     match &column.summary {
         Summary::Numeric { counts, .. } | Summary::Categories { top: counts, .. } => {
             counts.as_slice().try_into().ok()
@@ -460,7 +478,7 @@ fn find_class<'a>(classes: &'a [Count; 2], label: &str) -> Option<&'a Count> {
 }
 
 /// Returns the label that a model gives a class. The summary of a float column has `2.0` where a model has `2`.
-fn class_label(target: &Column, class: &Count) -> String {
+pub(super) fn class_label(target: &Column, class: &Count) -> String {
     let float = class.value.parse::<f64>().ok().filter(|_| target.r#type == ColumnType::Float);
     float.map_or_else(|| class.value.clone(), |float| float.to_string())
 }

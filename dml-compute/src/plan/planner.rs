@@ -8,6 +8,7 @@ use dml_core::{
 use super::{
     FitOptions, NewValidation, PlanError,
     leaderboard::default_metric,
+    monotone::check_constraints,
     options::{check_recipe, check_supports_weights},
 };
 use crate::{
@@ -40,6 +41,13 @@ impl Planner<'_> {
         default_folds: impl Fn(&Recipe, &Shape) -> Option<u32>,
     ) -> Result<(TrainingSpec, Option<Recipe>), PlanError> {
         let dataset = self.dataset;
+        let fourth_option = self.options.first_fourth_option();
+        if let Some(option) =
+            fourth_option.filter(|_| !recipe.is_some_and(|recipe| recipe.rules().has_fourth_options))
+        {
+            let detail = format!("{option} needs recipe 4: remove it, or set recipe to 4");
+            return Err(PlanError::new(ErrorCode::BadRecipe, detail));
+        }
         let mut problem = check_learning_problem(
             dataset,
             self.dataset_id,
@@ -54,6 +62,9 @@ impl Planner<'_> {
             if problem.features.is_empty() {
                 return Err(ProblemError::NoFeatures { target: problem.target }.into());
             }
+        }
+        if let Some(recipe) = &recipe {
+            check_constraints(recipe, dataset, &problem)?;
         }
         let rows = max_folds(dataset, &problem);
         let folds = match &recipe {

@@ -10,6 +10,7 @@ use dml_core::{
 use super::{
     NewSpace, PlanError, Range, SearchDomain, StudyRequest,
     metric::MetricDefaults,
+    monotone::constrain,
     options::{RecipeRequest, RequestedRecipe, reserved_name},
     planner::{BOOSTING, Planner, check_recipe_supports, check_size, needs_regression, resolve_task},
 };
@@ -180,6 +181,9 @@ fn build_spec(
     let defaults = MetricDefaults::resolve(planner, recipe.as_mut(), &named, true)?;
     for space in &mut requested_spaces {
         let searched = Vec::from_iter(space.space.keys());
+        if let Some(recipe) = &recipe {
+            constrain(recipe, dataset, planner.target, &space.kind, &mut space.params, &searched)?;
+        }
         space.params = defaults.apply(engine, &space.kind, space.params.clone(), &searched);
         space.params = recipe
             .as_ref()

@@ -11,6 +11,7 @@ use dml_core::{
 use super::{
     NewEnsemble, NewModel, PlanError, TrainingRequest,
     metric::MetricDefaults,
+    monotone::{constrain, keep_constrainable},
     options::{RecipeRequest, RequestedRecipe},
     planner::{DEFAULT_HOLDOUT, Planner, check_size, needs_regression, resolve_task},
 };
@@ -89,8 +90,8 @@ fn build_spec(
     new: &TrainingRequest,
     recipe: Option<&Recipe>,
 ) -> Result<TrainingSpec, PlanError> {
-    if let Some(recipe) = recipe.filter(|_| new.ensemble.is_some()) {
-        check_ensemble_recipe(recipe)?;
+    if let Some((recipe, ensemble)) = recipe.zip(new.ensemble) {
+        check_ensemble_recipe(recipe, ensemble.method)?;
     }
     let budget = new.budget(recipe)?;
     let (base, mut recipe) = planner.base_spec(engine, recipe, |recipe, shape| {
@@ -119,7 +120,10 @@ fn build_spec(
     let recipe = recipe.as_ref();
     let is_bagging = new.ensemble.is_some_and(|ensemble| ensemble.method == Method::Bagging);
     let mut models: Vec<ModelSpec> = Vec::new();
-    for (kind, params) in requested {
+    for (kind, mut params) in requested {
+        if let Some(recipe) = recipe {
+            constrain(recipe, planner.dataset, planner.target, &kind, &mut params, &[])?;
+        }
         let params = defaults.apply(engine, &kind, params, &[]);
         let params = match recipe {
             Some(recipe) => recipe.apply(&params),
@@ -188,7 +192,11 @@ fn portfolio(
         let defaults = engine.registry().defaults(problem.task).into_iter();
         return (defaults.map(|algorithm| (algorithm.name.into(), Params::default())).collect(), None);
     };
-    engine.lineup(recipe, budget, dataset, problem)
+    let (mut models, race) = engine.lineup(recipe, budget, dataset, problem);
+    if !recipe.monotone.is_empty() {
+        keep_constrainable(&mut models);
+    }
+    (models, race)
 }
 
 fn check_bagging(effort: Effort, validation: Validation, candidates: usize) -> Result<(), PlanError> {
@@ -209,12 +217,13 @@ fn check_bagging(effort: Effort, validation: Validation, candidates: usize) -> R
 }
 
 /// Rejects the options that the members of an `ensemble` cannot have.
-fn check_ensemble_recipe(recipe: &Recipe) -> Result<(), PlanError> {
+fn check_ensemble_recipe(recipe: &Recipe, method: Method) -> Result<(), PlanError> {
     let options = [
         (recipe.effort != Effort::Fast, format!("effort {}", recipe.effort.name())),
         (recipe.time.is_some(), "time".into()),
         (recipe.weight.is_some(), "weight".into()),
         (recipe.threshold.is_some(), "threshold".into()),
+        (method == Method::Stacking && !recipe.monotone.is_empty(), "monotone if it stacks".into()),
     ];
     let Some((_, option)) = options.into_iter().find(|(is_set, _)| *is_set) else { return Ok(()) };
     let detail = format!(

@@ -1,6 +1,6 @@
 //! The request for a training.
 
-use dml_core::{Effort, Method, Metric, Params, Task, Validation, Value};
+use dml_core::{Effort, Method, Metric, Monotone, Params, Task, Validation, Value};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::{FitOptions, request_body::object_or_array};
@@ -115,6 +115,13 @@ impl TrainingRequest {
     #[must_use]
     pub fn weight(mut self, column: impl Into<String>) -> Self {
         self.options.weight = Some(column.into());
+        self
+    }
+
+    /// Adds a [monotone constraint](FitOptions::monotone) on a numeric feature.
+    #[must_use]
+    pub fn monotone(mut self, column: impl Into<String>, direction: Monotone) -> Self {
+        self.options.monotone.insert(column.into(), direction);
         self
     }
 

@@ -7,15 +7,17 @@
 //! reaches each job and each model file without a change to the record or file formats.
 
 pub(crate) mod graph;
+mod monotone;
 mod race;
 mod revision;
 mod rules;
 mod stage;
 
-use alloc::string::String;
+use alloc::{collections::BTreeMap, string::String};
 
 use serde::{Deserialize, Serialize};
 
+pub use monotone::Monotone;
 pub use race::Race;
 #[doc(hidden)]
 pub use rules::RecipeRules;
@@ -107,6 +109,8 @@ pub struct Recipe {
     pub is_nested: bool,
     /// The formats of the training file, as the JSON of `dml_compute::table::InputFormats`. They do not affect the fit.
     pub formats: Option<String>,
+    /// The constraints that every model obeys, by feature. From version 4.
+    pub monotone: BTreeMap<String, Monotone>,
 }
 
 impl Default for Recipe {
@@ -130,6 +134,7 @@ impl Recipe {
             metric: None,
             is_nested: false,
             formats: None,
+            monotone: BTreeMap::new(),
         }
     }
 

@@ -1,12 +1,12 @@
 //! The recipe, the stage and the test period, which are stored among hyperparameters.
 
-use alloc::{string::ToString, vec::Vec};
+use alloc::{format, string::ToString, vec::Vec};
 
 use crate::{
     job::Work,
     level::{Feature, FeatureLevel},
     param::{Params, Value},
-    recipe::{Effort, Race, Recipe, RecipeRules, Stage, Threshold, VERSION},
+    recipe::{Effort, Monotone, Race, Recipe, RecipeRules, Stage, Threshold, VERSION},
 };
 
 /// The prefix of the names in [`Params`] that are not hyperparameters of the algorithm.
@@ -25,6 +25,8 @@ const THRESHOLD_KEY: &str = "dml.threshold";
 const METRIC_KEY: &str = "dml.metric";
 const NESTED_KEY: &str = "dml.nested";
 const FORMATS_KEY: &str = "dml.formats";
+/// Followed by the name of a column.
+const MONOTONE_PREFIX: &str = "dml.monotone.";
 const STAGE_KEY: &str = "dml.stage";
 const COPIES_KEY: &str = "dml.copies";
 const RARE_ROWS_KEY: &str = "dml.rare_rows";
@@ -50,6 +52,9 @@ impl Recipe {
             Value::Text(metric) => Threshold::Tuned(metric.clone()),
             Value::Bool(_) | Value::Int(_) | Value::Float(_) => Threshold::Fixed(params.float(THRESHOLD_KEY)),
         });
+        let monotone = params.0.keys().filter_map(|key| {
+            Some((key.strip_prefix(MONOTONE_PREFIX)?.into(), Monotone::from_name(params.text(key))?))
+        });
         Some(Self {
             version: params.int(VERSION_KEY).clamp(2, VERSION.into()) as u32,
             effort: Effort::from_name(params.text(EFFORT_KEY)).unwrap_or_default(),
@@ -62,6 +67,7 @@ impl Recipe {
             threshold,
             is_nested: params.bool(NESTED_KEY),
             formats: text(FORMATS_KEY),
+            monotone: monotone.collect(),
         })
     }
 
@@ -87,6 +93,9 @@ impl Recipe {
         ];
         let mut params = params.hyperparameters();
         params.0.extend(options.into_iter().filter_map(|(key, value)| Some((key.into(), value?))));
+        for (column, direction) in &self.monotone {
+            params.0.insert(format!("{MONOTONE_PREFIX}{column}"), Value::Text(direction.name().into()));
+        }
         params
     }
 }

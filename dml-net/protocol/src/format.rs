@@ -3,7 +3,7 @@
 #[cfg(feature = "compute")]
 mod report;
 
-use dml_core::{Digest, Threshold};
+use dml_core::{Digest, Monotone, Threshold};
 use serde_json::Value;
 
 #[cfg(feature = "compute")]
@@ -206,6 +206,15 @@ pub fn parse_threshold(text: &str) -> Result<Threshold, String> {
         Ok(_) => Err("expected a probability, such as 0.3, or a metric, such as f1".into()),
         Err(_) => Ok(Threshold::Tuned(text.into())),
     }
+}
+
+/// Parses a monotone constraint, `COLUMN=up` or `COLUMN=down`.
+#[doc(hidden)]
+pub fn parse_constraint(text: &str) -> Result<(String, Monotone), String> {
+    let constraint = text
+        .rsplit_once('=')
+        .and_then(|(column, name)| Some((column.into(), Monotone::from_name(name.trim())?)));
+    constraint.ok_or_else(|| "expected COLUMN=up or COLUMN=down".into())
 }
 
 pub use crate::compat::format::*;

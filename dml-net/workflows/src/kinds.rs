@@ -28,6 +28,8 @@ pub(super) fn level_of(kind: &str, arguments: &Value) -> Option<FeatureLevel> {
         (Register::NAME, "positive"),
         (Register::NAME, "threshold"),
         (Train::NAME, "like"),
+        (Train::NAME, "monotone"),
+        (Tune::NAME, "monotone"),
     ];
     let is_used = |(step, argument): (&str, &str)| step == kind && arguments.get(argument).is_some();
     if kind == DeploymentStep::NAME || later_arguments.into_iter().any(is_used) {

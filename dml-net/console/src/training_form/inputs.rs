@@ -175,6 +175,8 @@ impl TrainingForm<'_> {
                         "Keeps rows with the same value (such as a patient ID) on one side of the train/test split."))
                     (field("Weight column", "--weight", choice("weight", |column| column.r#type.is_numeric()),
                         "A row of weight 2 counts as two rows, in training and in the metrics."))
+                    (field("Monotone constraints", "--monotone", self.textarea("monotone", "None"),
+                        "One per line: COLUMN=up if the prediction must never fall as the column rises, or COLUMN=down."))
                 }
             }
         }
@@ -202,8 +204,12 @@ impl TrainingForm<'_> {
 
     fn run_fieldset(&self) -> Markup {
         let current = recipe::VERSION.to_string();
-        let recipes =
-            [("1", "1, as in DML 0.1.0"), ("2", "2, as in DML 0.2.0"), (current.as_str(), current.as_str())];
+        let recipes = [
+            ("1", "1, as in DML 0.1.0"),
+            ("2", "2, as in DML 0.2.0"),
+            ("3", "3, as in DML 0.3.0"),
+            (current.as_str(), current.as_str()),
+        ];
         let methods = [Method::Averaging, Method::Voting, Method::Stacking, Method::Bagging];
         let is_set = |name: &&str| self.submitted.get(name).is_some();
         html! {

@@ -6,7 +6,7 @@ use bytesize::ByteSize;
 use dml_compute::table::DATE_INDEX;
 use dml_core::{Effort, ErrorCode, Params, Task, Value};
 use dml_net_protocol::{
-    format::{parse_duration, parse_threshold},
+    format::{parse_constraint, parse_duration, parse_threshold},
     model_spec,
     problem::Problem,
     view::{
@@ -112,6 +112,9 @@ impl<'a> FormFields<'a> {
         options.time = self.column("time");
         options.threshold = self.get("threshold").map(threshold).transpose()?;
         options.positive = self.column("positive");
+        let constraints = self.lines("monotone").map(parse_constraint).collect::<Result<_, _>>();
+        options.monotone =
+            constraints.map_err(|_| Self::invalid("monotone", "COLUMN=up or COLUMN=down on each line"))?;
         options.recipe = self.read("recipe", "a version number")?;
         let formats = |json| {
             InputFormats::from_json(json).ok_or_else(|| Self::invalid("formats", "valid JSON formats"))

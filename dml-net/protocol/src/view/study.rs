@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, ops::Deref};
 
 use dml_compute::search::Trial;
-use dml_core::{Digest, Strategy, Task, Threshold, training::State};
+use dml_core::{Digest, Monotone, Strategy, Task, Threshold, training::State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -125,6 +125,9 @@ pub struct StudyDetails {
     /// The decision threshold as it was requested.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub threshold: Option<Threshold>,
+    /// The monotone constraints that every model obeys, by feature.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
+    pub monotone: BTreeMap<String, Monotone>,
     /// True if 20% of the rows are reserved for `test_score`. No trial is trained or validated on them.
     #[serde(default)]
     pub nested: bool,

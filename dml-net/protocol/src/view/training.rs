@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, ops::Deref};
 
 use dml_compute::metrics::Report;
-use dml_core::{Digest, Effort, Params, Task, Threshold, training::State};
+use dml_core::{Digest, Effort, Monotone, Params, Task, Threshold, training::State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -154,6 +154,9 @@ pub struct TrainingDetails {
     /// The decision threshold as it was requested. Each model reports the probability that it uses.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub threshold: Option<Threshold>,
+    /// The monotone constraints that every model obeys, by feature.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
+    pub monotone: BTreeMap<String, Monotone>,
     /// The metrics of a model that ignores the features, on the same held-out rows.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub baseline: Option<Report>,

@@ -106,6 +106,10 @@ impl Predictions<'_> {
             cx.worker.link.require(Feature::Recipe3).await?;
             requirements.declared.level = Some(Feature::Recipe3.level());
         }
+        if predictor.model().params.rules().needs_model_file_7 {
+            cx.worker.link.require(Feature::Recipe4).await?;
+            requirements.declared.level = Some(Feature::Recipe4.level());
+        }
         // An imported model has a recipe only for its decision rule.
         if predictor.model().is_imported() && Recipe::from_params(&predictor.model().params).is_some() {
             cx.worker.link.require(Feature::DecisionRules).await?;

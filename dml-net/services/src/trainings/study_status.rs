@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use dml_compute::{
     engine::ShardedSearch,
-    plan::internal::warnings_first,
+    plan::internal::{unshared_constraint_note, warnings_first},
     search::{self, History, Trial},
 };
 use dml_core::{Digest, Job, Recipe, Strategy, Study, record::RecordKind, training::State};
@@ -185,11 +185,14 @@ impl LongRunning for StudySnapshot {
         };
         let recipe = spec.recipe();
         let survey = spec.survey_id(self.id).and_then(|id| self.job(&id)?.result());
-        let notes = warnings_first(
-            column_notes(&cx.worker, &cx.reports, &spec.training, recipe.as_ref(), survey).await?,
-        );
+        let mut notes =
+            column_notes(&cx.worker, &cx.reports, &spec.training, recipe.as_ref(), survey).await?;
+        let fixed = Vec::from_iter(spec.spaces.iter().map(|space| &space.fixed));
+        notes.extend(unshared_constraint_note(&fixed, &fixed));
+        let notes = warnings_first(notes);
         let version = recipe.as_ref().map_or(1, |recipe| recipe.version);
-        let Recipe { weight, time, positive, threshold, is_nested, .. } = recipe.unwrap_or_default();
+        let Recipe { weight, time, positive, threshold, monotone, is_nested, .. } =
+            recipe.unwrap_or_default();
         let test_score = match training.filter(|training| is_nested && training.state() == State::Succeeded) {
             Some(training) => {
                 let leaderboard = training.leaderboard(cx).await?;
@@ -206,6 +209,7 @@ impl LongRunning for StudySnapshot {
             time,
             positive,
             threshold,
+            monotone,
             nested: is_nested,
             test_score,
             notes,

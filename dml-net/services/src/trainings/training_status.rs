@@ -294,7 +294,7 @@ impl LongRunning for TrainingSnapshot {
         let survey = spec.survey_id(self.id).and_then(|id| self.job(&id)?.result());
         let column_notes = column_notes(&cx.worker, &cx.reports, spec, recipe.as_ref(), survey).await?;
         let version = recipe.as_ref().map_or(1, |recipe| recipe.version);
-        let Recipe { effort, weight, time, positive, threshold, .. } = recipe.unwrap_or_default();
+        let Recipe { effort, weight, time, positive, threshold, monotone, .. } = recipe.unwrap_or_default();
         let mut details = literal!(TrainingDetails {
             training: self.training_view(cx, leaderboard).await?,
             recipe: version,
@@ -303,6 +303,7 @@ impl LongRunning for TrainingSnapshot {
             time,
             positive,
             threshold,
+            monotone,
             baseline: leaderboard.baseline().cloned(),
             selection: self.selection(cx, leaderboard, effort).await?,
             notes: Vec::new(),

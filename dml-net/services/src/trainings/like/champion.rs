@@ -229,10 +229,16 @@ fn set_recipe(options: &mut FitOptions, recipe: Option<Recipe>) {
     options.time = recipe.time;
     options.threshold = recipe.threshold;
     options.positive = recipe.positive;
+    options.monotone = recipe.monotone;
     options.metric = recipe.metric;
     options.formats = recipe.formats.as_deref().and_then(InputFormats::from_json);
 }
 
 fn new_model(kind: &str, params: &Params) -> NewModel {
-    NewModel { kind: kind.into(), params: params.hyperparameters() }
+    let mut own = params.hyperparameters();
+    // These follow from the option, which the request may override, and from the new table's classes.
+    for column in Recipe::from_params(params).unwrap_or_default().monotone.keys() {
+        own.0.remove(&format!("monotone.{column}"));
+    }
+    NewModel { kind: kind.into(), params: own }
 }

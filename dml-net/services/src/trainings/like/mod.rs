@@ -71,13 +71,18 @@ fn merge(mut own: TrainingRequest, given: &TrainingRequest, notes: &mut Vec<Note
     options.threshold = options.threshold.take().or(own.options.threshold);
     options.positive = options.positive.take().or(own.options.positive);
     options.formats = options.formats.take().or(own.options.formats);
+    options.monotone = own.options.monotone.into_iter().chain(given.options.monotone.clone()).collect();
 
     let has_column = options.weight.is_some() || options.time.is_some();
     let changes_fit = has_column || options.threshold.is_some();
     let has_later_option =
         changes_fit || options.effort.is_some() || options.budget.is_some() || options.positive.is_some();
-    options.recipe =
-        options.recipe.or(own.options.recipe.filter(|version| *version > 1 || !has_later_option));
+    let first_recipe = match options.first_fourth_option() {
+        Some(_) => 4,
+        None if has_later_option => 2,
+        None => 1,
+    };
+    options.recipe = options.recipe.or(own.options.recipe.filter(|version| *version >= first_recipe));
 
     let excludes_ensemble = changes_fit
         || options.effort.is_some_and(|effort| effort != Effort::Fast)
