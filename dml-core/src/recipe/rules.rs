@@ -44,6 +44,10 @@ pub struct RecipeRules {
     pub tunes_for_categories: bool,
     /// Algorithms, hyperparameters and options that release 0.3.0 would ignore are allowed.
     pub has_fourth_options: bool,
+    /// Samples and the default validation keep enough rows of a rare class.
+    pub keeps_rare_classes: bool,
+    /// Finalists and ensemble weights follow ROC AUC or average precision where those matter, and exclude diverged models.
+    pub selects_by_ranking: bool,
 }
 
 impl RecipeRules {
@@ -69,6 +73,8 @@ impl RecipeRules {
             has_category_fallbacks: since(4),
             tunes_for_categories: since(4),
             has_fourth_options: since(4),
+            keeps_rare_classes: since(4),
+            selects_by_ranking: since(4),
         }
     }
 }
