@@ -331,7 +331,6 @@ fn upgrade(version: &str, check: impl Fn(&MixedCluster, usize)) {
         assert!(old_worker.0.wait().unwrap().success());
         wait_for_load();
     });
-    assert_eq!(request_effort(new_api), 202);
     until(TIMEOUT, "format 2 is accepted", || {
         put_feature_set(new_api, "select lower(class) as x from input")
     });
@@ -339,10 +338,11 @@ fn upgrade(version: &str, check: impl Fn(&MixedCluster, usize)) {
         let (status, body) = request_retraining(new_api);
         if status < 300 { Ok(()) } else { Err(body) }
     });
+    assert_eq!(request_effort(new_api), 202);
     let selected: Value =
         serde_json::from_slice(&request(new_api, "GET", "/v1/trainings/selected?wait=80s", b"").unwrap())
             .unwrap();
-    assert_eq!((&selected["state"], &selected["recipe"]), (&json!("succeeded"), &json!(3)));
+    assert_eq!((&selected["state"], &selected["recipe"]), (&json!("succeeded"), &json!(4)));
     acknowledged.verify(new_api);
     (0..done.into_inner()).for_each(|number| read_back(new_api, number).unwrap());
     let _: Value = http::post(new_api, "/v1/registry/class/versions", br#"{"model": "m0"}"#).unwrap();

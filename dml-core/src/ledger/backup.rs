@@ -120,7 +120,8 @@ impl SavedState {
     }
 
     /// Returns the level that a ledger needs to import the state without dropping any of it.
-    pub(super) fn level(&self) -> FeatureLevel {
+    #[doc(hidden)]
+    pub fn level(&self) -> FeatureLevel {
         let least = Feature::Restore.level();
         match self {
             Self::Workflow(workflow) => {

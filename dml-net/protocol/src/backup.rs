@@ -107,8 +107,11 @@ pub struct ExportRequest {
 /// The ledger's state at one point in its log.
 #[derive(Serialize, Deserialize)]
 pub struct LedgerExport {
-    /// The feature level that a reader needs.
+    /// The feature level that a reader needs to copy the items whole.
     pub level: FeatureLevel,
+    /// The level that content and streams may have. Any reader can copy them, but a restore needs a cluster of this level.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_level: Option<FeatureLevel>,
     /// The user whose items these are.
     pub actor: Actor,
     pub items: Vec<SavedItem>,

@@ -262,7 +262,7 @@ impl Saving<'_> {
             let ids = item.state.contents().into_iter().map(|content| content.id);
             self.index.contents.extend(ids.filter_map(|id| Some((id, (*saved.get(&id)?)?))));
         }
-        self.index.level = Some(export.level);
+        self.index.level = export.cluster_level.max(Some(export.level)).min(Some(FeatureLevel::CURRENT));
         self.index.ledger = export.items;
         Ok(export.actor)
     }

@@ -77,6 +77,18 @@ async fn a_snapshot_has_the_level_of_its_cluster_and_of_what_it_keeps() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_reader_of_level_3_is_refused_only_for_items_that_it_would_drop() {
+    let api = Api::start(1, None).await;
+    api.upload("t", 30).await;
+    let model = api.train("m", "t", 1).await;
+    api.ok("POST", "/v1/registry/live/versions", json!({"model": model})).await;
+    let needed = async || api.client.export_ledger(false).await.unwrap().level.number();
+    assert_eq!(needed().await, 3);
+    api.ok("POST", "/v1/workflows", json!({"source": DECAY})).await;
+    assert_eq!(needed().await, 4);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_restore_needs_the_level_of_its_snapshot() {
     let directory = tempfile::tempdir().unwrap();
     let newer = Snapshot::in_directory(directory.path());

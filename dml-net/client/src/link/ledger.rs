@@ -77,7 +77,8 @@ impl Link {
         let rpc = RpcRequest { wait: RETRY_TIMEOUT, ..post(backup::EXPORT, request) };
         let export: LedgerExport = self.ask_ledger(&rpc).await?;
         // Content and streams can have the level of the active nodes, even if an absent member holds the ledger back.
-        Ok(LedgerExport { level: export.level.max(self.lowest_level().await), ..export })
+        let cluster_level = export.cluster_level.max(Some(self.lowest_level().await));
+        Ok(LedgerExport { cluster_level, ..export })
     }
 
     /// Returns `true` if the ledger's item under a key refers to a content record.

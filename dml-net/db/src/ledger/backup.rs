@@ -26,13 +26,14 @@ impl Context {
     pub(super) async fn export(&self, request: ExportRequest) -> Result<LedgerExport, Problem> {
         let replica =
             if request.is_stale { self.local.replica().await } else { self.current_replica().await? };
+        let least = Feature::Restore.level();
         let mut export =
-            LedgerExport { level: Feature::Restore.level(), actor: request.actor, items: Vec::new() };
+            LedgerExport { level: least, cluster_level: None, actor: request.actor, items: Vec::new() };
         if let Some(replica) = replica {
             let state = replica.machine.read();
-            // Until the barrier, the previous release can still save and restore the items.
-            export.level = export.level.max(state.ledger.level());
             export.items = state.ledger.export(&export.actor);
+            export.level = export.items.iter().map(|item| item.state.level()).fold(least, Ord::max);
+            export.cluster_level = Some(state.ledger.level());
         }
         Ok(export)
     }
