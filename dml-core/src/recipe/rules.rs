@@ -44,6 +44,10 @@ pub struct RecipeRules {
     pub tunes_for_categories: bool,
     /// Algorithms, hyperparameters and options that release 0.3.0 would ignore are allowed.
     pub has_fourth_options: bool,
+    /// Boosting limits its steps, and keeps its precision and its early stopping sound, if a class or an event is rare.
+    pub stabilizes_boosting: bool,
+    /// Boosting samples the rows of a large table by the size of their gradients.
+    pub samples_by_gradient: bool,
     /// Samples and the default validation keep enough rows of a rare class.
     pub keeps_rare_classes: bool,
     /// Finalists and ensemble weights follow ROC AUC or average precision where those matter, and exclude diverged models.
@@ -73,6 +77,8 @@ impl RecipeRules {
             has_category_fallbacks: since(4),
             tunes_for_categories: since(4),
             has_fourth_options: since(4),
+            stabilizes_boosting: since(4),
+            samples_by_gradient: since(4),
             keeps_rare_classes: since(4),
             selects_by_ranking: since(4),
         }
