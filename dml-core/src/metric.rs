@@ -54,13 +54,15 @@ pub enum Metric {
     PoissonDeviance,
     /// The mean Tweedie deviance.
     TweedieDeviance,
+    /// The mean gamma deviance.
+    GammaDeviance,
 }
 
 /// A metric's name, its label, its task, and whether lower values are better.
 type Row = (Metric, &'static str, &'static str, Task, bool);
 
 /// One row for each variant, in their order.
-const TABLE: [Row; 19] = {
+const TABLE: [Row; 20] = {
     use Metric::*;
     use Task::{Classification, Regression};
     [
@@ -83,6 +85,7 @@ const TABLE: [Row; 19] = {
         (Pinball, "pinball", "pinball", Regression, true),
         (PoissonDeviance, "poisson_deviance", "deviance", Regression, true),
         (TweedieDeviance, "tweedie_deviance", "deviance", Regression, true),
+        (GammaDeviance, "gamma_deviance", "deviance", Regression, true),
     ]
 };
 

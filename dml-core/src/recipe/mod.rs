@@ -102,7 +102,7 @@ pub struct Recipe {
     /// The decision threshold, or `None` to predict the most probable class.
     pub threshold: Option<Threshold>,
     /// The metric that the models are trained for: `mae`, `mape` or `rmsle`, or a [decision metric](Self::decision_metric).
-    /// From version 3.
+    /// From version 3. From version 4, also a deviance, such as `poisson_deviance` or `tweedie_deviance=1.3`.
     pub metric: Option<String>,
     /// `true` for the trials of a study, whose splits leave out a holdout of [`RESERVED_FRACTION`]. The best trials are
     /// then evaluated on rows that did not select them.

@@ -44,6 +44,14 @@ pub struct RecipeRules {
     pub tunes_for_categories: bool,
     /// Algorithms, hyperparameters and options that release 0.3.0 would ignore are allowed.
     pub has_fourth_options: bool,
+    /// A deviance can be the metric of any regression model, and chooses the objectives and the linear models.
+    pub trains_for_deviance: bool,
+    /// Predictions and their intervals are not negative if no training target is.
+    pub keeps_amounts_nonnegative: bool,
+    /// An evaluation has the margins of a paired test against the baseline.
+    pub pairs_with_baseline: bool,
+    /// With unequal weights, the interval of a metric follows the jackknife instead of the effective sample size.
+    pub jackknifes_weights: bool,
     /// Boosting limits its steps, and keeps its precision and its early stopping sound, if a class or an event is rare.
     pub stabilizes_boosting: bool,
     /// Boosting samples the rows of a large table by the size of their gradients.
@@ -77,6 +85,10 @@ impl RecipeRules {
             has_category_fallbacks: since(4),
             tunes_for_categories: since(4),
             has_fourth_options: since(4),
+            trains_for_deviance: since(4),
+            keeps_amounts_nonnegative: since(4),
+            pairs_with_baseline: since(4),
+            jackknifes_weights: since(4),
             stabilizes_boosting: since(4),
             samples_by_gradient: since(4),
             keeps_rare_classes: since(4),

@@ -397,6 +397,12 @@ pub trait Predict: Send + Sync + 'static {
         None
     }
 
+    /// Returns the weights and the intercept of each raw score, if the model is linear in the encoded features.
+    #[doc(hidden)]
+    fn linear_scores(&self) -> Option<Vec<(&[f64], f64)>> {
+        None
+    }
+
     /// Calls `visit` with the encoded feature and the threshold of each split, if the model consists of trees.
     #[doc(hidden)]
     fn for_each_split(&self, _visit: &mut dyn FnMut(usize, f64)) {}

@@ -119,6 +119,10 @@ impl Predict for GlmModel {
         self.log.importance()
     }
 
+    fn linear_scores(&self) -> Option<Vec<(&[f64], f64)>> {
+        self.log.linear_scores()
+    }
+
     fn background(&self, rows: &dyn Rows) -> Result<Option<Vec<u8>>, WorkError> {
         explain::linear::background(rows)
     }

@@ -542,6 +542,10 @@ impl Predict for LinearModel {
         Some(self.weights.iter().map(|w| w.abs()).collect())
     }
 
+    fn linear_scores(&self) -> Option<Vec<(&[f64], f64)>> {
+        Some(vec![(&self.weights[..], self.intercept)])
+    }
+
     fn background(&self, rows: &dyn Rows) -> Result<Option<Vec<u8>>, WorkError> {
         explain::linear::background(rows)
     }

@@ -102,6 +102,11 @@ impl Predict for Softmax {
         Some((0..width).map(mean).collect())
     }
 
+    fn linear_scores(&self) -> Option<Vec<(&[f64], f64)>> {
+        let outputs = self.outputs.iter().filter_map(|output| output.split_last());
+        Some(outputs.map(|(intercept, weights)| (weights, *intercept)).collect())
+    }
+
     fn background(&self, rows: &dyn Rows) -> Result<Option<Vec<u8>>, WorkError> {
         explain::linear::background(rows)
     }

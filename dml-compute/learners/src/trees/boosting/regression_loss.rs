@@ -27,11 +27,12 @@ pub enum ObjectiveKind {
     Tweedie,
     SquaredLogError,
     AbsolutePercentageError,
+    Gamma,
 }
 
 impl ObjectiveKind {
     /// The accepted names. The last two are aliases of `absolute_error`.
-    pub(crate) const NAMES: [&'static str; 10] = [
+    pub(crate) const NAMES: [&'static str; 11] = [
         "squared_error",
         "absolute_error",
         "huber",
@@ -40,6 +41,7 @@ impl ObjectiveKind {
         "tweedie",
         "squared_log_error",
         "absolute_percentage_error",
+        "gamma",
         "l1",
         "mae",
     ];
@@ -51,6 +53,7 @@ impl ObjectiveKind {
             "quantile" => Self::Quantile,
             "poisson" => Self::Poisson,
             "tweedie" => Self::Tweedie,
+            "gamma" => Self::Gamma,
             "squared_log_error" => Self::SquaredLogError,
             "absolute_percentage_error" => Self::AbsolutePercentageError,
             _ => Self::SquaredError,
@@ -87,6 +90,7 @@ impl ObjectiveKind {
             | Self::Quantile
             | Self::Poisson
             | Self::Tweedie
+            | Self::Gamma
             | Self::SquaredLogError => self,
         }
     }
@@ -99,15 +103,15 @@ impl ObjectiveKind {
     /// Returns the condition on the target that its minimum violates, if any.
     pub fn violated_domain(self, min: f64) -> Option<&'static str> {
         match self {
-            Self::AbsolutePercentageError => (min <= 0.0).then_some("always positive"),
+            Self::AbsolutePercentageError | Self::Gamma => (min <= 0.0).then_some("always positive"),
             Self::Poisson | Self::Tweedie | Self::SquaredLogError => (min < 0.0).then_some("never negative"),
             Self::SquaredError | Self::AbsoluteError | Self::Huber | Self::Quantile => None,
         }
     }
 
     /// Returns true if the loss is a Tweedie deviance.
-    pub(crate) fn is_deviance(self) -> bool {
-        matches!(self, Self::Poisson | Self::Tweedie)
+    pub fn is_deviance(self) -> bool {
+        matches!(self, Self::Poisson | Self::Tweedie | Self::Gamma)
     }
 
     /// Returns the reason why this objective cannot fit a target with these extremes, if there is one.
@@ -140,7 +144,7 @@ pub(crate) enum RegressionLoss {
     /// The Huber loss times `factor`. Its second derivative is 0 beyond `delta`, so the weight of iteratively
     /// reweighted least squares serves as the Hessian. That step never overshoots.
     Huber { delta: f64, factor: f64, range: f64 },
-    /// The Tweedie deviance of the target divided by its mean, with a log link. Power 1 is Poisson.
+    /// The Tweedie deviance of the target divided by its mean, with a log link. Power 1 is Poisson, and 2 is gamma.
     Tweedie { power: f64, mean: f64, log_mean: f64 },
     /// The squared error of `log(1 + y)`, whose range is `range`.
     SquaredLog { range: f64 },
@@ -176,6 +180,7 @@ impl RegressionLoss {
             },
             ObjectiveKind::AbsolutePercentageError => Self::Percentage { is_exact: false },
             ObjectiveKind::Poisson => tweedie(1.0),
+            ObjectiveKind::Gamma => tweedie(2.0),
             ObjectiveKind::Tweedie => {
                 tweedie(given("tweedie_variance_power").unwrap_or(DEFAULT_VARIANCE_POWER))
             }
@@ -233,7 +238,9 @@ impl RegressionLoss {
                 let y = y / mean;
                 let score = score - log_mean;
                 let (observed, expected) = tweedie_terms(power, y, score);
-                if power > 1.0 {
+                if power == 2.0 {
+                    score - libm::log(y) + observed - 1.0
+                } else if power > 1.0 {
                     let saturated = libm::pow(y, 2.0 - power) / (2.0 - power);
                     (saturated - observed) / (1.0 - power) + expected / (2.0 - power)
                 } else if y > 0.0 {
