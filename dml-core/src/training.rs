@@ -41,7 +41,8 @@ pub const MAX_MODELS: usize = 1000;
 pub enum Validation {
     /// Hold out this fraction of the rows.
     Holdout(f64),
-    /// Cross-validate with this many folds. The final model is trained on all rows.
+    /// Cross-validate with this many folds. The final model is trained on all rows. From recipe 4, it is the only model if
+    /// there are 0 folds.
     Folds(u32),
 }
 
@@ -116,9 +117,14 @@ impl TrainingSpec {
         splits
     }
 
+    /// Returns `false` if the training only fits its model on all rows, and evaluates nothing.
+    pub fn is_validated(&self) -> bool {
+        self.validation != Validation::Folds(0)
+    }
+
     /// Returns `true` if the final models get prediction intervals.
     pub fn has_intervals(&self) -> bool {
-        self.problem.task == crate::Task::Regression && self.rules().calibrates
+        self.problem.task == crate::Task::Regression && self.rules().calibrates && self.is_validated()
     }
 
     /// Returns the rules of the models' recipe.
@@ -207,7 +213,8 @@ impl TrainingSpec {
         }
         let fit = splits.map(|split| training.child(&Self::fit_role(model, split)));
         let fit = self.trial_ids(training, model).into_iter().chain(fit);
-        let evaluate = [self.evaluation_id(training, model)].into_iter().chain(selection);
+        let evaluation = self.is_validated().then(|| self.evaluation_id(training, model));
+        let evaluate = evaluation.into_iter().chain(selection);
         [prepare, fit.collect(), evaluate.collect()]
     }
 
@@ -307,7 +314,7 @@ pub fn reconcile<'a>(
         }
     }
     let validation_splits = spec.validation_splits();
-    for m in 0..candidates.len() {
+    for m in (0..candidates.len()).filter(|_| spec.is_validated()) {
         let models = validation_splits
             .iter()
             .enumerate()
@@ -365,6 +372,9 @@ pub struct ModelStatus {
 impl TrainingSpec {
     /// Returns the weights of the prepare, fit and evaluate stages in a model's progress, in tenths.
     fn progress_weights(&self, model: usize) -> [u32; 3] {
+        if !self.is_validated() {
+            return [1, 9, 0];
+        }
         // Work units take about equally long. An ordinary evaluation has up to four for each unit of the prepare job,
         // and far more only for a model that does its work when it predicts, such as k-nearest neighbors.
         let steps = |plan: Plan| u64::from(plan.rounds) * u64::from(plan.units);
@@ -385,7 +395,7 @@ impl Training {
         let permille = |ids: &[Digest]| {
             let done =
                 ids.iter().filter_map(&job).map(|job| job.progress.permille(&job.spec.plan)).sum::<u32>();
-            done / ids.len() as u32
+            done / ids.len().max(1) as u32
         };
         let weighted = phases.iter().zip(self.spec.progress_weights(model));
         let done = weighted.map(|(ids, weight)| permille(ids) * weight).sum::<u32>() / 10;
@@ -397,9 +407,10 @@ impl Training {
         }
         let report = job(&self.spec.evaluation_id(id, model)).and_then(Job::result);
         let final_model = job(&self.spec.model_id(id, model)).and_then(Job::result);
-        let state = match (&error, report, final_model) {
-            (Some(_), _, _) => State::Failed,
-            (None, Some(_), Some(_)) => State::Succeeded,
+        let awaits_report = self.spec.is_validated() && report.is_none();
+        let state = match (&error, final_model) {
+            (Some(_), _) => State::Failed,
+            (None, Some(_)) if !awaits_report => State::Succeeded,
             _ if self.is_cancelled() => State::Cancelled,
             _ if done > 0 => State::Running,
             _ => State::Queued,
