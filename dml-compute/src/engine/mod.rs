@@ -27,6 +27,7 @@ mod inputs;
 mod portfolio;
 mod prepare;
 mod problem;
+mod reuse;
 mod rounds;
 mod rows;
 pub(crate) mod selection;

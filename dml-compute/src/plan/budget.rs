@@ -8,7 +8,7 @@ const MIN_BUDGET: f64 = 0.01;
 const MAX_BUDGET: f64 = 100.0;
 
 /// The fractions of its budget with which a time-limited training runs in turn. The first stands for the smallest
-/// budget. The Python client has the same.
+/// budget. The Python client has the same, for clusters that know no time limit.
 const LADDER: [f64; 4] = [0.0, 0.0625, 0.25, 1.0];
 
 impl TrainingRequest {
@@ -21,6 +21,7 @@ impl TrainingRequest {
         let with_budget = |budget| {
             let mut request = self.clone();
             request.options.budget = Some(budget);
+            request.time_limit = None;
             request
         };
         Ok(budgets.into_iter().map(with_budget).collect())
@@ -28,6 +29,11 @@ impl TrainingRequest {
 
     /// Returns the budget, or an error if one is given that would be ignored.
     pub(super) fn budget(&self, recipe: Option<&Recipe>) -> Result<f64, PlanError> {
+        if self.time_limit.is_some() {
+            let detail =
+                "only a cluster enforces a time limit: send the request to one, or set a budget instead";
+            return Err(PlanError::new(ErrorCode::BadRecipe, detail));
+        }
         let applies = self.models.is_empty()
             && recipe.is_some_and(|recipe| recipe.rules().races && recipe.effort != Effort::Fast);
         if self.options.budget.is_some() && !applies {

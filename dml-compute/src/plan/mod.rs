@@ -17,6 +17,7 @@ mod simplify;
 mod space;
 mod study;
 mod study_request;
+mod time_limit;
 mod training;
 mod training_request;
 
@@ -28,6 +29,7 @@ pub use options::FitOptions;
 pub(crate) use runner::{NEVER_CANCELLED, Runner};
 pub use space::{NewSpace, ParamSetting};
 pub use study_request::{NewStudy, StudyRequest};
+pub use time_limit::TimeLimit;
 pub use training_request::{
     NewEnsemble, NewModel, NewRequirements, NewTraining, NewValidation, TrainingRequest,
 };

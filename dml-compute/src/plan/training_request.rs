@@ -3,7 +3,7 @@
 use dml_core::{Effort, Method, Metric, Monotone, Params, Task, Validation, Value};
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::{FitOptions, request_body::object_or_array};
+use super::{FitOptions, TimeLimit, request_body::object_or_array};
 
 /// A request to create a training.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -24,6 +24,10 @@ pub struct TrainingRequest {
     /// The name. Derived from the dataset and the target by default.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub name: Option<String>,
+    /// With this, a cluster trains with growing budgets up to `budget`, and gives the name to each training that succeeds
+    /// in time. It is not part of a training's ID.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub time_limit: Option<TimeLimit>,
     /// The options that apply to all models.
     #[serde(flatten)]
     pub options: FitOptions,
@@ -146,7 +150,7 @@ impl From<NewTraining> for TrainingRequest {
         let NewTraining { task, features, group, validation, metric, seed, priority, .. } = new;
         let options =
             FitOptions { task, features, group, validation, metric, seed, priority, ..FitOptions::default() };
-        Self { dataset, target, models, ensemble, name, options }
+        Self { dataset, target, models, ensemble, name, time_limit: None, options }
     }
 }
 
@@ -169,6 +173,7 @@ crate::with_recipe_fields! {
         name: Option<String>,
         ensemble: Option<NewEnsemble>,
         metric: Option<String>,
+        time_limit: Option<TimeLimit>,
     }
 }
 
@@ -177,10 +182,10 @@ impl<'de> Deserialize<'de> for TrainingRequest {
         object_or_array::<NewTraining, _, _, _>(deserializer, "NewTraining", |fields: TrainingFields| {
             let options = fields.fit_options();
             let TrainingFields { effort, budget, features, requires, .. } = fields;
-            let TrainingFields { dataset, target, models, ensemble, name, .. } = fields;
+            let TrainingFields { dataset, target, models, ensemble, name, time_limit, .. } = fields;
             let options =
                 FitOptions { effort, budget, features, requires: requires.unwrap_or_default(), ..options };
-            Self { dataset, target, models, ensemble, name, options }
+            Self { dataset, target, models, ensemble, name, time_limit, options }
         })
     }
 }

@@ -20,6 +20,9 @@ use crate::{
     upload_permits::UploadPermits,
 };
 
+/// Maximum number of time limits that a worker enforces at once.
+const MAX_TIME_LIMITS: usize = 1000;
+
 /// The services of a worker. Cloning it is cheap.
 #[derive(Clone)]
 pub struct Services(Arc<SharedState>);
@@ -40,6 +43,7 @@ impl Services {
             pending_bytes: PendingBytes::default(),
             allowances: Allowances::default(),
             quality_permit: Arc::default(),
+            time_limits: Arc::new(tokio::sync::Semaphore::new(MAX_TIME_LIMITS)),
         }))
     }
 
@@ -115,4 +119,6 @@ pub(crate) struct SharedState {
     pub(crate) allowances: Allowances,
     /// Held while the quality of a large log is computed.
     pub(crate) quality_permit: Arc<tokio::sync::Mutex<()>>,
+    /// One permit is held for each time limit that this worker enforces.
+    pub(crate) time_limits: Arc<tokio::sync::Semaphore>,
 }

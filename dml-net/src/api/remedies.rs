@@ -59,7 +59,7 @@ impl Wording {
         match media_type {
             b"application/json" => rewrite(response, |json| reword_notes(json, interface)).await,
             b"application/problem+json" => rewrite(response, |json| reword_problem(json, interface)).await,
-            b"text/event-stream" => {
+            b"text/event-stream" | b"application/jsonl" => {
                 // Each chunk is one event.
                 let reword = move |event: Bytes| reword_notes(&event, interface).map_or(event, Bytes::from);
                 response.map(|body| Body::from_stream(body.into_data_stream().map_ok(reword)))

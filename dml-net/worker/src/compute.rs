@@ -5,7 +5,7 @@ use std::{panic::AssertUnwindSafe, sync::Arc};
 use axum::body::Bytes;
 use dml_compute::{Engine, Inputs, WorkError, engine::RoundOutcome};
 use dml_core::{
-    JobSpec, Work,
+    Digest, JobSpec, Work,
     lease::{MAX_LOST_LEASES, Slot, WorkUnit},
     node::{Assignment, WorkOutcome},
 };
@@ -98,7 +98,7 @@ pub(super) async fn compute(
         inputs: inputs(suspension),
         gather_inputs: inputs(Suspension::Never),
     };
-    let (slot, bytes, finished) = run_blocking(task, pool).await?;
+    let ((slot, bytes, finished), reuse_key) = run_blocking(task, pool).await?;
     let is_final = finished == Some(true);
     if is_final {
         shared.create_children(&spec, &bytes).await?;
@@ -111,6 +111,9 @@ pub(super) async fn compute(
     };
     let result = UnitResult { bytes, is_model: is_final && spec.work.produces_model() };
     let stored = upload_result(shared, &result).await?;
+    if let Some(key) = reuse_key.filter(|_| is_final) {
+        shared.results.insert(key, stored.digest);
+    }
     if spec.plan.rounds > 1 {
         // The next round starts from this state, possibly on this worker.
         shared.cache.insert_blob(stored.digest, &result.bytes);
@@ -130,7 +133,10 @@ pub(super) async fn compute(
 }
 
 /// Runs a task on a blocking thread, with its parallel loops in `pool` or else in the global pool.
-async fn run_blocking(task: UnitTask, pool: Option<rayon::ThreadPool>) -> Result<UnitOutput, UnitError> {
+async fn run_blocking(
+    task: UnitTask,
+    pool: Option<rayon::ThreadPool>,
+) -> Result<(UnitOutput, Option<Digest>), UnitError> {
     let run = propagate(move || std::panic::catch_unwind(AssertUnwindSafe(|| task.run())));
     let joined = tokio::task::spawn_blocking(move || match pool {
         Some(pool) => pool.install(run),
@@ -164,7 +170,20 @@ struct UnitTask {
 }
 
 impl UnitTask {
-    fn run(self) -> Result<UnitOutput, WorkError> {
+    /// Returns the output, and the key under which the job's result can be reused.
+    fn run(self) -> Result<(UnitOutput, Option<Digest>), WorkError> {
+        let results = &self.shared.results;
+        let key = results.key(&self.spec, &self.inputs);
+        let Some(result) = key.and_then(|key| results.find(key, &self.spec, &self.inputs)) else {
+            return Ok((self.compute()?, key));
+        };
+        self.shared.metrics.reused.inc();
+        // As after an all-gather, a db node accepts the job's result under the lease of any unit.
+        let slot = Slot { piece: WorkUnit::Fold, ..self.slot };
+        Ok(((slot, result, Some(true)), key))
+    }
+
+    fn compute(self) -> Result<UnitOutput, WorkError> {
         let Self { shared, runtime, spec, slot, state, partials, is_abandoned, inputs, gather_inputs } = self;
         let round = slot.round;
         inputs.check_interrupt()?;

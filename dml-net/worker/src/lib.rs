@@ -18,6 +18,7 @@ pub mod metrics;
 mod report;
 mod resources;
 mod retention;
+mod reuse;
 mod rounds;
 pub mod serving;
 mod slots;
@@ -104,6 +105,7 @@ pub struct WorkerState {
     incarnation: u64,
     pub engine: Arc<Engine>,
     pub cache: Arc<InputCache>,
+    results: reuse::RecentResults,
     pub memory: MemoryBudget,
     pub slots: Arc<SlotTable>,
     pub metrics: WorkerMetrics,
@@ -180,6 +182,7 @@ impl WorkerState {
             link,
             engine,
             cache,
+            results: Default::default(),
             memory,
             slots,
             metrics,

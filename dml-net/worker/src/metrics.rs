@@ -25,6 +25,7 @@ pub struct WorkerMetrics {
     pub(super) failed: Counter,
     pub(super) returned: Counter,
     pub(super) cancelled: Counter,
+    pub(super) reused: Counter,
     /// Duration of work units, regardless of their outcome.
     pub(super) took: DurationHistogram,
     pub(super) spans: SpanRecorder,
@@ -46,6 +47,11 @@ pub fn page(worker: &WorkerState) -> MetricsPage {
             ([("outcome", "returned")], metrics.returned.get()),
             ([("outcome", "cancelled")], metrics.cancelled.get()),
         ],
+    );
+    page.counter(
+        "dml_worker_reused_results_total",
+        "Work units that finished their job with the result of an equal one",
+        metrics.reused.get(),
     );
     let resources = worker.slots.resources();
     page.gauge("dml_worker_busy_slots", "Slots in use by work units", resources.busy.into());

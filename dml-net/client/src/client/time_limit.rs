@@ -1,22 +1,26 @@
-//! Training within a time limit.
-//!
-//! A training's result never depends on time, so the limit chooses among trainings with growing budgets. Identical
-//! requests share a training, which the limit may cancel only if nobody else has submitted it. An earlier submission shows
-//! as the note `training-joined`. A later one replaces the unique temporary name under which each training starts.
+//! Training within a time limit, which the worker that receives the request enforces.
 
 use std::time::Duration;
 
+use axum::body::Body;
 use dml_core::{ErrorCode, RecordKind, training::State};
 use dml_net_protocol::{
     problem::Problem,
     random::random,
-    view::{Note, TrainingDetails, TrainingRequest},
+    view::{TimeLimit, TimeLimitUpdate, TrainingDetails, TrainingRequest},
 };
+use http_body_util::BodyExt;
+use hyper::Method;
 use tokio::time::{Instant, timeout};
 
+use super::request::error_for_status;
 use crate::{Client, ClientError};
 
-const TEMPORARY_PREFIX: &str = "time-limit-";
+/// The number of times that a request is sent again after its worker or its connection has failed.
+const MAX_RECONNECTS: u32 = 30;
+
+/// Idle timeout for the response. A worker sends a line at least every 10 s.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// The result of [`Client::train_within`].
 #[derive(Debug, Clone)]
@@ -28,45 +32,112 @@ pub struct LimitedTraining {
     pub request: TrainingRequest,
 }
 
+/// The lines of a response to a request with a time limit.
+struct Updates {
+    body: Body,
+    buffer: Vec<u8>,
+}
+
+impl Updates {
+    /// Returns the next update, or `None` if the connection has failed. Dropping the future loses nothing.
+    async fn next(&mut self) -> Option<TimeLimitUpdate> {
+        loop {
+            while let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
+                let line: Vec<u8> = self.buffer.drain(..=end).collect();
+                if let Ok(update) = serde_json::from_slice(&line) {
+                    return Some(update);
+                }
+            }
+            let frame = timeout(IDLE_TIMEOUT, self.body.frame()).await.ok()??.ok()?;
+            self.buffer.extend_from_slice(&frame.into_data().unwrap_or_default());
+        }
+    }
+}
+
 impl Client {
     /// Runs the [budget ladder](TrainingRequest::budget_ladder) of a request until `limit` has passed, and
     /// [abandons](Self::abandon_training) the training that is then running. Calls `on_update` with every observed state.
     ///
-    /// Fails with `no-model-yet` if even the first training does not end in time.
+    /// A worker enforces the limit, even if this future is dropped. If that worker fails, another one continues. Fails with
+    /// `no-model-yet` if even the first training does not end in time.
     pub async fn train_within(
         &self,
         request: &TrainingRequest,
         limit: Duration,
         mut on_update: impl FnMut(&TrainingDetails),
     ) -> Result<LimitedTraining, ClientError> {
+        // This reports an invalid budget before JSON can turn it into null.
+        request.budget_ladder().map_err(Problem::from)?;
         let started = Instant::now();
-        let mut best: Option<LimitedTraining> = None;
-        for request in request.budget_ladder().map_err(Problem::from)? {
+        // By the key, the next worker recognizes the running training as this request's own.
+        let mut client = self.with_idempotency_key(format!("{:016x}{:016x}", random(), random()));
+        let mut request = request.clone();
+        for _ in 0..=MAX_RECONNECTS {
             let remaining = limit.saturating_sub(started.elapsed());
-            let Some(training) = self.train_or_abandon(&request, remaining, &mut on_update).await? else {
-                break;
+            request.time_limit = Some(TimeLimit::new(remaining));
+            let updates = match client.send_limited(&request).await {
+                Err(ClientError::Problem(problem))
+                    if problem.detail.contains("unknown field `time_limit`") =>
+                {
+                    return self.enforce_time_limit(&request, remaining, on_update).await;
+                }
+                updates => updates?,
             };
-            if training.state != State::Succeeded {
-                let Some(best) = &mut best else { return Ok(LimitedTraining { training, request }) };
-                let message = format!("the training {} with a larger budget did not succeed", training.id);
-                best.training.notes.insert(0, Note::warning("larger-budget-failed", message));
-                break;
+            match self.last_update(updates, &mut on_update).await {
+                Some(TimeLimitUpdate::Result { training, budget }) => {
+                    request.time_limit = None;
+                    request.options.budget = Some(budget);
+                    return Ok(LimitedTraining { training: training.view, request });
+                }
+                Some(TimeLimitUpdate::Problem(problem)) if problem.status != 503 => {
+                    return Err(problem.into());
+                }
+                Some(_) | None => client.workers.rotate_left(1),
             }
-            best = Some(LimitedTraining { training, request });
+            tokio::time::sleep(Duration::from_millis(200)).await;
         }
-        let detail = "even the smallest budget did not finish within the time limit: repeat the request to resume it, \
-                      raise the limit, or use fewer rows";
-        let mut best = best.ok_or_else(|| Problem::of(ErrorCode::NoModelYet, detail))?;
-        let budget = best.request.options.budget.unwrap_or(1.0);
-        let message = format!("to reproduce this result, replace the time limit with a budget of {budget}");
-        best.training.notes.push(Note::info("time-limit-budget", message));
-        Ok(best)
+        Err(ClientError::Garbled(
+            "the response to a request with a time limit was interrupted repeatedly".into(),
+        ))
+    }
+
+    async fn send_limited(&self, request: &TrainingRequest) -> Result<Updates, ClientError> {
+        let body = serde_json::to_vec(request).map_err(|error| ClientError::Garbled(error.to_string()))?;
+        let json = Some("application/json");
+        let response =
+            self.send(Method::POST, "/v1/trainings", body.into(), json, TimeLimitUpdate::MEDIA_TYPE).await?;
+        Ok(Updates { body: error_for_status(response).await?.into_body(), buffer: Vec::new() })
+    }
+
+    /// Watches each training that starts, and returns the update that ends the response.
+    async fn last_update(
+        &self,
+        mut updates: Updates,
+        on_update: &mut impl FnMut(&TrainingDetails),
+    ) -> Option<TimeLimitUpdate> {
+        let mut update = updates.next().await;
+        while let Some(TimeLimitUpdate::Started(training)) = &update {
+            on_update(&training.view);
+            let id = training.view.id.to_string();
+            // Only the updates decide the outcome, so a failure to show the progress is ignored.
+            let watch = async {
+                drop(self.watch_training(&id, &mut *on_update).await);
+                std::future::pending().await
+            };
+            update = tokio::select! {
+                update = updates.next() => update,
+                never = watch => never,
+            };
+        }
+        update
     }
 
     /// Cancels a training that [`Self::train_within`] has started, unless another request has submitted it too. `created` is
     /// the first state that `on_update` received for it.
     pub async fn abandon_training(&self, created: &TrainingDetails) -> Result<(), ClientError> {
-        let Some(name) = created.name.as_ref().filter(|name| name.starts_with(TEMPORARY_PREFIX)) else {
+        let Some(name) =
+            created.name.as_ref().filter(|name| name.starts_with(TimeLimitUpdate::TEMPORARY_PREFIX))
+        else {
             return Ok(());
         };
         let id = created.id.to_string();
@@ -81,6 +152,32 @@ impl Client {
         }
     }
 
+    /// Does the work of a worker that knows no time limit, as in release 0.3.0.
+    async fn enforce_time_limit(
+        &self,
+        request: &TrainingRequest,
+        limit: Duration,
+        mut on_update: impl FnMut(&TrainingDetails),
+    ) -> Result<LimitedTraining, ClientError> {
+        let started = Instant::now();
+        let mut best: Option<LimitedTraining> = None;
+        for request in request.budget_ladder().map_err(Problem::from)? {
+            let remaining = limit.saturating_sub(started.elapsed());
+            let Some(training) = self.train_or_abandon(&request, remaining, &mut on_update).await? else {
+                break;
+            };
+            if training.state != State::Succeeded {
+                let Some(best) = &mut best else { return Ok(LimitedTraining { training, request }) };
+                best.training.notes.insert(0, TimeLimitUpdate::failure_note(&training));
+                break;
+            }
+            best = Some(LimitedTraining { training, request });
+        }
+        let mut best = best.ok_or_else(|| Problem::of(ErrorCode::NoModelYet, TimeLimitUpdate::TOO_SHORT))?;
+        best.training.notes.push(TimeLimitUpdate::budget_note(best.request.options.budget.unwrap_or(1.0)));
+        Ok(best)
+    }
+
     /// Returns a training's final state, or `None` if it takes longer than `limit`. Only a success gets the request's name.
     async fn train_or_abandon(
         &self,
@@ -89,7 +186,7 @@ impl Client {
         mut on_update: impl FnMut(&TrainingDetails),
     ) -> Result<Option<TrainingDetails>, ClientError> {
         let started = Instant::now();
-        let temporary_name = format!("{TEMPORARY_PREFIX}{:016x}", random());
+        let temporary_name = format!("{}{:016x}", TimeLimitUpdate::TEMPORARY_PREFIX, random());
         let mut temporary = request.clone();
         temporary.name = Some(temporary_name.clone());
         let mut training = self.create_training(&temporary).await?;

@@ -4,7 +4,7 @@ use dml_core::{Effort, Note, Task};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{NewEnsemble, NewModel, NewRequirements, NewValidation, TrainingRequest};
+use super::{NewEnsemble, NewModel, NewRequirements, NewValidation, TimeLimit, TrainingRequest};
 use crate::Literal;
 
 dml_compute::with_recipe_fields! {
@@ -26,6 +26,8 @@ dml_compute::with_recipe_fields! {
         effort: Option<Effort>,
         /// The factor on the work of the portfolio.
         budget: Option<f64>,
+        /// The time after which the best training so far is delivered.
+        time_limit: Option<TimeLimit>,
         /// Regression or classification.
         task: Option<Task>,
         /// The feature columns.
@@ -55,6 +57,7 @@ impl From<TrainingOverrides> for TrainingRequest {
         request.models = fields.models;
         request.ensemble = fields.ensemble;
         request.name = fields.name;
+        request.time_limit = fields.time_limit;
         request.options = options;
         request.options.effort = fields.effort;
         request.options.budget = fields.budget;

@@ -53,6 +53,8 @@ mod study;
 mod table;
 mod task;
 #[cfg(feature = "compute")]
+mod time_limit;
+#[cfg(feature = "compute")]
 mod training;
 mod workflow;
 
@@ -88,7 +90,7 @@ pub use deployment::{
 #[cfg(feature = "compute")]
 pub use dml_compute::plan::{
     FitOptions, NewEnsemble, NewModel, NewRequirements, NewSpace, NewStudy, NewTraining, NewValidation,
-    ParamSetting, Range, SearchDomain, StudyRequest, TrainingRequest,
+    ParamSetting, Range, SearchDomain, StudyRequest, TimeLimit, TrainingRequest,
 };
 pub use dml_core::ledger::Quota;
 pub use drift::{ColumnDrift, DriftBin, DriftPoint, DriftView};
@@ -156,6 +158,9 @@ pub use table::{
     TimeSpellings, UploadOptions, failed_rows,
 };
 pub use task::{NewTask, TaskQuery, TaskState, TaskView};
+#[cfg(feature = "compute")]
+#[doc(hidden)]
+pub use time_limit::TimeLimitUpdate;
 #[cfg(feature = "compute")]
 pub use training::{SelectionView, TrainedView, TrainingDetails, TrainingView, report};
 pub use workflow::{

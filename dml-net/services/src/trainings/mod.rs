@@ -9,6 +9,7 @@ mod shard_warning;
 pub(super) mod stored_report;
 pub(crate) mod studies;
 pub(super) mod study_status;
+mod time_limit;
 mod training_notes;
 pub(super) mod training_status;
 
@@ -57,17 +58,7 @@ impl Trainings<'_> {
         request: TrainingRequest,
     ) -> Result<Created<TrainingDetails>, Problem> {
         let cx = self.0.authorize(user, Scope::Write)?;
-        let StartedTraining { id, replicas, note, shard_warning, is_joined } =
-            start(&cx, key, request).await?;
-        let mut view = TrainingSnapshot::fetch(&cx, id, 0, 0).await?.view(&cx).await?;
-        if is_joined && !view.state.is_final() {
-            view.notes.push(Note::info("training-joined", "an identical training was already running"));
-        }
-        if !view.state.is_final() {
-            view.notes.extend(shard_warning);
-        }
-        view.notes = warnings_first(note.into_iter().chain(view.notes));
-        Ok(Created { view, replicas })
+        create(&cx, key, request).await
     }
 
     /// Returns a page of trainings, newest first.
@@ -121,6 +112,24 @@ impl Trainings<'_> {
     }
 }
 
+/// Creates a training, and returns it with the notes that only this response has.
+async fn create(
+    cx: &Context,
+    key: &IdempotencyKey,
+    request: TrainingRequest,
+) -> Result<Created<TrainingDetails>, Problem> {
+    let StartedTraining { id, replicas, note, shard_warning, is_joined } = start(cx, key, request).await?;
+    let mut view = TrainingSnapshot::fetch(cx, id, 0, 0).await?.view(cx).await?;
+    if is_joined && !view.state.is_final() {
+        view.notes.push(Note::info("training-joined", "an identical training was already running"));
+    }
+    if !view.state.is_final() {
+        view.notes.extend(shard_warning);
+    }
+    view.notes = warnings_first(note.into_iter().chain(view.notes));
+    Ok(Created { view, replicas })
+}
+
 /// The result of [`start`].
 pub(super) struct StartedTraining {
     pub(super) id: Digest,
@@ -140,15 +149,7 @@ pub(super) async fn start(
     key: &IdempotencyKey,
     mut request: TrainingRequest,
 ) -> Result<StartedTraining, Problem> {
-    let engine = &cx.worker.engine;
-    let (dataset_id, dataset) =
-        training_table(cx, &request.dataset, &mut request.target, &mut request.options).await?;
-    let requested = request.requested_recipe(engine, &dataset)?;
-    let build = |recipe: Option<&Recipe>| {
-        let spec = request.plan_recipe(engine, dataset_id, &dataset, recipe)?;
-        Ok(Body::Training(Training { spec, priority: request.options.priority.unwrap_or(0), stops: 0 }))
-    };
-    let (mut body, note) = build_with_recipe(cx, requested, build).await?;
+    let (dataset_id, mut body, note) = build(cx, &mut request).await?;
     let name = match &request.name {
         Some(name) => check_name(name)?,
         None => default_name(cx, dataset_id, &request.target).await?,
@@ -163,6 +164,20 @@ pub(super) async fn start(
         record_notes(cx, id, &warnings).await?;
     }
     Ok(StartedTraining { id, replicas, note, shard_warning, is_joined })
+}
+
+/// Plans a request. Returns the ID of its dataset, the training, and the reason if its recipe is not the requested one.
+async fn build(cx: &Context, request: &mut TrainingRequest) -> Result<(Digest, Body, Option<Note>), Problem> {
+    let engine = &cx.worker.engine;
+    let (dataset_id, dataset) =
+        training_table(cx, &request.dataset, &mut request.target, &mut request.options).await?;
+    let requested = request.requested_recipe(engine, &dataset)?;
+    let build = |recipe: Option<&Recipe>| {
+        let spec = request.plan_recipe(engine, dataset_id, &dataset, recipe)?;
+        Ok(Body::Training(Training { spec, priority: request.options.priority.unwrap_or(0), stops: 0 }))
+    };
+    let (body, note) = build_with_recipe(cx, requested, build).await?;
+    Ok((dataset_id, body, note))
 }
 
 /// Returns `true` if a training exists and is not cancelled.

@@ -21,6 +21,7 @@ mod prune;
 mod quotas;
 mod registry;
 mod studies;
+mod time_limit;
 mod tokens;
 mod trainings;
 mod workflows;

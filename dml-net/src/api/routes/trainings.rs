@@ -14,6 +14,7 @@ use dml_net_protocol::{
 use super::{
     datasets::declare_deletion,
     long_running::{WAIT, WaitQuery, accepted, event_stream, last_event_id},
+    time_limit,
 };
 use crate::api::{
     call::Call,
@@ -26,7 +27,8 @@ pub(super) fn declare(api: &mut Operations) {
     api.post("/v1/trainings", Write, create, "Trains models")
         .description(
             "Identical requests create one training. Without `models`, a portfolio that depends on `effort` \
-             is validated, and the winner is refitted on all rows.",
+             is validated, and the winner is refitted on all rows. With `time_limit`, the response is the first training \
+             that runs, or the result if none has to. With `Accept: application/jsonl`, it has a line for each.",
         )
         .idempotency_key()
         .json_request::<TrainingRequest>()
@@ -58,8 +60,13 @@ pub(super) fn declare(api: &mut Operations) {
 async fn create(
     Call(services, user): Call,
     Idempotent(key): Idempotent,
+    headers: HeaderMap,
     WellFormed(request): WellFormed<TrainingRequest>,
 ) -> Result<Response, Problem> {
+    if request.time_limit.is_some() {
+        let updates = services.trainings().create_within(&user, &key, request).await?;
+        return time_limit::respond(&headers, updates).await;
+    }
     let created = services.trainings().create(&user, &key, request).await?;
     Ok(accepted(RecordKind::Training, created.view.id, created))
 }
