@@ -29,7 +29,7 @@ from ._resources import TrainingFailed as TrainingFailed  # Older pickles look f
 from ._runs import Runs, Workflows
 from ._sql import run_query
 from ._tables import as_frame, infer_type, library_of
-from ._time_limit import to_seconds, train_within
+from ._time_limit import to_seconds, train_limited, train_within
 from ._training_request import common_fields, features_without, read_options, recipe_options, request_like, with_task
 from ._upload import Table, encode_frame, encode_table, tracked
 
@@ -239,7 +239,8 @@ class Cluster:
             return Training(self, self._workers.json("POST", "/v1/trainings", request))
 
         if seconds is not None:
-            return train_within(start, 1 if budget is None else budget, seconds)
+            limited = train_limited(self, _given({**new, "budget": budget, "name": name}), seconds)
+            return limited or train_within(start, 1 if budget is None else budget, seconds)
         training = start(budget)
         warn_once(training, training.notes)
         return training

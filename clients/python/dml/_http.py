@@ -234,6 +234,10 @@ class Answer:
         if self._response.length:
             raise http.client.IncompleteRead(b"", self._response.length)
 
+    def lines(self) -> Iterator[bytes]:
+        """Yields the lines of the body as they arrive."""
+        return iter(self._response.readline, b"")
+
     def is_alive(self) -> bool:
         """Returns True for a worker's response to a health probe."""
         return self.status == 200 and self._response.read(64) == b"alive\n"

@@ -16,7 +16,7 @@ from ._download import save
 from ._http import Answer, Problem, left, segment, with_query
 from ._index import index_levels, with_levels
 from ._leaderboard import Leaderboard, leaderboard
-from ._notes import describe, warn_once, warned
+from ._notes import describe, read_warned, warn_once, warned
 from ._tables import Downloadable, Library, as_frame, read_frame
 from ._types import DataFrame
 from ._upload import json_rows
@@ -224,6 +224,27 @@ class Training(Job):
         return warned(
             self._cluster._workers.json("POST", f"/v1/ml-distributed/predict?name={self.id}", {"rows": plain})
         )
+
+    def predictions(
+        self, model: str | None = None, *, keep: str | Iterable[str] = (), library: Library = "pandas"
+    ) -> DataFrame:
+        """Waits for the training, and returns its out-of-fold predictions as a frame, in the order of the table.
+
+        ``model`` is a name in the leaderboard, and defaults to the selected model. ``keep`` lists columns to copy from the
+        table, such as an ID. ``fold`` counts from 0. A row that was in no validation set has missing values.
+        """
+        keep = [keep] if isinstance(keep, str) else list(keep)
+        types = {"fold": "integer", **self.wait().best._output_types}
+        columns = self._cluster.dataset(self.view["dataset"])._types()
+        types |= {f"input_{name}" if name in types else name: columns[name] for name in keep if name in columns}
+        reference = self.id if model is None else f"{self.id}/{model}"
+        path = with_query(f"/v1/trainings/{segment(reference)}/predictions", [("keep", name) for name in keep])
+
+        def fetch(accept: str) -> list[bytes]:
+            with self._cluster._workers.send("GET", path, accept=accept, timeout=330) as answer:
+                return [read_warned(answer)]
+
+        return read_frame(library, fetch, types)
 
     def cancel(self) -> Training:
         """Cancels the remaining work."""
