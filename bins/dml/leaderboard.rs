@@ -126,6 +126,7 @@ fn title(training: &TrainingDetails) -> String {
     let method = validation_method(training.validation, training.time.as_deref());
     let reports = training.models.iter().filter_map(|model| validation_report(training, model));
     let validation = match (training.validation, reports.max_by_key(|report| report.rows)) {
+        (NewValidation::Folds(0), _) => method,
         (NewValidation::Folds(_), _) => format!("{method} (± fold std)"),
         (NewValidation::Holdout(_), None) => format!("to be evaluated on {method}"),
         (NewValidation::Holdout(_), Some(report)) if training.time.is_some() => {

@@ -61,7 +61,7 @@ pub(crate) struct FitArgs {
     holdout: Option<f64>,
     /// Evaluate with N-fold cross-validation instead of a holdout
     ///
-    /// The stored models are then trained on all rows.
+    /// The stored models are then trained on all rows. With 0, `dml train` fits one model and evaluates nothing.
     #[arg(long, value_name = "N", help_heading = EVALUATION)]
     folds: Option<u32>,
     /// Evaluate on rows that are later than the training rows, by this date or numeric column

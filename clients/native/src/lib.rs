@@ -1,7 +1,9 @@
-//! The Python extension module `dml._native`, which predicts with a model file inside the interpreter's process.
+//! The Python extension module `dml._native`, which fits models and predicts inside the interpreter's process.
 //!
-//! Its only caller is `clients/python/dml/_loaded_model.py`, and `_native.pyi` beside that declares its interface.
+//! Its callers are `_loaded_model.py` and `_estimator_fit.py` in `clients/python/dml`, where `_native.pyi` declares its
+//! interface.
 
+mod fit;
 mod pool;
 mod predict;
 mod rows;
@@ -46,6 +48,11 @@ impl LoadedModel {
     /// Returns the number of splits on each feature, or `None` for an ensemble.
     fn split_counts(&self) -> Option<Vec<(String, u64)>> {
         self.predictor.split_counts()
+    }
+
+    /// Returns the number of iterations of a single booster.
+    fn iterations(&self) -> Option<u32> {
+        self.predictor.boosting_iterations()
     }
 
     /// Encodes rows, to predict them after each boosting iteration.
@@ -104,6 +111,7 @@ fn raise(problem: Problem) -> PyErr {
 fn native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<LoadedModel>()?;
     module.add_class::<Rows>()?;
+    module.add_class::<fit::Table>()?;
     module.add_class::<Stages>()?;
     module.add_function(wrap_pyfunction!(load, module)?)?;
     module.add("Error", module.py().get_type::<Error>())

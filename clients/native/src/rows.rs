@@ -10,7 +10,7 @@ use arrow_array::{
 };
 use arrow_schema::{ArrowError, DataType, Field, Schema, SchemaRef};
 use arrow_select::concat::concat_batches;
-use dml_compute::table::{ChunkSink, Note, ReadOptions, TableError, TableReader};
+use dml_compute::table::{ChunkSink, Note, ReadOptions, TableError, TableReader, TableSummary};
 use pyo3::{
     exceptions::PyValueError,
     prelude::*,
@@ -29,9 +29,43 @@ pub(crate) struct Rows(Source);
 enum Source {
     /// A table file, with its reading options.
     File(Vec<u8>, Vec<(String, String)>),
+    Memory(Arrays),
+}
+
+#[derive(Clone)]
+enum Arrays {
     Batches(SchemaRef, Vec<RecordBatch>),
     /// Floats in row-major order.
     Matrix(SchemaRef, ArrayRef),
+    /// The columns of two tables with equally many rows.
+    Joined(SchemaRef, Box<[Arrays; 2]>),
+}
+
+impl Arrays {
+    fn schema(&self) -> &SchemaRef {
+        let (Self::Batches(schema, _) | Self::Matrix(schema, _) | Self::Joined(schema, _)) = self;
+        schema
+    }
+
+    fn count(&self) -> usize {
+        match self {
+            Self::Batches(_, batches) => batches.iter().map(RecordBatch::num_rows).sum(),
+            Self::Matrix(schema, values) => values.len() / schema.fields().len(),
+            Self::Joined(_, parts) => parts[0].count(),
+        }
+    }
+
+    fn slice(&self, rows: Range<usize>) -> Result<RecordBatch, ArrowError> {
+        match self {
+            Self::Batches(schema, batches) => slice_batches(schema, batches, rows),
+            Self::Matrix(schema, values) => slice_matrix(schema, values, rows),
+            Self::Joined(schema, parts) => {
+                let left = parts[0].slice(rows.clone())?;
+                let right = parts[1].slice(rows)?;
+                RecordBatch::try_new(Arc::clone(schema), [left.columns(), right.columns()].concat())
+            }
+        }
+    }
 }
 
 #[pymethods]
@@ -46,7 +80,7 @@ impl Rows {
     #[staticmethod]
     fn arrow(table: &Bound<'_, PyAny>) -> PyResult<Self> {
         let (schema, batches) = import_stream(table)?;
-        Ok(Self(Source::Batches(schema, batches)))
+        Ok(Self(Source::Memory(Arrays::Batches(schema, batches))))
     }
 
     /// Borrows a matrix of floats, which is flattened into the only column of an Arrow batch.
@@ -62,7 +96,10 @@ impl Rows {
         if is_row_major {
             let fields: Vec<_> =
                 names.into_iter().map(|name| Field::new(name, DataType::Float64, true)).collect();
-            return Ok(Self(Source::Matrix(Arc::new(Schema::new(fields)), Arc::clone(values))));
+            return Ok(Self(Source::Memory(Arrays::Matrix(
+                Arc::new(Schema::new(fields)),
+                Arc::clone(values),
+            ))));
         }
         let rows = values.len() / names.len();
         let columns = (0..names.len()).map(|at| values.slice(at * rows, rows)).collect();
@@ -75,20 +112,31 @@ impl Rows {
         let columns: Option<Vec<ArrayRef>> = values.iter().map(cell).collect();
         columns.map(|columns| Self::from_columns(names, columns)).transpose()
     }
+
+    /// Returns these rows with the columns of `other` appended.
+    fn beside(&self, other: &Bound<'_, Self>) -> PyResult<Self> {
+        match (&self.0, &other.get().0) {
+            (Source::Memory(left), Source::Memory(right)) if left.count() == right.count() => {
+                let fields = left.schema().fields().iter().chain(right.schema().fields().iter());
+                let schema = Arc::new(Schema::new(fields.cloned().collect::<Vec<_>>()));
+                Ok(Self(Source::Memory(Arrays::Joined(schema, Box::new([left.clone(), right.clone()])))))
+            }
+            _ => Err(PyValueError::new_err("expected two tables in memory with equally many rows")),
+        }
+    }
 }
 
 impl Rows {
     fn from_columns(names: Vec<String>, columns: Vec<ArrayRef>) -> PyResult<Self> {
         let batch = RecordBatch::try_from_iter(names.into_iter().zip(columns)).map_err(invalid)?;
-        Ok(Self(Source::Batches(batch.schema(), vec![batch])))
+        Ok(Self(Source::Memory(Arrays::Batches(batch.schema(), vec![batch]))))
     }
 
     /// Returns the number of rows, if it is known without reading them.
     pub(crate) fn count(&self) -> Option<usize> {
         match &self.0 {
             Source::File(..) => None,
-            Source::Batches(_, batches) => Some(batches.iter().map(RecordBatch::num_rows).sum()),
-            Source::Matrix(schema, values) => Some(values.len() / schema.fields().len()),
+            Source::Memory(arrays) => Some(arrays.count()),
         }
     }
 
@@ -105,15 +153,28 @@ impl Rows {
         reader: &TableReader,
         sink: &mut dyn ChunkSink,
     ) -> Result<Vec<Note>, TableError> {
-        let count = self.count().unwrap_or_default();
         match &self.0 {
             Source::File(content, _) => Ok(reader.read(content.as_slice(), sink)?.notes),
-            Source::Batches(schema, batches) => {
-                reader.read_in_memory(schema, count, &|rows| slice_batches(schema, batches, rows), sink)
+            Source::Memory(arrays) => {
+                reader.read_in_memory(arrays.schema(), arrays.count(), &|rows| arrays.slice(rows), sink)
             }
-            Source::Matrix(schema, values) => {
-                reader.read_in_memory(schema, count, &|rows| slice_matrix(schema, values, rows), sink)
-            }
+        }
+    }
+
+    /// Passes the chunks of a table to train on to `sink`.
+    pub(crate) fn read_dataset(
+        &self,
+        reader: &TableReader,
+        sink: &mut dyn ChunkSink,
+    ) -> Result<TableSummary, TableError> {
+        match &self.0 {
+            Source::File(content, _) => reader.read(content.as_slice(), sink),
+            Source::Memory(arrays) => reader.read_dataset_in_memory(
+                arrays.schema(),
+                arrays.count(),
+                &|rows| arrays.slice(rows),
+                sink,
+            ),
         }
     }
 }

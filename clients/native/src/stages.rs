@@ -1,30 +1,17 @@
 //! The predictions of a booster after each iteration, for early stopping on a validation set.
 
-use std::{io, sync::Arc};
+use std::sync::Arc;
 
 use arrow_array::RecordBatch;
 use dml_compute::{
     Model,
     model::{Predictor, boosting},
-    table::{ChunkSink, RowDecoder},
+    table::RowDecoder,
 };
 use dml_net_protocol::problem::Problem;
 use pyo3::{prelude::*, types::PyByteArray};
 
 use crate::{pool, rows::Rows};
-
-struct Chunks(Vec<RecordBatch>);
-
-impl ChunkSink for Chunks {
-    fn push(&mut self, chunk: RecordBatch) -> io::Result<()> {
-        self.0.push(chunk);
-        Ok(())
-    }
-
-    fn restart(&mut self) {
-        self.0.clear();
-    }
-}
 
 /// Encoded rows and their raw scores so far.
 #[pyclass(module = "dml._native")]
@@ -32,19 +19,37 @@ pub(crate) struct Stages(boosting::Stages);
 
 impl Stages {
     pub(crate) fn new(predictor: &Predictor<Box<Model>>, rows: &Rows) -> Result<Self, Problem> {
-        let decoder = RowDecoder::new(Arc::clone(predictor.signature()), rows.read_options(None)?);
-        let mut chunks = Chunks(Vec::new());
-        rows.read(&decoder.reader().skipping_unused_columns(), &mut chunks)?;
-        Ok(Self(predictor.stages(&chunks.0)?))
+        Ok(Self(predictor.stages(&decode(predictor, rows)?)?))
     }
+}
+
+/// Returns the chunks of `rows` in the types of a model's features.
+pub(crate) fn decode(predictor: &Predictor<Box<Model>>, rows: &Rows) -> Result<Vec<RecordBatch>, Problem> {
+    let decoder = RowDecoder::new(Arc::clone(predictor.signature()), rows.read_options(None)?);
+    let mut chunks: Vec<RecordBatch> = Vec::new();
+    rows.read(&decoder.reader().skipping_unused_columns(), &mut chunks)?;
+    Ok(chunks)
+}
+
+/// Copies numbers to a buffer for NumPy.
+pub(crate) fn to_array<'py>(py: Python<'py>, values: &[f64]) -> PyResult<Bound<'py, PyByteArray>> {
+    PyByteArray::new_with(py, size_of_val(values), |bytes| {
+        for (cell, value) in bytes.as_chunks_mut::<8>().0.iter_mut().zip(values) {
+            *cell = value.to_ne_bytes();
+        }
+        Ok(())
+    })
 }
 
 #[pymethods]
 impl Stages {
     /// Returns the predictions after one more iteration as `f64`s, or `None` after the last.
     fn advance<'py>(&mut self, py: Python<'py>, threads: usize) -> PyResult<Option<Bound<'py, PyByteArray>>> {
-        let Some(scores) = pool::run(py, threads, |_| self.0.next())? else { return Ok(None) };
-        let bytes: Vec<u8> = scores.into_iter().flat_map(f64::to_ne_bytes).collect();
-        Ok(Some(PyByteArray::new(py, &bytes)))
+        pool::run(py, threads, |_| self.0.next())?.map(|scores| to_array(py, &scores)).transpose()
+    }
+
+    /// Returns the raw scores of the whole model as `f64`s.
+    fn raw_scores<'py>(&self, py: Python<'py>, threads: usize) -> PyResult<Bound<'py, PyByteArray>> {
+        to_array(py, &pool::run(py, threads, |_| self.0.raw_scores())?)
     }
 }

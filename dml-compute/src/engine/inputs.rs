@@ -74,13 +74,23 @@ impl MemoryInputs {
     /// Adds a table as returned by [`read_table`](table::read_table), keeping its chunk boundaries, and
     /// returns its description.
     pub fn put_table(&mut self, chunks: &[RecordBatch], columns: Vec<Column>) -> Arc<Dataset> {
-        let chunks = chunks.iter().map(|chunk| {
-            let bytes = table::encode(chunk);
-            let rows = chunk.num_rows() as u64;
-            let size = bytes.len() as u64;
-            Chunk { digest: self.put(bytes), rows, bytes: size }
-        });
-        let chunks = chunks.collect::<Vec<_>>();
+        let encoded = chunks.iter().map(|chunk| (chunk.num_rows() as u64, table::encode(chunk).into()));
+        self.put_chunks(encoded.collect(), columns, |_, bytes| Digest::of(bytes))
+    }
+
+    /// Adds a table from the row count and the bytes of each chunk. `key` gets a chunk's index and bytes.
+    pub(crate) fn put_chunks(
+        &mut self,
+        encoded: Vec<(u64, Bytes)>,
+        columns: Vec<Column>,
+        key: fn(usize, &[u8]) -> Digest,
+    ) -> Arc<Dataset> {
+        let mut chunks = Vec::new();
+        for (index, (rows, bytes)) in encoded.into_iter().enumerate() {
+            let digest = key(index, &bytes);
+            chunks.push(Chunk { digest, rows, bytes: bytes.len() as u64 });
+            self.blobs.insert(digest, bytes);
+        }
         let rows = chunks.iter().map(|chunk| chunk.rows).sum();
         let dataset = Arc::new(Dataset { rows, columns, chunks });
         self.datasets.insert(dataset.id(), dataset.clone());

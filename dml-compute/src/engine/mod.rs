@@ -38,6 +38,7 @@ mod study;
 mod tests;
 mod trailer;
 mod unit_rows;
+mod watch;
 mod weights;
 
 pub use crate::compat::engine::*;
@@ -74,6 +75,8 @@ use stage::{StageRunner, unknown_stage};
 use study::StudyRunner;
 pub use study::{ShardedSearch, TrialFit};
 pub use unit_rows::UnitRows;
+#[doc(hidden)]
+pub use watch::Watcher;
 
 /// The result of a reduce step.
 #[derive(Debug, Clone, PartialEq, Eq)]

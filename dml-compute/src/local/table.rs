@@ -5,7 +5,7 @@ use std::{
     io::{BufWriter, Cursor, Read, Seek},
     ops::Range,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, atomic::AtomicBool},
 };
 
 use arrow_array::RecordBatch;
@@ -20,7 +20,7 @@ use super::{Error, arrays::Arrays, rows};
 use crate::{
     Model,
     model::{FEATURE_SET_MARKER, Predictor},
-    plan::TrainingRequest,
+    plan::{LocalTable, TrainingRequest},
     table::{ReadOptions, RowDecoder, TableError, TableReader, pack_directory},
 };
 
@@ -118,18 +118,25 @@ impl<'a> Table<'a> {
         self
     }
 
-    /// Returns the bytes and the options that an upload of the table would have.
-    pub(super) fn into_upload(
+    /// Reads the rows as an upload does.
+    pub(super) fn read_for_training(
         self,
         request: &mut TrainingRequest,
-    ) -> Result<(Box<dyn Read + 'a>, ReadOptions), Error> {
-        let bytes: Box<dyn Read + 'a> = match self.source? {
-            Source::Path(path) => Box::new(open_table(&path, &self.options)?),
+        cancelled: &AtomicBool,
+    ) -> Result<LocalTable, Error> {
+        let Self { source, options } = self;
+        let mut bytes: Box<dyn Read + 'a> = match source? {
+            Source::Path(path) => Box::new(open_table(&path, &options)?),
             Source::Reader(reader) => reader,
-            Source::Batches(batches) => Box::new(to_stream(&batches)?),
-            Source::Arrays(arrays) => Box::new(to_stream(&[arrays.into_training_batch(request)?])?),
+            Source::Batches(batches) => return read_dataset(&batches, options, &request.target, cancelled),
+            Source::Arrays(arrays) => {
+                let batch = arrays.into_training_batch(request)?;
+                return read_dataset(&[batch], options, &request.target, cancelled);
+            }
         };
-        Ok((bytes, self.options))
+        Ok(LocalTable::read(options, &request.target, cancelled, &mut |reader, sink| {
+            reader.read(&mut bytes, sink)
+        })?)
     }
 
     /// Decodes the rows by a model's input signature. Returns their chunks and the notes.
@@ -226,6 +233,25 @@ fn read(
     chunks: &mut Vec<RecordBatch>,
 ) -> Result<Vec<Note>, Error> {
     Ok(reader.read(bytes, chunks)?.notes)
+}
+
+fn read_dataset(
+    batches: &[RecordBatch],
+    options: ReadOptions,
+    target: &str,
+    cancelled: &AtomicBool,
+) -> Result<LocalTable, Error> {
+    if let [batch] = batches
+        && batch.num_rows() > 0
+        && batch.num_columns() > 0
+    {
+        let slice = |rows: Range<usize>| Ok::<_, ArrowError>(batch.slice(rows.start, rows.len()));
+        return Ok(LocalTable::read(options, target, cancelled, &mut |reader, sink| {
+            reader.read_dataset_in_memory(batch.schema_ref(), batch.num_rows(), &slice, sink)
+        })?);
+    }
+    let mut bytes = to_stream(batches)?;
+    Ok(LocalTable::read(options, target, cancelled, &mut |reader, sink| reader.read(&mut bytes, sink))?)
 }
 
 fn read_batches(

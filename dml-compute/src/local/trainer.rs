@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::{Error, Table, TrainedModel, wording};
 use crate::{
     Engine, Registry,
-    plan::{LocalTable, NEVER_CANCELLED, Runner, TrainingRequest},
+    plan::{LocalTable, NEVER_CANCELLED, NewValidation, Runner, TrainingRequest},
 };
 
 /// Runs a [`TrainingRequest`] in this process, on rayon's threads. The table is held in memory.
@@ -75,12 +75,10 @@ impl<'a> Trainer<'a> {
 
     fn run(self, table: Table<'_>, procedure: Procedure) -> Result<TrainedModel, Error> {
         let Self { mut request, registry, mut on_progress, cancelled } = self;
-        let (mut bytes, options) = table.into_upload(&mut request)?;
-        let table = LocalTable::read(&mut bytes, options, &request.target, cancelled);
-        drop(bytes);
+        let table = table.read_for_training(&mut request, cancelled);
         let engine = Engine::new(registry);
         let mut runner = Runner { engine: &engine, cancelled, on_progress: &mut on_progress };
-        let model = table.map_err(Error::Table).and_then(|table| procedure(table, request, &mut runner));
+        let model = table.and_then(|table| procedure(table, request, &mut runner));
         // Each layer reports an interruption as an error of its own type.
         if cancelled.load(Ordering::Relaxed) {
             return Err(Error::Cancelled);
@@ -94,12 +92,15 @@ fn train(
     request: TrainingRequest,
     runner: &mut Runner<'_>,
 ) -> Result<TrainedModel, Error> {
+    let is_validated = request.options.validation != Some(NewValidation::Folds(0));
     let training = table.train(request, runner)?;
     let model = TrainedModel::new(training.model, runner.engine.registry())?;
-    Ok(model.with_results(Some(training.id), Some(training.metrics), wording::notes(training.notes)))
+    let metrics = is_validated.then_some(training.metrics);
+    Ok(model.with_results(Some(training.id), metrics, wording::notes(table.with_notes(training.notes))))
 }
 
 fn fit(table: LocalTable, request: TrainingRequest, runner: &mut Runner<'_>) -> Result<TrainedModel, Error> {
-    let (model, notes) = table.fit(request, runner)?;
+    let (model, notes) = table.fit(request, runner, None)?;
+    let notes = table.with_notes(notes);
     Ok(TrainedModel::new(model, runner.engine.registry())?.with_results(None, None, wording::notes(notes)))
 }

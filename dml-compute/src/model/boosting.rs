@@ -32,7 +32,28 @@ impl Iterator for Stages {
     }
 }
 
+impl Stages {
+    /// Returns the raw scores after all iterations, before the link function, in row-major order.
+    #[doc(hidden)]
+    pub fn raw_scores(&self) -> Vec<f64> {
+        self.batches.iter().flat_map(|(x, _)| self.trees.raw_scores(x)).collect()
+    }
+
+    /// Adds the only iteration of `step` in place of the model's next one, and returns the predictions.
+    pub(crate) fn add(&mut self, step: &TreeEnsemble) -> Vec<f64> {
+        self.trees = step.clone();
+        self.iteration = 0;
+        self.next().unwrap_or_default()
+    }
+}
+
 impl<M: Deref<Target = Model> + Sync> Predictor<M> {
+    /// Returns the number of iterations of a single booster.
+    #[doc(hidden)]
+    pub fn boosting_iterations(&self) -> Option<u32> {
+        self.iterations().filter(|_| self.model.kind == "gradient_boosting")
+    }
+
     /// Returns the [`Stages`] of decoded rows. Fails unless the model is a single booster.
     #[doc(hidden)]
     pub fn stages(&self, chunks: &[RecordBatch]) -> Result<Stages, PredictError> {

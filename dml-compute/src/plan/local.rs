@@ -9,19 +9,21 @@ use std::{
 };
 
 use arrow_array::RecordBatch;
+use bytes::Bytes;
 use dml_core::{Dataset, Digest, Effort, ErrorCode, Training, TrainingSpec};
 
 use super::{
     NEVER_CANCELLED, NewValidation, PlanError, Runner, TrainingRequest,
     leaderboard::{Leaderboard, StoredReport},
     notes::{dataset_notes, group_note, race_note, result_notes, warnings_first},
+    training::NO_VALIDATION,
 };
 use crate::{
     Engine, Inputs, MemoryInputs, Model,
-    engine::Survey,
+    engine::{Survey, Watcher},
     metrics::Report,
     model::FEATURE_SET_MARKER,
-    table::{ChunkSink, InputFormats, Note, ReadOptions, TableError, TableReader},
+    table::{ChunkSink, Note, ReadOptions, TableError, TableReader, TableSummary, encode},
 };
 
 /// Reads a table in any supported format into memory, trains the requested models, and returns the best one.
@@ -33,51 +35,66 @@ pub fn train(
     request: &TrainingRequest,
     mut table: impl Read,
 ) -> Result<LocalTraining, PlanError> {
-    let table = LocalTable::read(&mut table, ReadOptions::default(), &request.target, &NEVER_CANCELLED)?;
-    table
-        .train(request.clone(), &mut Runner { engine, cancelled: &NEVER_CANCELLED, on_progress: &mut |_| () })
+    let read: ReadTable<'_> = &mut |reader, sink| reader.read(&mut table, sink);
+    let table = LocalTable::read(ReadOptions::default(), &request.target, &NEVER_CANCELLED, read)?;
+    let mut runner = Runner { engine, cancelled: &NEVER_CANCELLED, on_progress: &mut |_| () };
+    let mut training = table.train(request.clone(), &mut runner)?;
+    training.notes = table.with_notes(training.notes);
+    Ok(training)
 }
 
+/// Passes the chunks of a table through a reader to a sink.
+type ReadTable<'a> = &'a mut dyn FnMut(&TableReader, &mut dyn ChunkSink) -> Result<TableSummary, TableError>;
+
 /// A table in memory, with what a cluster records of its upload.
-pub(crate) struct LocalTable {
-    inputs: MemoryInputs,
-    dataset: Arc<Dataset>,
-    formats: InputFormats,
-    notes: Vec<Note>,
+#[doc(hidden)]
+pub struct LocalTable {
+    /// The row count and the bytes of each chunk.
+    chunks: Vec<(u64, Bytes)>,
+    summary: TableSummary,
 }
 
 impl LocalTable {
-    pub(crate) fn read(
-        table: &mut dyn Read,
+    /// Copies the table that `read` yields.
+    pub fn read(
         mut options: ReadOptions,
         target: &str,
         cancelled: &AtomicBool,
+        read: ReadTable<'_>,
     ) -> Result<Self, TableError> {
         options.set("target", target)?;
         let mut sink = InterruptibleSink { chunks: Vec::new(), cancelled };
-        let summary = TableReader::new(options).read(table, &mut sink)?;
-        let mut inputs = MemoryInputs::default();
-        let dataset = inputs.put_table(&sink.chunks, summary.columns);
-        Ok(Self { inputs, dataset, formats: summary.formats, notes: summary.notes })
+        let summary = read(&TableReader::new(options), &mut sink)?;
+        Ok(Self { chunks: sink.chunks, summary })
+    }
+
+    /// Returns the notes of the reading, which those of a training do not repeat.
+    pub fn notes(&self) -> &[Note] {
+        &self.summary.notes
+    }
+
+    /// Adds the notes of the reading to those of a training.
+    pub(crate) fn with_notes(&self, notes: Vec<Note>) -> Vec<Note> {
+        warnings_first(self.notes().iter().cloned().chain(notes))
     }
 
     /// Runs a whole training.
-    pub(crate) fn train(
-        mut self,
+    pub fn train(
+        &self,
         request: TrainingRequest,
         runner: &mut Runner<'_>,
     ) -> Result<LocalTraining, PlanError> {
-        let spec = self.plan(request, runner.engine)?;
-        let mut training = LocalTraining::run_on(runner, spec, &mut self.inputs)?;
-        training.notes = warnings_first(self.notes.into_iter().chain(training.notes));
-        Ok(training)
+        let (mut inputs, dataset) = self.store(|_, bytes| Digest::of(bytes));
+        let spec = self.plan(request, runner.engine, &dataset)?;
+        LocalTraining::run_on(runner, spec, &mut inputs)
     }
 
-    /// Fits one model on all rows, without validation. Also returns the notes.
-    pub(crate) fn fit(
-        mut self,
+    /// Fits one model on all rows, as a cluster does for a request with 0 folds. Also returns the notes.
+    pub fn fit(
+        &self,
         mut request: TrainingRequest,
         runner: &mut Runner<'_>,
+        watcher: Option<&mut dyn Watcher>,
     ) -> Result<(Model, Vec<Note>), PlanError> {
         let needs_validation = |what: &str| {
             PlanError::new(ErrorCode::BadRecipe, format!("{what} needs validation: use train instead of fit"))
@@ -88,48 +105,65 @@ impl LocalTable {
         if let Some(effort) = request.options.effort.filter(|effort| *effort != Effort::Fast) {
             return Err(needs_validation(&format!("effort {}", effort.name())));
         }
-        if request.options.validation.is_some() {
+        if request.options.validation.is_some_and(|validation| validation != NO_VALIDATION) {
             return Err(needs_validation("a request with folds or a holdout"));
         }
-        // With cross-validation, the last split has all rows.
+        // Only validation depends on the dataset's ID, so the chunks need not be hashed.
+        let (mut inputs, dataset) = self.store(|index, _| Digest::of_value(&("chunk", index)));
+        // With cross-validation, which every recipe has, the last split has all rows.
         request.options.validation = Some(NewValidation::Folds(2));
-        let spec = self.plan(request, runner.engine)?;
-        if spec.recipe().is_some_and(|recipe| recipe.has_final_stage()) {
+        let spec = self.plan(request, runner.engine, &dataset)?;
+        let recipe = spec.recipe();
+        if recipe.as_ref().is_some_and(|recipe| recipe.has_final_stage()) {
             return Err(needs_validation("tuning for this threshold or metric"));
         }
-        let (survey, model) = runner.run_final_fit(&spec, &mut self.inputs).map_err(|error| {
+        let (survey, model) = runner.run_final_fit(&spec, &mut inputs, watcher).map_err(|error| {
             PlanError::new(ErrorCode::NoModelYet, format!("{} failed: {error}", spec.models[0].kind))
         })?;
+        let mut notes = Vec::new();
         if let Some(survey) = survey {
-            self.notes
-                .extend(Survey::from_bytes(&self.inputs.blob(survey)?).map_err(PlanError::internal)?.notes());
+            notes.extend(Survey::from_bytes(&inputs.blob(survey)?).map_err(PlanError::internal)?.notes());
         }
-        self.notes.extend(dataset_notes(&self.dataset, &spec, None));
-        Ok((Model::from_bytes(&self.inputs.blob(model)?)?, warnings_first(self.notes)))
+        // Of the notes that follow from the recipe, only warnings concern a model that is not validated.
+        let plain = dataset_notes(&dataset, &spec, None);
+        let all = dataset_notes(&dataset, &spec, recipe.as_ref());
+        notes.extend(all.into_iter().filter(|note| note.warning || plain.contains(note)));
+        Ok((Model::from_bytes(&inputs.blob(model)?)?, warnings_first(notes)))
+    }
+
+    /// Returns inputs that share the table's chunks, each under its `key`.
+    fn store(&self, key: fn(usize, &[u8]) -> Digest) -> (MemoryInputs, Arc<Dataset>) {
+        let mut inputs = MemoryInputs::default();
+        let dataset = inputs.put_chunks(self.chunks.clone(), self.summary.columns.clone(), key);
+        (inputs, dataset)
     }
 
     /// Plans a request as a cluster does for an uploaded table.
-    fn plan(&self, mut request: TrainingRequest, engine: &Engine) -> Result<TrainingSpec, PlanError> {
-        request.options.default_formats = self.formats.clone();
+    fn plan(
+        &self,
+        mut request: TrainingRequest,
+        engine: &Engine,
+        dataset: &Dataset,
+    ) -> Result<TrainingSpec, PlanError> {
+        request.options.default_formats = self.summary.formats.clone();
         if let Some(features) = &mut request.options.features {
             // The marker of a feature set must reach the model.
-            let marker =
-                self.dataset.columns.iter().find(|column| column.name.starts_with(FEATURE_SET_MARKER));
+            let marker = dataset.columns.iter().find(|column| column.name.starts_with(FEATURE_SET_MARKER));
             features.extend(marker.map(|column| column.name.clone()));
         }
-        request.plan(engine, &self.dataset)
+        request.plan(engine, dataset)
     }
 }
 
-/// Collects a table's chunks, and stops the reader once a flag is set.
+/// Encodes a table's chunks, and stops the reader once a flag is set.
 struct InterruptibleSink<'a> {
-    chunks: Vec<RecordBatch>,
+    chunks: Vec<(u64, Bytes)>,
     cancelled: &'a AtomicBool,
 }
 
 impl ChunkSink for InterruptibleSink<'_> {
     fn push(&mut self, chunk: RecordBatch) -> io::Result<()> {
-        self.chunks.push(chunk);
+        self.chunks.push((chunk.num_rows() as u64, encode(&chunk).into()));
         if self.cancelled.load(Ordering::Relaxed) { Err(io::Error::other("cancelled")) } else { Ok(()) }
     }
 
@@ -146,6 +180,8 @@ pub struct LocalTraining {
     pub id: Digest,
     /// The best model. For a request with `ensemble`, it is the best member.
     pub model: Model,
+    /// The ID that the model has on a cluster.
+    pub model_id: Digest,
     /// The model's metrics on held-out rows.
     pub metrics: Report,
     /// Notes on the table and on the results, with warnings first: for example, that a feature leaks the target.
@@ -193,7 +229,8 @@ impl LocalTraining {
         if let Some(shortlist) = training.spec.shortlist_id(id).and_then(|job| jobs.get(&job)?.result()) {
             notes.extend(race_note(&training.spec, &inputs.blob(shortlist)?)?);
         }
-        Ok(Self { id, model: Model::from_bytes(&inputs.blob(digest)?)?, metrics, notes })
+        let model_id = training.spec.model_id(id, index);
+        Ok(Self { id, model_id, model: Model::from_bytes(&inputs.blob(digest)?)?, metrics, notes })
     }
 }
 

@@ -39,12 +39,15 @@ pub use training_request::{
 pub mod internal {
     pub use super::{
         leaderboard::{Leaderboard, StoredReport, default_metric, ranking_metric},
+        local::LocalTable,
         monotone::unshared_constraint_note,
         notes::{dataset_notes, group_note, race_note, result_notes, warnings_first},
         options::RequestedRecipe,
         planner::{needs_regression, resolve_task},
         request_body::object_or_array,
+        runner::Runner,
         training::MAX_MEMBERS,
     };
+    pub use crate::engine::Watcher;
     pub use crate::engine::selection::race::validated_params;
 }

@@ -51,7 +51,7 @@ pub fn dataset_notes(dataset: &Dataset, spec: &TrainingSpec, recipe: Option<&Rec
 
 /// Returns the warning `few-groups`, given the number of groups that the survey has counted.
 pub fn group_note(spec: &TrainingSpec, groups: Option<u64>) -> Option<Note> {
-    let column = spec.problem.group.as_ref()?;
+    let column = spec.problem.group.as_ref().filter(|_| spec.is_validated())?;
     let (share, remedy) = match spec.validation {
         Validation::Holdout(fraction) => (fraction, "use folds or add groups"),
         Validation::Folds(_) => (1.0, "add groups"),

@@ -12,7 +12,7 @@ use std::{
 use bytes::Bytes;
 use dml_core::{Dataset, Digest, Job, JobSpec, Split, TrainingSpec, Work, training::reconcile};
 
-use crate::{Engine, Inputs, MemoryInputs, WorkError};
+use crate::{Engine, Inputs, MemoryInputs, WorkError, engine::Watcher};
 
 /// The flag of a training that cannot be cancelled.
 pub(crate) static NEVER_CANCELLED: AtomicBool = AtomicBool::new(false);
@@ -24,10 +24,11 @@ const MAX_PROGRESS: f64 = 0.99;
 const FIT_WEIGHT: f64 = 8.0;
 
 /// The engine and the observers of a training.
-pub(crate) struct Runner<'a> {
-    pub(crate) engine: &'a Engine,
-    pub(crate) cancelled: &'a AtomicBool,
-    pub(crate) on_progress: &'a mut dyn FnMut(f64),
+#[doc(hidden)]
+pub struct Runner<'a> {
+    pub engine: &'a Engine,
+    pub cancelled: &'a AtomicBool,
+    pub on_progress: &'a mut dyn FnMut(f64),
 }
 
 impl Runner<'_> {
@@ -66,6 +67,7 @@ impl Runner<'_> {
         &mut self,
         spec: &TrainingSpec,
         inputs: &mut MemoryInputs,
+        watcher: Option<&mut dyn Watcher>,
     ) -> Result<(Option<Digest>, Digest), WorkError> {
         let id = spec.id();
         let survey = spec.survey_id(id);
@@ -93,7 +95,14 @@ impl Runner<'_> {
         let model = &spec.models[0];
         let work = spec.fit(Split::All, prepared, &model.kind, &model.params);
         let fit = JobSpec { parent: None, role: "fit".into(), work, plan: model.plan };
-        let fitted = self.run(&fit, inputs, done / total..1.0)?;
+        let fitted = match watcher {
+            Some(watcher) => {
+                let interruptible = Interruptible { inputs: &*inputs, cancelled: self.cancelled };
+                let model = self.engine.run_watched(&fit, &interruptible, watcher)?;
+                inputs.put(model)
+            }
+            None => self.run(&fit, inputs, done / total..1.0)?,
+        };
         Ok((survey.and_then(|survey| jobs.get(&survey)?.result()), fitted))
     }
 

@@ -9,7 +9,7 @@ use dml_core::{
 };
 
 use super::{
-    NewEnsemble, NewModel, PlanError, TrainingRequest,
+    NewEnsemble, NewModel, NewValidation, PlanError, TrainingRequest,
     metric::MetricDefaults,
     monotone::{constrain, keep_constrainable},
     options::{RecipeRequest, RequestedRecipe},
@@ -22,6 +22,9 @@ use crate::{
 
 /// Maximum number of ensemble members. Each member's predictions for the held-out rows are cached.
 pub const MAX_MEMBERS: usize = 100;
+
+/// The request to fit one model on all rows, without metrics or prediction intervals.
+pub(super) const NO_VALIDATION: NewValidation = NewValidation::Folds(0);
 
 /// Limits of effort `best`, whose ensemble can hold a model for each fold of each candidate.
 const MAX_BAGGED_FOLDS: u32 = 20;
@@ -65,6 +68,8 @@ impl TrainingRequest {
         let task = resolve_task(dataset, options.task, target, needs_regression);
         // Ensemble members are evaluated together, on rows that none of them was trained on.
         let validation = options.validation.or(self.ensemble.map(|_| DEFAULT_HOLDOUT));
+        // Without folds, the models are planned as for any validation, which `skip_validation` then removes.
+        let validation = validation.map(|given| if given == NO_VALIDATION { DEFAULT_HOLDOUT } else { given });
         build_spec(engine, &Planner { dataset_id, dataset, task, target, options, validation }, self, recipe)
     }
 }
@@ -156,10 +161,33 @@ fn build_spec(
         models.push(ModelSpec { kind: ENSEMBLE.into(), params, plan: Plan::sequential(1) });
     }
     let mut spec = TrainingSpec { models, ensemble, metric, ..base };
+    if new.options.validation == Some(NO_VALIDATION) {
+        skip_validation(&mut spec)?;
+    }
     spec.evaluate = engine.plan_evaluate_models(planner.dataset, &spec);
     check_size(&spec, spec.models.len())?;
     engine.check_training_size(planner.dataset, &spec)?;
     Ok(spec)
+}
+
+/// Makes a training fit its only model on all rows, and nothing else. Fails if the request needs validation.
+fn skip_validation(spec: &mut TrainingSpec) -> Result<(), PlanError> {
+    spec.validation = Validation::Folds(0);
+    let recipe = spec.recipe().filter(|recipe| recipe.rules().has_fourth_options);
+    let detail = match recipe {
+        None => "0 folds need recipe 4: use 2 or more, or set recipe to 4",
+        Some(_) if spec.models.len() > 1 => {
+            "comparing several models needs validation: name one, or use 2 folds or more"
+        }
+        Some(recipe) if recipe.fold_column.is_some() => {
+            "0 folds contradict the fold column: remove one of them"
+        }
+        Some(_) if spec.has_final_stage() => {
+            "this effort, threshold or metric needs validation: remove it, or use 2 folds or more"
+        }
+        Some(_) => return Ok(()),
+    };
+    Err(PlanError::new(ErrorCode::BadFolds, detail))
 }
 
 /// Returns the algorithms that a request names with their own hyperparameters. A repeated request also lists the

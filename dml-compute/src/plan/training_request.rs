@@ -294,7 +294,7 @@ impl From<&str> for NewModel {
 pub enum NewValidation {
     /// The fraction of rows held out for evaluation.
     Holdout(f64),
-    /// The number of cross-validation folds.
+    /// The number of cross-validation folds. With 0, a training fits its only model on all rows and evaluates nothing.
     Folds(u32),
 }
 

@@ -3,6 +3,8 @@
 //! The result is that of reading the same rows from an Arrow stream. *Plain* tables, whose conversion can cause no note
 //! and no error, go straight to the last stage. All others are encoded as a stream.
 
+mod dataset;
+
 use std::{
     collections::VecDeque,
     io::{self, Read},

@@ -12,7 +12,7 @@ use crate::{
 };
 
 pub(crate) use notes::without_remedy;
-pub use notes::{metric_notes, training_notes, with_remedy};
+pub use notes::{class_notes, metric_notes, training_notes, with_remedy};
 pub use verdict::{model_verdict, verdict};
 
 /// Returns the metrics that rank a model. The winner's own `metrics` are corrected for its selection, so they are not
@@ -68,6 +68,7 @@ pub fn is_eliminated(training: &TrainingDetails, model: &TrainedView) -> bool {
 /// Describes how the rows are split, such as `5-fold cross-validation`.
 pub fn validation_method(validation: NewValidation, time: Option<&str>) -> String {
     match (validation, time) {
+        (NewValidation::Folds(0), _) => "no validation".into(),
         (NewValidation::Folds(folds), None) => format!("{folds}-fold cross-validation"),
         (NewValidation::Folds(folds), Some(time)) => format!("up to {folds} validation periods by '{time}'"),
         (NewValidation::Holdout(fraction), None) => format!("a {} holdout", percent(fraction)),
@@ -122,6 +123,7 @@ fn final_fit(training: &TrainingDetails) -> String {
         NewValidation::Holdout(fraction) if !is_refitted => {
             format!("trained on {} of the rows and not refitted", percent(1.0 - fraction))
         }
+        NewValidation::Folds(0) => "trained on all rows and not validated".into(),
         NewValidation::Holdout(_) | NewValidation::Folds(_) => "refitted on all rows".into(),
     }
 }

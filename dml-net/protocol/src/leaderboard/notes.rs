@@ -69,13 +69,22 @@ pub fn metric_notes(training: &TrainingDetails) -> Vec<Note> {
     if training.baseline.is_none() && training.ranked_by() == Metric::Accuracy.name() {
         notes.extend(majority_class(&best));
     }
-    if training.threshold.is_none() && training.ensemble.is_none() {
-        notes.extend(training.positive.as_deref().and_then(|positive| missed_class(&best, positive)));
-    }
+    let is_undecided = training.threshold.is_none() && training.ensemble.is_none();
     let is_random_holdout =
         matches!(training.validation, NewValidation::Holdout(_)) && training.time.is_none();
-    notes.extend(untested_classes(&best, is_random_holdout));
+    notes.extend(class_notes(
+        &best,
+        training.positive.as_deref().filter(|_| is_undecided),
+        is_random_holdout,
+    ));
     notes
+}
+
+/// Returns the warnings about classes that a model misses or was not tested on. `positive` is the positive class of a
+/// binary classifier without a threshold.
+pub fn class_notes(best: &Report, positive: Option<&str>, is_random_holdout: bool) -> Vec<Note> {
+    let missed = positive.and_then(|positive| missed_class(best, positive));
+    missed.into_iter().chain(untested_classes(best, is_random_holdout)).collect()
 }
 
 /// Warns if the model is not significantly more accurate than always predicting the majority class. This stands in

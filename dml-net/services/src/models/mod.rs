@@ -323,6 +323,10 @@ impl ResolvedModel {
         if !self.is_onnx() {
             let predictor = load(cx, self.digest).await?;
             let model = predictor.model();
+            // A model that was not validated has no report to take this from.
+            if view.metrics.is_none() && view.importance.is_none() {
+                view.importance = predictor.importance();
+            }
             let unused: BTreeMap<&str, &str> = model.pipeline.ignored().collect();
             let features = model.features.iter().map(|(name, r#type)| {
                 let unused = unused.get(name.as_str()).map(|why| (*why).into());

@@ -110,6 +110,11 @@ impl<'a> Booster<'a> {
         Ok(booster)
     }
 
+    /// Returns the new trees so far.
+    pub(crate) fn trees(&self) -> &[Tree] {
+        &self.trees
+    }
+
     /// Returns true if early stopping has triggered.
     pub(crate) fn is_done(&self) -> bool {
         self.validation.is_some() && should_stop(self.fit.params, &self.losses)

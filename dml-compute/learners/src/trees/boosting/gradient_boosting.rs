@@ -14,6 +14,7 @@
 //! one.
 
 mod hyperparameters;
+mod watched;
 
 use std::{
     any::Any,
@@ -50,6 +51,8 @@ use crate::{
     },
 };
 pub use hyperparameters::{check_dataset, requires_regression};
+#[doc(hidden)]
+pub use watched::run_watched;
 
 const NAME: &str = "gradient_boosting";
 
@@ -206,7 +209,8 @@ impl Learner for GradientBoosting {
             return Err(WorkError::Corrupt { what: "the boosting state", why });
         }
         let Some(iteration) = &state.iteration else {
-            return run_iterations(fit, round, state, &bins, &objective).map(BoostingPartial::Growth);
+            let boosted = run_iterations(fit, round, state, &bins, &objective, &mut |_| Ok(false))?;
+            return Ok(BoostingPartial::Growth(boosted));
         };
         let context = round_context(fit, &bins, &objective, state);
         match objective.layout() {
@@ -287,13 +291,14 @@ fn bins_key(fit: &Fit) -> Digest {
     Digest::of_value(&("bins", fit.params.int("max_bins")))
 }
 
-/// Runs the whole iterations of one unsharded round.
+/// Runs the whole iterations of one unsharded round. `is_stopped` gets the round's trees after each, and may end it.
 fn run_iterations(
     fit: &Fit,
     round: u32,
     state: &BoostingState,
     bins: &Bins,
     objective: &BoostingObjective,
+    is_stopped: &mut dyn FnMut(&[Tree]) -> Result<bool, WorkError>,
 ) -> Result<BoostedTrees, WorkError> {
     let table = BinnedTable::load(fit, bins)?;
     let key = scores_key(fit, &state.ensemble)?;
@@ -314,6 +319,9 @@ fn run_iterations(
             break;
         }
         booster.iterate(iteration)?;
+        if is_stopped(booster.trees())? {
+            break;
+        }
     }
     let stopped = booster.is_done();
     let BoosterOutput { trees, losses, raw_scores: scores, bounds } = booster.finish();
