@@ -11,7 +11,7 @@ use crate::{
     algorithm::Encoding,
     error::WorkError,
     learner::{Fit, Reduced},
-    model::Model,
+    model::{Model, floor_for},
     registry::AnyLearner,
 };
 
@@ -109,6 +109,8 @@ pub(super) fn finish_model(
     model_bytes: Vec<u8>,
 ) -> Model {
     let profile = &prepared.profile;
+    let mut pipeline = prepared.pipeline.clone();
+    pipeline.sections.min_prediction = floor_for(learner.kind().name, fit.params, &profile.targets);
     Model {
         task: fit.task,
         target: profile.target.clone(),
@@ -118,7 +120,7 @@ pub(super) fn finish_model(
         seed: fit.seed,
         rows: profile.rows(),
         features: profile.features.iter().map(|feature| (feature.name.clone(), feature.r#type)).collect(),
-        pipeline: prepared.pipeline.clone(),
+        pipeline,
         learner: model_bytes,
     }
 }

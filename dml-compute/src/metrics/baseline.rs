@@ -26,21 +26,21 @@ pub(crate) struct BaselineTally {
 
 /// The weight and the weighted sum of the targets in each bucket, in increasing order of the targets.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-struct TargetHistogram(BTreeMap<i32, (Weight, f64)>);
+pub(super) struct TargetHistogram(BTreeMap<i32, (Weight, f64)>);
 
 impl TargetHistogram {
-    fn record(&mut self, bucket: i32, weight: Weight, sum: f64) {
+    pub(super) fn record(&mut self, bucket: i32, weight: Weight, sum: f64) {
         let bucket = self.0.entry(bucket).or_default();
         bucket.0.add(weight);
         bucket.1 += sum;
     }
 
-    fn add(&mut self, next: Self) {
+    pub(super) fn add(&mut self, next: Self) {
         next.0.into_iter().for_each(|(bucket, (weight, sum))| self.record(bucket, weight, sum));
     }
 
     /// Returns the class index or mean target of each bucket, with its weight.
-    fn targets(&self, task: Task) -> impl Iterator<Item = (f64, Weight)> {
+    pub(super) fn targets(&self, task: Task) -> impl Iterator<Item = (f64, Weight)> {
         self.0.iter().map(move |(bucket, (weight, sum))| match task {
             Task::Classification => (f64::from(*bucket), *weight),
             Task::Regression => (sum / weight.sum as f64, *weight),
@@ -48,7 +48,7 @@ impl TargetHistogram {
     }
 
     /// Returns the best constant prediction as one row of scores, or `None` if there are no targets.
-    fn best_constant(&self, scoring: &Scoring) -> Option<Scores> {
+    pub(super) fn best_constant(&self, scoring: &Scoring) -> Option<Scores> {
         let total = self.0.values().map(|(weight, _)| weight.sum).reduce(|a, b| a + b)? as f64;
         if scoring.task == Task::Classification {
             let share =
@@ -85,6 +85,19 @@ impl TargetHistogram {
     }
 }
 
+/// Returns the bucket of a target value. There are 2^`bits` per doubling of its distance from `center`, or from 0 if
+/// `resolves_zero` is set and that is closer.
+pub(super) fn value_bucket(truth: f64, center: f64, bits: u32, resolves_zero: bool) -> i32 {
+    let level = |distance: f64| (distance.abs().to_bits() >> (52 - bits)) as i32;
+    if resolves_zero && truth < center / 2.0 {
+        i32::MIN + level(truth)
+    } else if truth < center {
+        -level(truth - center)
+    } else {
+        level(truth - center)
+    }
+}
+
 impl BaselineTally {
     /// Records a target value or class index. `center` is about the mean of all target values.
     pub(crate) fn record(
@@ -108,8 +121,9 @@ impl BaselineTally {
                     || is_relative
                     || scoring.objective.and_then(ObjectiveLoss::best_quantile).is_some() =>
             {
-                let distance = ((truth - center).abs().to_bits() >> (52 - BUCKET_BITS)) as i32;
-                if truth < center { -distance } else { distance }
+                let resolves_zero =
+                    scoring.is_paired && scoring.objective.is_some_and(ObjectiveLoss::is_deviance);
+                value_bucket(truth, center, BUCKET_BITS, resolves_zero)
             }
             // Only the mean is needed.
             Task::Regression => 0,

@@ -18,7 +18,7 @@
 //! Student's t interval for its mean over the folds, with the variance corrected for overlapping training
 //! sets (Nadeau and Bengio 2003, "Inference for the generalization error").
 //!
-//! With sample weights, every number of rows is replaced by the effective sample size.
+//! With sample weights, every number of rows is replaced by the effective sample size, which the jackknife may overrule.
 //!
 //! A metric with zero variance (for example, if every score is perfect) gets no interval, because these
 //! approximations would claim certainty. The interval for accuracy always has a positive width. Macro F1, log

@@ -3,10 +3,15 @@
 //! The rows are divided into blocks that keep dependent rows together: groups, copies, or periods of time. Each metric is
 //! computed without each block in turn. An interval also contains the [one for independent rows](super::interval),
 //! which remains valid if, for example, no block has an error.
+//!
+//! That interval assumes that a row's error does not depend on its weight. It is far too wide if light rows have the large
+//! errors, as with short exposures, so the jackknife overrules it if the weights are unequal and enough rows carry them.
+
+use std::collections::BTreeMap;
 
 use dml_core::Metric;
 
-use super::{Metrics, PartTally, Scoring, interval};
+use super::{Metrics, PartTally, Scoring, Weight, interval};
 
 /// The number of blocks to aim for.
 pub(crate) const JACKKNIFE_BLOCKS: usize = 20;
@@ -21,6 +26,36 @@ const WIDENING: f64 = 1.35;
 
 /// Scores whose distance from 1 behaves like a loss, and which have no Wilson interval that allows for it.
 const SKEWED_SCORES: [Metric; 4] = [Metric::R2, Metric::RocAuc, Metric::Mcc, Metric::MacroF1];
+
+/// With a smaller effective sample size, a few heavy rows decide the jackknife's variance, which is then often too low.
+const MIN_EFFECTIVE_ROWS: f64 = 30.0;
+
+/// The factor by which the interval of a weighted proportion may exceed the jackknife's, which ignores its skew.
+const PROPORTION_SLACK: f64 = 1.3;
+
+/// Returns `true` if the weights of the rows are unequal, and spread over enough rows and blocks for the jackknife.
+fn has_spread_weights(blocks: &[PartTally]) -> bool {
+    let mut total = Weight::default();
+    blocks.iter().for_each(|block| total.add(block.weight()));
+    let unequal = MIN_EFFECTIVE_ROWS..total.rows as f64 * (1.0 - 1e-9);
+    blocks.len() >= FEW_BLOCKS && unequal.contains(&total.effective_rows())
+}
+
+/// Returns the intervals of one test set in any recipe, or `None` unless its weights call for the jackknife.
+pub(crate) fn weighted_intervals(
+    scoring: &Scoring,
+    blocks: Vec<PartTally>,
+) -> Option<BTreeMap<String, [f64; 2]>> {
+    let mut scoring = scoring.clone();
+    scoring.jackknifes_weights = true;
+    let pooled = PartTally::new(&scoring).with_all(&blocks);
+    if !has_spread_weights(&blocks) || pooled.has_rare_class(&scoring) {
+        return None;
+    }
+    let mut metrics = pooled.metrics(&scoring);
+    set_intervals(&mut metrics, &scoring, blocks, false, false);
+    Some(metrics.interval)
+}
 
 /// Replaces the intervals of `metrics`, which are those of all `blocks` together. One block gives no intervals.
 pub(super) fn set_intervals(
@@ -38,6 +73,7 @@ pub(super) fn set_intervals(
     let mut replicates = Vec::new();
     leave_each_out(scoring, &blocks, PartTally::new(scoring), &mut replicates);
     let count = blocks.len() as f64;
+    let overrules = scoring.jackknifes_weights && !has_rare_class && has_spread_weights(&blocks);
     let factor = if is_cross_validation || blocks.len() < FEW_BLOCKS { WIDENING } else { 1.0 };
     for (name, &value) in &metrics.values {
         let [low, high] = match independent.get(name) {
@@ -49,9 +85,15 @@ pub(super) fn set_intervals(
         let Some(values) = values else { continue };
         let squares: f64 = values.iter().map(|other| (other - value) * (other - value)).sum();
         let half = interval::t_quantile(count - 1.0) * (squares * (count - 1.0) / count).sqrt();
-        let mut below = factor * half.max(value - low);
-        let mut above = factor * half.max(high - value);
         let metric = Metric::from_name(name);
+        // The share of the interval for independent rows that is kept.
+        let kept = match metric {
+            _ if !overrules || half <= 1e-9 * value.abs() => 1.0,
+            Some(metric) if metric.is_loss() || metric == Metric::R2 => 0.0,
+            Some(_) | None => (PROPORTION_SLACK * 2.0 * half / (high - low)).min(1.0),
+        };
+        let mut below = factor * half.max(kept * (value - low));
+        let mut above = factor * half.max(kept * (high - value));
         // A sample that lacks the largest errors underestimates both a loss and its variance.
         if metric.is_some_and(Metric::is_loss) && value > 0.0 {
             above *= 1.0 + above / value;
@@ -87,7 +129,7 @@ mod tests {
     use ndarray::array;
 
     use super::*;
-    use crate::{learner::Scores, metrics::Weight};
+    use crate::{learner::Scores, metrics::WeightScale, preprocess::prepare::Moments};
 
     /// Returns the interval of the MAE, where each block has ten copies of one error.
     fn mae_interval(errors: &[f64], is_cross_validation: bool) -> Option<[f64; 2]> {
@@ -147,6 +189,42 @@ mod tests {
             }
         }
         assert!(coverage.iter().all(|covered| *covered > 0.93), "{coverage:?}");
+    }
+
+    /// Exposures range from a day to three years, or a few rows have almost all the weight.
+    #[test]
+    fn weighted_intervals_are_as_wide_as_the_scores_vary() {
+        let exposure = |seed, row: u64| {
+            let years = libm::pow(1095.0, rng::uniform(seed, 2 * row)) / 365.0;
+            (years, f64::from(rng::uniform(seed, 2 * row + 1) < 0.3 * years) / years)
+        };
+        let heavy =
+            |seed, row: u64| (if row.is_multiple_of(401) { 1e4 } else { 1.0 }, 2.0 * rng::uniform(seed, row));
+        let scoring =
+            Scoring::new(Task::Regression, &[], &Recipe::current(Effort::Fast).apply(&Params::default()));
+        let scores = Scores::Values(array![0.3]);
+        for draw in [&exposure as &dyn Fn(u64, u64) -> (f64, f64), &heavy] {
+            let reports = Vec::from_iter((0..100).map(|seed| {
+                let mut tallies = vec![PartTally::new(&scoring); JACKKNIFE_BLOCKS];
+                for row in 0..4000 {
+                    let (weight, truth) = draw(seed, row);
+                    let weight = WeightScale::new(1.0).row(weight);
+                    tallies[row as usize % JACKKNIFE_BLOCKS].record(&scoring, &scores, 0, truth, weight);
+                }
+                scoring.summarize_blocks(tallies, JACKKNIFE_BLOCKS, false).report
+            }));
+            for name in ["rmse", "mae"] {
+                let values = Moments::of(&Vec::from_iter(reports.iter().map(|report| report.values[name])));
+                let spread = 2.0 * 1.96 * (values.m2 / 99.0).sqrt();
+                let intervals = || reports.iter().map(|report| report.interval[name]);
+                let width = intervals().map(|[low, high]| high - low).sum::<f64>() / 100.0;
+                let covered = intervals().filter(|[low, high]| (*low..=*high).contains(&values.mean)).count();
+                assert!(
+                    width < 2.0 * spread && covered >= 82,
+                    "{name}: {width} for {spread}, {covered} covered"
+                );
+            }
+        }
     }
 
     #[test]

@@ -2,8 +2,8 @@
 
 use dml_core::{
     Metric::{
-        self, Accuracy, AveragePrecision, BalancedAccuracy, Brier, F1, LogLoss, MacroF1, Mae, Mape, Mcc,
-        Pinball, PoissonDeviance, Precision, R2, Recall, Rmse, Rmsle, RocAuc, TweedieDeviance,
+        self, Accuracy, AveragePrecision, BalancedAccuracy, Brier, F1, GammaDeviance, LogLoss, MacroF1, Mae,
+        Mape, Mcc, Pinball, PoissonDeviance, Precision, R2, Recall, Rmse, Rmsle, RocAuc, TweedieDeviance,
     },
     Params, Task,
 };
@@ -12,6 +12,10 @@ use super::{MAX_AUC_CLASSES, Report, leaderboard_columns, objective::ObjectiveLo
 
 /// The metrics that only a regression model with the matching objective reports.
 pub const OBJECTIVE_METRICS: [&str; 3] = [Pinball.name(), PoissonDeviance.name(), TweedieDeviance.name()];
+
+/// The deviances, which any regression model can be trained for from recipe 4.
+#[doc(hidden)]
+pub const DEVIANCES: [&str; 3] = [PoissonDeviance.name(), GammaDeviance.name(), TweedieDeviance.name()];
 
 /// Returns the metrics by which models with a recipe can be ranked, given the task, the class count and the
 /// hyperparameters of each model. The default is first.
@@ -50,7 +54,9 @@ pub fn report_columns(report: &Report) -> Vec<(&'static str, &'static str)> {
     let metrics = match report.task() {
         None => Vec::new(),
         Some(Task::Regression) => {
-            let losses = [Pinball, PoissonDeviance, TweedieDeviance, Mape, Rmsle].into_iter().filter(has);
+            let losses = [Pinball, PoissonDeviance, TweedieDeviance, GammaDeviance, Mape, Rmsle]
+                .into_iter()
+                .filter(has);
             losses.chain([Rmse, Mae, R2]).collect()
         }
         Some(task @ Task::Classification) if !has(&Mcc) => return leaderboard_columns(task).to_vec(),

@@ -16,6 +16,7 @@ mod classification;
 mod confusion;
 mod curves;
 mod decision_weights;
+mod gain;
 mod interval;
 mod jackknife;
 mod labels;
@@ -49,16 +50,20 @@ pub use classification::ClassificationTally;
 pub(crate) use classification::{MAX_AUC_CLASSES, argmax};
 pub use curves::{Curves, RocCurve};
 pub(crate) use decision_weights::DecisionTuner;
+pub(crate) use gain::{GainTally, has_significant_gain};
 pub(crate) use interval::wilson;
-pub(crate) use jackknife::JACKKNIFE_BLOCKS;
+pub(crate) use jackknife::{JACKKNIFE_BLOCKS, weighted_intervals};
 pub(crate) use labels::label_value;
 #[doc(hidden)]
 pub use labels::matching_class;
+#[doc(hidden)]
+pub use leaderboard::DEVIANCES;
 pub use leaderboard::{OBJECTIVE_METRICS, heading, ranking_metrics, report_columns};
 pub(crate) use learning_curve::LearningTally;
 pub use learning_curve::{LearningCurve, LearningPoint};
 #[doc(hidden)]
 pub use live::LiveTally;
+pub(crate) use objective::{DEFAULT_TWEEDIE_POWER, deviance_metric, deviance_power, requested_power};
 pub use paired::{PAIRED_BLOCKS, PairedDifference, paired_differences};
 pub(crate) use paired_tally::PairedTally;
 pub(crate) use part::PartTally;

@@ -5,13 +5,40 @@ use dml_core::{Metric, Params, Recipe};
 /// Lower clipping bound for predictions in a deviance, which is infinite at 0.
 const MIN_MEAN: f64 = 1e-15;
 
+/// The variance power of a Tweedie deviance, unless the metric or a model states another.
+pub(crate) const DEFAULT_TWEEDIE_POWER: f64 = 1.5;
+
+/// Returns the variance power of a metric such as `gamma_deviance` or `tweedie_deviance=1.3`, or `None` if it is no
+/// deviance. A power that is not a number is NaN.
+pub(crate) fn deviance_power(metric: &str) -> Option<f64> {
+    if let Some((name, power)) = metric.split_once('=') {
+        return (name == Metric::TweedieDeviance.name()).then(|| power.parse().unwrap_or(f64::NAN));
+    }
+    [1.0, DEFAULT_TWEEDIE_POWER, 2.0].into_iter().find(|power| deviance_metric(*power).name() == metric)
+}
+
+/// Returns the deviance with this variance power.
+pub(crate) fn deviance_metric(power: f64) -> Metric {
+    if power == 1.0 {
+        Metric::PoissonDeviance
+    } else if power == 2.0 {
+        Metric::GammaDeviance
+    } else {
+        Metric::TweedieDeviance
+    }
+}
+
+/// Returns the variance power of the deviance that a model's recipe trains for, if it does.
+pub(crate) fn requested_power(params: &Params) -> Option<f64> {
+    deviance_power(&Recipe::from_params(params)?.metric?)
+}
+
 /// The loss that a regression model minimizes, unless that is the squared or the Huber loss.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum ObjectiveLoss {
     Absolute,
     Pinball { quantile: f64 },
-    Poisson,
-    Tweedie { power: f64 },
+    Deviance { power: f64 },
     Percentage,
     SquaredLog,
 }
@@ -19,6 +46,9 @@ pub(crate) enum ObjectiveLoss {
 impl ObjectiveLoss {
     /// Returns the loss that a model reports: that of its recipe's metric, or of its objective.
     pub(crate) fn from_params(params: &Params) -> Option<Self> {
+        if let Some(power) = requested_power(params) {
+            return Some(Self::Deviance { power });
+        }
         let metric = Recipe::from_params(params).and_then(|recipe| Metric::from_name(&recipe.metric?));
         let requested = metric.and_then(Self::from_metric);
         // Every model reports the MAE, so it need not displace the loss of the objective.
@@ -39,8 +69,11 @@ impl ObjectiveLoss {
             "absolute_percentage_error" => Some(Self::Percentage),
             "squared_log_error" => Some(Self::SquaredLog),
             "quantile" => Some(Self::Pinball { quantile: number("alpha", 0.9) }),
-            "poisson" => Some(Self::Poisson),
-            "tweedie" => Some(Self::Tweedie { power: number("tweedie_variance_power", 1.5) }),
+            "poisson" => Some(Self::Deviance { power: 1.0 }),
+            "tweedie" => {
+                Some(Self::Deviance { power: number("tweedie_variance_power", DEFAULT_TWEEDIE_POWER) })
+            }
+            "gamma" => Some(Self::Deviance { power: 2.0 }),
             _ => None,
         }
     }
@@ -48,6 +81,10 @@ impl ObjectiveLoss {
     /// Returns `true` if the loss depends on the ratio of prediction and target.
     pub(super) fn is_relative(self) -> bool {
         matches!(self, Self::Percentage | Self::SquaredLog)
+    }
+
+    pub(super) fn is_deviance(self) -> bool {
+        matches!(self, Self::Deviance { .. })
     }
 
     /// Converts the mean loss of some rows to their metric.
@@ -62,8 +99,7 @@ impl ObjectiveLoss {
             Self::Percentage => Metric::Mape,
             Self::SquaredLog => Metric::Rmsle,
             Self::Pinball { .. } => Metric::Pinball,
-            Self::Poisson => Metric::PoissonDeviance,
-            Self::Tweedie { .. } => Metric::TweedieDeviance,
+            Self::Deviance { power } => deviance_metric(power),
         }
     }
 
@@ -72,7 +108,7 @@ impl ObjectiveLoss {
         match self {
             Self::Absolute => Some(0.5),
             Self::Pinball { quantile } => Some(quantile),
-            Self::Poisson | Self::Tweedie { .. } | Self::Percentage | Self::SquaredLog => None,
+            Self::Deviance { .. } | Self::Percentage | Self::SquaredLog => None,
         }
     }
 
@@ -88,8 +124,7 @@ impl ObjectiveLoss {
                 error * error
             }
             Self::Pinball { quantile } => error * if error >= 0.0 { quantile } else { quantile - 1.0 },
-            Self::Poisson => deviance(1.0, prediction, truth),
-            Self::Tweedie { power } => deviance(power, prediction, truth),
+            Self::Deviance { power } => deviance(power, prediction, truth),
         }
     }
 }

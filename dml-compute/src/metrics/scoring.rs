@@ -32,6 +32,10 @@ pub(crate) struct Scoring {
     pub(super) objective: Option<ObjectiveLoss>,
     /// `true` if the predictions of all folds are scored as one test set.
     pub(crate) is_pooled: bool,
+    /// `true` if the model is compared with the baseline row by row.
+    pub(crate) is_paired: bool,
+    /// `true` if the jackknife may narrow the intervals of rows with unequal weights.
+    pub(crate) jackknifes_weights: bool,
     has_threshold_curve: bool,
     pub(super) resolution: ScoreResolution,
 }
@@ -62,6 +66,8 @@ impl Scoring {
             threshold: recipe.threshold,
             decision_weights: Vec::new(),
             is_pooled: params.rules().pools_metrics,
+            is_paired: params.rules().pairs_with_baseline,
+            jackknifes_weights: params.rules().jackknifes_weights,
             resolution: ScoreResolution::FULL,
             objective: ObjectiveLoss::from_params(params).filter(|_| task == Task::Regression),
         }

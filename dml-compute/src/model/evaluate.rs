@@ -3,13 +3,16 @@
 use std::{collections::BTreeMap, ops::Deref};
 
 use arrow_array::{Array, RecordBatch, cast::AsArray, types::Float64Type};
-use dml_core::{ColumnType, Metric, Note, Recipe, Task};
+use dml_core::{ColumnType, Metric, Note, Recipe, Task, rng};
 use ndarray::Array1;
 
 use super::{Model, PredictError, Predictor, align_classes, inputs::column_names};
 use crate::{
     error::WorkError,
-    metrics::{Metrics, PartTally, Report, Scoring, Tally, Weight, WeightScale, matching_class},
+    metrics::{
+        JACKKNIFE_BLOCKS, Metrics, PartTally, Report, Scoring, Tally, Weight, WeightScale, matching_class,
+        weighted_intervals,
+    },
     table::{canonical_text, cast, column_type, counted, loose_key},
 };
 
@@ -83,6 +86,10 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         scoring.decision_weights = model.decision_weights().to_vec();
         let mut tally = PartTally::new(&scoring);
         let mut weights = WeightReader::new(weight_column);
+        // With more classes, the histograms of all blocks would take too much memory.
+        let has_blocks = weight_column.is_some() && model.classes.len() <= 2;
+        let mut blocks = vec![PartTally::new(&scoring); if has_blocks { JACKKNIFE_BLOCKS } else { 0 }];
+        let mut rows = 0;
         let mut has_others = false;
         for batch in batches {
             let batch = batch?;
@@ -92,13 +99,22 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
                 let Some(weight) = weight else { continue };
                 has_others |= model.task == Task::Classification && truth[row] >= model.classes.len() as f64;
                 tally.record(&scoring, &scores, row, truth[row], weight);
+                if has_blocks {
+                    let block = rng::below(0, rows, JACKKNIFE_BLOCKS as u64) as usize;
+                    blocks[block].record(&scoring, &scores, row, truth[row], weight);
+                    rows += 1;
+                }
             }
         }
         if has_others {
             scoring = scoring.with_unknown_class(OTHER_CLASS);
         }
         let effective_rows = weights.mean.map(|_| tally.weight().effective_rows());
-        Ok(scoring.summarize(vec![tally], false).report.with_effective_rows(effective_rows))
+        let mut report = scoring.summarize(vec![tally], false).report;
+        if let Some(intervals) = weighted_intervals(&scoring, blocks) {
+            report.interval = intervals;
+        }
+        Ok(report.with_effective_rows(effective_rows))
     }
 }
 

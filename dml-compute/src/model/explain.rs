@@ -159,17 +159,19 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         let scale = match &self.loaded {
             Loaded::Single(_) | Loaded::External(_) => {
                 let raw = |explainer: &dyn Explainer, _: &[f64], class| LinearOutput::raw(explainer, class);
-                self.add_contributions(batch, 1.0, raw, &mut totals)?;
-                self.explainer()?.encoded.scale()
+                let scale = self.explainer()?.encoded.scale();
+                self.add_contributions(batch, 1.0, raw, scale, &mut totals)?;
+                scale
             }
             Loaded::Ensemble(ensemble) => {
+                let scale = if model.task == Task::Regression { Scale::Value } else { Scale::Probability };
                 for (member, weight) in ensemble.members.iter().filter(|(_, weight)| *weight > 0.0) {
-                    member.add_contributions(batch, *weight, LinearOutput::predicted, &mut totals)?;
+                    member.add_contributions(batch, *weight, LinearOutput::predicted, scale, &mut totals)?;
                 }
                 if let (Some(_), Scores::Probabilities(calibrated)) = (ensemble.temperature, scores) {
                     totals.adjust_to(calibrated);
                 }
-                if model.task == Task::Regression { Scale::Value } else { Scale::Probability }
+                scale
             }
         };
         let cells =
@@ -185,12 +187,13 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     }
 
     /// Adds `weight` times the base value and the contributions of a single model to `totals`. `output` selects what
-    /// is explained, given an encoded row and its class.
+    /// is explained, given an encoded row and its class, and `scale` is its unit.
     fn add_contributions(
         &self,
         batch: &RecordBatch,
         weight: f64,
         output: fn(&dyn Explainer, &[f64], usize) -> LinearOutput,
+        scale: Scale,
         totals: &mut Totals,
     ) -> Result<(), PredictError> {
         let ColumnExplainer { encoded: explainer, sources } = self.explainer()?;
@@ -202,10 +205,11 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
                 let x = self.encode(columns, &rows);
                 for ((row, features), cells) in rows.iter().zip(x.rows()).zip(cells.chunks_mut(row_len)) {
                     let features = features.to_vec();
-                    let LinearOutput { base, coefficients } = output(&**explainer, &features, classes[*row]);
-                    for (inputs, value) in
-                        sources.iter().zip(explainer.contributions(&features, &coefficients))
-                    {
+                    let LinearOutput { mut base, coefficients } =
+                        output(&**explainer, &features, classes[*row]);
+                    let mut contributions = explainer.contributions(&features, &coefficients);
+                    self.model.explain_floor(scale, &mut base, &mut contributions);
+                    for (inputs, value) in sources.iter().zip(contributions) {
                         inputs.iter().for_each(|input| cells[*input] += weight * value / inputs.len() as f64);
                     }
                     cells[row_len - 1] += weight * base;

@@ -51,7 +51,12 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         if predictions.len() != batch.num_rows() {
             return Err(WorkError::Input("the scores belong to other rows or another model".into()).into());
         }
-        self.with_columns(batch, None, |columns| Ok(intervals.bounds(coverage, predictions, columns)))
+        self.with_columns(batch, None, |columns| {
+            Ok(match self.model().pipeline.sections.amount_scale {
+                Some(scale) => scale.bounds(intervals, coverage, predictions, columns),
+                None => intervals.bounds(coverage, predictions, columns),
+            })
+        })
     }
 }
 

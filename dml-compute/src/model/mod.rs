@@ -23,6 +23,7 @@ pub(crate) mod batches;
 #[doc(hidden)]
 pub mod boosting;
 mod categories;
+mod coefficients;
 #[doc(hidden)]
 pub mod comparison;
 mod dependence;
@@ -31,6 +32,7 @@ mod ensemble;
 mod evaluate;
 mod explain;
 mod file;
+mod floor;
 mod imported;
 mod imported_trees;
 mod inputs;
@@ -42,12 +44,14 @@ mod signature;
 mod threshold;
 
 pub use categories::CategoryReport;
+pub use coefficients::{Coefficients, LinearEquation, LinearTerm, LinkFunction};
 pub use dependence::PartialDependence;
 pub(crate) use ensemble::MAX_MEMBERS;
 pub use evaluate::OTHER_CLASS;
 #[doc(hidden)]
 pub use evaluate::unknown_class_note;
 pub use explain::OutputOptions;
+pub(crate) use floor::floor_for;
 #[doc(hidden)]
 pub use imported::ExternalScorer;
 pub use inputs::{reader_for, rows_from_json};
@@ -397,7 +401,8 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
                     .into(),
             ));
         };
-        let scores = loaded.predict(x);
+        let mut scores = loaded.predict(x);
+        self.model.apply_floor(&mut scores);
         let is_valid = match &scores {
             Scores::Values(values) => self.model.classes.is_empty() && values.len() == x.nrows(),
             Scores::Probabilities(p) => p.dim() == (x.nrows(), self.model.classes.len()),
@@ -411,7 +416,10 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     /// Calls `each` with the scores that the model would produce if truncated, at each learning curve step.
     pub(crate) fn staged(&self, x: &Array2<f64>, each: &mut dyn FnMut(u32, Scores)) {
         if let Loaded::Single(loaded) = &self.loaded {
-            loaded.staged(x, each);
+            loaded.staged(x, &mut |steps, mut scores| {
+                self.model.apply_floor(&mut scores);
+                each(steps, scores);
+            });
         }
     }
 

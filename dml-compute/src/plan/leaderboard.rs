@@ -133,6 +133,7 @@ impl StoredReport {
         fields.retain(|key, _| !Selection::is_own_key(key));
         let assessment = serde_json::from_value(fields.clone().into()).ok();
         fields.retain(|key, _| !Assessment::EXTRA_KEYS.contains(&key.as_str()));
+        fields.remove("baseline_margins");
         fields.remove("thresholds");
         fields.remove("decision_weights");
         Ok(Self { metrics: fields.into(), importance, permutation, curves, assessment })

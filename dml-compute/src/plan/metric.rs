@@ -4,6 +4,7 @@ use dml_core::{ErrorCode, Metric, Params, Recipe, Summary, Task, Threshold, Trai
 
 use super::{
     PlanError, TrainingRequest,
+    deviance::Deviance,
     planner::{BOOSTING, Planner},
 };
 use crate::{
@@ -21,6 +22,7 @@ const CLASS_WEIGHT: &str = "class_weight";
 pub(super) struct MetricDefaults {
     objective: Option<ObjectiveKind>,
     balances_classes: bool,
+    pub(super) deviance: Option<Deviance>,
 }
 
 impl MetricDefaults {
@@ -35,6 +37,11 @@ impl MetricDefaults {
         let Some(recipe) = recipe else { return Ok(Self::default()) };
         // A repeated request states the metric that the first one implied, and must get the same recipe.
         let name = planner.options.metric.as_deref().unwrap_or(ranking_metrics(planner.task, 2, named)[0]);
+        if let Some(deviance) = Deviance::resolve(planner, recipe, name, named)? {
+            let is_unset = named.iter().all(|params| !params.0.contains_key(OBJECTIVE));
+            let objective = is_unset.then_some(deviance.objective());
+            return Ok(Self { objective, deviance: Some(deviance), ..Self::default() });
+        }
         recipe.metric = None;
         let Some(metric) = Metric::from_name(name) else { return Ok(Self::default()) };
         let objective = ObjectiveKind::for_metric(metric).filter(|_| planner.task == Task::Regression);
@@ -65,6 +72,7 @@ impl MetricDefaults {
         Ok(Self {
             objective: objective.filter(|_| is_unset(OBJECTIVE)),
             balances_classes: is_balanced && is_unset(CLASS_WEIGHT),
+            deviance: None,
         })
     }
 
@@ -82,6 +90,13 @@ impl MetricDefaults {
         let objective = self
             .objective
             .map(|objective| if needs_histograms { objective.approximation() } else { objective });
+        let own_objective = objective.unwrap_or_else(|| ObjectiveKind::from_params(&params));
+        if let Some((name, power)) =
+            self.deviance.and_then(|deviance| deviance.power_param(kind, own_objective))
+            && searched.iter().all(|searched| searched.as_str() != name)
+        {
+            params.0.entry(name.into()).or_insert(power);
+        }
         let has_class_weight = || {
             let learner = engine.registry().get(kind);
             learner.is_ok_and(|learner| learner.kind().params.iter().any(|param| param.name == CLASS_WEIGHT))

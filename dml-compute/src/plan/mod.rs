@@ -3,6 +3,7 @@
 //! Both use this code, so [`Trainer`](crate::Trainer) gives the same training ID and the same model as `dml train`.
 
 mod budget;
+mod deviance;
 mod error;
 mod leaderboard;
 mod local;

@@ -11,7 +11,7 @@ use super::{
 use crate::{
     WorkError,
     engine::{Shortlist, resolution_note, target_notes},
-    metrics::{baseline_warning, joint_leakage_warning},
+    metrics::{baseline_warning, has_significant_gain, joint_leakage_warning},
     table::{DATE_INDEX, Note, counted},
 };
 
@@ -80,7 +80,13 @@ pub fn result_notes(spec: &TrainingSpec, leaderboard: &Leaderboard) -> Vec<Note>
         let is_sampled_ensemble =
             Some(winner) == spec.ensemble_index() && leaderboard.report(winner)?.sample_fraction().is_some();
         let compared = if is_sampled_ensemble { single? } else { winner };
-        baseline_warning(ranking_metric(spec), leaderboard.report(compared)?, leaderboard.baseline()?)
+        let metric = ranking_metric(spec);
+        let (report, baseline) = leaderboard.report(compared).zip(leaderboard.baseline())?;
+        let margins = &leaderboard.assessment(compared)?.baseline_margins;
+        if has_significant_gain(metric, report, baseline, margins) {
+            return None;
+        }
+        baseline_warning(metric, report, baseline)
     });
     let winner = leaderboard.winner.and_then(|winner| leaderboard.report(winner));
     let untested = winner.filter(|report| report.rows == 0).map(|_| {

@@ -7,6 +7,7 @@ use dml_core::{
 
 use super::{
     FitOptions, NewValidation, PlanError,
+    deviance::check_objective,
     leaderboard::default_metric,
     monotone::check_constraints,
     options::{check_recipe, check_supports_weights},
@@ -100,6 +101,7 @@ impl Planner<'_> {
             check_supports_weights(engine, kind, problem.task)?;
         }
         check_recipe_supports(kind, params, params.0.keys())?;
+        check_objective(kind, params)?;
         if kind == BOOSTING {
             gradient_boosting::check_dataset(params, self.dataset, problem)?;
         }
@@ -121,7 +123,14 @@ impl Planner<'_> {
         models: &[&Params],
         is_named: bool,
     ) -> Result<String, PlanError> {
-        let supported = metrics::ranking_metrics(self.task, classes, models.iter().copied());
+        if let Some(power) = recipe.metric.as_deref().and_then(metrics::deviance_power) {
+            return Ok(metrics::deviance_metric(power).to_string());
+        }
+        let mut supported = metrics::ranking_metrics(self.task, classes, models.iter().copied());
+        if self.task == Task::Regression && recipe.rules().trains_for_deviance {
+            supported.retain(|metric| !metrics::DEVIANCES.contains(metric));
+            supported.extend(metrics::DEVIANCES);
+        }
         let metric = check_metric(&supported, self.options.metric.as_deref())?;
         Ok(metric.unwrap_or_else(|| default_metric(self.task, recipe, models, is_named)).into())
     }
@@ -215,6 +224,7 @@ pub fn needs_regression<'a>(
                 .any(|algorithm| algorithm.name == name && !algorithm.tasks.contains(&Task::Classification))
     };
     metric.is_some_and(|metric| metrics::ranking_metrics(Task::Regression, 0, []).contains(&metric))
+        || metric.and_then(metrics::deviance_power).is_some()
         || algorithms.any(only_regresses)
 }
 

@@ -112,13 +112,16 @@ fn build_spec(
     let is_portfolio = named.is_empty();
     let named_params = Vec::from_iter(named.iter().map(|(_, params)| params.clone()));
     let defaults = MetricDefaults::resolve(planner, recipe.as_mut(), &named_params, new.ensemble.is_none())?;
-    let (requested, race) = if is_portfolio {
+    let (mut requested, race) = if is_portfolio {
         portfolio(engine, recipe.as_ref(), budget, planner.dataset, &base.problem)
     } else {
         // Models that were copied from a race repeat it only together with its ensemble.
         let lists_ensemble = named.len() < new.models.len();
         (named, recipe.as_ref().and_then(|recipe| recipe.race).filter(|_| lists_ensemble))
     };
+    if let Some(deviance) = defaults.deviance.filter(|_| is_portfolio) {
+        deviance.adapt_portfolio(engine, planner, &shape, &mut requested);
+    }
     if let Some(recipe) = &mut recipe {
         recipe.race = race;
     }

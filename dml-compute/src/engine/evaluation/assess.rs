@@ -17,7 +17,8 @@ use crate::{
     },
     error::WorkError,
     metrics::{
-        BaselineTally, JACKKNIFE_BLOCKS, PartTally, Report, ScoreResolution, Scoring, Weight, WeightScale,
+        BaselineTally, GainTally, JACKKNIFE_BLOCKS, PartTally, Report, ScoreResolution, Scoring, Weight,
+        WeightScale,
     },
 };
 
@@ -56,6 +57,9 @@ struct AssessmentPartial {
     parts: Vec<PartTally>,
     baseline: BaselineTally,
     diagnostics: Diagnostics,
+    /// It precedes the partials of a unit, in the recipes that use it.
+    #[serde(skip)]
+    gain: GainTally,
 }
 
 impl<'a> Assessor<'a> {
@@ -146,6 +150,7 @@ impl<'a> Assessor<'a> {
             parts: self.empty_parts(),
             baseline: BaselineTally::default(),
             diagnostics: Diagnostics::default(),
+            gain: GainTally::default(),
         };
         self.evaluator.models.iter().map(partial).collect()
     }
@@ -156,15 +161,20 @@ impl<'a> Assessor<'a> {
         scorer: &ChunkScorer,
         rows: &[usize],
         parts: &mut [PartTally],
-        mut diagnostics: Option<&mut Diagnostics>,
+        mut details: Option<(&mut Diagnostics, &mut GainTally)>,
     ) -> Result<(), WorkError> {
+        let center = self.mean_target();
         scorer.score(rows, |rows, scores, truth| {
             for (at, row) in rows.iter().enumerate() {
                 let weight = self.weight(scorer, *row);
-                let index = self.part(scorer, *row) * self.blocks + self.block(scorer, *row);
+                let block = self.block(scorer, *row);
+                let index = self.part(scorer, *row) * self.blocks + block;
                 parts[index].record(&self.scoring, &scores, at, truth[at], weight);
+                if let Some((_, gain)) = &mut details {
+                    gain.record(&self.scoring, center, block, (&scores, at), truth[at], weight);
+                }
             }
-            if let Some(diagnostics) = &mut diagnostics {
+            if let Some((diagnostics, _)) = &mut details {
                 diagnostics.sample(self.evaluator.content, scorer.chunk, rows, &scores);
             }
         })
@@ -212,7 +222,12 @@ impl<'a> Assessor<'a> {
             evaluator.scan(model, unit.chunks.clone(), |scorer| {
                 let slice = unit.within_chunk(scorer.chunk.truth.len());
                 let rows = evaluator.evaluated_rows(scorer, slice.clone());
-                self.score(scorer, &rows, &mut partial.parts, Some(&mut partial.diagnostics))?;
+                self.score(
+                    scorer,
+                    &rows,
+                    &mut partial.parts,
+                    Some((&mut partial.diagnostics, &mut partial.gain)),
+                )?;
                 self.record_targets(scorer, slice.clone(), &rows, &mut partial.baseline);
                 if let Some(permuter) = &permuter {
                     permuter.record(scorer, unit, &mut partial.diagnostics.permuted)?;
@@ -230,10 +245,20 @@ impl<'a> Assessor<'a> {
             })?;
         }
         let weights = Vec::from_iter(partials.iter().map(|partial| partial.diagnostics.permuted.weight));
-        Ok(trailer::append(
-            Evaluator::encode_partials(&partials)?,
-            evaluator.permutation_loss().and(Some(weights)),
-        ))
+        let mut bytes = Evaluator::encode_partials(&partials)?;
+        if self.scoring.is_paired {
+            let gains = Vec::from_iter(partials.into_iter().map(|partial| partial.gain));
+            bytes.splice(..0, Evaluator::encode_partials(&gains)?);
+        }
+        Ok(trailer::append(bytes, evaluator.permutation_loss().and(Some(weights))))
+    }
+
+    fn mean_target(&self) -> f64 {
+        let target = self.evaluator.dataset.column(&self.evaluator.problem.target);
+        match target.map(|column| &column.summary) {
+            Some(Summary::Numeric { mean, .. }) => *mean,
+            Some(_) | None => 0.0,
+        }
     }
 
     /// Records the targets of the training rows in `slice`, and of `test_rows`.
@@ -244,11 +269,7 @@ impl<'a> Assessor<'a> {
         test_rows: &[usize],
         tally: &mut BaselineTally,
     ) {
-        let target = self.evaluator.dataset.column(&self.evaluator.problem.target);
-        let center = match target.map(|column| &column.summary) {
-            Some(Summary::Numeric { mean, .. }) => *mean,
-            Some(_) | None => 0.0,
-        };
+        let center = self.mean_target();
         let training_rows = scorer.sample(slice, false, 0, 1.0);
         for (is_test, rows) in [(false, &training_rows[..]), (true, test_rows)] {
             for row in rows {
@@ -267,7 +288,15 @@ impl<'a> Assessor<'a> {
     pub(crate) fn reduce(&self, partials: &[&[u8]]) -> Result<Vec<u8>, WorkError> {
         let evaluator = self.evaluator;
         let mut sums = self.empty_partials();
-        for bytes in partials {
+        let mut gains = vec![GainTally::default(); sums.len()];
+        for mut bytes in partials.iter().copied() {
+            if self.scoring.is_paired {
+                let (next, rest) = postcard::take_from_bytes::<Vec<GainTally>>(bytes).map_err(|error| {
+                    WorkError::Corrupt { what: "a partial evaluation result", why: error.to_string() }
+                })?;
+                gains.iter_mut().zip(next).for_each(|(sum, next)| sum.add(next));
+                bytes = rest;
+            }
             let (models, weights) = evaluator.decode_partials::<AssessmentPartial>(bytes)?;
             for (sum, weight) in sums.iter_mut().zip(weights) {
                 sum.diagnostics.permuted.weight += weight;
@@ -290,9 +319,12 @@ impl<'a> Assessor<'a> {
             Assessment::new(&self.scoring, summary, evaluator.budget.sample_fraction())
         });
         assessment.baseline = baseline;
-        // The baseline's intervals assume independent rows, which a single group or time cannot justify.
+        assessment.baseline_margins = GainTally::margins(&self.scoring, &gains);
+        // The baseline's intervals assume independent rows, which a single group or time cannot justify, and errors that do
+        // not depend on the weights.
+        let is_weighted = self.scoring.jackknifes_weights && self.weight_scale.is_some();
         if self.scoring.is_pooled
-            && assessment.report().interval.is_empty()
+            && (is_weighted || assessment.report().interval.is_empty())
             && let Some(baseline) = &mut assessment.baseline
         {
             baseline.interval.clear();

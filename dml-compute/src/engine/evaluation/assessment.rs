@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// The result of an evaluation job for models with a [`Recipe`](dml_core::Recipe). Its JSON form is that of
-/// [`Evaluation`] plus [`Self::EXTRA_KEYS`], `thresholds` and `decision_weights`.
+/// [`Evaluation`] plus [`Self::EXTRA_KEYS`], `baseline_margins`, `thresholds` and `decision_weights`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Assessment {
@@ -27,6 +27,10 @@ pub struct Assessment {
     /// The metrics of the best constant prediction for the training rows, on the same test rows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub baseline: Option<Report>,
+    /// The gain over the baseline that is significant in a paired test, for the default loss and that of the objective. From
+    /// recipe 4.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub baseline_margins: BTreeMap<String, f64>,
     /// The mean number of boosting iterations over the folds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub iterations: Option<u32>,
@@ -68,6 +72,7 @@ impl Assessment {
             evaluation,
             parts: summary.parts,
             baseline: None,
+            baseline_margins: BTreeMap::new(),
             iterations: None,
             positive: scoring.positive_label().cloned(),
             threshold: summary.threshold,

@@ -12,7 +12,9 @@ use crate::{
     engine::Assessment,
     error::WorkError,
     learner::Scores,
-    metrics::{DecisionTuner, PartTally, PredictionSample, ScoreResolution, Scoring, Weight, WeightScale},
+    metrics::{
+        DecisionTuner, GainTally, PartTally, PredictionSample, ScoreResolution, Scoring, Weight, WeightScale,
+    },
     model::concat_scores,
 };
 
@@ -147,6 +149,8 @@ impl OutOfFold {
         let mut sample = PredictionSample::default();
         let blocks = blocks_per_part(params, if self.is_cross_validation { self.parts.len() } else { 1 });
         let mut tallies = Vec::new();
+        let mut gain = GainTally::default();
+        let center = self.parts.iter().flat_map(|part| &part.truth).sum::<f64>() / rows as f64;
         let mut first_row = 0;
         for (index, part) in self.parts.iter().enumerate() {
             if let Some((metric, tuner)) = &tuning {
@@ -158,6 +162,9 @@ impl OutOfFold {
                     part.weights.as_ref().map_or(Weight::unweighted(1), |weights| scale.row(weights[row]));
                 let block = part.blocks.get(row).map_or(0, |block| usize::from(*block) % blocks);
                 by_block[block].record(&scoring, &part.scores, row, *truth, weight);
+                // The parts of a holdout share their blocks.
+                let block = if self.is_cross_validation { index * blocks + block } else { block };
+                gain.record(&scoring, center, block, (&part.scores, row), *truth, weight);
                 if let Scores::Values(values) = &part.scores {
                     sample.record(0, (first_row + row) as u64, *truth, values[row]);
                 }
@@ -167,6 +174,7 @@ impl OutOfFold {
         }
         let summary = scoring.summarize_blocks(tallies, blocks, self.is_cross_validation);
         let mut assessment = Assessment::new(&scoring, summary, self.sample_fraction);
+        assessment.baseline_margins = GainTally::margins(&scoring, &[gain]);
         let predicted = sample.points();
         if !predicted.is_empty() {
             assessment.evaluation.curves.get_or_insert_default().predicted = predicted;

@@ -1,8 +1,8 @@
 //! Calibrates final models on the predictions of their validation models.
 
 use dml_core::{
-    ColumnType, Dataset, JobKind, JobSpec, Recipe, Split, Task, Work, job::LearningProblem, recipe::Stage,
-    sort::SharedSort,
+    ColumnType, Dataset, JobKind, JobSpec, Recipe, Split, Summary, Task, Work, job::LearningProblem,
+    recipe::Stage, sort::SharedSort,
 };
 
 use super::{finish::load_models, refit_gain::TrainingSample};
@@ -15,7 +15,10 @@ use crate::{
     error::WorkError,
     learner::Scores,
     model::Model,
-    preprocess::calibration::{Intervals, SpreadInput, Temperature, TemperatureLosses, ValidationRow},
+    preprocess::{
+        calibration::{AmountScale, Intervals, SpreadInput, Temperature, TemperatureLosses, ValidationRow},
+        pipeline::Sections,
+    },
     registry::Registry,
 };
 
@@ -99,7 +102,7 @@ impl Engine {
         sample.add(models, 1.0)?;
         let mut model = Model::from_bytes(&result)?;
         drop(result);
-        model.pipeline.sections.intervals = sample.intervals(&recipe);
+        sample.set_intervals(&recipe, &mut model.pipeline.sections);
         if let Some(training) = sample.into_holdout_sample() {
             training.adapt_intervals(&mut model, &self.registry, &dataset, inputs)?;
         }
@@ -222,15 +225,24 @@ impl<'a> ValidationSample<'a> {
         self.training.filter(|training| is_holdout && training.is_finite())
     }
 
-    /// Returns the intervals of the final model or, with a holdout, of the validated one.
-    pub(crate) fn intervals(&self, recipe: &Recipe) -> Option<Intervals> {
+    /// Stores the intervals of the final model or, with a holdout, of the validated one.
+    pub(crate) fn set_intervals(&self, recipe: &Recipe, sections: &mut Sections) {
         // The bias of one period need not have the same sign in the next.
         let is_symmetric = recipe.time.is_some();
-        let mut intervals = Intervals::fit(&self.rows, &self.features, is_symmetric)?;
-        if let Some(training) = &self.training {
+        let target = self.dataset.column(&self.problem.target).map(|column| &column.summary);
+        // Negative targets may be confined to the test rows, or to rows without weight.
+        let is_amount = recipe.rules().keeps_amounts_nonnegative
+            && (sections.min_prediction.is_some()
+                || matches!(target, Some(Summary::Numeric { min, .. }) if *min >= 0.0));
+        if is_amount {
+            (sections.amount_scale, sections.intervals) =
+                AmountScale::fit(&self.rows, &self.features, is_symmetric).unzip();
+        } else {
+            sections.intervals = Intervals::fit(&self.rows, &self.features, is_symmetric);
+        }
+        if let (Some(intervals), Some(training)) = (&mut sections.intervals, &self.training) {
             intervals.scale(training.ratio_after_folds(self.splits.len()));
         }
-        Some(intervals)
     }
 }
 

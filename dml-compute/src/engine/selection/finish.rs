@@ -110,6 +110,7 @@ pub(crate) fn assemble(
         let mut model = Model::from_bytes(&inputs.blob(*digest)?)?;
         // The ensemble has its own.
         model.pipeline.sections.intervals = None;
+        model.pipeline.sections.amount_scale = None;
         model.pipeline.sections.decision_weights = None;
         // Ensembles cannot be nested, so a bag contributes its members.
         match model.decode_ensemble()? {

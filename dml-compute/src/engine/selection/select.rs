@@ -241,7 +241,7 @@ impl<'a> Selector<'a> {
         for (candidate, weight) in self.candidates.iter().zip(weights).filter(|(_, weight)| **weight > 0.0) {
             sample.add(load_models(&candidate.models, self.inputs)?, *weight)?;
         }
-        calibration.sections.intervals = sample.intervals(&self.recipe);
+        sample.set_intervals(&self.recipe, &mut calibration.sections);
         calibration.training_sample = sample.into_holdout_sample();
         Ok(calibration)
     }

@@ -138,7 +138,10 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
             Loaded::External(_) => Err(not_exportable(&model.kind, registry)),
             Loaded::Single(loaded) => {
                 let x = pipeline::encode(graph, &model.features, inputs, &model.pipeline);
-                loaded.onnx(graph, x).ok_or_else(|| not_exportable(&model.kind, registry))
+                let scores = loaded.onnx(graph, x).ok_or_else(|| not_exportable(&model.kind, registry))?;
+                let Some(floor) = model.pipeline.sections.min_prediction else { return Ok(scores) };
+                let floor = graph.doubles(&[1], &[floor]);
+                Ok(graph.node("Max", &[scores, floor], &[]))
             }
             Loaded::Ensemble(ensemble) => {
                 let is_vote = ensemble.method == Method::Voting && model.task == Task::Classification;

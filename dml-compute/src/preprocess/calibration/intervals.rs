@@ -34,6 +34,15 @@ pub(crate) struct Intervals {
 impl Intervals {
     /// Calibrates on `rows`, whose features are `inputs`. Returns `None` without rows, or if an error is not finite.
     pub(crate) fn fit(rows: &[ValidationRow], inputs: &[SpreadInput], is_symmetric: bool) -> Option<Self> {
+        Self::fit_with_spreads(rows, inputs, is_symmetric).map(|(intervals, _)| intervals)
+    }
+
+    /// Like [`Self::fit`], and also returns the cross-fitted spread of each row.
+    pub(super) fn fit_with_spreads(
+        rows: &[ValidationRow],
+        inputs: &[SpreadInput],
+        is_symmetric: bool,
+    ) -> Option<(Self, Vec<f64>)> {
         if rows.is_empty() || rows.iter().any(|row| !(row.truth - row.prediction).is_finite()) {
             return None;
         }
@@ -42,7 +51,7 @@ impl Intervals {
         let shares = Vec::from_iter(rows.iter().map(|row| row.weight / total));
         let count = (1.0 / shares.iter().map(|share| share * share).sum::<f64>()).round();
         let mut scores = Vec::new();
-        for ((row, scale), share) in rows.iter().zip(scales).zip(shares) {
+        for ((row, scale), share) in rows.iter().zip(&scales).zip(shares) {
             let score = (row.truth - row.prediction) / scale;
             match is_symmetric {
                 true => scores.extend([(score, share / 2.0), (-score, share / 2.0)]),
@@ -62,7 +71,7 @@ impl Intervals {
             }
             below += share;
         }
-        Some(Self { rows: count as u32, quantiles, spread }).filter(Self::is_valid)
+        Some(Self { rows: count as u32, quantiles, spread }).filter(Self::is_valid).zip(Some(scales))
     }
 
     /// Adapts the intervals to a model whose errors are `ratio` times as large.
@@ -103,7 +112,7 @@ impl Intervals {
         bounds.collect()
     }
 
-    fn quantile(&self, probability: f64) -> f64 {
+    pub(super) fn quantile(&self, probability: f64) -> f64 {
         let above = self.quantiles.partition_point(|point| point.0 < probability);
         let (from, low) = self.quantiles[above.saturating_sub(1)];
         let (to, high) = self.quantiles[above.min(self.quantiles.len() - 1)];

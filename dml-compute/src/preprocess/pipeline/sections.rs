@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::preprocess::{
-    calibration::{Intervals, Temperature},
+    calibration::{AmountScale, Intervals, Temperature},
     features::generated::Generated,
 };
 
@@ -31,6 +31,12 @@ pub(crate) struct Sections {
     /// The prediction intervals of a regression model.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) intervals: Option<Intervals>,
+    /// Set if the intervals are those of a target that is never negative.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) amount_scale: Option<AmountScale>,
+    /// The value to which lower predictions of a single model are raised.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) min_prediction: Option<f64>,
     /// The calibration of an ensemble's probabilities.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) temperature: Option<Temperature>,
@@ -46,6 +52,7 @@ impl Sections {
 
     pub(super) fn has_valid_calibration(&self) -> bool {
         self.intervals.as_ref().is_none_or(Intervals::is_valid)
+            && self.min_prediction.is_none_or(|floor| floor.is_finite() && floor >= 0.0)
             && self.temperature.is_none_or(Temperature::is_valid)
             && self.decision_weights.iter().flatten().all(|weight| weight.is_finite() && *weight > 0.0)
     }
@@ -56,6 +63,8 @@ impl Sections {
         put(&mut entries, "imported", self.imported.as_ref());
         put(&mut entries, "float32_features", self.float32_features.as_ref());
         put(&mut entries, "intervals", self.intervals.as_ref());
+        put(&mut entries, "amount_scale", self.amount_scale.as_ref());
+        put(&mut entries, "min_prediction", self.min_prediction.as_ref());
         put(&mut entries, "temperature", self.temperature.as_ref());
         put(&mut entries, "decision_weights", self.decision_weights.as_ref());
         entries
@@ -67,6 +76,8 @@ impl Sections {
             imported: take(&mut entries, "imported")?,
             float32_features: take(&mut entries, "float32_features")?,
             intervals: take(&mut entries, "intervals")?,
+            amount_scale: take(&mut entries, "amount_scale")?,
+            min_prediction: take(&mut entries, "min_prediction")?,
             temperature: take(&mut entries, "temperature")?,
             decision_weights: take(&mut entries, "decision_weights")?,
         };
