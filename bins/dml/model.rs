@@ -3,7 +3,10 @@
 use std::path::PathBuf;
 
 use comfy_table::Cell;
-use dml_compute::metrics::{Confusion, PermutationImportance, Report, report_columns};
+use dml_compute::{
+    metrics::{Confusion, PermutationImportance, Report, report_columns},
+    model::Coefficients,
+};
 use dml_core::{Params, Task};
 use dml_net::{
     Problem,
@@ -28,6 +31,9 @@ const MAX_SHOWN_FEATURES: usize = 20;
 /// Maximum number of columns in a signature, and of categories for each.
 const MAX_SHOWN_COLUMNS: usize = 100;
 const MAX_SHOWN_CATEGORIES: usize = 6;
+
+/// Maximum number of coefficients for all classes.
+const MAX_SHOWN_TERMS: usize = 120;
 
 /// Maximum number of classes for which the confusion matrix is shown.
 const MAX_SHOWN_CLASSES: usize = 12;
@@ -131,11 +137,15 @@ fn describe(console: &Console, model: &ModelDetails, version: Option<&ModelVersi
     });
     let rule = version.and_then(|version| version.rule.clone()).unwrap_or_default();
     let tuning = rule.tuned_for.map(|metric| format!("tuned for {metric}"));
+    let floor = model
+        .min_prediction
+        .map(|floor| format!("at least {}, because no training target is negative", number(floor)));
     let fields = [
         match model.kind.as_str() {
             Lineage::ONNX => ("task", task.into()),
             _ => ("target", format!("{} ({task}{classes})", model.target)),
         },
+        ("predictions", floor.unwrap_or_default()),
         ("positive class", rule.positive.unwrap_or_default()),
         match threshold {
             Some(threshold) => {
@@ -174,6 +184,10 @@ fn describe(console: &Console, model: &ModelDetails, version: Option<&ModelVersi
             text.push_str("\n\nConfusion matrix (rows: actual, columns: predicted)\n");
             text.push_str(&confusion_table(console, &confusion));
         }
+    }
+    if let Some(coefficients) = &model.coefficients {
+        text.push_str(&format!("\n\nCoefficients, with {}\n", coefficients.link.description()));
+        text.push_str(&coefficient_table(console, coefficients));
     }
     if let Some(importance) = &model.importance {
         text.push_str("\n\nFeature importance\n");
@@ -252,6 +266,30 @@ fn confusion_table(console: &Console, confusion: &Confusion) -> String {
         table.add_row([Cell::new(label)].into_iter().chain(row.iter().map(right_aligned)));
     }
     table.to_string()
+}
+
+/// Lists the intercept and the terms of each equation, after its class if it has one.
+fn coefficient_table(console: &Console, coefficients: &Coefficients) -> String {
+    let equations = &coefficients.equations;
+    let class_heading = equations.iter().any(|equation| equation.class.is_some()).then_some("class");
+    let headings =
+        class_heading.into_iter().chain(["term", "per unit"]).chain(coefficients.link.factor_heading());
+    let mut table = console.table(&Vec::from_iter(headings));
+    let shown = MAX_SHOWN_TERMS / equations.len().max(1);
+    let mut more = 0;
+    for equation in equations {
+        let terms =
+            equation.terms.iter().take(shown).map(|term| (term.name.as_str(), term.coefficient, term.factor));
+        for (name, coefficient, factor) in
+            [("(intercept)", equation.intercept, None)].into_iter().chain(terms)
+        {
+            let labels = equation.class.as_deref().into_iter().chain([name]).map(Cell::new);
+            let numbers = [coefficient].into_iter().chain(factor).map(|value| right_aligned(number(value)));
+            table.add_row(labels.chain(numbers));
+        }
+        more += equation.terms.len().saturating_sub(shown) + equation.omitted;
+    }
+    if more > 0 { format!("{table}\n  and {more} more; use --json") } else { table.to_string() }
 }
 
 fn importance_chart(console: &Console, mut shares: Vec<(&str, f64)>) -> String {

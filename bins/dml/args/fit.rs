@@ -46,8 +46,9 @@ pub(crate) struct FitArgs {
     /// Rank models by this metric [default: log_loss or rmse]
     ///
     /// For classification: log_loss, accuracy, balanced_accuracy, macro_f1, precision, recall, mcc, brier, roc_auc,
-    /// average_precision and, with two classes, f1. For regression: rmse, mae, r2, mape or rmsle. The metric also
-    /// chooses the boosting objective and the decision threshold, unless they are given.
+    /// average_precision and, with two classes, f1. For regression: rmse, mae, r2, mape, rmsle,
+    /// poisson_deviance, gamma_deviance or tweedie_deviance, whose power is 1.5 unless it is given as in
+    /// tweedie_deviance=1.3. The metric also chooses the boosting objective and the decision threshold, unless they are given.
     ///
     /// Classifiers named by --model default to accuracy, unless there is a threshold or an effort above fast. If all
     /// models have the same boosting objective, its loss is the default.

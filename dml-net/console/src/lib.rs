@@ -8,6 +8,7 @@ mod annotations;
 mod audit;
 mod bulk;
 mod cluster;
+mod coefficients;
 mod compare;
 mod contributions;
 mod dataset_detail;

@@ -22,7 +22,7 @@ use maud::{Markup, html};
 use serde::Deserialize;
 
 use crate::{
-    annotations,
+    annotations, coefficients,
     deployments::forms::deploy_this,
     extract::LenientQuery,
     format,
@@ -133,6 +133,9 @@ async fn render(
         @if let (Some(threshold), Some(positive)) = (model.threshold, &model.positive) {
             p { "Decision threshold: predicts " strong { (positive) } " if its probability is at least " (format::number(threshold)) "." }
         }
+        @if let Some(floor) = model.min_prediction {
+            p.muted { "Predictions are at least " (format::number(floor)) ", because no training target is negative." }
+        }
     };
     let evaluation_tab = html! {
         @if let Some(report) = &report {
@@ -142,6 +145,7 @@ async fn render(
         div.actions { a.button.secondary href={ (path) "/compare" } { "Test a challenger" } }
     };
     let features_tab = html! {
+        (coefficients::render(&model))
         (feature_importance(&model))
         @if model.features.is_some() { div.actions { a.button.secondary href={ (path) "/dependence" } { "Partial dependence" } } }
         (unused_features(&model))

@@ -63,6 +63,7 @@ pub fn render(
         @if let Some(metrics) = &metrics { (models::metrics(metrics)) }
         // As an image, the plot keeps its styles to itself.
         @if let Some(svg) = &plot { img.plot src={ "data:image/svg+xml," (escape(svg)) } alt={ "Evaluation plots for " (model.name) }; }
+        (crate::coefficients::render(model))
         (models::feature_importance(model))
         @if let Some(training) = training {
             h2 { "Models of the training" }

@@ -1,7 +1,7 @@
 //! Renders the form. Each field names the option of `dml train` or `dml tune` that it stands for.
 
 use dml_compute::{
-    metrics::{THRESHOLD_METRICS, heading, ranking_metrics},
+    metrics::{DEVIANCES, THRESHOLD_METRICS, heading, ranking_metrics},
     table::DATE_INDEX,
 };
 use dml_core::{Column, Effort, Method, Summary, Task, dataset::Count, recipe};
@@ -184,12 +184,17 @@ impl TrainingForm<'_> {
 
     fn evaluation_fieldset(&self) -> Markup {
         let metrics = ranking_metrics(self.task, self.classes().len(), []);
+        // The deviances share one heading.
+        let deviances = DEVIANCES
+            .into_iter()
+            .filter(|_| self.task == dml_core::Task::Regression)
+            .map(|metric| (metric, metric));
         let classes = self.classes().iter().map(|class| (class.value.as_str(), class.value.as_str()));
         html! {
             fieldset {
                 legend { "Evaluation" }
                 div.fields {
-                    (field("Ranking metric", "--metric", self.select("metric", "Automatic", metrics.into_iter().map(|metric| (metric, heading(metric)))), ""))
+                    (field("Ranking metric", "--metric", self.select("metric", "Automatic", metrics.into_iter().map(|metric| (metric, heading(metric))).chain(deviances)), ""))
                     (field("Validation", "--holdout --folds", self.suggesting("judge", "Automatic", &["0.1", "0.2", "0.3", "3", "5", "10"]),
                         "A fraction of the rows to hold out, such as 0.2, or a number of cross-validation folds, such as 5."))
                     @if self.classes().len() == 2 {

@@ -2,8 +2,11 @@
 
 use std::{collections::BTreeMap, ops::Deref};
 
-use dml_compute::metrics::{
-    CalibrationCurve, Curves, PermutationImportance, PrecisionRecallCurve, Report, ThresholdCurve,
+use dml_compute::{
+    metrics::{
+        CalibrationCurve, Curves, PermutationImportance, PrecisionRecallCurve, Report, ThresholdCurve,
+    },
+    model::Coefficients,
 };
 use dml_core::{Digest, Params, Task};
 use schemars::JsonSchema;
@@ -101,6 +104,13 @@ pub struct ModelDetails {
     /// The columns and formats by which input rows are read. Present only when a single model is requested.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub signature: Option<InputSignature>,
+    /// The coefficients of a linear model, in the units of the columns. Present only when a single model is requested.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub coefficients: Option<Coefficients>,
+    /// The value below which a regression model never predicts, because none of its training targets is negative. Present
+    /// only when a single model is requested.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub min_prediction: Option<f64>,
 }
 
 impl From<ModelView> for ModelDetails {
@@ -115,6 +125,8 @@ impl From<ModelView> for ModelDetails {
             thresholds: None,
             categories: BTreeMap::new(),
             signature: None,
+            coefficients: None,
+            min_prediction: None,
         }
     }
 }

@@ -351,6 +351,8 @@ impl ResolvedModel {
             });
             view.classes = Some(model.classes.clone()).filter(|classes| !classes.is_empty());
             details.export_notes = export_notes::of(model, false);
+            details.coefficients = predictor.coefficients();
+            details.min_prediction = predictor.min_prediction();
             details.threshold = model.threshold().map(|threshold| threshold.probability);
             details.positive = model.positive_class().and_then(|class| model.classes.get(class).cloned());
         } else if let ModelSource::Registry(version) = &self.source {

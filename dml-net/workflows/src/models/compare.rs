@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use dml_compute::{
-    metrics::{OBJECTIVE_METRICS, ranking_metrics},
+    metrics::{DEVIANCES, OBJECTIVE_METRICS, ranking_metrics},
     model::comparison::{TRAINING_DATA, UNUSABLE_LABELS},
 };
 use dml_core::{Metric, Note, Task};
@@ -146,7 +146,8 @@ impl CompareArguments {
         }
         let metric = self.metric.as_str();
         let known = ranking_metrics(model.task, 2, []);
-        let is_objective = model.task == Task::Regression && OBJECTIVE_METRICS.contains(&metric);
+        let is_objective =
+            model.task == Task::Regression && [OBJECTIVE_METRICS, DEVIANCES].concat().contains(&metric);
         if !is_objective && !known.contains(&metric) {
             let message = format!(
                 "the metric {metric} does not apply to {}: use one of {}",

@@ -16,7 +16,7 @@ mod skew;
 mod train;
 mod tune;
 
-use dml_compute::metrics::{OBJECTIVE_METRICS, ranking_metrics};
+use dml_compute::metrics::{DEVIANCES, ranking_metrics};
 use dml_core::{ErrorCode, Task};
 use schemars::{Schema, SchemaGenerator, json_schema};
 use serde_json::{Map, json};
@@ -39,7 +39,11 @@ use dml_net_client::ClientError;
 /// Returns the metrics of all tasks.
 fn metric_names() -> Vec<&'static str> {
     let tasks = [Task::Classification, Task::Regression].into_iter();
-    tasks.flat_map(|task| ranking_metrics(task, 2, [])).chain(OBJECTIVE_METRICS).collect()
+    tasks
+        .flat_map(|task| ranking_metrics(task, 2, []))
+        .chain([dml_core::Metric::Pinball.name()])
+        .chain(DEVIANCES)
+        .collect()
 }
 
 /// Returns a schema that names every metric, so that checking a definition finds a misspelled one.

@@ -93,7 +93,10 @@ impl Champion {
         set_recipe(&mut request.options, spec.recipe());
         request.options.group.clone_from(&spec.problem.group);
         request.options.validation = Some(spec.validation.into());
-        request.options.metric.clone_from(&spec.metric);
+        // Only the recipe has the power of a metric such as `tweedie_deviance=1.3`.
+        if !request.options.metric.as_ref().is_some_and(|metric| metric.contains('=')) {
+            request.options.metric.clone_from(&spec.metric);
+        }
         request.options.seed = Some(spec.seed);
         let mut dataset = None;
         // The worker's cache may still hold a deleted dataset.

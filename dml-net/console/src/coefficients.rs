@@ -1,0 +1,46 @@
+//! The table of a linear model's coefficients.
+
+use dml_net_protocol::view::ModelDetails;
+use maud::{Markup, html};
+
+use crate::format;
+
+/// Maximum number of terms in the tables of all classes.
+const MAX_TERMS: usize = 500;
+
+/// Renders the coefficients, if the model is linear.
+pub(crate) fn render(model: &ModelDetails) -> Markup {
+    let Some(coefficients) = &model.coefficients else { return html! {} };
+    let factor_heading = coefficients.link.factor_heading();
+    let shown = MAX_TERMS / coefficients.equations.len().max(1);
+    html! {
+        h2 { "Coefficients" }
+        p.muted { "Per unit of each column, with " (coefficients.link.description()) "." }
+        @for equation in &coefficients.equations {
+            @if let Some(class) = &equation.class { h3 { "Class " (class) } }
+            div.wide tabindex="0" { table {
+                thead { tr {
+                    th scope="col" { "term" }
+                    th.number scope="col" { "coefficient" }
+                    @if let Some(heading) = factor_heading { th.number scope="col" { (heading) } }
+                } }
+                tbody {
+                    tr {
+                        th scope="row" { "(intercept)" }
+                        td.number { (format::number(equation.intercept)) }
+                        @if factor_heading.is_some() { td {} }
+                    }
+                    @for term in equation.terms.iter().take(shown) {
+                        tr {
+                            th scope="row" { (term.name) }
+                            td.number { (format::number(term.coefficient)) }
+                            @if factor_heading.is_some() { td.number { (term.factor.map(format::number).unwrap_or_default()) } }
+                        }
+                    }
+                }
+            } }
+            @let more = equation.terms.len().saturating_sub(shown) + equation.omitted;
+            @if more > 0 { p.muted { "and " (more) " more" } }
+        }
+    }
+}
