@@ -3,7 +3,7 @@
 use comfy_table::Cell;
 use dml_net::{
     sql::{FEATURE_SET_PREFIX, FeatureSet, FeatureSetVersion},
-    view::{DatasetDetails, DatasetView, NameQuery},
+    view::{DatasetDetails, DatasetView, NameQuery, ReadOptions},
 };
 use serde_json::json;
 
@@ -57,16 +57,36 @@ pub(crate) fn file_name(name: &str) -> String {
     format!("{owner}{FEATURE_SET_PREFIX}{name}")
 }
 
-/// Returns the dataset of a training or a study, after its feature set if it has one.
+/// Returns the dataset of a training or a study, after its feature set if it has one. Uploads the validation table
+/// too, and makes `fit` refer to its dataset.
 pub(crate) async fn training_dataset(
     session: &Session<'_>,
-    fit: &FitArgs,
+    fit: &mut FitArgs,
 ) -> Result<DatasetDetails, CliError> {
     let mut dataset = input::dataset(session, &fit.table, fit.read_options()?).await?;
+    upload_validation_table(session, fit, &dataset).await?;
     if let Some(feature_set) = &fit.feature_set {
         dataset.view = apply(session, feature_set, &dataset, None).await?;
     }
     Ok(dataset)
+}
+
+/// Replaces the table of `--validate-on` with the ID of its dataset. A file is read like the `training` table.
+pub(crate) async fn upload_validation_table(
+    session: &Session<'_>,
+    fit: &mut FitArgs,
+    training: &DatasetView,
+) -> Result<(), CliError> {
+    let Some(table) = &fit.validate_on else { return Ok(()) };
+    if table == "-" && fit.table == "-" {
+        return Err(CliError::usage("stdin can hold only one table").hint("pass a file to --validate-on"));
+    }
+    let validation = match input::is_file(table) {
+        true => input::upload_like_dataset(session, table, training, &fit.read_options()?).await?,
+        false => input::dataset_using(session, table, ReadOptions::default(), |_| false).await?,
+    };
+    fit.validate_on = Some(validation.id.to_string());
+    Ok(())
 }
 
 async fn apply(

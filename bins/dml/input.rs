@@ -130,6 +130,20 @@ pub(crate) async fn upload_like(
     send(session, file, &options).await
 }
 
+/// Uploads a file without a name, and reads it with the formats and column types of `dataset`.
+pub(crate) async fn upload_like_dataset(
+    session: &Session<'_>,
+    file: &str,
+    dataset: &DatasetView,
+    read: &ReadOptions,
+) -> Result<DatasetDetails, CliError> {
+    let mut options = UploadOptions::default();
+    options.like = Some(dataset.id.to_string());
+    let layout = read.pairs().filter(|(name, _)| !matches!(*name, "type" | "keep" | "target"));
+    options.read = ReadOptions::from_pairs(layout).map_err(|error| CliError::usage(error.to_string()))?;
+    send(session, file, &options).await
+}
+
 /// Streams the input, so that memory use does not depend on its size.
 async fn send(
     session: &Session<'_>,

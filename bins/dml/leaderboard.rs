@@ -14,7 +14,7 @@ use dml_net::{
     protocol::{
         format::metric_mean,
         leaderboard::{
-            columns, ensemble_rank, ensemble_weight, is_eliminated, outcome, validation_method,
+            columns, ensemble_rank, ensemble_weight, is_eliminated, outcome, training_split,
             validation_report, verdict,
         },
     },
@@ -123,13 +123,15 @@ fn title(training: &TrainingDetails) -> String {
         Task::Classification => "classification",
         Task::Regression => "regression",
     };
-    let method = validation_method(training.validation, training.time.as_deref());
+    let method = training_split(training);
     let reports = training.models.iter().filter_map(|model| validation_report(training, model));
     let validation = match (training.validation, reports.max_by_key(|report| report.rows)) {
         (NewValidation::Folds(0), _) => method,
         (NewValidation::Folds(_), _) => format!("{method} (± fold std)"),
         (NewValidation::Holdout(_), None) => format!("to be evaluated on {method}"),
-        (NewValidation::Holdout(_), Some(report)) if training.time.is_some() => {
+        (NewValidation::Holdout(_), Some(report))
+            if training.time.is_some() || training.fold_column.is_some() =>
+        {
             format!("evaluated on {}, {method}", evaluated_rows(&report))
         }
         (NewValidation::Holdout(_), Some(report)) => format!("evaluated on {}", evaluated_rows(&report)),

@@ -28,8 +28,8 @@ use crate::{
 /// Number of top trials to show.
 const MAX_SHOWN_TRIALS: usize = 10;
 
-pub(crate) async fn tune(session: &Session<'_>, options: TuneArgs) -> Result<(), CliError> {
-    let dataset = features::training_dataset(session, &options.fit).await?;
+pub(crate) async fn tune(session: &Session<'_>, mut options: TuneArgs) -> Result<(), CliError> {
+    let dataset = features::training_dataset(session, &mut options.fit).await?;
     let request = study_request(&options, &dataset)?;
     let name =
         request.name.clone().unwrap_or_else(|| format!("{}-tuned", default_name(&dataset, &request.target)));

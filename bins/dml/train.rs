@@ -20,7 +20,7 @@ pub(crate) async fn run(session: &Session<'_>, mut options: TrainArgs) -> Result
     let (dataset, request) = match options.like.take() {
         Some(model) => request_like(session, &model, &mut options, &mut notes).await?,
         None => {
-            let dataset = features::training_dataset(session, &options.fit).await?;
+            let dataset = features::training_dataset(session, &mut options.fit).await?;
             let request = training_request(&options, &dataset)?;
             (dataset, request)
         }
@@ -158,7 +158,7 @@ async fn request_like(
     let champion = session.client.request_like(model, &given).await?;
     notes.print(&champion.notes);
     options.fit.target = Some(champion.request.target);
-    let fit = &options.fit;
+    let fit = &mut options.fit;
     let has_own_features = fit.columns.lists_features() || fit.feature_set.is_some();
     let dataset = if input::is_file(&fit.table) && !has_own_features {
         let read = fit.read_options()?;
@@ -166,11 +166,14 @@ async fn request_like(
             return Err(CliError::usage("with --like, the columns keep the model's types")
                 .hint("to use --type, also pass --features"));
         }
-        input::upload_like(session, &fit.table, &champion.model, read).await?
+        let dataset = input::upload_like(session, &fit.table, &champion.model, read).await?;
+        features::upload_validation_table(session, fit, &dataset).await?;
+        dataset
     } else {
         features::training_dataset(session, fit).await?
     };
     given.dataset = dataset.id.to_string();
+    given.options.validate_on.clone_from(&fit.validate_on);
     if fit.columns.lists_features() {
         given.options.features = fit.columns.features(&dataset, fit.target())?;
     }

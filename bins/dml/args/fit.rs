@@ -68,9 +68,21 @@ pub(crate) struct FitArgs {
     /// Evaluate on rows that are later than the training rows, by this date or numeric column
     ///
     /// Use this if the model will predict the future. A holdout is then the latest rows, and each fold is a period
-    /// that follows its training rows.
-    #[arg(long, value_name = "COLUMN", conflicts_with = "group", help_heading = EVALUATION)]
+    /// that follows its training rows. With --group, the validation rows also belong to other groups.
+    #[arg(long, value_name = "COLUMN", help_heading = EVALUATION)]
     time: Option<String>,
+    /// Cross-validate on your own folds: each value of this column is one fold
+    ///
+    /// A row without a value is always a training row, so a single value marks a holdout. The column may have up to 64
+    /// values, and is not a feature.
+    #[arg(long, value_name = "COLUMN", conflicts_with_all = ["holdout", "folds", "time"], help_heading = EVALUATION)]
+    fold_column: Option<String>,
+    /// Evaluate on the rows of this file, dataset or file:NAME
+    ///
+    /// It needs all columns of the training table, and is read with their types and formats. Unless the effort is fast,
+    /// the best model is then refitted on both tables.
+    #[arg(long, value_name = "TABLE", conflicts_with_all = ["holdout", "folds", "time", "fold_column"], help_heading = EVALUATION)]
+    pub(crate) validate_on: Option<String>,
     /// Predict the positive class from this probability on, or tune that threshold for a metric
     ///
     /// The metric is f1, macro_f1, balanced_accuracy, accuracy or mcc. The threshold is stored in the model. Without
@@ -127,6 +139,8 @@ impl FitArgs {
         options.requires = self.requires.requirements();
         options.weight.clone_from(&self.columns.weight);
         options.time.clone_from(&self.time);
+        options.fold_column.clone_from(&self.fold_column);
+        options.validate_on.clone_from(&self.validate_on);
         options.threshold.clone_from(&self.threshold);
         options.positive.clone_from(&self.positive);
         options.monotone = self.monotone.iter().cloned().collect();

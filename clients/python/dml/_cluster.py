@@ -30,7 +30,15 @@ from ._runs import Runs, Workflows
 from ._sql import run_query
 from ._tables import as_frame, infer_type, library_of
 from ._time_limit import to_seconds, train_limited, train_within
-from ._training_request import common_fields, features_without, read_options, recipe_options, request_like, with_task
+from ._training_request import (
+    common_fields,
+    features_without,
+    own_validation,
+    read_options,
+    recipe_options,
+    request_like,
+    with_task,
+)
 from ._upload import Table, encode_frame, encode_table, tracked
 
 S = TypeVar("S", bound=Stored)
@@ -169,6 +177,8 @@ class Cluster:
         time_limit: float | str | datetime.timedelta | None = None,
         weight: str | None = None,
         time: str | None = None,
+        fold_column: str | None = None,
+        validate_on: Dataset | Table | None = None,
         threshold: float | str | None = None,
         positive: str | float | None = None,
         monotone: Mapping[str, str] | None = None,
@@ -191,6 +201,9 @@ class Cluster:
         With ``monotone={"debt": "up"}``, the prediction, or the probability of the positive class, never falls as that column
         rises; with ``"down"``, it never rises. ``recipe`` 1, 2 or 3 selects the procedure of release 0.1.0, 0.2.0 or 0.3.0.
 
+        Each value of the column ``fold_column`` is one fold, and a row without a value is always a training row. With the table
+        ``validate_on``, models are validated on its rows, and the best is refitted on both tables unless the effort is fast.
+
         ``budget`` scales the work of the portfolio, from 0.01 to 100. With ``time_limit``, in seconds or as in ``"5m"``, the
         call waits, and returns the best training so far or raises TimeoutError. Its attribute ``budget``
         reproduces it without a limit.
@@ -204,14 +217,14 @@ class Cluster:
         """
         seconds = None if time_limit is None else to_seconds(time_limit)
         features = None if features is None else list(features)
-        wanted = [group, weight, time, *(features or ())]
+        wanted = [group, weight, time, fold_column, *(features or ())]
         champion = None
         if like is not None:
             reference = like if isinstance(like, str) else like._reference
             champion = warned(request_like(self._workers, reference, {"target": None if target is None else str(target)}))
             own = champion["request"]
             target = own["target"]
-            wanted += [own.get("group"), own.get("weight"), own.get("time"), *own["features"]]
+            wanted += [own.get("group"), own.get("weight"), own.get("time"), own.get("fold_column"), *own["features"]]
         if target is None:
             raise TypeError("Cluster.train() missing 1 required positional argument: 'target'")
         dataset = for_upload(dataset, [target, *wanted])
@@ -226,6 +239,7 @@ class Cluster:
             new["features"] = features_without(columns, without, features, [target, group, weight], inherited)
         new |= {"task": task, "seed": seed, "name": name, "metric": metric, "priority": priority, "requires": requires}
         new |= {"effort": effort, **recipe_options(weight, time, threshold, positive, monotone, recipe)}
+        new |= own_validation(self, new, fold_column, validate_on, wanted)
         new["ensemble"] = None if ensemble is None else {"method": ensemble, "min_members": min_members}
         if champion:
             repeated = request_like(self._workers, champion["model"], {**new, "budget": budget, "formats": None})
@@ -275,6 +289,8 @@ class Cluster:
         name: str | None = None,
         weight: str | None = None,
         time: str | None = None,
+        fold_column: str | None = None,
+        validate_on: Dataset | Table | None = None,
         threshold: float | str | None = None,
         positive: str | float | None = None,
         monotone: Mapping[str, str] | None = None,
@@ -293,7 +309,8 @@ class Cluster:
         'ridge'
         """
         features = None if features is None else list(features)
-        dataset = for_upload(dataset, [target, group, weight, time, *(features or ())])
+        wanted = [group, weight, time, fold_column, *(features or ())]
+        dataset = for_upload(dataset, [target, *wanted])
         dataset, task = with_task(dataset, target, task)
         new = common_fields(self, dataset, target, models, features, holdout, folds, group)
         if without is not None:
@@ -301,6 +318,7 @@ class Cluster:
         new |= {"strategy": strategy, "trials": trials, "metric": metric, "keep": keep, "batch": batch}
         new |= {"reduction": reduction, "task": task, "seed": seed, "name": name, "priority": priority, "requires": requires}
         new |= recipe_options(weight, time, threshold, positive, monotone, recipe)
+        new |= own_validation(self, new, fold_column, validate_on, wanted)
         study = Study(self, self._workers.json("POST", "/v1/studies", _given(new)))
         warn_once(study, study.view.get("notes"))
         return study

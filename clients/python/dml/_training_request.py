@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from ._http import Workers, segment
+from ._index import for_upload
 from ._resources import Dataset
 from ._tables import as_frame
 from ._upload import Table, json_value
@@ -58,6 +59,23 @@ def _training_table(cluster: Cluster, table: Dataset | Table) -> dict[str, Any]:
         if formats != cluster.dataset(stored).view.get("formats", {}):
             return {"dataset": stored, "formats": formats}
     return {"dataset": stored}
+
+
+def own_validation(
+    cluster: Cluster,
+    request: Mapping[str, Any],
+    fold_column: str | None,
+    table: Dataset | Table | None,
+    wanted: Sequence[str | None],
+) -> dict[str, Any]:
+    """Returns the fields for a fold column and a validation table, which it uploads. `wanted` are the index levels to keep."""
+    validate_on = None if table is None else cluster._stored(table)
+    if table is not None and validate_on is None:
+        table, _ = with_task(for_upload(table, [request["target"], *wanted]), request["target"], None)
+        # A frame has its own types.
+        reading = {"like": request["dataset"]} if as_frame(table) is None else {}
+        validate_on = cluster._upload("/v1/datasets", table, "", reading)["id"]
+    return {"fold_column": None if fold_column is None else str(fold_column), "validate_on": validate_on}
 
 
 def features_without(

@@ -25,7 +25,7 @@ use super::{
         budget::{EvaluationBudget, MAX_PERMUTATIONS},
     },
     shape,
-    splits::{copies::CopySurvey, stratify::RareClasses, time_split::SAMPLE_ROWS},
+    splits::{copies::CopySurvey, entities::EntitySurvey, stratify::RareClasses, time_split::SAMPLE_ROWS},
 };
 use crate::{
     algorithm::Encoding,
@@ -193,7 +193,9 @@ impl MemoryEstimator<'_> {
         let sampled_rows = f64::from(plan.units + 2) * self.dataset.rows.min(SAMPLE_ROWS as u64) as f64;
         let times = if recipe.time.is_some() { 16.0 * GROWTH * (open_rows + sampled_rows) } else { 0.0 };
         let bytes = (BASE_BYTES + self.column_survey(&table, plan) + times) as u64;
-        bytes.max(self.copy_survey(training, Some(recipe.clone())))
+        let entities =
+            f64::from(plan.units + 2) * EntitySurvey::bytes(self.dataset, &training.problem, recipe);
+        bytes.max(self.copy_survey(training, Some(recipe.clone()))) + entities as u64
     }
 
     fn prepare_with(&self, training: &TrainingSpec, has_recipe: bool) -> u64 {

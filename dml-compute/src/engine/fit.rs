@@ -62,7 +62,7 @@ impl Engine {
         let encoding = learner.kind().encoding;
         let recipe = Recipe::from_params(params).unwrap_or_default();
         let trial_share = params.trial_share();
-        let row_options = (trial_share, &recipe.weight, &recipe.time, recipe.is_nested);
+        let row_options = (trial_share, &recipe.weight, &recipe.time, &recipe.fold_column, recipe.is_nested);
         let key = Digest::of_value(&(problem, split, prepared, encoding_name(encoding), bag, row_options));
         let prepared =
             self.cache.get_or_prepare(key, || Preprocessing::new(&inputs.blob(*prepared)?, encoding))?;

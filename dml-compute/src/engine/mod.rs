@@ -31,7 +31,7 @@ mod reuse;
 mod rounds;
 mod rows;
 pub(crate) mod selection;
-mod splits;
+pub(crate) mod splits;
 mod stage;
 mod study;
 #[cfg(test)]

@@ -8,8 +8,10 @@ use super::{
     Inputs, read_chunk,
     splits::{
         copies::copies_note,
+        entities::{EntityFindings, EntitySurvey},
         row_split::{RowSplitter, Side, SplitRule, column_values},
         row_survey::{RowFindings, RowSurvey},
+        test_groups::TestGroups,
         time_split::{TimeSample, TimeWindow},
     },
     trailer,
@@ -33,13 +35,23 @@ pub struct Survey {
     /// Stored as a trailer.
     #[serde(skip)]
     rows: RowFindings,
+    /// Stored as a header.
+    #[serde(skip)]
+    entities: EntityFindings,
 }
 
 impl Survey {
     /// Parses the result of a survey job.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, WorkError> {
+        let (entities, bytes) = take_entities(bytes, SURVEY)?;
         let (survey, rows) = parse::<Self, RowFindings>(bytes, SURVEY)?;
-        Ok(Self { rows: rows.unwrap_or_default(), ..survey })
+        Ok(Self { rows: rows.unwrap_or_default(), entities: entities.unwrap_or_default(), ..survey })
+    }
+
+    /// Returns the features that seem to identify entities with several rows.
+    #[doc(hidden)]
+    pub fn repeated_ids(&self) -> &[String] {
+        &self.entities.ids
     }
 
     /// Returns the number of groups with a target, or `None` if there are thousands or they were not counted.
@@ -83,9 +95,10 @@ impl<'a> Scan<'a> {
 
     pub(super) fn survey_unit(&self, index: u32) -> Result<Vec<u8>, WorkError> {
         let Self { dataset, inputs, .. } = *self;
-        let time = self.recipe().time;
-        // A split by time is not stratified, and already keeps copies together.
-        let surveys_rows = self.params.rules().stratifies && time.is_none();
+        let recipe = self.recipe();
+        let time = &recipe.time;
+        // A split by time is not stratified, and already keeps copies together. A fold column applies as it is.
+        let surveys_rows = self.params.rules().stratifies && time.is_none() && recipe.fold_column.is_none();
         let limits = FeatureLimits::new(dataset, self.problem);
         let survey_chunk = |chunk| {
             let batch = read_chunk(dataset, chunk, inputs)?;
@@ -95,6 +108,7 @@ impl<'a> Scan<'a> {
                 .transpose()?;
             Ok(PartialSurvey {
                 rows,
+                entities: EntitySurvey::of_chunk(dataset, self.problem, &recipe, &batch)?,
                 times: times.unwrap_or_default(),
                 table: TableSurvey::of_chunk(&limits, dataset.rows, &batch)?,
             })
@@ -109,7 +123,8 @@ impl<'a> Scan<'a> {
             };
             map_ordered(chunks, 1, || inputs.check_interrupt(), survey_chunk, merge)?;
         }
-        Ok(trailer::append(serialize(&survey), survey.rows))
+        let bytes = trailer::append(serialize(&survey), survey.rows);
+        Ok(trailer::prepend(ENTITIES_MARKER, survey.entities, bytes))
     }
 
     fn sample_times(&self, time: &str, chunk: usize, batch: &RecordBatch) -> Result<TimeSample, WorkError> {
@@ -129,12 +144,16 @@ impl<'a> Scan<'a> {
         let mut survey = PartialSurvey::default();
         for bytes in partials {
             self.inputs.check_interrupt()?;
+            let (entities, bytes) = take_entities(bytes, SURVEY)?;
             let (part, rows) = parse::<PartialSurvey, RowSurvey>(bytes, SURVEY)?;
-            survey.merge(PartialSurvey { rows, ..part }, &limits);
+            survey.merge(PartialSurvey { rows, entities, ..part }, &limits);
         }
         let plan = survey.table.decide(&limits, self.dataset.rows, self.recipe().time.as_deref());
-        let bytes = serialize(&Survey { times: survey.times, plan, rows: RowFindings::default() });
-        Ok(trailer::append(bytes, survey.rows.map(RowSurvey::findings)))
+        let bytes = serialize(&Survey { times: survey.times, plan, ..Survey::default() });
+        let bytes = trailer::append(bytes, survey.rows.map(RowSurvey::findings));
+        let entities =
+            survey.entities.and_then(|found| found.findings(self.dataset, self.problem, &self.recipe()));
+        Ok(trailer::prepend(ENTITIES_MARKER, entities, bytes))
     }
 
     /// Extends an error about the training rows of a recipe's validation split, which another split may not have.
@@ -143,6 +162,9 @@ impl<'a> Scan<'a> {
         let (Some(recipe), WorkError::Input(why)) = (recipe, &error) else { return error };
         WorkError::Input(match recipe.time {
             Some(_) => format!("in one validation period, {why}: use fewer folds or a smaller holdout"),
+            None if recipe.fold_column.is_some() => {
+                format!("without the rows of one fold, {why}: choose other folds")
+            }
             None => format!("in one validation split, {why}: use a smaller holdout or another seed"),
         })
     }
@@ -157,14 +179,24 @@ impl<'a> Scan<'a> {
         survey: Option<Digest>,
     ) -> Result<(FeaturePlan, Option<TimeWindow>, RowStructure), WorkError> {
         let Some(survey) = survey else { return Ok(Default::default()) };
-        let Survey { times, plan, rows } = Survey::from_bytes(&self.inputs.blob(survey)?)?;
+        let Survey { times, plan, rows, entities } = Survey::from_bytes(&self.inputs.blob(survey)?)?;
         let recipe = self.recipe();
         let window = times.window(self.split, recipe.is_nested);
-        let time_quantiles =
-            if recipe.rules().stops_on_latest_rows { times.training_quantiles(window) } else { Vec::new() };
+        let test_groups = window.zip(self.problem.group.as_ref()).map(|(window, group)| {
+            entities.spans.choose(window.period(), self.seed).ok_or_else(|| {
+                WorkError::Input(format!(
+                    "no rows are left to validate on later rows of other groups, because '{group}' has too few groups \
+                     with a target and a time: add groups, or remove the time or the group option"
+                ))
+            })
+        });
+        // The latest rows share groups with the others, so early stopping then holds out whole groups instead.
+        let stops_on_latest_rows = recipe.rules().stops_on_latest_rows && self.problem.group.is_none();
+        let time_quantiles = if stops_on_latest_rows { times.training_quantiles(window) } else { Vec::new() };
         let structure = RowStructure {
             has_copies: rows.copied_share.is_some(),
             rare_rows: rows.rare_rows,
+            test_groups: test_groups.transpose()?,
             time_quantiles,
         };
         match recipe.time {
@@ -261,6 +293,9 @@ struct PartialSurvey {
     /// Stored as a trailer.
     #[serde(skip)]
     rows: Option<RowSurvey>,
+    /// Stored as a header.
+    #[serde(skip)]
+    entities: Option<EntitySurvey>,
 }
 
 impl PartialSurvey {
@@ -268,6 +303,9 @@ impl PartialSurvey {
         self.times.merge(other.times);
         if let Some(rows) = other.rows {
             self.rows.get_or_insert_default().merge(rows);
+        }
+        if let Some(entities) = other.entities {
+            self.entities.get_or_insert_default().merge(entities);
         }
         self.table.merge(other.table, limits);
     }
@@ -280,6 +318,9 @@ pub(super) struct RowStructure {
     rare_rows: Vec<Vec<u32>>,
     /// Empty without a time column.
     pub(super) time_quantiles: Vec<f64>,
+    /// Stored as a header.
+    #[serde(skip)]
+    test_groups: Option<TestGroups>,
 }
 
 impl RowStructure {
@@ -292,6 +333,9 @@ impl RowStructure {
             if !self.rare_rows.is_empty() {
                 params.add_rare_rows(&self.rare_rows);
             }
+        }
+        if let Some(groups) = &self.test_groups {
+            groups.store(params);
         }
         let mut rule = SplitRule::new(split, params);
         rule.groups_copies = self.has_copies;
@@ -315,15 +359,25 @@ const MARKER: [u8; 5] = *b"\xffDML2";
 /// Starts the weights of the sampled rows, which precede the rest of a weighted result.
 const WEIGHTS_MARKER: [u8; 5] = *b"\xffDMLW";
 
-/// Starts a [`RowStructure`] other than the default, which precedes everything else.
+/// Starts a [`RowStructure`] other than the default, which precedes the weights.
 const STRUCTURE_MARKER: [u8; 5] = *b"\xffDMLR";
+
+/// Starts what a survey knows about entities, and the test groups of a profile. Both precede everything else.
+const ENTITIES_MARKER: [u8; 5] = *b"\xffDMLE";
+
+fn take_entities<'a, T: DeserializeOwned>(
+    bytes: &'a [u8],
+    what: &'static str,
+) -> Result<(Option<T>, &'a [u8]), WorkError> {
+    trailer::take_header(ENTITIES_MARKER, bytes).map_err(|error| corrupt(what, &error))
+}
 
 impl Prepared {
     pub(super) fn from_bytes(bytes: &[u8]) -> Result<Self, WorkError> {
-        let (structure, rest) = match bytes.strip_prefix(&STRUCTURE_MARKER) {
-            Some(bytes) => postcard::take_from_bytes(bytes).map_err(|error| corrupt(PROFILE, &error))?,
-            None => (RowStructure::default(), bytes),
-        };
+        let (test_groups, bytes) = take_entities(bytes, PROFILE)?;
+        let (structure, rest) =
+            trailer::take_header(STRUCTURE_MARKER, bytes).map_err(|error| corrupt(PROFILE, &error))?;
+        let structure = RowStructure { test_groups, ..structure.unwrap_or_default() };
         Ok(Self { structure, ..Self::from_weighted_bytes(rest)? })
     }
 
@@ -353,11 +407,9 @@ impl Prepared {
     }
 
     fn to_bytes(&self) -> Vec<u8> {
-        let rest = self.to_weighted_bytes();
-        if self.structure == RowStructure::default() {
-            return rest;
-        }
-        [serialize(&(STRUCTURE_MARKER, &self.structure)), rest].concat()
+        let structure = Some(&self.structure).filter(|structure| **structure != RowStructure::default());
+        let bytes = trailer::prepend(STRUCTURE_MARKER, structure, self.to_weighted_bytes());
+        trailer::prepend(ENTITIES_MARKER, self.structure.test_groups.as_ref(), bytes)
     }
 
     fn to_weighted_bytes(&self) -> Vec<u8> {

@@ -1,4 +1,4 @@
-//! Optional data after a serialized result. Recipes that have none keep their bytes.
+//! Optional data before or after a serialized result. Recipes that have none keep their bytes.
 
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -10,6 +10,21 @@ pub(super) fn append(mut bytes: Vec<u8>, trailer: Option<impl Serialize>) -> Vec
         bytes.extend(encoded);
     }
     bytes
+}
+
+/// Puts `marker` and `header` in front, if there is a header. No result may start with the marker.
+pub(super) fn prepend(marker: [u8; 5], header: Option<impl Serialize>, bytes: Vec<u8>) -> Vec<u8> {
+    let Some(header) = header else { return bytes };
+    [postcard::to_allocvec(&(marker, header)).expect("a header is plain data"), bytes].concat()
+}
+
+/// Returns the header that follows `marker`, if the bytes start with that, and the rest.
+pub(super) fn take_header<T: DeserializeOwned>(
+    marker: [u8; 5],
+    bytes: &[u8],
+) -> Result<(Option<T>, &[u8]), postcard::Error> {
+    let Some(rest) = bytes.strip_prefix(&marker) else { return Ok((None, bytes)) };
+    postcard::take_from_bytes(rest).map(|(header, rest)| (Some(header), rest))
 }
 
 /// Parses a value and its trailer.

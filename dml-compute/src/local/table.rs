@@ -139,6 +139,25 @@ impl<'a> Table<'a> {
         })?)
     }
 
+    /// Reads the rows with the types and the formats of a training table. Returns their chunks and the notes.
+    pub(super) fn read_like(
+        self,
+        training: &LocalTable,
+        request: &TrainingRequest,
+    ) -> Result<(Vec<RecordBatch>, Vec<Note>), Error> {
+        let reader = RowDecoder::new(training.signature(), self.options.clone()).reader();
+        let mut chunks = Vec::new();
+        let notes = match self.source? {
+            Source::Path(path) => read(&reader, &mut open_table(&path, &self.options)?, &mut chunks),
+            Source::Reader(mut bytes) => read(&reader, &mut bytes, &mut chunks),
+            Source::Batches(batches) => read_batches(&reader, &batches, &mut chunks),
+            Source::Arrays(arrays) => {
+                read_batches(&reader, &[arrays.into_training_batch(&mut request.clone())?], &mut chunks)
+            }
+        }?;
+        Ok((chunks, notes))
+    }
+
     /// Decodes the rows by a model's input signature. Returns their chunks and the notes.
     pub(super) fn decode(
         mut self,

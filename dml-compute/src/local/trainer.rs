@@ -64,21 +64,42 @@ impl<'a> Trainer<'a> {
 
     /// Trains and validates the request's models, and returns the best. A cluster gives the same model for the same rows.
     pub fn train<'t>(self, table: impl Into<Table<'t>>) -> Result<TrainedModel, Error> {
-        self.run(table.into(), train)
+        self.run(table.into(), None, train)
+    }
+
+    /// Like [`Self::train`], but validates on the rows of a second table, which needs all columns of the first. Unless the
+    /// effort is `fast`, the best model is then refitted on both.
+    pub fn train_and_validate<'t, 'v>(
+        self,
+        table: impl Into<Table<'t>>,
+        validation: impl Into<Table<'v>>,
+    ) -> Result<TrainedModel, Error> {
+        self.run(table.into(), Some(validation.into()), train)
     }
 
     /// Fits the request's only model once, on all rows. Nothing is validated, so the model has no metrics or prediction
     /// intervals, and the request cannot have an effort above `fast`, or a threshold or metric that needs tuning.
     pub fn fit<'t>(self, table: impl Into<Table<'t>>) -> Result<TrainedModel, Error> {
-        self.run(table.into(), fit)
+        self.run(table.into(), None, fit)
     }
 
-    fn run(self, table: Table<'_>, procedure: Procedure) -> Result<TrainedModel, Error> {
+    fn run(
+        self,
+        table: Table<'_>,
+        validation: Option<Table<'_>>,
+        procedure: Procedure,
+    ) -> Result<TrainedModel, Error> {
         let Self { mut request, registry, mut on_progress, cancelled } = self;
         let table = table.read_for_training(&mut request, cancelled);
         let engine = Engine::new(registry);
         let mut runner = Runner { engine: &engine, cancelled, on_progress: &mut on_progress };
-        let model = table.and_then(|table| procedure(table, request, &mut runner));
+        let model = table.and_then(|mut table| {
+            if let Some(validation) = validation {
+                let rows = validation.read_like(&table, &request)?;
+                table.append_validation(rows, &mut request)?;
+            }
+            procedure(table, request, &mut runner)
+        });
         // Each layer reports an interruption as an error of its own type.
         if cancelled.load(Ordering::Relaxed) {
             return Err(Error::Cancelled);

@@ -15,7 +15,8 @@ use dml_core::{Dataset, Digest, Effort, ErrorCode, Training, TrainingSpec};
 use super::{
     NEVER_CANCELLED, NewValidation, PlanError, Runner, TrainingRequest,
     leaderboard::{Leaderboard, StoredReport},
-    notes::{dataset_notes, group_note, race_note, result_notes, warnings_first},
+    notes::{dataset_notes, group_note, race_note, repeated_id_note, result_notes, warnings_first},
+    own_validation::{JoinedTable, table_signature},
     training::NO_VALIDATION,
 };
 use crate::{
@@ -23,7 +24,10 @@ use crate::{
     engine::{Survey, Watcher},
     metrics::Report,
     model::FEATURE_SET_MARKER,
-    table::{ChunkSink, Note, ReadOptions, TableError, TableReader, TableSummary, encode},
+    table::{
+        ChunkSink, InputSignature, Note, ReadOptions, Statistics, TableError, TableReader, TableSummary,
+        column_type, decode_shared, encode,
+    },
 };
 
 /// Reads a table in any supported format into memory, trains the requested models, and returns the best one.
@@ -78,6 +82,41 @@ impl LocalTable {
         warnings_first(self.notes().iter().cloned().chain(notes))
     }
 
+    /// Returns the signature that reads another table with the types and the formats of this one.
+    pub(crate) fn signature(&self) -> InputSignature {
+        table_signature(&self.summary.columns, &self.summary.formats)
+    }
+
+    /// Appends the chunks of a validation table with the notes of its reading, and makes `request` validate on them.
+    pub(crate) fn append_validation(
+        &mut self,
+        (chunks, notes): (Vec<RecordBatch>, Vec<Note>),
+        request: &mut TrainingRequest,
+    ) -> Result<(), PlanError> {
+        request.options.match_columns(&mut request.target, &self.summary.columns);
+        request.options.use_validation_column()?;
+        let fields = chunks.iter().take(1).flat_map(|chunk| chunk.schema_ref().fields().iter());
+        let types = fields.filter_map(|field| Some((field.name().clone(), column_type(field.data_type())?)));
+        let mut statistics = Statistics::new(&Vec::from_iter(types));
+        for chunk in &chunks {
+            statistics.update(chunk);
+        }
+        let rows = chunks.iter().map(|chunk| chunk.num_rows() as u64).sum();
+        let validation = Dataset { rows, columns: statistics.columns(), chunks: Vec::new() };
+        let (mut joined, warnings) = JoinedTable::new(&self.summary.columns, &validation, &request.target)?;
+        chunks.iter().for_each(|chunk| joined.widen(chunk));
+        for (_, bytes) in &mut self.chunks {
+            *bytes = encode(&joined.convert(&decode_shared(bytes.clone())?, false)?).into();
+        }
+        for chunk in chunks {
+            self.chunks.push((chunk.num_rows() as u64, encode(&joined.convert(&chunk, true)?).into()));
+        }
+        self.summary.rows += rows;
+        self.summary.columns = joined.columns();
+        self.summary.notes.extend(warnings.into_iter().chain(notes).filter(|note| note.warning));
+        Ok(())
+    }
+
     /// Runs a whole training.
     pub fn train(
         &self,
@@ -105,7 +144,8 @@ impl LocalTable {
         if let Some(effort) = request.options.effort.filter(|effort| *effort != Effort::Fast) {
             return Err(needs_validation(&format!("effort {}", effort.name())));
         }
-        if request.options.validation.is_some_and(|validation| validation != NO_VALIDATION) {
+        let has_folds = request.options.validation.is_some_and(|validation| validation != NO_VALIDATION);
+        if has_folds || request.options.fold_column.is_some() {
             return Err(needs_validation("a request with folds or a holdout"));
         }
         // Only validation depends on the dataset's ID, so the chunks need not be hashed.
@@ -246,6 +286,7 @@ fn collect_notes(
         let survey = Survey::from_bytes(&inputs.blob(survey)?).map_err(PlanError::internal)?;
         notes.extend(survey.notes());
         notes.extend(group_note(spec, survey.groups()));
+        notes.extend(repeated_id_note(leaderboard, survey.repeated_ids()));
     }
     notes.extend(dataset_notes(&*inputs.dataset(spec.problem.dataset)?, spec, spec.recipe().as_ref()));
     for (model, status) in spec.models.iter().zip(&leaderboard.statuses) {

@@ -11,6 +11,7 @@ mod metric;
 mod monotone;
 mod notes;
 mod options;
+mod own_validation;
 mod planner;
 mod request_body;
 mod runner;
@@ -42,8 +43,9 @@ pub mod internal {
         leaderboard::{Leaderboard, StoredReport, default_metric, ranking_metric},
         local::LocalTable,
         monotone::unshared_constraint_note,
-        notes::{dataset_notes, group_note, race_note, result_notes, warnings_first},
+        notes::{dataset_notes, group_note, race_note, repeated_id_note, result_notes, warnings_first},
         options::RequestedRecipe,
+        own_validation::{JoinedTable, VALIDATION_COLUMN, table_signature},
         planner::{needs_regression, resolve_task},
         request_body::object_or_array,
         runner::Runner,

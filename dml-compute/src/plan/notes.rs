@@ -12,11 +12,14 @@ use crate::{
     WorkError,
     engine::{Shortlist, resolution_note, target_notes},
     metrics::{baseline_warning, has_significant_gain, joint_leakage_warning},
-    table::{DATE_INDEX, Note, counted},
+    table::{DATE_INDEX, Note, counted, is_identifier_name},
 };
 
 /// With fewer groups among the validation rows, confidence intervals may be too narrow.
 const MIN_VALIDATION_GROUPS: f64 = 30.0;
+
+/// The relative increase of the loss from which a score rests on a shuffled column.
+const MIN_RELIANCE: f64 = 0.05;
 
 /// Returns the notes that follow from the statistics of the target and the features.
 pub fn dataset_notes(dataset: &Dataset, spec: &TrainingSpec, recipe: Option<&Recipe>) -> Vec<Note> {
@@ -35,7 +38,14 @@ pub fn dataset_notes(dataset: &Dataset, spec: &TrainingSpec, recipe: Option<&Rec
     notes.extend(recipe.and_then(|recipe| metric_note(spec, recipe)));
     notes.extend(recipe.and_then(|recipe| reversed_constraint_note(dataset, spec, recipe)));
     notes.extend(recipe.and_then(|recipe| resolution_note(dataset, spec, recipe)));
-    let could_use_time = recipe.is_some_and(|recipe| recipe.time.is_none())
+    if let Some(group) =
+        problem.group.as_ref().filter(|_| recipe.is_some_and(|recipe| recipe.fold_column.is_some()))
+    {
+        let message = "the validation rows are as given, even if they share groups with the training rows; the groups apply to \
+                       early stopping, target encodings and confidence intervals";
+        notes.push(Note::info("groups-within-folds", message).in_column(group));
+    }
+    let could_use_time = recipe.is_some_and(|recipe| recipe.time.is_none() && recipe.fold_column.is_none())
         && problem.group.is_none()
         && spec.ensemble.is_none();
     let mut dates = dataset.columns.iter().filter(|column| is_usable_date(column));
@@ -96,6 +106,27 @@ pub fn result_notes(spec: &TrainingSpec, leaderboard: &Leaderboard) -> Vec<Note>
     });
     let unconstrained = undelivered_constraint_note(spec, leaderboard.winner.or(leaderboard.best()));
     leakage.into_iter().chain(no_gain).chain(untested).chain(unconstrained).collect()
+}
+
+/// Returns the note `group-suggested` if the best model relies on one of the [repeated IDs](crate::engine::Survey::repeated_ids).
+pub fn repeated_id_note(leaderboard: &Leaderboard, ids: &[String]) -> Option<Note> {
+    let winner = leaderboard.winner?;
+    let permutation = leaderboard.reports[winner].as_ref()?.permutation.as_ref();
+    let loss =
+        permutation.and_then(|permutation| leaderboard.report(winner)?.values.get(&permutation.metric));
+    let id = match permutation.zip(loss) {
+        Some((permutation, loss)) => {
+            let increases = ids.iter().filter_map(|id| Some((id, *permutation.worse.get(id)?)));
+            let largest = increases.max_by(|a, b| a.1.total_cmp(&b.1));
+            largest.filter(|(_, increase)| *increase > MIN_RELIANCE * loss)?.0
+        }
+        // A table with too many features to shuffle leaves only the name as evidence.
+        None => ids.iter().find(|id| is_identifier_name(id))?,
+    };
+    let message = "the training and validation rows share values of this column, which looks like an ID, so the scores may \
+                   overrate the model on new groups of rows, such as new customers";
+    let remedy = Remedy::ValidateByGroup { column: id.clone() };
+    Some(Note::info("group-suggested", message).in_column(id).with_remedy(remedy))
 }
 
 /// Returns a note that names the models which a race has eliminated, given the result of its shortlist job.

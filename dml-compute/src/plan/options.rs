@@ -62,6 +62,14 @@ pub struct FitOptions {
     /// The date or numeric column that orders the rows. Models are validated on rows later than their training rows.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub time: Option<String>,
+    /// The column whose values are the validation folds, at most 64. A row without a value is always a training row, so a
+    /// single value makes a holdout. The column is not a feature.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub fold_column: Option<String>,
+    /// The table to validate on, which needs all columns of the training table: a dataset ID or name, or
+    /// `file:NAME[@VERSION]`. Unless the effort is `fast`, the best model is then refitted on both tables.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub validate_on: Option<String>,
     /// The decision threshold of a binary classifier: a probability, or a metric to tune it for, such as `f1`. By
     /// default, the most probable class is predicted.
     #[serde(skip_serializing_if = "Option::is_none", default)]
@@ -96,7 +104,8 @@ impl FitOptions {
     #[doc(hidden)]
     pub fn match_columns(&mut self, target: &mut String, columns: &[Column]) {
         let index = NameIndex::new(columns.iter().map(|column| column.name.as_str()));
-        let roles = [&mut self.group, &mut self.weight, &mut self.time].into_iter().flatten();
+        let roles =
+            [&mut self.group, &mut self.weight, &mut self.time, &mut self.fold_column].into_iter().flatten();
         for name in roles.chain(self.features.iter_mut().flatten()).chain([target]) {
             if let Some(at) = index.find(name) {
                 name.clone_from(&columns[at].name);
@@ -110,7 +119,11 @@ impl FitOptions {
     /// Returns the name of an option that is set and that needs recipe 4.
     #[doc(hidden)]
     pub fn first_fourth_option(&self) -> Option<&'static str> {
-        let all = [("monotone", !self.monotone.is_empty())];
+        let all = [
+            ("fold_column", self.fold_column.is_some()),
+            ("validate_on", self.validate_on.is_some()),
+            ("monotone", !self.monotone.is_empty()),
+        ];
         all.into_iter().find_map(|(name, is_set)| is_set.then_some(name))
     }
 }
@@ -128,6 +141,10 @@ macro_rules! with_recipe_fields {
             weight: Option<String>,
             /// The column that orders the rows in time. Models are then validated on later rows.
             time: Option<String>,
+            /// The column whose values are the validation folds. A row without a value is always a training row.
+            fold_column: Option<String>,
+            /// The table to validate on: a dataset ID or name, or `file:NAME[@VERSION]`.
+            validate_on: Option<String>,
             /// The decision threshold of a binary classifier: a probability, or a metric to tune it for, such as `f1`.
             threshold: Option<dml_core::Threshold>,
             /// The positive class of a binary target. Defaults to `1`, `true` or `yes`, or else to the rarer class.
@@ -153,6 +170,8 @@ macro_rules! with_recipe_fields {
                 options.priority.clone_from(&self.priority);
                 options.weight.clone_from(&self.weight);
                 options.time.clone_from(&self.time);
+                options.fold_column.clone_from(&self.fold_column);
+                options.validate_on.clone_from(&self.validate_on);
                 options.threshold.clone_from(&self.threshold);
                 options.positive.clone_from(&self.positive);
                 options.monotone = self.monotone.clone().unwrap_or_default();
@@ -276,6 +295,7 @@ impl RecipeRequest<'_> {
         recipe.race = recipe.race.filter(|_| can_race);
         recipe.weight = options.weight.or(recipe.weight);
         recipe.time = options.time.or(recipe.time);
+        recipe.fold_column = options.fold_column.or(recipe.fold_column);
         recipe.threshold = options.threshold.or(recipe.threshold);
         recipe.monotone.extend(options.monotone);
         recipe.formats = options.formats.as_ref().map_or(recipe.formats, stored_formats);
@@ -357,10 +377,13 @@ pub(super) fn check_recipe(
     }
     if let Some(name) = &recipe.time {
         check_column(dataset, problem, name, "time", ErrorCode::BadTime, time_defect)?;
-        if problem.group.is_some() {
-            let detail = "time and group are two ways to split the rows: use one of them";
+        if problem.group.is_some() && !recipe.rules().has_fourth_options {
+            let detail = "time together with group needs recipe 4: remove one of them, or set recipe to 4";
             return Err(PlanError::new(ErrorCode::BadTime, detail).in_column(name));
         }
+    }
+    if let Some(name) = &recipe.fold_column {
+        check_column(dataset, problem, name, "fold", ErrorCode::BadFolds, |_| None)?;
     }
     let target = dataset.column(&problem.target).filter(|_| problem.task == Task::Classification);
     let classes = target.and_then(two_classes);

@@ -11,6 +11,7 @@ use super::{
     leaderboard::default_metric,
     monotone::check_constraints,
     options::{check_recipe, check_supports_weights},
+    own_validation,
 };
 use crate::{
     Engine, Shape,
@@ -49,6 +50,10 @@ impl Planner<'_> {
             let detail = format!("{option} needs recipe 4: remove it, or set recipe to 4");
             return Err(PlanError::new(ErrorCode::BadRecipe, detail));
         }
+        if self.options.validate_on.is_some() {
+            let detail = "validate_on names a table of a cluster: pass the table to Trainer::train_and_validate instead";
+            return Err(PlanError::new(ErrorCode::BadFolds, detail));
+        }
         let mut problem = check_learning_problem(
             dataset,
             self.dataset_id,
@@ -58,8 +63,8 @@ impl Planner<'_> {
             self.options.group.as_deref(),
         )?;
         let recipe = recipe.map(|recipe| check_recipe(recipe, dataset, &problem)).transpose()?;
-        if let Some(weight) = recipe.as_ref().and_then(|recipe| recipe.weight.as_ref()) {
-            problem.features.retain(|feature| feature != weight);
+        for role in recipe.iter().flat_map(|recipe| recipe.weight.iter().chain(&recipe.fold_column)) {
+            problem.features.retain(|feature| feature != role);
             if problem.features.is_empty() {
                 return Err(ProblemError::NoFeatures { target: problem.target }.into());
             }
@@ -76,10 +81,17 @@ impl Planner<'_> {
             None => None,
         };
         let validation = self.validation.or(folds.map(NewValidation::Folds)).unwrap_or(DEFAULT_HOLDOUT);
+        let fold_column = recipe.as_ref().and_then(|recipe| dataset.column(recipe.fold_column.as_ref()?));
+        let validation = match recipe.as_ref().zip(fold_column) {
+            Some((recipe, column)) => {
+                own_validation::of_fold_column(recipe, column, self.validation, dataset.rows)?
+            }
+            None => check_validation(validation, rows)?,
+        };
         let spec = TrainingSpec {
             problem,
             models: Vec::new(),
-            validation: check_validation(validation, rows)?,
+            validation,
             seed: self.options.seed.unwrap_or(0),
             prepare: engine.plan_prepare(dataset),
             evaluate: engine.plan_evaluate(dataset),

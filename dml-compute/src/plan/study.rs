@@ -161,7 +161,7 @@ fn build_spec(
     let dataset = planner.dataset;
     let (base, mut recipe) = planner.base_spec(engine, recipe, |_, shape| trial_folds(shape))?;
     if let Some(recipe) = &mut recipe {
-        recipe.is_nested = can_reserve_rows(dataset, &base);
+        recipe.is_nested = recipe.fold_column.is_none() && can_reserve_rows(dataset, &base);
     }
     let task = base.problem.task;
     let strategy = new.strategy.unwrap_or(Strategy::Tpe);

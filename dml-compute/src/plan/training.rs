@@ -252,6 +252,7 @@ fn check_ensemble_recipe(recipe: &Recipe, method: Method) -> Result<(), PlanErro
     let options = [
         (recipe.effort != Effort::Fast, format!("effort {}", recipe.effort.name())),
         (recipe.time.is_some(), "time".into()),
+        (recipe.fold_column.is_some(), "fold_column or validate_on".into()),
         (recipe.weight.is_some(), "weight".into()),
         (recipe.threshold.is_some(), "threshold".into()),
         (method == Method::Stacking && !recipe.monotone.is_empty(), "monotone if it stacks".into()),

@@ -136,6 +136,21 @@ impl TrainingRequest {
         self
     }
 
+    /// Sets the column whose values are the [validation folds](FitOptions::fold_column).
+    #[must_use]
+    pub fn fold_column(mut self, column: impl Into<String>) -> Self {
+        self.options.fold_column = Some(column.into());
+        self
+    }
+
+    /// Sets the dataset to [validate on](FitOptions::validate_on). Without a cluster, use
+    /// [`Trainer::train_and_validate`](crate::Trainer::train_and_validate).
+    #[must_use]
+    pub fn validate_on(mut self, dataset: impl Into<String>) -> Self {
+        self.options.validate_on = Some(dataset.into());
+        self
+    }
+
     /// Sets the column whose [groups](FitOptions::group) stay on one side of the train/test split.
     #[must_use]
     pub fn group(mut self, column: impl Into<String>) -> Self {

@@ -8,7 +8,7 @@ use dml_core::{Digest, training::State};
 use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{
     format::plain_value,
-    leaderboard::{validation_method, validation_report},
+    leaderboard::{training_split, validation_report},
     problem::Problem,
     routes::query,
     view::{TrainedView, TrainingDetails},
@@ -100,7 +100,8 @@ fn distinguish_names(trainings: &mut [TrainingDetails]) {
 
 /// Returns the settings that determine the held-out rows.
 fn split_key(training: &TrainingDetails) -> impl PartialEq + use<> {
-    (training.dataset, training.validation, training.seed, training.group.clone(), training.time.clone())
+    let columns = [&training.group, &training.time, &training.fold_column].map(Option::clone);
+    (training.dataset, training.validation, training.seed, columns)
 }
 
 /// Renders a table for each algorithm that has several models. Different algorithms have no hyperparameters in common.
@@ -200,7 +201,7 @@ fn training_settings(trainings: &[TrainingDetails]) -> Markup {
             ("recipe", Some(training.recipe.to_string())),
             ("seed", Some(training.seed.to_string())),
             ("threshold", training.threshold.as_ref().map(|threshold| plain_value(&json!(threshold)))),
-            ("validation", Some(validation_method(training.validation, training.time.as_deref()))),
+            ("validation", Some(training_split(training))),
             ("weight", training.weight.clone()),
         ];
         let settings = settings.into_iter().filter_map(|(name, value)| Some((name.to_string(), value?)));

@@ -3,7 +3,7 @@
 use dml_core::{Recipe, Truncated};
 use dml_net_protocol::{
     format::utc_time,
-    leaderboard::{model_verdict, outcome, training_notes, validation_method, verdict as training_verdict},
+    leaderboard::{model_verdict, outcome, training_notes, training_split, verdict as training_verdict},
     routes::escape,
     view::{DatasetDetails, FeatureView, ModelDetails, ModelVersionView, TrainingDetails, report},
 };
@@ -186,7 +186,7 @@ fn method(
         (facts(&[
             ("Algorithm", Some(model.kind.clone())),
             ("Training", of_training(|training| format::name(training.name.as_deref(), &training.id))),
-            ("Validation", of_training(|training| validation_method(training.validation, training.time.as_deref()))),
+            ("Validation", of_training(training_split)),
             ("Grouped by", training.and_then(|training| training.group.clone())),
             ("Weighted by", Recipe::from_params(&model.params).and_then(|recipe| recipe.weight)),
             ("Ranked by", of_training(|training| training.ranked_by().into())),

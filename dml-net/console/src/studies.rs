@@ -11,7 +11,7 @@ use dml_compute::plot;
 use dml_core::RecordKind;
 use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{
-    leaderboard::{SELECTION_SCORES, hyperparameters, study_result, validation_method, with_remedy},
+    leaderboard::{SELECTION_SCORES, hyperparameters, split_description, study_result, with_remedy},
     problem::Problem,
     view::{Collection, NewSpace, Note, StudyDetails, StudyView},
 };
@@ -92,7 +92,7 @@ pub(super) async fn page(
 fn render(study: &StudyDetails, awaits_result: bool) -> Markup {
     let id = study.id.to_string();
     let finished = study.state.is_final();
-    let validation = validation_method(study.validation, study.time.as_deref());
+    let validation = split_description(study.validation, study.time.as_deref(), study.fold_column.as_deref());
     let notes: Vec<Note> =
         study.notes.iter().map(|note| with_remedy(note, &trainings::word_remedy)).collect();
     html! {

@@ -6,7 +6,7 @@ use dml_core::{RecordKind, Remedy, Task, training::State};
 use dml_net_client::Client;
 use dml_net_protocol::{
     leaderboard::{
-        ensemble_rank, outcome, training_notes, validation_method, validation_report,
+        ensemble_rank, outcome, training_notes, training_split, validation_report,
         verdict as training_verdict,
     },
     view::{Collection, EnsembleView, ModelDetails, RoutingView, TrainingDetails, TrainingView},
@@ -57,7 +57,7 @@ pub(super) fn row(training: &TrainingDetails) -> Row {
             .cell("Dataset", training.dataset.to_string(), dataset)
             .count("Features", training.features.len() as u64)
             .text("Effort", training.effort.name())
-            .text("Validation", validation_method(training.validation, training.time.as_deref()))
+            .text("Validation", training_split(training))
             .number("Seed", training.seed as f64, training.seed)
             .id(&training.id)
     })
@@ -139,7 +139,7 @@ fn render(
             p.muted { (format::state(training.state)) " " @if !finished { (format::progress(training.progress)) " " }
                 (task_name(training.task)) ", target " strong { (training.target) } ", "
                 a href={ "datasets/" (training.dataset) } { (format::counted(training.features.len() as u64, "feature")) }
-                ", effort " (training.effort.name()) ", " (validation_method(training.validation, training.time.as_deref()))
+                ", effort " (training.effort.name()) ", " (training_split(training))
                 @if let Some(weight) = &training.weight { ", weighted by '" (weight) "'" }
                 ", seed " (training.seed) ", created " (format::ago(training.created_ms)) ", ID " (format::id(&training.id))
                 @if let Some(ensemble) = &training.ensemble { " " (format::badge(&format!("{} ensemble", ensemble.method.name()), "idle")) } }

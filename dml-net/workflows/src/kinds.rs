@@ -28,6 +28,10 @@ pub(super) fn level_of(kind: &str, arguments: &Value) -> Option<FeatureLevel> {
         (Register::NAME, "positive"),
         (Register::NAME, "threshold"),
         (Train::NAME, "like"),
+        (Train::NAME, "fold_column"),
+        (Train::NAME, "validate_on"),
+        (Tune::NAME, "fold_column"),
+        (Tune::NAME, "validate_on"),
         (Train::NAME, "monotone"),
         (Tune::NAME, "monotone"),
     ];

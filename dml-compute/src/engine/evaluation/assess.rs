@@ -76,7 +76,9 @@ impl<'a> Assessor<'a> {
                 Some(Summary::Numeric { max, .. }) if *max > 0.0 => WeightScale::new(*max),
                 Some(_) | None => WeightScale::new(1.0),
             });
-        let time = recipe.time.and_then(|name| evaluator.dataset.column(&name));
+        // The rows of a group depend on each other across periods, so groups then form the blocks.
+        let time = recipe.time.filter(|_| evaluator.problem.group.is_none());
+        let time = time.and_then(|name| evaluator.dataset.column(&name));
         let latest_time = match time.map(|column| &column.summary) {
             Some(Summary::Numeric { max, .. }) => Some(*max),
             Some(_) | None => None,

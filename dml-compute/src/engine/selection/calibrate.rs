@@ -161,7 +161,11 @@ impl<'a> ValidationSample<'a> {
         }
         // Training rows say little about new groups or later periods, and a refitted tree varies as much as a fold's.
         let is_unstable = last.kind == "decision_tree" && weight >= MAX_TREE_WEIGHT;
-        if is_unstable || self.problem.group.is_some() || last.params.time_column().is_some() {
+        // The user's own folds may differ from the training rows in either way.
+        let has_own_folds =
+            Recipe::from_params(&last.params).is_some_and(|recipe| recipe.fold_column.is_some());
+        if is_unstable || has_own_folds || self.problem.group.is_some() || last.params.time_column().is_some()
+        {
             self.training = None;
         }
         let training_fraction =

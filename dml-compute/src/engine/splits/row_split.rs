@@ -1,6 +1,6 @@
 //! Assigns the rows of a chunk to the training set or the test set.
 //!
-//! Rows are assigned by row number, by class, by group or by time. Grouping prevents leakage, such as testing a model on a
+//! Rows are assigned by row number, by class, by group, by time or by a fold column. Grouping prevents leakage, such as testing a model on a
 //! patient that it was trained on. Splitting by time prevents training on the future of the test rows.
 
 use std::{borrow::Cow, collections::BTreeMap};
@@ -11,7 +11,13 @@ use dml_core::{
     rng,
 };
 
-use super::{copies::row_keys, stratify::take_test_rows, time_split::TimeWindow};
+use super::{
+    copies::{MISSING, column_codes, row_keys},
+    given_folds,
+    stratify::take_test_rows,
+    test_groups::TestGroups,
+    time_split::TimeWindow,
+};
 use crate::{error::WorkError, preprocess::prepare::ColumnValues};
 
 /// The use of a row in one split.
@@ -19,7 +25,8 @@ use crate::{error::WorkError, preprocess::prepare::ColumnValues};
 pub(crate) enum Side {
     Training,
     Test,
-    /// The row has no weight, is reserved for a later test, or is later than the test rows.
+    /// The row has no weight, is reserved for a later test, is later than the test rows, or has a group that is on the
+    /// other side.
     Unused,
 }
 
@@ -31,6 +38,10 @@ pub(crate) struct SplitRule {
     outer: Option<Split>,
     /// The time column and the test period, which replace both splits.
     time: Option<(String, TimeWindow)>,
+    /// The groups that are tested in that period.
+    test_groups: Option<TestGroups>,
+    /// The column that decides instead of the split's seed.
+    fold_column: Option<String>,
     pub(crate) weight: Option<String>,
     /// `true` if rows with identical features form a group.
     pub(crate) groups_copies: bool,
@@ -48,6 +59,8 @@ impl SplitRule {
             split,
             outer: None,
             time,
+            test_groups: TestGroups::from_params(params),
+            fold_column: recipe.fold_column,
             weight: recipe.weight,
             groups_copies: params.groups_copies(),
             may_stratify: params.rules().stratifies,
@@ -104,7 +117,7 @@ pub(crate) struct RowSplitter<'a> {
     weights: Option<ColumnValues<'a>>,
     /// The hash of each row's features, if copies stay together.
     copy_keys: Option<Vec<u64>>,
-    /// The side of each row, if the split is stratified.
+    /// The side of each row, if it is computed for the whole chunk.
     sides: Option<Vec<Side>>,
     /// See [`SplitRule::rare_sides`]. They take precedence.
     rare_sides: BTreeMap<u32, Side>,
@@ -158,7 +171,21 @@ impl<'a> RowSplitter<'a> {
             sides: None,
             rare_sides: rule.rare_sides(),
         };
-        if rule.is_stratified(dataset, problem) {
+        if let Some(column) = rule.fold_column.as_ref().and_then(|name| dataset.column(name)) {
+            let values = column_values(dataset, batch, &column.name)?;
+            let are_tested = given_folds::test_rows(column, &values, rule.split, batch.num_rows())?;
+            let side = |is_test| if is_test { Side::Test } else { Side::Training };
+            splitter.sides = Some(are_tested.into_iter().map(side).collect());
+        } else if let (Some(tested), Some(group), Some((times, window))) =
+            (&rule.test_groups, &problem.group, &splitter.time)
+        {
+            let side = |(row, group): (usize, u64)| match window.side(times.number(row)) {
+                side if group == MISSING || tested.contains(group) == (side == Side::Test) => side,
+                Side::Training | Side::Test | Side::Unused => Side::Unused,
+            };
+            splitter.sides =
+                Some(column_codes(dataset, batch, group)?.into_iter().enumerate().map(side).collect());
+        } else if rule.is_stratified(dataset, problem) {
             let target = column_values(dataset, batch, &problem.target)?;
             splitter.sides = Some(splitter.stratify(rule, &target, chunk, batch.num_rows())?);
         }

@@ -33,6 +33,11 @@ impl TimeWindow {
         params.add_test_period(self.from, self.until);
     }
 
+    /// Returns the start and the exclusive end.
+    pub(crate) fn period(&self) -> (f64, Option<f64>) {
+        (self.from, self.until)
+    }
+
     /// Returns how far into the period a time lies, from 0 to 1. `latest` ends an open period.
     pub(crate) fn position(&self, time: f64, latest: f64) -> f64 {
         let length = self.until.unwrap_or(latest) - self.from;

@@ -175,6 +175,10 @@ impl TrainingForm<'_> {
                         "Keeps rows with the same value (such as a patient ID) on one side of the train/test split."))
                     (field("Weight column", "--weight", choice("weight", |column| column.r#type.is_numeric()),
                         "A row of weight 2 counts as two rows, in training and in the metrics."))
+                    (field("Fold column", "--fold-column", choice("fold_column", |_| true),
+                        "Each value is one validation fold. A row without a value is always a training row."))
+                    (field("Validation table", "--validate-on", self.text("validate_on", "Dataset name"),
+                        "Validates on the rows of this dataset or file:NAME, which needs the same columns."))
                     (field("Monotone constraints", "--monotone", self.textarea("monotone", "None"),
                         "One per line: COLUMN=up if the prediction must never fall as the column rises, or COLUMN=down."))
                 }

@@ -202,7 +202,8 @@ pub(super) async fn apply_feature_set(
 async fn read_dataset(client: &Client, fields: &mut [(String, String)]) -> Result<DatasetView, ClientError> {
     let dataset = client.dataset(FormFields(fields).dataset()).await?;
     let has_line_break = |(field, value): &(String, String)| {
-        ["target", "feature", "group", "weight", "time"].contains(&field.as_str()) && value.contains('\n')
+        ["target", "feature", "group", "weight", "time", "fold_column"].contains(&field.as_str())
+            && value.contains('\n')
     };
     for (_, name) in fields.iter_mut().filter(|field| has_line_break(field)) {
         if let Some(column) = dataset.columns.iter().find(|column| normalize_newlines(&column.name) == *name)

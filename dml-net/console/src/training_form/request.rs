@@ -80,7 +80,8 @@ impl<'a> FormFields<'a> {
             };
             self.lines(field).map(find).collect()
         };
-        let special = [self.column("target"), self.column("group"), self.column("weight")];
+        let special =
+            [self.column("target"), self.column("group"), self.column("weight"), self.column("fold_column")];
         let mut default = columns.to_vec();
         default.retain(|name| *name != DATE_INDEX && !special.iter().flatten().any(|column| column == name));
         let mut features = typed("only")?;
@@ -110,6 +111,8 @@ impl<'a> FormFields<'a> {
         }
         options.weight = self.column("weight");
         options.time = self.column("time");
+        options.fold_column = self.column("fold_column");
+        options.validate_on = self.get("validate_on").map(Into::into);
         options.threshold = self.get("threshold").map(threshold).transpose()?;
         options.positive = self.column("positive");
         let constraints = self.lines("monotone").map(parse_constraint).collect::<Result<_, _>>();

@@ -3,7 +3,10 @@
 mod notes;
 mod verdict;
 
-use dml_compute::metrics::{Report, heading, leaderboard_columns, report_columns};
+use dml_compute::{
+    metrics::{Report, heading, leaderboard_columns, report_columns},
+    plan::internal::VALIDATION_COLUMN,
+};
 use dml_core::{Metric, Params, Threshold, Value, recipe::RESERVED_FRACTION, training::State};
 
 use crate::{
@@ -77,6 +80,21 @@ pub fn validation_method(validation: NewValidation, time: Option<&str>) -> Strin
     }
 }
 
+/// Like [`validation_method`], unless a fold column or a validation table decides.
+pub fn split_description(validation: NewValidation, time: Option<&str>, fold_column: Option<&str>) -> String {
+    match (validation, fold_column) {
+        (_, None) => validation_method(validation, time),
+        (_, Some(VALIDATION_COLUMN)) => "the validation table".into(),
+        (NewValidation::Folds(folds), Some(column)) => format!("{folds}-fold cross-validation by '{column}'"),
+        (NewValidation::Holdout(_), Some(column)) => format!("the holdout that '{column}' marks"),
+    }
+}
+
+/// Returns the [`split_description`] of a training.
+pub fn training_split(training: &TrainingDetails) -> String {
+    split_description(training.validation, training.time.as_deref(), training.fold_column.as_deref())
+}
+
 fn percent(fraction: f64) -> String {
     format!("{} %", number(fraction * 100.0))
 }
@@ -104,19 +122,27 @@ pub fn outcome(training: &TrainingDetails, best: Option<&ModelDetails>) -> Vec<(
 
 /// Describes the rows on which the delivered model was trained.
 fn final_fit(training: &TrainingDetails) -> String {
+    let has_validation_table = training.fold_column.as_deref() == Some(VALIDATION_COLUMN);
+    let all_rows = if has_validation_table { "both tables" } else { "all rows" };
     let members =
         Vec::from_iter(training.models.iter().filter(|model| ensemble_weight(training, model).is_some()));
     if let [only] = members[..] {
-        return format!("only {}, trained on all rows", only.name);
+        return format!("only {}, trained on {all_rows}", only.name);
     }
     if !members.is_empty() {
         return format!(
-            "a weighted average of {} trained on all rows",
+            "a weighted average of {} trained on {all_rows}",
             counted(members.len() as u64, "model")
         );
     }
     let is_refitted = training.selection.as_ref().is_some_and(|selection| selection.refitted);
     match training.validation {
+        NewValidation::Holdout(_) if !is_refitted && has_validation_table => {
+            "trained on the first table and not refitted".into()
+        }
+        NewValidation::Holdout(_) if !is_refitted && training.time.is_some() && training.group.is_some() => {
+            "trained on the earlier rows of the other groups and not refitted".into()
+        }
         NewValidation::Holdout(_) if !is_refitted && training.time.is_some() => {
             "trained on the earlier rows and not refitted".into()
         }
@@ -124,7 +150,7 @@ fn final_fit(training: &TrainingDetails) -> String {
             format!("trained on {} of the rows and not refitted", percent(1.0 - fraction))
         }
         NewValidation::Folds(0) => "trained on all rows and not validated".into(),
-        NewValidation::Holdout(_) | NewValidation::Folds(_) => "refitted on all rows".into(),
+        NewValidation::Holdout(_) | NewValidation::Folds(_) => format!("refitted on {all_rows}"),
     }
 }
 
@@ -147,8 +173,12 @@ fn decision_rule(training: &TrainingDetails, best: Option<&ModelDetails>) -> Opt
 fn expected_score(training: &TrainingDetails, winner: &TrainedView, name: &str) -> Option<String> {
     let report = report(winner.metrics.as_ref()).filter(|_| training.recipe > 1)?;
     report.get(name)?;
-    let rows = if training.time.is_some() { "later" } else { "new" };
-    let mut text = format!("{} {} on {rows} rows", heading(name), metric_mean(&report, name));
+    let rows = match (&training.time, &training.group) {
+        (Some(_), Some(_)) => "later rows of new groups",
+        (Some(_), None) => "later rows",
+        (None, _) => "new rows",
+    };
+    let mut text = format!("{} {} on {rows}", heading(name), metric_mean(&report, name));
     text.extend(interval(&report, name).map(|bounds| format!(" (95 % interval: {bounds})")));
     let ranking_score = validation_report(training, winner).map(|report| metric_mean(&report, name));
     if ranking_score != Some(metric_mean(&report, name)) {

@@ -70,8 +70,9 @@ pub fn metric_notes(training: &TrainingDetails) -> Vec<Note> {
         notes.extend(majority_class(&best));
     }
     let is_undecided = training.threshold.is_none() && training.ensemble.is_none();
-    let is_random_holdout =
-        matches!(training.validation, NewValidation::Holdout(_)) && training.time.is_none();
+    let is_random_holdout = matches!(training.validation, NewValidation::Holdout(_))
+        && training.time.is_none()
+        && training.fold_column.is_none();
     notes.extend(class_notes(
         &best,
         training.positive.as_deref().filter(|_| is_undecided),

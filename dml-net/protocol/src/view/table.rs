@@ -82,6 +82,8 @@ pub struct UploadOptions {
     pub name: Option<String>,
     /// The model that will predict the rows. Its features are then read as they were in training.
     pub model: Option<String>,
+    /// Without `model`, a dataset whose columns the table has. They are then read with its types and formats.
+    pub like: Option<String>,
     /// Overrides for what is inferred about the table.
     pub read: ReadOptions,
     /// A versioned file, as `NAME` or `NAME@VERSION`, to read instead of the body.
@@ -115,6 +117,7 @@ impl UploadOptions {
         let names = [
             ("name", &self.name),
             ("model", &self.model),
+            ("like", &self.like),
             ("file", &self.file),
             ("dataset", &self.dataset),
             ("max_failed", &max_failed),

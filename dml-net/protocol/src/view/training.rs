@@ -148,6 +148,9 @@ pub struct TrainingDetails {
     /// The column that orders the rows in time.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub time: Option<String>,
+    /// The column whose values are the validation folds. With a validation table, it is `__validation__`.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub fold_column: Option<String>,
     /// The positive class of a binary target.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub positive: Option<String>,

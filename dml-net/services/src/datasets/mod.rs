@@ -9,6 +9,7 @@ mod retype;
 pub mod rows;
 pub(crate) mod training_rows;
 pub mod upload;
+pub(crate) mod validation_table;
 
 use dml_compute::table::{OutputFormat, ReadOptions};
 use dml_core::{ErrorCode, Scope, record::RecordKind};
@@ -56,6 +57,8 @@ pub struct NewDataset<'a> {
     pub options: ReadOptions,
     /// The model that will predict the rows.
     pub model: Option<&'a str>,
+    /// Without `model`, a dataset whose column types and formats apply.
+    pub like: Option<&'a str>,
     /// A versioned file to read instead of the upload.
     pub file: Option<&'a str>,
     /// With `model`, the options of the prediction.
@@ -91,9 +94,19 @@ impl Datasets<'_> {
     ) -> Result<DatasetDetails, Problem> {
         let cx = self.0.authorize(user, Scope::Write)?;
         let name = request.name.map(check_name).transpose()?;
-        let model = match request.model {
-            Some(model) => Some(reader_of(&cx, model).await?.with_options(request.predict_options)),
-            None => None,
+        let model = match (request.model, request.like) {
+            (Some(_), Some(_)) => {
+                return Err(Problem::of(
+                    ErrorCode::BadField,
+                    "model and like both decide how the table is read: remove one",
+                ));
+            }
+            (Some(model), None) => Some(reader_of(&cx, model).await?.with_options(request.predict_options)),
+            (None, Some(like)) => {
+                let like = fetch(&cx, resolve_id(&cx, RecordKind::Dataset, like).await?).await?;
+                Some(ModelReader::of_table(&cx, &like.columns, &like.formats).await?)
+            }
+            (None, None) => None,
         };
         let import = TableImport {
             name,

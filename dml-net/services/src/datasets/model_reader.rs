@@ -2,10 +2,13 @@
 
 use std::sync::Arc;
 
-use dml_compute::table::{ERROR_COLUMN, InputSignature, Note, ReadOptions, RowDecoder};
-use dml_core::{Dataset, Summary};
+use dml_compute::{
+    plan::internal::table_signature,
+    table::{ERROR_COLUMN, InputFormats, InputSignature, Note, ReadOptions, RowDecoder},
+};
+use dml_core::{Column, Dataset, Summary};
 use dml_net_protocol::{problem::Problem, view::PredictOptions};
-use dml_net_sql::FeatureTransform;
+use dml_net_sql::{FeatureSetVersion, FeatureTransform};
 use dml_net_worker::serving::LoadedModel;
 
 use crate::Context;
@@ -29,6 +32,25 @@ impl ModelReader {
             (None, _) => InputSignature::union(models.iter().map(|model| &**model.signature())).into(),
         };
         Ok(Self { signature, feature_set, options: PredictOptions::default() })
+    }
+
+    /// Returns the reader for further rows of a training table. If a feature set derived that, it reads and transforms raw rows.
+    pub(crate) async fn of_table(
+        cx: &Context,
+        columns: &[Column],
+        formats: &InputFormats,
+    ) -> Result<Self, Problem> {
+        let options = PredictOptions::default();
+        let Some(version) = FeatureSetVersion::find(columns.iter().map(|column| column.name.as_str())) else {
+            return Ok(Self {
+                signature: table_signature(columns, formats).into(),
+                feature_set: None,
+                options,
+            });
+        };
+        let transform = cx.worker.serving.feature_sets().for_training(version, formats.clone()).await?;
+        let signature = InputSignature::of_columns(transform.inputs(), |_| true, formats).into();
+        Ok(Self { signature, feature_set: Some(transform.into()), options })
     }
 
     pub(crate) fn with_options(self, options: PredictOptions) -> Self {

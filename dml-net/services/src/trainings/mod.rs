@@ -31,7 +31,7 @@ use self::{
 };
 use crate::{
     Context, Listing, Requester, Services,
-    datasets::{dataset_record::record_notes, import::resolve_dataset},
+    datasets::{dataset_record::record_notes, import::resolve_dataset, validation_table},
     idempotency::IdempotencyKey,
     lookup::{check_name, fetch_family, internal_error, resolve_id},
 };
@@ -118,7 +118,7 @@ async fn create(
     key: &IdempotencyKey,
     request: TrainingRequest,
 ) -> Result<Created<TrainingDetails>, Problem> {
-    let StartedTraining { id, replicas, note, shard_warning, is_joined } = start(cx, key, request).await?;
+    let StartedTraining { id, replicas, notes, shard_warning, is_joined } = start(cx, key, request).await?;
     let mut view = TrainingSnapshot::fetch(cx, id, 0, 0).await?.view(cx).await?;
     if is_joined && !view.state.is_final() {
         view.notes.push(Note::info("training-joined", "an identical training was already running"));
@@ -126,7 +126,7 @@ async fn create(
     if !view.state.is_final() {
         view.notes.extend(shard_warning);
     }
-    view.notes = warnings_first(note.into_iter().chain(view.notes));
+    view.notes = warnings_first(notes.into_iter().chain(view.notes));
     Ok(Created { view, replicas })
 }
 
@@ -135,8 +135,8 @@ pub(super) struct StartedTraining {
     pub(super) id: Digest,
     /// The number of durable replicas.
     replicas: u32,
-    /// The reason why the recipe differs from the one that was asked for.
-    note: Option<Note>,
+    /// The warnings about the validation table, and the reason why the recipe differs from the one that was asked for.
+    notes: Vec<Note>,
     /// Not stored, because it describes the current workers.
     shard_warning: Option<Note>,
     /// Set if the request has a budget and neither created nor resumed the training, so a time limit must not cancel it.
@@ -149,7 +149,7 @@ pub(super) async fn start(
     key: &IdempotencyKey,
     mut request: TrainingRequest,
 ) -> Result<StartedTraining, Problem> {
-    let (dataset_id, mut body, note) = build(cx, &mut request).await?;
+    let (dataset_id, mut body, notes) = build(cx, &mut request).await?;
     let name = match &request.name {
         Some(name) => check_name(name)?,
         None => default_name(cx, dataset_id, &request.target).await?,
@@ -163,21 +163,24 @@ pub(super) async fn start(
     if !warnings.is_empty() {
         record_notes(cx, id, &warnings).await?;
     }
-    Ok(StartedTraining { id, replicas, note, shard_warning, is_joined })
+    Ok(StartedTraining { id, replicas, notes, shard_warning, is_joined })
 }
 
-/// Plans a request. Returns the ID of its dataset, the training, and the reason if its recipe is not the requested one.
-async fn build(cx: &Context, request: &mut TrainingRequest) -> Result<(Digest, Body, Option<Note>), Problem> {
+/// Plans a request. Returns the ID of its dataset, the training, and the [notes](StartedTraining::notes).
+async fn build(cx: &Context, request: &mut TrainingRequest) -> Result<(Digest, Body, Vec<Note>), Problem> {
     let engine = &cx.worker.engine;
     let (dataset_id, dataset) =
         training_table(cx, &request.dataset, &mut request.target, &mut request.options).await?;
+    let (table_id, dataset, mut notes) =
+        validation_table::append(cx, dataset_id, dataset, &request.target, &mut request.options).await?;
     let requested = request.requested_recipe(engine, &dataset)?;
     let build = |recipe: Option<&Recipe>| {
-        let spec = request.plan_recipe(engine, dataset_id, &dataset, recipe)?;
+        let spec = request.plan_recipe(engine, table_id, &dataset, recipe)?;
         Ok(Body::Training(Training { spec, priority: request.options.priority.unwrap_or(0), stops: 0 }))
     };
     let (body, note) = build_with_recipe(cx, requested, build).await?;
-    Ok((dataset_id, body, note))
+    notes.extend(note);
+    Ok((dataset_id, body, notes))
 }
 
 /// Returns `true` if a training exists and is not cancelled.

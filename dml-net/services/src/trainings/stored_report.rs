@@ -25,6 +25,7 @@ pub(crate) struct SurveyNotes {
     pub(crate) notes: Vec<Note>,
     /// See [`Survey::groups`].
     pub(crate) groups: Option<u64>,
+    pub(crate) repeated_ids: Vec<String>,
 }
 
 impl ReportCache {
@@ -44,7 +45,11 @@ impl ReportCache {
     ) -> Result<Arc<SurveyNotes>, Problem> {
         let parse = |bytes: &[u8]| {
             let survey = Survey::from_bytes(bytes).map_err(|error| Problem::internal(error.to_string()))?;
-            Ok(SurveyNotes { notes: survey.notes(), groups: survey.groups() })
+            Ok(SurveyNotes {
+                notes: survey.notes(),
+                groups: survey.groups(),
+                repeated_ids: survey.repeated_ids().to_vec(),
+            })
         };
         self.surveys.fetch(worker, digest, parse).await
     }

@@ -21,6 +21,7 @@ use super::{
 };
 use crate::{
     Listing, Requester, Services,
+    datasets::validation_table,
     idempotency::IdempotencyKey,
     lookup::{check_name, resolve_id},
 };
@@ -48,9 +49,11 @@ impl Studies<'_> {
         request.check_effort()?;
         let (dataset_id, dataset) =
             training_table(&cx, &request.dataset, &mut request.target, &mut request.options).await?;
+        let (table_id, dataset, notes) =
+            validation_table::append(&cx, dataset_id, dataset, &request.target, &mut request.options).await?;
         let requested = request.requested_recipe(&dataset)?;
         let build = |recipe: Option<&Recipe>| {
-            let spec = request.plan_recipe(&cx.worker.engine, dataset_id, &dataset, recipe)?;
+            let spec = request.plan_recipe(&cx.worker.engine, table_id, &dataset, recipe)?;
             Ok(Body::Study(Study { spec, priority: request.options.priority.unwrap_or(0), stops: 0 }))
         };
         let (mut body, note) = build_with_recipe(&cx, requested, build).await?;
@@ -66,7 +69,7 @@ impl Studies<'_> {
         if !view.state.is_final() {
             view.notes.extend(shard_warning);
         }
-        view.notes = warnings_first(note.into_iter().chain(view.notes));
+        view.notes = warnings_first(notes.into_iter().chain(note).chain(view.notes));
         Ok(Created { view, replicas })
     }
 

@@ -186,12 +186,12 @@ impl LongRunning for StudySnapshot {
         let recipe = spec.recipe();
         let survey = spec.survey_id(self.id).and_then(|id| self.job(&id)?.result());
         let mut notes =
-            column_notes(&cx.worker, &cx.reports, &spec.training, recipe.as_ref(), survey).await?;
+            column_notes(&cx.worker, &cx.reports, &spec.training, recipe.as_ref(), survey, None).await?;
         let fixed = Vec::from_iter(spec.spaces.iter().map(|space| &space.fixed));
         notes.extend(unshared_constraint_note(&fixed, &fixed));
         let notes = warnings_first(notes);
         let version = recipe.as_ref().map_or(1, |recipe| recipe.version);
-        let Recipe { weight, time, positive, threshold, monotone, is_nested, .. } =
+        let Recipe { weight, time, fold_column, positive, threshold, monotone, is_nested, .. } =
             recipe.unwrap_or_default();
         let test_score = match training.filter(|training| is_nested && training.state() == State::Succeeded) {
             Some(training) => {
@@ -207,6 +207,7 @@ impl LongRunning for StudySnapshot {
             recipe: version,
             weight,
             time,
+            fold_column,
             positive,
             threshold,
             monotone,

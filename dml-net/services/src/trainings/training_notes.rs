@@ -1,6 +1,6 @@
 //! Collects the notes on the columns of a training or study.
 
-use dml_compute::plan::internal::{dataset_notes, group_note};
+use dml_compute::plan::internal::{Leaderboard, dataset_notes, group_note, repeated_id_note};
 use dml_core::{Digest, Recipe, TrainingSpec};
 use dml_net_protocol::{problem::Problem, view::Note};
 use dml_net_worker::WorkerState;
@@ -14,12 +14,19 @@ pub(super) async fn column_notes(
     spec: &TrainingSpec,
     recipe: Option<&Recipe>,
     survey: Option<Digest>,
+    leaderboard: Option<&Leaderboard>,
 ) -> Result<Vec<Note>, Problem> {
     let mut notes = Vec::new();
     if let Some(survey) = survey {
         let survey = reports.survey_notes(worker, survey).await?;
         notes.extend_from_slice(&survey.notes);
         notes.extend(group_note(spec, survey.groups));
+        notes.extend(leaderboard.and_then(|leaderboard| repeated_id_note(leaderboard, &survey.repeated_ids)));
+    }
+    // Only a study has no leaderboard.
+    if leaderboard.is_none() && recipe.is_some_and(|recipe| recipe.fold_column.is_some()) {
+        let message = "the given validation rows both choose and score the best trial, so its score is somewhat optimistic";
+        notes.push(Note::info("no-reserved-rows", message));
     }
     // A training stays visible when its dataset is deleted or unreachable.
     if let Ok(dataset) = worker.dataset(spec.problem.dataset).await {

@@ -44,6 +44,11 @@ pub(super) fn declare(api: &mut Operations) {
         )
         .query("name", json!({ "type": "string", "maxLength": 200 }), "Name of the dataset.")
         .query("model", text(), "A model that will predict the rows. Its features are read as in training.")
+        .query(
+            "like",
+            text(),
+            "A dataset whose columns the table has. They are read with its types and formats.",
+        )
         .query("file", text(), "A versioned file to read instead of the body, as `[OWNER:]NAME[@VERSION]`.")
         .query("require_rows", json!({ "type": "boolean" }), "Refuse a table without rows.")
         .query("strict", json!({ "type": "boolean" }), "Refuse a table instead of warning of changed values.")
@@ -154,7 +159,7 @@ async fn create(
     key: Idempotent,
     request: Request,
 ) -> Result<Response, Problem> {
-    query.deny_unknown(&["name", "model", "file", "require_rows", "strict", "report_losses"])?;
+    query.deny_unknown(&["name", "model", "like", "file", "require_rows", "strict", "report_losses"])?;
     let view = upload(call, query.get("model")?, &query, key, request).await?;
     let location = format!("datasets/{}", view.id);
     Ok((StatusCode::CREATED, [(header::LOCATION, location)], Json(view)).into_response())
@@ -189,6 +194,7 @@ async fn upload(
         name: query.get("name")?,
         options: query.read_options()?,
         model,
+        like: query.get("like")?,
         file: query.get("file")?,
         predict_options: query.predict_options()?,
         require_rows: query.flag("require_rows")?,

@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard},
 };
 
-use dml_compute::Model;
+use dml_compute::{Model, table::InputFormats};
 use dml_core::{
     Digest, ErrorCode,
     ledger::{Actor, Query, Selector},
@@ -61,6 +61,18 @@ impl FeatureSets {
         }
         cache.insert(key, transform.clone());
         Ok(Some(transform))
+    }
+
+    /// Returns the transform that derives further rows of a training table.
+    pub async fn for_training(
+        &self,
+        version: FeatureSetVersion,
+        formats: InputFormats,
+    ) -> Result<FeatureTransform, Problem> {
+        let set = self.fetch(&version).await?;
+        let prepare =
+            tokio::task::spawn_blocking(move || FeatureTransform::new(set, version, None, &formats));
+        prepare.await.map_err(|error| Problem::internal(error.to_string()))?
     }
 
     /// Reads a definition with its owner's rights, because access to a model includes its feature set. The marker's

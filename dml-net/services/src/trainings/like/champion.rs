@@ -92,7 +92,8 @@ impl Champion {
         let request = &mut self.request;
         set_recipe(&mut request.options, spec.recipe());
         request.options.group.clone_from(&spec.problem.group);
-        request.options.validation = Some(spec.validation.into());
+        // A fold column implies the validation, which differs for another table.
+        request.options.validation = request.options.fold_column.is_none().then(|| spec.validation.into());
         // Only the recipe has the power of a metric such as `tweedie_deviance=1.3`.
         if !request.options.metric.as_ref().is_some_and(|metric| metric.contains('=')) {
             request.options.metric.clone_from(&spec.metric);
@@ -230,6 +231,7 @@ fn set_recipe(options: &mut FitOptions, recipe: Option<Recipe>) {
     options.effort = Some(recipe.effort);
     options.weight = recipe.weight;
     options.time = recipe.time;
+    options.fold_column = recipe.fold_column;
     options.threshold = recipe.threshold;
     options.positive = recipe.positive;
     options.monotone = recipe.monotone;

@@ -4,7 +4,7 @@ mod champion;
 mod portfolio;
 mod table;
 
-use dml_compute::table::condense;
+use dml_compute::{plan::internal::VALIDATION_COLUMN, table::condense};
 use dml_core::{Effort, ErrorCode, Note, Scope};
 use dml_net_protocol::{
     compile_once, literal,
@@ -50,6 +50,14 @@ impl Trainings<'_> {
 /// Fills the fields that `given` leaves open from the champion's request, unless they contradict the others.
 fn merge(mut own: TrainingRequest, given: &TrainingRequest, notes: &mut Vec<Note>) -> TrainingRequest {
     remove_contradictions(&mut own, given);
+    // The new rows may well include the champion's validation rows. A request without rows is only a preview.
+    if own.options.fold_column.take_if(|name| name == VALIDATION_COLUMN).is_some()
+        && !given.dataset.is_empty()
+    {
+        let message = "the champion was validated on a table of its own, but the split is now random; to keep that, set the \
+                       validation table again";
+        notes.push(Note::warning("like-option-dropped", message));
+    }
     let mut request = given.clone();
     if request.target.is_empty() {
         request.target = own.target;
@@ -68,17 +76,20 @@ fn merge(mut own: TrainingRequest, given: &TrainingRequest, notes: &mut Vec<Note
     options.budget = options.budget.or(own.options.budget);
     options.weight = options.weight.take().or(own.options.weight);
     options.time = options.time.take().or(own.options.time);
+    options.fold_column = options.fold_column.take().or(own.options.fold_column);
     options.threshold = options.threshold.take().or(own.options.threshold);
     options.positive = options.positive.take().or(own.options.positive);
     options.formats = options.formats.take().or(own.options.formats);
     options.monotone = own.options.monotone.into_iter().chain(given.options.monotone.clone()).collect();
 
-    let has_column = options.weight.is_some() || options.time.is_some();
+    let has_own_folds = options.fold_column.is_some() || options.validate_on.is_some();
+    let has_column = options.weight.is_some() || options.time.is_some() || has_own_folds;
     let changes_fit = has_column || options.threshold.is_some();
     let has_later_option =
         changes_fit || options.effort.is_some() || options.budget.is_some() || options.positive.is_some();
     let first_recipe = match options.first_fourth_option() {
         Some(_) => 4,
+        None if options.time.is_some() && options.group.is_some() => 4,
         None if has_later_option => 2,
         None => 1,
     };
@@ -109,6 +120,18 @@ fn remove_contradictions(own: &mut TrainingRequest, given: &TrainingRequest) {
     if given.options.time.is_some() || given.options.group.is_some() {
         options.time = None;
         options.group = None;
+    }
+    let has_own_folds = given.options.fold_column.is_some() || given.options.validate_on.is_some();
+    if has_own_folds {
+        options.time = None;
+        options.validation = None;
+    }
+    if has_own_folds
+        || given.options.validation.is_some()
+        || given.options.time.is_some()
+        || given.ensemble.is_some()
+    {
+        options.fold_column = None;
     }
     if given.ensemble.is_some() {
         options.effort = None;
@@ -145,6 +168,9 @@ mod tests {
         for (own, given) in [
             (json!({"seed": 1}), json!({"seed": 2})),
             (json!({"group": "g"}), json!({"time": "t"})),
+            (json!({"time": "t", "validation": {"folds": 3}, "recipe": 3}), json!({"fold_column": "f"})),
+            (json!({"fold_column": "f"}), json!({"validate_on": "v"})),
+            (json!({"fold_column": "f"}), json!({"validation": {"folds": 3}})),
             (json!({"budget": 2.0}), json!({"models": ridge})),
             (json!({"budget": 2.0}), json!({"effort": "fast"})),
             (json!({"effort": "best", "validation": {"folds": 3}}), json!({"ensemble": voting})),

@@ -133,7 +133,7 @@ fn merge_formats(own: Option<InputFormats>, table: &DatasetDetails) -> InputForm
     formats
 }
 
-/// Drops the champion's weight, group and time columns if the table lacks them, as a prediction log does.
+/// Drops the champion's weight, group, time and fold columns if the table lacks them, as a prediction log does.
 fn drop_absent_roles(given: &FitOptions, options: &mut FitOptions, dataset: &Dataset, notes: &mut Vec<Note>) {
     let roles = [
         (&given.weight, &mut options.weight, "weight column, so all rows count equally"),
@@ -143,6 +143,11 @@ fn drop_absent_roles(given: &FitOptions, options: &mut FitOptions, dataset: &Dat
             "group column, so the split ignores groups and scores may be optimistic",
         ),
         (&given.time, &mut options.time, "time column, so the split is random and scores may be optimistic"),
+        (
+            &given.fold_column,
+            &mut options.fold_column,
+            "fold column, so the split is random and scores may be optimistic",
+        ),
     ];
     for (given, column, effect) in roles {
         if let Some(name) = column.take_if(|name| given.is_none() && dataset.column(name).is_none()) {
@@ -220,7 +225,8 @@ fn keep_features(
 
 /// Returns the target, and the other columns that are no features by default.
 fn special_columns(request: &TrainingRequest) -> impl Iterator<Item = &str> {
-    let roles = [&request.options.weight, &request.options.group].into_iter().flatten();
+    let roles =
+        [&request.options.weight, &request.options.group, &request.options.fold_column].into_iter().flatten();
     roles.chain([&request.target]).map(String::as_str).chain([DATE_INDEX])
 }
 
