@@ -228,17 +228,19 @@ class Training(Job):
     def predictions(
         self, model: str | None = None, *, keep: str | Iterable[str] = (), library: Library = "pandas"
     ) -> DataFrame:
-        """Waits for the training, and returns its out-of-fold predictions as a frame, in the order of the table.
+        """Waits for the training, and returns its out-of-fold predictions in the order of the table.
 
-        ``model`` is a name in the leaderboard, and defaults to the selected model. ``keep`` lists columns to copy from the
-        table, such as an ID. ``fold`` counts from 0. A row that was in no validation set has missing values.
+        ``model`` is a name in the leaderboard, and defaults to the selected model. ``keep`` lists columns to
+        copy from the table, such as an ID. ``library`` is pandas, polars or pyarrow. The column ``fold``
+        counts from 0. A row that was in no validation set has missing values.
         """
         keep = [keep] if isinstance(keep, str) else list(keep)
         types = {"fold": "integer", **self.wait().best._output_types}
         columns = self._cluster.dataset(self.view["dataset"])._types()
-        types |= {f"input_{name}" if name in types else name: columns[name] for name in keep if name in columns}
-        reference = self.id if model is None else f"{self.id}/{model}"
-        path = with_query(f"/v1/trainings/{segment(reference)}/predictions", [("keep", name) for name in keep])
+        for name in columns.keys() & keep:
+            types[f"input_{name}" if name in types else name] = columns[name]
+        reference = segment(self.id if model is None else f"{self.id}/{model}")
+        path = with_query(f"/v1/trainings/{reference}/predictions", [("keep", name) for name in keep])
 
         def fetch(accept: str) -> list[bytes]:
             with self._cluster._workers.send("GET", path, accept=accept, timeout=330) as answer:

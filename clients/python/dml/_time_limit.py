@@ -85,7 +85,9 @@ def _updates(workers: Workers, request: dict[str, Any], deadline: float) -> Iter
     headers = {"idempotency-key": secrets.token_hex(16)}
     for _ in range(_MAX_RECONNECTS):
         body = encoded({**request, "time_limit": left(deadline)})
-        answer = workers.send("POST", "/v1/trainings", body, "application/json", "application/jsonl", _IDLE_SECONDS, headers)
+        answer = workers.send(
+            "POST", "/v1/trainings", body, "application/json", "application/jsonl", _IDLE_SECONDS, headers
+        )
         with answer, contextlib.suppress(OSError, http.client.HTTPException, json.JSONDecodeError):
             for update in map(json.loads, filter(bytes.strip, answer.lines())):
                 problem = update.get("problem")
