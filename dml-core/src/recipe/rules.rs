@@ -40,6 +40,10 @@ pub struct RecipeRules {
     pub finds_entities: bool,
     /// A missing or unseen category that the training rows say little about gets a typical effect.
     pub has_category_fallbacks: bool,
+    /// Crosses include columns with many values, and count their combinations.
+    pub has_sparse_crosses: bool,
+    /// With more than two classes, the order of ordinal codes does not depend on that of the classes.
+    pub orders_by_all_classes: bool,
     /// The portfolio and its budgets take categorical features into account.
     pub tunes_for_categories: bool,
     /// Algorithms, hyperparameters and options that release 0.3.0 would ignore are allowed.
@@ -83,6 +87,8 @@ impl RecipeRules {
             needs_model_file_7: since(4),
             finds_entities: since(4),
             has_category_fallbacks: since(4),
+            has_sparse_crosses: since(4),
+            orders_by_all_classes: since(4),
             tunes_for_categories: since(4),
             has_fourth_options: since(4),
             trains_for_deviance: since(4),
