@@ -229,6 +229,15 @@ impl<'a> Fixture<'a> {
             let model = Model::ensemble(method, &[(&linear, 0.4), (&tree, 0.25), (&boosted, 0.35)])?;
             self.write(&model, &out.join(format!("{prefix}-ensemble-{}", method.name())))?;
         }
+        if self.problem.task == Task::Regression {
+            // About half of the penguins are lighter.
+            let mut floored = linear.clone();
+            let mut pipeline = serde_json::to_value(&floored.pipeline)?;
+            pipeline["sections"] = serde_json::json!({"min_prediction": 4200.0});
+            floored.pipeline = serde_json::from_value(pipeline)?;
+            let model = Model::ensemble(Method::Stacking, &[(&floored, 0.5), (&boosted, 0.5)])?;
+            self.write(&model, &out.join(format!("{prefix}-ensemble-floored")))?;
+        }
         if self.problem.task == Task::Classification {
             let mut model = Model::ensemble(Method::Stacking, &[(&linear, 0.5), (&boosted, 0.5)])?;
             let mut pipeline = serde_json::to_value(&model.pipeline)?;

@@ -1,5 +1,6 @@
 //! Recipes through the REST API: efforts, weights, time, thresholds, honest scores and compatibility.
 
+mod amounts;
 mod budgets;
 mod requests;
 mod results;

@@ -45,6 +45,11 @@ impl LoadedModel {
             .to_string()
     }
 
+    /// Returns the coefficients of a linear model, or `null`, in JSON.
+    fn coefficients(&self) -> String {
+        json!(self.predictor.coefficients()).to_string()
+    }
+
     /// Returns the number of splits on each feature, or `None` for an ensemble.
     fn split_counts(&self) -> Option<Vec<(String, u64)>> {
         self.predictor.split_counts()

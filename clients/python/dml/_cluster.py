@@ -442,6 +442,15 @@ class Model(Stored):
         """The ``columns`` that the model reads, with their types, formats, ranges and categories, and the ``missing`` markers."""
         return self.view.get("signature") or self._cluster.model(self._reference).view.get("signature")
 
+    @property
+    def coefficients(self) -> dict[str, Any] | None:
+        """The ``link`` and the ``equations`` of a linear model, or None for any other.
+
+        An equation has an ``intercept`` and ``terms``, and in a classifier its ``class``. A term has a ``name``, a
+        ``coefficient`` per unit of its column and, with a log or logit link, the ``factor`` on the prediction or the odds.
+        """
+        return self.view.get("coefficients") or self._cluster.model(self._reference).view.get("coefficients")
+
     def _feature_names(self) -> list[str]:
         return [column["name"] for column in (self.signature or {}).get("columns", ())]
 

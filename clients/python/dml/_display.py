@@ -19,7 +19,8 @@ MAX_ROWS = 60
 
 MAX_CELL_CHARS = 200
 
-LEADERBOARD_METRICS = ("log_loss", "roc_auc", "accuracy", "f1", "mape", "rmsle", "rmse", "mae", "r2")
+_LOSSES = ("poisson_deviance", "gamma_deviance", "tweedie_deviance", "mape", "rmsle")
+LEADERBOARD_METRICS = ("log_loss", "roc_auc", "accuracy", "f1", *_LOSSES, "rmse", "mae", "r2")
 
 T = TypeVar("T")
 

@@ -99,6 +99,12 @@ class LoadedModel:
         """The class labels, in the order of :meth:`predict_proba`. Empty for regression."""
         return _typed(self._description["classes"], self._class_type).tolist()
 
+    @property
+    def coefficients(self) -> dict[str, Any] | None:
+        """The same as :attr:`Model.coefficients`."""
+        coefficients: dict[str, Any] | None = json.loads(self._in_process("coefficients").coefficients())
+        return coefficients
+
     def predict(self, X: ArrayLike, *, threshold: float | None = None, positive: Scalar = None) -> np.ndarray:
         """Returns each row's value or class. See :meth:`predict_table` for the options."""
         columns = self._run(X, None, _options(threshold=threshold, positive=positive))
