@@ -58,11 +58,18 @@ impl Trainings<'_> {
         // All trainings must use the same rows, even if the dataset's name moves.
         request.dataset = resolve_dataset(&cx, &request.dataset, None).await?.id.to_string();
         audit::note("dataset", &request.dataset);
-        let rung = |request: TrainingRequest| {
-            let name = format!("{}{}", TimeLimitUpdate::TEMPORARY_PREFIX, key.command_id(&request).short());
-            Rung { request, temporary_name: name }
-        };
-        let rungs: Vec<Rung> = request.budget_ladder()?.into_iter().map(rung).collect();
+        let mut rungs = Vec::new();
+        for request in request.budget_ladder()? {
+            let temporary_name =
+                format!("{}{}", TimeLimitUpdate::TEMPORARY_PREFIX, key.command_id(&request).short());
+            let id = match build(&cx, &mut request.clone()).await {
+                Ok((_, body, _)) => Some(body.id_for(cx.new_owner().await?)),
+                Err(problem) if rungs.is_empty() => return Err(problem),
+                // The smaller budgets can still give a result.
+                Err(_) => None,
+            };
+            rungs.push(Rung { request, id, temporary_name });
+        }
         let (updates, receiver) = mpsc::unbounded_channel();
         let mut ladder = Ladder { cx, deadline, updates, started: None };
         tokio::spawn(propagate_async(async move {
@@ -77,6 +84,8 @@ impl Trainings<'_> {
 /// The request with one of the budgets.
 struct Rung {
     request: TrainingRequest,
+    /// The ID of its training, unless that cannot be planned.
+    id: Option<Digest>,
     /// The name of its training until that succeeds. A retry with the same idempotency key gets the same.
     temporary_name: String,
 }
@@ -158,9 +167,7 @@ impl Ladder {
 
     /// Returns a rung's training, if it exists. Errors are left to the attempt to create it.
     async fn find(&self, rung: &Rung) -> Option<TrainingSnapshot> {
-        let cx = &self.cx;
-        let (_, body, _) = build(cx, &mut rung.request.clone()).await.ok()?;
-        TrainingSnapshot::fetch(cx, body.id_for(cx.new_owner().await.ok()?), 0, 0).await.ok()
+        TrainingSnapshot::fetch(&self.cx, rung.id?, 0, 0).await.ok()
     }
 
     async fn submit(&self, request: &TrainingRequest) -> Result<Created<TrainingDetails>, Problem> {
