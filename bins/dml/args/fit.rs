@@ -85,8 +85,9 @@ pub(crate) struct FitArgs {
     pub(crate) validate_on: Option<String>,
     /// Predict the positive class from this probability on, or tune that threshold for a metric
     ///
-    /// The metric is f1, macro_f1, balanced_accuracy, accuracy or mcc. The threshold is stored in the model. Without
-    /// it, the more probable class is predicted.
+    /// The metric is f1, macro_f1, balanced_accuracy, accuracy or mcc. It can also be a requirement such as precision=0.9 or
+    /// recall=0.8, or the costs of a false positive and a false negative, such as cost=1:20. The threshold is stored in
+    /// the model. Without it, the more probable class is predicted.
     #[arg(long, value_name = "P|METRIC", value_parser = parse_threshold, help_heading = TWO_CLASSES)]
     threshold: Option<Threshold>,
     /// The class that precision, recall and the threshold refer to [default: 1, true, yes, or the rarer class]

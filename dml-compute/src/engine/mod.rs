@@ -27,6 +27,7 @@ mod inputs;
 mod portfolio;
 mod prepare;
 mod problem;
+mod rare_class;
 mod reuse;
 mod rounds;
 mod rows;
@@ -67,6 +68,7 @@ pub use problem::{
     MIN_ROWS, ProblemError, check_problem, default_task, max_folds, missing_column_hint, shape,
     suggested_task, target_notes, with_group_column,
 };
+pub(crate) use rare_class::{listed_classes, rare_class_rows};
 pub use rounds::FitSession;
 use rows::{Preprocessing, read_chunk};
 pub(crate) use selection::race::Shortlist;

@@ -36,6 +36,17 @@ const FIRST_FINE: u64 = 1023 - 1 - FINE_HALVINGS;
 pub(super) struct ScoreHistogram(BTreeMap<u16, [u64; 2]>);
 
 impl ScoreHistogram {
+    /// Returns the histogram of rows that are given by their level, whether they are positive, and their weight.
+    pub(super) fn from_rows(mut rows: Vec<(u16, bool, u64)>) -> Self {
+        rows.sort_unstable_by_key(|row| row.0);
+        let levels = rows.chunk_by(|a, b| a.0 == b.0).map(|ties| {
+            let mut counts = [0, 0];
+            ties.iter().for_each(|(_, positive, weight)| counts[usize::from(*positive)] += weight);
+            (ties[0].0, counts)
+        });
+        Self(levels.collect())
+    }
+
     /// Counts a row.
     pub(super) fn record(&mut self, score: f64, positive: bool) {
         self.record_weighted(score, positive, 1);
@@ -151,7 +162,7 @@ impl ScoreHistogram {
     }
 
     /// Returns the AUC, or `None` unless there are both positive and negative rows.
-    fn area(&self) -> Option<f64> {
+    pub(super) fn area(&self) -> Option<f64> {
         let mut below = 0u128;
         let mut positives = 0u128;
         let mut twice_won = 0u128;

@@ -28,7 +28,7 @@ pub(super) struct ClassCounts {
 
 impl ClassCounts {
     /// Returns the precision, which is 0 if the class is never predicted.
-    fn precision(self) -> f64 {
+    pub(super) fn precision(self) -> f64 {
         self.hits / self.predicted.max(1.0)
     }
 
@@ -38,6 +38,11 @@ impl ClassCounts {
 
     pub(super) fn f1(self) -> f64 {
         2.0 * self.hits / self.f1_denominator()
+    }
+
+    /// Returns the total cost, given that of a false positive and that of a false negative.
+    pub(super) fn cost(self, [false_positive, false_negative]: [f64; 2]) -> f64 {
+        false_positive * (self.predicted - self.hits) + false_negative * (self.actual - self.hits)
     }
 
     fn f1_denominator(self) -> f64 {
@@ -187,7 +192,7 @@ impl ConfusionCounts {
     }
 
     /// Returns the counts of each class that occurs or is predicted.
-    fn class_counts(&self) -> BTreeMap<u32, ClassCounts> {
+    pub(super) fn class_counts(&self) -> BTreeMap<u32, ClassCounts> {
         let mut classes: BTreeMap<u32, ClassCounts> = BTreeMap::new();
         for (truth, prediction, count) in self.cells() {
             classes.entry(prediction).or_default().predicted += count as f64;

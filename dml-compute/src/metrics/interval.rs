@@ -86,7 +86,9 @@ pub(super) fn range(metric: Option<Metric>) -> (f64, f64) {
         Some(Metric::R2) => (f64::NEG_INFINITY, 1.0),
         Some(Metric::Mcc) => (-1.0, 1.0),
         Some(metric) if metric.is_loss() => (0.0, f64::INFINITY),
-        _ => (0.0, 1.0),
+        // The cost of a threshold is the only value that is not a `Metric`.
+        None => (0.0, f64::INFINITY),
+        Some(_) => (0.0, 1.0),
     }
 }
 

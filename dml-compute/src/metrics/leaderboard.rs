@@ -72,5 +72,6 @@ pub fn report_columns(report: &Report) -> Vec<(&'static str, &'static str)> {
 
 /// Returns the short heading of a metric's column.
 pub fn heading(metric: &str) -> &str {
-    Metric::from_name(metric).map_or(metric, |known| known.label())
+    let other = if metric == super::COST { "cost per row" } else { metric };
+    Metric::from_name(metric).map_or(other, |known| known.label())
 }

@@ -29,6 +29,8 @@ mod paired_tally;
 mod part;
 mod permutation;
 mod precision_recall;
+mod ranking_loss;
+mod rare_class;
 mod regression;
 mod report;
 mod resolution;
@@ -37,6 +39,7 @@ mod scoring;
 mod selection_loss;
 mod threshold;
 mod threshold_curve;
+mod threshold_goal;
 mod warnings;
 mod weights;
 
@@ -70,6 +73,10 @@ pub(crate) use part::PartTally;
 pub(crate) use permutation::add_loss;
 pub use permutation::{PermutationImportance, PermutationTally};
 pub use precision_recall::PrecisionRecallCurve;
+pub(crate) use ranking_loss::RankingLoss;
+#[doc(hidden)]
+pub use rare_class::detects_rare_class;
+pub(crate) use rare_class::probability_warning;
 pub use regression::RegressionTally;
 pub use report::{
     Confusion, MAX_CONFUSION, Metrics, Report, compare, leaderboard_columns, primary, rank, ranking,
@@ -79,9 +86,13 @@ pub(crate) use resolution::{MAX_FULL_SCORES, ScoreResolution};
 pub use sample::PredictionSample;
 pub(crate) use scoring::{Scoring, ValidationSummary};
 pub(crate) use selection_loss::SelectionLoss;
-pub use threshold::{DecisionThreshold, THRESHOLD_METRICS};
+pub use threshold::DecisionThreshold;
 pub(crate) use threshold::{decide, positive_class};
 pub use threshold_curve::ThresholdCurve;
+pub use threshold_goal::THRESHOLD_METRICS;
+pub(crate) use threshold_goal::unknown_threshold;
+#[doc(hidden)]
+pub use threshold_goal::{COST, ThresholdGoal};
 pub(crate) use warnings::joint_leakage_warning;
 pub use warnings::{baseline_warning, leakage_warning};
 pub(crate) use weights::{Weight, WeightScale};

@@ -5,8 +5,8 @@ use ndarray::ArrayView1;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    CalibrationCurve, DecisionThreshold, Metrics, PrecisionRecallCurve, RegressionTally, RocCurve, Scoring,
-    argmax,
+    COST, CalibrationCurve, DecisionThreshold, Metrics, PrecisionRecallCurve, RegressionTally, RocCurve,
+    Scoring, ThresholdGoal, argmax,
     auc::{ScoreHistogram, set_roc_auc},
     classification::log_loss,
     confusion::{ClassWeights, ConfusionCounts, mean, square},
@@ -225,6 +225,10 @@ impl ClassStatistics {
         let positive = scoring.positive.map(|class| class as u32);
         self.confusion.set_accuracy_metrics(&mut metrics, classes, &self.weights);
         self.confusion.set_retrieval_metrics(&mut metrics, positive, &self.weights);
+        if let Some((positive, ThresholdGoal::Cost(costs))) = positive.zip(scoring.goal) {
+            let counts = self.confusion.class_counts().remove(&positive).unwrap_or_default();
+            metrics.values.insert(COST.into(), counts.cost(costs) / total.sum as f64);
+        }
 
         let has_enough_rows = self.weights.has_enough_rows(classes);
         for (metric, loss) in [(Metric::LogLoss, self.log_loss), (Metric::Brier, self.brier)] {

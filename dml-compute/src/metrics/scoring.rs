@@ -9,7 +9,7 @@ use dml_core::{Metric, Params, Recipe, Task, recipe::Threshold};
 
 use super::{
     CalibrationCurve, DecisionThreshold, MAX_AUC_CLASSES, Metrics, PartTally, PrecisionRecallCurve, Report,
-    RocCurve, ScoreResolution, THRESHOLD_METRICS, ThresholdCurve, Weight,
+    RocCurve, ScoreResolution, ThresholdCurve, ThresholdGoal, Weight,
     auc::ScoreHistogram,
     jackknife,
     objective::ObjectiveLoss,
@@ -27,6 +27,8 @@ pub(crate) struct Scoring {
     /// The positive class, if there are exactly two.
     pub(super) positive: Option<usize>,
     pub(super) threshold: Option<Threshold>,
+    /// The goal of the recipe's threshold, which remains after it has been [fixed](Self::with_threshold).
+    pub(super) goal: Option<ThresholdGoal>,
     /// See [`Model::decision_weights`](crate::Model::decision_weights).
     pub(crate) decision_weights: Vec<f64>,
     pub(super) objective: Option<ObjectiveLoss>,
@@ -63,6 +65,7 @@ impl Scoring {
             labels: classes.to_vec(),
             positive: positive_class(classes, recipe.positive.as_deref()),
             has_threshold_curve: recipe.rules().has_extended_diagnostics && !recipe.is_nested,
+            goal: ThresholdGoal::of(recipe.threshold.as_ref()),
             threshold: recipe.threshold,
             decision_weights: Vec::new(),
             is_pooled: params.rules().pools_metrics,
@@ -106,10 +109,9 @@ impl Scoring {
         Some(DecisionThreshold { positive: self.positive?, probability })
     }
 
-    /// Returns the positive class and the metric, if the threshold is to be tuned.
-    pub(super) fn tuning(&self) -> Option<(usize, Metric)> {
-        let Some(Threshold::Tuned(name)) = &self.threshold else { return None };
-        self.positive.zip(Metric::from_name(name).filter(|metric| THRESHOLD_METRICS.contains(&metric.name())))
+    /// Returns the positive class and the goal, if the threshold is to be tuned.
+    pub(super) fn tuning(&self) -> Option<(usize, ThresholdGoal)> {
+        self.positive.zip(self.goal).filter(|_| matches!(self.threshold, Some(Threshold::Tuned(_))))
     }
 
     /// Summarizes the metrics of one or more folds, whose rows have the weight `total`.
@@ -199,7 +201,7 @@ impl Scoring {
     /// Labels each part by the threshold that is best on the others, and returns the one that is best on all.
     /// A part has `blocks` consecutive tallies.
     pub(super) fn cross_fit_threshold(&self, tallies: &mut [PartTally], blocks: usize) -> Option<f64> {
-        let (positive, metric) = self.tuning()?;
+        let (positive, goal) = self.tuning()?;
         let mut parts: Vec<_> = tallies.iter_mut().filter_map(PartTally::class_statistics).collect();
         let mut pooled = ScoreHistogram::default();
         for part in &parts {
@@ -210,10 +212,10 @@ impl Scoring {
             for block in part.iter() {
                 own.add(block.binary_histogram()?.clone());
             }
-            let threshold = DecisionThreshold { positive, probability: tune(&pooled.without(&own), metric) };
+            let threshold = DecisionThreshold { positive, probability: tune(&pooled.without(&own), goal) };
             part.iter_mut().for_each(|block| block.relabel(threshold));
         }
-        Some(tune(&pooled, metric))
+        Some(tune(&pooled, goal))
     }
 }
 

@@ -1,17 +1,12 @@
 //! Decision thresholds of binary classifiers, and their tuning on a score histogram.
 
-use dml_core::Metric::{self, Accuracy, BalancedAccuracy, F1, MacroF1, Mcc};
 use ndarray::{ArrayView1, aview1};
 
 use super::{
-    argmax,
+    ThresholdGoal, argmax,
     auc::{ScoreHistogram, level, lowest_score},
-    confusion::{ClassCounts, ConfusionCounts, matthews_correlation, mean},
+    confusion::{ClassCounts, ConfusionCounts},
 };
-
-/// The metrics for which a threshold can be tuned.
-pub const THRESHOLD_METRICS: [&str; 5] =
-    [F1.name(), MacroF1.name(), BalancedAccuracy.name(), Accuracy.name(), Mcc.name()];
 
 /// The rule by which a binary classifier turns probabilities into a label.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -48,17 +43,17 @@ pub(crate) fn positive_class(classes: &[String], label: Option<&str>) -> Option<
     Some(usize::from(label != Some(first.as_str())))
 }
 
-/// Returns the threshold that maximizes one of [`THRESHOLD_METRICS`]. It lies midway between two scores, and among
+/// Returns the threshold that is best for `goal`. It lies midway between two scores, and among
 /// equally good ones it is the nearest to 1/2. It is 1/2 unless there are both positive and negative rows.
 ///
 /// The threshold is the lowest score of a level, so that [`confusion_at`] is exact for any histogram.
-pub(super) fn tune(histogram: &ScoreHistogram, metric: Metric) -> f64 {
+pub(super) fn tune(histogram: &ScoreHistogram, goal: ThresholdGoal) -> f64 {
     let [negatives, positives] = histogram.totals();
     if negatives == 0 || positives == 0 {
         return 0.5;
     }
-    // The value of the metric and the level from which rows are positive.
-    let mut best = (f64::NEG_INFINITY, level(0.5));
+    // The rating and the level from which rows are positive.
+    let mut best = ((f64::NEG_INFINITY, 0.0), level(0.5));
     let mut consider = |[false_positives, hits]: [u64; 2], below: Option<u16>, above: Option<u16>| {
         let counts = |hits: u64, actual: u64, wrong: u64| ClassCounts {
             hits: hits as f64,
@@ -66,7 +61,7 @@ pub(super) fn tune(histogram: &ScoreHistogram, metric: Metric) -> f64 {
             predicted: (hits + wrong) as f64,
         };
         let negative = counts(negatives - false_positives, negatives, positives - hits);
-        let value = binary_metric(metric, [negative, counts(hits, positives, false_positives)]);
+        let value = goal.rate([negative, counts(hits, positives, false_positives)]);
         let Some(cut) = level_between(below, above).filter(|_| value >= best.0) else { return };
         let distance = |level| (lowest_score(level) - 0.5).abs();
         if value > best.0 || distance(cut) < distance(best.1) {
@@ -89,20 +84,6 @@ fn level_between(below: Option<u16>, above: Option<u16>) -> Option<u16> {
     let lowest = below.map_or(Some(0), |below| below.checked_add(1))?;
     let highest = above.unwrap_or(u16::MAX);
     Some(level(lowest_score(lowest).midpoint(lowest_score(highest))).clamp(lowest, highest))
-}
-
-/// Computes one of [`THRESHOLD_METRICS`], or NaN for any other metric.
-#[allow(clippy::wildcard_enum_match_arm, reason = "no threshold is tuned for the other metrics")]
-fn binary_metric(metric: Metric, classes: [ClassCounts; 2]) -> f64 {
-    let [negative, positive] = classes;
-    match metric {
-        F1 => positive.f1(),
-        MacroF1 => mean(classes.into_iter().map(ClassCounts::f1)),
-        BalancedAccuracy => mean(classes.into_iter().map(ClassCounts::recall)),
-        Accuracy => (negative.hits + positive.hits) / (negative.actual + positive.actual),
-        Mcc => matthews_correlation(&classes),
-        _ => f64::NAN,
-    }
 }
 
 /// Returns the confusion counts at a threshold from [`tune`], given the histogram of the positive class.

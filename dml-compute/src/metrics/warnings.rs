@@ -2,7 +2,7 @@
 
 use dml_core::{Metric, Remedy, sort::SharedSort};
 
-use super::{PermutationImportance, Report, compare};
+use super::{PermutationImportance, Report, compare, rare_class::is_accurate_by_imbalance};
 use crate::table::Note;
 
 /// Minimum score, and minimum share of the total permutation importance, for a leakage warning.
@@ -20,7 +20,7 @@ pub(crate) fn joint_leakage_warning(
     permutation: &PermutationImportance,
     max_columns: usize,
 ) -> Option<Note> {
-    let accuracy = report.score(Metric::Accuracy);
+    let accuracy = report.score(Metric::Accuracy).filter(|_| !is_accurate_by_imbalance(report));
     let score = report.score(Metric::R2).or(accuracy).filter(|score| *score >= LEAKAGE_THRESHOLD)?;
     let importance = &permutation.worse;
     let total: f64 = importance.values().map(|value| value.max(0.0)).sum();

@@ -43,6 +43,12 @@ impl Weight {
         Self { rows, sum: rows, squares: rows.into() }
     }
 
+    /// Returns the weight of `count` copies of these rows.
+    pub(crate) fn repeated(self, count: u32) -> Self {
+        let count = u64::from(count);
+        Self { rows: self.rows * count, sum: self.sum * count, squares: self.squares * u128::from(count) }
+    }
+
     pub(super) fn add(&mut self, other: Self) {
         self.rows += other.rows;
         self.sum += other.sum;

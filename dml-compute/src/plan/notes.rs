@@ -7,11 +7,15 @@ use super::{
     metric::metric_note,
     monotone::{reversed_constraint_note, undelivered_constraint_note},
     options::is_usable_date,
+    threshold::threshold_notes,
 };
 use crate::{
     WorkError,
     engine::{Shortlist, resolution_note, target_notes},
-    metrics::{baseline_warning, has_significant_gain, joint_leakage_warning},
+    metrics::{
+        baseline_warning, detects_rare_class, has_significant_gain, joint_leakage_warning,
+        probability_warning,
+    },
     table::{DATE_INDEX, Note, counted, is_identifier_name},
 };
 
@@ -76,7 +80,7 @@ pub fn group_note(spec: &TrainingSpec, groups: Option<u64>) -> Option<Note> {
 }
 
 /// Returns the warnings about the best model: that it is suspiciously good, no better than the baseline, untested or
-/// unconstrained.
+/// unconstrained, or that its threshold is unreliable.
 pub fn result_notes(spec: &TrainingSpec, leaderboard: &Leaderboard) -> Vec<Note> {
     // An ensemble is not permuted itself, so its best member stands in for it.
     let single = leaderboard.order.iter().copied().find(|index| Some(*index) != spec.ensemble_index());
@@ -96,6 +100,9 @@ pub fn result_notes(spec: &TrainingSpec, leaderboard: &Leaderboard) -> Vec<Note>
         if has_significant_gain(metric, report, baseline, margins) {
             return None;
         }
+        if detects_rare_class(report, baseline) {
+            return probability_warning(metric, report, baseline);
+        }
         baseline_warning(metric, report, baseline)
     });
     let winner = leaderboard.winner.and_then(|winner| leaderboard.report(winner));
@@ -105,7 +112,8 @@ pub fn result_notes(spec: &TrainingSpec, leaderboard: &Leaderboard) -> Vec<Note>
         Note::warning("no-validation-rows", message)
     });
     let unconstrained = undelivered_constraint_note(spec, leaderboard.winner.or(leaderboard.best()));
-    leakage.into_iter().chain(no_gain).chain(untested).chain(unconstrained).collect()
+    let threshold = threshold_notes(spec, leaderboard).unwrap_or_default();
+    leakage.into_iter().chain(no_gain).chain(threshold).chain(untested).chain(unconstrained).collect()
 }
 
 /// Returns the note `group-suggested` if the best model relies on one of the [repeated IDs](crate::engine::Survey::repeated_ids).

@@ -10,11 +10,13 @@ use dml_core::{
 };
 use serde::Serialize;
 
-use super::{NewRequirements, NewValidation, PlanError};
+use super::{
+    NewRequirements, NewValidation, PlanError,
+    threshold::{check_threshold, not_binary},
+};
 use crate::{
     Engine,
     engine::missing_column_hint,
-    metrics::THRESHOLD_METRICS,
     model::{FEATURE_SET_MARKER, class_index},
     table::{InputFormats, NameIndex},
 };
@@ -70,8 +72,8 @@ pub struct FitOptions {
     /// `file:NAME[@VERSION]`. Unless the effort is `fast`, the best model is then refitted on both tables.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub validate_on: Option<String>,
-    /// The decision threshold of a binary classifier: a probability, or a metric to tune it for, such as `f1`. By
-    /// default, the most probable class is predicted.
+    /// The decision threshold of a binary classifier: a probability, a metric to tune it for, such as `f1`, or one of the
+    /// requirements `precision=0.9`, `recall=0.8` and `cost=FP:FN`. By default, the most probable class is predicted.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub threshold: Option<Threshold>,
     /// The positive class of a binary target. Defaults to `1`, `true` or `yes`, or else to the rarer class.
@@ -145,7 +147,8 @@ macro_rules! with_recipe_fields {
             fold_column: Option<String>,
             /// The table to validate on: a dataset ID or name, or `file:NAME[@VERSION]`.
             validate_on: Option<String>,
-            /// The decision threshold of a binary classifier: a probability, or a metric to tune it for, such as `f1`.
+            /// The decision threshold of a binary classifier: a probability, a metric to tune it for, such as `f1`, or one
+            /// of the requirements `precision=0.9`, `recall=0.8` and `cost=FP:FN`.
             threshold: Option<dml_core::Threshold>,
             /// The positive class of a binary target. Defaults to `1`, `true` or `yes`, or else to the rarer class.
             positive: Option<String>,
@@ -388,16 +391,13 @@ pub(super) fn check_recipe(
     let target = dataset.column(&problem.target).filter(|_| problem.task == Task::Classification);
     let classes = target.and_then(two_classes);
     let not_binary = |code, option: &str| {
-        let detail = format!(
-            "{option} applies only to a classification with two classes, which '{}' is not: remove it",
-            problem.target
-        );
+        let detail = not_binary(option, dataset, problem);
         PlanError::new(code, detail).in_column(&problem.target)
     };
-    if let Some(threshold) = &recipe.threshold {
+    if recipe.threshold.is_some() {
         classes.ok_or_else(|| not_binary(ErrorCode::BadThreshold, "threshold"))?;
-        check_threshold(threshold)?;
     }
+    let threshold = check_threshold(recipe)?;
     let positive = match (classes, &recipe.positive) {
         (None, None) => None,
         (None, Some(_)) => return Err(not_binary(ErrorCode::BadPositive, "positive")),
@@ -412,6 +412,7 @@ pub(super) fn check_recipe(
         })?),
     };
     let mut recipe = recipe.clone();
+    recipe.threshold = threshold;
     recipe.formats = used_formats(&recipe, dataset, problem)?;
     recipe.positive = target.zip(positive).map(|(target, class)| class_label(target, class));
     Ok(recipe)
@@ -468,22 +469,6 @@ fn time_defect(column: &Column) -> Option<String> {
 /// Returns `true` if a column holds dates that can order the rows.
 pub(super) fn is_usable_date(column: &Column) -> bool {
     matches!(column.r#type, ColumnType::Date | ColumnType::DateTime) && time_defect(column).is_none()
-}
-
-fn check_threshold(threshold: &Threshold) -> Result<(), PlanError> {
-    let given = if let Threshold::Fixed(probability) = threshold {
-        (*probability <= 0.0 || *probability >= 1.0).then(|| probability.to_string())
-    } else if let Threshold::Tuned(metric) = threshold {
-        (!THRESHOLD_METRICS.contains(&metric.as_str())).then(|| format!("'{metric}'"))
-    } else {
-        None
-    };
-    let Some(given) = given else { return Ok(()) };
-    let detail = format!(
-        "threshold must be a number greater than 0 and less than 1, or one of {}, not {given}",
-        THRESHOLD_METRICS.join(", ")
-    );
-    Err(PlanError::new(ErrorCode::BadThreshold, detail))
 }
 
 /// Returns the values of a column that has exactly two.

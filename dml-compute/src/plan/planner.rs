@@ -12,11 +12,13 @@ use super::{
     monotone::check_constraints,
     options::{check_recipe, check_supports_weights},
     own_validation,
+    rare_class::threshold_metric,
 };
 use crate::{
-    Engine, Shape,
+    Engine,
     engine::{
-        ProblemError, check_problem, default_task, max_folds, shape, suggested_task, with_group_column,
+        ProblemError, check_problem, default_task, max_folds, rare_class_rows, shape, suggested_task,
+        with_group_column,
     },
     learners::{gradient_boosting, neural_network::NETWORK, trees::ObjectiveKind},
     metrics,
@@ -40,7 +42,7 @@ impl Planner<'_> {
         &self,
         engine: &Engine,
         recipe: Option<&Recipe>,
-        default_folds: impl Fn(&Recipe, &Shape) -> Option<u32>,
+        default_folds: impl Fn(&Recipe, &LearningProblem) -> Option<u32>,
     ) -> Result<(TrainingSpec, Option<Recipe>), PlanError> {
         let dataset = self.dataset;
         let fourth_option = self.options.first_fourth_option();
@@ -77,7 +79,7 @@ impl Planner<'_> {
             Some(recipe) if recipe.time.is_some() => None,
             Some(_) | None if rows < MIN_HOLDOUT_ROWS => Some(rows.min(DEFAULT_FOLDS) as u32),
             Some(_) if has_few_minority_rows(dataset, &problem) => None,
-            Some(recipe) => default_folds(recipe, &shape(dataset, &problem)),
+            Some(recipe) => default_folds(recipe, &problem),
             None => None,
         };
         let validation = self.validation.or(folds.map(NewValidation::Folds)).unwrap_or(DEFAULT_HOLDOUT);
@@ -130,7 +132,7 @@ impl Planner<'_> {
     /// names the models.
     pub(super) fn metric(
         &self,
-        classes: usize,
+        problem: &LearningProblem,
         recipe: &Recipe,
         models: &[&Params],
         is_named: bool,
@@ -138,12 +140,15 @@ impl Planner<'_> {
         if let Some(power) = recipe.metric.as_deref().and_then(metrics::deviance_power) {
             return Ok(metrics::deviance_metric(power).to_string());
         }
+        let classes = shape(self.dataset, problem).classes;
         let mut supported = metrics::ranking_metrics(self.task, classes, models.iter().copied());
         if self.task == Task::Regression && recipe.rules().trains_for_deviance {
             supported.retain(|metric| !metrics::DEVIANCES.contains(metric));
             supported.extend(metrics::DEVIANCES);
         }
         let metric = check_metric(&supported, self.options.metric.as_deref())?;
+        let has_rare_class = rare_class_rows(self.dataset, problem).is_some();
+        let metric = metric.or(threshold_metric(recipe, models, has_rare_class).map(|metric| metric.name()));
         Ok(metric.unwrap_or_else(|| default_metric(self.task, recipe, models, is_named)).into())
     }
 }

@@ -159,7 +159,8 @@ fn build_spec(
     recipe: Option<&Recipe>,
 ) -> Result<StudySpec, PlanError> {
     let dataset = planner.dataset;
-    let (base, mut recipe) = planner.base_spec(engine, recipe, |_, shape| trial_folds(shape))?;
+    let (base, mut recipe) =
+        planner.base_spec(engine, recipe, |_, problem| trial_folds(&shape(dataset, problem)))?;
     if let Some(recipe) = &mut recipe {
         recipe.is_nested = recipe.fold_column.is_none() && can_reserve_rows(dataset, &base);
     }
@@ -235,7 +236,7 @@ fn build_spec(
     let reduction = check_bounds("reduction", new.reduction.unwrap_or(DEFAULT_REDUCTION), (2, 1_000))?;
     let keep = check_bounds("keep", new.keep.unwrap_or(1), (1, MAX_MODELS as u32))?;
     let ranked_by = match &recipe {
-        Some(recipe) => Some(planner.metric(shape.classes, recipe, &Vec::from_iter(&variants), false)?),
+        Some(recipe) => Some(planner.metric(&base.problem, recipe, &Vec::from_iter(&variants), false)?),
         None => planner.first_recipe_metric(shape.classes)?,
     };
     let metric = ranked_by.clone().unwrap_or_else(|| metrics::primary(task).into());

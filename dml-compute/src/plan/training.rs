@@ -14,6 +14,7 @@ use super::{
     monotone::{constrain, keep_constrainable},
     options::{RecipeRequest, RequestedRecipe},
     planner::{DEFAULT_HOLDOUT, Planner, check_size, needs_regression, resolve_task},
+    rare_class::{enlarge_samples, rare_class_folds},
 };
 use crate::{
     Engine,
@@ -99,12 +100,15 @@ fn build_spec(
         check_ensemble_recipe(recipe, ensemble.method)?;
     }
     let budget = new.budget(recipe)?;
-    let (base, mut recipe) = planner.base_spec(engine, recipe, |recipe, shape| {
-        if new.models.is_empty() {
+    let requested_metric = new.options.metric.as_deref();
+    let (base, mut recipe) = planner.base_spec(engine, recipe, |recipe, problem| {
+        let shape = &shape(planner.dataset, problem);
+        let folds = if new.models.is_empty() {
             portfolio_folds(recipe, shape)
         } else {
             default_folds(recipe.effort, shape)
-        }
+        };
+        folds.or_else(|| rare_class_folds(recipe, requested_metric, planner.dataset, problem))
     })?;
     let task = base.problem.task;
     let shape = shape(planner.dataset, &base.problem);
@@ -112,7 +116,7 @@ fn build_spec(
     let is_portfolio = named.is_empty();
     let named_params = Vec::from_iter(named.iter().map(|(_, params)| params.clone()));
     let defaults = MetricDefaults::resolve(planner, recipe.as_mut(), &named_params, new.ensemble.is_none())?;
-    let (mut requested, race) = if is_portfolio {
+    let (mut requested, mut race) = if is_portfolio {
         portfolio(engine, recipe.as_ref(), budget, planner.dataset, &base.problem)
     } else {
         // Models that were copied from a race repeat it only together with its ensemble.
@@ -123,6 +127,9 @@ fn build_spec(
         deviance.adapt_portfolio(engine, planner, &shape, &mut requested);
     }
     if let Some(recipe) = &mut recipe {
+        if is_portfolio && recipe.rules().keeps_rare_classes {
+            enlarge_samples(&mut requested, race.as_mut(), requested_metric, planner.dataset, &base.problem);
+        }
         recipe.race = race;
     }
     let recipe = recipe.as_ref();
@@ -154,7 +161,7 @@ fn build_spec(
     let metric = match recipe {
         Some(recipe) => {
             let params: Vec<&Params> = models.iter().map(|model| &model.params).collect();
-            Some(planner.metric(shape.classes, recipe, &params, !is_portfolio)?)
+            Some(planner.metric(&base.problem, recipe, &params, !is_portfolio)?)
         }
         None => planner.first_recipe_metric(shape.classes)?,
     };

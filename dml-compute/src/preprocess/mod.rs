@@ -4,6 +4,7 @@
 //! carries the [`calibration`] of the learner's output.
 
 pub(crate) mod calibration;
+pub(crate) mod class_rates;
 pub(crate) mod features;
 pub mod pipeline;
 pub mod prepare;

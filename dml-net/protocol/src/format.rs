@@ -199,7 +199,7 @@ pub fn parse_duration(text: &str) -> Option<std::time::Duration> {
     Some(std::time::Duration::from_secs(u64::from(count) * seconds))
 }
 
-/// Parses a decision threshold: a probability or the name of a metric. The API validates both.
+/// Parses a decision threshold: a probability, or a metric or requirement to tune it for. The API validates both.
 pub fn parse_threshold(text: &str) -> Result<Threshold, String> {
     match text.parse::<f64>() {
         Ok(probability) if probability.is_finite() => Ok(Threshold::Fixed(probability)),

@@ -1,6 +1,6 @@
 //! Memory estimates for the stages that follow validation.
 
-use dml_core::{Effort, ModelSpec, Params, Recipe, TrainingSpec};
+use dml_core::{Effort, Metric, ModelSpec, Params, Recipe, TrainingSpec};
 
 use super::{BASE_BYTES, FOLD_BYTES, MemoryEstimator};
 use crate::{
@@ -30,7 +30,14 @@ impl MemoryEstimator<'_> {
         // A row has its scores, its target, its weight and the input of the selection.
         let classes = self.table(training).shape.classes.max(1) as f64;
         let rows = f64::min(self.dataset.rows.min(MAX_ROWS as u64) as f64, MAX_SCORES as f64 / classes);
-        let predictions = (1.0 + GROWTH) * 8.0 * rows * (classes + 3.0);
+        // A metric of the order may add a copy of the scores.
+        let is_ranked = training.rules().selects_by_ranking
+            && matches!(
+                training.metric.as_deref().and_then(Metric::from_name),
+                Some(Metric::RocAuc | Metric::AveragePrecision)
+            );
+        let copy = if is_ranked { 8.0 * rows * classes } else { 0.0 };
+        let predictions = (1.0 + GROWTH) * 8.0 * rows * (classes + 3.0) + copy;
         let predicting = candidates
             .iter()
             .map(|model| self.evaluate(training, model).max(self.calibrate(training, model)))

@@ -13,6 +13,7 @@ use crate::{
     engine::{
         Assessment, UnitRows,
         problem::{FEW_GROUPS, max_folds},
+        splits::row_split::Side,
         trailer,
     },
     error::WorkError,
@@ -140,6 +141,10 @@ impl<'a> Assessor<'a> {
     }
 
     fn weight(&self, scorer: &ChunkScorer, row: usize) -> Weight {
+        let sample = &self.evaluator.sample;
+        if sample.is_stratified() && scorer.chunk.splitter.side(row) == Side::Test {
+            return self.weight_scale.unwrap_or(WeightScale::new(1.0)).row(sample.weight(scorer.chunk, row));
+        }
         self.weight_scale.map_or(Weight::unweighted(1), |scale| scale.row(scorer.chunk.splitter.weight(row)))
     }
 

@@ -7,10 +7,15 @@ use dml_core::{ColumnType, Dataset, Digest, Split, Summary, Task, job::LearningP
 use ndarray::{Array2, ArrayView1, aview1};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::{assess::Assessor, budget::EvaluationBudget, diagnostics::Diagnostics, permutation::Permuter};
+use super::{
+    assess::Assessor, budget::EvaluationBudget, class_sample::ClassSample, diagnostics::Diagnostics,
+    permutation::Permuter,
+};
 use crate::{
     engine::{
-        Assessment, Inputs, UnitRows, read_chunk,
+        Assessment, Inputs, UnitRows,
+        rare_class::class_rows,
+        read_chunk,
         splits::row_split::{RowSplitter, Side, SplitRule},
         trailer,
     },
@@ -62,7 +67,11 @@ pub(crate) struct Evaluator<'a> {
     pub(crate) problem: &'a LearningProblem,
     pub(crate) models: Vec<(Model, Split)>,
     pub(crate) classes: Vec<String>,
+    /// The rows of each class in the table, or empty if samples are to be uniform.
+    pub(super) class_rows: Vec<f64>,
     pub(crate) budget: EvaluationBudget,
+    /// The test rows on which the metrics are computed.
+    pub(super) sample: ClassSample,
     inputs: &'a dyn Inputs,
 }
 
@@ -129,7 +138,22 @@ impl<'a> Evaluator<'a> {
         let splits: Vec<Split> = models.iter().map(|(_, split)| *split).collect();
         let cost = models.iter().map(|(model, _)| model.prediction_cost(registry)).max().unwrap_or(0);
         let budget = EvaluationBudget::new(dataset.rows, &splits, cost);
-        Self { registry, dataset, content: dataset.id(), problem, models, classes, budget, inputs }
+        let keeps_rare_classes =
+            models.first().is_some_and(|(model, _)| model.params.rules().keeps_rare_classes);
+        let class_rows = if keeps_rare_classes { class_rows(dataset, problem, &classes) } else { Vec::new() };
+        let sample = ClassSample::new(budget.sample_fraction().unwrap_or(1.0), &class_rows);
+        Self {
+            registry,
+            dataset,
+            content: dataset.id(),
+            problem,
+            models,
+            classes,
+            class_rows,
+            budget,
+            sample,
+            inputs,
+        }
     }
 
     /// Computes only the metrics, on the whole table.
@@ -191,8 +215,7 @@ impl<'a> Evaluator<'a> {
 
     /// Returns the rows among `rows` on which the metrics are computed.
     pub(super) fn evaluated_rows(&self, scorer: &ChunkScorer, rows: Range<usize>) -> Vec<usize> {
-        let fraction = self.budget.sample_fraction().unwrap_or(1.0);
-        scorer.sample(rows, true, sampling_seed(self.content, "evaluation"), fraction)
+        self.sample.rows(scorer.chunk, rows, sampling_seed(self.content, "evaluation"))
     }
 
     fn empty_partials(&self) -> Vec<EvaluationPartial> {
@@ -207,7 +230,7 @@ impl<'a> Evaluator<'a> {
         let fraction = budget.permuted_fraction(self.problem.features.len())?;
         Some(Permuter {
             seed: sampling_seed(self.content, "permutation"),
-            fraction,
+            sample: ClassSample::new(fraction, &self.class_rows),
             loss: self.permutation_loss(),
         })
     }

@@ -3,8 +3,10 @@
 pub(crate) mod assess;
 pub(crate) mod assessment;
 pub(crate) mod budget;
+pub(crate) mod class_sample;
 pub(crate) mod diagnostics;
 pub(crate) mod evaluate;
 pub(crate) mod held_out;
 pub(crate) mod out_of_fold;
 pub(crate) mod permutation;
+pub(crate) mod stratified_sample;

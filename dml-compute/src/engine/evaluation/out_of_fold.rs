@@ -7,6 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use super::{
     assess::{Assessor, blocks_per_part},
     evaluate::{Evaluator, sampling_seed},
+    stratified_sample::StratifiedSample,
 };
 use crate::{
     engine::Assessment,
@@ -43,13 +44,32 @@ pub(crate) struct PartPredictions {
     /// Each row's [block](Assessor::block). It is sent separately, by the recipes that use it.
     #[serde(skip)]
     pub(crate) blocks: Vec<u8>,
+    /// The number of validation rows that each row represents, or empty if that is 1. It is sent separately.
+    #[serde(skip)]
+    pub(crate) repeats: Vec<u32>,
 }
 
 impl PartPredictions {
+    fn repeats(&self, row: usize) -> u32 {
+        self.repeats.get(row).copied().unwrap_or(1)
+    }
+
+    /// Returns the sample weight of all rows that a row represents.
+    pub(crate) fn weight(&self, row: usize) -> f64 {
+        self.weights.as_ref().map_or(1.0, |weights| weights[row]) * f64::from(self.repeats(row))
+    }
+
+    /// Makes each row count as one, with the weight of those that it represents.
+    pub(crate) fn move_repeats_to_weights(&mut self) {
+        if !self.repeats.is_empty() {
+            self.weights = Some((0..self.truth.len()).map(|row| self.weight(row)).collect());
+            self.repeats.clear();
+        }
+    }
+
     /// Returns the class index and the sample weight of each row.
     fn weighted_classes(&self) -> impl Iterator<Item = (usize, f64)> {
-        let weight = move |row: usize| self.weights.as_ref().map_or(1.0, |weights| weights[row]);
-        self.truth.iter().enumerate().map(move |(row, truth)| (*truth as usize, weight(row)))
+        self.truth.iter().enumerate().map(move |(row, truth)| (*truth as usize, self.weight(row)))
     }
 }
 
@@ -60,25 +80,43 @@ struct PartBuffer {
     truth: Vec<f64>,
     weights: Vec<f64>,
     blocks: Vec<u8>,
+    repeats: Vec<u32>,
 }
 
 impl Evaluator<'_> {
     /// Predicts a seeded sample of at most `max_rows` test rows. The models must have a recipe.
     pub(crate) fn out_of_fold(&self, max_rows: usize) -> Result<OutOfFold, WorkError> {
+        self.out_of_fold_with(None, max_rows)
+    }
+
+    /// Like [`Self::out_of_fold`], for the sample that a pilot has drawn, if there is one.
+    pub(crate) fn out_of_fold_with(
+        &self,
+        sample: Option<StratifiedSample>,
+        max_rows: usize,
+    ) -> Result<OutOfFold, WorkError> {
+        let sample = if sample.is_some() { sample } else { self.stratified_sample(max_rows, false)? };
         let no_recipe = || WorkError::Input("out-of-fold predictions need models with a recipe".into());
         let assessor = Assessor::new(self).ok_or_else(no_recipe)?;
         let seed = sampling_seed(self.content, "out-of-fold");
-        let (fraction, sample_fraction) = self.sampling_bound(seed, max_rows)?;
+        let (fraction, sample_fraction) = match &sample {
+            Some(sample) => (1.0, sample.fraction),
+            None => self.sampling_bound(seed, max_rows)?,
+        };
         let mut buffers = Vec::new();
         for model in &self.models {
             let mut parts = vec![PartBuffer::default(); assessor.parts_per_model()];
             self.scan(model, 0..self.dataset.chunks.len(), |scorer| {
-                let sampled = scorer.sample(0..scorer.chunk.truth.len(), true, seed, fraction);
+                let repeats =
+                    |row: usize| sample.as_ref()?.repeats.get(&(scorer.chunk.first_row + row as u64));
+                let mut sampled = scorer.sample(0..scorer.chunk.truth.len(), true, seed, fraction);
+                sampled.retain(|row| sample.is_none() || repeats(*row).is_some());
                 let mut record = |rows: &[usize], scores: Scores| {
                     let mut positions = vec![Vec::new(); parts.len()];
                     for (at, row) in rows.iter().enumerate() {
                         let part = assessor.part(scorer, *row);
                         positions[part].push(at);
+                        parts[part].repeats.extend(repeats(*row));
                         parts[part].blocks.push(assessor.block(scorer, *row) as u8);
                         parts[part].truth.push(scorer.chunk.truth[*row]);
                         parts[part].weights.push(scorer.chunk.splitter.weight(*row));
@@ -98,13 +136,19 @@ impl Evaluator<'_> {
             scores: concat_scores(self.problem.task, self.classes.len(), buffer.scores),
             truth: buffer.truth,
             blocks: buffer.blocks,
+            repeats: buffer.repeats,
             weights: assessor.weight_scale.map(|_| buffer.weights),
         });
+        let mut parts = Vec::from_iter(parts);
+        if sample_fraction.is_some() {
+            // The report then counts the sampled rows.
+            parts.iter_mut().for_each(PartPredictions::move_repeats_to_weights);
+        }
         Ok(OutOfFold {
             classes: self.classes.clone(),
             is_cross_validation: assessor.is_cross_validation(),
             sample_fraction,
-            parts: parts.collect(),
+            parts,
         })
     }
 
@@ -160,6 +204,7 @@ impl OutOfFold {
             for (row, truth) in part.truth.iter().enumerate() {
                 let weight =
                     part.weights.as_ref().map_or(Weight::unweighted(1), |weights| scale.row(weights[row]));
+                let weight = weight.repeated(part.repeats(row));
                 let block = part.blocks.get(row).map_or(0, |block| usize::from(*block) % blocks);
                 by_block[block].record(&scoring, &part.scores, row, *truth, weight);
                 // The parts of a holdout share their blocks.

@@ -9,7 +9,7 @@ use std::ops::Range;
 use dml_core::rng;
 use ndarray::Array2;
 
-use super::evaluate::ChunkScorer;
+use super::{class_sample::ClassSample, evaluate::ChunkScorer};
 use crate::{
     engine::UnitRows,
     error::WorkError,
@@ -22,8 +22,7 @@ const MIN_SHUFFLED_ROWS: usize = 20;
 /// Samples test rows and permutes their features.
 pub(crate) struct Permuter {
     pub(crate) seed: u64,
-    /// Fraction of the test rows that is sampled.
-    pub(crate) fraction: f64,
+    pub(crate) sample: ClassSample,
     /// The weighted loss of recipe 3, or `None` for the unweighted errors of earlier ones.
     pub(crate) loss: Option<SelectionLoss>,
 }
@@ -38,7 +37,7 @@ impl Permuter {
         tally: &mut PermutationTally,
     ) -> Result<(), WorkError> {
         let chunk = scorer.chunk;
-        let chosen = scorer.sample(0..chunk.truth.len(), true, self.seed, self.fraction);
+        let chosen = self.sample.rows(chunk, 0..chunk.truth.len(), self.seed);
         if chosen.is_empty() {
             return Ok(());
         }
@@ -54,7 +53,7 @@ impl Permuter {
             scorer.score_encoded(&chosen, encode, |rows, scores, truth| match self.loss {
                 Some(loss) => {
                     for (at, row) in rows.iter().enumerate() {
-                        sum += chunk.splitter.weight(*row) * loss.of_row(&scores, at, truth[at]);
+                        sum += self.sample.weight(chunk, *row) * loss.of_row(&scores, at, truth[at]);
                     }
                 }
                 None => sum = add_loss(sum, &scores, truth),
@@ -62,8 +61,10 @@ impl Permuter {
             Ok::<_, WorkError>(sum)
         };
         let (rows, baseline) = if unit.has_task(0) { (chosen.len(), loss(&|_, _| ())?) } else { (0, 0.0) };
-        tally.weight += chosen[..rows].iter().map(|row| chunk.splitter.weight(*row)).sum::<f64>();
+        tally.weight += chosen[..rows].iter().map(|row| self.sample.weight(chunk, *row)).sum::<f64>();
         let is_small = self.loss.is_some() && chosen.len() < MIN_SHUFFLED_ROWS;
+        // The values of a stratified sample are not distributed like those of the table.
+        let draws_from_chunk = is_small || self.sample.is_stratified();
         let mut losses = Vec::new();
         let mut end = 0;
         let (pipeline, columns) = scorer.features();
@@ -80,7 +81,7 @@ impl Permuter {
                 continue;
             }
             let seed = rng::draw(rng::draw(self.seed, feature as u64), chunk.index as u64);
-            let donors: Vec<usize> = if is_small {
+            let donors: Vec<usize> = if draws_from_chunk {
                 (0..chosen.len() as u64)
                     .map(|at| rng::permute(seed, at, chunk.truth.len() as u64) as usize)
                     .collect()

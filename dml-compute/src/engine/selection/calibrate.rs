@@ -280,10 +280,9 @@ impl OutOfFold {
     /// Thresholds must be on the final model's scale, so it is not cross-fitted. One parameter makes the log loss
     /// optimistic by only about 1 / rows.
     pub(super) fn calibrate_probabilities(&mut self) -> Option<Temperature> {
-        let losses = self
-            .parts
-            .iter()
-            .map(|part| TemperatureLosses::new(&part.scores, &part.truth, part.weights.as_deref()));
+        let losses = self.parts.iter().map(|part| {
+            TemperatureLosses::new(&part.scores, &part.truth, part.weights.as_deref(), &part.repeats)
+        });
         let losses = Vec::from_iter(losses);
         let best = Temperature::fit(&losses)?;
         self.parts.iter_mut().for_each(|part| best.apply(&mut part.scores));
@@ -306,6 +305,7 @@ mod tests {
             truth: (0..400_u32).map(|row| f64::from(!row.is_multiple_of(period))).collect(),
             weights: None,
             blocks: Vec::new(),
+            repeats: Vec::new(),
         };
         let mut predictions = OutOfFold {
             classes: vec!["no".into(), "yes".into()],

@@ -4,7 +4,7 @@
 //! hyperparameter optimization") that ranks models by their use to an ensemble.
 
 use dml_core::{
-    Digest, JobSpec, Params, Recipe, Split, TrainingSpec, Value, Work,
+    Digest, JobSpec, Metric, Params, Recipe, Split, TrainingSpec, Value, Work,
     job::LearningProblem,
     recipe::{Candidate, Race, Stage},
     sort::SharedSort,
@@ -14,19 +14,22 @@ use serde::{Deserialize, Serialize};
 use super::{
     ensemble_selection::{Footprint, Library},
     finish::load_models,
-    select::{MAX_ROWS, MAX_SCORES, decisive_scores},
+    select::{MAX_ROWS, MAX_SCORES, pilot_sample},
 };
 use crate::{
     engine::{
         Inputs,
-        evaluation::{evaluate::Evaluator, out_of_fold::OutOfFold},
+        evaluation::{
+            evaluate::Evaluator,
+            out_of_fold::{OutOfFold, PartPredictions},
+        },
         portfolio::{BOOSTING, tuning},
         shape,
         stage::unknown_stage,
     },
     error::WorkError,
     learners::neural_network::NETWORK,
-    metrics::{self, SelectionLoss},
+    metrics,
     registry::Registry,
 };
 
@@ -116,6 +119,8 @@ pub(crate) struct Shortlister<'a> {
     metric: &'a str,
     splits: &'a [Split],
     trials: &'a [(u32, Vec<Digest>)],
+    /// The trials that choose the validation rows, or empty. The log loss does well without.
+    pilot: &'a [Digest],
     inputs: &'a dyn Inputs,
 }
 
@@ -132,23 +137,28 @@ impl<'a> Shortlister<'a> {
             return Err(unknown_stage());
         };
         let metric = metric.as_deref().unwrap_or(metrics::primary(problem.task));
-        Ok(Self { problem, race, metric, splits, trials, inputs })
+        let needs_pilot = recipe.rules().keeps_rare_classes && metric != Metric::LogLoss.name();
+        // The last models of a race are the most flexible.
+        let pilot = trials.last().filter(|_| needs_pilot).map_or(&[][..], |(_, models)| &models[..]);
+        Ok(Self { problem, race, metric, splits, trials, pilot, inputs })
     }
 
     pub(crate) fn unit(&self, registry: &Registry, unit: u32) -> Result<Vec<u8>, WorkError> {
         let (index, digests) =
             self.trials.get(unit as usize).ok_or_else(|| corrupt("it has too many units"))?;
         let dataset = self.inputs.dataset(self.problem.dataset)?;
+        let sample = pilot_sample(registry, &dataset, self.problem, self.pilot, self.splits, self.inputs)?;
         let models = load_models(digests, self.inputs)?;
         let kind = models.first().map(|model| model.kind.clone()).unwrap_or_default();
         let models = models.into_iter().zip(self.splits.iter().copied()).collect();
         let max_rows = MAX_ROWS.min(MAX_SCORES / shape(&dataset, self.problem).classes.max(1));
         let evaluator = Evaluator::from_models(registry, &dataset, self.problem, models, self.inputs);
-        let predictions = match evaluator.out_of_fold(max_rows) {
+        let mut predictions = match evaluator.out_of_fold_with(sample, max_rows) {
             // The model's own evaluation will report this. It must not fail the others.
             Err(WorkError::Input(_)) => return Ok(Vec::new()),
             result => result?,
         };
+        predictions.parts.iter_mut().for_each(PartPredictions::move_repeats_to_weights);
         postcard::to_allocvec(&TrialPredictions { index: *index, kind, predictions }).map_err(corrupt)
     }
 
@@ -156,34 +166,24 @@ impl<'a> Shortlister<'a> {
         let partials = partials.iter().filter(|bytes| !bytes.is_empty());
         let trials = partials.map(|bytes| postcard::from_bytes(bytes).map_err(corrupt));
         let trials = trials.collect::<Result<Vec<TrialPredictions>, _>>()?;
-        // The target and the weight of each row.
-        let mut rows = Vec::new();
-        for part in trials.iter().take(1).flat_map(|trial| &trial.predictions.parts) {
-            let weight = |row: usize| part.weights.as_ref().map_or(1.0, |weights| weights[row]);
-            rows.extend(part.truth.iter().enumerate().map(|(row, truth)| (*truth, weight(row))));
-        }
-        let predictions = Vec::from_iter(trials.iter().map(|trial| decisive_scores(&trial.predictions)));
-        if predictions.iter().any(|scores| scores.len() != rows.len()) {
-            return Err(corrupt("its models have predicted different rows"));
-        }
         // A metric such as the pinball loss depends on the objective, which all models then share.
         let first_model = self.trials.first().and_then(|(_, models)| models.get(..1)).unwrap_or_default();
         let params =
             load_models(first_model, self.inputs)?.pop().map(|model| model.params).unwrap_or_default();
-        SelectionLoss::balance(self.metric, &params, rows.iter_mut().map(|(truth, weight)| (*truth, weight)));
-        let selection_loss = SelectionLoss::new(self.problem.task, self.metric, &params);
-        let row_loss = |row: usize, prediction: f64| {
-            let (truth, weight): (f64, f64) = rows[row];
-            weight * selection_loss.of(prediction, truth)
-        };
-        let library =
-            Library { predictions, footprints: vec![Footprint::default(); trials.len()], loss: row_loss };
-        let weights = library.select(&Vec::from_iter(0..rows.len()));
         let mut standings = Vec::new();
-        for ((trial, scores), weight) in trials.iter().zip(&library.predictions).zip(weights) {
-            let loss: f64 = scores.iter().enumerate().map(|(row, score)| row_loss(row, *score)).sum();
-            let loss = if loss.is_nan() { f64::INFINITY } else { loss };
-            standings.push(Standing { index: trial.index, kind: &trial.kind, loss, weight });
+        if !trials.is_empty() {
+            let predictions = Vec::from_iter(trials.iter().map(|trial| &trial.predictions));
+            let footprints = vec![Footprint::default(); trials.len()];
+            let library = Library::new(self.problem.task, self.metric, &params, &predictions, footprints)
+                .ok_or_else(|| corrupt("its models have predicted different rows"))?;
+            for (at, (trial, weight)) in trials.iter().zip(library.select(None)).enumerate() {
+                standings.push(Standing {
+                    index: trial.index,
+                    kind: &trial.kind,
+                    loss: library.loss_of(at),
+                    weight,
+                });
+            }
         }
         serde_json::to_vec(&Shortlist { finalists: finalists(standings, self.race) }).map_err(corrupt)
     }

@@ -4,7 +4,7 @@
 //! one candidate, and the reduce step fits the weights.
 
 use dml_core::{
-    Dataset, JobSpec, Method, Params, Recipe, Split, Task, Work,
+    Dataset, Digest, JobSpec, Method, Params, Recipe, Split, Task, Work,
     job::LearningProblem,
     recipe::{Candidate, Stage},
 };
@@ -21,15 +21,15 @@ use super::{
 use crate::{
     engine::{
         Assessment, Inputs,
-        evaluation::{evaluate::Evaluator, out_of_fold::OutOfFold},
-        shape,
+        evaluation::{evaluate::Evaluator, out_of_fold::OutOfFold, stratified_sample::StratifiedSample},
+        rare_class_rows, shape,
         stage::unknown_stage,
         trailer, winner,
     },
     ensemble::{combine, mean_importance},
     error::WorkError,
     learner::Scores,
-    metrics::{self, PermutationImportance, SelectionLoss},
+    metrics::{self, PermutationImportance, ThresholdGoal},
     preprocess::pipeline::Sections,
     registry::Registry,
 };
@@ -123,9 +123,15 @@ struct CandidatePredictions {
 
 impl CandidatePredictions {
     fn from_bytes(bytes: &[u8]) -> Result<Self, WorkError> {
-        let (mut partial, blocks) = trailer::parse::<Self, Vec<Vec<u8>>>(bytes).map_err(corrupt)?;
-        for (part, blocks) in partial.predictions.parts.iter_mut().zip(blocks.unwrap_or_default()) {
+        let (mut partial, rest) = postcard::take_from_bytes::<Self>(bytes).map_err(corrupt)?;
+        if rest.is_empty() {
+            return Ok(partial);
+        }
+        let (blocks, repeats) = trailer::parse::<Vec<Vec<u8>>, Vec<Vec<u32>>>(rest).map_err(corrupt)?;
+        let mut repeats = repeats.into_iter().flatten();
+        for (part, blocks) in partial.predictions.parts.iter_mut().zip(blocks) {
             part.blocks = blocks;
+            part.repeats = repeats.next().unwrap_or_default();
         }
         Ok(partial)
     }
@@ -167,6 +173,12 @@ impl<'a> Selector<'a> {
         else {
             return Ok(Vec::new());
         };
+        let mut sample = None;
+        if self.recipe.rules().keeps_rare_classes {
+            let pilot = &self.candidates[self.reports()?.1].models;
+            sample =
+                pilot_sample(self.registry, self.dataset, self.problem, pilot, self.splits, self.inputs)?;
+        }
         let models = load_models(&candidate.models, self.inputs)?;
         let bytes = models.iter().map(|model| model.learner.len() as u64).sum();
         let has_equal_classes = models.windows(2).all(|pair| pair[0].classes == pair[1].classes);
@@ -174,18 +186,29 @@ impl<'a> Selector<'a> {
         let max_rows = MAX_ROWS.min(MAX_SCORES / shape(self.dataset, self.problem).classes.max(1));
         let predictions =
             Evaluator::from_models(self.registry, self.dataset, self.problem, models, self.inputs)
-                .out_of_fold(max_rows)?;
+                .out_of_fold_with(sample, max_rows)?;
         let blocks = Vec::from_iter(predictions.parts.iter().map(|part| part.blocks.clone()));
+        let repeats = Vec::from_iter(predictions.parts.iter().map(|part| part.repeats.clone()));
+        let repeats = repeats.iter().any(|part| !part.is_empty()).then_some(repeats);
         let partial = postcard::to_allocvec(&CandidatePredictions { predictions, bytes, has_equal_classes })
             .map_err(corrupt)?;
-        Ok(trailer::append(partial, self.recipe.rules().pools_metrics.then_some(blocks)))
+        Ok(trailer::append(
+            trailer::append(partial, self.recipe.rules().pools_metrics.then_some(blocks)),
+            repeats,
+        ))
     }
 
-    pub(crate) fn reduce(&self, partials: &[&[u8]]) -> Result<Vec<u8>, WorkError> {
+    /// Returns the evaluation of each candidate, and the position of the best.
+    fn reports(&self) -> Result<(Vec<Assessment>, usize), WorkError> {
         let read_report = |candidate: &Candidate| Assessment::from_json(&self.inputs.blob(candidate.report)?);
         let reports = self.candidates.iter().map(read_report).collect::<Result<Vec<_>, _>>()?;
         let best =
             winner(self.metric, &Vec::from_iter(&reports)).ok_or_else(|| corrupt("it has no candidates"))?;
+        Ok((reports, best))
+    }
+
+    pub(crate) fn reduce(&self, partials: &[&[u8]]) -> Result<Vec<u8>, WorkError> {
+        let (reports, best) = self.reports()?;
         if !self.recipe.has_ensemble() {
             return Ok(Selection { weights: vec![(self.candidates[best].index, 1.0)], is_bagged: false }
                 .to_json(None, EnsembleCalibration::default()));
@@ -207,6 +230,20 @@ impl<'a> Selector<'a> {
         let calibration = self.calibrate(&weights, &mut predictions)?;
 
         let mut assessment = predictions.assess(self.problem.task, &params);
+        if self.recipe.rules().selects_by_ranking
+            && ThresholdGoal::of(self.recipe.threshold.as_ref()).is_some()
+        {
+            // The threshold must suit the final weights, whose probabilities may have another scale than those of the parts.
+            for (index, part) in predictions.parts.iter_mut().enumerate() {
+                part.scores = weighted_scores(&partials, index, &weights)?;
+                if let Some(temperature) = calibration.sections.temperature {
+                    temperature.apply(&mut part.scores);
+                }
+            }
+            let tuned = predictions.assess(self.problem.task, &params);
+            assessment.threshold = tuned.threshold;
+            assessment.thresholds = tuned.thresholds;
+        }
         assessment.baseline = reports[best].baseline.clone();
         if self.recipe.rules().has_extended_diagnostics {
             let members = reports.iter().zip(&weights);
@@ -254,61 +291,59 @@ impl<'a> Selector<'a> {
         is_bagged: bool,
         params: &Params,
     ) -> Result<(Vec<f64>, OutOfFold), WorkError> {
-        let mismatch = || corrupt("its candidates have predicted different rows");
-        let mut combined = partials.first().ok_or_else(mismatch)?.predictions.clone();
-        let sizes =
-            |predictions: &OutOfFold| Vec::from_iter(predictions.parts.iter().map(|part| part.truth.len()));
-        if partials.iter().any(|partial| sizes(&partial.predictions) != sizes(&combined)) {
-            return Err(mismatch());
-        }
-        // The part, target and weight of each row.
-        let mut rows = Vec::new();
-        for (index, part) in combined.parts.iter().enumerate() {
-            let weight = |row: usize| part.weights.as_ref().map_or(1.0, |weights| weights[row]);
-            rows.extend(part.truth.iter().enumerate().map(|(row, truth)| (index, *truth, weight(row))));
-        }
-        SelectionLoss::balance(
-            self.metric,
-            params,
-            rows.iter_mut().map(|(_, truth, weight)| (*truth, weight)),
-        );
-        let loss = SelectionLoss::new(self.problem.task, self.metric, params);
         let folds = self.splits.len();
         let footprint = |partial: &CandidatePredictions| match is_bagged {
             true => Footprint { models: folds, bytes: partial.bytes },
             false => Footprint { models: 1, bytes: partial.bytes / folds.max(1) as u64 },
         };
-        let library = Library {
-            predictions: partials.iter().map(|partial| decisive_scores(&partial.predictions)).collect(),
-            footprints: partials.iter().map(footprint).collect(),
-            loss: |row: usize, prediction: f64| {
-                let (_, truth, weight) = rows[row];
-                weight * loss.of(prediction, truth)
-            },
-        };
-
+        let candidates = Vec::from_iter(partials.iter().map(|partial| &partial.predictions));
+        let footprints = partials.iter().map(footprint).collect();
+        let library = Library::new(self.problem.task, self.metric, params, &candidates, footprints)
+            .ok_or_else(mismatch)?;
+        let mut combined = candidates[0].clone();
         for (index, part) in combined.parts.iter_mut().enumerate() {
             self.inputs.check_interrupt()?;
-            let others = Vec::from_iter((0..rows.len()).filter(|row| rows[*row].0 != index));
-            let scores = partials.iter().map(|partial| &partial.predictions.parts[index].scores);
-            // A candidate without weight may predict NaN.
-            let (weights, members): (Vec<f64>, Vec<&Scores>) =
-                library.select(&others).into_iter().zip(scores).filter(|(weight, _)| *weight > 0.0).unzip();
-            part.scores = combine(Method::Stacking, &weights, &members).ok_or_else(mismatch)?;
+            part.scores = weighted_scores(partials, index, &library.select(Some(index)))?;
         }
-        Ok((library.select(&Vec::from_iter(0..rows.len())), combined))
+        Ok((library.select(None), combined))
     }
 }
 
-/// Returns each row's predicted value, or the probability of its true class.
-pub(super) fn decisive_scores(predictions: &OutOfFold) -> Vec<f64> {
-    let of_parts = predictions.parts.iter().flat_map(|part| {
-        part.truth.iter().enumerate().map(|(row, truth)| match &part.scores {
-            Scores::Values(values) => values.get(row).copied().unwrap_or(f64::NAN),
-            Scores::Probabilities(p) => p.get((row, *truth as usize)).copied().unwrap_or(0.0),
-        })
-    });
-    of_parts.collect()
+/// Returns the weighted mean of the candidates' predictions for one part.
+fn weighted_scores(
+    partials: &[CandidatePredictions],
+    part: usize,
+    weights: &[f64],
+) -> Result<Scores, WorkError> {
+    let scores = partials.iter().map(|partial| &partial.predictions.parts[part].scores);
+    // A candidate without weight may predict NaN.
+    let (weights, members): (Vec<f64>, Vec<&Scores>) =
+        weights.iter().copied().zip(scores).filter(|(weight, _)| *weight > 0.0).unzip();
+    combine(Method::Stacking, &weights, &members).ok_or_else(mismatch)
+}
+
+/// Returns the validation rows that the models in `pilot` choose, if a binary target with a rare class has too many.
+pub(super) fn pilot_sample(
+    registry: &Registry,
+    dataset: &Dataset,
+    problem: &LearningProblem,
+    pilot: &[Digest],
+    splits: &[Split],
+    inputs: &dyn Inputs,
+) -> Result<Option<StratifiedSample>, WorkError> {
+    if pilot.is_empty() || dataset.rows <= MAX_ROWS as u64 || rare_class_rows(dataset, problem).is_none() {
+        return Ok(None);
+    }
+    let models = Vec::from_iter(pilot.iter().copied().zip(splits.iter().copied()));
+    match Evaluator::new(registry, dataset, problem, &models, inputs)?.stratified_sample(MAX_ROWS, true) {
+        // The pilot's own evaluation will report this. It must not fail the others.
+        Err(WorkError::Input(_)) => Ok(None),
+        result => result,
+    }
+}
+
+fn mismatch() -> WorkError {
+    corrupt("its candidates have predicted different rows")
 }
 
 fn corrupt(why: impl ToString) -> WorkError {

@@ -244,7 +244,13 @@ fn noisy_model(seed: u64, mae: f64, is_cross_validation: bool) -> Assessment {
     let part = |part: u64| {
         let error = |row| mae * (4.0 * rng::uniform(rng::draw(seed, part), row as u64) - 2.0);
         let scores = Scores::Values(Array1::from_shape_fn(20, error));
-        PartPredictions { scores, truth: vec![0.0; 20], weights: None, blocks: Vec::new() }
+        PartPredictions {
+            scores,
+            truth: vec![0.0; 20],
+            weights: None,
+            blocks: Vec::new(),
+            repeats: Vec::new(),
+        }
     };
     let parts = (0..5).map(part).collect();
     let predictions = OutOfFold { classes: Vec::new(), is_cross_validation, sample_fraction: None, parts };
@@ -296,6 +302,7 @@ fn decision_weights_are_not_scored_on_the_rows_that_tuned_them() {
             truth: vec![0.0, 0.0, 0.0, 0.0, 1.0, 2.0],
             weights: None,
             blocks: Vec::new(),
+            repeats: Vec::new(),
         }
     };
     let predictions = OutOfFold {

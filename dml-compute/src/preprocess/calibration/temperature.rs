@@ -34,20 +34,21 @@ fn exponent(candidate: usize) -> f64 {
 }
 
 impl TemperatureLosses {
-    /// `truth` has each row's class index. The losses of a regression are empty.
-    pub(crate) fn new(scores: &Scores, truth: &[f64], weights: Option<&[f64]>) -> Self {
+    /// `truth` has each row's class index, and `repeats`, unless it is empty, the rows that each represents. The losses of a regression are empty.
+    pub(crate) fn new(scores: &Scores, truth: &[f64], weights: Option<&[f64]>, repeats: &[u32]) -> Self {
         let mut losses = Self::default();
         let Scores::Probabilities(probabilities) = scores else { return losses };
         for (at, (row, class)) in probabilities.rows().into_iter().zip(truth).enumerate() {
             let Some(own) = row.get(*class as usize).filter(|own| **own >= MIN_PROBABILITY) else { continue };
-            let weight = weights.map_or(1.0, |weights| weights[at]);
+            let own_weight = weights.map_or(1.0, |weights| weights[at]);
+            let weight = own_weight * repeats.get(at).map_or(1.0, |count| f64::from(*count));
             let log_odds = Vec::from_iter(row.iter().map(|other| libm::log(other / own)));
             for (candidate, sum) in losses.sums.iter_mut().enumerate() {
                 let odds = log_odds.iter().map(|log| libm::exp(log * exponent(candidate)));
                 *sum += weight * libm::log(odds.sum());
             }
             losses.weight += weight;
-            losses.squared_weight += weight * weight;
+            losses.squared_weight += weight * own_weight;
         }
         losses
     }

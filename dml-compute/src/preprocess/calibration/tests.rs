@@ -65,7 +65,7 @@ fn a_temperature_is_fitted_only_to_miscalibrated_probabilities() {
             [1.0, odds][class] / (1.0 + odds)
         }));
         for weights in [None, Some(&[1000.0; 500][..])] {
-            let fitted = Temperature::fit([&TemperatureLosses::new(&scores, &truth, weights)]);
+            let fitted = Temperature::fit([&TemperatureLosses::new(&scores, &truth, weights, &[])]);
             assert_eq!(fitted.map(|temperature| temperature.exponent), expected);
         }
     }

@@ -203,8 +203,8 @@ impl TrainingForm<'_> {
                         "A fraction of the rows to hold out, such as 0.2, or a number of cross-validation folds, such as 5."))
                     @if self.classes().len() == 2 {
                         (field("Positive class", "--positive", self.select("positive", "Automatic", classes), "By default 1, true, yes, or else the rarer class."))
-                        (field("Decision threshold", "--threshold", self.suggesting("threshold", "0.5", &THRESHOLD_METRICS[..]),
-                            "The probability from which the positive class is predicted, or a metric to tune it for, such as f1."))
+                        (field("Decision threshold", "--threshold", self.suggesting("threshold", "0.5", &[&THRESHOLD_METRICS[..], &["precision=0.9", "recall=0.8", "cost=1:10"][..]].concat()),
+                            "The probability from which the positive class is predicted, a metric to tune it for, a required precision or recall, or the costs of a false positive and a false negative."))
                     }
                 }
             }

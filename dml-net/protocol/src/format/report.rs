@@ -1,6 +1,6 @@
 //! Formats the metrics of an evaluation report.
 
-use dml_compute::metrics::Report;
+use dml_compute::metrics::{COST, Report};
 use dml_core::Metric;
 
 use super::{counted, decimals, number};
@@ -42,6 +42,7 @@ pub fn interval(report: &Report, name: &str) -> Option<String> {
 fn metric_decimals(name: &str, value: f64) -> usize {
     match Metric::from_name(name) {
         Some(Metric::Rmse | Metric::Mae) => decimals(value),
+        None if name == COST => decimals(value),
         _ => 4,
     }
 }

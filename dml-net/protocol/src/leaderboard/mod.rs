@@ -4,7 +4,7 @@ mod notes;
 mod verdict;
 
 use dml_compute::{
-    metrics::{Report, heading, leaderboard_columns, report_columns},
+    metrics::{Report, ThresholdGoal, heading, leaderboard_columns, report_columns},
     plan::internal::VALIDATION_COLUMN,
 };
 use dml_core::{Metric, Params, Threshold, Value, recipe::RESERVED_FRACTION, training::State};
@@ -111,10 +111,10 @@ pub fn outcome(training: &TrainingDetails, best: Option<&ModelDetails>) -> Vec<(
     let mut statements = vec![("selected", format!("{}, {}", winner.name, final_fit(training)))];
     statements.extend(decision_rule(training, best).map(|rule| ("threshold", rule)));
     let mut metrics = vec![training.ranked_by()];
-    if let Some(Threshold::Tuned(metric)) = &training.threshold {
-        metrics.push(metric);
-        metrics.dedup();
-    }
+    let goal = ThresholdGoal::of(training.threshold.as_ref());
+    metrics.extend(
+        goal.into_iter().flat_map(ThresholdGoal::metrics).filter(|name| *name != training.ranked_by()),
+    );
     let scores = metrics.into_iter().filter_map(|name| expected_score(training, winner, name));
     statements.extend(scores.map(|score| ("expected", score)));
     statements

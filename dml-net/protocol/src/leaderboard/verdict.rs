@@ -1,7 +1,7 @@
 //! States in plain words how a training's best model compares with the baseline, and which features it relies on.
 
 use dml_compute::{
-    metrics::{Report, heading},
+    metrics::{Report, detects_rare_class, heading},
     model::FEATURE_SET_MARKER,
 };
 use dml_core::{Metric, Task, training::State};
@@ -30,6 +30,12 @@ pub fn verdict(training: &TrainingDetails, best: Option<&ModelDetails>) -> Optio
         let guess = best_guess(baseline).filter(|_| metric == Metric::Accuracy).map(|(accuracy, _)| accuracy);
         let pair = scores.score(metric).zip(guess.or(baseline.score(metric)));
         pair.is_some_and(|(own, trivial)| metric.compare(own, trivial).is_lt())
+    };
+    let ranking = match &training.baseline {
+        Some(baseline) if !beats(ranking, baseline) && detects_rare_class(&scores, baseline) => {
+            Metric::RocAuc
+        }
+        Some(_) | None => ranking,
     };
     let is_useful =
         !has_warning && training.baseline.as_ref().is_none_or(|baseline| beats(ranking, baseline));

@@ -22,6 +22,8 @@ pub(crate) struct GenerationOptions {
     /// `false` to try only [named codes](Self::is_named_code) as categories.
     pub(super) tries_all_integers: bool,
     pub(super) one_hot_size: usize,
+    /// `true` if the search oversamples the rare class of a binary target.
+    pub(super) keeps_rare_class: bool,
     /// The features that must not be inputs: a combination would bypass a monotone constraint, and would not carry
     /// over to later times.
     pub(super) excluded: Vec<String>,
@@ -44,6 +46,7 @@ impl GenerationOptions {
             deviations: count("group_statistics"),
             integers: if is_automatic { MAX_NAMED_CODES } else { count("integer_categories") },
             tries_all_integers,
+            keeps_rare_class: params.rules().keeps_rare_classes,
             one_hot_size: count("one_hot_max_size"),
             excluded: excluded.map(String::from).collect(),
         }

@@ -5,7 +5,10 @@ use std::cmp::Reverse;
 use dml_core::{rng, sort::SharedSort};
 
 use crate::{
-    error::WorkError, learner::Rows, learners::trees::StoppingSplit, preprocess::features::inner_fold,
+    error::WorkError,
+    learner::Rows,
+    learners::trees::StoppingSplit,
+    preprocess::{class_rates::class_rates, features::inner_fold},
 };
 
 /// The approximate number of rows that are read. Of a larger table, evenly spaced chunks are read.
@@ -67,7 +70,7 @@ pub(super) fn scan(
     Ok(())
 }
 
-/// A uniform sample of the scanned rows.
+/// A sample of the scanned rows. It only selects features, so an oversampled rare class needs no weights.
 #[derive(Default)]
 pub(super) struct SearchSample {
     pub(super) columns: Vec<Vec<f64>>,
@@ -80,30 +83,43 @@ pub(super) struct SearchSample {
 }
 
 impl SearchSample {
-    pub(super) fn read(rows: &dyn Rows, stopping: Option<StoppingSplit>) -> Result<Self, WorkError> {
+    pub(super) fn read(
+        rows: &dyn Rows,
+        stopping: Option<StoppingSplit>,
+        keeps_rare_class: bool,
+    ) -> Result<Self, WorkError> {
         let class_rows = rows.class_rows();
         let training_rows: u64 =
             rows.target().map_or_else(|| class_rows.iter().sum(), |moments| moments.count);
         let capacity = capacity(rows.width()) as f64;
         let share = capacity * chunk_step(rows) as f64 / training_rows.max(1) as f64;
-        let sample = Self::read_share(rows, stopping, share)?;
+        let is_stratified = keeps_rare_class && class_rows.len() == 2;
+        let strata = Vec::from_iter(class_rows.iter().filter(|_| is_stratified).map(|rows| *rows as f64));
+        let sample = Self::read_share(rows, stopping, share, &strata)?;
         // A bag or a trial has only some of the profiled rows.
         let shortfall = capacity / sample.y.len().max(1) as f64;
         if share < 1.0 && shortfall > 2.0 {
-            Self::read_share(rows, stopping, share * shortfall)
+            Self::read_share(rows, stopping, share * shortfall, &strata)
         } else {
             Ok(sample)
         }
     }
 
-    fn read_share(rows: &dyn Rows, stopping: Option<StoppingSplit>, share: f64) -> Result<Self, WorkError> {
+    /// `strata` has the rows of each class, or is empty for a uniform sample.
+    fn read_share(
+        rows: &dyn Rows,
+        stopping: Option<StoppingSplit>,
+        share: f64,
+        strata: &[f64],
+    ) -> Result<Self, WorkError> {
+        let rates = class_rates(share, strata);
         let mut sample = Self {
             columns: vec![Vec::new(); rows.width()],
             classes: output_classes(&rows.class_rows()),
             ..Self::default()
         };
         scan(rows, stopping, |row| {
-            if rng::uniform(SAMPLE_SEED, row.index) < share {
+            if rng::uniform(SAMPLE_SEED, row.index) < rates.get(row.y as usize).copied().unwrap_or(share) {
                 sample.columns.iter_mut().zip(row.x).for_each(|(column, value)| column.push(*value));
                 sample.y.push(row.y);
                 sample.weights.push(row.weight);
