@@ -1,6 +1,5 @@
 //! The built-in algorithms.
 
-pub(crate) use dml_compute_learners::neural_network;
 #[doc(hidden)]
 pub use dml_compute_learners::{
     knn::neighbors,
@@ -18,5 +17,6 @@ pub use dml_compute_learners::{
     naive_bayes::{bernoulli_nb, gaussian_nb, multinomial_nb},
     trees::{decision_tree, extra_trees, gradient_boosting, random_forest},
 };
+pub(crate) use dml_compute_learners::{neural_network, text};
 
 pub use crate::compat::learners::*;

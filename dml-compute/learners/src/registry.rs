@@ -13,7 +13,7 @@ pub use crate::interface::algorithm_error::{closest_match, did_you_mean};
 use crate::{
     Algorithm, Fit, FitMemory, FitSize, Learner, Param, ParamError, Predict, Reduced, SearchDomain, Shape,
     SizeError, TrainingSize, WorkError, interface::explain::background, knn, linear_models, naive_bayes,
-    neural_network, trees,
+    neural_network, text, trees,
 };
 pub use crate::{compat::registry::*, interface::algorithm_error::AlgorithmError};
 
@@ -111,7 +111,7 @@ impl Default for Registry {
     /// Creates a registry of the built-in algorithms.
     fn default() -> Self {
         let mut registry = Self::empty();
-        let built_in: [Box<dyn AnyLearner>; 22] = [
+        let built_in: [Box<dyn AnyLearner>; 23] = [
             Box::new(ErasedLearner(linear_models::linear::Linear)),
             Box::new(ErasedLearner(linear_models::ridge::Ridge)),
             Box::new(ErasedLearner(linear_models::lasso::Lasso)),
@@ -130,6 +130,7 @@ impl Default for Registry {
             Box::new(ErasedLearner(naive_bayes::gaussian_nb::GaussianNb)),
             Box::new(ErasedLearner(linear_models::linfa_linear::LinfaLinear)),
             Box::new(ErasedLearner(neural_network::NeuralNetwork)),
+            Box::new(ErasedLearner(text::TextLinear)),
             Box::new(ErasedLearner(trees::decision_tree::DecisionTree)),
             Box::new(ErasedLearner(trees::random_forest::RANDOM_FOREST)),
             Box::new(ErasedLearner(trees::extra_trees::EXTRA_TREES)),
@@ -376,7 +377,7 @@ mod tests {
         let mut registry = Registry::default();
         let kinds = registry.algorithms();
         assert!(kinds.is_sorted_by_key(|kind| (!kind.default, kind.name)));
-        assert_eq!(kinds.len(), 22);
+        assert_eq!(kinds.len(), 23);
         assert_eq!(registry.add(linear_models::linear::Linear), Err(AlgorithmError::Taken("linear")));
         for task in [Task::Regression, Task::Classification] {
             assert!(registry.defaults(task).len() >= 4);
@@ -396,7 +397,7 @@ mod tests {
             "{text}"
         );
         assert!(text.ends_with(". Did you mean 'random_forest'?"), "{text}");
-        assert!(rejection("xyz", Task::Regression, &Params::default()).1.ends_with("sgd_regressor"));
+        assert!(rejection("xyz", Task::Regression, &Params::default()).1.ends_with("text_linear"));
         assert_eq!(rejection("logistic", Task::Regression, &Params::default()).0, "kind-task");
         let wrong = Params([("no_such".into(), dml_core::Value::Int(1))].into());
         assert_eq!(rejection("random_forest", Task::Regression, &wrong).0, "param-unknown");

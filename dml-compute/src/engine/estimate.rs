@@ -30,6 +30,7 @@ use super::{
 use crate::{
     algorithm::Encoding,
     learner::{CHUNKS_PER_THREAD, INNER_FOLDS, Shape, SizeError},
+    learners::text::TEXT_MODEL,
     memory::{FitMemory, FitSize, GROWTH, LeafBounds},
     metrics::{MAX_AUC_CLASSES, MAX_FULL_SCORES, ScoreResolution},
     model::{
@@ -447,7 +448,11 @@ impl MemoryEstimator<'_> {
         let encoding = learner.map_or(Encoding::Dense, |learner| learner.kind().encoding);
         let generated = GenerationOptions::new(kind, params, table.named_codes);
         let width = table.width(encoding) + generated.max_width();
-        let size = FitSize::new(table.shape, width, self.chunk_rows, plan, self.threads, table.leaves);
+        let mut size = FitSize::new(table.shape, width, self.chunk_rows, plan, self.threads, table.leaves);
+        let (texts, text_bytes) = if kind == TEXT_MODEL { table.derived.free_texts() } else { (0, 0.0) };
+        size.text_bytes = text_bytes;
+        // The fitted model also has the scores of each text.
+        let width = width + texts * table.shape.classes.max(1);
         let memory = self.learner_memory(learner, params, &size);
         let metadata = table.metadata_bytes(encoding) + generated.model_bytes(self.dataset.rows);
         let model = memory.parameters as f64 + metadata;
@@ -456,8 +461,12 @@ impl MemoryEstimator<'_> {
         // Tree learners choose their bins from the encoded sample, which then stays with the profile.
         let sample = if encoding == Encoding::Codes { size.sample_bytes() as f64 } else { 0.0 };
         let out_of_fold = table.derived.pipeline_bytes(INNER_FOLDS);
-        // A fit with generated features has its own copy of the preprocessing.
-        let copy = if generated.max_width() > 0 { profile.loaded + metadata + out_of_fold } else { 0.0 };
+        // A fit with generated features or n-grams has its own copy of the preprocessing.
+        let copy = if generated.max_width() > 0 || kind == TEXT_MODEL {
+            profile.loaded + metadata + out_of_fold
+        } else {
+            0.0
+        };
         let generating = copy + generated.search_bytes(self.dataset.rows, table.width(encoding));
         let preprocessing =
             profile.serialized + profile.loaded + metadata + out_of_fold + sample + generating;

@@ -11,6 +11,7 @@ use crate::{
     algorithm::Encoding,
     error::WorkError,
     learner::{Fit, Reduced},
+    learners::text::{TEXT_MODEL, detach_ngrams},
     model::{Model, floor_for},
     registry::AnyLearner,
 };
@@ -85,7 +86,7 @@ impl Engine {
             cache: &self.cache,
             recent_weights: Default::default(),
         };
-        let rows = rows.with_generated(kind, &params, *seed)?;
+        let rows = rows.with_generated(kind, &params, *seed)?.with_ngrams(kind)?;
         let classes = prepared.classes.len();
         let fit =
             Fit { task: problem.task, classes, params: &params, seed: *seed, plan: job.plan, rows: &rows };
@@ -106,10 +107,13 @@ pub(super) fn finish_model(
     fit: &Fit,
     learner: &dyn AnyLearner,
     prepared: &Preprocessing,
-    model_bytes: Vec<u8>,
+    mut model_bytes: Vec<u8>,
 ) -> Model {
     let profile = &prepared.profile;
     let mut pipeline = prepared.pipeline.clone();
+    if learner.kind().name == TEXT_MODEL {
+        pipeline.set_ngrams(detach_ngrams(&mut model_bytes));
+    }
     pipeline.sections.min_prediction = floor_for(learner.kind().name, fit.params, &profile.targets);
     Model {
         task: fit.task,

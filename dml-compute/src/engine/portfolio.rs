@@ -4,6 +4,7 @@
 //! hyperparameters become part of the training's specification, so changing them here needs no new recipe version.
 
 mod lineup;
+mod text;
 pub(super) mod tuning;
 
 use dml_core::{Dataset, Effort, Params, Recipe, Task, Value, job::LearningProblem};
@@ -96,7 +97,7 @@ impl Engine {
                     models.push((FOREST, forest(task)));
                     models.extend(is_best.then(|| (EXTRA_TREES, forest(task))));
                 }
-                // It would make the ensemble impossible to explain, and hardly ever improves it.
+                // It hardly ever improves an ensemble.
                 "gaussian_nb" if is_best => {}
                 name => models.push((name, Params::default())),
             }

@@ -110,7 +110,7 @@ impl<'a> Scan<'a> {
                 rows,
                 entities: EntitySurvey::of_chunk(dataset, self.problem, &recipe, &batch)?,
                 times: times.unwrap_or_default(),
-                table: TableSurvey::of_chunk(&limits, dataset.rows, &batch)?,
+                table: TableSurvey::of_chunk(&limits, dataset.rows, &batch, self.params.rules())?,
             })
         };
         let mut survey = PartialSurvey::default();
@@ -148,7 +148,12 @@ impl<'a> Scan<'a> {
             let (part, rows) = parse::<PartialSurvey, RowSurvey>(bytes, SURVEY)?;
             survey.merge(PartialSurvey { rows, entities, ..part }, &limits);
         }
-        let plan = survey.table.decide(&limits, self.dataset.rows, self.recipe().time.as_deref());
+        let plan = survey.table.decide(
+            &limits,
+            self.dataset.rows,
+            self.recipe().time.as_deref(),
+            self.params.rules(),
+        );
         let bytes = serialize(&Survey { times: survey.times, plan, ..Survey::default() });
         let bytes = trailer::append(bytes, survey.rows.map(RowSurvey::findings));
         let entities =

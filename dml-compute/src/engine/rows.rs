@@ -25,7 +25,7 @@ use crate::{
     algorithm::Encoding,
     error::WorkError,
     learner::{Block, CachedValue, PART_ROWS, PartIter, Rows},
-    learners::trees::StoppingSplit,
+    learners::{text::TEXT_MODEL, trees::StoppingSplit},
     preprocess::{
         features::{
             Derived, fit_pipelines,
@@ -83,6 +83,15 @@ impl Preprocessing {
         Self {
             pipeline: self.pipeline.with_generated(columns.model.clone()),
             out_of_fold: Some(self.training_pipeline().with_generated(columns.out_of_fold.clone())),
+            sample: OnceLock::new(),
+            ..self.clone()
+        }
+    }
+
+    fn with_unfitted_ngrams(&self) -> Self {
+        Self {
+            pipeline: self.pipeline.with_unfitted_ngrams(),
+            out_of_fold: self.out_of_fold.as_ref().map(Pipeline::with_unfitted_ngrams),
             sample: OnceLock::new(),
             ..self.clone()
         }
@@ -163,6 +172,16 @@ impl TrainingRows<'_> {
             return Ok(self);
         }
         let prepared = self.cache.get_or_prepare(key, || Ok(self.prepared.with_generated(&columns)))?;
+        Ok(Self { prepared, key, ..self })
+    }
+
+    /// Replaces the word features with n-grams if the fit is of a text model.
+    pub(super) fn with_ngrams(self, kind: &str) -> Result<Self, WorkError> {
+        if kind != TEXT_MODEL {
+            return Ok(self);
+        }
+        let key = self.key.child("ngrams");
+        let prepared = self.cache.get_or_prepare(key, || Ok(self.prepared.with_unfitted_ngrams()))?;
         Ok(Self { prepared, key, ..self })
     }
 
@@ -365,6 +384,16 @@ impl Rows for TrainingRows<'_> {
 
     fn feature_names(&self) -> Vec<String> {
         self.prepared.pipeline.names()
+    }
+
+    fn text_positions(&self) -> Vec<usize> {
+        self.prepared.pipeline.text_positions()
+    }
+
+    fn texts(&self, chunk: usize, rows: &[u64]) -> Result<Vec<Vec<String>>, WorkError> {
+        let batch = read_chunk(&self.dataset, chunk, self.inputs)?;
+        let first = self.dataset.first_row(chunk);
+        self.prepared.pipeline.texts(&batch, rows.iter().map(|row| (row - first) as usize))
     }
 
     fn recall(&self, name: Digest) -> Option<CachedValue> {

@@ -29,6 +29,7 @@
 mod choose;
 mod generated;
 mod means;
+mod ngrams;
 mod sections;
 mod stored;
 mod union;
@@ -201,7 +202,7 @@ impl Pipeline {
             Derived::Target(TargetEncoding {
                 vocabulary: Vocabulary::Categories(all), is_truncated, ..
             }) => Some((&all[..], *is_truncated)),
-            Derived::Target(_) | Derived::Calendar(_) | Derived::Words(_) => None,
+            Derived::Target(_) | Derived::Calendar(_) | Derived::Words(_) | Derived::Ngrams(_) => None,
         })
     }
 

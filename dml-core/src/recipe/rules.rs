@@ -48,6 +48,8 @@ pub struct RecipeRules {
     pub tunes_for_categories: bool,
     /// Algorithms, hyperparameters and options that release 0.3.0 would ignore are allowed.
     pub has_fourth_options: bool,
+    /// The portfolio has text models, and free text includes scripts without spaces and the sentences of a small table.
+    pub models_text: bool,
     /// A deviance can be the metric of any regression model, and chooses the objectives and the linear models.
     pub trains_for_deviance: bool,
     /// Predictions and their intervals are not negative if no training target is.
@@ -91,6 +93,7 @@ impl RecipeRules {
             orders_by_all_classes: since(4),
             tunes_for_categories: since(4),
             has_fourth_options: since(4),
+            models_text: since(4),
             trains_for_deviance: since(4),
             keeps_amounts_nonnegative: since(4),
             pairs_with_baseline: since(4),

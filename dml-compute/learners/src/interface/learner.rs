@@ -162,6 +162,18 @@ pub trait Rows: Sync {
         Vec::new()
     }
 
+    /// Returns, for each free text of a [text model](crate::text), the encoded feature before which its scores belong.
+    #[doc(hidden)]
+    fn text_positions(&self) -> Vec<usize> {
+        Vec::new()
+    }
+
+    /// Returns those texts for each of a chunk's `rows`, given as in [`Block::rows`]. A missing text is empty.
+    #[doc(hidden)]
+    fn texts(&self, _chunk: usize, _rows: &[u64]) -> Result<Vec<Vec<String>>, WorkError> {
+        Ok(Vec::new())
+    }
+
     /// Returns the value that any fit cached under `name` for the same rows and encoding, unless it was
     /// evicted. The name must cover every other input of the value, so that a cache hit cannot change a
     /// result.

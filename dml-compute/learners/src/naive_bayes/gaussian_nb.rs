@@ -7,6 +7,8 @@
 //! One-hot columns get at least a tenth, because their tiny variances would otherwise dominate the numeric
 //! features.
 
+mod explain;
+
 use dml_core::{Params, Plan, Task};
 use ndarray::{Array2, ArrayView1};
 use serde::{Deserialize, Serialize};
@@ -16,7 +18,10 @@ pub use crate::compat::gaussian_nb::*;
 use crate::{
     Algorithm, Block, Domain, Encoding, Fit, FitMemory, FitSize, Learner, Param, Predict, Reduced, Scores,
     SearchDomain, Shape, WorkError,
-    interface::onnx,
+    interface::{
+        explain::{ExplainError, Explainer},
+        onnx,
+    },
     weights::{TotalWeight, row_weight},
 };
 
@@ -178,6 +183,10 @@ impl Predict for GaussianNbModel {
             out.mapv_inplace(|p| p / sum);
         }
         Scores::Probabilities(out)
+    }
+
+    fn explainer(&self, _: Option<&[u8]>) -> Result<Box<dyn Explainer>, ExplainError> {
+        Ok(Box::new(explain::GaussianExplainer::new(&self.0).ok_or(ExplainError::Corrupt)?))
     }
 
     fn onnx(&self, graph: &mut onnx::Graph, x: onnx::Value) -> Option<onnx::Value> {

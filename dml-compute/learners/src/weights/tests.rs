@@ -1,4 +1,4 @@
-//! Tests of sample weights for every algorithm that supports them, except boosting and networks, which have their own.
+//! Tests of sample weights for every algorithm that supports them, except boosting, networks and text models, which have their own.
 
 use dml_core::{Params, Plan, Task, Value};
 use ndarray::Array1;
@@ -109,7 +109,7 @@ fn cases() -> Vec<Case> {
     let mut cases = Vec::new();
     for algorithm in registry.algorithms() {
         let is_supported = registry.get(algorithm.name).unwrap().supports_weights();
-        if is_supported && !["gradient_boosting", "neural_network"].contains(&algorithm.name) {
+        if is_supported && !["gradient_boosting", "neural_network", "text_linear"].contains(&algorithm.name) {
             let classes = algorithm.tasks.iter().flat_map(|task| match task {
                 Task::Regression => vec![0],
                 Task::Classification => vec![2, 3],

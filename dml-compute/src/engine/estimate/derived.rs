@@ -6,6 +6,7 @@ use super::table::{STRING_BYTES, value_length};
 use crate::{
     algorithm::Encoding,
     learner::INNER_FOLDS,
+    learners::text::{MAX_TEXT_BYTES, MAX_TEXTS},
     memory::GROWTH,
     preprocess::{
         features::{Candidate, FeatureLimits, calendar::DAY_MS},
@@ -103,13 +104,22 @@ impl DerivedBounds {
         });
         let is_sparse =
             distinct > MIN_IDENTIFIERS as f64 && present <= 2.0 * FeatureLimits::MAX_ROWS_PER_TEXT * distinct;
-        if is_sparse || length > category_length {
+        let may_have_sentences = FeatureLimits::is_few_sentences(present, distinct, length / WORD_BYTES);
+        if is_sparse || may_have_sentences || length > category_length {
             let occurrences_per_row = 1.0 + length / WORD_BYTES;
             let distinct = distinct * occurrences_per_row;
             let entries = distinct.min(limits.words as f64);
             self.words.push(VocabularyBounds { entries, distinct, length: Some(16.0), occurrences_per_row });
             self.long_text_bytes += length.min(FeatureLimits::SAMPLED_TEXT_BYTES as f64) - category_length;
         }
+    }
+
+    /// Returns the number of texts that a text model may read, and their bytes in a row.
+    pub(super) fn free_texts(&self) -> (usize, f64) {
+        let length = |words: &VocabularyBounds| {
+            f64::min(words.occurrences_per_row * WORD_BYTES, MAX_TEXT_BYTES as f64)
+        };
+        (self.words.len().min(MAX_TEXTS), self.words.iter().map(length).sum())
     }
 
     fn vocabularies(&self) -> impl Iterator<Item = &VocabularyBounds> {

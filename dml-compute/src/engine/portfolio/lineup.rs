@@ -3,13 +3,18 @@
 use dml_core::{Dataset, Effort, Params, Recipe, Summary, Task, Value, job::LearningProblem, recipe::Race};
 
 use super::{
-    BOOSTING, EXTRA_TREES, FOREST, cells_per_iteration, params, trees_per_iteration,
+    BOOSTING, EXTRA_TREES, FOREST, cells_per_iteration, params,
+    text::adapt_to_text,
+    trees_per_iteration,
     tuning::{self, Condition, Entry, Level},
 };
 use crate::{
     engine::{Engine, max_folds, problem::FEW_GROUPS, shape},
     learner::Shape,
-    learners::neural_network::{NETWORK, dense_parameters},
+    learners::{
+        neural_network::{NETWORK, dense_parameters},
+        text::TEXT_MODEL,
+    },
 };
 
 /// The hyperparameters that add columns to the table.
@@ -19,6 +24,21 @@ const GENERATED_COLUMNS: [&str; 4] =
 impl Engine {
     /// Returns the models of a request that names none, and the settings of their race if there is one.
     pub(crate) fn lineup(
+        &self,
+        recipe: &Recipe,
+        budget: f64,
+        dataset: &Dataset,
+        problem: &LearningProblem,
+    ) -> (Vec<(String, Params)>, Option<Race>) {
+        let (mut models, race) = self.general_lineup(recipe, budget, dataset, problem);
+        if recipe.rules().models_text && recipe.monotone.is_empty() && self.registry.get(TEXT_MODEL).is_ok() {
+            adapt_to_text(&mut models, dataset, problem);
+        }
+        (models, race)
+    }
+
+    /// Like [`Self::lineup`], without regard to free text.
+    fn general_lineup(
         &self,
         recipe: &Recipe,
         budget: f64,

@@ -1,9 +1,13 @@
 //! Exports [`Derived`] columns as ONNX operators. Each function takes an `[N, 1]` input and returns `[N, width]` blocks.
 
-use super::pipeline::missing_markers;
+use super::{
+    ngrams::score_columns,
+    pipeline::missing_markers,
+    tokens::{cast, encode_strings, sum_by_row, tokenize},
+};
 use crate::{
     onnx::{
-        Attribute::{Int, Ints, Text, Texts},
+        Attribute::{Int, Ints},
         Graph, Type, Value,
     },
     preprocess::features::{
@@ -11,17 +15,14 @@ use crate::{
         calendar::{self, Arithmetic, Calendar, Form},
         words::{SEPARATORS, WordFeatures, spellings},
     },
-    table::MISSING_MARKERS,
 };
-
-/// The first operator set with `StringSplit`.
-const STRING_OPSET: i64 = 20;
 
 pub(super) fn encode(graph: &mut Graph, derived: &Derived, input: Value) -> Vec<Value> {
     match derived {
         Derived::Calendar(calendar) => calendar_columns(graph, calendar, input),
         Derived::Target(encoding) => vec![target_columns(graph, encoding, input)],
         Derived::Words(words) => word_columns(graph, words, input),
+        Derived::Ngrams(scores) => vec![score_columns(graph, scores, input)],
     }
 }
 
@@ -56,10 +57,6 @@ impl Arithmetic for Tensors<'_> {
     fn div(&mut self, a: Value, divisor: i64) -> Value {
         self.scale("Div", a, divisor)
     }
-}
-
-fn cast(graph: &mut Graph, value: Value, to: Type) -> Value {
-    graph.node("Cast", &[value], &[("to", Int(to as i64))])
 }
 
 /// Clamps times to `limit`, divides them by `unit` and rounds down. Returns the integers, and which times are missing.
@@ -110,22 +107,6 @@ fn calendar_columns(graph: &mut Graph, calendar: &Calendar, input: Value) -> Vec
     calendar.parts.iter().map(block).collect()
 }
 
-/// Maps strings to integers.
-fn encode_strings<'a>(
-    graph: &mut Graph,
-    strings: Value,
-    entries: impl Iterator<Item = (&'a str, i64)>,
-    default: usize,
-) -> Value {
-    let (keys, values): (Vec<&str>, Vec<i64>) = entries.unzip();
-    let attributes = [
-        ("keys_strings", Texts(&keys)),
-        ("values_int64s", Ints(&values)),
-        ("default_int64", Int(default as i64)),
-    ];
-    graph.ml_node("LabelEncoder", &[strings], &attributes)
-}
-
 fn target_columns(graph: &mut Graph, encoding: &TargetEncoding, input: Value) -> Value {
     let other = encoding.vocabulary.known();
     let slots = match &encoding.vocabulary {
@@ -150,46 +131,8 @@ fn target_columns(graph: &mut Graph, encoding: &TargetEncoding, input: Value) ->
     look_up(graph, &encoding.table, slots)
 }
 
-/// Splits texts into tokens. Returns all tokens, `[T]`, and the row of each, `[T, 1]`.
-fn tokenize(graph: &mut Graph, input: Value) -> (Value, Value) {
-    graph.require_opset(STRING_OPSET);
-    let first = graph.integers(&[], &[0]);
-    let first_column = graph.integers(&[1], &[0]);
-    // Selects the strings of a matrix at which `mask` is not zero, and returns them with their row indices.
-    let select = |graph: &mut Graph, strings: Value, mask: Value| {
-        let by_axis = graph.node("NonZero", &[mask], &[]);
-        let positions = graph.node("Transpose", &[by_axis], &[]);
-        let selected = graph.node("GatherND", &[strings, positions], &[]);
-        (selected, graph.node("Gather", &[positions, first_column], &[("axis", Int(1))]))
-    };
-    let is_present = encode_strings(graph, input, MISSING_MARKERS.iter().map(|marker| (*marker, 0)), 1);
-    let (mut tokens, mut rows) = select(graph, input, is_present);
-    let empty = graph.strings(&[String::new()]);
-    for separator in SEPARATORS {
-        let (pieces, _) =
-            graph.node_pair("StringSplit", &[tokens], &[("delimiter", Text(&separator.to_string()))]);
-        let is_empty = graph.node("Equal", &[pieces, empty], &[]);
-        let is_token = graph.node("Not", &[is_empty], &[]);
-        let sources;
-        (tokens, sources) = select(graph, pieces, is_token);
-        let sources = graph.node("Gather", &[sources, first], &[("axis", Int(1))]);
-        rows = graph.node("Gather", &[rows, sources], &[]);
-    }
-    (tokens, rows)
-}
-
-/// Returns an `[N, width]` matrix of zeros to which `updates` are added at `indices`.
-fn scatter_sums(graph: &mut Graph, input: Value, width: usize, indices: Value, updates: Value) -> Value {
-    let shape = graph.node("Shape", &[input], &[]);
-    let factors = graph.integers(&[2], &[1, width as i64]);
-    let shape = graph.node("Mul", &[shape, factors], &[]);
-    let zero = graph.doubles(&[1], &[0.0]);
-    let zeros = graph.node("Expand", &[zero, shape], &[]);
-    graph.node("ScatterElements", &[zeros, indices, updates], &[("reduction", Text("add"))])
-}
-
 fn word_columns(graph: &mut Graph, features: &WordFeatures, input: Value) -> Vec<Value> {
-    let (tokens, rows) = tokenize(graph, input);
+    let (tokens, rows) = tokenize(graph, input, &SEPARATORS);
     let unknown = features.words.len();
     let spelled: Vec<Vec<String>> = features.words.iter().map(|word| spellings(word)).collect();
     let entries =
@@ -198,20 +141,15 @@ fn word_columns(graph: &mut Graph, features: &WordFeatures, input: Value) -> Vec
     let slots = encode_strings(graph, tokens, entries.chain([("", unknown as i64)]), unknown);
     let axis = graph.integers(&[1], &[1]);
     let slots = graph.node("Unsqueeze", &[slots, axis], &[]);
-    let sum_by_row = |graph: &mut Graph, updates: Value, width: usize| {
-        let shape = graph.node("Shape", &[updates], &[]);
-        let indices = graph.node("Expand", &[rows, shape], &[]);
-        scatter_sums(graph, input, width, indices, updates)
-    };
 
     let is_token = graph.node("Equal", &[slots, slots], &[]);
     let ones = cast(graph, is_token, Type::Double);
-    let lengths = sum_by_row(graph, ones, 1);
+    let lengths = sum_by_row(graph, input, rows, ones, 1);
     let scale = graph.doubles(&[1], &[features.length_scale]);
     let mut blocks = vec![graph.node("Mul", &[lengths, scale], &[])];
     if features.scores.width() > 0 {
         let scores = look_up(graph, &features.scores, slots);
-        let sums = sum_by_row(graph, scores, features.scores.width());
+        let sums = sum_by_row(graph, input, rows, scores, features.scores.width());
         let one = graph.doubles(&[1], &[1.0]);
         let padded = graph.node("Add", &[lengths, one], &[]);
         let divisors = graph.node("Sqrt", &[padded], &[]);
@@ -222,7 +160,7 @@ fn word_columns(graph: &mut Graph, features: &WordFeatures, input: Value) -> Vec
         let counted = graph.integers(&[1, counted.len()], &counted);
         let matches = graph.node("Equal", &[slots, counted], &[]);
         let matches = cast(graph, matches, Type::Double);
-        blocks.push(sum_by_row(graph, matches, features.counted.len()));
+        blocks.push(sum_by_row(graph, input, rows, matches, features.counted.len()));
     }
     blocks
 }

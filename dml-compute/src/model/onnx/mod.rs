@@ -9,7 +9,9 @@
 
 mod derived;
 mod generated;
+mod ngrams;
 mod pipeline;
+mod tokens;
 
 #[cfg(test)]
 mod tests;

@@ -3,8 +3,12 @@
 use dml_core::ColumnType;
 use serde::{Deserialize, Serialize};
 
-use super::{Vocabulary, calendar::Calendar, words::WordFeatures};
-use crate::{preprocess::prepare::ColumnValues, table::StringIndex};
+use super::{
+    Vocabulary,
+    calendar::Calendar,
+    words::{WordFeatures, free_text},
+};
+use crate::{learners::text::NgramScores, preprocess::prepare::ColumnValues, table::StringIndex};
 
 /// A group of encoded columns that are computed from one feature.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -13,6 +17,7 @@ pub(crate) enum Derived {
     Calendar(Calendar),
     Target(TargetEncoding),
     Words(WordFeatures),
+    Ngrams(NgramScores),
 }
 
 /// The target and frequency encoding of a feature's values.
@@ -64,6 +69,7 @@ impl Derived {
             Self::Calendar(calendar) => calendar.width(),
             Self::Target(target) => target.table.width(),
             Self::Words(words) => words.width(),
+            Self::Ngrams(scores) => scores.outputs,
         }
     }
 
@@ -73,6 +79,7 @@ impl Derived {
             Self::Calendar(calendar) => calendar.names(),
             Self::Target(target) => target.table.names.clone(),
             Self::Words(words) => words.names(),
+            Self::Ngrams(scores) => (0..scores.outputs).map(|output| format!("ngrams={output}")).collect(),
         }
     }
 
@@ -82,6 +89,7 @@ impl Derived {
             Self::Calendar(calendar) => calendar.ranges(),
             Self::Target(target) => (0..self.width()).map(|column| target.table.range(column)).collect(),
             Self::Words(words) => words.ranges(),
+            Self::Ngrams(scores) => vec![(f64::NEG_INFINITY, f64::INFINITY); scores.outputs],
         }
     }
 
@@ -98,6 +106,7 @@ impl Derived {
                 known + size_of_val(&table.values[..])
             }
             Self::Words(words) => strings(&words.words) + size_of_val(&words.scores.values[..]),
+            Self::Ngrams(scores) => scores.bytes(),
         }
     }
 
@@ -116,6 +125,7 @@ impl Derived {
                 has_type && vocabulary.is_valid() && table.width() > 0 && table.has_rows(vocabulary.slots())
             }
             Self::Words(words) => r#type == ColumnType::Text && words.is_valid(),
+            Self::Ngrams(scores) => r#type == ColumnType::Text && scores.is_valid(),
         }
     }
 
@@ -134,6 +144,13 @@ impl Derived {
                 }
             }
             Self::Words(words) => words.write(values, rows, folds, columns),
+            Self::Ngrams(scores) => {
+                for (at, row) in rows.iter().enumerate() {
+                    for (column, score) in scores.scores(&free_text(values, *row)).into_iter().enumerate() {
+                        columns[column * rows.len() + at] = score;
+                    }
+                }
+            }
         }
     }
 }

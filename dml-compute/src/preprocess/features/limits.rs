@@ -5,7 +5,10 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use dml_core::{Column, ColumnType, Dataset, Summary, Task, job::LearningProblem};
 
-use crate::{preprocess::prepare::MAX_CATEGORY_BYTES, table::is_identifier_name};
+use crate::{
+    preprocess::{pipeline::MIN_IDENTIFIERS, prepare::MAX_CATEGORY_BYTES},
+    table::is_identifier_name,
+};
 
 /// A feature with at most this many values is not target encoded. Out-of-fold means would only add noise to it.
 pub(super) const FEW_VALUES: usize = 16;
@@ -92,6 +95,16 @@ impl<'a> FeatureLimits<'a> {
         let sums = 1 + classes.as_ref().map_or(1, Vec::len);
         let values = (SUM_BUDGET / (encoded * sums)).clamp(MIN_VALUES, MAX_VALUES);
         Self { columns, candidates, classes, values, words: values.min(MAX_WORDS) }
+    }
+
+    /// Returns `true` if `rows` texts have so many distinct values that their words are of use.
+    pub(crate) fn is_sparse(rows: f64, distinct: f64) -> bool {
+        distinct > MIN_IDENTIFIERS as f64 && rows <= Self::MAX_ROWS_PER_TEXT * distinct
+    }
+
+    /// Returns `true` if texts are sentences that rarely repeat, however few they are.
+    pub(crate) fn is_few_sentences(rows: f64, distinct: f64, mean_words: f64) -> bool {
+        distinct > FEW_VALUES as f64 && rows <= 2.0 * distinct && mean_words >= 3.0
     }
 
     /// Returns the number of target columns of one encoding.

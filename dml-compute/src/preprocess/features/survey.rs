@@ -1,7 +1,9 @@
 //! Summarizes the feature values of all rows, and decides each feature's role. It never reads a target.
 
+use std::borrow::Cow;
+
 use arrow_array::RecordBatch;
-use dml_core::{Column, ColumnType, Summary};
+use dml_core::{Column, ColumnType, Summary, recipe::RecipeRules};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -15,10 +17,8 @@ use super::{
 };
 use crate::{
     error::WorkError,
-    preprocess::{
-        pipeline::MIN_IDENTIFIERS,
-        prepare::{ColumnValues, MAX_CATEGORY_BYTES},
-    },
+    learners::text::ngrams::is_unspaced,
+    preprocess::prepare::{ColumnValues, MAX_CATEGORY_BYTES},
     table::{CellMap, ColumnView},
 };
 
@@ -58,6 +58,7 @@ impl TableSurvey {
         limits: &FeatureLimits,
         rows: u64,
         batch: &RecordBatch,
+        rules: RecipeRules,
     ) -> Result<Self, WorkError> {
         let survey = |(feature, candidate): &(usize, Candidate)| {
             let column = limits.columns[*feature];
@@ -67,7 +68,7 @@ impl TableSurvey {
             Ok(match candidate {
                 Candidate::Integer => reader.integers(),
                 Candidate::Date => reader.dates(column.r#type == ColumnType::DateTime),
-                Candidate::Text => reader.texts(),
+                Candidate::Text => reader.texts(rules),
             })
         };
         limits.candidates.iter().map(survey).collect::<Result<_, _>>().map(Self)
@@ -90,7 +91,13 @@ impl TableSurvey {
     }
 
     /// Decides the roles from the summary of all `rows` rows. `time` is the column by which rows are split, if any.
-    pub(crate) fn decide(self, limits: &FeatureLimits, rows: u64, time: Option<&str>) -> FeaturePlan {
+    pub(crate) fn decide(
+        self,
+        limits: &FeatureLimits,
+        rows: u64,
+        time: Option<&str>,
+        rules: RecipeRules,
+    ) -> FeaturePlan {
         let mut plan = FeaturePlan { rows, ..FeaturePlan::default() };
         for (survey, (feature, candidate)) in self.0.into_iter().zip(&limits.candidates) {
             let column = limits.columns[*feature];
@@ -101,7 +108,7 @@ impl TableSurvey {
                     is_identifier.then_some(Role::IntegerIdentifier)
                 }
                 Candidate::Date => Some(survey.date_role(column, present, time.is_some())),
-                Candidate::Text => Some(survey.text_role(column, present)),
+                Candidate::Text => Some(survey.text_role(column, present, rules)),
             };
             plan.roles.extend(role.map(|role| (*feature, (column.name.clone(), role))));
         }
@@ -165,16 +172,23 @@ impl ColumnReader<'_> {
         survey
     }
 
-    fn texts(&self) -> ColumnSurvey {
+    fn texts(&self, rules: RecipeRules) -> ColumnSurvey {
         let counts = count((0..self.chunk_rows).filter_map(|row| self.values.text(row)));
         let mut survey = ColumnSurvey {
             distinct: DistinctValues::new(counts.keys().map(|text| text.stable_hash()), self.present),
             ..ColumnSurvey::default()
         };
-        let mut word_counts = CellMap::default();
+        let mut word_counts = CellMap::<Cow<str>, u64>::default();
         for (text, rows) in &counts {
             if text.len() > MAX_CATEGORY_BYTES {
                 survey.long_rows += rows;
+            }
+            if rules.models_text && !text.is_ascii() {
+                // Each character of a script without spaces counts as a word. The loop below counts the first.
+                for (at, character) in text.matches(is_unspaced).enumerate() {
+                    survey.word_count += if at > 0 { *rows } else { 0 };
+                    *word_counts.entry(Cow::Borrowed(character)).or_default() += rows;
+                }
             }
             for word in words(text) {
                 survey.word_count += rows;
@@ -228,11 +242,11 @@ impl ColumnSurvey {
         Role::Date { parts, repeated }
     }
 
-    fn text_role(self, column: &Column, present: u64) -> Role {
+    fn text_role(self, column: &Column, present: u64, rules: RecipeRules) -> Role {
         let rows = present as f64;
         let distinct = self.distinct.estimate(present);
-        let is_sparse =
-            distinct > MIN_IDENTIFIERS as f64 && rows <= FeatureLimits::MAX_ROWS_PER_TEXT * distinct;
+        let has_sentences = FeatureLimits::is_few_sentences(rows, distinct, self.word_count as f64 / rows);
+        let is_sparse = FeatureLimits::is_sparse(rows, distinct) || (rules.models_text && has_sentences);
         let is_long = self.long_rows * 10 > present;
         let has_words = self.word_count as f64 >= MIN_MEAN_WORDS * rows && (is_sparse || is_long);
         let has_categories = !self.is_unique(present);

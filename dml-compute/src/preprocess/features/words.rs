@@ -15,9 +15,14 @@ pub(crate) const SEPARATORS: [char; 14] =
     ['\n', '\r', '\t', '.', ',', ';', ':', '!', '?', '"', '(', ')', '/', ' '];
 
 /// Returns the words of a text. A missing-value marker has none.
-pub(super) fn words(text: &str) -> impl Iterator<Item = Cow<'_, str>> {
+pub(crate) fn words(text: &str) -> impl Iterator<Item = Cow<'_, str>> {
     let text = if is_missing(text) { "" } else { text };
     text.split(SEPARATORS).filter(|token| !token.is_empty()).map(fold_case)
+}
+
+/// Returns a row's text, which is empty if it is missing.
+pub(crate) fn free_text<'a>(values: &ColumnValues<'a>, row: usize) -> Cow<'a, str> {
+    values.text(row).filter(|text| !is_missing(text)).unwrap_or_default()
 }
 
 /// Converts the ASCII letters of a capitalized or uppercase token to lowercase. Mixed case, as in `iPhone`, is kept.

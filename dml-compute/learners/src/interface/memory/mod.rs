@@ -35,6 +35,9 @@ pub struct FitSize {
     pub threads: usize,
     /// Number of leaves of a fully grown tree.
     pub(crate) leaves: LeafBounds,
+    /// The bytes of free text in a typical row.
+    #[doc(hidden)]
+    pub text_bytes: f64,
 }
 
 impl FitSize {
@@ -47,7 +50,7 @@ impl FitSize {
         threads: usize,
         leaves: LeafBounds,
     ) -> Self {
-        Self { shape, width, chunk_rows, plan, threads, leaves }
+        Self { shape, width, chunk_rows, plan, threads, leaves, text_bytes: 0.0 }
     }
 
     /// Returns the size of the largest [`Block`](crate::Block), in bytes.
