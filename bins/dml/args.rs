@@ -499,6 +499,19 @@ pub(crate) enum TrainingCommand {
         /// The name or ID of the training
         training: String,
     },
+    /// Write a training's out-of-fold predictions, in the order of its table
+    ///
+    /// Each row has its fold, and the prediction of a model that was not trained on it. A row that was in no validation
+    /// set has missing values.
+    #[command(
+        after_help = "Example:\n  dml training predictions penguins-species --keep species -o out-of-fold.csv"
+    )]
+    Predictions {
+        /// The name or ID of the training, or TRAINING/MODEL for another model than the selected one
+        training: String,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
     /// Cancel a training, keeping finished work; repeat `dml train` to resume
     #[command(after_help = "Example:\n  dml training cancel penguins-species")]
     Cancel {

@@ -14,7 +14,6 @@ use dml_net::{
         DatasetView, DownloadOptions, Lineage, ModelView, Note, PredictionView, ReadOptions, failed_rows,
     },
 };
-use http_body_util::BodyExt;
 use serde_json::json;
 
 use crate::{
@@ -379,10 +378,10 @@ async fn write_results(
     session: &Session<'_>,
     results: ResultSource<'_>,
     options: &DownloadOptions,
-    mut out: RowWriter<impl Write>,
+    out: RowWriter<impl Write>,
 ) -> Result<(), CliError> {
     let media_type = out.format().media_type();
-    let mut body = match results {
+    let body = match results {
         ResultSource::Local { predictor, mut rows, spellings } => {
             return predictor.write(session.console, &mut rows, spellings, out).await;
         }
@@ -401,12 +400,5 @@ async fn write_results(
             body
         }
     };
-    while let Some(frame) = body.frame().await {
-        let frame =
-            frame.map_err(|error| CliError::failed(format!("the result stream was interrupted: {error}")))?;
-        if let Ok(chunk) = frame.into_data() {
-            out.write_chunk(&chunk)?;
-        }
-    }
-    Ok(out.finish()?)
+    out.copy(body).await
 }

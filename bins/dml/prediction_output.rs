@@ -4,6 +4,7 @@ use std::io::{self, BufWriter, Write, stdout};
 
 use dml_compute::table::OutputFormat;
 use dml_net::view::PredictOptions;
+use http_body_util::BodyExt;
 use serde_json::Value as Json;
 
 use crate::{
@@ -122,6 +123,18 @@ impl<W: Write> RowWriter<W> {
             self.out.write_all(text.unwrap_or(line))?;
         }
         Ok(())
+    }
+
+    /// Writes the whole body of a response, which has the [format](Self::format) of this writer.
+    pub(crate) async fn copy(mut self, mut body: axum::body::Body) -> Result<(), CliError> {
+        while let Some(frame) = body.frame().await {
+            let frame = frame
+                .map_err(|error| CliError::failed(format!("the result stream was interrupted: {error}")))?;
+            if let Ok(chunk) = frame.into_data() {
+                self.write_chunk(&chunk)?;
+            }
+        }
+        Ok(self.finish()?)
     }
 
     pub(crate) fn finish(mut self) -> io::Result<()> {

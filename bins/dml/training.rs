@@ -1,17 +1,21 @@
-//! `dml training`: lists, watches, cancels and removes trainings.
+//! `dml training`: lists, watches, cancels and removes trainings, and downloads their predictions.
 
 use std::time::Duration;
 
 use comfy_table::Cell;
+use dml_compute::table::OutputFormat;
 use dml_core::{record::RecordKind, training::State};
 use dml_net::view::{Collection, ModelDetails, TrainingDetails, TrainingRequest, TrainingView};
+use serde_json::json;
 
 use crate::{
-    args::TrainingCommand,
+    args::{OutputArgs, TrainingCommand},
     connect::{Session, quote},
     console::{ago, name_or_id, right_aligned},
     error::CliError,
     isolation, leaderboard, listing,
+    output::TableFile,
+    prediction_output::deliver,
     progress::TrainingProgress,
     training_notes::NotePrinter,
 };
@@ -45,6 +49,7 @@ pub(crate) async fn run(session: &Session<'_>, command: TrainingCommand) -> Resu
             show(session, &training).await?;
             outcome(&training)
         }
+        TrainingCommand::Predictions { training, output } => predictions(session, &training, &output).await,
         TrainingCommand::Cancel { training } => {
             let training = session.client.cancel(&training).await?;
             console.show(&training, || {
@@ -66,6 +71,23 @@ async fn show(session: &Session<'_>, training: &TrainingDetails) -> Result<(), C
     console.show(training, || leaderboard::render(console, training, best.as_ref()))?;
     if !console.json {
         NotePrinter::new(console, false).print_results(training);
+    }
+    Ok(())
+}
+
+/// Runs `dml training predictions`.
+async fn predictions(session: &Session<'_>, name: &str, output: &OutputArgs) -> Result<(), CliError> {
+    let console = session.console;
+    let file = output.file().map(TableFile::create).transpose()?;
+    let on_stdout = if console.json { OutputFormat::NdJson } else { OutputFormat::Csv };
+    let format = file.as_ref().map_or(on_stdout, |file| file.format);
+    let (body, notes) =
+        session.client.download_training_predictions(name, format.media_type(), &output.options()).await?;
+    console.notes(&notes);
+    deliver(console, file, &json!({ "training": name, "notes": notes }), async |out| out.copy(body).await)
+        .await?;
+    if let Some(path) = output.file() {
+        console.eprint(&format!("wrote the out-of-fold predictions of {name} to {}", path.display()));
     }
     Ok(())
 }
@@ -133,7 +155,7 @@ pub(crate) async fn train_within(
     if let Some(ended) = ended {
         return Ok(ended?.training);
     }
-    // Nothing else would enforce the limit. This fails only if the cluster is unreachable.
+    // This also ends the time limit. It fails only if the cluster is unreachable.
     if let Some(created) = running {
         drop(session.client.abandon_training(&created).await);
     }

@@ -39,6 +39,7 @@ mod study;
 mod tests;
 mod trailer;
 mod unit_rows;
+mod validation_predictions;
 mod watch;
 mod weights;
 
@@ -77,6 +78,8 @@ use stage::{StageRunner, unknown_stage};
 use study::StudyRunner;
 pub use study::{ShardedSearch, TrialFit};
 pub use unit_rows::UnitRows;
+#[doc(hidden)]
+pub use validation_predictions::ValidationPredictor;
 #[doc(hidden)]
 pub use watch::Watcher;
 

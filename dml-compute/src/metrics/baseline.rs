@@ -146,6 +146,7 @@ impl BaselineTally {
             let constant = split.training.best_constant(scoring)?;
             // A threshold only chooses the one label of all rows, so the training rows suffice to tune it.
             let tuned = scoring.cross_fit_threshold(&mut [split.training.tally(scoring, &constant)], 1);
+            let tuned = tuned.map(|(threshold, _)| threshold);
             let scoring = if tuned.is_some() { &scoring.clone().with_threshold(tuned) } else { scoring };
             let tally = split.test.tally(scoring, &constant);
             folds.push(tally.metrics(scoring));

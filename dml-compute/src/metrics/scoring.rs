@@ -49,6 +49,8 @@ pub(crate) struct ValidationSummary {
     pub(crate) parts: Vec<Metrics>,
     /// The fixed threshold, or the one that is tuned on all parts.
     pub(crate) threshold: Option<f64>,
+    /// The threshold that has labeled each part, if it is tuned.
+    pub(crate) part_thresholds: Vec<DecisionThreshold>,
     pub(crate) roc: Vec<RocCurve>,
     pub(crate) precision_recall: Vec<PrecisionRecallCurve>,
     pub(crate) calibration: Option<CalibrationCurve>,
@@ -182,11 +184,13 @@ impl Scoring {
         &self,
         report: Report,
         parts: Vec<Metrics>,
-        tuned: Option<f64>,
+        tuned: Option<(f64, Vec<DecisionThreshold>)>,
         mut pooled: PartTally,
     ) -> ValidationSummary {
+        let (tuned, part_thresholds) = tuned.unzip();
         let threshold = tuned.or(self.fixed_threshold().map(|threshold| threshold.probability));
         let mut summary = ValidationSummary { report, parts, threshold, ..ValidationSummary::default() };
+        summary.part_thresholds = part_thresholds.unwrap_or_default();
         let rows = pooled.weight().rows;
         if let Some(statistics) = pooled.class_statistics() {
             let histogram = statistics.binary_histogram().filter(|_| self.has_threshold_curve);
@@ -198,15 +202,20 @@ impl Scoring {
         summary
     }
 
-    /// Labels each part by the threshold that is best on the others, and returns the one that is best on all.
-    /// A part has `blocks` consecutive tallies.
-    pub(super) fn cross_fit_threshold(&self, tallies: &mut [PartTally], blocks: usize) -> Option<f64> {
+    /// Labels each part by the threshold that is best on the others, and returns the one that is best on all, with those of
+    /// the parts. A part has `blocks` consecutive tallies.
+    pub(super) fn cross_fit_threshold(
+        &self,
+        tallies: &mut [PartTally],
+        blocks: usize,
+    ) -> Option<(f64, Vec<DecisionThreshold>)> {
         let (positive, goal) = self.tuning()?;
         let mut parts: Vec<_> = tallies.iter_mut().filter_map(PartTally::class_statistics).collect();
         let mut pooled = ScoreHistogram::default();
         for part in &parts {
             pooled.add(part.binary_histogram()?.clone());
         }
+        let mut thresholds = Vec::new();
         for part in parts.chunks_mut(blocks) {
             let mut own = ScoreHistogram::default();
             for block in part.iter() {
@@ -214,8 +223,9 @@ impl Scoring {
             }
             let threshold = DecisionThreshold { positive, probability: tune(&pooled.without(&own), goal) };
             part.iter_mut().for_each(|block| block.relabel(threshold));
+            thresholds.push(threshold);
         }
-        Some(tune(&pooled, goal))
+        Some((tune(&pooled, goal), thresholds))
     }
 }
 

@@ -9,7 +9,9 @@ use dml_net_protocol::{
         ensemble_rank, outcome, training_notes, training_split, validation_report,
         verdict as training_verdict,
     },
-    view::{Collection, EnsembleView, ModelDetails, RoutingView, TrainingDetails, TrainingView},
+    view::{
+        Collection, EnsembleView, ModelDetails, NewValidation, RoutingView, TrainingDetails, TrainingView,
+    },
 };
 use maud::{Markup, html};
 
@@ -186,6 +188,12 @@ fn next_actions(training: &TrainingDetails) -> Markup {
             a.button href={ "models/" (model) } { "Try the model" }
             a.button href={ "models/" (model) "#tab-batch" } { "Predict…" }
             a.button href={ "models/" (model) "#deploy" } { "Deploy…" }
+        }
+        @if training.state == State::Succeeded && training.validation != NewValidation::Folds(0) {
+            a.button.secondary href={ "v1/trainings/" (training.id) "/predictions?escape=formulas" } download="out-of-fold.csv"
+                title="In the order of the dataset. The reported score can differ if it is corrected for model selection, or uses a sample." {
+                "Out-of-fold predictions"
+            }
         }
         @if !training.state.is_final() {
             form method="post" action={ "trainings/" (training.id) "/cancel" } { button.secondary { "Cancel training" } }

@@ -39,6 +39,19 @@ pub fn apply_options(
     Ok(if options.escape_formulas { table::escape_formulas(&rows) } else { rows })
 }
 
+/// Encodes a stream of chunks as one table.
+pub(crate) fn encode_chunks(
+    chunks: impl Stream<Item = Result<RecordBatch, Problem>> + Send + 'static,
+    format: OutputFormat,
+) -> impl Stream<Item = Result<Vec<u8>, Problem>> + Send + 'static {
+    stream::try_unfold(Some((chunks.boxed(), TableWriter::new(format))), async |state| {
+        let Some((mut chunks, mut writer)) = state else { return Ok(None) };
+        let Some(chunk) = chunks.next().await.transpose()? else { return Ok(Some((writer.finish()?, None))) };
+        let write = move || Ok(Some((writer.write(&chunk)?, Some((chunks, writer)))));
+        tokio::task::spawn_blocking(write).await.map_err(internal_error)?
+    })
+}
+
 /// A chunk of a download.
 #[derive(Debug, Serialize)]
 pub(crate) struct StoredChunk {

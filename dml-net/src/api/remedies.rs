@@ -114,6 +114,9 @@ fn has_data(path: &str) -> bool {
     if parent.ends_with("/v1/models") && action.ends_with(":predict") {
         return true;
     }
+    if parent.contains("/v1/trainings/") && action == "predictions" {
+        return true;
+    }
     // A resource may be named like an action.
     let is_name = matches!(parent, "/v1/datasets" | "/v1/trainings" | "/v1/studies" | "/v1/deployments");
     !is_name

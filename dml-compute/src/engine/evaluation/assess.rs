@@ -202,8 +202,13 @@ impl<'a> Assessor<'a> {
 
     /// Computes only the metrics, on the whole table.
     pub(crate) fn report(&self) -> Result<Report, WorkError> {
+        Ok(self.assess()?.evaluation.report)
+    }
+
+    /// Computes the metrics and curves, on the whole table.
+    pub(crate) fn assess(&self) -> Result<Assessment, WorkError> {
         if let Some(tuned) = self.tune_decision_weights()? {
-            return Ok(tuned.evaluation.report);
+            return Ok(tuned);
         }
         let evaluator = self.evaluator;
         let mut all = Vec::new();
@@ -216,7 +221,7 @@ impl<'a> Assessor<'a> {
             all.extend(parts);
         }
         let summary = self.scoring.summarize_blocks(all, self.blocks, self.is_cross_validation());
-        Ok(summary.report.with_sample_fraction(evaluator.budget.sample_fraction()))
+        Ok(Assessment::new(&self.scoring, summary, evaluator.budget.sample_fraction()))
     }
 
     /// Returns the serialized statistics of each model on a unit's rows.

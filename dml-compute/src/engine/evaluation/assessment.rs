@@ -8,8 +8,8 @@ use crate::{
     engine::Evaluation,
     error::WorkError,
     metrics::{
-        CalibrationCurve, Curves, Metrics, PrecisionRecallCurve, Report, Scoring, ThresholdCurve,
-        ValidationSummary, compare, rank,
+        CalibrationCurve, Curves, DecisionThreshold, Metrics, PrecisionRecallCurve, Report, Scoring,
+        ThresholdCurve, ValidationSummary, compare, rank,
     },
 };
 
@@ -53,6 +53,21 @@ pub struct Assessment {
     /// The [decision weights](crate::Model::decision_weights) by class, which are cross-fitted like a tuned threshold.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub decision_weights: BTreeMap<String, f64>,
+    /// It is not stored.
+    #[serde(skip)]
+    pub(crate) cross_fit: CrossFit,
+}
+
+/// The choices that each of [`Assessment::parts`] was scored with, which were fitted on the other parts. A list is empty
+/// if that choice was not fitted.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct CrossFit {
+    pub(crate) thresholds: Vec<DecisionThreshold>,
+    pub(crate) decision_weights: Vec<Vec<f64>>,
+    /// The positive weights of an ensemble's members, by their index in the training.
+    pub(crate) member_weights: Vec<Vec<(u32, f64)>>,
+    /// `true` if some of the scored rows stand for several.
+    pub(crate) has_repeats: bool,
 }
 
 impl Assessment {
@@ -80,6 +95,7 @@ impl Assessment {
             precision_recall: summary.precision_recall,
             thresholds: summary.thresholds,
             decision_weights: BTreeMap::new(),
+            cross_fit: CrossFit { thresholds: summary.part_thresholds, ..CrossFit::default() },
         }
     }
 

@@ -227,7 +227,11 @@ impl OutOfFold {
         if let Some((metric, tuner)) = &tuning {
             let best = tuner.best(metric, None).iter().copied();
             assessment.decision_weights = self.classes.iter().cloned().zip(best).collect();
+            let of_parts = (0..self.parts.len()).map(|part| tuner.best(metric, Some(part)).to_vec());
+            assessment.cross_fit.decision_weights = of_parts.collect();
         }
+        assessment.cross_fit.has_repeats =
+            self.parts.iter().flat_map(|part| &part.repeats).any(|repeats| *repeats > 1);
         assessment
     }
 

@@ -21,7 +21,10 @@ use super::{
 use crate::{
     engine::{
         Assessment, Inputs,
-        evaluation::{evaluate::Evaluator, out_of_fold::OutOfFold, stratified_sample::StratifiedSample},
+        evaluation::{
+            assessment::CrossFit, evaluate::Evaluator, out_of_fold::OutOfFold,
+            stratified_sample::StratifiedSample,
+        },
         rare_class_rows, shape,
         stage::unknown_stage,
         trailer, winner,
@@ -208,10 +211,27 @@ impl<'a> Selector<'a> {
     }
 
     pub(crate) fn reduce(&self, partials: &[&[u8]]) -> Result<Vec<u8>, WorkError> {
+        let (selection, assessment, calibration) = self.select(partials)?;
+        Ok(selection.to_json(assessment.as_ref(), calibration))
+    }
+
+    /// Runs the whole job, and returns the choices with which it scores the ensemble.
+    pub(crate) fn cross_fit(&self) -> Result<CrossFit, WorkError> {
+        let partials = (0..self.candidates.len() as u32).map(|index| self.unit(index));
+        let partials = partials.collect::<Result<Vec<_>, _>>()?;
+        let (_, assessment, _) = self.select(&Vec::from_iter(partials.iter().map(Vec::as_slice)))?;
+        Ok(assessment.map(|assessment| assessment.cross_fit).unwrap_or_default())
+    }
+
+    /// Returns the selection and, for an ensemble, its evaluation and calibration.
+    fn select(
+        &self,
+        partials: &[&[u8]],
+    ) -> Result<(Selection, Option<Assessment>, EnsembleCalibration), WorkError> {
         let (reports, best) = self.reports()?;
         if !self.recipe.has_ensemble() {
-            return Ok(Selection { weights: vec![(self.candidates[best].index, 1.0)], is_bagged: false }
-                .to_json(None, EnsembleCalibration::default()));
+            let selection = Selection { weights: vec![(self.candidates[best].index, 1.0)], is_bagged: false };
+            return Ok((selection, None, EnsembleCalibration::default()));
         }
 
         let partials =
@@ -226,7 +246,11 @@ impl<'a> Selector<'a> {
         let first_model = self.candidates[best].models.get(..1).unwrap_or_default();
         let params =
             load_models(first_model, self.inputs)?.pop().map(|model| model.params).unwrap_or_default();
-        let (weights, mut predictions) = self.fit_weights(&partials, is_bagged, &params)?;
+        let (weights, part_weights) = self.fit_weights(&partials, is_bagged, &params)?;
+        let mut predictions = partials[0].predictions.clone();
+        for (index, (part, weights)) in predictions.parts.iter_mut().zip(&part_weights).enumerate() {
+            part.scores = weighted_scores(&partials, index, weights)?;
+        }
         let calibration = self.calibrate(&weights, &mut predictions)?;
 
         let mut assessment = predictions.assess(self.problem.task, &params);
@@ -254,9 +278,12 @@ impl<'a> Selector<'a> {
         assessment.evaluation.importance = mean_importance(
             reports.into_iter().map(|report| report.evaluation.importance).zip(weights.clone()),
         );
-        let weights = self.candidates.iter().map(|candidate| candidate.index).zip(weights);
-        let weights = weights.filter(|(_, weight)| *weight > 0.0).collect();
-        Ok(Selection { weights, is_bagged }.to_json(Some(&assessment), calibration))
+        let by_index = |weights: Vec<f64>| -> Vec<(u32, f64)> {
+            let weights = self.candidates.iter().map(|candidate| candidate.index).zip(weights);
+            weights.filter(|(_, weight)| *weight > 0.0).collect()
+        };
+        assessment.cross_fit.member_weights = part_weights.into_iter().map(by_index).collect();
+        Ok((Selection { weights: by_index(weights), is_bagged }, Some(assessment), calibration))
     }
 
     /// Calibrates the ensemble that has these weights, and updates its validation predictions to match.
@@ -283,14 +310,13 @@ impl<'a> Selector<'a> {
         Ok(calibration)
     }
 
-    /// Returns the weights that are best on all rows, and the predictions of each part with the weights that are best
-    /// on the other parts.
+    /// Returns the weights that are best on all rows, and for each part those that are best on the other parts.
     fn fit_weights(
         &self,
         partials: &[CandidatePredictions],
         is_bagged: bool,
         params: &Params,
-    ) -> Result<(Vec<f64>, OutOfFold), WorkError> {
+    ) -> Result<(Vec<f64>, Vec<Vec<f64>>), WorkError> {
         let folds = self.splits.len();
         let footprint = |partial: &CandidatePredictions| match is_bagged {
             true => Footprint { models: folds, bytes: partial.bytes },
@@ -300,12 +326,12 @@ impl<'a> Selector<'a> {
         let footprints = partials.iter().map(footprint).collect();
         let library = Library::new(self.problem.task, self.metric, params, &candidates, footprints)
             .ok_or_else(mismatch)?;
-        let mut combined = candidates[0].clone();
-        for (index, part) in combined.parts.iter_mut().enumerate() {
+        let mut part_weights = Vec::new();
+        for part in 0..candidates[0].parts.len() {
             self.inputs.check_interrupt()?;
-            part.scores = weighted_scores(partials, index, &library.select(Some(index)))?;
+            part_weights.push(library.select(Some(part)));
         }
-        Ok((library.select(None), combined))
+        Ok((library.select(None), part_weights))
     }
 }
 

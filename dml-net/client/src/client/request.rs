@@ -293,7 +293,8 @@ fn timeout_for(method: &Method, path: &str) -> Duration {
         "/log?",
         "/quality",
     ];
-    let is_slow = slow_paths.iter().any(|pattern| path.contains(pattern));
+    let is_out_of_fold = path.starts_with("/v1/trainings/") && path.contains("/predictions");
+    let is_slow = is_out_of_fold || slow_paths.iter().any(|pattern| path.contains(pattern));
     // The ledger remembers a limited number of outcomes, so a change to a name must be retried soon.
     let is_name_change =
         path.starts_with("/v1/file-") || path.starts_with("/v1/registry/") && !path.ends_with("/versions");

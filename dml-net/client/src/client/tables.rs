@@ -13,7 +13,10 @@ use futures_util::Stream;
 use hyper::Method;
 use serde::Serialize;
 
-use super::{UploadChunk, request::error_for_status};
+use super::{
+    UploadChunk,
+    request::{error_for_status, header_notes},
+};
 use crate::{Client, ClientError};
 
 #[compile_once]
@@ -97,6 +100,21 @@ impl Client {
         let path = format!("/v1/predictions/{}/results{}", escape(id), query(options.pairs()));
         let response = self.send(Method::GET, &path, Bytes::new(), None, media_type).await?;
         Ok(error_for_status(response).await?.into_body())
+    }
+
+    /// Streams the out-of-fold predictions of a training's selected model, or of `TRAINING/MODEL`, in the order of its
+    /// dataset. Also returns a warning for each reason why they do not give the reported scores.
+    pub async fn download_training_predictions(
+        &self,
+        id: &str,
+        media_type: &str,
+        options: &DownloadOptions,
+    ) -> Result<(Body, Vec<Note>), ClientError> {
+        let path = format!("/v1/trainings/{}/predictions{}", escape(id), query(options.pairs()));
+        let response =
+            error_for_status(self.send(Method::GET, &path, Bytes::new(), None, media_type).await?).await?;
+        let notes = header_notes(&response);
+        Ok((response.into_body(), notes))
     }
 
     /// Like [`Self::predict_dataset_with_ensemble`], with options.

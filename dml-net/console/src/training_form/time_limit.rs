@@ -1,7 +1,6 @@
-//! Training within a time limit: a task of this worker runs [`Client::train_within`], and the response reports on it.
+//! Training within a time limit: a task follows [`Client::train_within`], and the response reports on it.
 //!
-//! The response is streamed, so it needs neither JavaScript nor a second request, which another worker might receive. The
-//! task does not depend on the response, so closing the page does not lift the limit.
+//! The response is streamed, so it needs neither JavaScript nor a second request, which another worker might receive.
 
 use std::time::Duration;
 
@@ -59,7 +58,7 @@ pub(super) async fn start(
     Ok(layout.streamed_page(title, main, rest))
 }
 
-/// Runs the trainings until the time is up or the worker stops. Sending fails, harmlessly, once the page is closed.
+/// Follows the trainings until the time is up or the worker stops. Sending fails, harmlessly, once the page is closed.
 async fn run(
     client: Client,
     stopping: Stopping,
@@ -67,10 +66,9 @@ async fn run(
     limit: Duration,
     updates: mpsc::UnboundedSender<Update>,
 ) {
-    let mut running: Option<TrainingDetails> = None;
+    let mut running = None;
     let report = |training: &TrainingDetails| {
-        if running.as_ref().is_none_or(|created| created.id != training.id) {
-            running = Some(training.clone());
+        if running.replace(training.id) != Some(training.id) {
             drop(updates.send(Ok(started(training))));
         }
     };
@@ -83,10 +81,6 @@ async fn run(
         Some(Err(ClientError::Problem(problem))) => Err(problem),
         Some(Err(error)) => Err(Problem::internal(error.to_string())),
         None => {
-            // Nothing else would enforce the limit.
-            if let Some(created) = running {
-                drop(client.abandon_training(&created).await);
-            }
             Err(Problem::unavailable("this worker is stopping: submit the form again to resume the training"))
         }
     };

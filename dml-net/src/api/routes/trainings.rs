@@ -1,6 +1,12 @@
 //! The operations on trainings.
 
-use axum::{extract::Path, http::HeaderMap, response::Response};
+use axum::{
+    body::Body,
+    extract::Path,
+    http::{HeaderMap, header},
+    response::{IntoResponse, Response},
+};
+use dml_compute::table::OutputFormat;
 use dml_core::RecordKind;
 use dml_net_protocol::{
     json::{CachedJson, Json},
@@ -19,8 +25,15 @@ use super::{
 use crate::api::{
     call::Call,
     extract::{Idempotent, QueryParams, WellFormed},
-    operations::{Operations, content::wait},
+    negotiation::negotiate_format,
+    note_headers,
+    operations::{
+        Operations,
+        content::{download_formats, strings, wait},
+    },
+    range::wait_for_first_bytes,
     responses::{JsonResult, PageResponse},
+    table_query::TableQuery,
 };
 
 pub(super) fn declare(api: &mut Operations) {
@@ -45,6 +58,17 @@ pub(super) fn declare(api: &mut Operations) {
             "It leaves to defaults what it can, and has no `requires`. The dataset must still exist.",
         )
         .json::<TrainingRequest>("200", "A body for `POST /v1/trainings`.");
+    api.get(
+        "/v1/trainings/{id}/predictions",
+        Read,
+        predictions,
+        "Downloads the out-of-fold predictions of a training",
+    )
+    .description("`id` may also be one of its models. The dataset must still exist, and be readable.")
+    .query("keep", strings(), "A column of the dataset to copy in front of the predictions. Repeatable.")
+    .escape_option()
+    .warnings_header()
+    .response("200", "One row for each row of the dataset, in its order.", download_formats());
     api.post("/v1/trainings/{id}/cancel", Write, cancel, "Cancels a training's remaining work")
         .description("Creating it again resumes it.")
         .json::<TrainingDetails>("200", "The training.");
@@ -88,6 +112,21 @@ async fn show(
 
 async fn request(Call(services, user): Call, Path(id): Path<String>) -> JsonResult<TrainingRequest> {
     services.trainings().request(&user, &id).await.map(Json)
+}
+
+async fn predictions(
+    Call(services, user): Call,
+    Path(id): Path<String>,
+    query: TableQuery,
+    headers: HeaderMap,
+) -> Result<Response, Problem> {
+    query.allow_only(&["keep", "escape"])?;
+    let format = negotiate_format(&headers, OutputFormat::Csv)?;
+    let (notes, rows) =
+        services.trainings().out_of_fold(&user, &id, format, query.download_options()?).await?;
+    let head = [(header::CONTENT_TYPE, format.media_type()), (header::VARY, "accept")];
+    let response = (head, Body::from_stream(rows)).into_response();
+    wait_for_first_bytes(note_headers::attach(response, &notes)).await
 }
 
 async fn request_like(

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use arrow_array::RecordBatch;
-use dml_compute::table::{OutputFormat, TableWriter};
+use dml_compute::table::OutputFormat;
 use dml_core::dataset::Chunk;
 use dml_net_protocol::{
     problem::Problem,
@@ -14,14 +14,14 @@ use dml_net_transport::{
     telemetry::trace::{propagate, propagate_async},
 };
 use dml_net_worker::BlockingInputs;
-use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::ResolvedEnsemble;
 use crate::{
     Context,
     byte_stream::ByteStream,
     datasets::{model_input::ModelInput, model_reader::ModelReader},
-    download::apply_options,
+    download::{apply_options, encode_chunks},
     lookup::internal_error,
     models::scan::{check_columns, check_kept_columns, working_bytes},
 };
@@ -86,19 +86,6 @@ impl ResolvedEnsemble {
             }
         };
         let parts = stream::iter(dataset.chunks.clone()).map(part).buffered(CHUNK_CONCURRENCY);
-        Ok((view, notes, encode(parts, format).map_ok(Into::into).boxed()))
+        Ok((view, notes, encode_chunks(parts, format).map_ok(Into::into).boxed()))
     }
-}
-
-/// Encodes a stream of chunks as one table.
-fn encode(
-    chunks: impl Stream<Item = Result<RecordBatch, Problem>> + Send + 'static,
-    format: OutputFormat,
-) -> impl Stream<Item = Result<Vec<u8>, Problem>> + Send + 'static {
-    stream::try_unfold(Some((chunks.boxed(), TableWriter::new(format))), async |state| {
-        let Some((mut chunks, mut writer)) = state else { return Ok(None) };
-        let Some(chunk) = chunks.next().await.transpose()? else { return Ok(Some((writer.finish()?, None))) };
-        let write = move || Ok(Some((writer.write(&chunk)?, Some((chunks, writer)))));
-        tokio::task::spawn_blocking(write).await.map_err(internal_error)?
-    })
 }
