@@ -2,6 +2,7 @@
 
 mod amounts;
 mod budgets;
+mod out_of_fold;
 mod requests;
 mod results;
 mod round_trips;

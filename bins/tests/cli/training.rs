@@ -80,6 +80,22 @@ fn a_time_limit_names_the_budget_that_reproduces_its_result() {
 }
 
 #[test]
+fn out_of_fold_predictions_follow_the_table() {
+    let directory = tables();
+    let here = directory.path();
+    run(here, "train houses.csv -t price -m ridge --folds 3").done();
+    run(here, "training predictions houses-price/ridge --keep price -o folds.csv").done();
+    let file = std::fs::read_to_string(here.join("folds.csv")).unwrap();
+    assert_eq!(file.lines().next(), Some("price,fold,prediction"));
+    assert_eq!(
+        file.lines().count(),
+        std::fs::read_to_string(here.join("houses.csv")).unwrap().lines().count()
+    );
+    let printed = run(here, "training predictions houses-price --json").json();
+    assert_eq!(printed["results"].as_array().unwrap().len() + 1, file.lines().count());
+}
+
+#[test]
 fn the_best_effort_shows_the_weights_within_100_columns() {
     let directory = tables();
     let here = directory.path();

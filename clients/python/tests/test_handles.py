@@ -255,6 +255,16 @@ def test_a_time_limit_may_be_a_duration(cluster):
     assert fitted.fit(rows[["x", "z"]], rows["y"]).budget_ == 0.01
 
 
+def test_out_of_fold_predictions_give_the_reported_score(cluster):
+    rows = table(60)
+    training = cluster.train(rows, "y", "ridge", folds=3)
+    frame = training.predictions(keep="y")
+    assert list(frame.columns) == ["y", "fold", "prediction"] and list(frame["y"]) == list(rows["y"])
+    assert set(frame["fold"]) == {0, 1, 2}
+    assert (frame["prediction"] - frame["y"]).abs().mean() == pytest.approx(training.best.metrics["mae"])
+    assert training.predictions("ridge")["prediction"].equals(frame["prediction"])
+
+
 def test_a_listed_run_has_its_outputs(cluster):
     cluster.sql("select 1 as n")
     run = cluster.runs.list()[0]

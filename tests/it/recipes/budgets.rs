@@ -8,8 +8,12 @@ use dml::{
 };
 use serde_json::{Value, json};
 
-use super::{models, post, submit, with_loans};
-use crate::console::{Browser, link};
+use super::{models, note_codes, out_of_fold::with_table, post, submit, train, with_loans};
+use crate::{
+    common::{TestCluster, digests_and_metrics},
+    console::{Browser, link},
+    files::call,
+};
 
 #[tokio::test]
 async fn a_small_table_is_raced_only_with_a_larger_budget() {
@@ -86,6 +90,71 @@ async fn a_time_limit_cancels_only_what_nobody_else_has_submitted() {
     assert_eq!(state().await, State::Queued, "another request came later");
     time_out().await;
     assert_eq!(state().await, State::Queued, "another request came earlier");
+}
+
+#[tokio::test]
+async fn a_worker_enforces_the_limit_of_a_client_that_has_gone() {
+    let cluster = with_loans(0).await;
+    for limit in [json!("soon"), json!(-1), json!("400d"), json!(true)] {
+        let (status, problem) = post(&cluster.api, "trainings", json!({"time_limit": limit})).await;
+        assert!(status == 422 && problem["detail"].as_str().unwrap().contains("time_limit"), "{problem}");
+    }
+    let started = submit(&cluster.api, "trainings", json!({"time_limit": "0.2s"})).await;
+    assert!(note_codes(&started).contains(&"time-limit-running"), "{started}");
+    let ended = cluster.client.watch_training(started["id"].as_str().unwrap(), |_| ()).await.unwrap();
+    assert_eq!(ended.state, State::Cancelled);
+}
+
+#[tokio::test]
+async fn another_worker_continues_when_one_stops() {
+    let cluster = with_loans(2).await;
+    cluster.running.iter().for_each(tokio::task::JoinHandle::abort);
+    let request = request(1.0);
+    let (sender, mut states) = tokio::sync::mpsc::unbounded_channel();
+    let limited =
+        cluster.client.train_within(&request, Duration::from_secs(3600), |seen| _ = sender.send(seen.state));
+    let stop = async {
+        assert!(!states.recv().await.unwrap().is_final());
+        cluster.stop_first(Duration::ZERO).await;
+        cluster.work();
+    };
+    let (result, ()) = tokio::join!(limited, stop);
+    let result = result.unwrap();
+    assert_eq!((result.training.state, result.request.options.budget), (State::Succeeded, Some(1.0)));
+}
+
+/// Returns the number of work units that the first worker has answered with an earlier result.
+async fn reused_results(cluster: &TestCluster) -> u64 {
+    let page = call(&cluster.api, "GET", "/metrics", &[], "").await;
+    let page = String::from_utf8_lossy(page.body());
+    page.lines().find_map(|line| line.strip_prefix("dml_worker_reused_results_total ")?.parse().ok()).unwrap()
+}
+
+#[tokio::test]
+async fn larger_budgets_reuse_finished_work_and_give_the_same_models() {
+    let fields =
+        json!({"target": "amount", "features": ["a", "b"], "validation": {"folds": 2}, "budget": 0.3});
+    let mut request = fields.clone();
+    request["dataset"] = "loans".into();
+    let request: TrainingRequest = serde_json::from_value(request).unwrap();
+    let limit = Duration::from_secs(3600);
+
+    let plain = with_table(1).await;
+    let expected = train(&plain, fields).await;
+    let found = plain.client.train_within(&request, limit, |_| panic!("a smaller budget ran")).await.unwrap();
+    assert_eq!((found.training.id, found.request.options.budget), (expected.id, Some(0.3)));
+    assert_eq!(plain.client.list_trainings(&Paging::default()).await.unwrap().items.len(), 1);
+
+    let limited = with_table(1).await;
+    let result = limited.client.train_within(&request, limit, |_| ()).await.unwrap();
+    assert_eq!(digests_and_metrics(&result.training), digests_and_metrics(&expected));
+    let rungs = limited.client.list_trainings(&Paging::default()).await.unwrap().items.len() as u64;
+    // Each later rung shares the survey and three profiles, and the three fits and the evaluation of at least two models.
+    let reused = reused_results(&limited).await;
+    assert!(
+        rungs > 1 && reused >= (rungs - 1) * (4 + 2 * 4),
+        "{reused} results were reused in {rungs} rungs"
+    );
 }
 
 const LIMITED_FORM: &str = "dataset=loans&target=bad&judge=0.2&name=limited";
