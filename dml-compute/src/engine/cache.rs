@@ -110,6 +110,14 @@ impl Cache {
         }
     }
 
+    /// Returns the preprocessing for `name` if it is cached.
+    pub(super) fn find_prepared(&self, name: Digest) -> Option<Arc<Preprocessing>> {
+        match self.lookup(name.child("prepared"))? {
+            CacheItem::Prepared(prepared) => Some(prepared),
+            CacheItem::Block(_) | CacheItem::LearnerData(_) => None,
+        }
+    }
+
     /// Returns the cached item, building it on a miss. The lock is not held while building, so concurrent
     /// misses each build the item; the results are identical.
     pub(super) fn get_or_insert_with(

@@ -446,8 +446,10 @@ impl MemoryEstimator<'_> {
     fn fit_estimate(&self, table: &TableBounds, kind: &str, params: &Params, plan: Plan) -> FitEstimate {
         let learner = self.engine.registry.get(kind).ok();
         let encoding = learner.map_or(Encoding::Dense, |learner| learner.kind().encoding);
-        let generated = GenerationOptions::new(kind, params, table.named_codes);
-        let width = table.width(encoding) + generated.max_width();
+        let mut generated = GenerationOptions::new(kind, params, table.named_codes);
+        generated.sparse_crosses *= usize::from(table.has_many_values);
+        let codes = if generated.sparse_crosses > 0 { table.derived.code_columns() } else { 0 };
+        let width = table.width(encoding) + codes + generated.max_width();
         let mut size = FitSize::new(table.shape, width, self.chunk_rows, plan, self.threads, table.leaves);
         let (texts, text_bytes) = if kind == TEXT_MODEL { table.derived.free_texts() } else { (0, 0.0) };
         size.text_bytes = text_bytes;
@@ -467,6 +469,8 @@ impl MemoryEstimator<'_> {
         } else {
             0.0
         };
+        // Adding the codes of categories makes another.
+        let copy = if codes > 0 { 2.0 * copy } else { copy };
         let generating = copy + generated.search_bytes(self.dataset.rows, table.width(encoding));
         let preprocessing =
             profile.serialized + profile.loaded + metadata + out_of_fold + sample + generating;

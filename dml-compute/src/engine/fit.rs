@@ -16,6 +16,8 @@ use crate::{
     registry::AnyLearner,
 };
 
+const NAIVE_BAYES: [&str; 3] = ["bernoulli_nb", "gaussian_nb", "multinomial_nb"];
+
 impl Engine {
     pub(super) fn fit_unit(
         &self,
@@ -64,9 +66,12 @@ impl Engine {
         let recipe = Recipe::from_params(params).unwrap_or_default();
         let trial_share = params.trial_share();
         let row_options = (trial_share, &recipe.weight, &recipe.time, &recipe.fold_column, recipe.is_nested);
-        let key = Digest::of_value(&(problem, split, prepared, encoding_name(encoding), bag, row_options));
-        let prepared =
-            self.cache.get_or_prepare(key, || Preprocessing::new(&inputs.blob(*prepared)?, encoding))?;
+        let rules = params.rules();
+        let encoder = (encoding_name(encoding), rules.has_category_fallbacks, rules.orders_by_all_classes);
+        let key = Digest::of_value(&(problem, split, prepared, encoder, bag, row_options));
+        let prepared = self
+            .cache
+            .get_or_prepare(key, || Preprocessing::new(&inputs.blob(*prepared)?, encoding, rules))?;
         let mut params = params.clone();
         params.unmark_trial();
         if let Some(window) = prepared.window {
@@ -114,6 +119,12 @@ pub(super) fn finish_model(
     if learner.kind().name == TEXT_MODEL {
         pipeline.set_ngrams(detach_ngrams(&mut model_bytes));
     }
+    let mut fallbacks = prepared.fallbacks.clone();
+    // To naive Bayes, a share of every category is evidence, and no category is none.
+    if NAIVE_BAYES.contains(&learner.kind().name) {
+        fallbacks.iter_mut().for_each(|fallback| fallback.leading.clear());
+    }
+    pipeline.sections.fallbacks = (!fallbacks.is_empty()).then_some(fallbacks);
     pipeline.sections.min_prediction = floor_for(learner.kind().name, fit.params, &profile.targets);
     Model {
         task: fit.task,

@@ -8,7 +8,7 @@ use std::{
 };
 
 use arrow_array::RecordBatch;
-use dml_core::{Bag, Dataset, Digest, Params, Task, job::LearningProblem, rng};
+use dml_core::{Bag, Dataset, Digest, Params, Task, job::LearningProblem, recipe::RecipeRules, rng};
 use ndarray::{Array1, Order};
 
 use super::{
@@ -28,11 +28,11 @@ use crate::{
     learners::{text::TEXT_MODEL, trees::StoppingSplit},
     preprocess::{
         features::{
-            Derived, fit_pipelines,
+            Derived, choose_fallbacks, fit_pipelines,
             generated::{Generated, GeneratedColumns, GenerationOptions, generate},
             inner_fold,
         },
-        pipeline::{Pipeline, sample_means},
+        pipeline::{Fallback, Pipeline, sample_means},
         prepare::{ColumnValues, Moments, Profile, TargetStats, TargetValue, drop_missing_targets},
     },
     table,
@@ -46,6 +46,8 @@ const TRIAL_SEED: u64 = u64::from_be_bytes(*b"racerows");
 pub(super) struct Preprocessing {
     pub(super) profile: Profile,
     pub(super) pipeline: Pipeline,
+    /// The fallbacks of the fitted model. No training row needs them.
+    pub(super) fallbacks: Vec<Fallback>,
     pub(super) classes: Vec<String>,
     /// The test period, if the rows are split by time.
     pub(super) window: Option<TimeWindow>,
@@ -60,15 +62,20 @@ pub(super) struct Preprocessing {
 }
 
 impl Preprocessing {
-    pub(super) fn new(bytes: &[u8], encoding: Encoding) -> Result<Self, WorkError> {
+    pub(super) fn new(bytes: &[u8], encoding: Encoding, rules: RecipeRules) -> Result<Self, WorkError> {
         let Prepared { window, structure, plan, statistics, profile } = Prepared::from_bytes(bytes)?;
-        let (pipeline, out_of_fold) = fit_pipelines(&profile, &plan, &statistics, encoding)?;
+        let (pipeline, out_of_fold) = fit_pipelines(&profile, &plan, &statistics, encoding, rules)?;
+        let fallbacks = match rules.has_category_fallbacks {
+            true => choose_fallbacks(&pipeline, &profile, &plan, &statistics),
+            false => Vec::new(),
+        };
         let sample_folds = statistics.sample_folds();
         let classes = profile.classes();
         let class_indices = classes.iter().cloned().zip(0..).collect();
         Ok(Self {
             profile,
             pipeline,
+            fallbacks,
             classes,
             window,
             structure,
@@ -77,6 +84,15 @@ impl Preprocessing {
             sample_folds,
             sample: OnceLock::new(),
         })
+    }
+
+    fn with_codes(&self) -> Self {
+        Self {
+            pipeline: self.pipeline.with_codes(),
+            out_of_fold: self.out_of_fold.as_ref().map(Pipeline::with_codes),
+            sample: OnceLock::new(),
+            ..self.clone()
+        }
     }
 
     fn with_generated(&self, columns: &GeneratedColumns) -> Self {
@@ -111,7 +127,11 @@ impl Preprocessing {
                     by_code.get(code as usize).map_or(f64::NAN, |index| f64::from(*index))
                 }
             });
-            let x = self.training_pipeline().encode_sample(&self.profile, &self.sample_folds);
+            let mut x = self.training_pipeline().encode_sample(&self.profile, &self.sample_folds);
+            // Trees take their thresholds from the sample. The order of these codes is arbitrary, so they get none.
+            for column in self.pipeline.code_columns() {
+                x.column_mut(column).fill(f64::NAN);
+            }
             let rows = sampled.rows().to_vec();
             Arc::new(Block { x, y: y.collect(), rows, together: Vec::new() })
         })
@@ -156,7 +176,12 @@ struct TrainingChunk {
 
 impl TrainingRows<'_> {
     /// Adds the generated features that a fit's hyperparameters request.
-    pub(super) fn with_generated(self, kind: &str, params: &Params, seed: u64) -> Result<Self, WorkError> {
+    pub(super) fn with_generated(
+        mut self,
+        kind: &str,
+        params: &Params,
+        seed: u64,
+    ) -> Result<Self, WorkError> {
         let used = self.prepared.pipeline.columns().iter().filter(|column| column.code.width() > 0);
         let named_codes = used.filter(|column| GenerationOptions::is_named_code(&column.name, column.r#type));
         let options = GenerationOptions::new(kind, params, named_codes.count());
@@ -165,11 +190,20 @@ impl TrainingRows<'_> {
         }
         let stopping = StoppingSplit::new(params, seed);
         let key = Digest::of_value(&(self.key, "generated", &options, stopping));
+        // Sparse crosses may be too large to stay in the cache of searches.
+        if let Some(prepared) = self.cache.find_prepared(key) {
+            return Ok(Self { prepared, key, ..self });
+        }
+        let plain = (self.prepared.clone(), self.key);
+        if options.sparse_crosses > 0 && self.prepared.pipeline.has_many_categories() {
+            self.key = self.key.child("codes");
+            self.prepared = self.cache.get_or_prepare(self.key, || Ok(self.prepared.with_codes()))?;
+        }
         let search = || generate(&options, &self.prepared.pipeline, &self, stopping);
         let columns = self.cache.features.get_or_search(key, search)?;
         // Without new columns, the fit shares its cached rows with other fits.
         if columns.model.is_empty() {
-            return Ok(self);
+            return Ok(Self { prepared: plain.0, key: plain.1, ..self });
         }
         let prepared = self.cache.get_or_prepare(key, || Ok(self.prepared.with_generated(&columns)))?;
         Ok(Self { prepared, key, ..self })

@@ -27,6 +27,7 @@
 //! features, which follow the columns of all features.
 
 mod choose;
+mod fallback;
 mod generated;
 mod means;
 mod ngrams;
@@ -51,6 +52,7 @@ use crate::{
     table::{StringIndex, is_missing},
 };
 pub(crate) use choose::{basic_columns, presence};
+pub(crate) use fallback::Fallback;
 pub(crate) use means::sample_means;
 pub(crate) use sections::{ImportSection, Sections};
 
@@ -168,7 +170,7 @@ impl Pipeline {
 
     /// Returns the number of encoded columns.
     pub fn width(&self) -> usize {
-        self.base_width() + self.generated().len()
+        self.base_width() + self.generated_width()
     }
 
     /// Returns the number of encoded columns of the feature at this index, including its derived columns. They are
@@ -261,7 +263,8 @@ impl Pipeline {
                 derived.iter().flat_map(Derived::names).map(|name| format!("{}:{name}", column.name)),
             );
         }
-        let generated: Vec<String> = self.generated().iter().map(|column| column.name(&names)).collect();
+        let generated: Vec<String> =
+            self.generated().iter().flat_map(|column| column.names(&names)).collect();
         names.extend(generated);
         names
     }
@@ -386,14 +389,16 @@ impl Pipeline {
         values: &ColumnValues,
         rows: &[usize],
         folds: &[u8],
-        mut columns: &mut [f64],
+        columns: &mut [f64],
     ) {
-        let mut take = |width: usize| columns.split_off_mut(..rows.len() * width).unwrap_or_default();
+        let mut rest = &mut *columns;
+        let mut take = |width: usize| rest.split_off_mut(..rows.len() * width).unwrap_or_default();
         let code = &self.columns[feature].code;
         code.write(&self.indices[feature], values, rows, take(code.width()));
         for derived in &self.derived[feature] {
             derived.write(values, rows, folds, take(derived.width()));
         }
+        self.write_fallback(feature, values, rows, columns);
     }
 }
 

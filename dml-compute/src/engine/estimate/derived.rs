@@ -138,6 +138,11 @@ impl DerivedBounds {
             + self.words.len() * (1 + self.outputs + choose(FeatureLimits::COUNTED_WORDS))
     }
 
+    /// Returns the number of columns that may identify categories for sparse crosses.
+    pub(super) fn code_columns(&self) -> usize {
+        self.values.iter().filter(|vocabulary| vocabulary.length.is_some()).count()
+    }
+
     /// Returns the bytes of all vocabularies, loaded or serialized.
     pub(super) fn vocabulary_bytes(&self) -> f64 {
         self.sum(|vocabulary| vocabulary.entries * vocabulary.entry_bytes())

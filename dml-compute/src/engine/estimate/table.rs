@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use dml_core::{
-    Column, Dataset, Summary,
+    Column, ColumnType, Dataset, Summary,
     dataset::{Count, MAX_DISTINCT},
     job::LearningProblem,
 };
@@ -15,7 +15,7 @@ use crate::{
     learner::Shape,
     memory::{LeafBounds, sample_capacity},
     preprocess::{
-        features::generated::GenerationOptions,
+        features::generated::{GenerationOptions, MANY_VALUES},
         pipeline::{MAX_CODES, MAX_INFORMATIVE_ONE_HOT, MAX_ONE_HOT, MIN_IDENTIFIERS, ONE_HOT_BUDGET},
         prepare::{MAX_CATEGORY_BYTES, is_number},
     },
@@ -41,6 +41,8 @@ pub(in crate::engine) struct TableBounds {
     numbers: usize,
     /// Number of integer features with the name of a code.
     pub(super) named_codes: usize,
+    /// `true` if a text or integer feature has many values.
+    pub(super) has_many_values: bool,
     texts: Vec<TextBounds>,
     /// Total length of the feature names.
     name_bytes: f64,
@@ -91,6 +93,7 @@ impl TableBounds {
                 .iter()
                 .filter(|column| GenerationOptions::is_named_code(&column.name, column.r#type))
                 .count(),
+            has_many_values: features.iter().copied().any(has_many_values),
             texts,
             name_bytes: features.iter().map(|column| column.name.len() as f64).sum(),
             label_bytes: shape.classes as f64 * (STRING_BYTES + label_length),
@@ -185,6 +188,12 @@ impl TextBounds {
             length: value_length(column, mean_length).min(MAX_CATEGORY_BYTES as f64),
         }
     }
+}
+
+fn has_many_values(column: &Column) -> bool {
+    // A numeric summary lists no values if there are too many.
+    let is_few = listed_values(column).0.is_some_and(|distinct| (1..=MANY_VALUES as u64).contains(&distinct));
+    matches!(column.r#type, ColumnType::Text | ColumnType::Integer) && !is_few
 }
 
 /// Returns the number of distinct values if it is known, and the values that the summary lists.

@@ -5,7 +5,7 @@ use crate::{
         Attribute::{Doubles, Int, Ints},
         Graph, Type, Value,
     },
-    preprocess::features::generated::{Generated, Lookup, Operator},
+    preprocess::features::generated::{Generated, Lookup, Operator, SparseCross},
 };
 
 /// Returns the encoded matrix `x` followed by the generated columns.
@@ -38,6 +38,7 @@ fn encode(graph: &mut Graph, generated: &Generated, x: Value) -> Value {
             let is_equal = graph.node("Equal", &operands, &[]);
             graph.node("Cast", &[is_equal], &[("to", Int(Type::Double as i64))])
         }
+        Generated::Sparse(cross) => look_up_sparse(graph, cross, x),
         Generated::Target { effects, .. } => look_up(graph, effects, x),
         Generated::Deviation { column, means } => {
             let operands = [select(graph, x, *column), look_up(graph, means, x)];
@@ -50,6 +51,41 @@ fn encode(graph: &mut Graph, generated: &Generated, x: Value) -> Value {
 fn select(graph: &mut Graph, x: Value, column: usize) -> Value {
     let index = graph.integers(&[1], &[column as i64]);
     graph.node("Gather", &[x, index], &[("axis", Int(1))])
+}
+
+fn look_up_sparse(graph: &mut Graph, cross: &SparseCross, x: Value) -> Value {
+    let modulus = graph.integers(&[1], &[SparseCross::MODULUS]);
+    let multiplier = graph.integers(&[1], &[SparseCross::MULTIPLIER]);
+    let mut hash = graph.integers(&[1], &[0]);
+    let mut missing = Vec::new();
+    for key in &cross.keys {
+        let column = select(graph, x, *key);
+        missing.push(graph.node("IsNaN", &[column], &[]));
+        let clamped = graph.clamp_scores(column, &[0.0], SparseCross::MAX_CODE);
+        let code = graph.node("Cast", &[clamped], &[("to", Int(Type::Integer as i64))]);
+        let residue = graph.node("Mod", &[code, modulus], &[]);
+        let shifted = graph.node("Mul", &[hash, multiplier], &[]);
+        let sum = graph.node("Add", &[shifted, residue], &[]);
+        hash = graph.node("Mod", &[sum, modulus], &[]);
+    }
+    let other = cross.hashes.len();
+    let hashes: Vec<i64> = cross.hashes.iter().copied().map(i64::from).collect();
+    let known: Vec<i64> = (0..other as i64).collect();
+    let attributes = [
+        ("keys_int64s", Ints(&hashes)),
+        ("values_int64s", Ints(&known)),
+        ("default_int64", Int(other as i64)),
+    ];
+    let mut slot = graph.ml_node("LabelEncoder", &[hash], &attributes);
+    let last = graph.integers(&[1], &[other as i64 + 1]);
+    for is_missing in missing {
+        slot = graph.node("Where", &[is_missing, last, slot], &[]);
+    }
+    let mut values: Vec<f64> = cross.values.iter().copied().map(f64::from).collect();
+    values.resize((other + 1) * cross.width(), 0.0);
+    values.resize((other + 2) * cross.width(), f64::NAN);
+    let table = graph.doubles(&[other + 2, cross.width()], &values);
+    graph.node("GatherND", &[table, slot], &[])
 }
 
 fn look_up(graph: &mut Graph, lookup: &Lookup, x: Value) -> Value {

@@ -2,7 +2,7 @@
 
 use dml_core::ColumnType;
 
-use super::{derived, generated};
+use super::{derived, generated, tokens::encode_strings};
 use crate::{
     onnx::{
         Attribute::{Doubles, Int, Ints, Text, Texts},
@@ -10,14 +10,14 @@ use crate::{
     },
     preprocess::{
         features::Derived,
-        pipeline::{EncodedFeature, FeatureEncoding, Pipeline},
+        pipeline::{EncodedFeature, Fallback, FeatureEncoding, Pipeline},
         prepare::is_number,
     },
     table::MISSING_MARKERS,
 };
 
-/// A feature's encoding, its graph input and its derived columns.
-type EncodedInput<'a> = (&'a EncodedFeature, Value, &'a [Derived]);
+/// A feature's encoding, its graph input, its derived columns and its index in the pipeline.
+type EncodedInput<'a> = (&'a EncodedFeature, Value, &'a [Derived], usize);
 
 /// Returns the tensor type of a column's input: double for every type except text.
 pub(super) fn input_type(r#type: ColumnType) -> Type {
@@ -36,10 +36,12 @@ pub(super) fn encode(
     inputs: &[Value],
     pipeline: &Pipeline,
 ) -> Value {
-    let used = pipeline.columns().iter().zip(pipeline.derived()).filter_map(|(column, derived)| {
-        let at = features.iter().position(|(name, _)| *name == column.name)?;
-        (column.code.width() > 0).then_some((column, inputs[at], &derived[..]))
-    });
+    let used = pipeline.columns().iter().zip(pipeline.derived()).zip(0..).filter_map(
+        |((column, derived), feature)| {
+            let at = features.iter().position(|(name, _)| *name == column.name)?;
+            (column.code.width() > 0).then_some((column, inputs[at], &derived[..], feature))
+        },
+    );
     let used: Vec<EncodedInput> = used.collect();
     // Adjacent numeric features with the same encoding share their nodes.
     let same_encoding = |a: &EncodedInput, b: &EncodedInput| {
@@ -52,19 +54,46 @@ pub(super) fn encode(
     };
     let mut parts = Vec::new();
     for run in used.chunk_by(same_encoding) {
+        let first_part = parts.len();
         parts.extend(encode_run(graph, run));
         // Only the last feature of a run can have derived columns.
-        for (_, input, all) in run {
+        for (_, input, all, _) in run {
             all.iter().for_each(|columns| parts.extend(derived::encode(graph, columns, *input)));
+        }
+        // A categorical feature is a run of its own.
+        let (column, input, _, feature) = run[0];
+        if let Some(fallback) = pipeline.fallback(feature) {
+            let encoded = join(graph, &parts.split_off(first_part));
+            let text = text(graph, column.r#type, input);
+            parts.push(fall_back(graph, pipeline, fallback, text, encoded));
         }
     }
     let x = join(graph, &parts);
     generated::append(graph, pipeline.generated(), x)
 }
 
+/// Replaces the `encoded` columns of the rows that a fallback applies to.
+fn fall_back(
+    graph: &mut Graph,
+    pipeline: &Pipeline,
+    fallback: &Fallback,
+    text: Value,
+    encoded: Value,
+) -> Value {
+    let categories = pipeline.categories(fallback.feature);
+    let known = categories.iter().map(|category| (category.as_str(), 0));
+    let markers = missing_markers(categories).map(|marker| (marker as &str, i64::from(fallback.for_missing)));
+    let flags = encode_strings(graph, text, known.chain(markers), usize::from(fallback.for_unseen));
+    let one = graph.integers(&[1], &[1]);
+    let applies = graph.node("Equal", &[flags, one], &[]);
+    let values: Vec<f64> = pipeline.fallback_values(fallback).collect();
+    let values = graph.doubles(&[1, values.len()], &values);
+    graph.node("Where", &[applies, values, encoded], &[])
+}
+
 /// Encodes a run of features that have the same encoding.
 fn encode_run(graph: &mut Graph, run: &[EncodedInput]) -> Option<Value> {
-    let (first, input, _) = run.first()?;
+    let (first, input, ..) = run.first()?;
     match &first.code {
         FeatureEncoding::Ignored { .. } => None,
         FeatureEncoding::Number => Some(numbers(graph, run)),
@@ -90,7 +119,7 @@ fn join(graph: &mut Graph, values: &[Value]) -> Value {
 
 /// Passes numbers through, replacing infinities with NaN.
 fn numbers(graph: &mut Graph, run: &[EncodedInput]) -> Value {
-    let x = join(graph, &run.iter().map(|(_, input, _)| *input).collect::<Vec<_>>());
+    let x = join(graph, &run.iter().map(|(_, input, ..)| *input).collect::<Vec<_>>());
     let infinite = graph.node("IsInf", &[x], &[]);
     let nan = graph.doubles(&[1], &[f64::NAN]);
     graph.node("Where", &[infinite, nan, x], &[])
@@ -98,7 +127,7 @@ fn numbers(graph: &mut Graph, run: &[EncodedInput]) -> Value {
 
 /// Standardizes numbers, replacing non-finite values with 0.
 fn standardize(graph: &mut Graph, run: &[EncodedInput]) -> Value {
-    let x = join(graph, &run.iter().map(|(_, input, _)| *input).collect::<Vec<_>>());
+    let x = join(graph, &run.iter().map(|(_, input, ..)| *input).collect::<Vec<_>>());
     let parameters = run.iter().filter_map(|(column, ..)| match column.code {
         FeatureEncoding::Standard { mean, std } => Some((mean, std)),
         FeatureEncoding::Ignored { .. }

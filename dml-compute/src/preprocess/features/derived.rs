@@ -6,9 +6,13 @@ use serde::{Deserialize, Serialize};
 use super::{
     Vocabulary,
     calendar::Calendar,
+    generated::MANY_VALUES,
     words::{WordFeatures, free_text},
 };
 use crate::{learners::text::NgramScores, preprocess::prepare::ColumnValues, table::StringIndex};
+
+/// The name of the column that identifies a category.
+const CODE: &str = "code";
 
 /// A group of encoded columns that are computed from one feature.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -71,6 +75,26 @@ impl Derived {
             Self::Words(words) => words.width(),
             Self::Ngrams(scores) => scores.outputs,
         }
+    }
+
+    pub(crate) fn has_many_categories(&self) -> bool {
+        matches!(self, Self::Target(TargetEncoding { vocabulary: Vocabulary::Categories(all), .. }) if all.len() > MANY_VALUES)
+    }
+
+    /// Appends the slot of each value to a target encoding of many categories.
+    pub(crate) fn add_codes(&mut self) {
+        if self.has_many_categories()
+            && let Self::Target(TargetEncoding { vocabulary, table, .. }) = self
+        {
+            let rows = table.values.chunks_exact(table.width()).zip((0..vocabulary.slots()).cycle());
+            table.values = rows.flat_map(|(row, slot)| row.iter().copied().chain([slot as f32])).collect();
+            table.names.push(CODE.into());
+        }
+    }
+
+    /// Returns `true` if the last column is that of [`Self::add_codes`].
+    pub(crate) fn has_codes(&self) -> bool {
+        matches!(self, Self::Target(target) if target.table.names.last().is_some_and(|name| name == CODE))
     }
 
     /// Returns the names of the columns, without the feature's name.

@@ -6,11 +6,12 @@
 
 use std::cmp::Reverse;
 
-use dml_core::ColumnType;
+use dml_core::{ColumnType, recipe::RecipeRules};
 
 use super::{
     Derived, FeatureLimits, FeaturePlan, FoldStatistics, LookupTable, TargetEncoding, Vocabulary,
     calendar::{Calendar, Form, Part},
+    class_order::order_by_classes,
     plan::{Grouping, Role},
     reweight::reweight,
     statistics::SumTable,
@@ -56,9 +57,10 @@ pub(crate) fn fit_pipelines(
     plan: &FeaturePlan,
     statistics: &FoldStatistics,
     encoding: Encoding,
+    rules: RecipeRules,
 ) -> Result<(Pipeline, Option<Pipeline>), WorkError> {
     statistics.check(plan, profile)?;
-    let fitter = |excluded| Fitter { profile, plan, statistics, encoding, excluded };
+    let fitter = |excluded| Fitter { profile, plan, statistics, encoding, rules, excluded };
     let model = fitter(&[None]).pipeline()?;
     if statistics.tables.is_empty() {
         return Ok((model, None));
@@ -72,6 +74,7 @@ struct Fitter<'a> {
     plan: &'a FeaturePlan,
     statistics: &'a FoldStatistics,
     encoding: Encoding,
+    rules: RecipeRules,
     /// The fold that each matrix of a lookup table leaves out.
     excluded: &'a [Option<usize>],
 }
@@ -121,6 +124,9 @@ impl Fitter<'_> {
         let mut columns = basic_columns(self.profile, self.encoding)?;
         let weights: Vec<f64> = self.statistics.sample_weights.values().copied().collect();
         reweight(&mut columns, self.profile, &weights, self.encoding);
+        if self.rules.orders_by_all_classes {
+            order_by_classes(&mut columns, self.profile, &weights);
+        }
         let mut derived = vec![Vec::new(); columns.len()];
         for (feature, (_, role)) in &self.plan.roles {
             let column = &mut columns[*feature];

@@ -10,7 +10,9 @@
 //! from its own features. The model file holds the encoding of all training rows.
 
 pub(crate) mod calendar;
+mod class_order;
 mod derived;
+mod fallbacks;
 mod fit;
 pub(crate) mod generated;
 mod limits;
@@ -23,6 +25,7 @@ mod vocabulary;
 pub(crate) mod words;
 
 pub(crate) use derived::{Derived, LookupTable, TargetEncoding};
+pub(crate) use fallbacks::choose_fallbacks;
 pub(crate) use fit::{MIN_ONE_HOT_ROWS, fit_pipelines};
 pub(crate) use limits::{Candidate, FeatureLimits};
 pub(crate) use plan::FeaturePlan;

@@ -61,6 +61,11 @@ impl From<Sum> for u64 {
 }
 
 impl SumTable {
+    /// Returns the occurrences of a slot in each fold.
+    pub(super) fn occurrences(&self, slot: usize, stride: usize) -> [f64; INNER_FOLDS] {
+        std::array::from_fn(|fold| self.0[(slot * INNER_FOLDS + fold) * stride].0)
+    }
+
     /// Adds the sums of a slot, over all folds but `excluded`, to `sums`.
     pub(super) fn add_to(&self, slot: usize, excluded: Option<usize>, sums: &mut [f64]) {
         for fold in (0..INNER_FOLDS).filter(|fold| Some(*fold) != excluded) {

@@ -3,7 +3,7 @@
 use ndarray::Array2;
 
 use super::Pipeline;
-use crate::preprocess::features::generated::Generated;
+use crate::preprocess::features::{Derived, generated::Generated};
 
 impl Pipeline {
     pub(crate) fn generated(&self) -> &[Generated] {
@@ -17,6 +17,42 @@ impl Pipeline {
         pipeline
     }
 
+    /// Returns `true` if [`Self::with_codes`] adds a column.
+    pub(crate) fn has_many_categories(&self) -> bool {
+        self.derived.iter().flatten().any(Derived::has_many_categories)
+    }
+
+    /// Returns a copy in which each feature of many categories has one more column, which identifies the category.
+    pub(crate) fn with_codes(&self) -> Self {
+        let mut pipeline = self.clone();
+        pipeline.derived.iter_mut().flatten().for_each(Derived::add_codes);
+        pipeline
+    }
+
+    /// Returns the columns that [`Self::with_codes`] has added.
+    pub(crate) fn code_columns(&self) -> Vec<usize> {
+        let mut found = Vec::new();
+        let mut end = 0;
+        for (column, all) in self.columns.iter().zip(&self.derived) {
+            end += column.code.width();
+            for derived in all {
+                end += derived.width();
+                found.extend(derived.has_codes().then(|| end - 1));
+            }
+        }
+        found
+    }
+
+    /// Returns the origin of each generated column.
+    fn generated_by_column(&self) -> impl Iterator<Item = &Generated> {
+        self.generated().iter().flat_map(|generated| std::iter::repeat_n(generated, generated.width()))
+    }
+
+    /// Returns the number of generated columns.
+    pub(super) fn generated_width(&self) -> usize {
+        self.generated().iter().map(Generated::width).sum()
+    }
+
     /// Returns the number of encoded columns that are not generated.
     pub(super) fn base_width(&self) -> usize {
         (0..self.columns.len()).map(|feature| self.feature_width(feature)).sum()
@@ -24,7 +60,8 @@ impl Pipeline {
 
     /// Returns the indices of the features that an encoded column comes from. They share its importance equally.
     pub(crate) fn sources(&self, encoded: usize) -> Vec<usize> {
-        let generated = encoded.checked_sub(self.base_width()).and_then(|at| self.generated().get(at));
+        let generated =
+            encoded.checked_sub(self.base_width()).and_then(|at| self.generated_by_column().nth(at));
         let inputs = generated.map_or_else(|| vec![encoded], Generated::inputs);
         inputs.into_iter().map(|column| self.base_source(column)).collect()
     }
@@ -32,7 +69,7 @@ impl Pipeline {
     /// Adds the importance of each generated column to the sums of its features.
     pub(super) fn share_importance(&self, importance: &[f64], sums: &mut [f64]) {
         for (generated, value) in
-            self.generated().iter().zip(importance).filter(|(_, value)| value.is_finite())
+            self.generated_by_column().zip(importance).filter(|(_, value)| value.is_finite())
         {
             let inputs = generated.inputs();
             inputs.iter().for_each(|column| sums[self.base_source(*column)] += value / inputs.len() as f64);
@@ -51,10 +88,13 @@ impl Pipeline {
         if generated.is_empty() {
             return;
         }
+        let base_width = width - self.generated_width();
         for (at, row) in cells.chunks_exact_mut(width).enumerate() {
-            let (inputs, outputs) = row.split_at_mut(width - generated.len());
+            let (inputs, mut outputs) = row.split_at_mut(base_width);
             let fold = folds.get(at).copied().unwrap_or(0);
-            outputs.iter_mut().zip(generated).for_each(|(cell, column)| *cell = column.value(inputs, fold));
+            for columns in generated {
+                columns.write(inputs, fold, outputs.split_off_mut(..columns.width()).unwrap_or_default());
+            }
         }
     }
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
+use super::Fallback;
 use crate::preprocess::{
     calibration::{AmountScale, Intervals, Temperature},
     features::generated::Generated,
@@ -22,6 +23,9 @@ pub(crate) struct Sections {
     /// The columns that follow those of all features.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) generated: Option<Vec<Generated>>,
+    /// The encodings of categories that training lacked, in the order of the features.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) fallbacks: Option<Vec<Fallback>>,
     /// Set if `learner` is the file of another library.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) imported: Option<ImportSection>,
@@ -60,6 +64,7 @@ impl Sections {
     pub(super) fn to_entries(&self) -> Entries {
         let mut entries = Entries::new();
         put(&mut entries, "generated", self.generated.as_ref());
+        put(&mut entries, "fallbacks", self.fallbacks.as_ref());
         put(&mut entries, "imported", self.imported.as_ref());
         put(&mut entries, "float32_features", self.float32_features.as_ref());
         put(&mut entries, "intervals", self.intervals.as_ref());
@@ -73,6 +78,7 @@ impl Sections {
     pub(super) fn from_entries(mut entries: Entries) -> Result<Self, String> {
         let sections = Self {
             generated: take(&mut entries, "generated")?,
+            fallbacks: take(&mut entries, "fallbacks")?,
             imported: take(&mut entries, "imported")?,
             float32_features: take(&mut entries, "float32_features")?,
             intervals: take(&mut entries, "intervals")?,

@@ -143,6 +143,9 @@ impl<'de> Deserialize<'de> for Pipeline {
         if !pipeline.generated().iter().all(|generated| generated.is_valid(width)) {
             return Err(D::Error::custom("the generated features are inconsistent"));
         }
+        if !pipeline.has_valid_fallbacks() {
+            return Err(D::Error::custom("the fallbacks of the categories are inconsistent"));
+        }
         if !pipeline.sections.has_valid_calibration() {
             return Err(D::Error::custom("the calibration is invalid"));
         }

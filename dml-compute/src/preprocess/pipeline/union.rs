@@ -31,6 +31,7 @@ impl Pipeline {
         self.columns == other.columns
             && self.derived == other.derived
             && self.generated() == other.generated()
+            && self.sections.fallbacks == other.sections.fallbacks
     }
 }
 

@@ -6,12 +6,15 @@ mod options;
 mod residuals;
 mod sample;
 mod search;
+mod sparse;
+mod sparse_search;
 mod targets;
 
 use serde::{Deserialize, Serialize};
 
 pub(crate) use options::GenerationOptions;
 pub(crate) use search::generate;
+pub(crate) use sparse::{MANY_VALUES, SparseCross};
 
 /// The maximum number of columns in a cross.
 const MAX_KEYS: usize = 3;
@@ -31,7 +34,7 @@ impl GeneratedColumns {
     }
 }
 
-/// One generated column. Its inputs are the indices of encoded columns that are not generated.
+/// One generated column, or the columns of one sparse cross. Its inputs are the indices of encoded columns that are not generated.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Generated {
@@ -55,6 +58,7 @@ pub(crate) enum Generated {
         column: usize,
         means: Lookup,
     },
+    Sparse(SparseCross),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,10 +87,16 @@ pub(crate) struct Key {
 }
 
 impl Generated {
-    /// Returns the value for an encoded row, or NaN if it is not finite. `fold` is the row's inner fold in an
-    /// out-of-fold pipeline, and otherwise 0.
-    pub(crate) fn value(&self, row: &[f64], fold: u8) -> f64 {
+    /// Returns the number of columns.
+    pub(crate) fn width(&self) -> usize {
+        if let Self::Sparse(cross) = self { cross.width() } else { 1 }
+    }
+
+    /// Writes the columns of an encoded row, with NaN for a value that is not finite. `fold` is the row's inner fold in
+    /// an out-of-fold pipeline, and otherwise 0.
+    pub(crate) fn write(&self, row: &[f64], fold: u8, outputs: &mut [f64]) {
         let value = match self {
+            Self::Sparse(cross) => return cross.write(row, fold, outputs),
             Self::Arithmetic { operator, left, right } => operator.apply(row[*left], row[*right]),
             Self::Indicator { column, code } => f64::from(row[*column] == f64::from(*code)),
             Self::Target { effects, .. } => {
@@ -94,7 +104,7 @@ impl Generated {
             }
             Self::Deviation { column, means } => row[*column] - f64::from(means.values[means.cell(row)]),
         };
-        if value.is_finite() { value } else { f64::NAN }
+        outputs[0] = if value.is_finite() { value } else { f64::NAN };
     }
 
     /// Returns the encoded columns that this one is computed from.
@@ -104,29 +114,37 @@ impl Generated {
             Self::Indicator { column, .. } => vec![*column],
             Self::Target { effects, .. } => effects.columns().collect(),
             Self::Deviation { column, means } => [*column].into_iter().chain(means.columns()).collect(),
+            Self::Sparse(cross) => cross.keys.clone(),
         }
     }
 
-    /// Returns a name such as `ratio(debt, income)`, given the names of the encoded columns.
-    pub(crate) fn name(&self, names: &[String]) -> String {
+    /// Returns a name such as `ratio(debt, income)` for each column, given the names of the encoded columns.
+    pub(crate) fn names(&self, names: &[String]) -> Vec<String> {
         let inputs: Vec<&str> = self.inputs().into_iter().map(|column| names[column].as_str()).collect();
         let inputs = inputs.join(", ");
-        match self {
+        let name = match self {
+            Self::Sparse(cross) => return cross.names(&inputs),
             Self::Arithmetic { operator, .. } => format!("{}({inputs})", operator.name()),
             Self::Indicator { code, .. } => format!("code_{code}({inputs})"),
             Self::Target { class: None, .. } => format!("target({inputs})"),
             Self::Target { class: Some(class), .. } => format!("target_{class}({inputs})"),
             Self::Deviation { .. } => format!("deviation({inputs})"),
-        }
+        };
+        vec![name]
     }
 
     /// Returns `true` if a model with `width` other columns can compute this one.
     pub(crate) fn is_valid(&self, width: usize) -> bool {
-        self.inputs().iter().all(|column| *column < width) && self.lookup().is_none_or(Lookup::is_valid)
+        self.inputs().iter().all(|column| *column < width)
+            && self.lookup().is_none_or(Lookup::is_valid)
+            && !matches!(self, Self::Sparse(cross) if !cross.is_valid())
     }
 
     /// Returns the approximate size in memory.
     pub(crate) fn bytes(&self) -> usize {
+        if let Self::Sparse(cross) = self {
+            return size_of::<Self>() + size_of_val(&cross.hashes[..]) + cross.values.len();
+        }
         let Some(lookup) = self.lookup() else { return size_of::<Self>() };
         let levels: usize = lookup.keys.iter().map(|key| size_of_val(&key.levels[..])).sum();
         size_of::<Self>() + levels + size_of_val(&lookup.values[..])
@@ -134,7 +152,7 @@ impl Generated {
 
     fn lookup(&self) -> Option<&Lookup> {
         match self {
-            Self::Arithmetic { .. } | Self::Indicator { .. } => None,
+            Self::Arithmetic { .. } | Self::Indicator { .. } | Self::Sparse(_) => None,
             Self::Target { effects: lookup, .. } | Self::Deviation { means: lookup, .. } => Some(lookup),
         }
     }

@@ -3,8 +3,14 @@
 use dml_core::{ColumnType, Params};
 use serde::Serialize;
 
-use super::{sample, search::MAX_CROSS_CELLS};
-use crate::{learner::INNER_FOLDS, learners::trees::monotone_columns, table::is_identifier_name};
+use super::{
+    sample,
+    search::MAX_CROSS_CELLS,
+    sparse_search::{COLUMNS_PER_CROSS, MAX_CODE_COLUMNS, MAX_STORED_VALUES, SCORED_ROWS},
+};
+use crate::{
+    learner::INNER_FOLDS, learners::trees::monotone_columns, memory::GROWTH, table::is_identifier_name,
+};
 
 /// The maximum number of indicator columns of all features together.
 pub(super) const MAX_INDICATORS: usize = 128;
@@ -17,6 +23,8 @@ const MAX_NAMED_CODES: usize = 4;
 pub(crate) struct GenerationOptions {
     pub(super) arithmetic: usize,
     pub(super) crosses: usize,
+    /// The maximum number of crosses with a column of many values.
+    pub(crate) sparse_crosses: usize,
     pub(super) deviations: usize,
     pub(super) integers: usize,
     /// `false` to try only [named codes](Self::is_named_code) as categories.
@@ -43,6 +51,7 @@ impl GenerationOptions {
         Self {
             arithmetic: count("arithmetic_features"),
             crosses: count("category_crosses"),
+            sparse_crosses: if params.rules().has_sparse_crosses { count("category_crosses") } else { 0 },
             deviations: count("group_statistics"),
             integers: if is_automatic { MAX_NAMED_CODES } else { count("integer_categories") },
             tries_all_integers,
@@ -60,12 +69,14 @@ impl GenerationOptions {
     /// Returns the maximum number of generated columns.
     pub(crate) fn max_width(&self) -> usize {
         let indicators = if self.one_hot_size > 0 { MAX_INDICATORS } else { 0 };
-        self.arithmetic + self.crosses + self.deviations + self.integers + indicators
+        let sparse = COLUMNS_PER_CROSS * self.sparse_crosses;
+        self.arithmetic + self.crosses + sparse + self.deviations + self.integers + indicators
     }
 
     /// Returns an upper bound on the bytes that the columns add to a model of `rows` training rows.
     pub(crate) fn model_bytes(&self, rows: u64) -> f64 {
-        (256 * self.max_width() + 12 * self.max_cells(rows)) as f64
+        // Two values share a hash of up to five bytes.
+        (256 * self.max_width() + 12 * self.max_cells(rows) + 4 * self.max_sparse_values(rows)) as f64
     }
 
     /// Returns an upper bound on the bytes that selecting and fitting the columns needs.
@@ -75,7 +86,26 @@ impl GenerationOptions {
         }
         let sampled = rows.min(sample::capacity(width) as u64) as usize;
         // A sampled cell has a value, a level, a slot and a bin. A cell of a lookup has two sums and a count per fold.
-        (sampled * (24 * width + 160) + 28 * INNER_FOLDS * self.max_cells(rows)) as f64
+        let dense = sampled * (24 * width + 160) + 28 * INNER_FOLDS * self.max_cells(rows);
+        dense as f64 + self.sparse_search_bytes(rows, width)
+    }
+
+    fn sparse_search_bytes(&self, rows: u64, width: usize) -> f64 {
+        if self.sparse_crosses == 0 {
+            return 0.0;
+        }
+        let keys = width.min(MAX_CODE_COLUMNS);
+        // A scanned row has its codes, a target, a weight and a fold, and then a hash and perhaps a group of its own.
+        let scanned = rows.min(sample::MAX_SCANNED_ROWS) as f64 * (GROWTH * (4 * keys + 33) as f64 + 8.0);
+        let vectors = sample::MAX_CLASSES * (keys + 2) + COLUMNS_PER_CROSS * self.sparse_crosses;
+        let scored = rows.min(SCORED_ROWS as u64) as usize * (4 * vectors + 24);
+        // The tables are in the result of the search and in the fit's pipelines.
+        scanned + (scored + 2 * (5 + INNER_FOLDS) * self.max_sparse_values(rows)) as f64
+    }
+
+    fn max_sparse_values(&self, rows: u64) -> usize {
+        let values = rows.saturating_mul((COLUMNS_PER_CROSS * self.sparse_crosses) as u64);
+        values.min(MAX_STORED_VALUES as u64) as usize
     }
 
     fn max_cells(&self, rows: u64) -> usize {

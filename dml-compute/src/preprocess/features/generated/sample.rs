@@ -12,10 +12,10 @@ use crate::{
 };
 
 /// The approximate number of rows that are read. Of a larger table, evenly spaced chunks are read.
-const MAX_SCANNED_ROWS: u64 = 1 << 20;
+pub(super) const MAX_SCANNED_ROWS: u64 = 1 << 20;
 
 /// The number of most frequent classes for which features are selected.
-const MAX_CLASSES: usize = 4;
+pub(super) const MAX_CLASSES: usize = 4;
 
 const SAMPLE_SEED: u64 = 0x6765_6e65_7261_7465;
 

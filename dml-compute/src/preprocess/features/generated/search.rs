@@ -7,10 +7,11 @@ use std::ops::Range;
 use dml_core::{ColumnType, sort::SharedSort};
 
 use super::{
-    Generated, GeneratedColumns, GenerationOptions, Key, Lookup, Operator,
+    Generated, GeneratedColumns, GenerationOptions, Key, Lookup, MANY_VALUES, Operator,
     options::MAX_INDICATORS,
     residuals::{Partition, Residuals},
     sample::SearchSample,
+    sparse_search::{CodeColumn, CodeKind, MAX_CODE_COLUMNS, sparse_crosses},
     targets::fit_targets,
 };
 use crate::{
@@ -25,8 +26,8 @@ const ARITHMETIC_COLUMNS: usize = 24;
 const CROSSED_COLUMNS: usize = 16;
 const TOP_COLUMNS: usize = 8;
 
-/// A numeric column with at most this many values also counts as categorical.
-const MAX_DISCRETE_LEVELS: usize = 32;
+/// The maximum number of columns of a sparse search that are preferred for being codes with many values.
+const PREFERRED_CODES: usize = 10;
 
 /// The maximum number of combinations of values in a cross.
 pub(super) const MAX_CROSS_CELLS: usize = 4096;
@@ -62,7 +63,16 @@ pub(crate) fn generate(
     generated.extend(search.select(search.deviations(), options.deviations)?);
     generated.extend(search.select(search.integers(options.tries_all_integers), options.integers)?);
     generated.extend(search.indicators(options.one_hot_size));
-    let out_of_fold = fit_targets(&mut generated, rows, stopping)?;
+    let mut out_of_fold = fit_targets(&mut generated, rows, stopping)?;
+    if options.sparse_crosses > 0 {
+        let columns = search.code_columns()?;
+        for [model, folds] in
+            sparse_crosses(&columns, &sample.classes, options.sparse_crosses, rows, stopping)?
+        {
+            generated.push(Generated::Sparse(model));
+            out_of_fold.push(Generated::Sparse(folds));
+        }
+    }
     Ok(GeneratedColumns { model: generated, out_of_fold })
 }
 
@@ -70,6 +80,8 @@ pub(crate) fn generate(
 struct Source<'a> {
     feature: &'a EncodedFeature,
     values: &'a [f64],
+    /// The column that identifies each of many categories.
+    code_column: Option<usize>,
     key: Key,
     slots: Partition,
     importance: f64,
@@ -81,12 +93,13 @@ impl Source<'_> {
     }
 
     fn is_discrete(&self) -> bool {
-        self.feature.code != FeatureEncoding::Number || self.key.levels.len() <= MAX_DISCRETE_LEVELS
+        self.feature.code != FeatureEncoding::Number || self.key.levels.len() <= MANY_VALUES
     }
 }
 
 fn read_sources<'a>(pipeline: &'a Pipeline, sample: &'a SearchSample) -> Vec<Source<'a>> {
     let mut sources = Vec::new();
+    let code_columns = pipeline.code_columns();
     let mut end = 0;
     for (at, feature) in pipeline.columns().iter().enumerate() {
         let column = end;
@@ -102,7 +115,8 @@ fn read_sources<'a>(pipeline: &'a Pipeline, sample: &'a SearchSample) -> Vec<Sou
         let key = Key { column, levels };
         let of_row = values.iter().map(|value| key.slot(*value) as u32).collect();
         let slots = Partition { cells: key.slots(), of_row };
-        sources.push(Source { feature, values, key, slots, importance: 0.0 });
+        let code_column = code_columns.iter().copied().find(|code| (column..end).contains(code));
+        sources.push(Source { feature, values, code_column, key, slots, importance: 0.0 });
     }
     sources
 }
@@ -252,10 +266,39 @@ impl<'a> Search<'a> {
         let codes = self.best(usize::MAX, |source| {
             let feature = source.feature;
             feature.r#type == ColumnType::Integer
-                && (MAX_DISCRETE_LEVELS + 1..self.sample.y.len() / 2).contains(&source.key.levels.len())
+                && (MANY_VALUES + 1..self.sample.y.len() / 2).contains(&source.key.levels.len())
                 && (tries_all || GenerationOptions::is_named_code(&feature.name, feature.r#type))
         });
         self.target_encodings(&Vec::from_iter(codes.into_iter().map(|source| vec![source])))
+    }
+
+    /// Returns the columns that sparse crosses may combine: codes with many values, and then the best others.
+    fn code_columns(&self) -> Result<Vec<CodeColumn>, WorkError> {
+        let informative = self.select(self.integers(true), PREFERRED_CODES)?;
+        let informative: Vec<usize> = informative.iter().flat_map(Generated::inputs).collect();
+        let classify = |source: &Source| {
+            let Source { feature, key, .. } = source;
+            let is_integer = feature.r#type == ColumnType::Integer;
+            let is_code = informative.contains(&key.column)
+                || GenerationOptions::is_named_code(&feature.name, feature.r#type);
+            let kind = match key.levels.len() {
+                _ if source.code_column.is_some() => CodeKind::Categories,
+                ..=1 => return None,
+                _ if source.is_discrete() && (is_integer || !source.is_number()) => CodeKind::Few,
+                _ if is_integer && is_code => CodeKind::Codes,
+                levels if is_integer && levels < self.sample.y.len() / 2 => CodeKind::Integers,
+                _ => return None,
+            };
+            Some(CodeColumn { column: source.code_column.unwrap_or(key.column), kind })
+        };
+        let is_preferred =
+            |column: &CodeColumn| matches!(column.kind, CodeKind::Categories | CodeKind::Codes);
+        let (mut columns, others): (Vec<_>, Vec<_>) =
+            self.sources.iter().filter_map(classify).partition(is_preferred);
+        let remaining = columns.split_off(columns.len().min(PREFERRED_CODES));
+        columns.extend(others.into_iter().chain(remaining));
+        columns.truncate(MAX_CODE_COLUMNS);
+        Ok(columns)
     }
 
     fn target_encodings(&self, combinations: &[Vec<&'a Source<'a>>]) -> Vec<Proposal<'a>> {
