@@ -8,9 +8,7 @@ use super::{
     search::MAX_CROSS_CELLS,
     sparse_search::{COLUMNS_PER_CROSS, MAX_CODE_COLUMNS, MAX_STORED_VALUES, SCORED_ROWS},
 };
-use crate::{
-    learner::INNER_FOLDS, learners::trees::monotone_columns, memory::GROWTH, table::is_identifier_name,
-};
+use crate::{learner::INNER_FOLDS, learners::trees::monotone_columns, table::is_identifier_name};
 
 /// The maximum number of indicator columns of all features together.
 pub(super) const MAX_INDICATORS: usize = 128;
@@ -96,11 +94,11 @@ impl GenerationOptions {
         }
         let keys = width.min(MAX_CODE_COLUMNS);
         // A scanned row has its codes, a target, a weight and a fold, and then a hash and perhaps a group of its own.
-        let scanned = rows.min(sample::MAX_SCANNED_ROWS) as f64 * (GROWTH * (4 * keys + 33) as f64 + 8.0);
+        let scanned = rows.min(sample::MAX_SCANNED_ROWS) as usize * (4 * keys + 17 + 24);
         let vectors = sample::MAX_CLASSES * (keys + 2) + COLUMNS_PER_CROSS * self.sparse_crosses;
         let scored = rows.min(SCORED_ROWS as u64) as usize * (4 * vectors + 24);
         // The tables are in the result of the search and in the fit's pipelines.
-        scanned + (scored + 2 * (5 + INNER_FOLDS) * self.max_sparse_values(rows)) as f64
+        (scanned + scored + 2 * (5 + INNER_FOLDS) * self.max_sparse_values(rows)) as f64
     }
 
     fn max_sparse_values(&self, rows: u64) -> usize {

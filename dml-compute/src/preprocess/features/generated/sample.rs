@@ -42,6 +42,12 @@ fn chunk_step(rows: &dyn Rows) -> usize {
     rows.max_rows(0..rows.chunks()).unwrap_or(0).div_ceil(MAX_SCANNED_ROWS).max(1) as usize
 }
 
+/// Returns an upper bound on the rows that [`scan`] visits, or 0 if it is unknown.
+pub(super) fn max_scanned_rows(rows: &dyn Rows) -> usize {
+    let chunks = (0..rows.chunks()).step_by(chunk_step(rows));
+    chunks.filter_map(|chunk| rows.max_rows(chunk..chunk + 1)).sum::<u64>() as usize
+}
+
 /// Passes the training rows to `visit` in table order. It skips those for early stopping, whose loss would otherwise
 /// keep falling while the model overfits.
 pub(super) fn scan(

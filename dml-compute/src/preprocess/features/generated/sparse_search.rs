@@ -10,7 +10,7 @@ use dml_core::rng;
 
 use super::{
     MAX_KEYS, SparseCross,
-    sample::{output, scan},
+    sample::{max_scanned_rows, output, scan},
 };
 use crate::{
     error::WorkError,
@@ -133,10 +133,11 @@ impl<'a> CodeTable<'a> {
         rows: &dyn Rows,
         stopping: Option<StoppingSplit>,
     ) -> Result<Self, WorkError> {
-        let mut codes = Vec::new();
-        let mut y = Vec::new();
-        let mut weights = Vec::new();
-        let mut folds = Vec::new();
+        let capacity = max_scanned_rows(rows);
+        let mut codes = Vec::with_capacity(capacity * columns.len());
+        let mut y = Vec::with_capacity(capacity);
+        let mut weights = Vec::with_capacity(capacity);
+        let mut folds = Vec::with_capacity(capacity);
         let mut moments = vec![WeightedMoments::default(); classes.len()];
         scan(rows, stopping, |row| {
             codes.extend(
@@ -185,7 +186,8 @@ impl<'a> CodeTable<'a> {
     /// Returns the cross of the `capacity` most frequent combinations, or `None` if no row has all codes.
     fn fit(&self, keys: &[usize], capacity: usize) -> Option<[SparseCross; 2]> {
         let sorted = self.sort(keys, 0..self.y.len());
-        let mut kept: Vec<&[HashedRow]> = groups(&sorted).collect();
+        let mut kept: Vec<&[HashedRow]> = Vec::with_capacity(groups(&sorted).count());
+        kept.extend(groups(&sorted));
         if kept.len() > capacity {
             kept.select_nth_unstable_by_key(capacity, |group| (Reverse(group.len()), group[0]));
             kept.truncate(capacity);
