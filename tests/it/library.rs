@@ -129,6 +129,23 @@ async fn every_source_gives_the_model_of_a_cluster() {
 }
 
 #[tokio::test]
+async fn a_cluster_fits_once_for_zero_folds() {
+    let booster = NewModel::new("gradient_boosting").param("n_estimators", 5);
+    let request = TrainingRequest::for_target("body_mass_g").model(booster).folds(0);
+    let cluster = cluster(1, 2);
+    let remote = cluster.client.train_file(PENGUINS, &request).await.unwrap();
+    let local = Trainer::new(&request).fit(PENGUINS).unwrap();
+    assert!(local.model().to_bytes() == remote.model().to_bytes());
+    assert!(remote.metrics().is_none());
+
+    let mut earlier = request.clone();
+    earlier.options.recipe = Some(3);
+    assert_fails(Trainer::new(&earlier).train(PENGUINS), "need recipe 4");
+    assert_fails(Trainer::new(&request.clone().model("ridge")).train(PENGUINS), "needs validation");
+    assert_fails(Trainer::new(&request.effort(Effort::Default)).train(PENGUINS), "needs validation");
+}
+
+#[tokio::test]
 async fn the_client_tells_a_missing_file_from_a_rejected_request() {
     let cluster = cluster(1, 0);
     let missing = cluster.client.train_file("data/missing.csv", &linear()).await;

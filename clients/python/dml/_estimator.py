@@ -1,18 +1,15 @@
-"""The base class of the scikit-learn estimators: parameters, where a fit runs, and prediction."""
+"""The base class of the scikit-learn estimators: parameters, fitting, and deferred validation."""
 
 from __future__ import annotations
 
-import contextlib
-import dataclasses
 import numbers
-import uuid
 import warnings
-import weakref
-from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Any
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import numpy as np
-from sklearn.base import BaseEstimator, clone, is_classifier
+from sklearn.base import clone, is_classifier
 from sklearn.utils import Tags
 from sklearn.utils.validation import check_is_fitted, check_random_state
 
@@ -22,19 +19,20 @@ from . import (
     _estimator_params,
     _loaded_model,
     _local,
-    _model_file,
-    _program,
 )
-from ._cluster import Cluster, Training, TrainingFailed
+from ._cluster import Cluster
+from ._estimator_eval import History
+from ._estimator_fit import InvalidInput as InvalidInput  # Older pickles look for it here.
+from ._estimator_fit import Job, Trained, Watch, runs_in_process
 from ._estimator_input import Samples
+from ._estimator_params import BOOSTING, MAX_ITERATIONS
+from ._estimator_predict import FittedModel
 from ._frames import Frame
-from ._http import INTERFACE, NoAnswer, Problem, segment
-from ._loaded_model import LoadedModel, to_frame
+from ._notes import DMLWarning
 from ._tables import materialize
 from ._types import ArrayLike, Scalar
 
 if TYPE_CHECKING:
-    import shap
     from typing_extensions import Self
 
 INTERVAL_FOLDS = 5
@@ -44,14 +42,33 @@ _MIN_INTERVAL_ROWS = 19
 """The rows that a 90% interval needs."""
 
 _FIRST_TRIAL_ITERATIONS = 250
-"""With early stopping, `n_estimators` is often far more than is needed, so shorter fits come first."""
+"""A cluster cannot watch an `eval_set`, and `n_estimators` is often too high, so shorter fits come first."""
 
-_LOADED: weakref.WeakKeyDictionary[DMLEstimator, LoadedModel] = weakref.WeakKeyDictionary()
-"""Parsed models. They are not attributes, because predicting must not change an estimator or its pickle."""
+_MAX_FOLDS = 100
+
+_UNTUNED_METRICS = (None, "accuracy", "average_precision", "brier", "log_loss", "roc_auc")
+"""The metrics for which a classifier gets no threshold or decision weights."""
+
+_VALIDATED = ("metrics_", "notes_", "model_id_", "model_file_")
+"""The attributes that need validation. Of the model files, only a regressor's does, for its intervals."""
 
 
-class InvalidInput(Problem, ValueError):
-    """The data or a hyperparameter is invalid. scikit-learn's callers expect a ValueError."""
+@dataclass(frozen=True)
+class Plan:
+    """What `fit` has decided from the parameters. `options` are arguments of `Cluster.train`."""
+
+    params: dict[str, Any]
+    options: dict[str, Any]
+    cluster: Cluster | None
+    history: History | None = None
+    """Set if the fit is to score the validation sets after each iteration."""
+
+
+class _Unvalidated(NamedTuple):
+    """A model that was fitted once, and the job that can validate it."""
+
+    trained: Trained
+    job: Job
 
 
 class _Secret(str):
@@ -61,7 +78,7 @@ class _Secret(str):
         return "'***'"
 
 
-class DMLEstimator(BaseEstimator):
+class DMLEstimator(FittedModel):
     """The parameters and the fitted model that `DMLClassifier` and `DMLRegressor` have in common."""
 
     _task: str
@@ -77,6 +94,7 @@ class DMLEstimator(BaseEstimator):
     time_limit: float | str | None = None
     _hyperparameters: dict[str, Any] = {}
     model_file_: bytes
+    model_id_: str
 
     def __init__(
         self,
@@ -112,7 +130,12 @@ class DMLEstimator(BaseEstimator):
         self._hyperparameters = hyperparameters
 
     def __getattr__(self, name: str) -> Scalar:
-        """Returns a hyperparameter that was given, or else the value that the fitted model reports."""
+        """Returns a hyperparameter that was given, or else the value that the fitted model reports.
+
+        Also computes the attributes that need validation. Until then, `dir` omits them.
+        """
+        if name in _VALIDATED:
+            self._validate()
         for params in (self._given(), vars(self).get("_fitted_params_", {})):
             for spelling in (name, _estimator_params.ALIASES.get(name, name)):
                 if spelling in params:
@@ -152,7 +175,7 @@ class DMLEstimator(BaseEstimator):
         return clone
 
     def __sklearn_is_fitted__(self) -> bool:
-        return hasattr(self, "model_id_")
+        return any(name in vars(self) for name in ("model_id_", "model_file_", "_unvalidated_"))
 
     def __sklearn_tags__(self) -> Tags:
         tags = super().__sklearn_tags__()
@@ -162,7 +185,15 @@ class DMLEstimator(BaseEstimator):
         return tags
 
     def __getstate__(self) -> dict[str, Any]:
+        try:
+            self._validate()
+        except Exception as error:
+            message = f"the pickle will have no metrics or intervals, because validation failed: {error}"
+            warnings.warn(DMLWarning(message), stacklevel=2)
         state = dict(super().__getstate__())
+        # A pickle never has the training rows.
+        if unvalidated := state.pop("_unvalidated_", None):
+            state.setdefault("model_file_", unvalidated.trained.file)
         # An unfitted estimator needs its token in a joblib worker. A fitted one is saved and shared.
         if self.__sklearn_is_fitted__():
             state["token"] = None
@@ -185,167 +216,233 @@ class DMLEstimator(BaseEstimator):
         eval_y: ArrayLike = None,
         eval_names: Sequence[str] | None = None,
         eval_sample_weight: ArrayLike = None,
-        eval_metric: str | Sequence[str] | None = None,
+        eval_metric: _estimator_eval.Metric | Sequence[_estimator_eval.Metric] | None = None,
         categorical_feature: ArrayLike = None,
         callbacks: Sequence[object] | None = None,
+        X_val: ArrayLike = None,
+        y_val: ArrayLike = None,
+        sample_weight_val: ArrayLike = None,
     ) -> Self:
         """Trains the model. Rows with the same value in ``groups`` stay on one side of each validation split.
 
         The other keywords are LightGBM's. The ``(X, y)`` pairs of ``eval_set`` give ``evals_result_`` and
         ``best_score_``, and with early stopping select ``best_iteration_``. ``eval_X`` and ``eval_y`` are
-        another way to give one pair, or as tuples several.
+        another way to give one pair, or as tuples several, and so are scikit-learn's ``X_val`` and ``y_val``.
         """
         table = materialize(X)
         if categorical_feature is None:
-            categorical_feature = self._given().get("categorical_feature")
+            categorical_feature = self._lookup("categorical_feature")
         frame = self._fit_features(table, categorical_feature)
         given = (self.params or {}) | self._hyperparameters
-        _estimator_params.threads(given.get("n_jobs"))
+        _estimator_params.threads(self._lookup("n_jobs"))
         params = _estimator_params.translate(given, self.kind, self._task, frame.names, len(frame))
         groups = _estimator_input.group_codes(groups, len(frame))
-        eval_set = _estimator_eval.paired(eval_set, eval_X, eval_y)
+        eval_set = _estimator_eval.paired(_estimator_eval.paired(eval_set, eval_X, eval_y), X_val, y_val)
+        if sample_weight_val is not None:
+            eval_sample_weight = [sample_weight_val]
         sets = _estimator_eval.named_sets(eval_set, eval_names, eval_sample_weight, X)
+        options = self._take_options(params, frame)
         metric = None
         stopping = _estimator_eval.Stopping()
-        if self.kind == _estimator_params.BOOSTING:
+        if self.kind == BOOSTING:
             metric = params.pop("metric", None)
             stopping = _estimator_eval.take_stopping(params, callbacks or (), bool(sets))
+            if not (sets or is_classifier(self)) and _estimator_params.chooses_objective(metric, given, y):
+                options["metric"] = metric
         elif callbacks:
             raise ValueError("callbacks need kind='gradient_boosting'")
-        is_booster = self.kind == _estimator_params.BOOSTING and self.effort != "best"
+        is_booster = self.kind == BOOSTING and self.effort != "best"
         if stopping.rounds and not is_booster:
             raise ValueError("effort='best' fits an ensemble, which eval_set cannot stop: remove effort")
         if stopping.rounds and all(each.is_training for each in sets.values()):
             raise ValueError("early stopping needs an eval_set other than the training set")
+        cluster = self._find_cluster() or (_local.local() if self.keep else None)
+        plan = Plan(params, options, cluster)
         if not sets:
-            self._fit(frame, y, sample_weight, groups, params)
+            self._fit(frame, y, sample_weight, groups, plan)
             return self
-        metrics = _estimator_eval.metric_names(eval_metric, metric, self._task, params.get("objective"), y)
+        metrics = _estimator_eval.metrics(eval_metric, metric, self._task, params.get("objective"), y)
+        limit = int(params.get("n_estimators", 100)) if stopping.rounds else 0
 
-        def evaluate(iterations: int) -> _estimator_eval.Evaluation:
-            trial = clone(self)
-            # A classifier's folds decide the order of its rows, and so its subsamples.
-            vars(trial).update(keep=False, folds=self.folds if is_classifier(self) else 2)
-            rows = trial._fit_features(table, categorical_feature)
-            trial._fit(rows, y, sample_weight, groups, params | {"n_estimators": iterations})
-            return _estimator_eval.evaluate(trial, sets, metrics, stopping)
+        def score_iterations(model: DMLEstimator, rows: Frame, plan: Plan, iterations: int) -> History:
+            """Fits `model`, with the given number of iterations unless that is 0."""
+            history = History(model, sets, metrics, stopping, params)
+            plan = replace(plan, params=params | ({"n_estimators": iterations} if iterations else {}))
+            if model._can_watch(plan, len(rows)):
+                model._fit(rows, y, sample_weight, groups, replace(plan, history=history))
+            else:
+                model._fit(rows, y, sample_weight, groups, plan)
+                history.replay()
+            return history
 
         self.best_iteration_ = 0
-        if stopping.rounds:
-            limit = int(params.get("n_estimators", 100))
-            size = _FIRST_TRIAL_ITERATIONS
-            while not (found := evaluate(min(size, limit))).has_stopped and size < limit:
-                size = min(4 * size, limit)
-            self.evals_result_ = found.curves
+        if not (stopping.rounds or is_booster and _loaded_model.HAS_MODULE):
+            self._fit(frame, y, sample_weight, groups, plan)
+        elif not stopping.rounds or self._can_watch(plan, len(frame)):
+            history = score_iterations(self, frame, plan, min(limit, MAX_ITERATIONS))
+            self.evals_result_ = history.curves
+            self.best_iteration_ = history.best_iteration
+            if limit > MAX_ITERATIONS and not history.has_stopped:
+                message = f"boosting ended at the limit of {MAX_ITERATIONS} iterations: raise learning_rate"
+                warnings.warn(DMLWarning(message), stacklevel=2)
+        else:
+            trial, trial_plan = self._trial(plan)
+            size = MAX_ITERATIONS if trial._can_watch(trial_plan, len(frame)) else _FIRST_TRIAL_ITERATIONS
+            while True:
+                rows = trial._fit_features(table, categorical_feature)
+                history = score_iterations(trial, rows, trial_plan, min(size, limit))
+                if history.has_stopped or size >= limit:
+                    break
+                size *= 4
+            self.evals_result_ = history.curves
+            self.best_iteration_ = history.best_iteration
             # Refitting gives the same first trees, with the metrics, intervals and ID of the shorter model.
-            params["n_estimators"] = self.best_iteration_ = found.best_iteration
-        self._fit(frame, y, sample_weight, groups, params)
-        if not stopping.rounds and is_booster and _loaded_model.HAS_MODULE:
-            self.evals_result_ = _estimator_eval.evaluate(self, sets, metrics, stopping).curves
+            shorter = replace(plan, params=params | {"n_estimators": history.best_iteration})
+            self._fit(frame, y, sample_weight, groups, shorter)
         self.best_score_ = {}
         for name, each in sets.items():
             predicted = self.predict_proba(each.X) if is_classifier(self) else self.predict(each.X)
-            self.best_score_[name] = {metric: each.score(self, metric, predicted) for metric in metrics}
+            scores = _estimator_eval.Scorer(self, each, params).scores(metrics, predicted)
+            self.best_score_[name] = {metric: value for metric, value, _ in scores}
         return self
 
-    def _stages(self, X: ArrayLike) -> Iterator[np.ndarray]:
-        """Yields the predicted values or probabilities after each boosting iteration."""
-        rows = to_frame(*_estimator_input.features(self, X, reset=False))
-        return self._loaded()._stages(rows, vars(self).get("_labels", []))
+    def _trial(self, plan: Plan) -> tuple[Self, Plan]:
+        """Returns an estimator that grows the same trees, but tunes no decision rule and keeps nothing."""
+        trial = clone(self)
+        vars(trial).update(keep=False, folds=2)
+        if is_classifier(self):
+            vars(trial)["threshold"] = None if isinstance(self.threshold, str) else self.threshold
+            plan = replace(plan, options=plan.options | {"metric": None})
+        return trial, plan
 
     def _fit(
-        self, frame: Frame, y: ArrayLike, sample_weight: ArrayLike, groups: ArrayLike, params: dict[str, Any]
+        self, frame: Frame, y: ArrayLike, sample_weight: ArrayLike, groups: ArrayLike, plan: Plan
     ) -> None:
         """Validates the target and the weights, and trains one model."""
         raise NotImplementedError
 
-    def explain(self, X: ArrayLike) -> shap.Explanation:
-        """Returns each feature's contribution to each prediction, for ``shap.plots``. Needs ``shap``.
-
-        Of two classes, ``classes_[1]`` is explained. More classes are the last axis.
-        """
-        import shap
-
+    @property
+    def feature_name_(self) -> list[str]:
+        """The names of the features. As in LightGBM, those of an array are ``Column_0`` and so on."""
         check_is_fitted(self)
-        rows, names = _estimator_input.features(self, X, reset=False)
-        cells = self._contributions(rows, names)
-        cells = cells[:, 0] if cells.shape[1] == 1 else cells.transpose(0, 2, 1)
-        shown = list(getattr(self, "feature_names_in_", names))
-        return shap.Explanation(cells[:, :-1], cells[:, -1], data=np.asarray(rows), feature_names=shown)
+        numbered = (f"Column_{at}" for at in range(self.n_features_in_))
+        return [str(name) for name in vars(self).get("feature_names_in_", numbered)]
 
-    def _contributions(self, rows: ArrayLike, names: Sequence[str]) -> np.ndarray:
-        """Returns for each row and explained output the features' contributions, and then the base value."""
-        labels = vars(self).get("_labels", [])
-        loaded = self._loaded()
-        with _as_estimator():
-            if len(labels) > 2:
-                outputs = [loaded._explain_class(rows, names, label) for label in labels]
-            else:
-                # A threshold's positive class is the one that is explained.
-                options = {"threshold": 0.5, "positive": labels[1]} if labels else {}
-                outputs = [loaded._columns(rows, names=names, explain=True, **options)]
-        wanted = [*(f"contribution_{name}" for name in names), "base_value"]
-        unused = np.zeros(len(rows))
-        return np.stack([np.column_stack([each.get(name, unused) for name in wanted]) for each in outputs], 1)
+    @property
+    def n_iter_(self) -> int:
+        """The number of boosting iterations in the model."""
+        params = vars(self).get("_fitted_params_", {})
+        if self.kind != BOOSTING or "n_estimators" not in params:
+            raise AttributeError("n_iter_ needs a single fitted booster")
+        if not params.get("early_stopping"):
+            return params["n_estimators"]
+        model = self._loaded()._model
+        iterations = None if model is None else model.iterations()
+        if iterations is None:
+            raise AttributeError("with early_stopping, n_iter_ needs the package dml-cluster")
+        return iterations
 
-    def _pred_contrib(self, X: ArrayLike) -> np.ndarray:
-        """Returns the contributions in LightGBM's layout."""
-        cells = self._contributions(*_estimator_input.features(self, X, reset=False))
-        return cells.reshape(len(cells), -1)
-
-    def _check_can_predict(self, num_iteration: int | None) -> None:
-        check_is_fitted(self)
-        if num_iteration and 0 < num_iteration < self._fitted_params_.get("n_estimators", 0):
-            raise ValueError(f"num_iteration cannot shorten a model: fit with n_estimators={num_iteration}")
-
-    def _loaded(self) -> LoadedModel:
-        threads = _estimator_params.threads(self._given().get("n_jobs"))
-        loaded = _LOADED.get(self)
-        if loaded is None or loaded.model_file_ is not self.model_file_:
-            loaded = _LOADED[self] = LoadedModel(self.model_file_, threads=threads)
-        loaded.threads = threads
-        return loaded
+    def _lookup(self, name: str) -> Scalar:
+        return _estimator_params.lookup(self._given(), self.kind, name)
 
     def _fit_features(self, X: ArrayLike, categorical: ArrayLike) -> Frame:
         """Forgets the previous model, so that a failed fit leaves none, and validates `X`."""
         for name in [name for name in vars(self) if name.endswith("_")]:
             delattr(self, name)
-        frame = to_frame(*_estimator_input.features(self, X, reset=True, categorical=categorical))
+        frame = _estimator_input.frame(self, X, reset=True, categorical=categorical)
         if len(frame) == 1:
             raise ValueError("cannot train on 1 sample")
         return frame
 
-    def _train(
-        self, samples: Samples, target: str, params: dict[str, Any], **options: Scalar
-    ) -> dict[str, Any]:
-        """Trains a model, sets the fitted attributes, and returns the model's description."""
-        if samples.weights is not None and self.kind == _estimator_params.BOOSTING:
-            params = _estimator_params.for_weights(params, self._given(), float(samples.weights.mean()))
-        options |= self._training_options(len(samples.y), params)
-        if samples.origins is not None and samples.groups is None:
-            # A few groups may leave a fold with only one target value. The copies must then cross the folds.
-            with contextlib.suppress(InvalidInput, TrainingFailed):
-                return self._train_once(samples, target, options)
-        return self._train_once(dataclasses.replace(samples, origins=None), target, options)
+    def _take_options(self, params: dict[str, Any], frame: Frame) -> dict[str, Any]:
+        """Removes the options of the training from `params`, and returns them."""
+        seed = params.pop("seed", self.random_state) if self.kind == BOOSTING else self.random_state
+        if seed is not None and not isinstance(seed, numbers.Integral):
+            seed = check_random_state(seed).randint(2**31)
+        monotone = params.pop("monotone", {})
+        if not isinstance(monotone, Mapping):
+            raise ValueError('monotone must map columns to "up" or "down", as in {"price": "down"}')
+        # The model may have other names, and the columns of an array have only positions.
+        names = dict(enumerate(frame.names))
+        names |= zip(vars(self).get("feature_names_in_", ()), frame.names, strict=False)
+        return {
+            "seed": seed,
+            "metric": _estimator_params.take_metric(params, self.kind),
+            "monotone": {names.get(column, str(column)): way for column, way in monotone.items()} or None,
+        }
 
-    def _train_once(self, samples: Samples, target: str, options: dict[str, Any]) -> dict[str, Any]:
+    def _is_to_be_kept(self, cluster: Cluster | None) -> bool:
+        return cluster is not None and (not self._is_clone if self.keep is None else self.keep)
+
+    def _can_fit_once(self, plan: Plan, rows: int) -> bool:
+        """Returns True if the model does not depend on validation, which can then wait."""
+        is_tuned = is_classifier(self) and (
+            isinstance(self.threshold, str) or plan.options["metric"] not in _UNTUNED_METRICS
+        )
+        if self.kind is None or self.effort not in (None, "fast") or self.holdout is not None or is_tuned:
+            return False
+        # Validating at once reports an invalid number of folds.
+        if self._fold_count(rows) not in (0, *range(2, min(rows, _MAX_FOLDS) + 1)):
+            return False
+        if plan.cluster is None:
+            return _loaded_model.HAS_MODULE
+        # A cluster that the estimator has only found holds the validated model as soon as `fit` returns.
+        return self.cluster is not None or not self._is_to_be_kept(plan.cluster)
+
+    def _can_watch(self, plan: Plan, rows: int) -> bool:
+        return runs_in_process(plan.cluster, self.time_limit) and self._can_fit_once(plan, rows)
+
+    def _train(self, samples: Samples, target: str, plan: Plan) -> dict[str, Any]:
+        """Trains a model, sets the fitted attributes, and returns the model's description."""
+        params = dict(plan.params)
+        if samples.weights is not None and self.kind == BOOSTING:
+            params = _estimator_params.for_weights(params, self._given(), float(samples.weights.mean()))
         table, column_options = samples.table(target)
-        options = options | column_options
-        with _as_estimator(), self._training(table, target, options) as training:
-            best = training.wait().best
-            with training._cluster._workers.send("GET", f"/v1/models/{best.id}/download") as answer:
-                self.model_file_ = answer.read()
-        self.metrics_ = best.metrics
-        self._fitted_params_ = best.view.get("params") or {}
-        self.notes_ = training.notes
-        self.budget_ = training.budget or self.budget
-        if self.kind == _estimator_params.BOOSTING and self._given().get("importance_type") == "split":
+        options = plan.options | self._training_options(len(table), params) | column_options
+        self._is_kept = self._is_to_be_kept(plan.cluster)
+        threads = _estimator_params.threads(self._lookup("n_jobs"))
+        job = Job(table, target, options, plan.cluster, self._is_kept, threads)
+        if samples.origins is not None and samples.groups is None:
+            job.ungrouped = {"group": None, "features": samples.features.names}
+        trained = None
+        if plan.history is not None:
+            sets = [self._frame(each.X) for each in plan.history.sets.values()]
+            trained = job.fit(Watch(sets, plan.history.observe))
+        elif self._can_fit_once(plan, len(table)):
+            trained = job.fit(None)
+        if trained is None or options["folds"] == 0:
+            trained = trained or job.validate()
+            self.model_file_ = trained.file
+            self._set_validated(trained.view)
+        else:
+            self._unvalidated_ = _Unvalidated(trained, job)
+            if is_classifier(self):
+                self.model_file_ = trained.file
+        self._fitted_params_ = trained.view.get("params") or {}
+        self.budget_ = trained.view.get("budget") or self.budget
+        if self.kind == BOOSTING and self._given().get("importance_type") == "split":
             self.feature_importances_ = self._loaded()._split_counts(samples.features.names)
-        elif best.view.get("importance"):
-            shares = dict(best.view["importance"])
+        elif shares := trained.view.get("importance"):
             self.feature_importances_ = np.array([shares.get(name, 0.0) for name in samples.features.names])
-        self.model_id_: str = best.id
-        return best.view
+        return trained.view
+
+    def _validate(self) -> None:
+        """Runs the validation that `fit` has put off, if any, and drops the training rows."""
+        unvalidated = vars(self).get("_unvalidated_")
+        if unvalidated is None:
+            return
+        unvalidated.job.forget_stopped_cluster()
+        file, view = unvalidated.job.validate()
+        # It is the same model with intervals, unless it had to be trained without its groups.
+        vars(self).setdefault("model_file_", unvalidated.trained.file if "is_ungrouped" in view else file)
+        self._set_validated(view)
+        vars(self).pop("_unvalidated_", None)
+
+    def _set_validated(self, view: dict[str, Any]) -> None:
+        self.metrics_ = view.get("metrics") or {}
+        self.notes_ = view["notes"]
+        if "id" in view:
+            self.model_id_ = view["id"]
 
     def _fold_count(self, rows: int) -> int:
         if self.folds is not None:
@@ -354,38 +451,19 @@ class DMLEstimator(BaseEstimator):
 
     def _training_options(self, rows: int, params: dict[str, Any]) -> dict[str, Any]:
         if self.kind is None and params:
-            raise ValueError("params are the hyperparameters of one algorithm: set kind, or remove params")
+            names = ", ".join(params)
+            raise ValueError(f"params are the hyperparameters of one algorithm: set kind, or remove {names}")
         if self.kind is not None and (self.budget is not None or self.time_limit is not None):
             raise ValueError("budget and time_limit apply to a portfolio: set kind=None, or remove them")
-        seed = self.random_state
-        if seed is not None and not isinstance(seed, numbers.Integral):
-            seed = check_random_state(seed).randint(2**31)
         return {
             "models": [] if self.kind is None else [{"kind": self.kind, "params": params}],
             "task": self._task,
             "folds": self._fold_count(rows) if self.holdout is None else None,
             "holdout": self.holdout,
-            "seed": seed,
             "effort": self.effort,
             "budget": self.budget,
             "time_limit": self.time_limit,
         }
-
-    @contextlib.contextmanager
-    def _training(self, table: Frame, target: str, options: dict[str, Any]) -> Iterator[Training]:
-        """Starts a training, and afterwards removes whatever is not to be kept."""
-        cluster = self._find_cluster()
-        if cluster is None and self.keep:
-            cluster = _local.local()
-        self._is_kept = cluster is not None and (not self._is_clone if self.keep is None else self.keep)
-        if cluster is None:
-            with _local.LocalCluster() as private:
-                yield private.train(table, target, **options)
-        elif self._is_kept:
-            yield cluster.train(cluster.upload(table, name="scikit-learn"), target, **options)
-        else:
-            with _temporary_training(cluster, table, target, options) as training:
-                yield training
 
     def _find_cluster(self) -> Cluster | None:
         credentials = {"token": self.token, "ca": self.ca, "identity": self.identity}
@@ -394,84 +472,3 @@ class DMLEstimator(BaseEstimator):
         if any(credentials.values()):
             raise ValueError("cluster is a dml.Cluster: pass token, ca and identity to that instead")
         return self.cluster
-
-    def _predict(self, X: ArrayLike, outputs: Sequence[str], interval: float | None = None) -> np.ndarray:
-        """Returns the named columns of the model's predictions."""
-        is_local = hasattr(self, "model_file_") and _program.find() is not None
-        parts = []
-        for batch in _estimator_input.batches(X):
-            rows, names = _estimator_input.features(self, batch, reset=False)
-            with _as_estimator():
-                if is_local:
-                    parts.append(self._loaded()._outputs(rows, outputs, names=names, interval=interval))
-                else:
-                    parts.append(self._predict_on_cluster(to_frame(rows, names), outputs, interval))
-        return np.concatenate(parts)
-
-    def _predict_on_cluster(self, rows: Frame, outputs: Sequence[str], interval: float | None) -> np.ndarray:
-        cluster = self._find_cluster()
-        if cluster is None:
-            reason = f"no cluster is running, and {_program.NOT_INSTALLED}"
-            raise _program.ProgramError(f"cannot predict: {reason}")
-        if not hasattr(self, "model_file_"):
-            # A pickle of release 0.1.0 has only the ID of a model whose features are numbered.
-            rows = rows.renamed([f"x{at}" for at in range(len(rows.names))])
-            return _model_file.predict_on_cluster(cluster, self.model_id_, rows, outputs, interval)
-        if self._is_kept:
-            try:
-                return _model_file.predict_on_cluster(cluster, self.model_id_, rows, outputs, interval)
-            except Problem as problem:
-                if problem.status != 404:
-                    raise
-        return _model_file.predict_on_cluster(cluster, self.model_file_, rows, outputs, interval)
-
-
-@contextlib.contextmanager
-def _temporary_training(
-    cluster: Cluster, table: Frame, target: str, options: dict[str, Any]
-) -> Iterator[Training]:
-    """Starts a training, and deletes it and its dataset afterwards."""
-    name = f"scikit-learn-{uuid.uuid4().hex}"
-    # Equal tables are one dataset. A column with a unique name makes this dataset and its training private,
-    # so that deleting them cannot affect another user or a parallel fit.
-    table = table.with_column(name, np.zeros(len(table), dtype=bool))
-    excluded = {name, target, options.get("weight"), options.get("group")}
-    dataset = None
-    try:
-        dataset = cluster.upload(table, name=name)
-        features = [column for column in dataset.columns if column not in excluded]
-        yield cluster.train(dataset, target, features=features, name=name, **options)
-    finally:
-        if dataset is not None and options["time_limit"] is not None:
-            # Each budget has a training of its own.
-            for training in list(cluster.trainings()):
-                if training.view["dataset"] == dataset.id:
-                    _delete(cluster, f"/v1/trainings/{training.id}")
-        # By name, because Ctrl-C may have interrupted a request before its response gave the ID.
-        for collection in ("trainings", "datasets"):
-            _delete(cluster, f"/v1/{collection}/{segment(name)}")
-
-
-def _delete(cluster: Cluster, path: str) -> None:
-    """Deletes a resource if it exists. A failure only warns, so as not to hide the fit's outcome."""
-    try:
-        with cluster._workers.send("DELETE", path):
-            pass
-    except (Problem, NoAnswer) as error:
-        # Without permission to write, the fit cannot have created anything.
-        if getattr(error, "status", None) not in (401, 403, 404):
-            warnings.warn(f"cannot delete {path}: {error}", RuntimeWarning, stacklevel=2)
-
-
-@contextlib.contextmanager
-def _as_estimator() -> Iterator[None]:
-    """Asks for remedies without the options that an estimator lacks, and raises ValueError for bad input."""
-    previous = INTERFACE.set("scikit-learn")
-    try:
-        yield
-    except Problem as problem:
-        if problem.status not in (400, 422):
-            raise
-        raise InvalidInput(problem.status, vars(problem)) from None
-    finally:
-        INTERFACE.reset(previous)

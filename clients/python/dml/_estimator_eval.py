@@ -2,59 +2,58 @@
 
 from __future__ import annotations
 
+import functools
+import inspect
 import numbers
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 import numpy as np
-from sklearn import metrics
 from sklearn.base import BaseEstimator, is_classifier
 from sklearn.utils import check_consistent_length
 
 from ._types import ArrayLike, Scalar
 
+_EPSILON = np.finfo("float64").eps
 
-def _mean(loss: Callable[..., np.ndarray]) -> Callable[..., float]:
-    """Returns the metric that averages a loss per row."""
+_REGRESSION_LOSSES: dict[str, Callable[..., np.ndarray]] = {
+    "l2": lambda y, mu, _: (y - mu) ** 2,
+    "rmse": lambda y, mu, _: (y - mu) ** 2,
+    "l1": lambda y, mu, _: np.abs(y - mu),
+    "quantile": lambda y, mu, alpha: np.maximum(alpha * (y - mu), (alpha - 1) * (y - mu)),
+    "mape": lambda y, mu, _: np.abs(y - mu) / np.maximum(1, np.abs(y)),
+    # Negative log-likelihoods without their constant terms, as in LightGBM.
+    "poisson": lambda y, mu, _: mu - y * np.log(mu),
+    "gamma": lambda y, mu, _: y / mu + np.log(mu),
+    "tweedie": lambda y, mu, p: mu ** (2 - p) / (2 - p) - y * mu ** (1 - p) / (1 - p),
+}
+"""The loss of each row, given its parameter. scikit-learn's functions are too slow for every iteration."""
 
-    def metric(y: np.ndarray, predicted: np.ndarray, sample_weight: ArrayLike, **options: float) -> float:
-        check_consistent_length(y, predicted)
-        mean = float(np.average(loss(y.astype("float64"), predicted, **options), weights=sample_weight))
-        if not np.isfinite(mean):
-            raise ValueError("cannot score eval_set: a target is not finite, or a prediction is not positive")
-        return mean
-
-    return metric
-
-
-_METRICS: dict[str, dict[str, Callable[..., float]]] = {
-    "classification": {
-        "binary_logloss": metrics.log_loss,
-        "multi_logloss": metrics.log_loss,
-        "binary_error": metrics.zero_one_loss,
-        "multi_error": metrics.zero_one_loss,
-        "auc": metrics.roc_auc_score,
-        "average_precision": metrics.average_precision_score,
-    },
-    "regression": {
-        "l2": metrics.mean_squared_error,
-        "rmse": metrics.root_mean_squared_error,
-        "l1": metrics.mean_absolute_error,
-        "quantile": metrics.mean_pinball_loss,
-        "mape": _mean(lambda y, mu: np.abs(y - mu) / np.maximum(1, np.abs(y))),
-        # Negative log-likelihoods without their constant terms, as in LightGBM.
-        "poisson": _mean(lambda y, mu: mu - y * np.log(mu)),
-        "gamma": _mean(lambda y, mu: y / mu + np.log(mu)),
-        "tweedie": _mean(lambda y, mu, p: mu ** (2 - p) / (2 - p) - y * mu ** (1 - p) / (1 - p)),
-    },
+_METRICS = {
+    "classification": "binary_logloss multi_logloss binary_error multi_error auc average_precision".split(),
+    "regression": list(_REGRESSION_LOSSES),
 }
 
-_ALIASES = {"mse": "l2", "squared_error": "l2", "mae": "l1", "absolute_error": "l1", "log_loss": "logloss"}
+_ALIASES = {
+    **dict.fromkeys(["mse", "mean_squared_error", "squared_error", "regression", "regression_l2"], "l2"),
+    **dict.fromkeys(["mae", "mean_absolute_error", "absolute_error", "regression_l1"], "l1"),
+    **dict.fromkeys(["root_mean_squared_error", "l2_root"], "rmse"),
+    **dict.fromkeys(["log_loss", "binary", "multiclass"], "logloss"),
+    "mean_absolute_percentage_error": "mape",
+}
+
+_NO_METRIC = (None, "None", "custom", "na", "null")
 
 _MAXIMIZED = ("auc", "average_precision")
 
 Curves = dict[str, dict[str, list[float]]]
 """The score after each iteration, by validation set and metric."""
+
+Metric = str | Callable[..., Any]
+"""One of LightGBM's names, or a function as for its `eval_metric`."""
+
+Score = tuple[str, float, bool]
+"""A metric's name and value, and whether higher is better."""
 
 
 class EvalSet(NamedTuple):
@@ -65,26 +64,76 @@ class EvalSet(NamedTuple):
     weights: ArrayLike
     is_training: bool
 
-    def score(self, model: BaseEstimator, metric: str, predicted: np.ndarray) -> float:
-        """Scores predicted values, or a classifier's probabilities."""
-        function = _METRICS[model._task][metric]
-        y = np.asarray(self.y).ravel()
-        options = {"sample_weight": self.weights}
-        if is_classifier(model) and not np.isin(y, model.classes_).all():
+
+class Scorer:
+    """Scores the predictions for one validation set. `params` are the hyperparameters of the fit."""
+
+    def __init__(self, model: BaseEstimator, rows: EvalSet, params: Mapping[str, Any]) -> None:
+        self._model = model
+        self._y = np.asarray(rows.y).ravel()
+        self._weights = None if rows.weights is None else np.asarray(rows.weights, dtype="float64")
+        self._parameters = {
+            "quantile": params.get("alpha") or 0.9,
+            "tweedie": params.get("tweedie_variance_power") or 1.5,
+        }
+        if not is_classifier(model):
+            self._y = self._y.astype("float64")
+        elif np.isin(self._y, model.classes_).all():
+            self._y = np.searchsorted(model.classes_, self._y)
+        else:
             raise ValueError(f"eval_set has a class that y lacks: the classes are {model.classes_.tolist()}")
-        if function is metrics.log_loss:
-            return float(function(y, predicted, labels=model.classes_, **options))
+
+    def scores(self, metrics: Sequence[Metric], predicted: np.ndarray) -> list[Score]:
+        """Scores predicted values, or a classifier's probabilities."""
+        if len(predicted) != len(self._y):
+            check_consistent_length(self._y, predicted)
+        scores: list[Score] = []
+        for metric in metrics:
+            if callable(metric):
+                scores += self._call(metric, predicted)
+            else:
+                scores.append((metric, self._score(metric, predicted), metric in _MAXIMIZED))
+        return scores
+
+    def _score(self, metric: str, predicted: np.ndarray) -> float:
         if metric in _MAXIMIZED:
-            if len(model.classes_) != 2 or len(np.unique(y)) != 2:
-                raise ValueError(f"eval_metric {metric!r} needs exactly two classes, in y and in eval_set")
-            return float(function(y == model.classes_[1], predicted[:, 1], **options))
-        if metric == "quantile":
-            options["alpha"] = getattr(model, "alpha", None) or 0.9
-        if metric == "tweedie":
-            options["p"] = getattr(model, "tweedie_variance_power", None) or 1.5
-        if is_classifier(model):
-            predicted = model._decide(predicted)
-        return float(function(y, predicted, **options))
+            return self._ranking_score(metric, predicted)
+        if metric.endswith("_logloss"):
+            losses = -np.log(predicted[np.arange(len(predicted)), self._y].clip(_EPSILON, 1 - _EPSILON))
+        elif metric.endswith("_error"):
+            losses = self._model._decide(predicted) != self._y
+        else:
+            losses = _REGRESSION_LOSSES[metric](self._y, predicted, self._parameters.get(metric))
+        mean = float(np.average(losses, weights=self._weights))
+        if not np.isfinite(mean):
+            raise ValueError("cannot score eval_set: a target is not finite, or a prediction is not positive")
+        return mean**0.5 if metric == "rmse" else mean
+
+    def _ranking_score(self, metric: str, predicted: np.ndarray) -> float:
+        """Returns the area under the ROC curve, or the average precision."""
+        order = np.argsort(-predicted[:, 1])
+        weights = np.ones(len(order)) if self._weights is None else self._weights[order]
+        # The weights of both classes at or above each distinct probability.
+        ends = np.flatnonzero(np.diff(predicted[order, 1], append=-1))
+        hits = np.cumsum(weights * (self._y[order] == 1))[ends]
+        misses = np.cumsum(weights * (self._y[order] != 1))[ends]
+        if predicted.shape[1] != 2 or not hits[-1] or not misses[-1]:
+            raise ValueError(f"eval_metric {metric!r} needs exactly two classes, in y and in eval_set")
+        gains = np.diff(hits, prepend=0)
+        if metric == "auc":
+            return float(np.sum(np.diff(misses, prepend=0) * (hits - gains / 2)) / (hits[-1] * misses[-1]))
+        return float(np.sum(gains * hits / (hits + misses).clip(np.finfo("float64").tiny)) / hits[-1])
+
+    def _call(self, metric: Callable[..., Any], predicted: np.ndarray) -> list[Score]:
+        """Calls a function as LightGBM does: with class indices, and one probability for two classes."""
+        is_binary = predicted.ndim == 2 and predicted.shape[1] == 2
+        arguments = (self._y.astype("float64"), (predicted[:, 1] if is_binary else predicted).copy())
+        extra = max(0, len(inspect.signature(metric).parameters) - 2)
+        result = metric(*arguments, *(self._weights, None)[:extra])
+        results = result if isinstance(result, list) else [result]
+        if not all(isinstance(each, tuple) and len(each) == 3 for each in results):
+            raise ValueError(f"eval_metric must return (name, value, is_higher_better), not {result!r}")
+        return [(name, float(value), bool(is_maximized)) for name, value, is_maximized in results]
 
 
 def paired(eval_set: ArrayLike, X: ArrayLike, y: ArrayLike) -> ArrayLike:
@@ -118,23 +167,29 @@ def named_sets(
     }
 
 
-def metric_names(extra: Scalar, metric: Scalar, task: str, objective: str | None, y: ArrayLike) -> list[str]:
-    """Returns LightGBM's names for `eval_metric` and then `metric`, whose default is the training loss."""
-    prefix = "binary" if len(np.unique(y)) == 2 else "multi"
+def metrics(extra: Scalar, metric: Scalar, task: str, objective: str | None, y: ArrayLike) -> list[Metric]:
+    """Returns `eval_metric` and `metric`, whose default is the training loss, in LightGBM's order."""
+    prefix = "binary" if task == "classification" and len(np.unique(y)) == 2 else "multi"
+
+    def listed(given: Scalar) -> list[Scalar]:
+        if isinstance(given, str):
+            return [name.strip() for name in given.split(",")]
+        return list(given) if isinstance(given, (list, tuple)) else [given]
 
     def canonical(given: Scalar) -> list[str]:
-        listed = given if isinstance(given, (list, tuple)) else [given]
-        names = [_ALIASES.get(name, str(name)) for name in listed if name not in (None, "None")]
+        named = [name for name in listed(given) if not callable(name) and name not in _NO_METRIC]
+        names = [_ALIASES.get(name, str(name)) for name in named]
         return [f"{prefix}_{name}" if name in ("logloss", "error") else name for name in names]
 
     own = canonical(metric or ("logloss" if task == "classification" else objective or "l2"))
     if extra and not metric and own[0] not in _METRICS[task]:
         own = []
     names = list(dict.fromkeys([name for name in canonical(extra) if name not in own] + own))
-    for name in names or ["None"]:
+    functions = [each for each in listed(extra) + listed(metric) if callable(each)]
+    for name in names if names or functions else ["None"]:
         if name not in _METRICS[task]:
-            raise ValueError(f"cannot score by {name!r}: set eval_metric to one of {list(_METRICS[task])}")
-    return names
+            raise ValueError(f"cannot score by {name!r}: set eval_metric to one of {_METRICS[task]}")
+    return [*names, *functions]
 
 
 class Stopping(NamedTuple):
@@ -148,6 +203,7 @@ class Stopping(NamedTuple):
 def take_stopping(params: dict[str, Any], callbacks: Iterable[Any], has_eval_set: bool) -> Stopping:
     """Removes early stopping by `eval_set` from `params`, and returns it."""
     rule = Stopping(params.pop("early_stopping_rounds", 0), params.pop("first_metric_only", False))
+    rule = rule._replace(min_delta=params.pop("early_stopping_min_delta", 0.0))
     if has_eval_set and params.get("early_stopping") in (True, "true"):
         del params["early_stopping"]
         rule = rule._replace(rounds=rule.rounds or params.get("n_iter_no_change", 10))
@@ -155,37 +211,68 @@ def take_stopping(params: dict[str, Any], callbacks: Iterable[Any], has_eval_set
         if hasattr(callback, "stopping_rounds"):
             rule = Stopping(callback.stopping_rounds, callback.first_metric_only, callback.min_delta)
         elif type(callback).__name__ != "_LogEvaluationCallback":
-            raise ValueError("callbacks supports only LightGBM's early_stopping and log_evaluation")
+            name = getattr(callback, "__name__", type(callback).__name__)
+            raise ValueError(
+                f"callbacks supports only LightGBM's early_stopping and log_evaluation, not {name}"
+            )
     if not isinstance(rule.rounds, numbers.Integral) or not isinstance(rule.min_delta, numbers.Real):
         raise ValueError("early stopping needs an integer number of rounds, and one number as min_delta")
     return rule._replace(rounds=max(0, int(rule.rounds)))
 
 
-class Evaluation(NamedTuple):
-    """The result of `evaluate`."""
-
-    curves: Curves
-    best_iteration: int
-    has_stopped: bool
-
-
-def evaluate(
-    model: BaseEstimator, sets: Mapping[str, EvalSet], names: Sequence[str], rule: Stopping
-) -> Evaluation:
+class History:
     """Scores each iteration until any metric on any held-out set stops improving, as LightGBM does."""
-    curves: Curves = {name: {metric: [] for metric in names} for name in sets}
-    deciding = names[:1] if rule.first_metric_only else names
-    held_out = [name for name, each in sets.items() if rule.rounds and not each.is_training]
-    best = {(name, metric): (np.inf, 1) for name in held_out for metric in deciding}
-    stages = zip(*(model._stages(each.X) for each in sets.values()), strict=True)
-    for iteration, predictions in enumerate(stages, 1):
-        for (name, each), predicted in zip(sets.items(), predictions, strict=True):
-            for metric in names:
-                curves[name][metric].append(each.score(model, metric, predicted))
-        for (name, metric), (lowest, at) in best.items():
-            loss = curves[name][metric][-1] * (-1 if metric in _MAXIMIZED else 1)
-            if loss < lowest - rule.min_delta:
-                best[name, metric] = (loss, iteration)
-            elif iteration - at >= rule.rounds:
-                return Evaluation(curves, at, True)
-    return Evaluation(curves, next((at for _, at in best.values()), 0), False)
+
+    def __init__(
+        self,
+        model: BaseEstimator,
+        sets: Mapping[str, EvalSet],
+        metrics: Sequence[Metric],
+        rule: Stopping,
+        params: Mapping[str, Any],
+    ) -> None:
+        self.sets = sets
+        self.curves: Curves = {name: {} for name in sets}
+        self.best_iteration = 0
+        self.has_stopped = False
+        self._model = model
+        self._metrics = metrics
+        self._rule = rule
+        self._params = params
+        self._iteration = 0
+        self._best: dict[tuple[str, str], tuple[float, int]] = {}
+
+    @functools.cached_property
+    def _scorers(self) -> list[Scorer]:
+        # The classes are known only once the fit has begun.
+        return [Scorer(self._model, rows, self._params) for rows in self.sets.values()]
+
+    def observe(self, classes: list[str], predictions: Sequence[bytearray], is_last: bool) -> int | None:
+        """Scores the next iteration's predictions. Returns the iterations to keep, once that is decided."""
+        self._iteration += 1
+        deciding = []
+        for (name, rows), scorer, content in zip(self.sets.items(), self._scorers, predictions, strict=True):
+            scores = scorer.scores(self._metrics, self._model._by_label(np.frombuffer(content), classes, 0))
+            for metric, value, _ in scores:
+                self.curves[name].setdefault(metric, []).append(value)
+            if self._rule.rounds and not rows.is_training:
+                deciding += [(name, score) for score in scores[: 1 if self._rule.first_metric_only else None]]
+        for name, (metric, value, is_maximized) in deciding:
+            lowest, at = self._best.setdefault((name, metric), (np.inf, 1))
+            loss = -value if is_maximized else value
+            if loss < lowest - self._rule.min_delta:
+                self._best[name, metric] = (loss, self._iteration)
+            elif self._iteration - at >= self._rule.rounds:
+                self.has_stopped = True
+                self.best_iteration = at
+                return at
+        self.best_iteration = next((at for _, at in self._best.values()), 0)
+        return self.best_iteration if is_last and self.best_iteration else None
+
+    def replay(self) -> None:
+        """Scores the iterations of the fitted model."""
+        loaded = self._model._loaded()
+        stages = [loaded._stages(self._model._frame(rows.X)) for rows in self.sets.values()]
+        for predictions in zip(*stages, strict=True):
+            if self.observe(loaded._description["classes"], predictions, is_last=False):
+                return

@@ -15,7 +15,8 @@ from scipy.sparse import issparse
 from sklearn.base import BaseEstimator
 from sklearn.utils.validation import check_array, column_or_1d, validate_data
 
-from ._frames import Frame, is_missing
+from ._frames import Frame, MatrixFrame, has_pyarrow, is_missing
+from ._loaded_model import to_frame
 from ._tables import library_of, materialize
 from ._types import ArrayLike, Scalar
 
@@ -93,12 +94,22 @@ def features(
     return X, list(_column_names(("",) * X.shape[1] if given is None else tuple(given)))
 
 
+def frame(estimator: BaseEstimator, X: ArrayLike, *, reset: bool, categorical: ArrayLike = None) -> Frame:
+    """Like `features`, and returns a table with the model's column names."""
+    rows, names = features(estimator, X, reset=reset, categorical=categorical)
+    if type(rows) is np.ndarray and rows.dtype == np.float64 and has_pyarrow():
+        return MatrixFrame(rows, names)
+    return to_frame(rows, names)
+
+
 def _coded_columns(X: ArrayLike, categorical: ArrayLike) -> list[int]:
     """Returns the positions of the columns in `categorical_feature` that hold numbers."""
-    if isinstance(categorical, str) and categorical == "auto":
+    if isinstance(categorical, str) and categorical in ("auto", "from_dtype"):
         return []
     if np.ndim(categorical) != 1:
         raise ValueError("categorical_feature must be a list of column names or positions")
+    if np.asarray(categorical).dtype == bool and len(categorical) == X.shape[1]:
+        categorical = np.flatnonzero(categorical)
     names = list(getattr(X, "columns", []))
     positions = set()
     for column in categorical:
@@ -161,7 +172,7 @@ def group_codes(groups: ArrayLike, rows: int) -> np.ndarray | None:
 
 
 def take_class_weights(params: dict[str, Any], classes: np.ndarray, counts: np.ndarray) -> np.ndarray:
-    """Removes the class weights that become sample weights from `params`, and returns one per class."""
+    """Removes the class weights other than "balanced" from `params`, and returns one per class."""
     given = params.pop("class_weight") if isinstance(params.get("class_weight"), Mapping) else {}
     labels = classes.tolist()
     unknown = [label for label in given if label not in labels]

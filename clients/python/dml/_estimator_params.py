@@ -1,4 +1,4 @@
-"""The estimators' hyperparameters, and the translation of LightGBM's names to them."""
+"""The estimators' hyperparameters, and the translation of LightGBM's and scikit-learn's names to them."""
 
 from __future__ import annotations
 
@@ -8,32 +8,66 @@ import warnings
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+import numpy as np
+
 from ._loaded_model import MAX_THREADS
 from ._notes import DMLWarning
 from ._types import Scalar
 
 BOOSTING = "gradient_boosting"
 
-ALIASES = {
-    "bagging_fraction": "subsample",
-    "bagging_freq": "subsample_freq",
-    "colsample_bynode": "max_features",
-    "early_stopping_round": "early_stopping_rounds",
-    "extra_trees": "random_splits",
-    "feature_fraction": "colsample_bytree",
-    "feature_fraction_bynode": "max_features",
-    "lambda_l1": "l1_regularization",
-    "lambda_l2": "l2_regularization",
-    "max_bin": "max_bins",
-    "min_child_samples": "min_samples_leaf",
-    "min_data_in_leaf": "min_samples_leaf",
-    "min_gain_to_split": "min_split_gain",
-    "min_sum_hessian_in_leaf": "min_child_weight",
-    "num_iterations": "n_estimators",
-    "num_leaves": "max_leaves",
-    "reg_alpha": "l1_regularization",
-    "reg_lambda": "l2_regularization",
+_LIGHTGBM_SPELLINGS = {
+    "boosting_type": "boost boosting",
+    "categorical_feature": "cat_column cat_feature categorical_column",
+    "colsample_bytree": "feature_fraction sub_feature",
+    "device_type": "device",
+    "early_stopping_rounds": "early_stopping_round",
+    "is_unbalance": "unbalance unbalanced_sets",
+    "l1_regularization": "lambda_l1 reg_alpha",
+    "l2_regularization": "lambda lambda_l2 reg_lambda",
+    "learning_rate": "eta shrinkage_rate",
+    "max_bins": "max_bin",
+    "max_delta_step": "max_leaf_output max_tree_output",
+    "max_features": "colsample_bynode feature_fraction_bynode sub_feature_bynode",
+    "max_leaves": "max_leaf num_leaf num_leaves",
+    "metric": "metric_types metrics",
+    "min_child_weight": "min_hessian min_sum_hessian min_sum_hessian_in_leaf min_sum_hessian_per_leaf",
+    "min_samples_leaf": "min_child_samples min_data min_data_in_leaf min_data_per_leaf",
+    "min_split_gain": "min_gain_to_split",
+    "monotone_constraints": "mc monotone_constraint",
+    "n_estimators": (
+        "n_iter nrounds num_boost_round num_iteration num_iterations num_round num_rounds num_tree num_trees"
+    ),
+    "n_jobs": "nthread nthreads num_thread num_threads",
+    "num_class": "num_classes",
+    "objective": "app application objective_type",
+    "random_splits": "extra_tree extra_trees",
+    "seed": "random_seed",
+    "subsample": "bagging bagging_fraction sub_row",
+    "subsample_for_bin": "bin_construct_sample_cnt",
+    "subsample_freq": "bagging_freq",
 }
+
+ALIASES = {alias: name for name, aliases in _LIGHTGBM_SPELLINGS.items() for alias in aliases.split()}
+"""The name that each of LightGBM's other spellings stands for."""
+
+_SKLEARN_ALIASES = {
+    "categorical_features": "categorical_feature",
+    "loss": "objective",
+    "max_iter": "n_estimators",
+    "max_leaf_nodes": "max_leaves",
+    "monotonic_cst": "monotone_constraints",
+    "quantile": "alpha",
+}
+"""The names of scikit-learn's HistGradientBoosting. Other algorithms have some as their own."""
+
+_BOOSTING_ALIASES = ALIASES | _SKLEARN_ALIASES
+
+MAX_ITERATIONS = 10_000
+_MAX_LEAVES = 65_536
+
+_AUTO_STOPPING_ROWS = 10_000
+"""The number of rows above which `early_stopping="auto"` is on, as in scikit-learn."""
 
 _PENALTIES = ("l1_regularization", "l2_regularization", "min_child_weight", "min_split_gain")
 """The hyperparameters that are compared with sums of the rows' derivatives."""
@@ -41,15 +75,43 @@ _PENALTIES = ("l1_regularization", "l2_regularization", "min_child_weight", "min
 _RESCALED_OBJECTIVES = ("huber", "poisson", "tweedie", "absolute_error", "l1", "mae")
 """The objectives whose derivatives differ from LightGBM's."""
 
-_FIXED = {"boosting_type": "gbdt", "subsample_for_bin": 200_000}
-"""LightGBM's parameters that DML cannot vary, and the value that is accepted."""
+_FIXED = {
+    "boost_from_average": True,
+    "boosting_type": "gbdt",
+    "device_type": "cpu",
+    "scoring": "loss",
+    "subsample_for_bin": 200_000,
+    "warm_start": False,
+}
+"""The parameters of LightGBM and scikit-learn that DML cannot vary, and the value that is accepted."""
 
-_NOT_FOR_TRAINING = ("n_jobs", "verbose", "verbosity", "deterministic", "force_col_wise", "force_row_wise")
+_NOT_FOR_TRAINING = (
+    "deterministic",
+    "feature_pre_filter",
+    "force_col_wise",
+    "force_row_wise",
+    "n_jobs",
+    "verbose",
+    "verbosity",
+)
 
 _DEFAULT_OBJECTIVES = {
-    "classification": ("binary", "multiclass"),
-    "regression": ("regression", "regression_l2", "l2", "mse", "rmse"),
+    "classification": "binary log_loss multiclass softmax".split(),
+    "regression": "l2 l2_root mean_squared_error mse regression regression_l2 rmse".split(),
 }
+
+_OBJECTIVE_ALIASES = {"mean_absolute_error": "absolute_error", "regression_l1": "absolute_error"}
+
+_RANKING_METRICS = frozenset(
+    """
+    accuracy average_precision balanced_accuracy brier f1 log_loss macro_f1 mae mape mcc precision r2 recall
+    rmse rmsle roc_auc
+    """.split()
+)
+"""The values of `dml train --metric`."""
+
+_LIGHTGBM_METRICS = ("average_precision", "log_loss", "mae", "mape", "rmse")
+"""Those that can also score an `eval_set`."""
 
 _OTHER_NAMES = """
     C alpha alpha_scale arithmetic_features batch_size binarize bootstrap category_crosses class_weight
@@ -58,10 +120,10 @@ _OTHER_NAMES = """
     max_depth max_iter max_tree_kib metric min_samples_split monotone_constraints n_iter_no_change n_neighbors
     objective one_hot_max_size penalty power power_t random_strength scale_pos_weight shards tol
     tweedie_variance_power validation_fraction var_smoothing weight_decay weights
-    categorical_feature first_metric_only importance_type num_class
+    early_stopping_min_delta first_metric_only gradient_sampling importance_type monotone
 """
 
-NAMES = frozenset([*ALIASES, *ALIASES.values(), *_FIXED, *_NOT_FOR_TRAINING, *_OTHER_NAMES.split()])
+NAMES = frozenset([*_BOOSTING_ALIASES, *ALIASES.values(), *_FIXED, *_NOT_FOR_TRAINING, *_OTHER_NAMES.split()])
 """The attributes whose assignment sets a hyperparameter, even if the constructor did not get it."""
 
 
@@ -69,6 +131,7 @@ def translate(
     given: Mapping[str, Any], kind: str | None, task: str, features: Sequence[str], rows: int
 ) -> dict[str, Any]:
     """Returns the hyperparameters that are set, under DML's names."""
+    has_no_leaf_limit = given.get("max_leaf_nodes", 0) is None
     given = {name: value for name, value in given.items() if value is not None}
     if kind != BOOSTING:
         # A custom learner may have a hyperparameter with any of LightGBM's names.
@@ -76,7 +139,7 @@ def translate(
     params: dict[str, Any] = {}
     spellings: dict[str, str] = {}
     for spelling, value in given.items():
-        name = ALIASES.get(spelling, spelling)
+        name = _BOOSTING_ALIASES.get(spelling, spelling)
         if name in params and params[name] != value:
             raise ValueError(f"{spellings[name]} and {spelling} are the same hyperparameter: remove one")
         if name not in _NOT_FOR_TRAINING:
@@ -94,10 +157,19 @@ def translate(
         params.pop("num_class", None)
     if params.get("max_depth") == -1:
         params["max_depth"] = 0
-    if params.get("objective") in _DEFAULT_OBJECTIVES[task]:
-        del params["objective"]
-    elif params.get("objective") == "regression_l1":
-        params["objective"] = "absolute_error"
+    if has_no_leaf_limit:
+        params.setdefault("max_leaves", min(max(2, rows), _MAX_LEAVES))
+    if params.get("early_stopping") == "auto":
+        params["early_stopping"] = rows > _AUTO_STOPPING_ROWS
+    elif type(params.get("early_stopping")) is int and params["early_stopping"] > 1:
+        params["early_stopping_rounds"] = params.pop("early_stopping")
+    objective = params.pop("objective", None)
+    if callable(objective):
+        raise ValueError(f"{spellings['objective']} cannot be a function: name one of DML's objectives")
+    if objective is not None and objective not in _DEFAULT_OBJECTIVES[task]:
+        params["objective"] = _OBJECTIVE_ALIASES.get(objective, objective)
+    if spellings.get("alpha") == "quantile" and objective != "quantile":
+        del params["alpha"]
     if params.get("objective") in _RESCALED_OBJECTIVES and (penalties := _lightgbm_penalties(params, given)):
         names = ", ".join(spellings[name] for name in penalties)
         message = f"the {params['objective']} loss has another scale than in LightGBM: retune {names}"
@@ -108,9 +180,37 @@ def translate(
         message = f"{spellings['min_samples_leaf']}={leaf_size} is capped at {cap}, 1/16 of the rows"
         warnings.warn(DMLWarning(message), stacklevel=3)
     signs = params.pop("monotone_constraints", [0] * len(features))
+    if isinstance(signs, Mapping) and set(signs) <= set(features):
+        signs = [signs.get(name, 0) for name in features]
     if isinstance(signs, (str, Mapping, numbers.Number)) or len(signs) != len(features):
         raise ValueError(f"monotone_constraints must list -1, 0 or 1 for all {len(features)} features")
     return params | {f"monotone.{name}": sign for name, sign in zip(features, signs, strict=True) if sign}
+
+
+def lookup(given: Mapping[str, Any], kind: str | None, name: str) -> Scalar:
+    """Returns the value that was given for a parameter under any of its names, or None."""
+    aliases = _BOOSTING_ALIASES if kind == BOOSTING else {}
+    values = (value for spelling, value in given.items() if aliases.get(spelling, spelling) == name)
+    return next((value for value in values if value is not None), None)
+
+
+def take_metric(params: dict[str, Any], kind: str | None) -> str | None:
+    """Removes and returns `metric` if it is the option of the training, and has no meaning in LightGBM."""
+    metric = params.get("metric")
+    is_shared = kind == BOOSTING and metric in _LIGHTGBM_METRICS
+    if kind is None or isinstance(metric, str) and metric in _RANKING_METRICS and not is_shared:
+        return params.pop("metric", None)
+    return None
+
+
+def chooses_objective(metric: Scalar, given: Mapping[str, Any], y: Scalar) -> bool:
+    """Returns True if a booster without `eval_set` is trained for a metric that LightGBM only reports."""
+    if any(name in ALIASES for name in given) or lookup(given, BOOSTING, "objective") is not None:
+        return False
+    if metric == "mape":
+        values = np.asarray(y)
+        return values.dtype.kind in "iuf" and bool((values > 0).all())
+    return metric == "mae"
 
 
 def _lightgbm_penalties(params: Mapping[str, Any], given: Mapping[str, Any]) -> list[str]:
@@ -136,7 +236,7 @@ def _take_subsample_freq(params: dict[str, Any], *, is_lightgbm: bool) -> None:
 
 
 def threads(n_jobs: Scalar) -> int | None:
-    """Returns the threads of a prediction, or None for all. Negative values count as in joblib."""
+    """Returns the threads of a fit or a prediction, or None for all. Negative values count as in joblib."""
     if n_jobs in (None, 0, -1):
         return None
     if not isinstance(n_jobs, numbers.Integral):

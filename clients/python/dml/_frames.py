@@ -127,6 +127,37 @@ class ArrowFrame(Frame):
         yield sink.getvalue()
 
 
+class MatrixFrame(Frame):
+    """A NumPy matrix of floats with further columns. The extension module reads it in place."""
+
+    def __init__(self, matrix: ArrayLike, names: Sequence[str], more: Sequence[Column] = ()) -> None:
+        self._matrix = matrix
+        self._names = list(names)
+        self._more = more
+
+    @property
+    def names(self) -> list[str]:
+        return self._names
+
+    def __len__(self) -> int:
+        return len(self._matrix)
+
+    def __getitem__(self, rows: slice) -> Frame:
+        return self.take(rows)
+
+    def take(self, rows: ArrayLike) -> Frame:
+        return MatrixFrame(self._matrix[rows], self._names, [column[rows] for column in self._more])
+
+    def renamed(self, names: Sequence[str]) -> Frame:
+        return MatrixFrame(self._matrix, names, self._more)
+
+    def with_column(self, name: str, values: Column) -> Frame:
+        return MatrixFrame(self._matrix, [*self._names, name], [*self._more, values])
+
+    def chunks(self) -> Iterator[bytes]:
+        return ArrowFrame.from_columns(self._names, [*self._matrix.T, *self._more]).chunks()
+
+
 class PolarsFrame(Frame):
     """A polars frame, which is written as Arrow without pyarrow."""
 

@@ -181,19 +181,20 @@ class LoadedModel:
         options = Options(explain=True, explained_class=classes.index(label))
         return {name: column.decoded() for name, column in self._run(rows, names, options).items()}
 
-    def _stages(self, rows: Frame, labels: Sequence[str]) -> Iterator[np.ndarray]:
-        """Yields the predicted values, or the probabilities of `labels`, after each boosting iteration."""
-        model = self._in_process("early stopping by eval_set")
-        stages = _call(model.stages, _native_rows.from_frame(rows), self.threads or default_threads())
-        positions = [labels.index(label) for label in self._description["classes"]]
+    def _stages(self, rows: Frame) -> Iterator[bytearray]:
+        """Yields the predicted values or probabilities after each boosting iteration, in row-major order."""
+        stages = self._encode(rows, "early stopping by eval_set")
         while (content := stages.advance(self.threads or default_threads())) is not None:
-            scores = np.frombuffer(content)
-            if labels:
-                matrix = np.zeros((len(rows), len(labels)))
-                matrix[:, positions] = scores.reshape(len(rows), len(positions))
-                yield matrix
-            else:
-                yield scores
+            yield content
+
+    def _raw_scores(self, rows: Frame) -> np.ndarray:
+        """Returns a booster's scores before its link function, with one column for each output."""
+        content = self._encode(rows, "raw_score").raw_scores(self.threads or default_threads())
+        return np.frombuffer(content).reshape(len(rows), -1)
+
+    def _encode(self, rows: Frame, purpose: str) -> _native.Stages:
+        model = self._in_process(purpose)
+        return _call(model.stages, _native_rows.from_frame(rows), self.threads or default_threads())
 
     def _split_counts(self, names: Sequence[str]) -> np.ndarray:
         """Returns the number of splits on each of these features."""

@@ -6,7 +6,7 @@ from collections.abc import Collection, Sequence
 
 import numpy as np
 
-from ._frames import ArrowFrame, Frame, PolarsFrame, has_pyarrow, is_instance
+from ._frames import ArrowFrame, Frame, MatrixFrame, PolarsFrame, has_pyarrow, is_instance
 from ._native import Rows
 from ._types import ArrayLike, DataFrame
 
@@ -25,19 +25,39 @@ def directly(table: ArrayLike, names: Sequence[str] | None, text_features: Colle
         return Rows.single(names, table[0].tolist())
     if not len(table) or not has_pyarrow():
         return None
+    return _matrix(table, names)
+
+
+def from_frame(frame: Frame) -> Rows:
+    return _in_memory(frame) or Rows.file(b"".join(frame.prediction_chunks()), frame.prediction_options())
+
+
+def for_training(frame: Frame) -> Rows:
+    """Converts a table so that it is read as its upload would be."""
+    types = [("type", f"{name}={type_name}") for name, type_name in frame.declared_types().items()]
+    return _in_memory(frame) or Rows.file(b"".join(frame.chunks()), [*frame.read_options(), *types])
+
+
+def _in_memory(frame: Frame) -> Rows | None:
+    if isinstance(frame, ArrowFrame):
+        return Rows.arrow(frame._table)
+    if isinstance(frame, PolarsFrame) and has_pyarrow():
+        return Rows.arrow(frame._frame.to_arrow())
+    if not isinstance(frame, MatrixFrame):
+        return None
+    width = frame._matrix.shape[1]
+    rows = _matrix(frame._matrix, frame.names[:width])
+    if not frame._more:
+        return rows
+    return rows.beside(Rows.arrow(ArrowFrame.from_columns(frame.names[width:], frame._more)._table))
+
+
+def _matrix(table: np.ndarray, names: Sequence[str]) -> Rows:
     import pyarrow
 
     is_row_major = not table.flags.f_contiguous
     flat = pyarrow.array(table.ravel("C" if is_row_major else "F"))
     return Rows.matrix(names, pyarrow.table([flat], names=["values"]), is_row_major)
-
-
-def from_frame(frame: Frame) -> Rows:
-    if isinstance(frame, ArrowFrame):
-        return Rows.arrow(frame._table)
-    if isinstance(frame, PolarsFrame) and has_pyarrow():
-        return Rows.arrow(frame._frame.to_arrow())
-    return Rows.file(b"".join(frame.prediction_chunks()), frame.prediction_options())
 
 
 def _has_one_float_type(frame: DataFrame) -> bool:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
+import contextvars
 import inspect
 import json
 import re
 import warnings
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, TypeAlias
 
 from ._http import Answer
@@ -15,6 +17,8 @@ Note: TypeAlias = Mapping[str, Any]
 
 _QUOTED = r"(?<![^ (])'.*?'(?![^ ,;:.)])"
 _CLAUSE = re.compile(rf"(?:^|[;:] )(?:{_QUOTED}|(?![;:] ).)*", re.DOTALL)
+
+_ISSUED: contextvars.ContextVar[list[Note] | None] = contextvars.ContextVar("issued", default=None)
 
 
 class DMLWarning(UserWarning):
@@ -28,10 +32,23 @@ class DMLWarning(UserWarning):
 
 def warn(notes: Iterable[Note] | None) -> None:
     """Issues the warnings among the notes, at the line that called this package."""
+    issued = _ISSUED.get()
     for note in notes or ():
-        if note.get("warning"):
+        if note.get("warning") and note not in (issued or ()):
+            if issued is not None:
+                issued.append(note)
             warning = DMLWarning(f"{describe(note)} [{note['code']}]", note["code"], note.get("columns", ()))
             warnings.warn(warning, stacklevel=_caller_level())
+
+
+@contextlib.contextmanager
+def once(issued: list[Note]) -> Iterator[None]:
+    """Within the block, `warn` skips the notes in `issued`, and adds the others to it."""
+    previous = _ISSUED.set(issued)
+    try:
+        yield
+    finally:
+        _ISSUED.reset(previous)
 
 
 def warn_once(resource: object, notes: Iterable[Note] | None) -> None:

@@ -1,6 +1,6 @@
 """scikit-learn estimators that train with DML. Needs NumPy and scikit-learn.
 
-A fit uploads the rows to a cluster, trains there and downloads the model. The estimator then predicts without that cluster.
+A fit runs in this process, or on a cluster if there is one. The estimator then contains its model.
 """
 
 from __future__ import annotations
@@ -18,15 +18,14 @@ from sklearn.utils.validation import check_array, check_is_fitted
 
 from . import _estimator_input
 from ._cluster import Cluster
-from ._estimator import INTERVAL_FOLDS, DMLEstimator
+from ._estimator import INTERVAL_FOLDS, DMLEstimator, Plan
 from ._estimator_input import Samples
+from ._estimator_params import BOOSTING
 from ._frames import Frame
+from ._http import Problem
 from ._notes import DMLWarning
 
 __all__ = ["DMLClassifier", "DMLRegressor"]
-
-_RARE_CLASS_ROWS = 1000
-"""Size below which a class is spread over the folds on purpose. Chance does that for larger ones."""
 
 
 class DMLRegressor(RegressorMixin, DMLEstimator):
@@ -38,14 +37,16 @@ class DMLRegressor(RegressorMixin, DMLEstimator):
         The algorithm: see ``Cluster.kinds()``. With None, the cluster selects among a portfolio.
     params : dict, optional
         The algorithm's hyperparameters. They can also be keywords, which take precedence: ``max_depth=3``.
-        Gradient boosting also takes LightGBM's common names, such as ``num_leaves``. Each is an attribute too.
+        Gradient boosting also takes the names of LightGBM and HistGradientBoosting, such as ``num_leaves`` and ``max_iter``.
+        Each is an attribute too. The keywords ``metric`` and ``monotone`` are those of ``Cluster.train``, and ``n_jobs``
+        limits the threads.
     folds : int, optional
         Number of cross-validation folds for ``metrics_`` and prediction intervals: by default 5 for a regressor with at
-        least 19 rows, and otherwise 2. The model that predicts is trained on all rows.
+        least 19 rows, and otherwise 2. With 0, nothing is validated. The model that predicts is trained on all rows.
     random_state : int, RandomState or None, default=0
         The seed. None is the same as 0.
     cluster : str, list of str or dml.Cluster, optional
-        Where to train. The default is that of ``dml.connect``, except that a new embedded cluster stops with the fit.
+        Where to train. The default is that of ``dml.connect``, except that this process replaces a new embedded cluster.
     effort : {"fast", "default", "best"}, optional
         Trades time for quality. The default is "fast", or "default" with ``kind=None``.
     budget : float, optional
@@ -68,7 +69,8 @@ class DMLRegressor(RegressorMixin, DMLEstimator):
     model_id_ : str
         The model's ID in the cluster, if it was kept.
     metrics_ : dict
-        Validation metrics.
+        Validation metrics. Unless the model depends on validation, that runs when the estimator is pickled, or on the first
+        use of ``metrics_``, ``notes_``, ``model_id_``, intervals or a regressor's ``model_file_``.
     notes_ : list of dict
         The training's notes and warnings, such as target leakage.
     feature_importances_ : ndarray of shape (n_features_in_,)
@@ -79,17 +81,24 @@ class DMLRegressor(RegressorMixin, DMLEstimator):
 
     _task = "regression"
 
-    def _fit(self, frame: Frame, y: Any, sample_weight: Any, groups: Any, params: dict[str, Any]) -> None:
+    def _fit(self, frame: Frame, y: Any, sample_weight: Any, groups: Any, plan: Plan) -> None:
         target = _estimator_input.target_name(y, frame.names)
         y = check_array(_estimator_input.target(self, y, len(frame)), ensure_2d=False, dtype="float64", input_name="y")
         weights = _estimator_input.weights(sample_weight, len(frame))
-        self._train(Samples(frame, y, weights, groups=groups).repeated(), target, params)
+        self._train(Samples(frame, y, weights, groups=groups).repeated(), target, plan)
 
-    def predict(self, X: Any, *, num_iteration: int | None = None, pred_contrib: bool = False) -> np.ndarray:
-        """Returns one value per row, or with ``pred_contrib`` each feature's contribution and then the base value."""
+    def predict(
+        self, X: Any, *, raw_score: bool = False, num_iteration: int | None = None, pred_contrib: bool = False
+    ) -> np.ndarray:
+        """Returns one value per row, or with ``pred_contrib`` each feature's contribution and then the base value.
+
+        With ``raw_score``, a booster returns its scores before the link function, such as logarithms for Poisson.
+        """
         self._check_can_predict(num_iteration)
         if pred_contrib:
             return self._pred_contrib(X)
+        if raw_score:
+            return self._raw_scores(X)
         return self._predict(X, ["prediction"])[:, 0]
 
     def predict_interval(self, X: Any, coverage: float = 0.9) -> np.ndarray:
@@ -97,7 +106,7 @@ class DMLRegressor(RegressorMixin, DMLEstimator):
         check_is_fitted(self)
         if not 0.01 <= coverage <= 0.999:
             raise ValueError(f"coverage must be from 0.01 to 0.999, not {coverage}")
-        if self.holdout is None and self.folds is not None and self.folds < INTERVAL_FOLDS:
+        if self.holdout is None and self.folds and self.folds < INTERVAL_FOLDS:
             message = f"with {self.folds} folds, the intervals may be too wide: fit with folds={INTERVAL_FOLDS} or more"
             warnings.warn(DMLWarning(message), stacklevel=2)
         return self._predict(X, ["lower", "upper"], coverage)
@@ -106,8 +115,9 @@ class DMLRegressor(RegressorMixin, DMLEstimator):
 class DMLClassifier(ClassifierMixin, DMLEstimator):
     """A classifier with the parameters and attributes of :class:`DMLRegressor`, and ``classes_``.
 
-    For two classes, ``threshold`` is the probability from which ``classes_[1]`` is predicted, or a metric to tune it for,
-    such as ``"f1"``. After ``fit``, ``threshold_`` is that probability, or None.
+    For two classes, ``threshold`` is the probability from which ``classes_[1]`` is predicted, or a metric or
+    requirement to tune it for, such as ``"f1"``, ``"precision=0.9"``, ``"recall=0.8"`` or ``"cost=1:20"``.
+    After ``fit``, ``threshold_`` is that probability, or None.
 
     >>> from dml.sklearn import DMLClassifier
     >>> X, y = houses.drop(columns="aircon"), houses["aircon"]
@@ -145,7 +155,7 @@ class DMLClassifier(ClassifierMixin, DMLEstimator):
         self.threshold = threshold
         self._hyperparameters = hyperparameters
 
-    def _fit(self, frame: Frame, y: Any, sample_weight: Any, groups: Any, params: dict[str, Any]) -> None:
+    def _fit(self, frame: Frame, y: Any, sample_weight: Any, groups: Any, plan: Plan) -> None:
         target = _estimator_input.target_name(y, frame.names)
         y = _estimator_input.target(self, y, len(frame))
         # The check would sort all strings, only to accept them.
@@ -163,50 +173,74 @@ class DMLClassifier(ClassifierMixin, DMLEstimator):
         weights = _estimator_input.weights(sample_weight, len(frame))
         if weights is not None and len(np.unique(codes[weights != 0])) < 2:
             raise ValueError("sample_weight leaves fewer than two classes: give rows of another class a weight")
-        samples = Samples(frame, codes, weights, groups=groups).repeated()
-        factors = _estimator_input.take_class_weights(params, self.classes_, rows)[samples.y]
-        if (factors != 1).any():
-            samples = replace(samples, weights=factors if samples.weights is None else factors * samples.weights)
-        if rows.min() < _RARE_CLASS_ROWS and self.holdout is None:
-            samples = samples.take(_dealt(samples.y, max(self._fold_count(len(samples.y)), 1)))
         values, self._labels = _estimator_input.class_labels(self.classes_)
-        options = {} if self.threshold is None else {"threshold": self.threshold, "positive": self._labels[1]}
-        model = self._train(replace(samples, y=values[samples.y]), target, params, **options)
-        self.threshold_: float | None = model.get("threshold") if options else None
+        samples = Samples(frame, codes, weights, groups=groups).repeated()
+        params = dict(plan.params)
+        factors = _estimator_input.take_class_weights(params, self.classes_, rows)
+        options = plan.options | {"threshold": self.threshold}
+        has_rule = any(options[name] is not None for name in ("threshold", "metric", "monotone"))
+        if self.threshold is not None or has_rule and len(rows) == 2:
+            options["positive"] = self._labels[1]
+        self.threshold_: float | None = None if isinstance(self.threshold, str) else self.threshold
+        plan = replace(plan, params=params, options=options)
+        model = self._train_weighted(replace(samples, y=values[samples.y]), target, plan, factors, samples.y)
+        self.threshold_ = model.get("threshold") if "positive" in options else None
+        self._has_decision_weights_ = len(rows) > 2 and options["metric"] is not None
 
-    def predict(self, X: Any, *, num_iteration: int | None = None, pred_contrib: bool = False) -> np.ndarray:
-        """Returns one of ``classes_`` per row, or with ``pred_contrib`` the contributions in LightGBM's layout."""
+    def _train_weighted(
+        self, samples: Samples, target: str, plan: Plan, factors: np.ndarray, codes: np.ndarray
+    ) -> dict[str, Any]:
+        """Trains with a factor for each class. `codes` has the index of each row's class."""
+        if (factors == 1).all():
+            return self._train(samples, target, plan)
+        if self.kind == BOOSTING:
+            # These hyperparameters weight only the fit, so validation sees the real rows.
+            present = np.unique(codes if samples.weights is None else codes[samples.weights > 0])
+            named = {f"class_weight.{self._labels[code]}": float(factors[code]) for code in present}
+            try:
+                return self._train(samples, target, replace(plan, params=plan.params | named))
+            except Problem as problem:
+                # A cluster of an earlier release does not have them, and they have a limit.
+                if "class_weight." not in problem.detail and problem.code != "upgrade-incomplete":
+                    raise
+        if isinstance(self.threshold, str):
+            message = "the class weights act as sample weights here, so the threshold is tuned for the weighted rows"
+            warnings.warn(DMLWarning(message), stacklevel=4)
+        weights = factors[codes] if samples.weights is None else factors[codes] * samples.weights
+        return self._train(replace(samples, weights=weights), target, plan)
+
+    def predict(
+        self, X: Any, *, raw_score: bool = False, num_iteration: int | None = None, pred_contrib: bool = False
+    ) -> np.ndarray:
+        """Returns one of ``classes_`` per row. With ``raw_score`` or ``pred_contrib``, it equals :meth:`predict_proba`."""
         self._check_can_predict(num_iteration)
-        if pred_contrib:
-            return self._pred_contrib(X)
-        return self._decide(self.predict_proba(X))
+        if raw_score or pred_contrib:
+            return self.predict_proba(X, raw_score=raw_score, pred_contrib=pred_contrib)
+        if vars(self).get("_has_decision_weights_"):
+            labels, rows = np.unique(self._predict_labels(X), return_inverse=True)
+            return self.classes_[[self._labels.index(label) for label in labels]][rows]
+        return self.classes_[self._decide(self.predict_proba(X))]
 
     def _decide(self, probabilities: np.ndarray) -> np.ndarray:
+        """Returns the index of each row's predicted class."""
         # An estimator that was pickled by release 0.1.0 does not have the attribute.
         threshold = getattr(self, "threshold_", None)
         if threshold is None:
-            return self.classes_[np.argmax(probabilities, axis=1)]
-        return self.classes_[(probabilities[:, 1] >= threshold).astype(int)]
+            return np.argmax(probabilities, axis=1)
+        return (probabilities[:, 1] >= threshold).astype(int)
 
-    def predict_proba(self, X: Any, *, num_iteration: int | None = None, pred_contrib: bool = False) -> np.ndarray:
-        """Returns the probability of each of ``classes_`` per row. The keywords are those of :meth:`predict`."""
+    def predict_proba(
+        self, X: Any, *, raw_score: bool = False, num_iteration: int | None = None, pred_contrib: bool = False
+    ) -> np.ndarray:
+        """Returns the probability of each of ``classes_`` per row.
+
+        ``pred_contrib`` gives the contributions instead, and ``raw_score`` a booster's log-odds, in LightGBM's layout.
+        """
         self._check_can_predict(num_iteration)
         if pred_contrib:
             return self._pred_contrib(X)
+        if raw_score:
+            return self._raw_scores(X)
         # Release 0.1.0 numbered all classes.
         labels = getattr(self, "_labels", None) or _estimator_input.numbered_labels(len(self.classes_))
         return self._predict(X, [f"probability_{label}" for label in labels])
-
-
-def _dealt(codes: np.ndarray, folds: int) -> np.ndarray:
-    """An order of the rows in which neighbours are of one class, `folds` at a time. The cluster deals neighbours to different folds, so
-    that each fold has its share of rare classes, too."""
-    counts = np.bincount(codes)
-    by_class = np.argsort(codes, kind="stable")
-    place = np.arange(len(codes)) - np.repeat(np.cumsum(counts) - counts, counts)
-    is_whole = place < np.repeat(counts // folds * folds, counts)
-    hands = by_class[is_whole].reshape(-1, folds)
-    # What is left of the rarest classes comes first, for no hand to part it.
-    rest = by_class[~is_whole]
-    rest = rest[np.argsort(counts[codes[rest]], kind="stable")]
-    return np.concatenate([hands[np.argsort(hands[:, 0])].ravel(), rest])

@@ -1,0 +1,204 @@
+"""Runs an estimator's request in this process or on a cluster, with or without validation."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import uuid
+import warnings
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+import numpy as np
+
+from . import _loaded_model, _local, _notes
+from ._cluster import Cluster, Training, TrainingFailed
+from ._frames import Frame
+from ._http import INTERFACE, NoAnswer, Problem, encoded, segment
+from ._thread_limit import default_threads
+
+if _loaded_model.HAS_MODULE:
+    from . import _native, _native_rows
+
+NO_VALIDATION = {"folds": 0, "holdout": None}
+
+_NEEDS_VALIDATION = ("bad-folds", "bad-recipe", "upgrade-incomplete")
+"""The codes with which a request, or a cluster of an earlier release, refuses a fit without validation."""
+
+
+class InvalidInput(Problem, ValueError):
+    """The data or a hyperparameter is invalid. scikit-learn's callers expect a ValueError."""
+
+
+class Trained(NamedTuple):
+    """A model file, and its description with the training's ``notes``."""
+
+    file: bytes
+    view: dict[str, Any]
+
+
+class Watch(NamedTuple):
+    """Validation sets, and the function that gets their predictions after each boosting iteration."""
+
+    sets: Sequence[Frame]
+    observe: Callable[[list[str], list[bytearray], bool], int | None]
+
+
+@dataclass
+class Job:
+    """The rows and the request of one `fit`. `options` are arguments of `Cluster.train`."""
+
+    table: Frame | _native.Table
+    target: str
+    options: dict[str, Any]
+    cluster: Cluster | None
+    is_kept: bool
+    threads: int | None
+    ungrouped: dict[str, Any] | None = None
+    """The options that replace the groups, if those are optional and cannot be validated."""
+    _issued: list[_notes.Note] = field(default_factory=list)
+
+    def fit(self, watch: Watch | None) -> Trained | None:
+        """Fits one model on all rows, and keeps a copy of those. Returns None if that needs validation."""
+        try:
+            trained = self._run(self.options | NO_VALIDATION, watch)
+        except Problem as problem:
+            if watch is not None or problem.code not in _NEEDS_VALIDATION:
+                raise
+            return None
+        if isinstance(self.table, Frame):
+            self.table = self.table.take(np.arange(len(self.table)))
+        # Without its recipe, the request could resolve to an existing training of an earlier one.
+        params = trained.view["params"]
+        self.options["recipe"] = params["dml.recipe"]
+        if watch is not None:
+            self.options["models"][0]["params"]["n_estimators"] = params["n_estimators"]
+        return trained
+
+    def validate(self) -> Trained:
+        """Runs the whole training. The view has ``is_ungrouped`` if it had to do without the groups."""
+        if self.ungrouped is None:
+            return self._run(self.options, None)
+        # A few groups may leave a fold with only one target value. The copies must then cross the folds.
+        with contextlib.suppress(InvalidInput, TrainingFailed):
+            return self._run(self.options, None)
+        file, view = self._run(self.options | self.ungrouped, None)
+        return Trained(file, view | {"is_ungrouped": True})
+
+    def forget_stopped_cluster(self) -> None:
+        """Moves the job to this machine if its cluster does not respond."""
+        if self.cluster is not None:
+            try:
+                with self.cluster._workers.send("GET", "/healthz"):
+                    pass
+            except (NoAnswer, OSError):
+                self.cluster = None
+
+    def _run(self, options: dict[str, Any], watch: Watch | None) -> Trained:
+        with as_estimator(), _notes.once(self._issued):
+            if runs_in_process(self.cluster, options["time_limit"]):
+                return self._run_in_process(options, watch)
+            with self._training(options) as training:
+                best = training.wait().best
+                with training._cluster._workers.send("GET", f"/v1/models/{best.id}/download") as answer:
+                    file = answer.read()
+        return Trained(file, best.view | {"notes": training.notes, "budget": training.budget})
+
+    def _run_in_process(self, options: dict[str, Any], watch: Watch | None) -> Trained:
+        threads = self.threads or default_threads()
+        request = _request(self.target, options)
+        try:
+            if isinstance(self.table, Frame):
+                self.table = _native.Table(_native_rows.for_training(self.table), self.target, threads)
+                _notes.warn(json.loads(self.table.notes()))
+            if options["folds"] == 0:
+                sets = [_native_rows.from_frame(rows) for rows in watch.sets] if watch else []
+                file, view = self.table.fit(request, sets, watch.observe if watch else None, threads)
+            else:
+                file, view = self.table.train(request, threads)
+        except _native.Error as error:
+            problem = json.loads(error.args[0])
+            if problem["code"] == "no-model-yet":
+                raise TrainingFailed(problem["detail"]) from None
+            raise Problem(problem["status"], problem) from None
+        trained = Trained(file, json.loads(view))
+        _notes.warn(trained.view["notes"])
+        return trained
+
+    @contextlib.contextmanager
+    def _training(self, options: dict[str, Any]) -> Iterator[Training]:
+        """Starts a training, and afterwards removes whatever is not to be kept."""
+        assert isinstance(self.table, Frame), "only a job in this process converts its table"
+        if self.cluster is None:
+            with _local.LocalCluster() as private:
+                yield private.train(self.table, self.target, **options)
+        elif self.is_kept:
+            dataset = self.cluster.upload(self.table, name="scikit-learn")
+            yield self.cluster.train(dataset, self.target, **options)
+        else:
+            with _temporary_training(self.cluster, self.table, self.target, options) as training:
+                yield training
+
+
+def runs_in_process(cluster: Cluster | None, time_limit: float | str | None) -> bool:
+    """Returns True if a job needs no cluster. A time limit cancels trainings, which only a cluster has."""
+    return cluster is None and time_limit is None and _loaded_model.HAS_MODULE
+
+
+def _request(target: str, options: dict[str, Any]) -> str:
+    """Returns the JSON that `Cluster.train` sends for these arguments."""
+    fields = {name: value for name, value in options.items() if value is not None}
+    validation = {name: fields.pop(name) for name in ("folds", "holdout") if name in fields}
+    return encoded(fields | {"dataset": "", "target": target, "validation": validation}).decode()
+
+
+@contextlib.contextmanager
+def _temporary_training(
+    cluster: Cluster, table: Frame, target: str, options: dict[str, Any]
+) -> Iterator[Training]:
+    """Starts a training, and deletes it and its dataset afterwards."""
+    name = f"scikit-learn-{uuid.uuid4().hex}"
+    # Equal tables are one dataset. A column with a unique name makes this dataset and its training private,
+    # so that deleting them cannot affect another user or a parallel fit.
+    table = table.with_column(name, np.zeros(len(table), dtype=bool))
+    excluded = {name, target, options.get("weight"), options.get("group")}
+    dataset = None
+    try:
+        dataset = cluster.upload(table, name=name)
+        features = [column for column in dataset.columns if column not in excluded]
+        yield cluster.train(dataset, target, name=name, **{"features": features} | options)
+    finally:
+        if dataset is not None and options["time_limit"] is not None:
+            # Each budget has a training of its own.
+            for training in list(cluster.trainings()):
+                if training.view["dataset"] == dataset.id:
+                    _delete(cluster, f"/v1/trainings/{training.id}")
+        # By name, because Ctrl-C may have interrupted a request before its response gave the ID.
+        for collection in ("trainings", "datasets"):
+            _delete(cluster, f"/v1/{collection}/{segment(name)}")
+
+
+def _delete(cluster: Cluster, path: str) -> None:
+    """Deletes a resource if it exists. A failure only warns, so as not to hide the fit's outcome."""
+    try:
+        with cluster._workers.send("DELETE", path):
+            pass
+    except (Problem, NoAnswer) as error:
+        # Without permission to write, the fit cannot have created anything.
+        if getattr(error, "status", None) not in (401, 403, 404):
+            warnings.warn(f"cannot delete {path}: {error}", RuntimeWarning, stacklevel=2)
+
+
+@contextlib.contextmanager
+def as_estimator() -> Iterator[None]:
+    """Asks for remedies without the options that an estimator lacks, and raises ValueError for bad input."""
+    previous = INTERFACE.set("scikit-learn")
+    try:
+        yield
+    except Problem as problem:
+        if problem.status not in (400, 422):
+            raise
+        raise InvalidInput(problem.status, vars(problem)) from None
+    finally:
+        INTERFACE.reset(previous)
