@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use dml_core::{Params, Task};
-use ndarray::s;
+use ndarray::Axis;
 use rayon::prelude::*;
 
 use crate::{
@@ -206,7 +206,7 @@ fn ranked_scores(predictions: &OutOfFold, ranking: &RankingLoss) -> Vec<f64> {
     let mut scores = Vec::new();
     for part in &predictions.parts {
         if let Scores::Probabilities(p) = &part.scores {
-            scores.extend(p.slice(s![.., ranking.classes.clone()]));
+            scores.extend(p.slice_axis(Axis(1), ranking.classes.clone().into()));
         }
     }
     scores
