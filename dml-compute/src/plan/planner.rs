@@ -20,7 +20,7 @@ use crate::{
         ProblemError, check_problem, default_task, max_folds, rare_class_rows, shape, suggested_task,
         with_group_column,
     },
-    learners::{gradient_boosting, neural_network::NETWORK, trees::ObjectiveKind},
+    learners::{gradient_boosting, neural_network::NETWORK, text::TEXT_MODEL, trees::ObjectiveKind},
     metrics,
 };
 
@@ -177,6 +177,10 @@ pub(super) fn check_recipe_supports<'a>(
     params: &Params,
     mut names: impl Iterator<Item = &'a String>,
 ) -> Result<(), PlanError> {
+    if kind == TEXT_MODEL && !params.rules().has_fourth_options {
+        let detail = format!("{kind} needs recipe 4: remove it, or set recipe to 4");
+        return Err(PlanError::new(ErrorCode::BadRecipe, detail));
+    }
     let objective = ObjectiveKind::from_params(params);
     let option = match kind == BOOSTING && objective.is_relative() {
         true => Some(format!("objective={}", objective.name())),

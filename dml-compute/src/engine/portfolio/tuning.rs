@@ -182,6 +182,9 @@ pub(in crate::engine) const TRIAL_STOPPING: i64 = 15;
 pub(in crate::engine) const TRIAL_EPOCH_DIVISOR: i64 = 4;
 /// A trial that adds nothing to the ensemble is eliminated if its loss exceeds the best one's by this factor.
 pub(in crate::engine) const FINALIST_MARGIN: f64 = 1.03;
+/// If a text model has the best trial, another is eliminated if its loss exceeds that one's by this factor, and its weight
+/// in the ensemble is below this.
+pub(in crate::engine) const BEHIND_TEXT: (f64, f64) = (1.5, 0.1);
 /// The factor by which a refit exceeds the validated iterations at the same rate, because it has more rows.
 pub(in crate::engine) const REFIT_GROWTH: f64 = 1.25;
 /// The highest factor by which the refit of an ensemble's member lowers the rate and adds iterations.

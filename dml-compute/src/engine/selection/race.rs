@@ -28,7 +28,7 @@ use crate::{
         stage::unknown_stage,
     },
     error::WorkError,
-    learners::neural_network::NETWORK,
+    learners::{neural_network::NETWORK, text::TEXT_MODEL},
     metrics,
     registry::Registry,
 };
@@ -203,9 +203,20 @@ struct Standing<'a> {
 fn finalists(mut standings: Vec<Standing<'_>>, race: Race) -> Vec<u32> {
     standings.shared_sort_by(|a, b| a.loss.total_cmp(&b.loss));
     let Some(&best) = standings.first() else { return Vec::new() };
-    // Boosting gains the most from more rows and iterations, so its best trial always advances.
+    if best.kind == TEXT_MODEL {
+        let (margin, min_weight) = tuning::BEHIND_TEXT;
+        standings.retain(|model| {
+            model.index == best.index || model.loss <= best.loss * margin || model.weight >= min_weight
+        });
+    }
+    // Boosting gains the most from more rows and iterations, so its best trial always advances. So does a text model that
+    // is of any use, because more rows give it more words.
     let best_boosted = standings.iter().find(|model| model.kind == BOOSTING).map(|model| model.index);
-    let is_seeded = |index: u32| index == best.index || Some(index) == best_boosted;
+    let best_text = standings
+        .iter()
+        .find(|model| model.kind == TEXT_MODEL && model.weight > 0.0)
+        .map(|model| model.index);
+    let is_seeded = |index: u32| [Some(best.index), best_boosted, best_text].contains(&Some(index));
     // The sorts are stable, so the loss decides between equal weights.
     standings.shared_sort_by(|a, b| b.weight.total_cmp(&a.weight));
     standings.shared_sort_by_key(|model| !is_seeded(model.index));
@@ -215,7 +226,7 @@ fn finalists(mut standings: Vec<Standing<'_>>, race: Race) -> Vec<u32> {
         let is_free = is_trial_complete(model.kind, race);
         let can_win = model.weight > 0.0 || model.loss <= best.loss * tuning::FINALIST_MARGIN;
         let has_place = is_free || (can_win && costly < race.finalists);
-        // Naive Bayes would make the ensemble impossible to explain.
+        // Naive Bayes hardly ever improves an ensemble.
         if is_seeded(model.index) || (has_place && model.kind != "gaussian_nb") {
             finalists.push(model.index);
             costly += u32::from(!is_free);
@@ -250,5 +261,18 @@ mod tests {
         assert_eq!(chosen(3, 100), [0, 2, 3]);
         assert_eq!(chosen(9, 100), [0, 1, 2, 3]);
         assert_eq!(chosen(2, 1000), [0, 2, 3, 5], "a trial that is a full fit takes no place");
+    }
+
+    #[test]
+    fn a_text_model_advances_if_it_is_of_use_and_eliminates_those_far_behind() {
+        let chosen = |text_loss: f64, text_weight: f64| {
+            let text = Standing { index: 0, kind: TEXT_MODEL, loss: text_loss, weight: text_weight };
+            let boosted = Standing { index: 1, kind: BOOSTING, loss: 1.0, weight: 1.0 - text_weight };
+            finalists(vec![text, boosted], Race::new(1, 100))
+        };
+        assert_eq!(chosen(0.3, 0.95), [0]);
+        assert_eq!(chosen(0.9, 0.95), [0, 1]);
+        assert_eq!(chosen(1.2, 0.2), [0, 1]);
+        assert_eq!(chosen(1.2, 0.0), [1]);
     }
 }
