@@ -45,7 +45,7 @@ impl Engine {
                 // The number of rounds is only an upper bound, which follows from the untrimmed iterations.
                 Digest::of_value(&(without_race(&fit.work), job.plan.units, validation))
             }
-            _ => return Ok(None),
+            Stage::Select { .. } | Stage::Assemble { .. } | Stage::Shortlist { .. } | _ => return Ok(None),
         };
         Ok(Some(key))
     }

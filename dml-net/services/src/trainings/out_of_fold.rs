@@ -61,12 +61,11 @@ impl Trainings<'_> {
             Some(_) => self.ensemble_members(user, snapshot).await?,
             None => (vec![(*index, 1.0)], score_notes(spec, snapshot.leaderboard(&cx).await?, *index)),
         };
-        let spellings = match format {
-            OutputFormat::Csv | OutputFormat::Tsv if !options.keep.is_empty() => {
-                dataset_record::fetch(&cx, spec.problem.dataset).await?.time_spellings
-            }
-            _ => TimeSpellings::default(),
-        };
+        let spellings =
+            match matches!(format, OutputFormat::Csv | OutputFormat::Tsv) && !options.keep.is_empty() {
+                true => dataset_record::fetch(&cx, spec.problem.dataset).await?.time_spellings,
+                false => TimeSpellings::default(),
+            };
         let memory = Reservation::of_request();
         memory.grow_toward(peak_bytes(&cx, &dataset, spec, &models)).await?;
 
