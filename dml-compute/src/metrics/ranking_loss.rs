@@ -25,13 +25,12 @@ impl RankingLoss {
     /// Returns the loss that stands for `metric`, or `None` if a [`SelectionLoss`](super::SelectionLoss) does.
     pub(crate) fn new(metric: &str, classes: &[String], params: &Params) -> Option<Self> {
         let recipe = Recipe::from_params(params).filter(|recipe| recipe.rules().selects_by_ranking)?;
-        let metric = match Metric::from_name(metric)? {
-            metric @ (Metric::RocAuc | Metric::AveragePrecision) => metric,
-            metric if metric.is_loss() => return None,
-            // A tuned threshold turns a better order into better labels.
-            metric => ThresholdGoal::of(recipe.threshold.as_ref())
-                .and(ThresholdGoal::Metric(metric).ranking_metric())?,
-        };
+        let mut metric = Metric::from_name(metric).filter(|metric| !metric.is_loss())?;
+        if ![Metric::RocAuc, Metric::AveragePrecision].contains(&metric) {
+            // Only a tuned threshold turns a better order into better labels.
+            ThresholdGoal::of(recipe.threshold.as_ref())?;
+            metric = ThresholdGoal::Metric(metric).ranking_metric()?;
+        }
         let classes = Scoring::new(Task::Classification, classes, params).ranked_classes();
         (!classes.is_empty()).then_some(Self { metric, classes })
     }

@@ -121,10 +121,12 @@ pub(super) fn threshold_notes(spec: &TrainingSpec, leaderboard: &Leaderboard) ->
         }));
     }
     if rows < min_rows {
-        let remedy = match goal {
-            _ if report.std.is_none() => "use folds, which validate on all rows",
-            ThresholdGoal::Precision(_) if positives >= min_rows => "require less, or add rows of that class",
-            _ => "add rows of that class",
+        let remedy = if positives >= min_rows {
+            "require less, or add rows of that class"
+        } else if report.std.is_none() {
+            "use folds, which validate on more rows"
+        } else {
+            "add rows of that class"
         };
         let message = format!(
             "the threshold for {goal} rests on only {} of the positive class '{class}', so its precision and recall \

@@ -111,10 +111,12 @@ pub fn outcome(training: &TrainingDetails, best: Option<&ModelDetails>) -> Vec<(
     let mut statements = vec![("selected", format!("{}, {}", winner.name, final_fit(training)))];
     statements.extend(decision_rule(training, best).map(|rule| ("threshold", rule)));
     let mut metrics = vec![training.ranked_by()];
-    let goal = ThresholdGoal::of(training.threshold.as_ref());
-    metrics.extend(
-        goal.into_iter().flat_map(ThresholdGoal::metrics).filter(|name| *name != training.ranked_by()),
-    );
+    for name in ThresholdGoal::of(training.threshold.as_ref()).map(ThresholdGoal::metrics).unwrap_or_default()
+    {
+        if name != training.ranked_by() {
+            metrics.push(name);
+        }
+    }
     let scores = metrics.into_iter().filter_map(|name| expected_score(training, winner, name));
     statements.extend(scores.map(|score| ("expected", score)));
     statements
