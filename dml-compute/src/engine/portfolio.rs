@@ -3,6 +3,7 @@
 //! Budgets are functions of the table's shape, never of time, so a portfolio is the same on any cluster. The chosen
 //! hyperparameters become part of the training's specification, so changing them here needs no new recipe version.
 
+mod categories;
 mod lineup;
 mod text;
 pub(super) mod tuning;

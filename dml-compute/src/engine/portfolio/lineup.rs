@@ -3,7 +3,9 @@
 use dml_core::{Dataset, Effort, Params, Recipe, Summary, Task, Value, job::LearningProblem, recipe::Race};
 
 use super::{
-    BOOSTING, EXTRA_TREES, FOREST, cells_per_iteration, params,
+    BOOSTING, EXTRA_TREES, FOREST,
+    categories::Categories,
+    cells_per_iteration, params,
     text::adapt_to_text,
     trees_per_iteration,
     tuning::{self, Condition, Entry, Level},
@@ -49,8 +51,14 @@ impl Engine {
         if !recipe.rules().races || recipe.effort == Effort::Fast {
             return (models, None);
         }
+        let categories = match recipe.rules().tunes_for_categories {
+            true => Categories::new(dataset, problem),
+            false => Categories::default(),
+        };
+        let best = if categories.dominate() { &tuning::CATEGORICAL_BEST } else { &tuning::BEST };
         let lineup = Lineup {
-            level: if recipe.effort == Effort::Best { &tuning::BEST } else { &tuning::DEFAULT },
+            level: if recipe.effort == Effort::Best { best } else { &tuning::DEFAULT },
+            categories,
             budget,
             shape: shape(dataset, problem),
             task: problem.task,
@@ -84,6 +92,7 @@ impl Engine {
 /// A table with the work that may be spent on it.
 struct Lineup<'a> {
     level: &'a Level,
+    categories: Categories,
     budget: f64,
     shape: Shape,
     task: Task,
@@ -138,6 +147,8 @@ impl Lineup<'_> {
             Condition::Wide => {
                 columns >= tuning::WIDE_COLUMNS && self.shape.rows <= tuning::WIDE_ROWS_PER_COLUMN * columns
             }
+            Condition::Codes => self.categories.are_codes(),
+            Condition::DiscreteClasses => self.shape.classes > 2 && self.categories.are_few_valued(),
             Condition::Regression => is_regression,
             Condition::Forecast => is_regression && self.has_time,
             Condition::SkewedTarget => {
@@ -157,7 +168,9 @@ impl Lineup<'_> {
                 self.schedule(&given)
             }
             NETWORK => {
-                let per_row = dense_parameters(&given, self.shape.columns, self.shape.classes);
+                let (one_hot, replaced) = self.categories.one_hot;
+                let per_row = dense_parameters(&given, self.shape.columns - replaced, self.shape.classes)
+                    + (one_hot as i64 * given.int("hidden_units")) as f64;
                 let work = self.level.network_work * self.budget;
                 let affordable = work / (per_row * self.shape.rows as f64);
                 let epochs = affordable.clamp(tuning::MIN_EPOCHS, self.level.epochs) as i64;
@@ -238,6 +251,7 @@ mod tests {
         let shape = Shape { rows, columns, chunks: 1, classes: 0 };
         Lineup {
             level: &tuning::DEFAULT,
+            categories: Categories::default(),
             budget,
             shape,
             task: Task::Regression,

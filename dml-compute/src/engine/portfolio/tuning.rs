@@ -31,6 +31,10 @@ pub(super) enum Condition {
     Forecast,
     /// Regression of a non-negative target whose standard deviation exceeds its mean.
     SkewedTarget,
+    /// Most features are categorical, and several have many values. Never before recipe 4.
+    Codes,
+    /// There are more than two classes, and most features have few values. Never before recipe 4.
+    DiscreteClasses,
 }
 
 const fn entry(kind: &'static str, rows: Range<u64>, condition: Condition, params: &'static str) -> Entry {
@@ -44,12 +48,16 @@ const ANY: u64 = u64::MAX;
 /// `benches/quality/portfolio.py` measures what each entry adds.
 #[rustfmt::skip]
 pub(super) const PORTFOLIO: &[Entry] = {
-    use Condition::{Always, Forecast, Regression, SkewedTarget, SpareBudget, Wide};
+    use Condition::{Always, Codes, DiscreteClasses, Forecast, Regression, SkewedTarget, SpareBudget, Wide};
     &[
         entry("lasso", 0..ANY, Wide, "alpha_scale=noise alpha=0.6"),
         entry("logistic", 0..ANY, Wide, "penalty=l1"),
         entry(BOOSTING, 100_000..ANY, Always, "max_leaves=24 min_samples_leaf=20 colsample_bytree=0.8"),
         entry(BOOSTING, 0..1_000_000, Forecast, "max_leaves=16 min_samples_leaf=10 linear_trend=true"),
+        entry(BOOSTING, 0..ANY, Codes, "max_leaves=12 min_samples_leaf=20 l2_regularization=5.0 colsample_bytree=0.4 \
+            random_splits=true arithmetic_features=24 category_crosses=12 group_statistics=4 integer_categories=4"),
+        entry(BOOSTING, 0..ANY, DiscreteClasses, "max_leaves=48 min_samples_leaf=3 l2_regularization=0.01 max_delta_step=2.0 \
+            max_features=0.5 one_hot_max_size=16"),
         entry(BOOSTING, 0..ANY, Always, "max_leaves=16 min_samples_leaf=5 colsample_bytree=0.8 subsample=0.8 \
             random_splits=true"),
         entry(BOOSTING, 0..100_000, SpareBudget, "max_leaves=8 min_samples_leaf=5 colsample_bytree=0.4 subsample=0.8 \
@@ -132,6 +140,17 @@ pub(super) const BEST: Level = Level {
     network_work: 6e10,
     epochs: 192.0,
 };
+
+/// Effort `best` for a table whose features are mostly categorical. Most models of the portfolio differ in how they treat
+/// numbers, so more of them would add little.
+pub(super) const CATEGORICAL_BEST: Level =
+    Level { entrants: 8.0, finalists: 4.0, network_work: 2e10, ..BEST };
+
+/// The share of the features that is most of them, and the most values that are few.
+pub(super) const CATEGORICAL_SHARE: f64 = 0.75;
+pub(super) const FEW_CATEGORIES: usize = 32;
+/// The number of rows from which a text with too many values to count is taken for a code.
+pub(super) const ROWS_OF_UNCOUNTED_CODES: u64 = 50_000;
 
 /// The number of rows up to which a table gets the models of recipe 2, unless the budget exceeds 1.
 pub(super) const MAX_UNRACED_ROWS: u64 = 600;

@@ -95,7 +95,8 @@ impl CategoryRows<'_> {
         let for_missing = self.missing == 0.0;
         let known = pipeline.categories(feature);
         // Without categories, the encoding tells only whether a value is present.
-        let for_unseen = !known.is_empty() && !(is_pooled && self.is_unseen_ordinary(known));
+        let is_ordinary = known.is_empty() || (is_pooled && self.is_unseen_ordinary(known));
+        let for_unseen = !is_ordinary;
         (for_missing || for_unseen).then(|| Fallback {
             feature,
             for_missing,
