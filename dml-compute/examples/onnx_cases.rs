@@ -94,6 +94,7 @@ fn main() -> ExampleResult<()> {
         }
     }
     write_generated_features(&engine, &out)?;
+    write_text_models(&engine, &out)?;
     let kinds = engine.registry().algorithms();
     let missed =
         kinds.iter().filter(|kind| kind.exportable.contains(&"onnx") && !covered.contains(kind.name));
@@ -133,6 +134,40 @@ fn write_generated_features(engine: &Engine, out: &Path) -> ExampleResult<()> {
             }
         }
         fixture.write(&model, &out.join(format!("generated-{target}")))?;
+    }
+    Ok(())
+}
+
+/// Writes text models of two columns, in several scripts, and their ensemble with a model of word features.
+fn write_text_models(engine: &Engine, out: &Path) -> ExampleResult<()> {
+    let long = "long-".repeat(60);
+    let words =
+        ["refund", "Refund!", "RÉFUND", "карта", "Карта,", "東京。", "退款请", "$5", "🙂", "a\\b]", &long];
+    let mut text = String::from("title,x,body,y,label\n");
+    for row in 0..600 {
+        let draw = |column: u64, n: usize| rng::below(rng::draw(8, row), column, n as u64) as usize;
+        let chosen = Vec::from_iter((0..7).map(|at| words[draw(at, words.len())]));
+        let title = if row % 9 == 0 { String::new() } else { format!("Review {}", chosen[..3].join(" ")) };
+        let x = draw(7, 4);
+        let y = x + draw(0, words.len()) + draw(4, words.len());
+        text.push_str(&format!("\"{title}\",{x},\"{}\",{y},c{}\n", chosen[3..].join("\t"), y % 6));
+    }
+    for (target, task) in [("y", Task::Regression), ("label", Task::Classification)] {
+        let recipe = Recipe::current(dml_core::Effort::Fast);
+        let fixture = Fixture::new(engine, text.as_bytes(), task, target, Some(recipe))?;
+        let chars = fixture.fit("text_linear", &Params::default())?;
+        if !["title:ngrams=0", "body:ngrams=0"]
+            .iter()
+            .all(|name| chars.pipeline.names().contains(&name.to_string()))
+        {
+            return Err("a text column has no n-grams".into());
+        }
+        let words =
+            fixture.fit("text_linear", &Params([("char_ngrams".into(), Value::Bool(false))].into()))?;
+        let tree = fixture.fit("decision_tree", &Params::default())?;
+        let ensemble = Model::ensemble(Method::Stacking, &[(&chars, 0.5), (&words, 0.3), (&tree, 0.2)])?;
+        fixture.write(&chars, &out.join(format!("text-{target}")))?;
+        fixture.write(&ensemble, &out.join(format!("text-{target}-ensemble")))?;
     }
     Ok(())
 }

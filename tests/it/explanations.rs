@@ -121,7 +121,8 @@ async fn contributions_add_up_for_single_models_and_their_ensembles() {
     ];
     let classifiers = |raw| {
         let averaged = ["extra_trees", "decision_tree"].map(|kind| (model(kind), Scale::Probability));
-        let linked = ["gradient_boosting", "logistic", "multinomial_nb"].map(|kind| (model(kind), raw));
+        let linked = ["gradient_boosting", "logistic", "multinomial_nb", "gaussian_nb", "text_linear"]
+            .map(|kind| (model(kind), raw));
         averaged.into_iter().chain(linked).collect()
     };
     let cases = [
@@ -248,7 +249,7 @@ async fn a_threshold_changes_only_the_label_and_the_explained_class() {
 #[tokio::test(flavor = "multi_thread")]
 async fn unsupported_requests_say_what_to_do() {
     let cluster = penguin_cluster().await;
-    train(&cluster, "new", "species", vec![model("logistic"), model("gaussian_nb")], fast()).await;
+    train(&cluster, "new", "species", vec![model("logistic"), model("bernoulli_nb")], fast()).await;
     train(&cluster, "old", "sex", vec![model("decision_tree")], first_recipe()).await;
     let empty = |count| RowsToPredict { rows: vec![only_a_year(); count] };
     let predict = async |model: &str, count: usize, options: PredictOptions| {
@@ -257,7 +258,7 @@ async fn unsupported_requests_say_what_to_do() {
     };
     let explain = || options(true, None, None);
     assert_problem(predict("old", 1, explain()).await, 422, "not-explainable", "train it again");
-    assert_problem(predict("new/gaussian_nb", 1, explain()).await, 422, "not-explainable", "gaussian_nb");
+    assert_problem(predict("new/bernoulli_nb", 1, explain()).await, 422, "not-explainable", "bernoulli_nb");
     assert_problem(
         predict("new/logistic", 10_001, explain()).await,
         413,
@@ -285,7 +286,7 @@ async fn the_model_page_shows_contributions_the_threshold_and_probability_plots(
     let cluster = penguin_cluster().await;
     let mut options = fast();
     options.threshold = Some(dml::core::recipe::Threshold::Fixed(0.25));
-    train(&cluster, "sex", "sex", vec![model("logistic"), model("gaussian_nb")], options).await;
+    train(&cluster, "sex", "sex", vec![model("logistic"), model("bernoulli_nb")], options).await;
     let browser = Browser(cluster.api.clone());
     let path = async |name: &str| format!("/models/{}", cluster.client.model(name).await.unwrap().id);
 
@@ -300,6 +301,6 @@ async fn the_model_page_shows_contributions_the_threshold_and_probability_plots(
     let plots = browser.get(&format!("{logistic}/plot.svg")).await.text.to_lowercase();
     assert!(plots.contains("calibration") && plots.contains("recall"), "{plots}");
 
-    let page = browser.post(&path("sex/gaussian_nb").await, "body_mass_g=6000").await.text;
+    let page = browser.post(&path("sex/bernoulli_nb").await, "body_mass_g=6000").await.text;
     assert!(page.contains("P(female)") && page.contains("No contributions: "), "{page}");
 }

@@ -71,6 +71,7 @@ mod snapshots;
 mod storage;
 mod studies;
 mod tasks;
+mod text_models;
 mod train_like;
 mod transfers;
 mod trials;

@@ -19,7 +19,7 @@
 //! With `dml.decision_weights`, `label` is the class with the highest product of probability and weight.
 //!
 //! Single precision and `ai.onnx.ml` versions below 5 are not supported. Version 5 needs onnxruntime 1.21.
-//! The default domain has version 17, or 20 if the model has word features.
+//! The default domain has version 17, or 20 if the model has word features or n-grams.
 
 mod error;
 mod graph;

@@ -1,0 +1,150 @@
+//! The linear model of n-grams, by itself and in the portfolio.
+
+use dml::{
+    Table, TrainedModel, Trainer,
+    compute::table::from_json_rows,
+    core::rng::{below, draw, uniform},
+    view::TrainingRequest,
+};
+use serde_json::{Value, json};
+
+fn try_train(rows: &[Value], mut request: Value) -> Result<TrainedModel, String> {
+    request["dataset"] = "".into();
+    request["target"] = "y".into();
+    let request: TrainingRequest = serde_json::from_value(request).unwrap();
+    Trainer::new(&request).train(Table::from_rows(rows)).map_err(|error| error.to_string())
+}
+
+fn train(rows: &[Value], request: Value) -> TrainedModel {
+    try_train(rows, request).unwrap()
+}
+
+fn named() -> Value {
+    json!({"models": [{"kind": "text_linear"}]})
+}
+
+fn latin(word: u64) -> String {
+    (0..7).map(|at| char::from(b'a' + below(word, at, 26) as u8)).chain([' ']).collect()
+}
+
+fn chinese(word: u64) -> String {
+    (0..2).filter_map(|at| char::from_u32(0x4e00 + below(word, at, 3000) as u32)).collect()
+}
+
+/// Replaces one letter of a word with a digit.
+fn misspelled(word: u64) -> String {
+    let mut text = latin(word);
+    text.replace_range(5..6, "7");
+    text
+}
+
+/// Returns messages in which three common words alternate with three of the four words of their class.
+fn messages(rows: std::ops::Range<u64>, classes: u64, spell: fn(u64) -> String) -> Vec<Value> {
+    let message = |row: u64| {
+        let class = row % classes;
+        let word = |at: u64| match at % 2 {
+            0 => below(draw(1, row), at, 50),
+            _ => 100 + 4 * class + below(draw(1, row), at, 4),
+        };
+        json!({"text": (0..6).map(word).map(spell).collect::<String>(), "y": format!("team {class}")})
+    };
+    rows.map(message).collect()
+}
+
+fn accuracy(model: &TrainedModel, rows: &[Value]) -> f64 {
+    let predictions = model.predict(Table::from_rows(rows)).unwrap();
+    let hits = predictions.labels().unwrap().into_iter().zip(rows).filter(|(label, row)| row["y"] == *label);
+    hits.count() as f64 / rows.len() as f64
+}
+
+#[test]
+fn every_portfolio_routes_messages_to_many_classes() {
+    for (rows, classes, effort) in
+        [(700, 30, "default"), (300, 15, "fast"), (200, 6, "best"), (45, 3, "default")]
+    {
+        let model = train(&messages(0..rows, classes, latin), json!({"effort": effort}));
+        let found = accuracy(&model, &messages(5000..5300, classes, latin));
+        assert!(found > 0.9, "{rows} rows: {found}");
+        if classes > 3 {
+            let mut kinds =
+                Vec::from_iter(model.model().member_params().unwrap().into_iter().map(|(kind, _)| kind));
+            kinds.push(model.model().kind.clone());
+            assert!(kinds.iter().all(|kind| kind == "text_linear" || kind == "ensemble"), "{kinds:?}");
+        }
+    }
+}
+
+#[test]
+fn scripts_without_spaces_are_free_text() {
+    let model = train(&messages(0..300, 10, chinese), json!({}));
+    assert!(accuracy(&model, &messages(5000..5200, 10, chinese)) > 0.9);
+    assert!(model.notes().iter().any(|note| note.code == "text-column"));
+}
+
+#[test]
+fn character_ngrams_recognize_typos() {
+    let rows = messages(0..300, 10, latin);
+    let typos = messages(5000..5200, 10, misspelled);
+    assert!(accuracy(&train(&rows, named()), &typos) > 0.9);
+    let only_words = json!({"models": [{"kind": "text_linear", "params": {"char_ngrams": false}}]});
+    assert!(accuracy(&train(&rows, only_words), &typos) < 0.3);
+}
+
+#[test]
+fn probabilities_are_calibrated_and_fall_back_to_the_prior() {
+    let mut rows = messages(0..2000, 4, latin);
+    for (index, row) in (0..).zip(&mut rows).filter(|(index, _)| uniform(2, *index) < 0.4) {
+        row["y"] = format!("team {}", below(3, index, 4)).into();
+    }
+    let model = train(&rows, named());
+    let predictions = model.predict(Table::from_rows(messages(5000..5400, 4, latin))).unwrap();
+    let probabilities = predictions.probabilities().unwrap();
+    let mean = (0..400).map(|row| probabilities[[row, row % 4]]).sum::<f64>() / 400.0;
+    assert!((mean - 0.7).abs() < 0.08, "{mean}");
+
+    let unknown = [json!({"text": null}), json!({"text": "N/A"}), json!({"text": "Привет!"})];
+    let predictions = model.predict(Table::from_rows(unknown)).unwrap();
+    let probabilities = predictions.probabilities().unwrap();
+    assert!(probabilities.iter().all(|p| (p - 0.25).abs() < 0.12), "{probabilities}");
+}
+
+#[test]
+fn a_regression_has_weights_other_columns_and_contributions() {
+    // Every third row has a contrary target, and almost no weight.
+    let rows = Vec::from_iter((0..).zip(messages(0..900, 2, latin)).map(|(index, mut row): (u64, Value)| {
+        let x = uniform(4, index);
+        let (sign, weight) = if index % 3 == 0 { (-1.0, 0.001) } else { (1.0, 1.0) };
+        row["x"] = x.into();
+        row["w"] = weight.into();
+        row["y"] = (sign * (10.0 * (index % 2) as f64 + 6.0 * x)).into();
+        row
+    }));
+    let mut request = named();
+    request["weight"] = "w".into();
+    let model = train(&rows, request);
+    let new = Vec::from_iter(
+        messages(5000..5020, 2, latin).iter().map(|row| json!({"text": row["text"], "x": 1.0})),
+    );
+    let objects = Vec::from_iter(new.iter().map(|row| row.as_object().unwrap().clone()));
+    let batch = from_json_rows(&objects, &model.model().inputs()).unwrap();
+    let explanation = model.predictor().explain(&batch).unwrap();
+    let [text, x] =
+        ["text", "x"].map(|name| explanation.features.iter().position(|found| found == name).unwrap());
+    let predictions = model.predict(Table::from_rows(&new)).unwrap();
+    for (row, predicted) in predictions.values().unwrap().iter().enumerate() {
+        let contributions = explanation.contributions.row(row);
+        let effect = if row % 2 == 0 { -5.0 } else { 5.0 };
+        assert!((explanation.base[row] + contributions.sum() - predicted).abs() < 1e-9);
+        assert!((contributions[text] - effect).abs() < 2.0, "{contributions}");
+        assert!((contributions[x] - 3.0).abs() < 0.5, "{contributions}");
+    }
+}
+
+#[test]
+fn earlier_recipes_have_no_text_model() {
+    let rows = messages(0..100, 2, latin);
+    let mut request = named();
+    request["recipe"] = 3.into();
+    assert!(try_train(&rows, request).err().unwrap().contains("text_linear needs recipe 4"));
+    assert_ne!(train(&rows, json!({"recipe": 3, "effort": "fast"})).model().kind, "text_linear");
+}
