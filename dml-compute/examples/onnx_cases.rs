@@ -94,12 +94,42 @@ fn main() -> ExampleResult<()> {
         }
     }
     write_generated_features(&engine, &out)?;
+    write_codes(&engine, &out)?;
     write_text_models(&engine, &out)?;
     let kinds = engine.registry().algorithms();
     let missed =
         kinds.iter().filter(|kind| kind.exportable.contains(&"onnx") && !covered.contains(kind.name));
     let missed: Vec<_> = missed.map(|kind| kind.name).collect();
     if missed.is_empty() { Ok(()) } else { Err(format!("no test case covers {}", missed.join(", ")).into()) }
+}
+
+/// Writes models with sparse crosses and with fallbacks. Some integer codes are negative.
+fn write_codes(engine: &Engine, out: &Path) -> ExampleResult<()> {
+    let mut text = String::from("user,item_id,flag,shop,y,label\n");
+    for row in 0..900 {
+        let pair = rng::below(3, row, 150);
+        let [user, item, y] = [4, 5, 6].map(|seed| rng::below(seed, pair, 60) as i64);
+        let flag = row % 3 == 0;
+        let shop = ["north", "south", ""][rng::below(7, row, 3) as usize];
+        text.push_str(&format!("u{user},{},{flag},{shop},{y},c{}\n", (item - 30) * 99_999_989, y / 20));
+    }
+    let crosses = Params([("category_crosses".into(), Value::Int(4))].into());
+    for (target, task, linear) in
+        [("y", Task::Regression, "ridge"), ("label", Task::Classification, "logistic")]
+    {
+        let recipe = Recipe::current(dml_core::Effort::Fast);
+        let fixture = Fixture::new(engine, text.as_bytes(), task, target, Some(recipe))?;
+        let model = fixture.fit("gradient_boosting", &crosses)?;
+        if !model.pipeline.names().iter().any(|name| name.starts_with("count(") && name.contains(", ")) {
+            return Err(format!("the model of {target} has no sparse cross").into());
+        }
+        fixture.write(&model, &out.join(format!("codes-{target}")))?;
+        fixture.write(
+            &fixture.fit(linear, &Params::default())?,
+            &out.join(format!("codes-{target}-{linear}")),
+        )?;
+    }
+    Ok(())
 }
 
 /// Writes boosted models with every kind of generated feature. Some rows divide by zero.

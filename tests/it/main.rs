@@ -6,6 +6,7 @@ mod activity;
 mod annotations;
 mod audit;
 mod bad_input;
+mod categories;
 mod changed_inputs;
 mod common;
 mod compressed_downloads;

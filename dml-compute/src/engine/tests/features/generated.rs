@@ -196,6 +196,65 @@ fn a_rare_code_is_not_encoded_with_the_rows_own_target() {
     assert!((after.0 - before.0).abs() < 0.02, "{before:?} {after:?}");
 }
 
+const CROSSES: [(&str, Value); 2] = [("n_estimators", Value::Int(4)), ("category_crosses", Value::Int(2))];
+
+/// Returns 300 pairs of codes that each have their own effect, with `shift` added to the first target.
+fn code_pairs(shift: f64) -> Vec<u8> {
+    csv("user,item,y", 1500, |row| {
+        let pair = level(0, row, 300);
+        let y = noise(1, pair) + 0.01 * noise(2, row) + shift * f64::from(row == 0);
+        format!("u{},i{},{y}", level(3, pair, 70), level(4, pair, 70))
+    })
+}
+
+#[test]
+fn a_sparse_cross_is_not_encoded_with_the_rows_own_target() {
+    let [before, after] = [0.0, 2.0].map(|shift| {
+        let mut trainer = current(Task::Regression, &code_pairs(shift));
+        let pipeline = boost(&mut trainer, &CROSSES, Split::All).pipeline;
+        let column = pipeline.names().iter().position(|name| name.starts_with("effect(")).unwrap();
+        let job = trainer.fit_job(BOOSTING, &CROSSES, Split::All);
+        let read = |_: &dyn crate::registry::AnyLearner, fit: &Fit, _: &Preprocessing| Ok(fit.all_rows()?.x);
+        let training = trainer.fixture.engine.with_fit(&job, &trainer.fixture.inputs, read).unwrap();
+        (training[[0, column]], pipeline.encode(&trainer.batch).unwrap()[[0, column]])
+    });
+    // The shift is 7 standard deviations of 32 steps, spread over about 5 rows and a prior of 5.
+    assert!(after.1 - before.1 > 10.0, "{before:?} {after:?}");
+    assert!((after.0 - before.0).abs() <= 2.0, "{before:?} {after:?}");
+}
+
+#[test]
+fn a_sparse_cross_is_stored_explained_and_independent_of_the_cache() {
+    let mut trainer = current(Task::Regression, &code_pairs(0.0));
+    let model = boost(&mut trainer, &CROSSES, Split::All);
+    assert_eq!(inputs_of(&model, "count"), ["item:code user:code"]);
+    let json = serde_json::to_string(&model.pipeline).unwrap();
+    assert_eq!(serde_json::from_str::<Pipeline>(&json).unwrap(), model.pipeline);
+    trainer.fixture.engine = Engine::new(Registry::default()).with_cache_bytes(0);
+    assert_eq!(boost(&mut trainer, &CROSSES, Split::All).to_bytes(), model.to_bytes());
+
+    let predictor = model.predictor(&Registry::default()).unwrap();
+    let batch = trainer.batch.slice(0, 10);
+    let explanation = predictor.explain(&batch).unwrap();
+    assert_eq!(explanation.features, ["user", "item"]);
+    let Scores::Values(predicted) = predictor.scores(&batch).unwrap() else { panic!("not a regression") };
+    for (row, parts) in explanation.contributions.rows().into_iter().enumerate() {
+        assert!((explanation.base[row] + parts.sum() - predicted[row]).abs() < 1e-6);
+    }
+}
+
+#[test]
+fn categories_with_the_same_classes_get_adjacent_codes() {
+    // Every kind has the same mean class index.
+    let table = csv("kind,y", 400, |row| {
+        let kind = row % 4;
+        format!("k{kind},c{}", if kind % 2 == 0 { 1 } else { 2 * (row / 4 % 2) })
+    });
+    let pipeline = boost(&mut current(Task::Classification, &table), &ALL[..1], Split::All).pipeline;
+    let FeatureEncoding::Places { places, .. } = &pipeline.columns()[0].code else { panic!("not ordinal") };
+    assert_eq!([places[0].abs_diff(places[2]), places[1].abs_diff(places[3])], [1, 1], "{places:?}");
+}
+
 #[test]
 fn preprocessing_follows_sample_weights_from_recipe_3() {
     // A quarter of the rows has three quarters of the weight, and the opposite effect.

@@ -387,3 +387,35 @@ impl<'a> Selection<'a> {
         Ok(selected)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_most_frequent_combinations_are_stored() {
+        let codes = vec![7, 7, 7, 7, 7, 3, 3, 3, 5, u32::MAX];
+        let table = CodeTable {
+            columns: &[CodeColumn { column: 0, kind: CodeKind::Codes }],
+            classes: &[None],
+            y: codes.iter().map(|code| if *code == 7 { 1.0 } else { -1.0 }).collect(),
+            weights: vec![1.0; 10],
+            folds: (0..10).map(|row| row % 5).collect(),
+            scales: vec![(0.0, 1.0)],
+            codes,
+        };
+        let [stored, out_of_fold] = table.fit(&[0], 2).unwrap();
+        let encode = |cross: &SparseCross, code: f64| {
+            let mut outputs = [0.0; 2];
+            cross.write(&[code], 0, &mut outputs);
+            outputs
+        };
+        // The effects are 32 * 5 / 10, 32 * -3 / 8 and 32 * -2 / 7.
+        assert_eq!(
+            [7.0, 3.0, 5.0].map(|code| encode(&stored, code)),
+            [[16.0, 5.0], [-12.0, 4.0], [0.0, 0.0]]
+        );
+        assert_eq!(encode(&out_of_fold, 3.0), [-9.0, 4.0]);
+        assert!(encode(&stored, f64::NAN)[0].is_nan());
+    }
+}
