@@ -26,6 +26,7 @@ use crate::{
     error::WorkError,
     learner::{Block, CachedValue, PART_ROWS, PartIter, Rows},
     learners::{text::TEXT_MODEL, trees::StoppingSplit},
+    model::class_index,
     preprocess::{
         features::{
             Derived, choose_fallbacks, fit_pipelines,
@@ -384,6 +385,14 @@ impl Rows for TrainingRows<'_> {
 
     fn class_rows(&self) -> Vec<u64> {
         self.prepared.profile.class_rows()
+    }
+
+    fn row_share(&self) -> f64 {
+        self.trial_share.unwrap_or(1.0)
+    }
+
+    fn find_class(&self, label: &str) -> Option<usize> {
+        class_index(&self.prepared.classes, label)
     }
 
     fn target(&self) -> Option<Moments> {

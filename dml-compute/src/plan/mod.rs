@@ -2,6 +2,7 @@
 //!
 //! Both use this code, so [`Trainer`](crate::Trainer) gives the same training ID and the same model as `dml train`.
 
+mod boosting_params;
 mod budget;
 mod deviance;
 mod error;

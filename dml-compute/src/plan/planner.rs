@@ -7,6 +7,7 @@ use dml_core::{
 
 use super::{
     FitOptions, NewValidation, PlanError,
+    boosting_params::{check_boosting_recipe, check_weighted_classes},
     deviance::check_objective,
     leaderboard::default_metric,
     monotone::check_constraints,
@@ -118,6 +119,7 @@ impl Planner<'_> {
         check_objective(kind, params)?;
         if kind == BOOSTING {
             gradient_boosting::check_dataset(params, self.dataset, problem)?;
+            check_weighted_classes(params, self.dataset, problem)?;
         }
         Ok(())
     }
@@ -175,8 +177,11 @@ const THIRD_RECIPE_PARAMS: &[(&str, &str)] = &[
 pub(super) fn check_recipe_supports<'a>(
     kind: &str,
     params: &Params,
-    mut names: impl Iterator<Item = &'a String>,
+    mut names: impl Iterator<Item = &'a String> + Clone,
 ) -> Result<(), PlanError> {
+    if kind == BOOSTING {
+        check_boosting_recipe(params, names.clone())?;
+    }
     if kind == TEXT_MODEL && !params.rules().has_fourth_options {
         let detail = format!("{kind} needs recipe 4: remove it, or set recipe to 4");
         return Err(PlanError::new(ErrorCode::BadRecipe, detail));

@@ -149,10 +149,13 @@ impl Param {
 
     /// Returns true if `name` refers to this hyperparameter.
     pub fn matches(&self, name: &str) -> bool {
-        match self.is_per_column() {
-            true => name.starts_with(self.name.trim_end_matches("COLUMN")),
-            false => name == self.name,
-        }
+        self.prefix().map_or(name == self.name, |prefix| name.starts_with(prefix))
+    }
+
+    /// Returns the start of the name, with its dot, if the hyperparameter is given once per column or class.
+    fn prefix(&self) -> Option<&'static str> {
+        let prefix = self.name.strip_suffix("COLUMN").or(self.name.strip_suffix("CLASS"));
+        prefix.filter(|prefix| prefix.ends_with('.'))
     }
 }
 
@@ -208,7 +211,7 @@ impl Algorithm {
         }
         let mut complete = Params::default();
         for param in &self.params {
-            if !param.is_per_column() {
+            if param.prefix().is_none() {
                 complete.0.insert(param.name.into(), param.domain.default());
             }
             for (name, value) in given.0.iter().filter(|(name, _)| param.matches(name)) {

@@ -135,6 +135,18 @@ pub trait Rows: Sync {
     /// Returns the number of training rows in each class; empty for regression.
     fn class_rows(&self) -> Vec<u64>;
 
+    /// Returns the share of the rows in [`Rows::class_rows`] or [`Rows::target`] that the blocks have. A trial has fewer.
+    #[doc(hidden)]
+    fn row_share(&self) -> f64 {
+        1.0
+    }
+
+    /// Returns the index of the class with this label, if the training rows have it. By default, labels are indices.
+    #[doc(hidden)]
+    fn find_class(&self, label: &str) -> Option<usize> {
+        label.parse().ok()
+    }
+
     /// Returns the count, mean, spread and range of the training targets, or `None` for classification.
     fn target(&self) -> Option<Moments>;
 

@@ -28,6 +28,7 @@ pub(crate) use self::forests::cart::mean;
 pub use self::{
     binning::bins::{self, Bins},
     boosting::{
+        class_weights::named_class_weights,
         early_stopping::StoppingSplit,
         gradient_boosting,
         objective::monotone_columns,

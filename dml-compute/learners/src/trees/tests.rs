@@ -243,7 +243,7 @@ fn recomputed_probabilities_equal_stored_ones() {
     }
 
     // The vectorized derivatives of stored probabilities equal the scalar ones of recomputed probabilities.
-    let targets = Targets { y: table.y.as_slice().unwrap(), weights: &[] };
+    let targets = Targets { y: table.y.as_slice().unwrap(), ..Targets::default() };
     let bounds = GradientBounds { gradient: 2.0, hessian: 1.0 };
     for (k, column) in columns.iter().enumerate() {
         let recompute = |row: usize| column[row];

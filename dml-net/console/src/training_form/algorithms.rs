@@ -12,6 +12,8 @@ use crate::{format, trainings::task_name};
 
 /// The end of the name of a hyperparameter that is set for each column, such as `monotone.COLUMN`.
 const COLUMN_PLACEHOLDER: &str = "COLUMN";
+/// The same for a class.
+const CLASS_PLACEHOLDER: &str = "CLASS";
 
 impl TrainingForm<'_> {
     /// Renders the algorithms for the task. `all` is the response of `GET /v1/kinds`.
@@ -78,6 +80,11 @@ impl TrainingForm<'_> {
         let name = param["name"].as_str().unwrap_or_default();
         if let Some(prefix) = name.strip_suffix(COLUMN_PLACEHOLDER) {
             return self.per_column_parameter(&format!("{algorithm}.{prefix}"), param);
+        }
+        if name.ends_with(CLASS_PLACEHOLDER) {
+            return html! {
+                p.parameter { code { (name) } " " span.muted { (about(param)) " Enter it under Further models." } }
+            };
         }
         let field = format!("{algorithm}.{name}");
         let choices: Vec<String> = match param["type"] == "bool" {

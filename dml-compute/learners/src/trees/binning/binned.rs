@@ -4,10 +4,11 @@
 //! L1 cache. Partitioning a node's rows, and histograms over few features, read single columns. Tables that
 //! are not large are stored in both layouts.
 
+pub(crate) mod subset;
+
 use std::{ops::Range, sync::Arc};
 
 use dml_core::Digest;
-#[cfg(test)]
 use ndarray::Array2;
 use rayon::prelude::*;
 
@@ -204,7 +205,6 @@ impl BinnedTable {
     }
 
     /// Creates a table by binning a matrix.
-    #[cfg(test)]
     pub(crate) fn from_matrix(bins: &Bins, x: &Array2<f64>, y: Vec<f64>) -> Self {
         let binners = (0..x.ncols()).map(|feature| bins.binner(feature)).collect::<Vec<_>>();
         let rows = (0..y.len() as u64).collect();
@@ -212,7 +212,7 @@ impl BinnedTable {
         binned.push(&binners, &Block { x: x.clone(), y: y.into(), rows, together: Vec::new() });
         let mut table = Self::empty(bins);
         table.push(binned, x.nrows());
-        table.compute_occupancy(&Interrupt::default()).unwrap();
+        table.compute_occupancy(&Interrupt::default()).expect("nothing can interrupt it");
         table
     }
 
@@ -292,7 +292,7 @@ impl BinnedTable {
     }
 
     /// Returns the approximate memory usage.
-    fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         let occupancy = self.width * self.rows().div_ceil(OCCUPANCY_BLOCK_ROWS) * size_of::<u32>();
         let numbers = (self.y.len() + self.row_ids.len() + self.group_keys.len()) * size_of::<u64>();
         let sparse = self.sparse.as_ref().map_or(0, SparseRows::bytes);

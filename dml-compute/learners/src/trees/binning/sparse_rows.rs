@@ -82,6 +82,21 @@ impl SparseRows {
         table.sparse.as_ref().filter(|copy| copy.entries.len() * VALUES_PER_ENTRY < table.rows() * features)
     }
 
+    /// Returns the copy of a table that has only these rows.
+    pub(super) fn select(&self, rows: &[u32]) -> Self {
+        let entries_of = |&row: &u32| {
+            &self.entries[self.starts[row as usize] as usize..self.starts[row as usize + 1] as usize]
+        };
+        let mut entries = Vec::with_capacity(rows.iter().map(entries_of).map(<[u32]>::len).sum());
+        let mut starts = Vec::with_capacity(rows.len() + 1);
+        starts.push(0);
+        for row in rows {
+            entries.extend_from_slice(entries_of(row));
+            starts.push(entries.len() as u32);
+        }
+        Self { default_bins: self.default_bins.clone(), starts, entries }
+    }
+
     /// Returns the memory usage.
     pub(crate) fn bytes(&self) -> usize {
         self.default_bins.len() + size_of_val(&self.starts[..]) + size_of_val(&self.entries[..])

@@ -1,5 +1,7 @@
 //! The boosting loop on one machine, and the helpers that it shares with sharded boosting.
 
+use std::{mem::take, ops::Range};
+
 use dml_core::rng;
 use rayon::prelude::*;
 
@@ -8,14 +10,15 @@ use super::{
     early_stopping::{ValidationSet, should_stop},
     objective::{BoostingObjective, GradientBounds, StatsLayout},
     regression_loss::{RegressionLoss, percentage_step, quantile, weighted_quantile},
-    score_update::add_tree_scores,
+    row_sampling::RowSampler,
+    score_update::{add_stored_trees, add_tree_scores},
     softmax::class_probabilities,
 };
 use crate::{
     Fit, WorkError,
     trees::{
         Bins, Tree,
-        binning::binned::BinnedTable,
+        binning::binned::{BinnedTable, subset::gather},
         growth::{
             grow::{GrownTree, SplitSampling, TreeGrower, TreeLimits},
             split_noise,
@@ -23,6 +26,7 @@ use crate::{
         },
         histograms::stats::GradientStats,
         interrupt::Interrupt,
+        prediction::ensemble::Link,
     },
 };
 
@@ -37,6 +41,13 @@ pub(crate) const MAX_STORED_PROBABILITIES: usize = 1 << 22;
 const SAMPLING_ROWS: usize = 1 << 16;
 /// The default `max_delta_step` of a deviance, where a Newton step overshoots if the prediction is far too low.
 const DEVIANCE_MAX_STEP: f64 = 1.0;
+/// The default limit on a leaf of the log loss after shrinkage, and the lowest default `max_delta_step`. The Newton step of a
+/// rare class is the ratio of its rows to their expected number, although only the logarithm of that is needed.
+const LOG_LOSS_MAX_LEAF: f64 = 0.5;
+const LOG_LOSS_MAX_STEP: f64 = 2.0;
+
+/// Receives a work unit's trees after each iteration, and returns true to end the fit.
+pub(crate) type StopCallback<'a> = &'a mut dyn FnMut(&[Tree]) -> Result<bool, WorkError>;
 
 /// Returns the number of table values from which the trees of a multiclass iteration are grown one after another,
 /// each by all threads. Growing one tree per thread needs less synchronization but more memory, and leaves
@@ -53,6 +64,8 @@ pub(crate) struct Booster<'a> {
     objective: &'a BoostingObjective,
     /// The sample weight of each row. Empty if the fit is not weighted.
     weights: Vec<f64>,
+    /// See [`Targets::multiplicities`].
+    multiplicities: Vec<u8>,
     /// The derivative bounds for the next iteration.
     bounds: Vec<GradientBounds>,
     /// The raw score of each row and output, in row-major order.
@@ -96,6 +109,7 @@ impl<'a> Booster<'a> {
             table,
             objective,
             weights,
+            multiplicities: Vec::new(),
             bounds,
             scores,
             validation,
@@ -110,11 +124,6 @@ impl<'a> Booster<'a> {
         Ok(booster)
     }
 
-    /// Returns the new trees so far.
-    pub(crate) fn trees(&self) -> &[Tree] {
-        &self.trees
-    }
-
     /// Returns true if early stopping has triggered.
     pub(crate) fn is_done(&self) -> bool {
         self.validation.is_some() && should_stop(self.fit.params, &self.losses)
@@ -125,11 +134,104 @@ impl<'a> Booster<'a> {
         BoosterOutput { trees: self.trees, losses: self.losses, raw_scores: self.scores, bounds: self.bounds }
     }
 
-    /// Grows the trees of one iteration. After an error, the booster must be discarded.
-    pub(crate) fn iterate(&mut self, iteration: u64) -> Result<(), WorkError> {
+    /// Runs iterations, and returns true if they end the fit. After an error, the booster must be discarded.
+    pub(crate) fn run(
+        &mut self,
+        iterations: Range<u64>,
+        is_stopped: StopCallback,
+    ) -> Result<bool, WorkError> {
+        for iteration in iterations {
+            if self.is_done() {
+                break;
+            }
+            self.iterate(iteration)?;
+            if is_stopped(&self.trees)? {
+                return Ok(true);
+            }
+        }
+        Ok(self.is_done())
+    }
+
+    /// Like [`Self::run`], on samples of the rows. The iterations must start a period, and `sampler` must have the trees
+    /// before them.
+    pub(crate) fn run_sampled(
+        &mut self,
+        mut sampler: RowSampler,
+        iterations: Range<u64>,
+        is_stopped: StopCallback,
+    ) -> Result<bool, WorkError> {
+        let Self { bins, table, objective, .. } = *self;
+        let plan = sampler.plan;
+        for first in iterations.clone().step_by(plan.period as usize) {
+            let period = first..iterations.end.min(first + plan.period);
+            self.multiplicities =
+                sampler.draw(objective, table, &self.weights, &self.scores, &self.interrupt)?;
+            let is_held_out = self.validation.as_ref().map_or(&[][..], |set| &set.is_held_out);
+            let is_needed =
+                |row: usize| (self.multiplicities[row] > 0) | is_held_out.get(row).is_some_and(|is| *is);
+            let rows = filter_rows(table.rows(), is_needed);
+            let is_small = rows.len() as f64 <= plan.max_copied_share * table.rows() as f64;
+            let copy = if is_small { table.select(&rows, &self.interrupt)? } else { None };
+            let before = self.trees.len();
+            // Both ways give the same trees.
+            let has_ended = match copy {
+                Some(copy) => self.run_on_copy(&copy, rows, period, is_stopped)?,
+                None => {
+                    drop(rows);
+                    self.run(period, is_stopped)?
+                }
+            };
+            if has_ended {
+                return Ok(true);
+            }
+            sampler.add_trees(&self.trees[before..], bins, objective, &self.interrupt)?;
+        }
+        Ok(false)
+    }
+
+    /// Runs iterations on a table that has only `rows`, and then adds their trees to the raw scores of all rows.
+    fn run_on_copy(
+        &mut self,
+        table: &BinnedTable,
+        rows: Vec<u32>,
+        iterations: Range<u64>,
+        is_stopped: StopCallback,
+    ) -> Result<bool, WorkError> {
+        let outputs = self.objective.outputs;
+        let mut scores = Vec::with_capacity(rows.len() * outputs);
+        match outputs {
+            1 => scores.extend(rows.iter().map(|&row| self.scores[row as usize])),
+            _ => {
+                rows.iter().for_each(|&row| scores.extend(&self.scores[row as usize * outputs..][..outputs]))
+            }
+        }
+        let held_out = |set: &ValidationSet| ValidationSet { is_held_out: gather(&set.is_held_out, &rows) };
+        let before = self.trees.len();
+        let mut inner = Booster {
+            table,
+            weights: gather(&self.weights, &rows),
+            multiplicities: gather(&self.multiplicities, &rows),
+            scores,
+            validation: self.validation.as_ref().map(held_out),
+            bounds: take(&mut self.bounds),
+            losses: take(&mut self.losses),
+            trees: take(&mut self.trees),
+            interrupt: Interrupt::new(self.fit.rows),
+            ..*self
+        };
+        drop(rows);
+        let has_ended = inner.run(iterations, is_stopped)?;
+        BoosterOutput { trees: self.trees, losses: self.losses, bounds: self.bounds, .. } = inner.finish();
+        let trees = &self.trees[before..];
+        add_stored_trees(&mut self.scores, (outputs, 0), self.bins, self.table, trees, &self.interrupt)?;
+        Ok(has_ended)
+    }
+
+    /// Grows the trees of one iteration.
+    fn iterate(&mut self, iteration: u64) -> Result<(), WorkError> {
         self.interrupt.check()?;
         let seed = rng::draw(self.fit.seed, iteration);
-        let rows = sample_rows(self.fit, self.table, self.validation.as_ref(), seed);
+        let rows = sample_rows(self.fit, self.table, self.validation.as_ref(), &self.multiplicities, seed);
         let before = self.trees.len();
         self.noise_strength = split_noise::strength(self.fit.params, self.objective.rows, iteration);
         let observed = match (self.objective.trees_per_iteration(), self.objective.layout()) {
@@ -162,7 +264,7 @@ impl<'a> Booster<'a> {
     }
 
     fn targets(&self) -> Targets<'_> {
-        Targets { y: &self.table.y, weights: &self.weights }
+        Targets { y: &self.table.y, weights: &self.weights, multiplicities: &self.multiplicities }
     }
 
     /// Returns the leaf values that step towards the quantile of each leaf's residuals.
@@ -276,28 +378,35 @@ pub(crate) fn tree_seed(iteration: u64, k: usize) -> u64 {
     rng::draw(iteration, 1 + k as u64)
 }
 
-/// Returns the rows that an iteration trains on: a subsample that excludes the validation rows.
+/// Returns the rows that an iteration trains on: a subsample that excludes the validation rows, and those with a
+/// multiplicity of 0.
 pub(crate) fn sample_rows(
     fit: &Fit,
     table: &BinnedTable,
     validation: Option<&ValidationSet>,
+    multiplicities: &[u8],
     seed: u64,
 ) -> Vec<u32> {
     let fraction = fit.params.float("subsample");
-    if fraction >= 1.0 && validation.is_none() {
+    if fraction >= 1.0 && validation.is_none() && !multiplicities.contains(&0) {
         return (0..table.rows() as u32).into_par_iter().with_min_len(SAMPLING_ROWS).collect();
     }
     let seed = rng::draw(seed, 0);
-    let is_held_out = |row: u32| validation.is_some_and(|set| set.is_held_out[row as usize]);
-    let is_drawn = |row: u32| fraction >= 1.0 || rng::uniform(seed, table.row_ids[row as usize]) < fraction;
-    let mut rows = vec![0; table.rows()];
+    let is_held_out = |row: usize| validation.is_some_and(|set| set.is_held_out[row]);
+    let is_drawn = |row: usize| fraction >= 1.0 || rng::uniform(seed, table.row_ids[row]) < fraction;
+    filter_rows(table.rows(), |row| !is_held_out(row) & is_drawn(row) & (multiplicities.get(row) != Some(&0)))
+}
+
+/// Returns those of the first `len` rows for which `keep` is true.
+fn filter_rows(len: usize, keep: impl Fn(usize) -> bool + Sync) -> Vec<u32> {
+    let mut rows = vec![0; len];
     let sample_batch = |(batch, slots): (usize, &mut [u32])| {
         let first = batch * SAMPLING_ROWS;
         let mut count = 0;
         for row in first as u32..(first + slots.len()) as u32 {
             // Writing every row avoids an unpredictable branch.
             slots[count] = row;
-            count += usize::from(!is_held_out(row) & is_drawn(row));
+            count += usize::from(keep(row as usize));
         }
         first..first + count
     };
@@ -339,6 +448,7 @@ pub(crate) fn split_rules(fit: &Fit, objective: &BoostingObjective, seed: u64) -
         max_step: max_step(fit, objective),
         noise: 0.0,
         penalties: Penalties::of(fit),
+        compares_counts: true,
     }
 }
 
@@ -346,6 +456,9 @@ fn max_step(fit: &Fit, objective: &BoostingObjective) -> f64 {
     match fit.params.float("max_delta_step") {
         given if given > 0.0 => given,
         _ if matches!(objective.loss, Some(RegressionLoss::Tweedie { .. })) => DEVIANCE_MAX_STEP,
+        _ if objective.link != Link::Identity && fit.params.rules().stabilizes_boosting => {
+            LOG_LOSS_MAX_STEP.max(LOG_LOSS_MAX_LEAF / fit.params.float("learning_rate"))
+        }
         _ => f64::INFINITY,
     }
 }
@@ -359,7 +472,7 @@ pub(crate) fn configured<S: BoostingStats>(
     noise: f64,
 ) -> S {
     let rules = SplitRules { noise, ..split_rules(fit, objective, seed) };
-    stats.configured(fit.params.float("l2_regularization"), fit.params.float("learning_rate"), rules)
+    stats.configured(objective.l2, fit.params.float("learning_rate"), rules)
 }
 
 /// Returns the largest absolute leaf value of the trees.

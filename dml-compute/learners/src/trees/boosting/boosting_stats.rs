@@ -27,9 +27,17 @@ pub(crate) struct Targets<'a> {
     pub(crate) y: &'a [f64],
     /// Empty if the fit is not weighted.
     pub(crate) weights: &'a [f64],
+    /// The number of rows that each stands for in a [sample](super::row_sampling). Empty if all are 1. The largest
+    /// derivatives leave out this factor, and the rows for which it is 0.
+    pub(crate) multiplicities: &'a [u8],
 }
 
-impl Targets<'_> {
+impl<'a> Targets<'a> {
+    /// Returns the multiplicities of `len` rows from row `first` on, or nothing if all are 1.
+    fn multiplicities_of(&self, first: usize, len: usize) -> &'a [u8] {
+        self.multiplicities.get(first..first + len).unwrap_or_default()
+    }
+
     #[inline]
     pub(crate) fn weight(&self, row: usize) -> f64 {
         self.weights.get(row).copied().unwrap_or(1.0)
@@ -103,14 +111,15 @@ impl QuantizedDerivatives for GradientStats<2> {
         objective: &BoostingObjective,
         _: usize,
         bounds: GradientBounds,
-        Targets { y, .. }: Targets,
+        targets: Targets,
         predict: impl Fn(usize) -> f64 + Sync,
     ) -> (Self, GradientBounds) {
+        let y = targets.y;
         let quantizer = Quantizer::<2>::new(bounds.gradient);
-        let word = |_, (gradient, _)| quantizer.word(gradient, 1);
+        let word = |_, (gradient, _), count: u8| quantizer.word(gradient, count.into());
         let (words, observed) = match objective.loss {
-            None => words(y.len(), predict, |row, score| (y[row] - score, 1.0), word),
-            Some(loss) => words(y.len(), predict, |row, score| loss.derivatives(y[row], score), word),
+            None => words(targets, predict, |row, score| (y[row] - score, 1.0), word),
+            Some(loss) => words(targets, predict, |row, score| loss.derivatives(y[row], score), word),
         };
         (quantizer.stats(words), observed)
     }
@@ -121,16 +130,19 @@ impl QuantizedDerivatives for GradientStats<3> {
         objective: &BoostingObjective,
         k: usize,
         bounds: GradientBounds,
-        Targets { y, .. }: Targets,
+        targets: Targets,
         predict: impl Fn(usize) -> f64 + Sync,
     ) -> (Self, GradientBounds) {
         debug_assert_eq!(objective.link, Link::Softmax, "`compute` handles two classes");
-        let quantizer = Quantizer::<3>::new(bounds.gradient, bounds.hessian);
+        let y = targets.y;
+        let quantizer = packed_quantizer(objective, bounds);
         let (words, observed) = words(
-            y.len(),
+            targets,
             predict,
             |row, p| objective.softmax_derivatives(class_index(y[row], objective.outputs) as usize, k, p),
-            |_, (gradient, hessian)| quantizer.word(gradient, hessian),
+            |_, (gradient, hessian), count| {
+                quantizer.word(gradient * f64::from(count), hessian * f64::from(count))
+            },
         );
         (quantizer.stats(words), observed)
     }
@@ -142,17 +154,20 @@ impl QuantizedDerivatives for GradientStats<3> {
         targets: Targets,
         predicted: &[f64],
     ) -> (Self, GradientBounds) {
-        let quantizer = Quantizer::<3>::new(bounds.gradient, bounds.hessian);
+        let quantizer = packed_quantizer(objective, bounds);
         let weights = [0, 1].map(|class| objective.weight(class));
         let mut words = zeroed_words(targets.y.len());
         let inputs = targets
             .y
             .par_chunks(ROWS_PER_BATCH)
             .zip(predicted.par_chunks(ROWS_PER_BATCH * objective.outputs));
-        let blocks = words.par_chunks_mut(ROWS_PER_BATCH).zip(inputs);
-        let block_bounds = blocks.map(|(words, (y, predicted))| match objective.link == Link::Logistic {
-            true => packed_derivatives(quantizer, weights, y, predicted, words),
-            false => packed_class_derivatives(objective, quantizer, k, y, predicted, words),
+        let blocks = words.par_chunks_mut(ROWS_PER_BATCH).zip(inputs).enumerate();
+        let block_bounds = blocks.map(|(block, (words, (y, predicted)))| {
+            let counts = targets.multiplicities_of(block * ROWS_PER_BATCH, y.len());
+            match objective.link == Link::Logistic {
+                true => packed_derivatives(quantizer, weights, y, predicted, counts, words),
+                false => packed_class_derivatives(objective, quantizer, k, y, counts, predicted, words),
+            }
         });
         let observed = block_bounds.reduce(GradientBounds::default, GradientBounds::max);
         (quantizer.stats(words), observed)
@@ -167,19 +182,25 @@ impl QuantizedDerivatives for GradientStats<3, true> {
         targets: Targets,
         predict: impl Fn(usize) -> f64 + Sync,
     ) -> (Self, GradientBounds) {
-        let max_weight = objective.max_row_weight();
+        let max_weight = objective.max_row_weight() * objective.max_multiplicity();
         let quantizer = Quantizer::<3, true>::new(bounds.gradient * max_weight, bounds.hessian * max_weight);
         let quantizer = quantizer.for_rows(objective.rows);
         let (words, observed) = words(
-            targets.y.len(),
+            targets,
             predict,
             |row, predicted| objective.derivatives(k, targets.y[row], predicted),
-            |row, (gradient, hessian)| {
-                quantizer.word(gradient * targets.weight(row), hessian * targets.weight(row))
+            |row, (gradient, hessian), count| {
+                let weight = targets.weight(row) * f64::from(count);
+                quantizer.word(gradient * weight, hessian * weight)
             },
         );
         (quantizer.stats(words), observed)
     }
+}
+
+fn packed_quantizer(objective: &BoostingObjective, bounds: GradientBounds) -> Quantizer<3> {
+    let factor = objective.max_multiplicity();
+    Quantizer::<3>::new(bounds.gradient * factor, bounds.hessian * factor)
 }
 
 /// Allocates the words of a tree. On a large table, the other threads would idle while one zeroes them.
@@ -189,15 +210,24 @@ fn zeroed_words(rows: usize) -> Vec<i64> {
 
 /// Returns the packed derivatives of all rows (see [`SplitStats`]) and their largest magnitudes.
 fn words(
-    rows: usize,
+    targets: Targets,
     predict: impl Fn(usize) -> f64 + Sync,
     derivatives: impl Fn(usize, f64) -> (f64, f64) + Sync,
-    word: impl Fn(usize, (f64, f64)) -> i64 + Sync,
+    word: impl Fn(usize, (f64, f64), u8) -> i64 + Sync,
 ) -> (Vec<i64>, GradientBounds) {
-    let mut words = zeroed_words(rows);
+    let mut words = zeroed_words(targets.y.len());
     let blocks = words.par_chunks_mut(GATHER_ROWS).with_min_len(ROWS_PER_BATCH / GATHER_ROWS).enumerate();
-    let block_bounds =
-        blocks.map(|(block, words)| block_words(block * GATHER_ROWS, words, &predict, &derivatives, &word));
+    let block_bounds = blocks.map(|(block, words)| {
+        let first = block * GATHER_ROWS;
+        block_words(
+            first,
+            targets.multiplicities_of(first, words.len()),
+            words,
+            &predict,
+            &derivatives,
+            &word,
+        )
+    });
     let bounds = block_bounds.reduce(GradientBounds::default, GradientBounds::max);
     (words, bounds)
 }
@@ -207,10 +237,11 @@ fn words(
 #[multiversion(targets("x86_64+avx2"))]
 fn block_words(
     first: usize,
+    counts: &[u8],
     words: &mut [i64],
     predict: &impl Fn(usize) -> f64,
     derivatives: &impl Fn(usize, f64) -> (f64, f64),
-    word: &impl Fn(usize, (f64, f64)) -> i64,
+    word: &impl Fn(usize, (f64, f64), u8) -> i64,
 ) -> GradientBounds {
     let rows = words.len().min(GATHER_ROWS);
     let mut predicted = [0.0; GATHER_ROWS];
@@ -222,8 +253,16 @@ fn block_words(
     for i in 0..rows {
         (gradients[i], hessians[i]) = derivatives(first + i, predicted[i]);
     }
-    for i in 0..rows {
-        words[i] = word(first + i, (gradients[i], hessians[i]));
+    if counts.is_empty() {
+        for i in 0..rows {
+            words[i] = word(first + i, (gradients[i], hessians[i]), 1);
+        }
+    } else {
+        for (i, &count) in counts[..rows].iter().enumerate() {
+            gradients[i] = if count > 0 { gradients[i] } else { 0.0 };
+            hessians[i] = if count > 0 { hessians[i] } else { 0.0 };
+            words[i] = word(first + i, (gradients[i], hessians[i]), count);
+        }
     }
     // The bits of non-negative floats have the same order, and unlike floats can be compared in any sequence.
     let mut max_gradient = 0;

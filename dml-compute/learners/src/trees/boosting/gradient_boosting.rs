@@ -26,10 +26,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     binned_tree::recompute_scores,
-    boost::{Booster, BoosterOutput},
+    boost::{Booster, BoosterOutput, StopCallback},
     boosting_stats::BoostingStats,
     early_stopping::{best_iteration, keeps_best},
     objective::{BoostingObjective, GradientBounds, StatsLayout},
+    row_sampling::RowSampler,
 };
 pub use crate::compat::gradient_boosting::*;
 use crate::{
@@ -298,7 +299,7 @@ fn run_iterations(
     state: &BoostingState,
     bins: &Bins,
     objective: &BoostingObjective,
-    is_stopped: &mut dyn FnMut(&[Tree]) -> Result<bool, WorkError>,
+    is_stopped: StopCallback,
 ) -> Result<BoostedTrees, WorkError> {
     let table = BinnedTable::load(fit, bins)?;
     let key = scores_key(fit, &state.ensemble)?;
@@ -312,17 +313,19 @@ fn run_iterations(
         if starts_from_trend { objective.bounds_at(&table.y, &scores) } else { state.bounds.clone() };
     let losses = state.losses.clone();
     let mut booster = Booster::new(fit, bins, &table, objective, bounds, scores, losses)?;
-    let first_iteration =
-        |round: u32| u64::from(round) * iterations(fit.params) / u64::from(fit.plan.rounds.max(1));
-    for iteration in first_iteration(round)..first_iteration(round + 1) {
-        if booster.is_done() {
-            break;
+    // A round has whole periods, so that no sample outlives it.
+    let period = objective.sampling.map_or(1, |plan| plan.period);
+    let [first, end] = [round, round + 1].map(|round| {
+        let share = u64::from(round) * iterations(fit.params) / u64::from(fit.plan.rounds.max(1));
+        share.next_multiple_of(period).min(iterations(fit.params))
+    });
+    match RowSampler::new(fit, bins, objective, &state.ensemble)? {
+        Some(mut sampler) => {
+            sampler.add_trees(state.ensemble.trees(), bins, objective, &Interrupt::new(fit.rows))?;
+            booster.run_sampled(sampler, first..end, is_stopped)?
         }
-        booster.iterate(iteration)?;
-        if is_stopped(booster.trees())? {
-            break;
-        }
-    }
+        None => booster.run(first..end, is_stopped)?,
+    };
     let stopped = booster.is_done();
     let BoosterOutput { trees, losses, raw_scores: scores, bounds } = booster.finish();
     // The scores left the cache above and return only now, so a cancelled round leaves none behind.
@@ -433,6 +436,10 @@ fn reduce_shards(
 
 #[cfg(test)]
 mod option_tests;
+#[cfg(test)]
+mod rare_tests;
+#[cfg(test)]
+mod sampling_tests;
 #[cfg(test)]
 mod shard_tests;
 #[cfg(test)]

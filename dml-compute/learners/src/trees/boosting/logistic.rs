@@ -44,7 +44,8 @@ pub(crate) fn derivatives(weight: f64, label: f64, p: f64) -> (f64, f64) {
 }
 
 /// Writes the packed derivatives (see [`crate::trees::histograms::stats::SplitStats`]) of the binary log loss to `words`, given
-/// the class weights and each row's class and log-odds. Returns the largest magnitudes of the derivatives.
+/// the class weights and each row's class, log-odds and [multiplicity](super::boosting_stats::Targets::multiplicities).
+/// Returns the largest magnitudes of the derivatives.
 // Compiled twice: for the baseline CPU and for AVX2.
 #[multiversion(targets("x86_64+avx2"))]
 pub(crate) fn packed_derivatives(
@@ -52,23 +53,28 @@ pub(crate) fn packed_derivatives(
     weights: [f64; 2],
     classes: &[f64],
     log_odds: &[f64],
+    multiplicities: &[u8],
     words: &mut [i64],
 ) -> GradientBounds {
     let mut bounds = [[0.0; LANES]; 2];
     let (classes, last_classes) = classes.as_chunks();
     let (log_odds, last_odds) = log_odds.as_chunks();
     let (words, last_words) = words.as_chunks_mut();
-    for ((classes, log_odds), words) in classes.iter().zip(log_odds).zip(words) {
-        derive_lanes(quantizer, weights, classes, log_odds, words, &mut bounds);
+    let (counts, last_counts) = multiplicities.as_chunks();
+    for (batch, ((classes, log_odds), words)) in classes.iter().zip(log_odds).zip(words).enumerate() {
+        let counts = counts.get(batch).unwrap_or(&[1; LANES]);
+        derive_lanes(quantizer, weights, classes, log_odds, counts, words, &mut bounds);
     }
     if let Some(first_class) = last_classes.first() {
         // Pad the last batch with copies of its first row, which do not change the bounds.
         let mut classes = [*first_class; LANES];
         let mut log_odds = [last_odds[0]; LANES];
+        let mut counts = [last_counts.first().copied().unwrap_or(1); LANES];
         let mut words = [0; LANES];
+        counts[..last_counts.len()].copy_from_slice(last_counts);
         classes[..last_classes.len()].copy_from_slice(last_classes);
         log_odds[..last_odds.len()].copy_from_slice(last_odds);
-        derive_lanes(quantizer, weights, &classes, &log_odds, &mut words, &mut bounds);
+        derive_lanes(quantizer, weights, &classes, &log_odds, &counts, &mut words, &mut bounds);
         last_words.copy_from_slice(&words[..last_words.len()]);
     }
     let [gradient, hessian] = bounds.map(|bounds| bounds.into_iter().fold(0.0, f64::max));
@@ -82,6 +88,7 @@ fn derive_lanes(
     [first_weight, second_weight]: [f64; 2],
     classes: &[f64; LANES],
     log_odds: &[f64; LANES],
+    counts: &[u8; LANES],
     words: &mut [i64; LANES],
     bounds: &mut [[f64; LANES]; 2],
 ) {
@@ -91,12 +98,13 @@ fn derive_lanes(
     for i in 0..LANES {
         let p = 1.0 / (1.0 + powers[i]);
         let (weight, label) = if classes[i] < 1.0 { (first_weight, 0.0) } else { (second_weight, 1.0) };
-        let (gradient, hessian) = derivatives(weight, label, p);
+        let count = f64::from(counts[i]);
+        let (gradient, hessian) = derivatives(if count > 0.0 { weight } else { 0.0 }, label, p);
         let max_gradient = bounds[0][i];
         let max_hessian = bounds[1][i];
         bounds[0][i] = if gradient.abs() > max_gradient { gradient.abs() } else { max_gradient };
         bounds[1][i] = if hessian > max_hessian { hessian } else { max_hessian };
-        words[i] = quantizer.word(gradient, hessian);
+        words[i] = quantizer.word(gradient * count, hessian * count);
     }
 }
 
@@ -127,7 +135,7 @@ mod tests {
             let (classes, log_odds): (Vec<f64>, Vec<f64>) =
                 (0..rows).map(|row| (class(row), row as f64 / 7.0 - 2.0)).unzip();
             let mut words = vec![0; rows];
-            let bounds = packed_derivatives(quantizer, weights, &classes, &log_odds, &mut words);
+            let bounds = packed_derivatives(quantizer, weights, &classes, &log_odds, &[], &mut words);
             let mut expected = [0.0; 2];
             for row in 0..rows {
                 let p = probability(log_odds[row]);

@@ -13,8 +13,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     binned_tree::SCORES_PER_CHECK,
+    class_weights::class_weights,
     logistic::{derivatives, probability},
     regression_loss::{RegressionLoss, percentage_step, quantile, weighted_quantile},
+    row_sampling::SamplingPlan,
     softmax::{self, PROBABILITY_BLOCK_ROWS, softmax_block},
     trend::LinearTrend,
 };
@@ -86,6 +88,12 @@ pub(crate) struct BoostingObjective {
     sample_weights: Option<(f64, f64)>,
     /// See [`SplitRules::monotone`](crate::trees::growth::split_rules::SplitRules::monotone).
     pub(crate) monotone: Vec<i8>,
+    /// The L2 penalty, in units of the Hessian.
+    pub(crate) l2: f64,
+    /// The sampling of rows by their gradients, if there is any.
+    pub(crate) sampling: Option<SamplingPlan>,
+    /// True if a class's derivatives are too small for 15 bits, relative to those of another.
+    has_small_derivatives: bool,
 }
 
 /// Statistics of a regression target.
@@ -96,9 +104,11 @@ struct TargetSummary {
     max: f64,
 }
 
-/// The maximum ratio between two class weights. Derivatives are quantized relative to the largest one, so
-/// with a higher ratio those of the common classes would round to zero.
-const MAX_WEIGHT_RATIO: f64 = 2048.0;
+/// The share of the rows outside the largest class below which statistics are wide. In 15 bits, the gradients of that class
+/// would start with fewer than 32 steps, and soon round to zero.
+const MIN_PACKED_MINORITY: f64 = 0.001;
+/// The ratio between two class weights above which statistics are wide.
+const MAX_PACKED_WEIGHT_RATIO: f64 = 8.0;
 
 impl BoostingObjective {
     pub(crate) fn new(fit: &Fit) -> Result<Self, WorkError> {
@@ -107,10 +117,7 @@ impl BoostingObjective {
             (Task::Classification, 2) => (Link::Logistic, 1),
             (Task::Classification, classes) => (Link::Softmax, classes.max(1)),
         };
-        let balanced = fit.task == Task::Classification && fit.params.text("class_weight") == "balanced";
-        let mut weights = if balanced { fit.class_weights() } else { Vec::new() };
-        let max_weight = weights.iter().copied().fold(0.0, f64::max);
-        weights.iter_mut().for_each(|weight| *weight = weight.max(max_weight / MAX_WEIGHT_RATIO));
+        let weights = class_weights(fit)?;
         let class_rows = fit.rows.class_rows();
         let mut loss = None;
         let (target, rows) = match fit.task {
@@ -126,7 +133,28 @@ impl BoostingObjective {
         };
         let sample_weights = fit.rows.weight_moments().map(|moments| (moments.mean, moments.max));
         let monotone = monotone_directions(fit);
-        Ok(Self { link, outputs, weights, class_rows, target, rows, loss, sample_weights, monotone })
+        let mut l2 = fit.params.float("l2_regularization");
+        let is_stabilized = fit.params.rules().stabilizes_boosting;
+        if is_stabilized && let Some(RegressionLoss::Tweedie { power, .. }) = loss {
+            l2 *= event_weight(fit, power, rows)?;
+        }
+        let has_small_derivatives = is_stabilized && is_imbalanced(&class_rows, &weights);
+        let fitted_rows = rows as f64 * fit.rows.row_share();
+        let sampling = SamplingPlan::new(fit.params, fitted_rows, fit.classes);
+        Ok(Self {
+            link,
+            outputs,
+            weights,
+            class_rows,
+            target,
+            rows,
+            loss,
+            sample_weights,
+            monotone,
+            l2,
+            sampling,
+            has_small_derivatives,
+        })
     }
 
     /// Returns the objective whose gradients choose the splits in the iteration with this seed.
@@ -142,6 +170,7 @@ impl BoostingObjective {
                 StatsLayout::Wide
             }
             (None, _) if self.link == Link::Identity => StatsLayout::Residuals,
+            (None, _) if self.has_small_derivatives => StatsLayout::Wide,
             (None, _) => StatsLayout::Packed,
         }
     }
@@ -158,6 +187,11 @@ impl BoostingObjective {
     /// Returns the maximum of [`BoostingObjective::row_weights`].
     pub(super) fn max_row_weight(&self) -> f64 {
         self.sample_weights.map_or(1.0, |(mean, max)| max / mean)
+    }
+
+    /// Returns the highest multiplicity of a sampled row.
+    pub(super) fn max_multiplicity(&self) -> f64 {
+        self.sampling.map_or(1.0, SamplingPlan::max_multiplicity)
     }
 
     /// Returns the model before the first tree.
@@ -413,6 +447,27 @@ impl BoostingObjective {
     pub(super) fn softmax_derivatives(&self, class: usize, k: usize, p: f64) -> (f64, f64) {
         softmax::derivatives(self.weight(class), class == k, p, self.hessian_factor())
     }
+}
+
+/// Returns true if nearly all rows are in one class, or one class is far heavier than another.
+fn is_imbalanced(class_rows: &[u64], weights: &[f64]) -> bool {
+    let rows = class_rows.iter().sum::<u64>();
+    let minority = rows - class_rows.iter().copied().max().unwrap_or(0);
+    let heaviest = weights.iter().copied().fold(0.0, f64::max);
+    (minority as f64) < MIN_PACKED_MINORITY * rows as f64
+        || weights.iter().any(|weight| weight * MAX_PACKED_WEIGHT_RATIO < heaviest)
+}
+
+/// Returns the factor on the L2 penalty of a Tweedie deviance, which is 1 for a target without zeros.
+///
+/// The derivatives are relative to the mean, so a rare event has the weight of all the zeros around it. The factor makes the
+/// penalty as strong as one event, as it is for a rare class. A higher power punishes low predictions more, and needs more.
+fn event_weight(fit: &Fit, power: f64, rows: u64) -> Result<f64, WorkError> {
+    let sample = fit.rows.shared_sample()?;
+    let events = sample.y.iter().filter(|&&y| y > 0.0).count();
+    let rows_per_event = (sample.y.len() + 1) as f64 / (events + 1) as f64;
+    // A gradient sum is at most about the number of rows, so a far higher penalty would stop the fit from learning.
+    Ok(libm::pow(rows_per_event, power).min(4.0 * rows as f64))
 }
 
 /// Returns the weighted mean of `(value, weight)` pairs, or `None` if they have no weight.

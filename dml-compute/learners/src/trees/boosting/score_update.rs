@@ -9,7 +9,7 @@ use dml_compute_base::kernels::quickscorer::{LANES, SplitNode, exit_leaves, sign
 use multiversion::multiversion;
 use rayon::prelude::*;
 
-use super::binned_tree::BinnedTree;
+use super::binned_tree::{BinnedTree, NODES_PER_PASS};
 use crate::{
     WorkError,
     trees::{
@@ -23,20 +23,24 @@ use crate::{
 
 /// The number of rows that get a tree's predictions between two interrupt checks.
 const ROWS_PER_CHECK: usize = 1 << 21;
+/// The number of rows times trees between two interrupt checks.
+const PREDICTIONS_PER_CHECK: usize = 1 << 23;
 /// The number of raw scores that stay in the cache while all trees are added to them.
 const SCORES_PER_BLOCK: usize = 1 << 14;
 /// The maximum number of leaves of a [`SmallTree`].
 const MAX_SMALL_LEAVES: usize = 128;
+/// The same for a tree whose rows are not partitioned, which would all have to traverse it.
+const MAX_UNPARTITIONED_LEAVES: usize = 256;
 /// The number of rows from which a [`SmallTree`] is used. With fewer, the update is a negligible part of a fit.
 const MIN_VECTORIZED_ROWS: usize = 1 << 13;
 /// The leaf index of a row that the tree was not trained on.
 const NO_LEAF: u32 = u32::MAX;
 
-/// Adds the predictions of trees to consecutive columns of the raw scores, from `first_output` on. The scores have
-/// `outputs` columns. After an error, they are partly updated and must be discarded.
+/// Adds the predictions of trees to consecutive columns of the raw scores, cyclically. `columns` has their number and
+/// the first tree's. After an error, they are partly updated and must be discarded.
 pub(crate) fn add_tree_scores(
     scores: &mut [f64],
-    (outputs, first_output): (usize, usize),
+    columns: (usize, usize),
     bins: &Bins,
     table: &BinnedTable,
     grown: &[GrownTree],
@@ -44,13 +48,44 @@ pub(crate) fn add_tree_scores(
 ) -> Result<(), WorkError> {
     interrupt.check()?;
     let scorers: Vec<_> = grown.par_iter().map(|grown| TreeScorer::new(grown, bins, table)).collect();
+    add_in_blocks(scores, columns, table, &scorers, interrupt)
+}
+
+/// Like [`add_tree_scores`], for trees that were not grown on this table.
+pub(crate) fn add_stored_trees(
+    scores: &mut [f64],
+    (outputs, first_output): (usize, usize),
+    bins: &Bins,
+    table: &BinnedTable,
+    trees: &[Tree],
+    interrupt: &Interrupt,
+) -> Result<(), WorkError> {
+    let max_nodes = trees.iter().map(|tree| tree.nodes().len()).max().unwrap_or(1);
+    let per_pass = NODES_PER_PASS.div_ceil(max_nodes);
+    for (pass, trees) in trees.chunks(per_pass).enumerate() {
+        let scorers =
+            Vec::from_iter(trees.iter().map(|tree| TreeScorer::without_partition(tree, bins, table)));
+        add_in_blocks(scores, (outputs, first_output + pass * per_pass), table, &scorers, interrupt)?;
+    }
+    Ok(())
+}
+
+/// Adds all trees to one block of rows before it turns to the next.
+fn add_in_blocks(
+    scores: &mut [f64],
+    (outputs, first_output): (usize, usize),
+    table: &BinnedTable,
+    scorers: &[TreeScorer],
+    interrupt: &Interrupt,
+) -> Result<(), WorkError> {
     let block_rows = SCORES_PER_BLOCK.div_ceil(outputs).next_multiple_of(LANES);
-    for (slice, scores) in scores.chunks_mut(ROWS_PER_CHECK * outputs).enumerate() {
+    let slice_rows = ROWS_PER_CHECK.min(PREDICTIONS_PER_CHECK.div_ceil(scorers.len().max(1)));
+    for (slice, scores) in scores.chunks_mut(slice_rows * outputs).enumerate() {
         interrupt.check()?;
         scores.par_chunks_mut(block_rows * outputs).enumerate().for_each(|(block, scores)| {
-            let first_row = slice * ROWS_PER_CHECK + block * block_rows;
+            let first_row = slice * slice_rows + block * block_rows;
             for (scorer, output) in scorers.iter().zip(first_output..) {
-                scorer.add(table, first_row, &mut scores[output..], outputs);
+                scorer.add(table, first_row, &mut scores[output % outputs..], outputs);
             }
         });
     }
@@ -60,6 +95,7 @@ pub(crate) fn add_tree_scores(
 /// A tree, prepared for predicting all rows of its table.
 enum TreeScorer<'a> {
     Vectorized(SmallTree<'a>),
+    Traversed(BinnedTree<'a>),
     /// The leaves of the tree's training rows are known, so only the other rows traverse it.
     Partitioned {
         leaf_of: Vec<AtomicU32>,
@@ -77,10 +113,24 @@ impl<'a> TreeScorer<'a> {
         Self::Partitioned { leaf_of, values: grown.tree.values(), tree: BinnedTree::new(&grown.tree, bins) }
     }
 
+    fn without_partition(tree: &'a Tree, bins: &Bins, table: &BinnedTable) -> Self {
+        if tree.leaves() > MAX_UNPARTITIONED_LEAVES {
+            return Self::Traversed(BinnedTree::new(tree, bins));
+        }
+        let tree = SmallTree::new(tree, bins);
+        tree.inputs.iter().for_each(|&(feature, _)| table.cache_column(feature));
+        Self::Vectorized(tree)
+    }
+
     /// Adds the predictions of the rows from `first_row` on to every `stride`-th score.
     fn add(&self, table: &BinnedTable, first_row: usize, scores: &mut [f64], stride: usize) {
         match self {
             Self::Vectorized(tree) => tree.add(table, first_row, scores, stride),
+            Self::Traversed(tree) => {
+                for (score, row) in scores.iter_mut().step_by(stride).zip(first_row..) {
+                    *score += tree.leaf(table.row(row as u32))[0];
+                }
+            }
             Self::Partitioned { leaf_of, values, tree } => {
                 for (score, row) in scores.iter_mut().step_by(stride).zip(first_row..) {
                     *score += match leaf_of[row].load(Ordering::Relaxed) {
@@ -197,7 +247,7 @@ mod tests {
         let mut table = BinnedTable::from_matrix(bins, &x, y);
         let stats = &GradientStats::squared_error(&table.y, |_| 1);
         let interrupt = &Interrupt::default();
-        let grown = [1, 2, 31, MAX_SMALL_LEAVES, MAX_SMALL_LEAVES + 1].map(|max_leaves| {
+        let grown = [1, 2, 31, MAX_SMALL_LEAVES, MAX_SMALL_LEAVES + 1, 256, 257].map(|max_leaves| {
             let limits = TreeLimits { max_leaves, max_depth: 0, min_leaf: 1, min_split: 2, max_bytes: 0 };
             let sampling = SplitSampling { features: 5, random_cuts: false, seed: 0 };
             let grower =
@@ -212,8 +262,12 @@ mod tests {
         }
         for columns in [5, 2, 0] {
             table.columns.truncate(columns);
-            let mut scores = vec![1.0; rows * 6];
-            add_tree_scores(&mut scores, (6, 1), bins, &table, &grown, interrupt).unwrap();
+            let mut scores = vec![1.0; rows * 8];
+            add_tree_scores(&mut scores, (8, 1), bins, &table, &grown, interrupt).unwrap();
+            assert!(scores == expected, "{columns} columns");
+            scores.fill(1.0);
+            let stored = grown.each_ref().map(|grown| grown.tree.clone());
+            add_stored_trees(&mut scores, (8, 1), bins, &table, &stored, interrupt).unwrap();
             assert!(scores == expected, "{columns} columns");
         }
     }

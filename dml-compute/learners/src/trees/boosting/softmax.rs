@@ -89,12 +89,15 @@ pub(super) fn packed_class_derivatives(
     quantizer: Quantizer<3>,
     k: usize,
     y: &[f64],
+    multiplicities: &[u8],
     blocks: &[f64],
     words: &mut [i64],
 ) -> GradientBounds {
     let mut max_gradients: Lanes = [0.0; _];
     let mut max_hessians: Lanes = [0.0; _];
     let mut weights: Lanes = [1.0; _];
+    let mut counts: Lanes = [1.0; _];
+    let mut multiplicities = multiplicities.chunks(PROBABILITY_BLOCK_ROWS);
     let last_class = (objective.outputs - 1) as f64;
     let hessian_factor = objective.hessian_factor();
     let blocks = blocks.as_chunks::<PROBABILITY_BLOCK_ROWS>().0[k..].iter().step_by(objective.outputs);
@@ -107,13 +110,15 @@ pub(super) fn packed_class_derivatives(
             let weight = |y: f64| objective.weight(class_index(y, objective.outputs) as usize);
             weights.iter_mut().zip(y).for_each(|(slot, &y)| *slot = weight(y));
         }
+        let block_counts = multiplicities.next().unwrap_or_default();
+        counts.iter_mut().zip(block_counts).for_each(|(slot, &count)| *slot = f64::from(count));
         for lane in 0..y.len().min(words.len()).min(PROBABILITY_BLOCK_ROWS) {
             let is_class = y[lane].clamp(0.0, last_class).trunc() == k as f64;
-            let (gradient, hessian) =
-                derivatives(weights[lane], is_class, probabilities[lane], hessian_factor);
+            let weight = if counts[lane] > 0.0 { weights[lane] } else { 0.0 };
+            let (gradient, hessian) = derivatives(weight, is_class, probabilities[lane], hessian_factor);
             max_gradients[lane] = max_gradients[lane].max(gradient.abs());
             max_hessians[lane] = max_hessians[lane].max(hessian.abs());
-            words[lane] = quantizer.word(gradient, hessian);
+            words[lane] = quantizer.word(gradient * counts[lane], hessian * counts[lane]);
         }
     }
     let [gradient, hessian] =

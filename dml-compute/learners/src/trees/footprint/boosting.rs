@@ -2,15 +2,21 @@
 
 use dml_core::Params;
 
-use super::{FEATURE_BYTES, GrowthSize, plain_file_bytes, prediction_layout, tree_overhead, with_table};
+use super::{
+    FEATURE_BYTES, GrowthSize, SAMPLE_CELLS, plain_file_bytes, prediction_layout, tree_overhead, with_table,
+};
 use crate::{
     FitMemory, FitSize,
     trees::{
-        binning::binned::reserved_rows,
+        binning::{
+            binned::{FEATURE_GROUP, LARGE_TABLE_VALUES, reserved_rows},
+            sparse_rows::SparseRows,
+        },
         boosting::{
             binned_tree::NODES_PER_PASS,
             boost::{MAX_STORED_PROBABILITIES, MIN_LEAF_CAP_DIVISOR, ROWS_PER_UPDATE, large_table_values},
             regression_loss::ObjectiveKind,
+            row_sampling::{PILOT_ROWS, SamplingPlan},
             softmax::PROBABILITY_BLOCK_ROWS,
         },
         sharding::shard::{MAX_CACHED_CELLS, ShardSchedule},
@@ -37,6 +43,7 @@ pub(crate) struct BoostingSize<'a> {
     channels: usize,
     /// The bytes of a row's sample weight.
     weight_bytes: f64,
+    sampling: Option<SamplingPlan>,
 }
 
 impl<'a> BoostingSize<'a> {
@@ -66,6 +73,7 @@ impl<'a> BoostingSize<'a> {
                 3
             },
             weight_bytes: if is_weighted(params) { 8.0 } else { 0.0 },
+            sampling: SamplingPlan::new(params, size.shape.rows as f64, size.shape.classes),
         }
     }
 
@@ -81,8 +89,15 @@ impl<'a> BoostingSize<'a> {
         let gains = 16.0 + 10.0 * self.leaves.min(width as f64);
         let file = self.trees * (plain_file_bytes(self.leaves, 1) + gains);
         // The state arrives serialized, and leaves in a buffer that grows by doubling.
-        let peak = trees + 2.0 * file + binned_trees + unit;
+        let peak = trees + 2.0 * file + binned_trees + self.pilot() + unit;
         FitMemory::new(peak as u64, model as u64).with_parameters(file as u64)
+    }
+
+    /// Returns the bytes of the sampler's pilot, whose values are copied twice while they are binned.
+    fn pilot(&self) -> f64 {
+        let rows = self.sampling.map_or(0, |_| self.size.shape.rows.min(PILOT_ROWS as u64)) as f64;
+        let width = self.size.width as f64;
+        20.0 * (rows * width).min(SAMPLE_CELLS.max(64.0 * width)) + rows * (8.0 * self.outputs + 96.0)
     }
 
     fn growth(&self, rows: f64, threads: usize) -> GrowthSize {
@@ -99,9 +114,29 @@ impl<'a> BoostingSize<'a> {
     fn unsharded(&self) -> f64 {
         let size = self.size;
         let rows = size.shape.rows as f64;
-        // Each row has its raw scores and a validation flag. The residuals from which leaves are renewed take
-        // less than the grower has freed by then.
-        let mut working = rows * (8.0 * self.outputs + 1.0 + self.weight_bytes);
+        let mut working = self.booster(rows);
+        if let Some(plan) = self.sampling {
+            // The trees grow either on the table or on a copy of the sample, which has a target and an index per row.
+            let copied = plan.max_copied_share * rows;
+            let width = size.width as f64;
+            let table = copied * (size.width.next_multiple_of(FEATURE_GROUP) as f64 + 16.0 + width / 256.0)
+                + (copied * width).min(LARGE_TABLE_VALUES as f64)
+                + SparseRows::max_bytes(rows, size.width);
+            working = working.max(rows * (self.row_bytes() + 4.0) + table + self.booster(copied));
+        }
+        with_table(size, rows, working)
+    }
+
+    /// Returns the bytes of a row's raw scores, validation flag, weight and multiplicity.
+    fn row_bytes(&self) -> f64 {
+        8.0 * self.outputs + 1.0 + self.weight_bytes + f64::from(self.sampling.is_some())
+    }
+
+    /// Returns the working memory of iterations on this many rows.
+    fn booster(&self, rows: f64) -> f64 {
+        let size = self.size;
+        // The residuals from which leaves are renewed take less than the grower has freed by then.
+        let mut working = rows * self.row_bytes();
         let mut growth = self.growth(rows, size.threads).bytes();
         if self.outputs > 1.0 {
             // Each row also has probabilities or a normalizer, and a slot in the iteration's sample.
@@ -115,7 +150,7 @@ impl<'a> BoostingSize<'a> {
             let waiting = (rows * (self.outputs - 1.0)).min(ROWS_PER_UPDATE as f64) * 8.0;
             growth = growth.max(several) + waiting + self.outputs * self.leaves * 80.0;
         }
-        with_table(size, rows, working + growth)
+        working + growth
     }
 
     /// Returns the memory of a worker that alternates between a shard's unit and the reduce step.
@@ -150,8 +185,7 @@ impl<'a> BoostingSize<'a> {
         // probabilities, or the normalizers of two iterations and one probability.
         let probabilities = if self.outputs > 1.0 { 8.0 * self.outputs } else { 0.0 };
         let softmax = if group < self.outputs { 40.0 } else { probabilities };
-        let state = self.probability_padding()
-            + rows * (8.0 * self.outputs + 12.0 * group + softmax + 13.0 + self.weight_bytes);
+        let state = self.probability_padding() + rows * (self.row_bytes() + 12.0 * group + softmax + 12.0);
         // The report grows by doubling. The reduce step's cache of histograms stays between rounds.
         let working = state + histograms + growth.histogram_building(histogram) + 3.0 * report + cached;
         let unit = with_table(size, table_rows, working.max(regrowth));

@@ -218,8 +218,6 @@ impl<S: SplitStats> TreeGrower<'_, S> {
         let split = split.expect("only leaves with a split are queued");
         let missing = self.bins.missing_bin(split.feature);
         let left_count = partition_rows(self.table, rows, &split, missing, buffer, self.parallel);
-        // If the node has no missing values, those seen at prediction time go to the larger child.
-        let missing_left = split.missing_left.unwrap_or(left_count * 2 >= rows.len());
         let (left_rows, right_rows) = rows.split_at_mut(left_count);
         let (left_buffer, right_buffer) = buffer.split_at_mut(left_count);
         let left_is_small = left_rows.len() <= right_rows.len();
@@ -237,6 +235,11 @@ impl<S: SplitStats> TreeGrower<'_, S> {
             true => ((small_total, small), (large_total, large)),
             false => ((large_total, large), (small_total, small)),
         };
+        // If the node has no missing values, those seen at prediction time go to the larger child.
+        let missing_left = split.missing_left.unwrap_or(match self.stats.rules().compares_counts {
+            true => S::count(left_total.as_ref()) >= S::count(right_total.as_ref()),
+            false => left_rows.len() >= right_rows.len(),
+        });
         let ranges = self.stats.constraints().map_or([open.range; 2], |constraints| {
             constraints.child_ranges(open.range, split.feature, [left_total.as_ref(), right_total.as_ref()])
         });

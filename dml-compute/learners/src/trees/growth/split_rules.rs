@@ -19,6 +19,9 @@ pub(crate) struct SplitRules {
     /// The standard deviation of the [noise](super::split_noise) on split scores.
     pub(crate) noise: f64,
     pub(crate) penalties: Option<Penalties>,
+    /// If true, the larger child is the one with the higher [count](SplitStats::count), as on shards, and not the one with
+    /// more distinct rows.
+    pub(crate) compares_counts: bool,
 }
 
 /// The regularization that only the [constrained search](super::monotone) applies.
@@ -54,6 +57,7 @@ pub(crate) static NO_RULES: SplitRules = SplitRules {
     max_step: f64::INFINITY,
     noise: 0.0,
     penalties: None,
+    compares_counts: false,
 };
 
 /// Returns the number of features that each tree of a fit may use.

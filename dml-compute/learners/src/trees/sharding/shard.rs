@@ -264,7 +264,7 @@ impl ShardedIteration {
             if !self.is_new() {
                 report.observed_bounds.clear();
             } else if self.finished.is_empty() {
-                let targets = Targets { y: &table.y, weights: &shard.weights };
+                let targets = Targets { y: &table.y, weights: &shard.weights, multiplicities: &[] };
                 let loss =
                     |set: ValidationSet| set.loss(objective, targets, &shard.scores, bounds, interrupt);
                 report.validation_loss = validation.map(loss).transpose()?;

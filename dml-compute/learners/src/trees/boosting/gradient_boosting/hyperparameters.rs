@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// See [`Learner::optional_params`](crate::Learner::optional_params).
-pub(super) const OPTIONAL: [&str; 17] = [
+pub(super) const OPTIONAL: [&str; 19] = [
     "objective",
     "alpha",
     "tweedie_variance_power",
@@ -26,6 +26,8 @@ pub(super) const OPTIONAL: [&str; 17] = [
     "l1_regularization",
     "min_child_weight",
     "min_split_gain",
+    "scale_pos_weight",
+    "gradient_sampling",
     "arithmetic_features",
     "category_crosses",
     "group_statistics",
@@ -128,8 +130,8 @@ pub(super) fn all() -> Vec<Param> {
         },
         float(
             "max_delta_step",
-            "Maximum magnitude of a leaf value before shrinkage; 0 for no limit, or a limit of 1 with the poisson \
-             and tweedie objectives.",
+            "Maximum magnitude of a leaf value before shrinkage. With 0, it is 1 for a deviance, 0.5 / learning_rate \
+             but at least 2 for classification, and otherwise unlimited.",
             0.0,
             0.0,
             1e15,
@@ -154,6 +156,29 @@ pub(super) fn all() -> Vec<Param> {
         float("l1_regularization", "L1 penalty on leaf values.", 0.0, 0.0, 1e15),
         float("min_child_weight", "Minimum sum of the loss's second derivatives in a leaf.", 0.0, 0.0, 1e15),
         float("min_split_gain", "Gain that a split must exceed.", 0.0, 0.0, 1e15),
+        float(
+            "scale_pos_weight",
+            "Factor on the weight of the positive class of two. It changes the fit, but not the metrics.",
+            1.0,
+            1e-6,
+            1e6,
+        ),
+        float(
+            "class_weight.CLASS",
+            "Factor on the weight of the class CLASS, such as class_weight.fraud=10. It changes the fit, but not the \
+             metrics.",
+            1.0,
+            0.0,
+            1e6,
+        ),
+        float(
+            "gradient_sampling",
+            "Fraction of rows to sample by the size of their gradients; 1 uses all. If omitted, tables of 160,000 rows \
+             or more are sampled, down to a fifth.",
+            1.0,
+            0.1,
+            1.0,
+        ),
     ];
     all.extend(generation_params());
     all
@@ -161,6 +186,11 @@ pub(super) fn all() -> Vec<Param> {
 
 fn conflict(why: String) -> ParamError {
     ParamError::Conflict { kind: NAME, why }
+}
+
+/// Returns true if the factor `name` is given, and is not 1.
+fn changes_weight(params: &Params, name: &str) -> bool {
+    params.0.contains_key(name) && params.float(name) != 1.0
 }
 
 /// Rejects hyperparameters that contradict each other, or the number of classes if it is known.
@@ -172,11 +202,23 @@ pub(super) fn check_combination(classes: Option<u64>, params: &Params) -> Result
         let wanted = "between 0 and 1 with objective=quantile".into();
         return Err(ParamError::Value { kind: NAME, name: "alpha", wanted, given: alpha.to_string() });
     }
+    if classes.is_some_and(|classes| classes > 2) && changes_weight(params, "scale_pos_weight") {
+        return Err(conflict(
+            "scale_pos_weight needs two classes, but the target has more; use class_weight.CLASS".into(),
+        ));
+    }
+    let is_sampled = params.float("gradient_sampling") < 1.0;
+    if is_sampled && objective.renews_leaves() {
+        return Err(conflict(format!(
+            "gradient_sampling cannot be combined with objective={name}; use subsample instead"
+        )));
+    }
     if params.bool("linear_trend") {
         let others = [
             classes.is_some_and(|classes| classes > 0).then(|| "classification".to_string()),
             objective.is_deviance().then(|| format!("objective={name}")),
             monotone_columns(params).next().map(|(column, _)| format!("monotone.{column}")),
+            is_sampled.then(|| "gradient_sampling".to_string()),
         ];
         if let Some(other) = others.into_iter().flatten().next() {
             return Err(conflict(format!(
@@ -210,6 +252,12 @@ pub(super) fn normalize(task: Task, mut params: Params) -> Result<Params, ParamE
             "objective={name} is for regression, but the task is classification; remove the objective, or set the \
              task to regression"
         )));
+    }
+    let is_class_weight = |name: &&String| {
+        (*name == "scale_pos_weight" || name.starts_with("class_weight.")) && changes_weight(&params, name)
+    };
+    if let Some(name) = params.0.keys().find(is_class_weight).filter(|_| task == Task::Regression) {
+        return Err(conflict(format!("{name} is for classification, but the task is regression; remove it")));
     }
     check_combination(None, &params)?;
     if let Some(given) = params.0.get_mut("objective") {

@@ -64,7 +64,7 @@ impl Rows for WorkerRows<'_> {
 }
 
 /// Parses hyperparameters of the form `a=1,b=x`, and marks them with a recipe.
-fn parse(recipe: i64, text: &str) -> Params {
+pub(super) fn parse(recipe: i64, text: &str) -> Params {
     let pairs = text.split(',').filter_map(|pair| pair.split_once('='));
     let given = Params(pairs.map(|(name, value)| (name.into(), Value::parse(value).unwrap())).collect());
     let mut params = GradientBoosting.kind().check(&given).unwrap();
@@ -74,26 +74,26 @@ fn parse(recipe: i64, text: &str) -> Params {
 
 /// The assignment of units to workers.
 #[derive(Clone, Copy)]
-enum Workers {
+pub(super) enum Workers {
     /// One worker runs all rounds in memory.
     Steady,
     /// Units move between three workers at random, and the state is often restored from a checkpoint.
     Changing,
 }
 
-struct Run {
-    model: TreeEnsemble,
+pub(super) struct Run {
+    pub(super) model: TreeEnsemble,
     /// The serialized state before each round.
-    states: Vec<Vec<u8>>,
+    pub(super) states: Vec<Vec<u8>>,
     max_report_bytes: usize,
     max_cached_bytes: usize,
 }
 
-fn run(table: &Block, classes: usize, params: &Params, workers: Workers) -> Run {
+pub(super) fn run(table: &Block, classes: usize, params: &Params, workers: Workers) -> Run {
     run_weighted(table, classes, None, params, workers)
 }
 
-fn run_weighted(
+pub(super) fn run_weighted(
     table: &Block,
     classes: usize,
     weights: Option<&[f64]>,
@@ -136,7 +136,7 @@ fn run_weighted(
 }
 
 /// Returns a table whose first feature has missing values. Its target is numeric if there are no `classes`.
-fn table(rows: usize, width: u64, classes: usize) -> Block {
+pub(super) fn table(rows: usize, width: u64, classes: usize) -> Block {
     block(rows, |row| {
         let mut x: Vec<f64> = (0..width).map(|column| noise(row, column)).collect();
         let y = libm::exp(2.0 * x[0]) + 2.0 * x[1] + libm::sin(5.0 * x[2]) + noise(row, 999) + 4.0;

@@ -18,7 +18,8 @@ use crate::{
             boosting_stats::{BoostingStats, Targets},
             early_stopping::ValidationSet,
             objective::{GradientBounds, SoftmaxNormalizer},
-            score_update::add_tree_scores,
+            row_sampling::RowSampler,
+            score_update::{add_stored_trees, add_tree_scores},
             softmax::class_probabilities,
         },
         growth::{grow::GrownTree, partition::partition_rows, split::BinSplit},
@@ -34,6 +35,9 @@ pub(crate) struct ShardState<S> {
     pub(super) scores: Vec<f64>,
     /// The sample weight of each row. Empty if the fit is not weighted.
     pub(super) weights: Vec<f64>,
+    /// The sampler, if the fit has one, and the multiplicities that it drew last. They are empty before the first draw.
+    sampler: Option<RowSampler>,
+    multiplicities: Vec<u8>,
     /// The number of trees that `scores` includes.
     pub(super) trees: usize,
     /// If an iteration has several groups: its index, and each row's normalizer from before its first tree.
@@ -69,6 +73,7 @@ impl<S: BoostingStats> ShardState<S> {
         };
         (self.scores.len() + self.weights.len()) * 8
             + self.buffer.len() * 4
+            + self.sampler.as_ref().map_or(0, |sampler| sampler.bytes() + self.multiplicities.len())
             + self.normalizers.as_ref().map_or(0, |(_, rows)| size_of_val(&rows[..]))
             + self.growing.iter().map(growing).sum::<usize>()
     }
@@ -78,12 +83,19 @@ impl<S: BoostingStats> ShardState<S> {
         table: &BinnedTable,
         chunks: Range<usize>,
     ) -> Result<Self, WorkError> {
-        let scores = recompute_scores(context.ensemble, context.bins, table, context.fit.rows, chunks)?;
-        let trees = context.ensemble.trees().len();
+        let RoundContext { fit, bins, objective, ensemble, .. } = *context;
+        let sampler = RowSampler::new(fit, bins, objective, ensemble)?;
+        // A sample is drawn from the scores of an earlier iteration, so its trees are left to `catch_up`.
+        let (scores, trees) = match sampler {
+            Some(_) => (ensemble.base().repeat(table.rows()), 0),
+            None => (recompute_scores(ensemble, bins, table, fit.rows, chunks)?, ensemble.trees().len()),
+        };
         let weights = context.objective.row_weights(context.fit, &table.row_ids)?;
         Ok(Self {
             scores,
             weights,
+            sampler,
+            multiplicities: Vec::new(),
             trees,
             normalizers: None,
             growing: Vec::new(),
@@ -104,6 +116,7 @@ impl<S: BoostingStats> ShardState<S> {
     ) -> Result<(), WorkError> {
         let trees = context.ensemble.trees().len();
         let ShardedIteration { previous, current, .. } = iteration;
+        self.renew_sample(context, table)?;
         let is_one_behind =
             !previous.is_empty() && self.trees + previous.len() == iteration.finished_trees(context);
         if is_one_behind && self.is_prefix_of(previous) {
@@ -125,6 +138,31 @@ impl<S: BoostingStats> ShardState<S> {
             self.growing.clear();
         }
         self.trees = self.trees.max(trees);
+        Ok(())
+    }
+
+    /// Unless the shard has the sample of the current period, advances the raw scores to its start and draws it.
+    fn renew_sample(&mut self, context: &RoundContext, table: &BinnedTable) -> Result<(), WorkError> {
+        let RoundContext { bins, objective, ensemble, ref interrupt, .. } = *context;
+        let Some(sampler) = &mut self.sampler else { return Ok(()) };
+        let iteration = context.iteration();
+        let start = (iteration - iteration % sampler.plan.period) as usize * objective.trees_per_iteration();
+        if sampler.trees == start && self.multiplicities.len() == table.rows() {
+            return Ok(());
+        }
+        self.growing.clear();
+        let columns = (objective.outputs, self.trees % objective.outputs);
+        add_stored_trees(
+            &mut self.scores,
+            columns,
+            bins,
+            table,
+            &ensemble.trees()[self.trees..start],
+            interrupt,
+        )?;
+        self.trees = start;
+        sampler.add_trees(&ensemble.trees()[sampler.trees..start], bins, objective, interrupt)?;
+        self.multiplicities = sampler.draw(objective, table, &self.weights, &self.scores, interrupt)?;
         Ok(())
     }
 
@@ -169,7 +207,7 @@ impl<S: BoostingStats> ShardState<S> {
         validation: Option<&ValidationSet>,
     ) -> Result<Vec<GradientBounds>, WorkError> {
         let objective = context.objective;
-        let rows = sample_rows(context.fit, table, validation, context.seed());
+        let rows = sample_rows(context.fit, table, validation, &self.multiplicities, context.seed());
         let mut predicted = None;
         if outputs.len() == objective.trees_per_iteration() {
             predicted = objective.predictions(&self.scores, &context.interrupt)?;
@@ -180,8 +218,8 @@ impl<S: BoostingStats> ShardState<S> {
         }
         let predicted = predicted.as_deref().unwrap_or(&self.scores);
         // Each shard takes an equal share of the L2 penalty, which the shortlist bounds rely on.
-        let l2 = context.fit.params.float("l2_regularization") / f64::from(context.fit.plan.units);
-        let targets = Targets { y: &table.y, weights: &self.weights };
+        let l2 = objective.l2 / f64::from(context.fit.plan.units);
+        let targets = Targets { y: &table.y, weights: &self.weights, multiplicities: &self.multiplicities };
         let start_tree = |(k, rows): (usize, Vec<u32>)| {
             context.interrupt.check()?;
             let (stats, observed) = match &self.normalizers {

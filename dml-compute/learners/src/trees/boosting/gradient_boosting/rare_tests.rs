@@ -1,0 +1,84 @@
+//! Tests of rare classes and events, and of class weights.
+
+use dml_core::{Value, rng};
+
+use super::shard_tests::{Workers, parse, run};
+use crate::{
+    Block, Predict,
+    testing::{block, noise, probabilities, values},
+};
+
+const ROWS: usize = 40_000;
+
+/// Returns the probability of an event, whose mean is about 0.07%.
+fn risk(x: f64) -> f64 {
+    0.1 * libm::exp(70.0 * (x - 1.0))
+}
+
+/// Returns a table whose target is `event` in the rows with an event, and `other` in the rest.
+fn events(event: f64, other: impl Fn(u64) -> f64) -> Block {
+    block(ROWS, |row| {
+        let x = noise(row, 0);
+        (vec![x, noise(row, 1)], if rng::uniform(3, row) < risk(x) { event } else { other(row) })
+    })
+}
+
+/// Returns the expected loss of predicted risks, relative to that of the best constant.
+fn relative_loss(table: &Block, predicted: impl Iterator<Item = f64>, loss: impl Fn(f64, f64) -> f64) -> f64 {
+    let risks = table.x.column(0).mapv(risk);
+    let mean = risks.mean().unwrap();
+    let constant = risks.iter().map(|&risk| loss(risk, mean)).sum::<f64>();
+    risks.iter().zip(predicted).map(|(&risk, predicted)| loss(risk, predicted)).sum::<f64>() / constant
+}
+
+#[test]
+fn a_rare_class_is_predicted_better_than_by_a_constant() {
+    let log_loss = |risk: f64, p: f64| -risk * libm::log(p) - (1.0 - risk) * libm::log1p(-p);
+    for classes in [2, 3] {
+        let table = events((classes - 1) as f64, |row| (row % (classes as u64 - 1)) as f64);
+        let fit = |recipe, given| {
+            let params = parse(recipe, &format!("learning_rate=0.25,n_estimators=15,max_leaves=8,{given}"));
+            run(&table, classes, &params, Workers::Steady).model
+        };
+        for (given, is_stable) in
+            [("", true), ("gradient_sampling=0.2", true), ("max_delta_step=1000", false)]
+        {
+            let predicted = probabilities(fit(4, given).predict(&table.x));
+            let loss = relative_loss(&table, predicted.column(classes - 1).iter().copied(), log_loss);
+            assert_eq!(loss < 0.7, is_stable, "{classes} classes, {given}: {loss}");
+        }
+        assert!(fit(4, "shards=3") == fit(4, ""));
+    }
+}
+
+#[test]
+fn a_target_that_is_almost_always_zero_is_predicted_better_than_by_a_constant() {
+    let table = events(1.0, |_| 0.0);
+    let poisson: fn(f64, f64) -> f64 = |risk, mean| mean - risk * (1.0 + libm::log(mean));
+    let tweedie: fn(f64, f64) -> f64 = |risk, mean| mean.sqrt() + risk / mean.sqrt() - 2.0 * risk;
+    for (objective, deviance) in [("poisson", poisson), ("tweedie", tweedie)] {
+        let params = parse(4, &format!("objective={objective},n_estimators=60,learning_rate=0.25"));
+        let predicted = values(run(&table, 0, &params, Workers::Steady).model.predict(&table.x));
+        let loss = relative_loss(&table, predicted.into_iter(), deviance);
+        assert!(loss < 0.75, "{objective}: {loss}");
+    }
+}
+
+#[test]
+fn class_weights_multiply_the_odds() {
+    // The feature is constant, so the model predicts the weighted shares of the classes.
+    let table = block(1000, |row| (vec![0.0], f64::from(row.is_multiple_of(10))));
+    for (given, positive, odds) in [
+        ("scale_pos_weight=30", None, 30.0 / 9.0),
+        ("scale_pos_weight=30", Some("0"), 1.0 / 270.0),
+        ("scale_pos_weight=100000", None, 1e5 / 9.0),
+        ("class_weight.0=0.5,class_weight.1=2,scale_pos_weight=3", None, 12.0 / 9.0),
+        ("class_weight=balanced,class_weight.1=4", None, 4.0),
+    ] {
+        let mut params = parse(4, &format!("n_estimators=5,{given}"));
+        params.0.extend(positive.map(|label| ("dml.positive".to_string(), Value::Text(label.into()))));
+        let predicted = probabilities(run(&table, 2, &params, Workers::Steady).model.predict(&table.x));
+        let found = predicted[[0, 1]] / predicted[[0, 0]];
+        assert!((found / odds - 1.0).abs() < 0.01, "{given}: {found}");
+    }
+}

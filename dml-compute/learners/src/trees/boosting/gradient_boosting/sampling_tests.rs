@@ -1,0 +1,111 @@
+//! Tests of the sampling of rows by their gradients.
+
+use dml_core::Value;
+
+use super::{
+    shard_tests::{Workers, parse, run, run_weighted, table},
+    *,
+};
+use crate::{
+    Predict,
+    testing::{TestTable, block, noise, split_in_half, values},
+    trees::boosting::row_sampling::SamplingPlan,
+};
+
+#[test]
+fn shards_and_threads_draw_the_samples_of_one_machine() {
+    let weights: Vec<f64> = (0..1500).map(|row| libm::exp(2.0 * noise(row, 30))).collect();
+    let threads = rayon::ThreadPoolBuilder::new().num_threads(3).build().unwrap();
+    // One machine copies a sample unless it is large, and shards never do.
+    for (classes, given) in [
+        (0, ""),
+        (0, "gradient_sampling=0.9,learning_rate=0.4"),
+        (0, "objective=poisson,subsample=0.8,random_strength=2.0"),
+        (2, "early_stopping=true,keep_best=true,scale_pos_weight=3"),
+        (2, "class_weight.0=20,monotone.x1=1"),
+        (3, "early_stopping=true,colsample_bytree=0.7"),
+        (20, "n_estimators=5,max_leaves=2"),
+    ] {
+        let table = table(1500, 6, classes);
+        let shared = "n_estimators=9,learning_rate=0.15,max_leaves=6,max_bins=24,gradient_sampling=0.3";
+        let params = |last: &str| parse(4, &format!("{shared},{given},{last}"));
+        for weights in [None, Some(&weights[..])] {
+            let fit = |last, workers| run_weighted(&table, classes, weights, &params(last), workers);
+            let expected = fit("", Workers::Steady).model;
+            assert!(fit("gradient_sampling=1", Workers::Steady).model != expected, "{given}");
+            assert!(threads.install(|| fit("", Workers::Changing)).model == expected, "{given}");
+            let [steady, changing] =
+                [Workers::Steady, Workers::Changing].map(|workers| fit("shards=3", workers));
+            assert!(steady.model == expected && changing.model == expected, "{classes} classes, {given}");
+            assert!(steady.states == changing.states, "{classes} classes, {given}");
+        }
+    }
+}
+
+#[test]
+fn a_sparse_table_gives_the_same_trees_with_and_without_a_copy() {
+    let table = block(3000, |row| {
+        let x: Vec<f64> = (0..64).map(|column| (noise(row, column) - 0.9).max(0.0)).collect();
+        let y = 10.0 * x[..9].iter().sum::<f64>() + noise(row, 99);
+        (x, y)
+    });
+    let [copied, sharded] = [1, 2].map(|shards| {
+        let params = parse(4, &format!("n_estimators=6,max_leaves=6,gradient_sampling=0.3,shards={shards}"));
+        run(&table, 0, &params, Workers::Steady).model
+    });
+    assert!(copied == sharded);
+}
+
+#[test]
+fn a_sample_has_the_planned_size_and_the_sums_of_all_rows() {
+    let data = block(20_000, |row| (vec![noise(row, 0)], libm::exp(3.0 * noise(row, 1))));
+    let rows = &TestTable::new(&data, 4, 0);
+    let params = &parse(4, "gradient_sampling=0.25");
+    let fit = &Fit { task: Task::Regression, classes: 0, params, seed: 1, plan: Plan::sequential(1), rows };
+    let bins = bins(fit).unwrap();
+    let objective = BoostingObjective::new(fit).unwrap();
+    let table = BinnedTable::load(fit, &bins).unwrap();
+    let ensemble = objective.initial_model(fit).unwrap();
+    let sampler = RowSampler::new(fit, &bins, &objective, &ensemble).unwrap().unwrap();
+    let scores = ensemble.base().repeat(table.rows());
+    let drawn = sampler.draw(&objective, &table, &[], &scores, &Interrupt::default()).unwrap();
+
+    let size = drawn.iter().filter(|&&count| count > 0).count();
+    assert!((4500..5500).contains(&size), "{size}");
+    let pairs = || table.y.iter().zip(&drawn).map(|(&y, &count)| (y, f64::from(count)));
+    assert!((pairs().map(|(_, count)| count).sum::<f64>() / 20_000.0 - 1.0).abs() < 0.06);
+    assert!((pairs().map(|(y, count)| y * count).sum::<f64>() / data.y.sum() - 1.0).abs() < 0.06);
+    assert!(pairs().filter(|&(y, _)| y > 16.0).all(|(_, count)| count == 1.0));
+}
+
+#[test]
+fn sampling_costs_little_accuracy() {
+    let (training, test) = split_in_half(&table(20_000, 4, 0));
+    let [all, sampled] = ["", "gradient_sampling=0.3"].map(|given| {
+        let params = parse(4, &format!("n_estimators=60,max_leaves=8,max_bins=63,{given}"));
+        let predicted = values(run(&training, 0, &params, Workers::Steady).model.predict(&test.x));
+        (predicted - &test.y).pow2().mean().unwrap()
+    });
+    assert!(sampled < 1.06 * all, "{sampled} and {all}");
+}
+
+#[test]
+fn only_large_tables_of_recipe_4_are_sampled_by_default() {
+    let is_sampled = |recipe, given: &str, rows, classes| {
+        let mut params = parse(recipe, given);
+        params.0.retain(|name, value| name != "gradient_sampling" || *value != Value::Float(1.0));
+        SamplingPlan::new(&params, rows, classes).is_some()
+    };
+    assert!(is_sampled(4, "", 160_000.0, 2) && is_sampled(4, "subsample=0.8", 1e6, 0));
+    assert!(!is_sampled(3, "", 1e6, 2) && !is_sampled(4, "", 159_000.0, 2) && !is_sampled(4, "", 1e6, 100));
+    for given in [
+        "subsample=0.1",
+        "max_leaves=1000",
+        "min_samples_leaf=5000",
+        "objective=quantile",
+        "linear_trend=true",
+    ] {
+        assert!(!is_sampled(4, given, 1e6, 0), "{given}");
+    }
+    assert_eq!(SamplingPlan::new(&parse(4, "gradient_sampling=1"), 1e6, 0), None);
+}
