@@ -54,6 +54,7 @@ mod prediction_log;
 mod promotion;
 mod proxies;
 mod quotas;
+mod rare_classes;
 mod reading;
 mod recipes;
 mod reference;

@@ -148,6 +148,9 @@ fn following_the_notes_removes_them() {
     let threshold = dml_net::protocol::format::number(threshold);
     assert_contains(&tuned.done(), &[&format!("at least {threshold} (tuned for f1)"), "expected: F1 0."]);
     assert!(run(here, "predict loans-status loans.csv").done().contains("\nbad,"));
+
+    let by_cost = run(here, &format!("{train} --threshold cost=1:5")).done();
+    assert_contains(&by_cost, &["(tuned for cost=1:5)", "expected: cost per row 0.", "expected: recall 0."]);
 }
 
 #[test]

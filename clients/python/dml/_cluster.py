@@ -196,7 +196,8 @@ class Cluster:
         ``effort`` is fast, default or best. It defaults to fast if ``models`` or ``ensemble`` is given. ``metric`` ranks
         the models. Rows with the same value in the column ``group`` stay on one side of the train/test split. With the
         column ``time``, models are validated on later rows. ``weight`` is a column of sample weights. ``threshold`` is the
-        probability from which the class ``positive`` is predicted, or a metric to tune it for, such as f1. With
+        probability from which the class ``positive`` is predicted, a metric to tune it for, such as f1, or a requirement:
+        ``"precision=0.9"``, ``"recall=0.8"``, or ``"cost=1:20"`` for a false positive and a false negative. With
         ``ensemble`` (averaging, voting, stacking or bagging), the models also predict together: see :meth:`Training.predict`.
         With ``monotone={"debt": "up"}``, the prediction, or the probability of the positive class, never falls as that column
         rises; with ``"down"``, it never rises. ``recipe`` 1, 2 or 3 selects the procedure of release 0.1.0, 0.2.0 or 0.3.0.
