@@ -434,9 +434,9 @@ class DMLEstimator(FittedModel):
         unvalidated.job.forget_stopped_cluster()
         file, view = unvalidated.job.validate()
         # It is the same model with intervals, unless it had to be trained without its groups.
-        vars(self).setdefault("model_file_", unvalidated.trained.file if "is_ungrouped" in view else file)
+        self.__dict__.setdefault("model_file_", unvalidated.trained.file if "is_ungrouped" in view else file)
         self._set_validated(view)
-        vars(self).pop("_unvalidated_", None)
+        self.__dict__.pop("_unvalidated_", None)
 
     def _set_validated(self, view: dict[str, Any]) -> None:
         self.metrics_ = view.get("metrics") or {}

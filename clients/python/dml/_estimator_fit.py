@@ -167,7 +167,8 @@ def _temporary_training(
     try:
         dataset = cluster.upload(table, name=name)
         features = [column for column in dataset.columns if column not in excluded]
-        yield cluster.train(dataset, target, name=name, **{"features": features} | options)
+        options = {"features": features, **options}
+        yield cluster.train(dataset, target, name=name, **options)
     finally:
         if dataset is not None and options["time_limit"] is not None:
             # Each budget has a training of its own.
