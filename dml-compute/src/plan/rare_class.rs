@@ -1,6 +1,8 @@
 //! The defaults for a target with a rare class: its validation, its ranking metric and the samples of its portfolio.
 
-use dml_core::{Dataset, Effort, Metric, Params, Recipe, Value, job::LearningProblem, recipe::Race};
+use dml_core::{
+    Dataset, Effort, Metric, Params, Recipe, Summary, Task, Value, job::LearningProblem, recipe::Race,
+};
 
 use crate::{
     engine::{listed_classes, rare_class_rows},
@@ -15,6 +17,8 @@ const FOR_THRESHOLD: (u64, u64) = (1000, 1 << 24);
 /// The rows of a rare class that early stopping and a trial should get, and the most of a table that the former may take.
 const WANTED_ROWS: f64 = 100.0;
 const MAX_STOPPING_SHARE: f64 = 0.2;
+/// The share of the rows below which a positive amount is treated like a rare class.
+const MAX_EVENT_SHARE: f64 = 0.02;
 
 /// Enlarges the samples of a portfolio's early stopping and trials for a rare class. `metric` is the requested one.
 pub(super) fn enlarge_samples(
@@ -24,7 +28,7 @@ pub(super) fn enlarge_samples(
     dataset: &Dataset,
     problem: &LearningProblem,
 ) {
-    if let Some(rows) = rare_class_rows(dataset, problem) {
+    if let Some(rows) = rare_class_rows(dataset, problem).or(rare_event_rows(dataset, problem)) {
         let wanted = ((100.0 * WANTED_ROWS / rows as f64).ceil() / 100.0).min(MAX_STOPPING_SHARE);
         for (_, params) in models.iter_mut().filter(|(_, params)| params.bool("early_stopping")) {
             let share = params.float("validation_fraction").max(wanted);
@@ -40,6 +44,14 @@ pub(super) fn enlarge_samples(
         let wanted = (1000.0 * WANTED_ROWS / rows as f64).ceil() as u32;
         *race = Race::new(race.finalists, race.trial_permille.max(wanted));
     }
+}
+
+/// Returns the effective number of rows (Kish 1965) that carry an amount which is almost always zero.
+fn rare_event_rows(dataset: &Dataset, problem: &LearningProblem) -> Option<u64> {
+    let target = dataset.column(&problem.target).filter(|_| problem.task == Task::Regression)?;
+    let Summary::Numeric { min: 0.0, mean, std, .. } = target.summary else { return None };
+    let share = 1.0 / (1.0 + (std / mean) * (std / mean));
+    (share < MAX_EVENT_SHARE).then(|| (share * dataset.rows as f64).ceil() as u64)
 }
 
 /// Returns the number of folds if a holdout would have too few rows of a rare class. `metric` is the requested one.
