@@ -318,10 +318,17 @@ impl Harness {
 
     /// Checks a boosted fit in three shards.
     fn check_sharded(&mut self, table: &Table, target: &str) {
+        self.check_boosting(table, target, 3, 1.0);
+    }
+
+    /// Checks a boosted fit that samples this fraction of the rows.
+    fn check_boosting(&mut self, table: &Table, target: &str, shards: u32, sampled: f64) {
         let dataset = self.put_csv(table.csv(), table.chunk_rows);
         let engine = Engine::new(Registry::default());
         let estimator = engine.memory_estimator(&dataset, rayon::current_num_threads());
-        let params = json!({"shards": 3, "n_estimators": 2, "max_leaves": 4, "early_stopping": true});
+        let params = json!({
+            "shards": shards, "n_estimators": 2, "max_leaves": 4, "early_stopping": true, "gradient_sampling": sampled,
+        });
         let features = Vec::from_iter((0..table.numbers).map(|column| format!("x{column}")));
         let request = json!({
             "dataset": "table", "target": target, "features": features, "models": [{"kind": "gradient_boosting", "params": params}],
@@ -329,7 +336,7 @@ impl Harness {
         let request: TrainingRequest = serde_json::from_value(request).expect("the request is valid");
         let training = request.plan(&engine, &dataset).expect("the training is valid");
         let model = &training.models[0];
-        assert_eq!(model.plan.units, 3);
+        assert_eq!(model.plan.units, shards);
         let split = training.validation_splits()[0];
         let work = Work::Prepare { problem: training.problem.clone(), split, seed: 1 };
         let prepare = JobSpec { parent: None, role: String::new(), work, plan: training.prepare };
@@ -337,7 +344,7 @@ impl Harness {
         let work = training.fit(split, self.store.put(profile), &model.kind, &model.params);
         self.requires_tight = false;
         self.check(
-            &format!("{}, {target}, sharded fit", table.name),
+            &format!("{}, {target}, {shards} shards, {sampled} of the rows", table.name),
             estimator.fit(&training, model),
             model.plan,
             work,
@@ -463,6 +470,9 @@ fn estimates_bound_the_measured_peaks() {
     let long = Table { name: "long", rows: 150_000, chunk_rows: 5000, numbers: 3, ..TALL };
     harness.check_sharded(&long, "y");
     harness.check_sharded(&long, "label");
+    harness.check_boosting(&long, "y", 1, 0.5);
+    harness.check_boosting(&long, "label", 1, 0.3);
+    harness.check_boosting(&long, "label", 3, 0.3);
     harness.check_sharded(&Table { name: "40 classes", rows: 45_000, classes: 40, ..long }, "label");
     let dataset = harness.put_csv(derived_csv(), 10_000);
     harness.check_derived(Task::Regression, "y", &dataset);

@@ -202,3 +202,33 @@ fn a_leak_and_a_useless_model_of_a_rare_class_are_reported() {
     assert!(note(&train(&events.csv(30, "refund", [0, 1]), json!({})), "target-leakage").is_some());
     assert!(note(&train(&events.plain(), json!({})), "no-better-than-baseline").is_some());
 }
+
+#[test]
+fn class_weights_follow_the_labels_and_leave_the_metrics_unweighted() {
+    // The feature says nothing about the classes, and a tenth of the rows are "bad".
+    let rows = (0..2000).map(|row| format!("{row},{}\n", if row % 10 == 0 { "bad" } else { "good" }));
+    let csv = format!("x,y\n{}", String::from_iter(rows));
+    let request = |mut params: Value| {
+        params["learning_rate"] = 0.0001.into();
+        json!({"positive": "bad", "models": [{"kind": "gradient_boosting", "params": params}]})
+    };
+    for (params, label) in [
+        (json!({}), "good"),
+        (json!({"scale_pos_weight": 30}), "bad"),
+        (json!({"class_weight.bad": 30}), "bad"),
+        (json!({"class_weight.bad": 30, "class_weight.good": 30}), "good"),
+    ] {
+        let model = train(&csv, request(params));
+        let predictions = model.predict(Table::from_reader(&b"x\n0\n"[..])).unwrap();
+        assert!(predictions.labels().unwrap().iter().all(|predicted| *predicted == label));
+        assert_near(model.score(Metric::Accuracy).unwrap(), if label == "bad" { 0.1 } else { 0.9 }, 0.05);
+    }
+
+    let refusal = |request: Value| try_train(&csv, request).err().unwrap();
+    assert!(refusal(request(json!({"class_weight.ugly": 2}))).contains("names no class of the target"));
+    for name in ["scale_pos_weight", "class_weight.bad", "gradient_sampling"] {
+        let mut request = request(json!({name: 0.5}));
+        request["recipe"] = 3.into();
+        assert!(refusal(request).contains("needs recipe 4"), "{name}");
+    }
+}
