@@ -10,9 +10,9 @@ use crate::{
 
 const ROWS: usize = 40_000;
 
-/// Returns the probability of an event, whose mean is about 0.07%.
+/// Returns the probability of an event, whose mean is 0.1%.
 fn risk(x: f64) -> f64 {
-    0.1 * libm::exp(70.0 * (x - 1.0))
+    0.5 * libm::exp(250.0 * (x - 1.0))
 }
 
 /// Returns a table whose target is `event` in the rows with an event, and `other` in the rest.
@@ -37,7 +37,10 @@ fn a_rare_class_is_predicted_better_than_by_a_constant() {
     for classes in [2, 3] {
         let table = events((classes - 1) as f64, |row| (row % (classes as u64 - 1)) as f64);
         let fit = |recipe, given| {
-            let params = parse(recipe, &format!("learning_rate=0.25,n_estimators=15,max_leaves=8,{given}"));
+            let params = parse(
+                recipe,
+                &format!("learning_rate=0.25,n_estimators=15,max_leaves=8,l2_regularization=0,{given}"),
+            );
             run(&table, classes, &params, Workers::Steady).model
         };
         for (given, is_stable) in
@@ -60,7 +63,7 @@ fn a_target_that_is_almost_always_zero_is_predicted_better_than_by_a_constant() 
         let params = parse(4, &format!("objective={objective},n_estimators=60,learning_rate=0.25"));
         let predicted = values(run(&table, 0, &params, Workers::Steady).model.predict(&table.x));
         let loss = relative_loss(&table, predicted.into_iter(), deviance);
-        assert!(loss < 0.75, "{objective}: {loss}");
+        assert!(loss < 0.7, "{objective}: {loss}");
     }
 }
 
