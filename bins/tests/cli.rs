@@ -17,6 +17,7 @@ mod sql;
 mod tables;
 mod training;
 mod usage;
+mod validation;
 mod verbs;
 mod workflows;
 

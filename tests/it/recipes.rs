@@ -3,6 +3,7 @@
 mod amounts;
 mod budgets;
 mod out_of_fold;
+mod own_validation;
 mod requests;
 mod results;
 mod round_trips;

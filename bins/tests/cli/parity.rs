@@ -80,6 +80,8 @@ fn the_form_and_the_command_create_the_same_resources() {
             "train --model gaussian_nb --effort default --folds 3 --group species --weight year --metric f1 --threshold 0.4 --positive male",
             "kind=gaussian_nb&effort=default&judge=3&group=species&weight=year&metric=f1&threshold=0.4&positive=male",
         ),
+        ("train --model gaussian_nb --fold-column island", "kind=gaussian_nb&fold_column=island"),
+        ("train --model gaussian_nb --validate-on penguins", "kind=gaussian_nb&validate_on=penguins"),
         ("train --like form1 --seed 5", "like=form1&seed=5"),
         ("train --model gaussian_nb --recipe 1 --without year", "kind=gaussian_nb&recipe=1&without=year"),
         (

@@ -174,7 +174,7 @@ fn options_reach_the_training_and_mistakes_are_explained() {
     for (options, code, fragment) in [
         ("--effort most", 2, "fast, default, best"),
         ("--threshold inf", 2, "a probability"),
-        ("--time issued --group amount", 2, "--group"),
+        ("--time issued --fold-column amount", 2, "--fold-column"),
         ("--threshold 1.5", 4, "less than 1"),
         ("--threshold rmse", 4, "f1"),
         ("--positive ugly", 4, "'bad'"),

@@ -25,6 +25,17 @@ def loans(cluster):
     return cluster.upload(rows, name="loans")
 
 
+def test_own_validation(cluster, tmp_path):
+    first = [{"x": x, "part": x % 3, "y": 2 * x} for x in range(30)]
+    second = tmp_path / "second.csv"
+    second.write_text("x,part,y\n" + "".join(f"{x},0,{2 * x + 3}\n" for x in range(8)))
+    metrics = cluster.train(first, "y", "linear", features=["x"], validate_on=second).wait(120).best.metrics
+    assert (metrics["rows"], metrics["rmse"]) == (8, pytest.approx(3))
+    view = cluster.train(first, "y", "linear", fold_column="part").wait(120).view
+    assert (view["validation"], view["features"]) == ({"folds": 3}, ["x"])
+    assert cluster.tune(first, "y", "ridge", trials=2, validate_on=first[:5]).view["fold_column"] == "__validation__"
+
+
 def test_options_reach_the_training(cluster, loans):
     options = {"effort": "default", "weight": "amount", "time": "day", "threshold": 0.25, "positive": False}
     training = cluster.train(loans, "bad", "logistic", **options).wait(120)

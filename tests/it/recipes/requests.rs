@@ -89,7 +89,7 @@ async fn invalid_options_are_rejected_with_a_reason() {
         (json!({"time": "region"}), "bad-time", "has the type text"),
         (json!({"time": "zero"}), "bad-time", "same value"),
         (json!({"time": "risk", "target": "risk"}), "bad-time", "is the target"),
-        (json!({"time": "day", "group": "region"}), "bad-time", "group"),
+        (json!({"time": "day", "group": "region", "recipe": 3}), "bad-time", "group"),
         (json!({"threshold": 1}), "bad-threshold", "less than 1"),
         (json!({"threshold": 0}), "bad-threshold", "greater than 0"),
         (json!({"threshold": "log_loss"}), "bad-threshold", "f1"),
