@@ -68,7 +68,7 @@ def own_validation(
     table: Dataset | Table | None,
     wanted: Sequence[str | None],
 ) -> dict[str, Any]:
-    """Returns the fields for a fold column and a validation table, which it uploads. `wanted` are the index levels to keep."""
+    """Returns the fields for the user's own validation. Uploads `table` with the index levels in `wanted`."""
     validate_on = None if table is None else cluster._stored(table)
     if table is not None and validate_on is None:
         table, _ = with_task(for_upload(table, [request["target"], *wanted]), request["target"], None)

@@ -33,7 +33,8 @@ def test_own_validation(cluster, tmp_path):
     assert (metrics["rows"], metrics["rmse"]) == (8, pytest.approx(3))
     view = cluster.train(first, "y", "linear", fold_column="part").wait(120).view
     assert (view["validation"], view["features"]) == ({"folds": 3}, ["x"])
-    assert cluster.tune(first, "y", "ridge", trials=2, validate_on=first[:5]).view["fold_column"] == "__validation__"
+    study = cluster.tune(first, "y", "ridge", trials=2, validate_on=first[:5])
+    assert study.view["fold_column"] == "__validation__"
 
 
 def test_options_reach_the_training(cluster, loans):
