@@ -72,7 +72,7 @@ fn a_threshold_applies_to_the_labels_and_the_evaluation() {
     let table = fs::read_to_string(PENGUINS).unwrap();
     fs::write(here.join("some.csv"), table.lines().take(120).collect::<Vec<_>>().join("\n")).unwrap();
     let train =
-        ["train", PENGUINS, "-t", "sex", "--effort", "fast", "--name", "sex", "--model", "gaussian_nb"];
+        ["train", PENGUINS, "-t", "sex", "--effort", "fast", "--name", "sex", "--model", "bernoulli_nb"];
     dml(here, &[&train[..], &["--threshold", "0.4", "--positive", "male"]].concat()).done();
     let shown = dml(here, &["model", "show", "sex"]).done();
     assert!(
