@@ -59,15 +59,19 @@ fn add_tiles<T: Real, const N: usize>(
     columns: usize,
     mut first: usize,
 ) -> usize {
+    // A build without link-time optimization does not inline `zip`, which would keep the sums in memory.
     while columns - first >= N {
-        for (out, factors) in out.chunks_exact_mut(columns).zip(left.chunks_exact(inner)) {
-            let tile = out[first..].first_chunk_mut::<N>().expect("the tile is within the row");
+        for row in 0..out.len() / columns {
+            let tile =
+                out[row * columns + first..].first_chunk_mut::<N>().expect("the tile is within the row");
             let mut sums = *tile;
-            for (&factor, row) in factors.iter().zip(right.chunks_exact(columns)) {
-                let values = row[first..].first_chunk::<N>().expect("the tile is within the row");
-                for (sum, &value) in sums.iter_mut().zip(values) {
-                    *sum += factor * value;
+            let mut start = first;
+            for &factor in &left[row * inner..][..inner] {
+                let values = right[start..].first_chunk::<N>().expect("the tile is within the row");
+                for lane in 0..N {
+                    sums[lane] += factor * values[lane];
                 }
+                start += columns;
             }
             *tile = sums;
         }

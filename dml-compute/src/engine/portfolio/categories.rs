@@ -2,10 +2,13 @@
 
 use dml_core::{Column, ColumnType, Dataset, Summary, job::LearningProblem};
 
-use super::tuning;
-use crate::preprocess::{
-    features::{FeatureLimits, generated::GenerationOptions},
-    pipeline::{MAX_INFORMATIVE_ONE_HOT, MAX_ONE_HOT},
+use super::tuning::{self, Level};
+use crate::{
+    learner::Shape,
+    preprocess::{
+        features::{FeatureLimits, generated::GenerationOptions},
+        pipeline::{MAX_INFORMATIVE_ONE_HOT, MAX_ONE_HOT},
+    },
 };
 
 /// Counts of the features of a table. The default has no categories.
@@ -53,18 +56,22 @@ impl Categories {
         count > 0 && count as f64 >= tuning::CATEGORICAL_SHARE * self.features as f64
     }
 
-    /// Returns `true` if most features are categorical.
-    pub(super) fn dominate(&self) -> bool {
-        self.is_most(self.few + self.many)
-    }
-
-    /// Returns `true` if most features have few values.
-    pub(super) fn are_few_valued(&self) -> bool {
-        self.is_most(self.few)
+    /// Returns `true` if there are more than two classes, and most features have few values, unless they are codes.
+    pub(super) fn have_discrete_classes(&self, shape: &Shape) -> bool {
+        shape.classes > 2 && self.is_most(self.few) && !self.are_codes()
     }
 
     /// Returns `true` if most features are categorical, and several have many values.
     pub(super) fn are_codes(&self) -> bool {
-        self.dominate() && self.many >= 2
+        self.is_most(self.few + self.many) && self.many >= 2
+    }
+
+    /// Returns the work of the efforts `default` and `best`.
+    pub(super) fn levels(&self, shape: &Shape) -> &'static [Level; 2] {
+        match shape.rows >= tuning::CATEGORICAL_ROWS {
+            true if self.are_codes() => &tuning::CODES,
+            true if self.have_discrete_classes(shape) => &tuning::DISCRETE_CLASSES,
+            true | false => &[tuning::DEFAULT, tuning::BEST],
+        }
     }
 }

@@ -55,12 +55,12 @@ impl Engine {
             true => Categories::new(dataset, problem),
             false => Categories::default(),
         };
-        let best = if categories.dominate() { &tuning::CATEGORICAL_BEST } else { &tuning::BEST };
+        let shape = shape(dataset, problem);
         let lineup = Lineup {
-            level: if recipe.effort == Effort::Best { best } else { &tuning::DEFAULT },
+            level: &categories.levels(&shape)[usize::from(recipe.effort == Effort::Best)],
             categories,
             budget,
-            shape: shape(dataset, problem),
+            shape,
             task: problem.task,
             has_time: recipe.time.is_some(),
             target: dataset.column(&problem.target).map(|column| &column.summary),
@@ -148,7 +148,7 @@ impl Lineup<'_> {
                 columns >= tuning::WIDE_COLUMNS && self.shape.rows <= tuning::WIDE_ROWS_PER_COLUMN * columns
             }
             Condition::Codes => self.categories.are_codes(),
-            Condition::DiscreteClasses => self.shape.classes > 2 && self.categories.are_few_valued(),
+            Condition::DiscreteClasses => self.categories.have_discrete_classes(&self.shape),
             Condition::Regression => is_regression,
             Condition::Forecast => is_regression && self.has_time,
             Condition::SkewedTarget => {

@@ -58,12 +58,15 @@ pub(super) const PORTFOLIO: &[Entry] = {
             random_splits=true arithmetic_features=24 category_crosses=12 group_statistics=4 integer_categories=4"),
         entry(BOOSTING, 0..ANY, DiscreteClasses, "max_leaves=48 min_samples_leaf=3 l2_regularization=0.01 max_delta_step=2.0 \
             max_features=0.5 one_hot_max_size=16"),
+        entry(NETWORK, CATEGORICAL_ROWS..100_000, DiscreteClasses, "hidden_units=64 hidden_layers=3 dropout=0.0"),
         entry(BOOSTING, 0..ANY, Always, "max_leaves=16 min_samples_leaf=5 colsample_bytree=0.8 subsample=0.8 \
             random_splits=true"),
         entry(BOOSTING, 0..100_000, SpareBudget, "max_leaves=8 min_samples_leaf=5 colsample_bytree=0.4 subsample=0.8 \
             random_strength=2.0 arithmetic_features=24 category_crosses=12 group_statistics=4 integer_categories=4"),
         entry(BOOSTING, 5000..ANY, SpareBudget, "max_leaves=95 min_samples_leaf=5 colsample_bytree=0.4 arithmetic_features=24 \
             category_crosses=12 group_statistics=4 integer_categories=4"),
+        entry(NETWORK, CATEGORICAL_ROWS..100_000, DiscreteClasses, "hidden_units=128 hidden_layers=3 learning_rate=0.1 \
+            dropout=0.05"),
         entry(NETWORK, 0..100_000, SpareBudget, "hidden_units=64 hidden_layers=3 frequency_scale=3.0 dropout=0.0"),
         entry(BOOSTING, 0..5000, SpareBudget, "max_leaves=24 min_samples_leaf=3 colsample_bytree=0.5 random_splits=true \
             arithmetic_features=24 category_crosses=12 group_statistics=4 integer_categories=4"),
@@ -141,10 +144,21 @@ pub(super) const BEST: Level = Level {
     epochs: 192.0,
 };
 
-/// Effort `best` for a table whose features are mostly categorical. Most models of the portfolio differ in how they treat
-/// numbers, so more of them would add little.
-pub(super) const CATEGORICAL_BEST: Level =
-    Level { entrants: 8.0, finalists: 4.0, network_work: 2e10, ..BEST };
+/// The efforts `default` and `best` for [`Condition::Codes`]. Its fits are wide, and networks soon overfit.
+pub(super) const CODES: [Level; 2] = [
+    Level { entrants: 5.0, ..DEFAULT },
+    Level { entrants: 7.0, finalists: 4.0, network_work: 1.5e10, ..BEST },
+];
+
+/// The same for [`Condition::DiscreteClasses`]. Even a trial of boosting has many trees, and a network with enough epochs
+/// is often far better.
+pub(super) const DISCRETE_CLASSES: [Level; 2] = [
+    Level { entrants: 4.0, network_work: 1.2e10, ..DEFAULT },
+    Level { entrants: 6.0, finalists: 3.0, ..BEST },
+];
+
+/// The number of rows from which those levels apply.
+pub(super) const CATEGORICAL_ROWS: u64 = 5000;
 
 /// The share of the features that is most of them, and the most values that are few.
 pub(super) const CATEGORICAL_SHARE: f64 = 0.75;
