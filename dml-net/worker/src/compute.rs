@@ -1,4 +1,4 @@
-//! The computation of one work unit on a blocking thread.
+//! The computation of one work unit in a thread pool.
 
 use std::{panic::AssertUnwindSafe, sync::Arc};
 
@@ -16,7 +16,7 @@ use tokio::runtime::Handle;
 
 use crate::{
     WorkerState,
-    inputs::{BlockingInputs, Suspension},
+    inputs::BlockingInputs,
     report::{UnitReport, UnitResult, upload_result},
     rounds::{GatherParticipant, UnitOutput},
     slots::UnitPermit,
@@ -78,14 +78,9 @@ pub(super) async fn compute(
             partials.extend(try_join_all(fetches).await?);
         }
     }
-    // Without a pool of its own the unit is slower to start, but still correct.
-    let pool = permit
-        .own_threads
-        .and_then(|threads| rayon::ThreadPoolBuilder::new().num_threads(threads).build().ok());
-    let suspension = if pool.is_some() { Suspension::AnyThread } else { Suspension::CallingThread };
-    let inputs = |suspension| {
+    let inputs = |is_suspendable| {
         BlockingInputs::for_units(shared.clone(), spec.work.dataset(), spec.plan.units)
-            .with_interrupt(permit.interrupt.clone(), suspension)
+            .with_interrupt(permit.interrupt.clone(), is_suspendable)
     };
     let task = UnitTask {
         shared: shared.clone(),
@@ -95,10 +90,10 @@ pub(super) async fn compute(
         state,
         partials,
         is_abandoned: lost >= MAX_LOST_LEASES && spec.work.can_abandon_units(),
-        inputs: inputs(suspension),
-        gather_inputs: inputs(Suspension::Never),
+        inputs: inputs(true),
+        gather_inputs: inputs(false),
     };
-    let ((slot, bytes, finished), reuse_key) = run_blocking(task, pool).await?;
+    let ((slot, bytes, finished), reuse_key) = run_blocking(task, permit.threads).await?;
     let is_final = finished == Some(true);
     if is_final {
         shared.create_children(&spec, &bytes).await?;
@@ -132,17 +127,15 @@ pub(super) async fn compute(
     })
 }
 
-/// Runs a task on a blocking thread, with its parallel loops in `pool` or else in the global pool.
-async fn run_blocking(
-    task: UnitTask,
-    pool: Option<rayon::ThreadPool>,
-) -> Result<(UnitOutput, Option<Digest>), UnitError> {
+/// Runs a task in a pool of `threads` threads.
+async fn run_blocking(task: UnitTask, threads: usize) -> Result<(UnitOutput, Option<Digest>), UnitError> {
+    let shared = task.shared.clone();
     let run = propagate(move || std::panic::catch_unwind(AssertUnwindSafe(|| task.run())));
-    let joined = tokio::task::spawn_blocking(move || match pool {
-        Some(pool) => pool.install(run),
-        None => run(),
-    });
-    match joined.await.map_err(|error| UnitError::Transient(error.to_string()))? {
+    let joined = tokio::task::spawn_blocking(move || shared.pools.run(threads, run)).await;
+    let started = joined.map_err(|error| UnitError::Transient(error.to_string()))?;
+    match started
+        .map_err(|error| UnitError::Transient(format!("the unit's threads did not start: {error}")))?
+    {
         Ok(output) => Ok(output?),
         // A panic is a bug in the learner and would recur on any worker, so it fails the job.
         Err(panic) => {

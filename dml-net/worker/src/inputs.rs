@@ -100,20 +100,10 @@ pub struct BlockingInputs {
     /// in the cache.
     units: u32,
     interrupt: Arc<Interrupt>,
-    suspension: Suspension,
+    /// Set if the computation blocks while its work unit is suspended.
+    is_suspendable: bool,
     /// The cause of the latest failed fetch, which a [`WorkError`] has only as text.
     failure: Mutex<Option<Problem>>,
-}
-
-/// The threads that block while their work unit is suspended.
-#[derive(Clone, Copy)]
-pub(super) enum Suspension {
-    Never,
-    /// Only the thread that started the unit. Other units need the threads of the global pool, so a parallel loop
-    /// runs to its end first.
-    CallingThread,
-    /// All threads, because the unit has a pool of its own.
-    AnyThread,
 }
 
 impl BlockingInputs {
@@ -130,14 +120,14 @@ impl BlockingInputs {
             dataset,
             units: units.max(1),
             interrupt: Arc::default(),
-            suspension: Suspension::Never,
+            is_suspendable: false,
             failure: Mutex::default(),
         }
     }
 
     /// Lets `interrupt` suspend and cancel the computation that reads these inputs.
-    pub(super) fn with_interrupt(self, interrupt: Arc<Interrupt>, suspension: Suspension) -> Self {
-        Self { interrupt, suspension, ..self }
+    pub(super) fn with_interrupt(self, interrupt: Arc<Interrupt>, is_suspendable: bool) -> Self {
+        Self { interrupt, is_suspendable, ..self }
     }
 
     /// Returns the rows of one of a table's `count` chunks.
@@ -182,12 +172,7 @@ impl Inputs for BlockingInputs {
     }
 
     fn check_interrupt(&self) -> Result<(), WorkError> {
-        let may_block = match self.suspension {
-            Suspension::Never => false,
-            Suspension::CallingThread => rayon::current_thread_index().is_none(),
-            Suspension::AnyThread => true,
-        };
-        if may_block {
+        if self.is_suspendable {
             self.interrupt.wait_until_resumed();
         }
         self.interrupt.check_cancelled()

@@ -24,6 +24,7 @@ pub mod serving;
 mod slots;
 #[doc(hidden)]
 pub mod streams;
+mod threads;
 mod trial_rounds;
 
 use std::{
@@ -106,6 +107,7 @@ pub struct WorkerState {
     pub engine: Arc<Engine>,
     pub cache: Arc<InputCache>,
     results: reuse::RecentResults,
+    pools: threads::UnitPools,
     pub memory: MemoryBudget,
     pub slots: Arc<SlotTable>,
     pub metrics: WorkerMetrics,
@@ -183,6 +185,7 @@ impl WorkerState {
             engine,
             cache,
             results: Default::default(),
+            pools: Default::default(),
             memory,
             slots,
             metrics,

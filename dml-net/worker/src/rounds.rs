@@ -91,21 +91,17 @@ impl GatherParticipant<'_> {
             partials.clear();
             let Some(response) = self.gather(&rounds, computed, &mut partials, checkpoint_at) else { break };
             let all: Vec<&[u8]> = partials.values().map(|partial| &**partial).collect();
-            // Run on a thread of the rayon pool, from which handing work to the other threads is cheap.
-            let next = rayon::scope(|_| {
-                let model = rounds.reduce(&all)?;
-                yield_thread(&mut yielded);
-                let continues = model.is_none() && !response.ends;
-                let computed = continues.then(|| ComputedUnits::new(&rounds, response.todo)).transpose();
-                Ok::<_, WorkError>((model, computed))
-            });
-            match next {
-                Ok((Some(model), _)) => return Some(self.state_output(rounds.round(), model, true)),
-                Ok((None, Ok(Some(next)))) => computed = next,
-                // Either a checkpoint is due or there was an error. An error will surface again when the
-                // partial results are reported individually.
-                Ok((None, Ok(None) | Err(_))) | Err(_) => break,
+            // An error will surface again when the partial results are reported individually.
+            let Ok(model) = rounds.reduce(&all) else { break };
+            yield_thread(&mut yielded);
+            if let Some(model) = model {
+                return Some(self.state_output(rounds.round(), model, true));
             }
+            if response.ends {
+                break;
+            }
+            let Ok(next) = ComputedUnits::new(&rounds, response.todo) else { break };
+            computed = next;
         }
         if rounds.round() > self.slot.round {
             return Some(self.state_output(rounds.round() - 1, rounds.state().ok()?, false));

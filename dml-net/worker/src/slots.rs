@@ -31,6 +31,9 @@ const TIME_SLICE: Duration = Duration::from_millis(250);
 /// The running time from which a work unit counts as long. Waiting for shorter ones is cheaper than suspending them.
 const LONG_UNIT: Duration = Duration::from_millis(100);
 
+/// The number of threads that a unit gets however many others are running, if the machine has that many.
+const MIN_UNIT_THREADS: usize = 16;
+
 /// The most service by which a resource can be behind another. A new one runs this long before it must share.
 const MAX_LAG: Duration = Duration::from_secs(1);
 
@@ -91,9 +94,8 @@ pub(super) struct UnitPermit {
     table: Arc<SlotTable>,
     slot: Slot,
     pub(super) interrupt: Arc<Interrupt>,
-    /// The size of the thread pool that the unit needs to itself, if any. In the shared pool, each of its parallel
-    /// loops would wait behind the long tasks of another resource.
-    pub(super) own_threads: Option<usize>,
+    /// The size of the unit's thread pool.
+    pub(super) threads: usize,
 }
 
 impl SlotTable {
@@ -164,13 +166,10 @@ impl SlotTable {
         if class.requirements.memory > self.resources_with(state.units.values()).free_memory {
             return Err(NotAdmitted::NoMemory);
         }
-        let competes = state.units.values().any(|unit| unit.lease.root != lease.root && unit.is_long());
-        let own_threads = competes.then(|| {
-            let threads = self.idle.threads as usize;
-            let running = (state.units.len() + 1).min(self.idle.slots as usize).max(1);
-            // An equal share of the cores, but enough to stay parallel on a machine with a slot per core.
-            (threads / running).max(threads.min(4))
-        });
+        let cores = self.idle.threads as usize;
+        let running = (state.units.len() + 1).min(self.idle.slots as usize).max(1);
+        // An equal share of the cores, but enough to use most machines whole once the other units have ended.
+        let threads = (cores / running).max(cores.min(MIN_UNIT_THREADS));
         let interrupt = Arc::<Interrupt>::default();
         state.charge();
         let unit = ActiveUnit {
@@ -184,7 +183,7 @@ impl SlotTable {
         };
         state.units.insert(lease.slot, unit);
         self.on_changed(&mut state);
-        Ok(UnitPermit { table: self.clone(), slot: lease.slot, interrupt, own_threads })
+        Ok(UnitPermit { table: self.clone(), slot: lease.slot, interrupt, threads })
     }
 
     fn on_changed(&self, state: &mut SlotState) {

@@ -7,8 +7,10 @@ use dml_net_transport::{
     memory::{MemoryBudget, MemoryUse, Reservation},
     telemetry::metrics::Counter,
 };
-use rayon::{ThreadPool, ThreadPoolBuilder};
+use rayon::ThreadPool;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
+
+use crate::threads::background_pool;
 
 /// The size of all waiting requests.
 const MAX_BYTES: u32 = 32 << 20;
@@ -91,22 +93,12 @@ impl MirrorPermit {
         let queue = self.queue.clone();
         let memory = self.memory.clone();
         let base = self.bytes;
-        let run = move || match queue.thread.get_or_init(start_thread) {
+        let run = move || match queue.thread.get_or_init(|| background_pool("dml-shadow", 1, 10).ok()) {
             Some(thread) => thread.install(move || memory.metered(base, None, step)),
             None => Err(Problem::unavailable("the thread for shadow versions did not start")),
         };
         tokio::task::spawn_blocking(run).await.map_err(|error| Problem::internal(error.to_string()))?
     }
-}
-
-fn start_thread() -> Option<ThreadPool> {
-    let builder = ThreadPoolBuilder::new().num_threads(1).thread_name(|_| "dml-shadow".into());
-    // Only Linux has a nice value per thread. Elsewhere this would slow down the whole process.
-    #[cfg(target_os = "linux")]
-    let builder = builder.start_handler(|_| {
-        let _ = rustix::process::nice(10);
-    });
-    builder.build().ok()
 }
 
 #[cfg(test)]
