@@ -133,9 +133,10 @@ fn a_validation_table_is_scored_exactly_and_joins_only_the_refit() {
     assert_eq!(run(here, "train t.csv --like own --validate-on v.csv --json").json()["id"], id);
     assert!(run(here, "train t.csv --like own").err.contains("validated on a table of its own"));
 
+    write(here, "raw.csv", "y,x", (150..ROWS).map(|row| format!("{},{}", y(row), x(row))));
     dml(here, &["features", "put", "doubled", "select 2 * x as x, y from input", "--example", "t.csv"])
         .done();
-    assert_scores(&run(here, &format!("{train} v.csv --feature-set doubled --json")).json(), &expected);
+    assert_scores(&run(here, &format!("{train} raw.csv --feature-set doubled --json")).json(), &expected);
 
     run(here, "dataset add zero.csv").done();
     assert!(run(here, &format!("{train} zero")).failed(4).contains("has no column 'y'"));
