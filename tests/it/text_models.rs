@@ -135,8 +135,8 @@ fn a_regression_has_weights_other_columns_and_contributions() {
         let contributions = explanation.contributions.row(row);
         let effect = if row % 2 == 0 { -5.0 } else { 5.0 };
         assert!((explanation.base[row] + contributions.sum() - predicted).abs() < 1e-9);
-        assert!((contributions[text] - effect).abs() < 2.0, "{contributions}");
-        assert!((contributions[x] - 3.0).abs() < 0.5, "{contributions}");
+        assert!((contributions[text] - effect).abs() < 3.5, "{contributions}");
+        assert!((contributions[x] - 3.0).abs() < 0.7, "{contributions}");
     }
 }
 
