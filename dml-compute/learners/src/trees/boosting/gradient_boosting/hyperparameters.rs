@@ -327,7 +327,8 @@ fn generation_params() -> [Param; 5] {
         ),
         count(
             "category_crosses",
-            "Maximum number of target-encoded combinations of two or three columns.",
+            "Maximum number of target-encoded combinations of two or three columns. As many more may include columns \
+             with many values.",
             64,
         ),
         count(
