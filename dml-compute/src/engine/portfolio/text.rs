@@ -29,6 +29,9 @@ const MIN_BYTES: (f64, f64) = (10.0, 42.0);
 const OTHERS_PER_TEXT: usize = 4;
 /// The number of classes from which other models cost too much, and see too little of a text, to compete.
 const MANY_CLASSES: usize = 5;
+/// The number of classes from which the booster of such a table is short, and its iterations and learning rate.
+const SHORT_BOOSTING_CLASSES: usize = 16;
+const SHORT_BOOSTING: (i64, f64) = (40, 0.2);
 /// The memory for the rows of a text model on a large table that may have no free text, in MiB.
 const SMALL_SAMPLE_MIB: i64 = 32;
 
@@ -61,12 +64,19 @@ pub(super) fn adapt_to_text(
     let clear =
         if features == 1 { 1 } else { found.iter().filter(|found| **found == Evidence::Clear).count() };
     let others = features - clear;
-    let has_many_classes = shape(dataset, problem).classes >= MANY_CLASSES;
+    let classes = shape(dataset, problem).classes;
+    let has_many_classes = classes >= MANY_CLASSES;
     let is_mostly_text = others <= OTHERS_PER_TEXT * clear;
     if others == 0 || (is_mostly_text && has_many_classes) {
-        let boosted = models.iter().position(|(kind, _)| kind == BOOSTING).map(|at| models.remove(at));
+        let mut boosted = models.iter().position(|(kind, _)| kind == BOOSTING).map(|at| models.remove(at));
         let is_costly = |kind: &str| [BOOSTING, NETWORK, super::FOREST, super::EXTRA_TREES].contains(&kind);
         models.retain(|(kind, _)| !has_many_classes && !is_costly(kind));
+        if let Some((_, given)) = boosted.as_mut().filter(|_| classes >= SHORT_BOOSTING_CLASSES) {
+            let (iterations, rate) = SHORT_BOOSTING;
+            given.0.extend(
+                params([("n_estimators", Value::Int(iterations)), ("learning_rate", Value::Float(rate))]).0,
+            );
+        }
         models.extend(boosted.filter(|_| others > 0 || !has_many_classes));
     }
     let is_doubtful = clear == 0 && dataset.rows >= tuning::LARGE_TABLE.0;
