@@ -105,7 +105,7 @@ _OBJECTIVE_ALIASES = {"mean_absolute_error": "absolute_error", "regression_l1": 
 _RANKING_METRICS = frozenset(
     """
     accuracy average_precision balanced_accuracy brier f1 log_loss macro_f1 mae mape mcc precision r2 recall
-    rmse rmsle roc_auc
+    rmse rmsle roc_auc gamma_deviance poisson_deviance tweedie_deviance pinball
     """.split()
 )
 """The values of `dml train --metric`."""
@@ -120,6 +120,7 @@ _OTHER_NAMES = """
     max_depth max_iter max_tree_kib metric min_samples_split monotone_constraints n_iter_no_change n_neighbors
     objective one_hot_max_size penalty power power_t random_strength scale_pos_weight shards tol
     tweedie_variance_power validation_fraction var_smoothing weight_decay weights
+    char_ngrams max_ngrams max_sample_mib
     early_stopping_min_delta first_metric_only gradient_sampling importance_type monotone
 """
 

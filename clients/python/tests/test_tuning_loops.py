@@ -31,6 +31,7 @@ def test_an_optuna_study_finds_what_it_finds_for_lightgbm():
                 learning_rate=trial.suggest_float("learning_rate", 0.05, 0.5, log=True),
                 lambda_l2=trial.suggest_float("lambda_l2", 0.1, 10, log=True),
                 feature_pre_filter=False,
+                min_data_in_leaf=1,
                 num_threads=1,
                 seed=7,
                 verbosity=-1,
