@@ -17,7 +17,9 @@ def table() -> pd.DataFrame:
     score = 0.04 * rows["age"] - 3 * rows["share"]
     noisy = score + random.logistic(size=600)
     return rows.assign(
-        cost=random.gamma(2, np.exp(score)), late=(noisy > 1).astype(int), grade=np.digitize(noisy, [0, 2])
+        cost=random.gamma(2, np.exp(score)),
+        late=(noisy > 1).astype(int),
+        grade=np.array(["a", "b", "c"])[np.digitize(noisy, [0, 2])],
     )
 
 
