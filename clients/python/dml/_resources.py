@@ -239,7 +239,10 @@ class Training(Job):
         columns = self._cluster.dataset(self.view["dataset"])._types()
         for name in columns.keys() & keep:
             types[f"input_{name}" if name in types else name] = columns[name]
-        reference = segment(self.id if model is None else f"{self.id}/{model}")
+        ids = {trained["name"]: trained["id"] for trained in self.view["models"]}
+        if model is not None and model not in ids:
+            raise ValueError(f"model must be one of {', '.join(ids)}, not {model!r}")
+        reference = self.id if model is None else ids[model]
         path = with_query(f"/v1/trainings/{reference}/predictions", [("keep", name) for name in keep])
 
         def fetch(accept: str) -> list[bytes]:
