@@ -123,7 +123,7 @@ fn a_threshold_that_validation_does_not_support_gets_a_warning() {
     let weak = train(&Events::new(4000, -5.0, 2.0).plain(), json!({"threshold": "precision=0.9"}));
     assert!(note(&weak, "precision-not-reached").unwrap().contains("a precision of 0.9"));
 
-    let events = Events::new(1000, -23.0, 15.0);
+    let events = Events::new(1000, -22.0, 15.0);
     let positives = events.rows.clone().filter(|row| events.is_positive(*row)).count();
     let few = train(&events.plain(), json!({"threshold": "recall=0.8"}));
     assert!(note(&few, "few-positives").unwrap().contains(&format!("only {positives} validation rows")));
