@@ -191,7 +191,15 @@ fn estimate(kind: &str, shape: Shape, shards: i64) -> FitMemory {
     let leaves = LeafBounds::UNKNOWN;
     learner.memory(
         &params,
-        &FitSize { shape, width: shape.columns, chunk_rows: 36_000, plan, threads: 4, leaves },
+        &FitSize {
+            text_bytes: 0.0,
+            shape,
+            width: shape.columns,
+            chunk_rows: 36_000,
+            plan,
+            threads: 4,
+            leaves,
+        },
     )
 }
 
