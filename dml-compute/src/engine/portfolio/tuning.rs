@@ -54,8 +54,9 @@ pub(super) const PORTFOLIO: &[Entry] = {
         entry("logistic", 0..ANY, Wide, "penalty=l1"),
         entry(BOOSTING, 100_000..ANY, Always, "max_leaves=24 min_samples_leaf=20 colsample_bytree=0.8"),
         entry(BOOSTING, 0..1_000_000, Forecast, "max_leaves=16 min_samples_leaf=10 linear_trend=true"),
-        entry(BOOSTING, 0..ANY, Codes, "max_leaves=12 min_samples_leaf=20 l2_regularization=5.0 colsample_bytree=0.4 \
-            random_splits=true arithmetic_features=24 category_crosses=12 group_statistics=4 integer_categories=4"),
+        entry(BOOSTING, 0..ANY, Codes, "max_leaves=32 max_depth=5 min_samples_leaf=20 l2_regularization=10.0 \
+            colsample_bytree=0.3 subsample=0.8 random_strength=2.0 arithmetic_features=24 category_crosses=12 \
+            group_statistics=4 integer_categories=4"),
         entry(BOOSTING, 0..ANY, DiscreteClasses, "max_leaves=48 min_samples_leaf=3 l2_regularization=0.01 max_delta_step=2.0 \
             max_features=0.5 one_hot_max_size=16"),
         entry(NETWORK, CATEGORICAL_ROWS..100_000, DiscreteClasses, "hidden_units=64 hidden_layers=3 dropout=0.0"),
