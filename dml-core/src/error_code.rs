@@ -185,19 +185,20 @@ error_codes! {
         TooFewRows "too-few-rows" [422] "There are too few rows to train and evaluate."
         BadHoldout "bad-holdout" [422] "`holdout` must be greater than 0 and at most 0.9."
         BadFolds "bad-folds" [422]
-            "`folds` must be from 2 to 100, and at most the number of rows or groups. Effort `best` allows 20."
+            "`folds` must be from 2 to 100, and at most the number of rows or groups; effort `best` allows 20, and one named \
+             model also 0. Or the fold column or the validation table is invalid, or conflicts with another option."
         BadRecipe "bad-recipe" [422]
-            "`recipe` is not 1, 2 or 3, a recipe is combined with a newer option, a study has an `effort`, `budget` is \
-             out of range or does not apply, or `params` has an invalid name that starts with `dml.`."
+            "`recipe` is not from 1 to 4, a recipe is combined with a newer option, a study has an `effort`, `budget` is \
+             out of range or does not apply, a `monotone` constraint cannot be obeyed, or `params` has an invalid name that starts with `dml.`."
         BadWeight "bad-weight" [422]
             "The `weight` column does not exist, is the target, is not numeric, has missing or negative values or only \
              zeros, or an algorithm does not support weights."
         BadTime "bad-time" [422]
-            "The `time` column does not exist, is the target, is constant or is not a date, datetime or number, or \
-             `group` is set too."
+            "The `time` column does not exist, is the target, is constant or is not a date, datetime or number. \
+             Before recipe 4, also: `group` is set too."
         BadThreshold "bad-threshold" [422]
             "The target does not have two classes, or `threshold` is neither a probability between 0 and 1 nor a metric \
-             that it can be tuned for. In a prediction, also: `positive` is not a class."
+             or requirement that it can be tuned for. In a prediction, also: `positive` is not a class."
         BadPositive "bad-positive" [422] "The target does not have two classes, or `positive` is not one of them."
         KindUnknown "kind-unknown" [422] "The algorithm does not exist. See `GET /v1/kinds`."
         KindTask "kind-task" [422] "The algorithm does not support this task."

@@ -73,8 +73,8 @@ mod tests {
         let pools = UnitPools::default();
         let threads = rayon::current_num_threads();
         let [occupied, released] = [(); 2].map(|()| Barrier::new(threads + 1));
+        let occupy = || rayon::broadcast(|_| [occupied.wait(), released.wait()]);
         std::thread::scope(|scope| {
-            let occupy = || rayon::broadcast(|_| [occupied.wait(), released.wait()].len());
             scope.spawn(|| pools.run(threads, occupy).unwrap());
             occupied.wait();
             assert_eq!(rayon::join(|| 1, || 2), (1, 2));

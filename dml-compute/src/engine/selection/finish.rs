@@ -24,7 +24,7 @@ pub(crate) enum Finish {
 /// The fitted models of a candidate's validation splits.
 pub(crate) struct ValidationModels {
     digests: Vec<Digest>,
-    recipe: Recipe,
+    recipe: Box<Recipe>,
 }
 
 impl Finish {
@@ -46,7 +46,10 @@ impl Finish {
             None => is_cross_validated,
         };
         if !is_refitted {
-            return Ok(Self::Reuse(ValidationModels { digests: candidate.models.clone(), recipe }));
+            return Ok(Self::Reuse(ValidationModels {
+                digests: candidate.models.clone(),
+                recipe: recipe.into(),
+            }));
         }
         let mut params = recipe.apply(params);
         if let Some(iterations) =
@@ -71,7 +74,7 @@ impl Finish {
 impl ValidationModels {
     /// Keeps one model as it is.
     pub(crate) fn unchanged(model: Digest) -> Self {
-        Self { digests: vec![model], recipe: Recipe::default() }
+        Self { digests: vec![model], recipe: Box::default() }
     }
 
     /// Returns the only model, or the mean of several, as a model file.
