@@ -1,6 +1,6 @@
 //! Remembers the results of recent jobs, so that a race with another budget does not compute them again.
 //!
-//! Only digests are kept. A key includes the dataset's ID, which is private to its owner, so owners share no results.
+//! Only digests are kept. A key includes the dataset's ID, so only readers of the same dataset share results.
 
 use std::{
     collections::VecDeque,

@@ -117,7 +117,9 @@ fn remove_contradictions(own: &mut TrainingRequest, given: &TrainingRequest) {
         options.threshold = None;
         options.positive = None;
     }
-    if given.options.time.is_some() || given.options.group.is_some() {
+    // Either one replaces the other, unless the champion was validated by both.
+    let has_both = options.time.is_some() && options.group.is_some();
+    if !has_both && (given.options.time.is_some() || given.options.group.is_some()) {
         options.time = None;
         options.group = None;
     }
@@ -186,5 +188,12 @@ mod tests {
         let (request, codes) = merged(json!({"ensemble": voting}), given.clone());
         assert_eq!(request, given);
         assert_eq!(codes, ["like-option-dropped"]);
+    }
+
+    #[test]
+    fn a_champion_with_time_and_group_keeps_the_one_that_is_not_given() {
+        let own = json!({"time": "t", "group": "g"});
+        assert_eq!(merged(own.clone(), json!({"time": "u"})).0, json!({"time": "u", "group": "g"}));
+        assert_eq!(merged(own, json!({"group": "h"})).0, json!({"time": "t", "group": "h"}));
     }
 }
