@@ -75,6 +75,17 @@ fn every_portfolio_routes_messages_to_many_classes() {
 }
 
 #[test]
+fn a_repeated_id_beside_a_text_is_used() {
+    let mut rows = messages(0..1000, 1, latin);
+    for (index, row) in (0..).zip(&mut rows) {
+        let product = below(5, index, 80);
+        row["product_id"] = (1000 * product).into();
+        row["y"] = format!("team {}", product / 8 % 5).into();
+    }
+    assert!(accuracy(&train(&rows, json!({"effort": "fast"})), &rows) > 0.9);
+}
+
+#[test]
 fn scripts_without_spaces_are_free_text() {
     let model = train(&messages(0..300, 10, chinese), json!({}));
     assert!(accuracy(&model, &messages(5000..5200, 10, chinese)) > 0.9);

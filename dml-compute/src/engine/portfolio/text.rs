@@ -57,12 +57,15 @@ pub(super) fn adapt_to_text(
     if found.iter().all(|evidence| *evidence == Evidence::None) {
         return;
     }
-    let identifiers =
-        limits.candidates.iter().filter(|(_, candidate)| *candidate == Candidate::Integer).count();
-    let features = limits.columns.len() - identifiers;
+    let integers = limits.candidates.iter().filter(|(_, candidate)| *candidate == Candidate::Integer);
+    let identifiers = Vec::from_iter(integers.map(|(at, _)| limits.columns[*at]));
+    let features = limits.columns.len() - identifiers.len();
+    let has_codes = identifiers.iter().any(|column| may_repeat(column, dataset.rows));
     // If the only feature is a category after all, the text model still has its target encoding.
-    let clear =
-        if features == 1 { 1 } else { found.iter().filter(|found| **found == Evidence::Clear).count() };
+    let clear = match features == 1 && !has_codes {
+        true => 1,
+        false => found.iter().filter(|found| **found == Evidence::Clear).count(),
+    };
     let others = features - clear;
     let classes = shape(dataset, problem).classes;
     let has_many_classes = classes >= MANY_CLASSES;
@@ -77,7 +80,7 @@ pub(super) fn adapt_to_text(
                 params([("n_estimators", Value::Int(iterations)), ("learning_rate", Value::Float(rate))]).0,
             );
         }
-        models.extend(boosted.filter(|_| others > 0 || !has_many_classes));
+        models.extend(boosted.filter(|_| others > 0 || has_codes || !has_many_classes));
     }
     let is_doubtful = clear == 0 && dataset.rows >= tuning::LARGE_TABLE.0;
     let given =
@@ -87,6 +90,11 @@ pub(super) fn adapt_to_text(
         // Without character n-grams, several times as many rows and rare words fit the limits.
         models.push((TEXT_MODEL.into(), params([("char_ngrams", Value::Bool(false))])));
     }
+}
+
+/// Returns `true` if a possible identifier has gaps in its range. It may then be a code, which only trees can use.
+fn may_repeat(column: &Column, rows: u64) -> bool {
+    matches!(&column.summary, Summary::Numeric { min, max, counts, .. } if counts.is_empty() && max - min > rows as f64)
 }
 
 fn evidence(column: &Column, rows: u64, unlisted_bytes: f64) -> Evidence {

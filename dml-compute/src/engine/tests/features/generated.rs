@@ -224,6 +224,18 @@ fn a_sparse_cross_is_not_encoded_with_the_rows_own_target() {
 }
 
 #[test]
+fn a_monotone_code_is_never_crossed_or_counted() {
+    let table = String::from_utf8(code_pairs(0.0)).unwrap().replace(['u', 'i'], "");
+    let table = format!("user_id,item_id,y\n{}", table.split_once('\n').unwrap().1);
+    let mut trainer = current(Task::Regression, table.as_bytes());
+    let free = boost(&mut trainer, &CROSSES, Split::All);
+    assert!(inputs_of(&free, "count").contains(&"item_id user_id".into()));
+    let given = [&CROSSES[..], &[("monotone.user_id", Value::Int(1))]].concat();
+    let names = boost(&mut trainer, &given, Split::All).pipeline.names();
+    assert_eq!(names.iter().filter(|name| name.contains("user_id")).count(), 1, "{names:?}");
+}
+
+#[test]
 fn a_sparse_cross_is_stored_explained_and_independent_of_the_cache() {
     let mut trainer = current(Task::Regression, &code_pairs(0.0));
     let model = boost(&mut trainer, &CROSSES, Split::All);
