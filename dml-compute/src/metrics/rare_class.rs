@@ -1,4 +1,4 @@
-//! Judges classifiers of imbalanced targets, for which a constant prediction is already accurate.
+//! Evaluates classifiers of imbalanced targets, for which a constant prediction is already accurate.
 
 use dml_core::Metric;
 
@@ -11,7 +11,7 @@ const IMBALANCED_SHARE: f64 = 0.25;
 /// The maximum number of errors of an almost perfect model, as a share of the rows outside the largest class.
 const PERFECT_ERRORS: f64 = 0.1;
 
-/// A good model may well get fewer rows outside the largest class all right.
+/// With fewer rows outside the largest class, a model can classify all of them correctly by chance.
 const MIN_PERFECT_ROWS: f64 = 3.0;
 
 /// A class with fewer rows gives ROC AUC no interval, and it is then tested against chance with this many standard errors.

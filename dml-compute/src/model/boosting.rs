@@ -5,7 +5,7 @@ use std::ops::Deref;
 use arrow_array::RecordBatch;
 use ndarray::Array2;
 
-use super::{Loaded, Model, PredictError, Predictor};
+use super::{Loaded, Model, PredictError, Predictor, floor::raise_to_floor};
 use crate::{error::WorkError, explain::background, learner::Scores, learners::trees::TreeEnsemble};
 
 /// Yields the predicted values or probabilities of some rows after each iteration, in row-major order.
@@ -14,6 +14,7 @@ pub struct Stages {
     /// The encoded rows and the raw scores of each batch.
     batches: Vec<(Array2<f64>, Array2<f64>)>,
     iteration: usize,
+    floor: Option<f64>,
 }
 
 impl Iterator for Stages {
@@ -22,7 +23,9 @@ impl Iterator for Stages {
     fn next(&mut self) -> Option<Vec<f64>> {
         let mut all: Vec<f64> = Vec::new();
         for (x, raw) in &mut self.batches {
-            match self.trees.add_iteration(self.iteration, x, raw)? {
+            let mut scores = self.trees.add_iteration(self.iteration, x, raw)?;
+            raise_to_floor(&mut scores, self.floor);
+            match scores {
                 Scores::Values(values) => all.extend(values.iter()),
                 Scores::Probabilities(probabilities) => all.extend(probabilities.iter()),
             }
@@ -72,7 +75,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
             let raw = trees.initial_scores(&x);
             batches.push((x, raw));
         }
-        Ok(Stages { trees, batches, iteration: 0 })
+        Ok(Stages { trees, batches, iteration: 0, floor: self.min_prediction() })
     }
 
     /// Returns the number of splits that depend on each feature, or `None` for an ensemble.

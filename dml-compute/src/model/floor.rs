@@ -27,12 +27,17 @@ pub(crate) fn floor_for(kind: &str, params: &Params, targets: &TargetStats) -> O
     Some(if targets.min > 0.0 { targets.min } else { MIN_SHARE_OF_MEAN * targets.mean })
 }
 
+/// Raises the predicted values that are below `floor`. NaN stays.
+pub(super) fn raise_to_floor(scores: &mut Scores, floor: Option<f64>) {
+    if let (Some(floor), Scores::Values(values)) = (floor, scores) {
+        values.mapv_inplace(|value| if value <= floor { floor } else { value });
+    }
+}
+
 impl Model {
-    /// Raises the predictions of a single model to its floor. NaN stays.
+    /// Raises the predictions of a single model to its floor.
     pub(super) fn apply_floor(&self, scores: &mut Scores) {
-        if let (Some(floor), Scores::Values(values)) = (self.pipeline.sections.min_prediction, scores) {
-            values.mapv_inplace(|value| if value <= floor { floor } else { value });
-        }
+        raise_to_floor(scores, self.pipeline.sections.min_prediction);
     }
 
     /// Makes the explanation of a single model's row add up to its floor, if the sum is lower. The negative contributions

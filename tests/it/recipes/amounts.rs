@@ -149,6 +149,18 @@ fn only_a_target_without_negative_values_has_a_floor() {
     assert!(floor(table(1, 200, claims), "poisson_deviance") > Some(0.0));
 }
 
+#[test]
+fn the_last_stage_of_a_booster_is_its_floored_prediction() {
+    let params = json!({"n_estimators": 30, "learning_rate": 1.0, "early_stopping": false});
+    let rows = table(1, 1000, claims);
+    let model = train(&rows, json!({"models": [{"kind": "gradient_boosting", "params": params}]})).unwrap();
+    let predictor = model.predictor();
+    let predictions = column(&predictor.predict(&rows).unwrap(), "prediction");
+    assert!(predictions.contains(&0.0));
+    let last = predictor.stages(&[rows]).unwrap().last().unwrap();
+    assert!(last.iter().zip(predictions).all(|(staged, prediction)| (staged - prediction).abs() < 1e-9));
+}
+
 /// Large claims that no model predicts dominate the MAE and its interval, but cancel in the difference from a constant.
 #[test]
 fn a_small_consistent_gain_beats_the_baseline() {

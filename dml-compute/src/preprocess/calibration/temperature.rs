@@ -34,7 +34,8 @@ fn exponent(candidate: usize) -> f64 {
 }
 
 impl TemperatureLosses {
-    /// `truth` has each row's class index, and `repeats`, unless it is empty, the rows that each represents. The losses of a regression are empty.
+    /// `truth` has each row's class index, and `repeats`, unless it is empty, the rows that each represents. The losses of a
+    /// regression are empty.
     pub(crate) fn new(scores: &Scores, truth: &[f64], weights: Option<&[f64]>, repeats: &[u32]) -> Self {
         let mut losses = Self::default();
         let Scores::Probabilities(probabilities) = scores else { return losses };
