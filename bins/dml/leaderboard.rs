@@ -51,7 +51,7 @@ pub(crate) fn headline(metrics: Option<&Json>, by: Option<&str>) -> Option<Strin
 pub(crate) fn best_result(training: &TrainingView) -> Option<String> {
     let best = training.models.iter().find(|model| Some(model.id) == training.best)?;
     let score = headline(best.metrics.as_ref(), training.metric.as_deref());
-    Some(format!("{}, {}", best.name, score.unwrap_or_default()))
+    Some(score.map_or_else(|| best.name.clone(), |score| format!("{}, {score}", best.name)))
 }
 
 /// Formats a model's metrics on a table that includes the target.

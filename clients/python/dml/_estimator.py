@@ -46,6 +46,9 @@ _FIRST_TRIAL_ITERATIONS = 250
 
 _MAX_FOLDS = 100
 
+_FEW_DISTINCT_ROWS = 100
+"""With fewer rows behind integer weights, validation may have to train without groups, so it cannot wait."""
+
 _UNTUNED_METRICS = (None, "accuracy", "average_precision", "brier", "log_loss", "roc_auc")
 """The metrics for which a classifier gets no threshold or decision weights."""
 
@@ -402,13 +405,15 @@ class DMLEstimator(FittedModel):
         self._is_kept = self._is_to_be_kept(plan.cluster)
         threads = _estimator_params.threads(self._lookup("n_jobs"))
         job = Job(table, target, options, plan.cluster, self._is_kept, threads)
+        can_wait = self._can_fit_once(plan, len(table))
         if samples.origins is not None and samples.groups is None:
             job.ungrouped = {"group": None, "features": samples.features.names}
+            can_wait &= len(np.unique(samples.origins)) >= _FEW_DISTINCT_ROWS
         trained = None
         if plan.history is not None:
             sets = [self._frame(each.X) for each in plan.history.sets.values()]
             trained = job.fit(Watch(sets, plan.history.observe))
-        elif self._can_fit_once(plan, len(table)):
+        elif can_wait:
             trained = job.fit(None)
         if trained is None or options["folds"] == 0:
             trained = trained or job.validate()

@@ -144,6 +144,25 @@ def test_a_failed_validation_leaves_a_pickle_without_rows():
     assert np.array_equal(loaded.predict(X), model.predict(X)) and not hasattr(loaded, "metrics_")
 
 
+def test_a_few_rows_with_integer_weights_have_intervals():
+    model = DMLRegressor("ridge").fit(X[:4], Y[:4], sample_weight=[9, 9, 9, 9])
+    lower, upper = model.predict_interval(X[:4]).T
+    assert (lower < upper).all()
+
+
+@pytest.mark.parametrize("params", [{"effort": "default"}, {"threshold": "f1"}], ids=str)
+def test_zero_folds_refuse_what_needs_validation(params):
+    with pytest.raises(ValueError, match="2 folds or more"):
+        DMLClassifier(folds=0, **params).fit(X, Y > 0)
+
+
+def test_early_stopping_scores_the_predictions_of_the_model():
+    amounts = np.exp(2 * Y)
+    model = DMLRegressor(n_estimators=30, eta=0.5).fit(X[:200], amounts[:200], eval_set=[(X, amounts)])
+    assert model.predict(X, raw_score=True).min() < 0 == model.predict(X).min()
+    assert model.evals_result_["valid_0"]["l2"][-1] == pytest.approx(model.best_score_["valid_0"]["l2"])
+
+
 def test_each_warning_is_issued_once():
     rows = pd.DataFrame({"leak": 2 * Y, "x": X[:, 3], "customer_id": RNG.permutation(5000)[:400]})
     with warnings.catch_warnings(record=True) as caught:

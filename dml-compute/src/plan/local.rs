@@ -135,9 +135,13 @@ impl LocalTable {
         runner: &mut Runner<'_>,
         watcher: Option<&mut dyn Watcher>,
     ) -> Result<(Model, Vec<Note>), PlanError> {
-        let needs_validation = |what: &str| {
-            PlanError::new(ErrorCode::BadRecipe, format!("{what} needs validation: use train instead of fit"))
+        let remedy = if request.options.validation == Some(NO_VALIDATION) {
+            "remove it, or train with 2 folds or more"
+        } else {
+            "use train instead of fit"
         };
+        let needs_validation =
+            |what: &str| PlanError::new(ErrorCode::BadRecipe, format!("{what} needs validation: {remedy}"));
         if request.models.len() != 1 || request.ensemble.is_some() {
             return Err(needs_validation("a request that does not name exactly one model"));
         }
