@@ -250,8 +250,6 @@ class DMLEstimator(FittedModel):
         if self.kind == BOOSTING:
             metric = params.pop("metric", None)
             stopping = _estimator_eval.take_stopping(params, callbacks or (), bool(sets))
-            if not (sets or is_classifier(self)) and _estimator_params.chooses_objective(metric, given, y):
-                options["metric"] = metric
         elif callbacks:
             raise ValueError("callbacks need kind='gradient_boosting'")
         is_booster = self.kind == BOOSTING and self.effort != "best"

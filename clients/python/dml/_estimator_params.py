@@ -8,8 +8,6 @@ import warnings
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-import numpy as np
-
 from ._loaded_model import MAX_THREADS
 from ._notes import DMLWarning
 from ._types import Scalar
@@ -124,7 +122,12 @@ _OTHER_NAMES = """
     early_stopping_min_delta first_metric_only gradient_sampling importance_type monotone
 """
 
-NAMES = frozenset([*_BOOSTING_ALIASES, *ALIASES.values(), *_FIXED, *_NOT_FOR_TRAINING, *_OTHER_NAMES.split()])
+_COMMON_WORDS = "app application bagging boost boosting device mc metrics quantile scoring seed".split()
+"""The names that callers may use for attributes of their own."""
+
+NAMES = frozenset(
+    [*_BOOSTING_ALIASES, *ALIASES.values(), *_FIXED, *_NOT_FOR_TRAINING, *_OTHER_NAMES.split()]
+).difference(_COMMON_WORDS)
 """The attributes whose assignment sets a hyperparameter, even if the constructor did not get it."""
 
 
@@ -202,16 +205,6 @@ def take_metric(params: dict[str, Any], kind: str | None) -> str | None:
     if kind is None or isinstance(metric, str) and metric in _RANKING_METRICS and not is_shared:
         return params.pop("metric", None)
     return None
-
-
-def chooses_objective(metric: Scalar, given: Mapping[str, Any], y: Scalar) -> bool:
-    """Returns True if a booster without `eval_set` is trained for a metric that LightGBM only reports."""
-    if any(name in ALIASES for name in given) or lookup(given, BOOSTING, "objective") is not None:
-        return False
-    if metric == "mape":
-        values = np.asarray(y)
-        return values.dtype.kind in "iuf" and bool((values > 0).all())
-    return metric == "mae"
 
 
 def _lightgbm_penalties(params: Mapping[str, Any], given: Mapping[str, Any]) -> list[str]:

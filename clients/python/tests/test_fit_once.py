@@ -240,11 +240,17 @@ def test_class_weights_change_only_the_fit(weights):
     assert model.metrics_["f1"] == pytest.approx(f1_score(y[4000:], model.predict(rows[4000:])), abs=0.1)
 
 
+def test_a_callers_own_attributes_are_no_hyperparameters():
+    model = DMLRegressor(n_estimators=3)
+    model.metrics = {"rmse": 1.0}
+    assert "metrics" not in model.fit(X, Y).get_params()
+    assert model.set_params(seed=3).get_params()["seed"] == 3
+
+
 def test_the_metric_is_that_of_a_training(remote):
     skewed = np.exp(Y)
-    assert DMLRegressor(n_estimators=3, metric="mae").fit(X, skewed).objective == "absolute_error"
     # In LightGBM, the metric only reports.
-    assert "objective" not in DMLRegressor(num_trees=3, metric="mae").fit(X, skewed)._fitted_params_
+    assert "objective" not in DMLRegressor(n_estimators=3, metric="mae").fit(X, skewed)._fitted_params_
     selected = DMLRegressor(None, metric="mae", budget=0.01).fit(X, skewed)
     assert selected._fitted_params_["dml.metric"] == "mae"
     labels = np.where(Y > -1, "yes", "rare")
