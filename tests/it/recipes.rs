@@ -4,6 +4,7 @@ mod amounts;
 mod budgets;
 mod out_of_fold;
 mod own_validation;
+mod released;
 mod requests;
 mod results;
 mod round_trips;
