@@ -162,7 +162,10 @@ where
             .detail
             .replace(", `budget`", "")
             .replace(", `deployments`", "")
+            .replace(", `fold_column`, `validate_on`", "")
             .replace(", `formats`", "")
+            .replace(", `monotone`", "")
+            .replace(", `time_limit`", "")
             .replace(", `invitation`", "")
             .replace(", `max_failed`", "")
             .replace(", `interval`", "");

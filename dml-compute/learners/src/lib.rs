@@ -9,6 +9,7 @@ pub mod linear_models;
 pub mod naive_bayes;
 pub mod neural_network;
 pub mod registry;
+#[doc(hidden)]
 pub mod text;
 pub mod trees;
 mod weights;

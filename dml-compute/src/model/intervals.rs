@@ -31,9 +31,11 @@ impl Model {
                 "the model has no usable validation errors; use another final model of a training".into()
             }
             None if self.is_ensemble() => {
-                "this ensemble is not calibrated; train with recipe 3 and effort best instead".into()
+                "this ensemble is not calibrated; train with recipe 3 or later and effort best instead".into()
             }
-            None => "the model was trained with an earlier recipe; train it again with recipe 3".into(),
+            None => {
+                "the model was trained with an earlier recipe; train it again with recipe 3 or later".into()
+            }
         };
         Err(PredictError::NoIntervals { reason })
     }

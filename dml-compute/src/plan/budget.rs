@@ -37,7 +37,7 @@ impl TrainingRequest {
         let applies = self.models.is_empty()
             && recipe.is_some_and(|recipe| recipe.rules().races && recipe.effort != Effort::Fast);
         if self.options.budget.is_some() && !applies {
-            let detail = "a budget or time limit scales the portfolio of effort default or best in recipe 3: remove it, or \
+            let detail = "a budget or time limit scales the portfolio of effort default or best from recipe 3 on: remove it, or \
                           remove models, ensemble, effort and recipe";
             return Err(PlanError::new(ErrorCode::BadRecipe, detail));
         }

@@ -57,6 +57,7 @@ impl TrainingRequest {
         self.options.fold_column.clone_from(&recipe.fold_column);
         self.options.threshold.clone_from(&recipe.threshold);
         self.options.positive.clone_from(&recipe.positive);
+        self.options.monotone.clone_from(&recipe.monotone);
         self.options.formats =
             Some(recipe.formats.as_deref().and_then(InputFormats::from_json).unwrap_or_default());
         let mut only_race = Recipe::current(recipe.effort);

@@ -24,7 +24,7 @@ use crate::{
 pub(super) fn section(model: &ModelDetails, reference: &str, selected: Option<usize>) -> Markup {
     let Some(positive) = &model.positive else { return html! {} };
     let Some(curve) = model.thresholds.as_ref().filter(|curve| !curve.points.is_empty()) else {
-        return html! { p.muted { "To try other decision thresholds, open a model from a training with recipe 3." } };
+        return html! { p.muted { "To try other decision thresholds, open a model from a training with recipe 3 or later." } };
     };
     let negative = model.classes.iter().flatten().find(|class| *class != positive).map_or("", String::as_str);
     let own = curve.points.iter().rposition(|point| point[0] <= model.threshold.unwrap_or(0.5));

@@ -75,12 +75,16 @@ async fn a_request_that_names_its_models_finds_its_resource_of_recipe_1() {
         let repeated = submit(json!({"models": named})).await;
         assert_eq!(repeated["id"], new["id"]);
         assert!(note_codes(&repeated).contains(&"recipe-2-reused"));
-        let latest = submit(json!({"models": named, "recipe": 3})).await;
+        let third = submit(json!({"models": named, "recipe": 3})).await;
+        let repeated = submit(json!({"models": named})).await;
+        assert_eq!(repeated["id"], third["id"]);
+        assert!(note_codes(&repeated).contains(&"recipe-3-reused"));
+        let latest = submit(json!({"models": named, "recipe": 4})).await;
         assert_eq!(submit(json!({"models": named})).await["id"], latest["id"]);
 
         // Without models, a request asks for whatever is best now.
         submit(json!({"recipe": 1})).await;
-        assert_eq!(submit(json!({})).await["recipe"], 3);
+        assert_eq!(submit(json!({})).await["recipe"], 4);
     }
 }
 

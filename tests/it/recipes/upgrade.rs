@@ -67,7 +67,7 @@ async fn an_outdated_worker_forces_recipe_1_until_it_leaves() {
     link.ask(&Request::Claim(claim)).await.unwrap();
     assert_falls_back(&cluster.api, "worker old").await;
     link.ask(&Request::Leave { worker: "old".into(), dead: false }).await.unwrap();
-    assert_eq!(submit(&cluster.api, "trainings", json!({})).await["recipe"], 3);
+    assert_eq!(submit(&cluster.api, "trainings", json!({})).await["recipe"], 4);
 }
 
 #[tokio::test]
@@ -76,6 +76,6 @@ async fn a_silent_or_failing_db_node_does_not_change_the_recipe() {
     let silent = Router::new().fallback(std::future::pending::<()>);
     let failing = Router::new().fallback(async || StatusCode::SERVICE_UNAVAILABLE);
     for other in [silent, failing] {
-        assert_eq!(submit(&worker_beside(&cluster, other), "trainings", json!({})).await["recipe"], 3);
+        assert_eq!(submit(&worker_beside(&cluster, other), "trainings", json!({})).await["recipe"], 4);
     }
 }

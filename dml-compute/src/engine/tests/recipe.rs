@@ -310,9 +310,21 @@ fn the_best_effort_races_on_fewer_folds_than_it_bags() {
     }
 }
 
-/// The models are named, so that a change to the portfolio leaves these digests alone.
 #[test]
 fn the_results_of_recipe_3_are_golden() {
+    assert_eq!(
+        result_digests(3),
+        ["642c29de985c82ba", "73b7395e34694144", "dda394dfc04efd8b", "d232e8a6d54398f2"]
+    );
+}
+
+#[test]
+fn the_results_of_recipe_4_are_golden() {
+    assert_eq!(result_digests(4), ["", "", "", ""]);
+}
+
+/// The models are named, so that a change to the portfolio leaves these digests alone.
+fn result_digests(version: u32) -> [String; 4] {
     let classifiers = ["logistic", "random_forest", "gradient_boosting"];
     let regressors = ["ridge", "extra_trees", "gradient_boosting"];
     let mut tuned = race(2, 600);
@@ -332,12 +344,12 @@ fn the_results_of_recipe_3_are_golden() {
         (Task::Regression, "total", regressors, timed, Validation::Holdout(0.2)),
         (Task::Regression, "total", regressors, Recipe::current(Effort::Best), Validation::Folds(2)),
     ];
-    let digests = cases.map(|(task, target, kinds, recipe, validation)| {
+    cases.map(|(task, target, kinds, mut recipe, validation)| {
+        recipe.version = version;
         let mut fixture = Fixture::new(&orders(), task, target);
         fixture.problem.features.retain(|name| name != "weight");
         let training = Finished::run(fixture, &recipe, validation, &kinds);
         let results: Vec<u8> = training.jobs.keys().flat_map(|job| training.result(*job)).collect();
         Digest::of(&results).to_string()[..16].to_string()
-    });
-    assert_eq!(digests, ["642c29de985c82ba", "73b7395e34694144", "dda394dfc04efd8b", "d232e8a6d54398f2"]);
+    })
 }

@@ -253,7 +253,7 @@ fn explain(body: &Body, requirements: &JobRequirements, memory: u64) -> (String,
     }
     if body.as_study().is_some() {
         let remedy = "use fewer rows or features, or a search space of smaller models (only gradient_boosting is sharded, \
-                      in recipe 3, and not with an absolute or quantile loss or with early stopping in halving)";
+                      from recipe 3 on, and not with an absolute or quantile loss or with early stopping in halving)";
         return ("a trial".into(), remedy.into());
     }
     let Some(training) = body.as_training() else {
