@@ -229,8 +229,9 @@ async fn the_chosen_metric_selects_the_best_model() {
     let train = async |metric: Option<&str>| {
         let models = vec![logistic("balanced"), logistic("none")];
         let metric = metric.map(Into::into);
-        let new =
-            NewTraining { task: Some(Task::Classification), models, metric, ..NewTraining::new("rare", "y") };
+        let task = Some(Task::Classification);
+        let validation = Some(NewValidation::Holdout(0.2));
+        let new = NewTraining { task, models, metric, validation, ..NewTraining::new("rare", "y") };
         let view = client.train(&new).await.map_err(code)?;
         let view = client.watch(&view.id.to_string(), |_| ()).await.unwrap();
         assert_eq!(view.best, Some(view.models[0].id));

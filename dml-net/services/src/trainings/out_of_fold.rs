@@ -54,18 +54,17 @@ impl Trainings<'_> {
         };
         let spec = &snapshot.training.spec;
         check_validated(snapshot, *index, *is_whole)?;
-        // The predictions describe the rows, so a reader of the training must also be one of its dataset.
+        // The predictions describe the rows, so a reader of the training must also be one of its dataset. The worker's cache
+        // may still hold a deleted one.
+        let record = dataset_record::fetch(&cx, spec.problem.dataset).await?;
         let dataset = cx.dataset(spec.problem.dataset).await?;
         check_kept_columns(&dataset, &options.keep)?;
         let (models, mut notes) = match spec.ensemble.filter(|_| *is_whole) {
             Some(_) => self.ensemble_members(user, snapshot).await?,
             None => (vec![(*index, 1.0)], score_notes(spec, snapshot.leaderboard(&cx).await?, *index)),
         };
-        let spellings =
-            match matches!(format, OutputFormat::Csv | OutputFormat::Tsv) && !options.keep.is_empty() {
-                true => dataset_record::fetch(&cx, spec.problem.dataset).await?.time_spellings,
-                false => TimeSpellings::default(),
-            };
+        let is_text = matches!(format, OutputFormat::Csv | OutputFormat::Tsv) && !options.keep.is_empty();
+        let spellings = if is_text { record.time_spellings } else { TimeSpellings::default() };
         let memory = Reservation::of_request();
         memory.grow_toward(peak_bytes(&cx, &dataset, spec, &models)).await?;
 
