@@ -13,7 +13,7 @@ use crate::{
 
 /// Algorithm names and digest prefixes of their models. A change here changes the model that users get from
 /// the same training, so record it in the changelog.
-const GOLDEN: [(&str, &str); 18] = [
+const GOLDEN: [(&str, &str); 20] = [
     ("bernoulli_nb", "8dc3d5d813d35905"),
     ("elastic_net", "f38108b3a7eb4471"),
     ("gaussian_nb", "69db3ad2947b5fc9"),
@@ -32,6 +32,8 @@ const GOLDEN: [(&str, &str); 18] = [
     ("ridge_classifier", "63a9e6ab5fcb25d5"),
     ("sgd_classifier", "63e2f035364f3b45"),
     ("sgd_regressor", "664b09b886c57df4"),
+    ("text_linear", "74ac358959f219af"),
+    ("text_linear", "ca6bfe5d37483a58"),
 ];
 
 fn table(task: Task) -> Block {

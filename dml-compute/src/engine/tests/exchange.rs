@@ -61,7 +61,7 @@ fn states_and_partials_are_golden() {
     assert_eq!(found, GOLDEN, "{found:#?}");
 }
 
-const GOLDEN: [(&str, &str); 36] = [
+const GOLDEN: [(&str, &str); 38] = [
     ("prepare", "634f3cc87ea561af"),
     ("decision_tree", "c21d8ad2a8d85bce"),
     ("gaussian_nb", "462bcf882961aba4"),
@@ -76,6 +76,7 @@ const GOLDEN: [(&str, &str); 36] = [
     ("neural_network", "32c0e8eb067db759"),
     ("ridge_classifier", "1e623a493ea3fb07"),
     ("sgd_classifier", "80fac71558892fc4"),
+    ("text_linear", "1ca23fa1415f5c6f"),
     ("gradient_boosting over shards", "d94d4fc87980d3ec"),
     ("the same by depth", "8de61b19ed910ce3"),
     ("evaluate", "d0c68fb655608f60"),
@@ -94,6 +95,7 @@ const GOLDEN: [(&str, &str); 36] = [
     ("linear_svr", "199c4a6d14f1e40c"),
     ("neural_network", "8aa9919468dbba07"),
     ("sgd_regressor", "e730601a8619cff7"),
+    ("text_linear", "33dfcf41473b7457"),
     ("gradient_boosting over shards", "b141c48d84eb9a3a"),
     ("the same by depth", "f9718549a945d988"),
     ("evaluate", "8f5e5c5044cbdb4f"),
