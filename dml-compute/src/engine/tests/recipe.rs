@@ -320,7 +320,10 @@ fn the_results_of_recipe_3_are_golden() {
 
 #[test]
 fn the_results_of_recipe_4_are_golden() {
-    assert_eq!(result_digests(4), ["", "", "", ""]);
+    assert_eq!(
+        result_digests(4),
+        ["cdc67ab4f5bebb90", "244d0462b9c988e6", "8c36e8e3af4a2700", "e0a342ba3e29897a"]
+    );
 }
 
 /// The models are named, so that a change to the portfolio leaves these digests alone.
