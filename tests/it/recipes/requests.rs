@@ -65,7 +65,7 @@ async fn invalid_options_are_rejected_with_a_reason() {
         (json!({"recipe": 5}), "bad-recipe", "1 to 4"),
         (json!({"recipe": 1, "weight": "amount"}), "bad-recipe", "no option weight"),
         (json!({"models": logistic(json!({"dml.weight": "amount"}))}), "bad-recipe", "'dml.weight'"),
-        (json!({"models": logistic(json!({"dml.recipe": 4}))}), "bad-recipe", "'dml.recipe'"),
+        (json!({"models": logistic(json!({"dml.recipe": 5}))}), "bad-recipe", "'dml.recipe'"),
         (
             json!({"models": logistic(json!({"dml.recipe": 2, "dml.stage": "\"survey\""}))}),
             "bad-recipe",
