@@ -197,6 +197,8 @@ def test_early_stopping_precedes_a_tuned_threshold(runs):
 def test_other_threads_run_and_can_interrupt_a_fit():
     rows = RNG.normal(size=(20_000, 20))
     model = DMLRegressor(n_estimators=10_000, max_leaves=255, n_jobs=1)
+    # A shell starts background jobs with the signal ignored.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     threading.Timer(0.3, os.kill, (os.getpid(), signal.SIGINT)).start()
     start = time.monotonic()
     with pytest.raises(KeyboardInterrupt):
