@@ -46,7 +46,7 @@ fn acquire(py: Python<'_>, threads: usize) -> PyResult<ThreadPool> {
     if let Some(at) = idle.pools.iter().rposition(|(size, _)| *size == threads) {
         return Ok(idle.pools.remove(at).1);
     }
-    let pool = ThreadPoolBuilder::new().num_threads(threads).thread_name(|_| "dml".into()).build();
+    let pool = ThreadPoolBuilder::new().num_threads(threads).thread_name(|_| "dml-predict".into()).build();
     pool.map_err(|error| PyRuntimeError::new_err(format!("cannot start threads: {error}")))
 }
 

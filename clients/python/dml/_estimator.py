@@ -58,7 +58,7 @@ _VALIDATED = ("metrics_", "notes_", "model_id_", "model_file_")
 
 @dataclass(frozen=True)
 class Plan:
-    """What `fit` has decided from the parameters. `options` are arguments of `Cluster.train`."""
+    """The settings that `fit` derives from the parameters. `options` are arguments of `Cluster.train`."""
 
     params: dict[str, Any]
     options: dict[str, Any]

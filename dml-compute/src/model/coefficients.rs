@@ -16,7 +16,7 @@ const MAX_TERMS: usize = 10_000;
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Coefficients {
-    /// What the sum of an equation's intercept and terms stands for.
+    /// The relation between the prediction and the sum of an equation's intercept and terms.
     pub link: LinkFunction,
     /// One equation for regression and for the positive one of two classes, and otherwise one for each class.
     pub equations: Vec<LinearEquation>,

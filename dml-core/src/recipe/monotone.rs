@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// How a prediction may change when a feature rises and the others stay the same. For two classes, the prediction is the
-/// probability of the positive one.
+/// The direction in which a prediction may change when a feature rises and the others stay the same. For two classes,
+/// the prediction is the probability of the positive one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]

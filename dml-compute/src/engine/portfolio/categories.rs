@@ -1,4 +1,4 @@
-//! What the column summaries tell about the categorical features of a table.
+//! Counts the categorical features of a table from its column summaries.
 
 use dml_core::{Column, ColumnType, Dataset, Summary, job::LearningProblem};
 

@@ -275,11 +275,23 @@ fn spread_inputs(model: &Model, registry: &Registry) -> Result<Vec<SpreadInput>,
 }
 
 impl OutOfFold {
-    /// Fits a temperature, and applies it to all rows.
+    /// Fits a temperature, and applies it to all rows. If `needs_minority` is set, enough rows must lie outside the largest
+    /// class, because a temperature multiplies the probability of a rare one.
     ///
     /// Thresholds must be on the final model's scale, so it is not cross-fitted. One parameter makes the log loss
     /// optimistic by only about 1 / rows.
-    pub(super) fn calibrate_probabilities(&mut self) -> Option<Temperature> {
+    pub(super) fn calibrate_probabilities(&mut self, needs_minority: bool) -> Option<Temperature> {
+        const MIN_MINORITY_ROWS: usize = 30;
+        let mut class_rows = vec![0; self.classes.len()];
+        for class in self.parts.iter().flat_map(|part| &part.truth) {
+            if let Some(rows) = class_rows.get_mut(*class as usize) {
+                *rows += 1;
+            }
+        }
+        let minority = class_rows.iter().sum::<usize>() - class_rows.iter().max()?;
+        if needs_minority && minority < MIN_MINORITY_ROWS {
+            return None;
+        }
         let losses = self.parts.iter().map(|part| {
             TemperatureLosses::new(&part.scores, &part.truth, part.weights.as_deref(), &part.repeats)
         });
@@ -314,7 +326,12 @@ mod tests {
             parts: vec![part(4), part(20)],
         };
         let mut expected = part(4).scores;
-        predictions.calibrate_probabilities().unwrap().apply(&mut expected);
+        predictions.calibrate_probabilities(true).unwrap().apply(&mut expected);
         assert!(predictions.parts.iter().all(|part| part.scores == expected));
+
+        // Two rows of a class are too few to change its probability.
+        predictions.parts = vec![part(200)];
+        assert_eq!(predictions.calibrate_probabilities(true), None);
+        assert!(predictions.calibrate_probabilities(false).is_some());
     }
 }

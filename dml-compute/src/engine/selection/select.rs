@@ -297,7 +297,8 @@ impl<'a> Selector<'a> {
             return Ok(calibration);
         }
         if self.problem.task == Task::Classification {
-            calibration.sections.temperature = predictions.calibrate_probabilities();
+            let needs_minority = self.recipe.rules().keeps_rare_classes;
+            calibration.sections.temperature = predictions.calibrate_probabilities(needs_minority);
             return Ok(calibration);
         }
         let mut sample =

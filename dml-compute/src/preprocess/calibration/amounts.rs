@@ -17,7 +17,7 @@ const MIN_VARIATION: f64 = 0.5;
 /// If some targets are 0, so is a lower bound below this share of the prediction. A bound just above 0 would miss them all.
 const MIN_LOWER_SHARE: f64 = 0.25;
 
-/// How the [`Intervals`] of a model apply to its amounts.
+/// The scale on which the [`Intervals`] of a model apply to its amounts.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(crate) struct AmountScale {
     /// `true` if the intervals are those of the cube root.
