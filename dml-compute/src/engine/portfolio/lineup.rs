@@ -1,4 +1,4 @@
-//! Fits the portfolio of recipe 3 to a table and a budget.
+//! Fits the portfolio to a table and a budget, from recipe 3 on.
 
 use dml_core::{Dataset, Effort, Params, Recipe, Summary, Task, Value, job::LearningProblem, recipe::Race};
 

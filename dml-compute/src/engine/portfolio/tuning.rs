@@ -1,4 +1,4 @@
-//! Every tunable constant of recipe 3: the portfolio, the budgets and the rules of the race.
+//! Every tunable constant from recipe 3 on: the portfolio, the budgets and the rules of the race.
 //!
 //! Work is counted in cells: rows times features, times classes if there are more than two.
 
