@@ -66,7 +66,7 @@ pub(super) fn set_intervals(
     has_rare_class: bool,
 ) {
     let independent = std::mem::take(&mut metrics.interval);
-    blocks.retain(|block| block.weight().rows > 0);
+    blocks.retain(|block| block.weight().sum > 0);
     if blocks.len() < 2 {
         return;
     }

@@ -49,6 +49,11 @@ impl Weight {
         Self { rows: self.rows * count, sum: self.sum * count, squares: self.squares * u128::from(count) }
     }
 
+    /// Returns the same weight, counted as this many rows in a confusion matrix.
+    pub(crate) fn counted_as(self, rows: u64) -> Self {
+        Self { rows, ..self }
+    }
+
     pub(super) fn add(&mut self, other: Self) {
         self.rows += other.rows;
         self.sum += other.sum;

@@ -44,6 +44,7 @@ pub(crate) struct Assessor<'a> {
     /// `None` if the rows are not weighted.
     pub(super) weight_scale: Option<WeightScale>,
     part_seed: u64,
+    sample_seed: u64,
     has_few_groups: bool,
     /// See [`blocks_per_part`].
     blocks: usize,
@@ -97,6 +98,7 @@ impl<'a> Assessor<'a> {
                 .with_resolution(resolution),
             weight_scale,
             part_seed: sampling_seed(evaluator.content, "parts"),
+            sample_seed: evaluator.sample_seed(),
             has_few_groups: max_folds(evaluator.dataset, evaluator.problem) < FEW_GROUPS,
         })
     }
@@ -143,7 +145,10 @@ impl<'a> Assessor<'a> {
     fn weight(&self, scorer: &ChunkScorer, row: usize) -> Weight {
         let sample = &self.evaluator.sample;
         if sample.is_stratified() && scorer.chunk.splitter.side(row) == Side::Test {
-            return self.weight_scale.unwrap_or(WeightScale::new(1.0)).row(sample.weight(scorer.chunk, row));
+            // The additional rows of rare classes refine the metrics, but would distort the confusion matrix.
+            let is_counted = sample.is_uniformly_sampled(scorer.chunk, row, self.sample_seed);
+            let scale = self.weight_scale.unwrap_or(WeightScale::new(1.0));
+            return scale.row(sample.weight(scorer.chunk, row)).counted_as(is_counted.into());
         }
         self.weight_scale.map_or(Weight::unweighted(1), |scale| scale.row(scorer.chunk.splitter.weight(row)))
     }

@@ -16,7 +16,7 @@ pub(crate) struct ClassSample {
 
 impl ClassSample {
     /// Creates a sample of `fraction` of the rows. It is uniform unless `class_rows` shows a rare class.
-    pub(super) fn new(fraction: f64, class_rows: &[f64]) -> Self {
+    pub(crate) fn new(fraction: f64, class_rows: &[f64]) -> Self {
         let rates = class_rates(fraction, class_rows);
         Self { fraction, rates: if rates.iter().any(|rate| *rate > fraction) { rates } else { Vec::new() } }
     }
@@ -39,6 +39,11 @@ impl ClassSample {
         sampled
             .retain(|row| rng::uniform(seed, chunk.first_row + *row as u64) < self.rate(chunk.truth[*row]));
         sampled
+    }
+
+    /// Returns `true` if a uniform sample would have this row too.
+    pub(super) fn is_uniformly_sampled(&self, chunk: &LabeledChunk, row: usize, seed: u64) -> bool {
+        rng::uniform(seed, chunk.first_row + row as u64) < self.fraction
     }
 
     /// Returns the weight of a sampled row: its sample weight, reduced as far as its class is overrepresented.

@@ -71,7 +71,7 @@ pub(crate) struct Evaluator<'a> {
     pub(super) class_rows: Vec<f64>,
     pub(crate) budget: EvaluationBudget,
     /// The test rows on which the metrics are computed.
-    pub(super) sample: ClassSample,
+    pub(crate) sample: ClassSample,
     inputs: &'a dyn Inputs,
 }
 
@@ -215,7 +215,11 @@ impl<'a> Evaluator<'a> {
 
     /// Returns the rows among `rows` on which the metrics are computed.
     pub(super) fn evaluated_rows(&self, scorer: &ChunkScorer, rows: Range<usize>) -> Vec<usize> {
-        self.sample.rows(scorer.chunk, rows, sampling_seed(self.content, "evaluation"))
+        self.sample.rows(scorer.chunk, rows, self.sample_seed())
+    }
+
+    pub(super) fn sample_seed(&self) -> u64 {
+        sampling_seed(self.content, "evaluation")
     }
 
     fn empty_partials(&self) -> Vec<EvaluationPartial> {

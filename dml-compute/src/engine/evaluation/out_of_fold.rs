@@ -139,16 +139,11 @@ impl Evaluator<'_> {
             repeats: buffer.repeats,
             weights: assessor.weight_scale.map(|_| buffer.weights),
         });
-        let mut parts = Vec::from_iter(parts);
-        if sample_fraction.is_some() {
-            // The report then counts the sampled rows.
-            parts.iter_mut().for_each(PartPredictions::move_repeats_to_weights);
-        }
         Ok(OutOfFold {
             classes: self.classes.clone(),
             is_cross_validation: assessor.is_cross_validation(),
             sample_fraction,
-            parts,
+            parts: parts.collect(),
         })
     }
 
@@ -189,7 +184,10 @@ impl OutOfFold {
         let recipe = Recipe::from_params(params).unwrap_or_default();
         let tuning = recipe.decision_metric().map(|metric| (metric, self.decision_tuner()));
         let weights = || self.parts.iter().flat_map(|part| part.weights.iter().flatten());
-        let scale = WeightScale::new(weights().sum::<f64>() / weights().count() as f64);
+        let mean_weight = weights().next().map_or(1.0, |_| weights().sum::<f64>() / weights().count() as f64);
+        let scale = WeightScale::new(mean_weight);
+        // The rows of each class that a uniform sample would have had so far.
+        let mut uniform_rows = vec![0.5_f64; self.classes.len() + 1];
         let mut sample = PredictionSample::default();
         let blocks = blocks_per_part(params, if self.is_cross_validation { self.parts.len() } else { 1 });
         let mut tallies = Vec::new();
@@ -202,9 +200,17 @@ impl OutOfFold {
             }
             let mut by_block = vec![PartTally::new(&scoring); blocks];
             for (row, truth) in part.truth.iter().enumerate() {
-                let weight =
-                    part.weights.as_ref().map_or(Weight::unweighted(1), |weights| scale.row(weights[row]));
-                let weight = weight.repeated(part.repeats(row));
+                let weight = match (self.sample_fraction.zip(part.repeats.get(row)), &part.weights) {
+                    // The confusion matrix must have the classes in their true proportions.
+                    (Some((fraction, repeats)), _) => {
+                        let rows = &mut uniform_rows[*truth as usize];
+                        let before = *rows as u64;
+                        *rows += fraction * f64::from(*repeats);
+                        scale.row(part.weight(row)).counted_as(*rows as u64 - before)
+                    }
+                    (None, Some(weights)) => scale.row(weights[row]).repeated(part.repeats(row)),
+                    (None, None) => Weight::unweighted(1).repeated(part.repeats(row)),
+                };
                 let block = part.blocks.get(row).map_or(0, |block| usize::from(*block) % blocks);
                 by_block[block].record(&scoring, &part.scores, row, *truth, weight);
                 // The parts of a holdout share their blocks.
@@ -230,8 +236,8 @@ impl OutOfFold {
             let of_parts = (0..self.parts.len()).map(|part| tuner.best(metric, Some(part)).to_vec());
             assessment.cross_fit.decision_weights = of_parts.collect();
         }
-        assessment.cross_fit.has_repeats =
-            self.parts.iter().flat_map(|part| &part.repeats).any(|repeats| *repeats > 1);
+        assessment.cross_fit.has_repeats = self.sample_fraction.is_none()
+            && self.parts.iter().flat_map(|part| &part.repeats).any(|repeats| *repeats > 1);
         assessment
     }
 

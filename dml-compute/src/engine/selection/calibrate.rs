@@ -293,6 +293,11 @@ impl OutOfFold {
             return None;
         }
         let losses = self.parts.iter().map(|part| {
+            if self.sample_fraction.is_some() && !part.repeats.is_empty() {
+                // Without a pilot, a sampled row is evidence of one row only.
+                let weights = Vec::from_iter((0..part.truth.len()).map(|row| part.weight(row)));
+                return TemperatureLosses::new(&part.scores, &part.truth, Some(&weights), &[]);
+            }
             TemperatureLosses::new(&part.scores, &part.truth, part.weights.as_deref(), &part.repeats)
         });
         let losses = Vec::from_iter(losses);

@@ -5,7 +5,11 @@ use ndarray::Array1;
 
 use super::*;
 use crate::{
-    engine::evaluation::out_of_fold::{OutOfFold, PartPredictions},
+    engine::evaluation::{
+        assess::Assessor,
+        class_sample::ClassSample,
+        out_of_fold::{OutOfFold, PartPredictions},
+    },
     model::OTHER_CLASS,
 };
 
@@ -151,6 +155,31 @@ fn candidates_share_a_bounded_sample_whose_parts_keep_groups_together() {
     let linear = truth(linear);
     assert_eq!(linear.concat().len(), 150);
     assert_eq!(linear, truth(sample("decision_tree", 150)));
+}
+
+#[test]
+fn the_confusion_matrix_of_a_sample_has_the_true_share_of_a_rare_class() {
+    let mut fixture = loans();
+    let models = fixture.models_with_recipe("logistic", &folds(), &Recipe::current(Effort::Fast));
+    let rare_share = |assessment: Assessment| {
+        let report = assessment.report();
+        let rare_rows: u64 = report.confusion.as_ref().unwrap().matrix[1].iter().sum();
+        rare_rows as f64 / report.rows as f64
+    };
+    let assess = |max_rows| {
+        let predictions = fixture.evaluator(&models).out_of_fold(max_rows).unwrap();
+        predictions.assess(Task::Classification, &models[0].0.params)
+    };
+    let share = rare_share(assess(1000));
+    assert!((0.05..0.12).contains(&share), "{share}");
+    assert_eq!(assess(200).report().rows, 200);
+    assert!((rare_share(assess(200)) - share).abs() < 0.01);
+
+    // The sample of a model that predicts slowly is drawn differently.
+    let mut evaluator = fixture.evaluator(&models);
+    evaluator.sample = ClassSample::new(0.5, &[990.0, 10.0]);
+    let sampled = rare_share(Assessor::new(&evaluator).unwrap().assess().unwrap());
+    assert!((sampled - share).abs() < 0.03, "{sampled} {share}");
 }
 
 #[test]
