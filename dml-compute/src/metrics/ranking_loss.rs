@@ -35,6 +35,10 @@ impl RankingLoss {
         (!classes.is_empty()).then_some(Self { metric, classes })
     }
 
+    pub(crate) fn is_roc_auc(&self) -> bool {
+        self.metric == Metric::RocAuc
+    }
+
     /// Returns the loss of rows that are given by their class and weight. `scores` has each row's probabilities of
     /// [`Self::classes`].
     pub(crate) fn of(&self, rows: impl Iterator<Item = (usize, Weight)> + Clone, scores: &[f64]) -> f64 {
@@ -49,8 +53,7 @@ impl RankingLoss {
                 total += weight.sum as f64;
             }
             let histogram = ScoreHistogram::from_rows(levels);
-            let is_auc = self.metric == Metric::RocAuc;
-            values.extend(if is_auc { histogram.area() } else { average_precision(&histogram) });
+            values.extend(if self.is_roc_auc() { histogram.area() } else { average_precision(&histogram) });
         }
         let value = if values.is_empty() { 0.0 } else { mean(values.into_iter()) };
         1.0 - value + TIE_BREAK * squares / total

@@ -25,6 +25,9 @@ pub(crate) const MAX_BYTES: u64 = 256 << 20;
 /// The factor by which the log loss of a diverged classifier exceeds that of a constant.
 const DIVERGED_LOSS: f64 = 1.1;
 
+/// The factor on 1 - ROC AUC within which the candidate with the lowest log loss ranks about as well as any.
+const SIMILAR_RANKING: f64 = 1.25;
+
 /// The cost of including a candidate, which may be a bag of several models.
 #[derive(Debug, Clone, Copy, Default, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Footprint {
@@ -91,10 +94,32 @@ impl Library {
             loss: SelectionLoss::new(task, metric, params),
             ranking: ranking.map(|ranking| (ranking, WeightScale::new(mean_weight))),
         };
+        if library.ranking.as_ref().is_some_and(|(ranking, _)| ranking.is_roc_auc()) {
+            library.prefer_log_loss(candidates);
+        }
         if task == Task::Classification && params.rules().selects_by_ranking {
             library.exclude_diverged(candidates);
         }
         Some(library)
+    }
+
+    /// Selects by the log loss instead of the ranking, unless it misleads. It is less noisy, so the weights overfit less.
+    fn prefer_log_loss(&mut self, candidates: &[&OutOfFold]) {
+        let scores = Vec::from_iter(candidates.iter().map(|candidate| decisive_scores(candidate)));
+        let log_loss = |scores: &[f64]| -> f64 {
+            self.rows
+                .iter()
+                .zip(scores)
+                .map(|(row, score)| row.weight * self.loss.of(*score, row.truth))
+                .sum()
+        };
+        let losses = Vec::from_iter((0..scores.len()).map(|at| (log_loss(&scores[at]), self.loss_of(at))));
+        let best_ranking = losses.iter().map(|(_, ranking)| *ranking).fold(f64::INFINITY, f64::min);
+        let favorite = losses.iter().min_by(|a, b| a.0.total_cmp(&b.0));
+        if favorite.is_some_and(|(_, ranking)| *ranking <= SIMILAR_RANKING * best_ranking) {
+            self.predictions = scores;
+            self.ranking = None;
+        }
     }
 
     /// Excludes the diverged classifiers, unless all have diverged. The best candidate is never excluded.
@@ -289,6 +314,15 @@ mod tests {
         }
         recipe.version = 3;
         assert!(binary_weights("average_precision", &recipe, [calibrated, ordered])[0] > 0.9);
+    }
+
+    #[test]
+    fn a_slightly_better_roc_auc_does_not_outweigh_the_log_loss() {
+        // Both miss five positives, and the second has one false positive less.
+        let calibrated: fn(usize) -> f64 = |row| if (5..35).contains(&row) { 0.5 } else { 0.005 };
+        let timid: fn(usize) -> f64 = |row| if (5..34).contains(&row) { 0.51 } else { 0.5 };
+        let recipe = Recipe::current(Effort::Best);
+        assert_eq!(binary_weights("roc_auc", &recipe, [calibrated, timid]), [1.0, 0.0]);
     }
 
     #[test]
