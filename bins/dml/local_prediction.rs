@@ -1,13 +1,14 @@
 //! Prediction in this process: for a model file, and for the options that a stored prediction does not have.
 
-use std::io::Write;
+use std::{io::Write, sync::Arc};
 
 use dml_compute::{
     Model, Registry,
     metrics::Report,
     model::{CategoryReport, OutputOptions, PredictError, Predictor},
     table::{
-        self, ChunkSink, ChunkSpool, ReadOptions, RowDecoder, RowErrors, TableError, TableWriter, condense,
+        self, ChunkSink, ChunkSpool, ERROR_COLUMN, ReadOptions, RowDecoder, RowErrors, TableError,
+        TableWriter, condense,
     },
 };
 use dml_net::{
@@ -17,6 +18,7 @@ use dml_net::{
     view::{DatasetDetails, DownloadOptions, Note, PredictOptions, TimeSpellings},
 };
 use program::onnx::OnnxArgs;
+use tokio::sync::mpsc;
 
 use crate::{args::PredictArgs, console::Console, error::CliError, prediction_output::RowWriter, progress};
 
@@ -25,6 +27,9 @@ use crate::{args::PredictArgs, console::Console, error::CliError, prediction_out
 const SLICE_COST: u64 = 1 << 31;
 const SLICE_CELLS: usize = 1 << 20;
 const MIN_SLICE_ROWS: usize = 64;
+
+/// Number of predicted slices that may wait to be written.
+const QUEUED_SLICES: usize = 1;
 
 /// Decodes the rows of a dataset. Also returns the warnings.
 pub(crate) fn decode_rows(
@@ -43,7 +48,7 @@ pub(crate) fn decode_rows(
 
 /// A model that is loaded with the options of `dml predict`.
 pub(crate) struct LocalPredictor {
-    predictor: Predictor<Box<Model>>,
+    predictor: Arc<Predictor<Box<Model>>>,
     output: OutputOptions,
     download: DownloadOptions,
     slice_rows: usize,
@@ -88,7 +93,7 @@ impl LocalPredictor {
             let by_size = SLICE_CELLS / predictor.model().features.len().max(1);
             slice_rows = by_size.min(by_cost as usize).max(MIN_SLICE_ROWS);
         }
-        Ok(Self { predictor, output, download: args.output.options(), slice_rows, options })
+        Ok(Self { predictor: predictor.into(), output, download: args.output.options(), slice_rows, options })
     }
 
     pub(crate) fn model(&self) -> &Model {
@@ -123,7 +128,12 @@ impl LocalPredictor {
         let mut failed = 0;
         let mut example = None;
         for chunk in rows.chunks() {
-            let (_, errors) = RowErrors::split(&chunk?);
+            let chunk = chunk?;
+            // All chunks have the same columns.
+            if chunk.column_by_name(ERROR_COLUMN).is_none() {
+                break;
+            }
+            let (_, errors) = RowErrors::split(&chunk);
             failed += errors.failed() as u64;
             example = example.or_else(|| errors.first().map(String::from));
         }
@@ -149,45 +159,77 @@ impl LocalPredictor {
         self.predictor.evaluate(rows.chunks().map(|chunk| Ok(RowErrors::split(&chunk?).0)))
     }
 
-    /// Predicts the rows and streams the results to `out`.
+    /// Predicts the rows and streams the results to `out`. If `evaluates` is set, also returns the result of
+    /// [`Self::evaluate`], unless that fails.
     pub(crate) async fn write(
         &self,
         console: &Console,
-        rows: &mut ChunkSpool,
+        mut rows: ChunkSpool,
         spellings: &TimeSpellings,
+        evaluates: bool,
         mut out: RowWriter<impl Write>,
-    ) -> Result<(), CliError> {
+    ) -> Result<Option<Report>, CliError> {
         let spellings = spellings.in_format(out.format());
         let bar = progress::prediction(console, 0);
         bar.set_length(rows.rows());
-        let has_failures = self.count_failures(rows)? > 0;
-        let mut writer = TableWriter::new(out.format());
-        for chunk in rows.chunks() {
-            let chunk = chunk.map_err(Problem::from)?;
-            // A table without rows still yields its header.
-            for first in (0..chunk.num_rows().max(1)).step_by(self.slice_rows) {
-                let slice = chunk.slice(first, self.slice_rows.min(chunk.num_rows() - first));
-                let mut encode = || -> Result<Vec<u8>, Problem> {
+        let has_failures = self.count_failures(&mut rows)? > 0;
+        let Self { output: options, slice_rows, .. } = *self;
+        let predictor = self.predictor.clone();
+        let (sender, mut slices) = mpsc::channel(QUEUED_SLICES);
+        // The next rows are predicted and evaluated while these are written.
+        let predict = move || -> Result<Option<Report>, Problem> {
+            let mut failure = None;
+            let predicted = rows.chunks().map(|chunk| -> Result<_, Problem> {
+                let chunk = chunk?;
+                let mut scored = None;
+                // A table without rows still yields its header.
+                for first in (0..chunk.num_rows().max(1)).step_by(slice_rows) {
+                    let slice = chunk.slice(first, slice_rows.min(chunk.num_rows() - first));
                     let (valid, errors) = RowErrors::split(&slice);
-                    let scores = self.predictor.scores(&valid)?;
-                    let output = self.predictor.output(&valid, &scores, self.output)?;
+                    let scores = predictor.scores(&valid)?;
+                    let output = predictor.output(&valid, &scores, options)?;
                     let output = if has_failures { errors.merge(&output) } else { output };
-                    let mut output =
-                        table::prepend_columns(&[spellings.apply(&slice)], &self.download.keep, &output)?;
-                    if self.download.escape_formulas {
-                        output = table::escape_formulas(&output);
-                    }
-                    Ok(writer.write(&output)?)
-                };
-                let bytes = encode()?;
-                bar.suspend(|| out.write_chunk(&bytes))?;
-                bar.inc(slice.num_rows() as u64);
-                // Let the command notice Ctrl-C.
-                tokio::task::yield_now().await;
+                    sender
+                        .blocking_send((slice, output))
+                        .map_err(|_| Problem::internal("the output was closed"))?;
+                    scored = (chunk.num_rows() <= slice_rows).then_some((valid, scores));
+                }
+                Ok((chunk, scored))
+            });
+            let mut chunks =
+                predicted.map_while(|chunk| chunk.map_err(|error| failure = Some(error)).ok()).fuse();
+            // Sample weights are scaled by the first chunk, so an evaluation needs whole chunks.
+            let mut scored = chunks.by_ref().map(|(chunk, scored)| match scored {
+                Some(scored) => Ok(scored),
+                None => {
+                    let (valid, _) = RowErrors::split(&chunk);
+                    predictor.scores(&valid).map(|scores| (valid, scores))
+                }
+            });
+            let report = evaluates.then(|| predictor.model().evaluate_scored(&mut scored).ok()).flatten();
+            // An evaluation stops at its first error, such as an absent target.
+            chunks.for_each(drop);
+            failure.map_or(Ok(report), Err)
+        };
+        let predicting = tokio::task::spawn_blocking(predict);
+        let mut writer = TableWriter::new(out.format());
+        while let Some((slice, output)) = slices.recv().await {
+            let kept = table::prepend_columns(&[spellings.apply(&slice)], &self.download.keep, &output);
+            let mut output = kept.map_err(Problem::from)?;
+            if self.download.escape_formulas {
+                output = table::escape_formulas(&output);
             }
+            let bytes = writer.write(&output).map_err(Problem::from)?;
+            bar.suspend(|| out.write_chunk(&bytes))?;
+            bar.inc(slice.num_rows() as u64);
+            // Let the command notice Ctrl-C.
+            tokio::task::yield_now().await;
         }
+        // The channel also closes on an error, which must not complete the output.
+        let report = predicting.await.map_err(|error| CliError::failed(error.to_string()))??;
         bar.finish_and_clear();
         out.write_chunk(&writer.finish().map_err(Problem::from)?)?;
-        Ok(out.finish()?)
+        out.finish()?;
+        Ok(report)
     }
 }

@@ -1,5 +1,7 @@
 //! `dml predict` with a model file. Uses no cluster and stores nothing.
 
+use std::{fs::File, path::Path};
+
 use dml_compute::{
     import::Content,
     table::{ChunkSink, ChunkSpool, TableError, TimeSpellings, is_identifier_name},
@@ -60,7 +62,14 @@ pub(crate) async fn run(console: &Console, options: &PredictArgs) -> Result<(), 
         .skipping_unused_columns()
         .assuming_json(input::is_json(&options.table));
     let mut chunks = ChunkSpool::default();
-    let (rows, mut notes, spellings) = match reader.read(input, &mut chunks) {
+    let path = Path::new(&options.table);
+    let table = match size.is_some() && path.is_file() {
+        true => {
+            reader.read_file(&File::open(path).map_err(|error| CliError::file(path, &error))?, &mut chunks)
+        }
+        false => reader.read(input, &mut chunks),
+    };
+    let (rows, mut notes, spellings) = match table {
         Ok(table) => (table.rows, table.notes, table.time_spellings),
         Err(TableError::HeaderOnly { .. }) => {
             chunks.push(reader.no_rows())?;
@@ -94,8 +103,11 @@ pub(crate) async fn run(console: &Console, options: &PredictArgs) -> Result<(), 
     if !notes.is_empty() {
         metadata["notes"] = json!(notes);
     }
+    // The target column is optional. If present, it is used for evaluation.
+    let mut report = None;
     deliver(console, file, &metadata, async |out| {
-        predictor.write(console, &mut chunks, &spellings, out).await
+        report = predictor.write(console, chunks, &spellings, true, out).await?;
+        Ok(())
     })
     .await?;
     let destination = options.output.file().map_or(String::new(), |path| format!(", see {}", path.display()));
@@ -105,10 +117,7 @@ pub(crate) async fn run(console: &Console, options: &PredictArgs) -> Result<(), 
         target_name(&model.target),
         options.model
     ));
-    // The target column is optional. If present, it is used for evaluation.
-    if let Ok(report) = predictor.evaluate(&mut chunks)
-        && report.rows > 0
-    {
+    if let Some(report) = report.filter(|report| report.rows > 0) {
         console.eprint(&leaderboard::evaluation_summary(model.task, &model.target, &report));
     }
     // The reader skips the columns that the model does not use.

@@ -5,6 +5,7 @@ use std::io::{Write, stdout};
 use comfy_table::Cell;
 use dml_compute::{
     Model,
+    metrics::Report,
     table::{ChunkSpool, OutputFormat, find_columns, is_identifier_name},
 };
 use dml_core::{Digest, Recipe, training::State};
@@ -107,12 +108,26 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
     }
     // Rare categories are no surprise in the training dataset.
     let is_training_dataset = predicted == model.dataset;
+    let target = find_columns(std::slice::from_ref(&model.target), &columns).unwrap_or_default();
+    let has_labels = target.iter().any(|at| dataset.columns[*at].nulls < dataset.rows);
+    // Scores on the training dataset would be optimistic, so they are not reported.
+    let evaluates = has_labels && !is_training_dataset;
+    let (stored_report, checked) = match results {
+        ResultSource::Stored(_) if evaluates => {
+            let (report, checked) = evaluate_stored(session, &model, &predicted).await;
+            (Some(report), checked)
+        }
+        ResultSource::Local { .. } | ResultSource::Stored(_) | ResultSource::Ensemble { .. } => (None, None),
+    };
     let mut notes = dataset.notes.clone();
     if !is_training_dataset {
-        if Recipe::from_params(&model.params).is_none_or(|recipe| recipe.formats.is_none()) {
+        // From recipe 3, a model without formats was trained without any. The dataset's notes may be of a later upload.
+        let stores_formats = |recipe: Recipe| recipe.formats.is_some() || recipe.rules().has_model_sections;
+        if !Recipe::from_params(&model.params).is_some_and(stores_formats) {
             input_notes.extend(forgotten_options(session, &model.dataset, &dataset.notes).await);
         }
         let categories = match &mut results {
+            _ if let Some(checked) = checked => Ok(checked),
             ResultSource::Local { predictor, rows, .. } => Ok(predictor.check(rows)?),
             ResultSource::Stored(_) | ResultSource::Ensemble { .. } => {
                 session.client.check_categories(&model.reference(), &predicted.to_string()).await
@@ -134,19 +149,11 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
     if !notes.is_empty() {
         metadata["notes"] = json!(notes);
     }
-    let target = find_columns(std::slice::from_ref(&model.target), &columns).unwrap_or_default();
-    let has_labels = target.iter().any(|at| dataset.columns[*at].nulls < dataset.rows);
-    // Scores on the training dataset would be optimistic, so they are not reported.
     let report = match &mut results {
-        _ if is_training_dataset || !has_labels => None,
-        ResultSource::Ensemble { .. } => None,
-        ResultSource::Stored(_) => {
-            let report = session.client.evaluate(&model.reference(), &predicted.to_string()).await;
-            Some(report.map_err(|error| error.to_string()))
-        }
-        ResultSource::Local { predictor, rows, .. } => {
+        ResultSource::Local { predictor, rows, .. } if evaluates => {
             Some(predictor.evaluate(rows).map_err(|error| error.to_string()))
         }
+        ResultSource::Local { .. } | ResultSource::Stored(_) | ResultSource::Ensemble { .. } => stored_report,
     };
     let evaluation = report.map(|report| match report {
         Ok(report) => {
@@ -172,6 +179,25 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
     }
     suggest_keep(session.console, &options.output, identifier(session, &model, &columns).await, true);
     Ok(())
+}
+
+/// Evaluates a model on a dataset. Also returns the notes of a check of its values, if the evaluation is sure to have
+/// found them all, which saves a pass over the rows.
+async fn evaluate_stored(
+    session: &Session<'_>,
+    model: &ModelView,
+    dataset: &Digest,
+) -> (Result<Report, String>, Option<Vec<Note>>) {
+    match session.client.evaluate_and_check(&model.reference(), &dataset.to_string()).await {
+        Ok((report, mut notes)) => {
+            // A remote worker may be too old to send the notes, or be behind a proxy that drops them.
+            let is_complete =
+                session.connection.is_embedded() && notes.iter().all(|note| note.code != "more-notes");
+            notes.retain(|note| note.code != "unknown-class");
+            (Ok(report), is_complete.then_some(notes))
+        }
+        Err(error) => (Err(error.to_string()), None),
+    }
 }
 
 /// Returns the column that the model's training left out as an identifier, or else one that is named like one.
@@ -243,7 +269,7 @@ pub(crate) async fn names_an_ensemble(
 }
 
 /// Returns a warning if the training file was read with options that change values, and the input, whose notes are
-/// `input_notes`, was read without any. Only a model without formats needs it.
+/// `input_notes`, was read without any. Only a model that could not store its formats needs it.
 async fn forgotten_options(
     session: &Session<'_>,
     training_dataset: &Digest,
@@ -382,8 +408,8 @@ async fn write_results(
 ) -> Result<(), CliError> {
     let media_type = out.format().media_type();
     let body = match results {
-        ResultSource::Local { predictor, mut rows, spellings } => {
-            return predictor.write(session.console, &mut rows, spellings, out).await;
+        ResultSource::Local { predictor, rows, spellings } => {
+            return predictor.write(session.console, rows, spellings, false, out).await.map(drop);
         }
         ResultSource::Stored(id) => {
             session.client.download_results(&id.to_string(), media_type, options).await?

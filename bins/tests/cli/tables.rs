@@ -146,6 +146,44 @@ fn a_model_without_formats_warns_about_the_options_of_its_training() {
 }
 
 #[test]
+fn the_options_of_a_later_upload_are_not_attributed_to_a_model() {
+    let directory = tempfile::tempdir().unwrap();
+    let here = directory.path();
+    let rows: String = (0..60).map(|row| format!("{row},{}\n", 2 * row + row % 3)).collect();
+    fs::write(here.join("plain.csv"), format!("x,y\n{rows}")).unwrap();
+    fs::write(here.join("new.csv"), "x\n7\n").unwrap();
+    dml(here, &["train", "plain.csv", "-t", "y", "-m", "ridge", "--name", "m"]).done();
+    dml(here, &["dataset", "add", "plain.csv", "--missing", "-999"]).done();
+    let run = dml(here, &["predict", "m", "new.csv"]);
+    assert!(!run.err.contains("warning"), "{}", run.err);
+    run.done();
+}
+
+#[test]
+fn a_model_file_predicts_and_evaluates_several_chunks_like_a_cluster() {
+    let directory = tempfile::tempdir().unwrap();
+    let here = directory.path();
+    let row = |row: usize| format!("{},{},{}\n", row % 50, row % 7, (row % 50 + row % 11) / 30);
+    let table = |rows: usize| format!("a,b,y\n{}", String::from_iter((0..rows).map(row)));
+    fs::write(here.join("train.csv"), table(300)).unwrap();
+    fs::write(here.join("new.csv"), table(270_000) + "bad,1,0\n5000000,1,1\n").unwrap();
+    dml(here, &["train", "train.csv", "-t", "y", "-m", "logistic", "--name", "m"]).done();
+    dml(here, &["model", "download", "m", "-o", "m.dml"]).done();
+    let [stored, local] = ["m", "m.dml"].map(|model| {
+        let run = dml(here, &["predict", model, "new.csv", "--max-failed", "1"]);
+        assert!(run.err.contains("1 row with a value far outside the training range"), "{}", run.err);
+        let evaluation = run.err.lines().find(|line| line.starts_with("evaluated")).unwrap().to_owned();
+        (evaluation, run.done())
+    });
+    assert_eq!(stored.0, local.0);
+    assert!(stored.1 == local.1 && local.1.lines().count() == 270_003);
+
+    // The evaluation ends at the first chunk, but the prediction must not.
+    fs::write(here.join("unlabeled.csv"), format!("a,b\n{}", "1,2\n".repeat(600_000))).unwrap();
+    assert_eq!(dml(here, &["predict", "m.dml", "unlabeled.csv"]).done().lines().count(), 600_001);
+}
+
+#[test]
 fn a_model_remembers_its_formats_and_counts_failed_rows() {
     let directory = tempfile::tempdir().unwrap();
     let here = directory.path();

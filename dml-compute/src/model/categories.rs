@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::ranges::RangeReport;
 use crate::{
     preprocess::pipeline::Pipeline,
-    table::{Note, Truncated, condense, counted, is_missing, loose_key},
+    table::{Note, StringIndex, Truncated, condense, counted, is_missing, loose_key},
 };
 
 /// Maximum number of distinct values that are counted per column.
@@ -24,13 +24,14 @@ const MAX_EXACT_DIGITS: usize = 15;
 pub(super) struct CategoryMatcher {
     /// The index of the feature.
     pub(super) feature: usize,
+    index: StringIndex,
     /// The index of the category with each [`spelling_key`], or `None` if several share it. Built on the first miss.
     by_key: OnceLock<BTreeMap<String, Option<usize>>>,
 }
 
 impl CategoryMatcher {
     pub(super) fn new(feature: usize) -> Self {
-        Self { feature, by_key: OnceLock::new() }
+        Self { feature, index: StringIndex::default(), by_key: OnceLock::new() }
     }
 
     /// Returns `values` with other spellings of known categories replaced, or `None` if there are none.
@@ -46,8 +47,7 @@ impl CategoryMatcher {
         let categories = pipeline.categories(self.feature);
         let mut respelled: Option<Vec<Option<&str>>> = None;
         for (row, value) in values.iter().enumerate() {
-            let is_unknown =
-                |value: &&str| categories.binary_search_by(|known| known.as_str().cmp(value)).is_err();
+            let is_unknown = |value: &&str| self.index.find(categories, value).is_none();
             let Some(value) = value.filter(is_unknown).filter(|value| !is_missing(value)) else { continue };
             let may_respell = !is_pooled || is_reformatted_number(value);
             let known = may_respell.then(|| self.find(categories, value)).flatten();

@@ -9,10 +9,12 @@ use ndarray::Array1;
 use super::{Model, PredictError, Predictor, align_classes, inputs::column_names};
 use crate::{
     error::WorkError,
+    learner::Scores,
     metrics::{
         JACKKNIFE_BLOCKS, Metrics, PartTally, Report, Scoring, Tally, Weight, WeightScale, matching_class,
         weighted_intervals,
     },
+    preprocess::prepare::ColumnValues,
     table::{canonical_text, cast, column_type, counted, loose_key},
 };
 
@@ -42,20 +44,35 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         &self,
         batches: impl IntoIterator<Item = Result<RecordBatch, PredictError>>,
     ) -> Result<Report, PredictError> {
-        let Model { task, classes, params, .. } = self.model();
+        let mut scored = batches.into_iter().map(|batch| {
+            let batch = batch?;
+            let scores = self.scores(&batch)?;
+            Ok((batch, scores))
+        });
+        self.model().evaluate_scored(&mut scored)
+    }
+}
+
+/// Batches of rows, each with its [scores](Predictor::scores).
+type ScoredBatches<'a> = &'a mut dyn Iterator<Item = Result<(RecordBatch, Scores), PredictError>>;
+
+impl Model {
+    /// Like [`Predictor::evaluate`], for rows that have been scored already.
+    #[doc(hidden)]
+    pub fn evaluate_scored(&self, batches: ScoredBatches) -> Result<Report, PredictError> {
+        let Self { task, classes, params, .. } = self;
         if let Some(recipe) = Recipe::from_params(params) {
             return self.evaluate_with_recipe(batches, recipe.weight.as_deref());
         }
-        if self.model().is_imported() {
+        if self.is_imported() {
             return self.evaluate_with_recipe(batches, None);
         }
         let all = [&classes[..], &[OTHER_CLASS.into()]].concat();
         let mut tallies = [classes, &all].map(|classes| Tally::new(*task, classes.len()));
         let mut has_others = false;
         for batch in batches {
-            let batch = batch?;
-            let scores = self.scores(&batch)?;
-            let truth = self.model().truth(&batch)?;
+            let (batch, scores) = batch?;
+            let truth = self.truth(&batch)?;
             let is_other = |index: &f64| *task == Task::Classification && *index >= classes.len() as f64;
             has_others |= truth.iter().any(is_other);
             let known = truth.map(|index| if is_other(index) { f64::NAN } else { *index });
@@ -77,27 +94,25 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
 
     fn evaluate_with_recipe(
         &self,
-        batches: impl IntoIterator<Item = Result<RecordBatch, PredictError>>,
+        batches: ScoredBatches,
         weight_column: Option<&str>,
     ) -> Result<Report, PredictError> {
-        let model = self.model();
-        let threshold = model.threshold().map(|threshold| threshold.probability);
-        let mut scoring = Scoring::new(model.task, &model.classes, &model.params).with_threshold(threshold);
-        scoring.decision_weights = model.decision_weights().to_vec();
+        let threshold = self.threshold().map(|threshold| threshold.probability);
+        let mut scoring = Scoring::new(self.task, &self.classes, &self.params).with_threshold(threshold);
+        scoring.decision_weights = self.decision_weights().to_vec();
         let mut tally = PartTally::new(&scoring);
         let mut weights = WeightReader::new(weight_column);
         // With more classes, the histograms of all blocks would take too much memory.
-        let has_blocks = weight_column.is_some() && model.classes.len() <= 2;
+        let has_blocks = weight_column.is_some() && self.classes.len() <= 2;
         let mut blocks = vec![PartTally::new(&scoring); if has_blocks { JACKKNIFE_BLOCKS } else { 0 }];
         let mut rows = 0;
         let mut has_others = false;
         for batch in batches {
-            let batch = batch?;
-            let scores = self.scores(&batch)?;
-            let truth = model.truth(&batch)?;
+            let (batch, scores) = batch?;
+            let truth = self.truth(&batch)?;
             for (row, weight) in weights.read(&batch)?.into_iter().enumerate() {
                 let Some(weight) = weight else { continue };
-                has_others |= model.task == Task::Classification && truth[row] >= model.classes.len() as f64;
+                has_others |= self.task == Task::Classification && truth[row] >= self.classes.len() as f64;
                 tally.record(&scoring, &scores, row, truth[row], weight);
                 if has_blocks {
                     let block = rng::below(0, rows, JACKKNIFE_BLOCKS as u64) as usize;
@@ -194,7 +209,6 @@ impl Model {
             let numbers = target.column(0).as_primitive::<Float64Type>();
             return Ok(numbers.iter().map(|number| number.unwrap_or(f64::NAN)).collect());
         }
-        let target = column(ColumnType::Text)?;
         // Classes that were strings in training may be numbers or booleans here, and formatted differently.
         let found = batch.column_by_name(name).and_then(|found| column_type(found.data_type()));
         let canonical = |class: &String| match found {
@@ -218,6 +232,13 @@ impl Model {
             let found = indices.get(label).or_else(|| find_canonical(label)).copied();
             found.or_else(|| matching_class(label, &self.classes)).or_else(|| find_merged(label))
         };
+        if found == Some(ColumnType::Integer) {
+            let rows: Vec<usize> = (0..batch.num_rows()).collect();
+            let values = ColumnValues::by_name(batch, name, ColumnType::Integer)?;
+            let index = |label: &str| Ok(find(label).unwrap_or(self.classes.len()) as f64);
+            return values.labels(&rows, index).map(Array1::from);
+        }
+        let target = column(ColumnType::Text)?;
         let mut seen = BTreeMap::new();
         let mut index =
             |label| *seen.entry(label).or_insert_with(|| find(label).unwrap_or(self.classes.len()) as f64);

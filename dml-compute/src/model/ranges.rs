@@ -12,7 +12,7 @@ use super::Model;
 use crate::{
     preprocess::{pipeline::FeatureEncoding, prepare::ColumnValues},
     registry::AnyModel,
-    table::{Note, SignatureColumn, ValueRange, counted},
+    table::{ColumnView, Note, SignatureColumn, ValueRange, counted},
 };
 
 /// Distance from an exact range, in multiples of its width, from which a value is far outside it.
@@ -106,6 +106,19 @@ fn unit_ms(r#type: ColumnType) -> Option<f64> {
     }
 }
 
+/// Returns the positions of the values that match, which should be rare.
+fn positions<T: Copy>(values: &[T], matches: impl Fn(T) -> bool) -> Vec<usize> {
+    const BLOCK: usize = 64;
+    let mut found = Vec::new();
+    for (first, block) in (0..).step_by(BLOCK).zip(values.chunks(BLOCK)) {
+        // This loop does not stop early, so that it is vectorized.
+        if block.iter().fold(false, |any, value| any | matches(*value)) {
+            found.extend((first..).zip(block).filter(|(_, value)| matches(**value)).map(|(at, _)| at));
+        }
+    }
+    found
+}
+
 /// The values that lie far outside the training range, by column.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct RangeReport(BTreeMap<String, Outliers>);
@@ -129,8 +142,16 @@ impl RangeReport {
         });
         let bounds = exact.or(column.plausible);
         let Some((low, high)) = bounds.filter(|(low, high)| low < high) else { return };
-        let mut outliers =
-            (0..rows).filter_map(|row| values.number(row)).filter(|value| !(low..=high).contains(value));
+        let is_outside = |value: f64| (value < low) | (value > high);
+        let suspects = match values {
+            ColumnValues::Column(ColumnView::Float(array)) => positions(array.values(), is_outside),
+            ColumnValues::Column(ColumnView::Integer(array)) => {
+                positions(array.values(), |value| is_outside(value as f64))
+            }
+            ColumnValues::Column(_) | ColumnValues::Sampled(_) => (0..rows).collect(),
+        };
+        let numbers = suspects.into_iter().filter_map(|row| values.number(row));
+        let mut outliers = numbers.filter(|value| is_outside(*value));
         if let Some(first) = outliers.next() {
             let date = unit_ms(column.r#type)
                 .filter(|unit| (high - low) * unit > DAY_MS)

@@ -336,6 +336,9 @@ pub enum TableError {
     /// The temporary file could not be written or read.
     #[error("the table could not be stored in a temporary file: {0}: is the disk full?")]
     Io(#[from] std::io::Error),
+    /// A file was rewritten between two passes over it.
+    #[error("the file changed while it was being read: try again once it is complete")]
+    FileChanged,
 }
 
 /// Explains a missing `_age` if the table has `age`. They are not matched, because `_id` and `id` can be different columns.
@@ -428,7 +431,7 @@ impl TableError {
             Self::BadOption { .. } => ErrorCode::BadOption,
             Self::AmbiguousDate { .. } => ErrorCode::AmbiguousDate,
             Self::InFile { error, .. } => error.error_code(),
-            Self::Io(_) => ErrorCode::Internal,
+            Self::Io(_) | Self::FileChanged => ErrorCode::Internal,
         }
     }
 
@@ -488,7 +491,8 @@ impl TableError {
             | Self::TooLarge { .. }
             | Self::BadOption { .. }
             | Self::AmbiguousDate { .. }
-            | Self::Io(_) => None,
+            | Self::Io(_)
+            | Self::FileChanged => None,
         }
     }
 

@@ -45,7 +45,10 @@ pub(super) fn read(
     input: impl Read,
     sink: &mut dyn ChunkSink,
 ) -> Result<TableSummary, TableError> {
-    match open(context, Lookahead::new(input))? {
+    let content = open(context, Lookahead::new(input))?;
+    let is_compressed = context.expanded.get() > 0;
+    context.is_plain_text.set(matches!(content, Content::Delimited(_, TextSource::Csv)) && !is_compressed);
+    match content {
         Content::Archive(archive) => parts::read(context, archive, sink),
         _ if context.options.member.is_some() => Err(inapplicable("member", "a zip archive or a directory")),
         content @ (Content::Delimited(..) | Content::Json(_) | Content::Typed(_)) => {

@@ -1,34 +1,37 @@
 //! Reading the rows of a text table by a signature.
 //!
-//! One pass usually suffices. The spooled rows are read again if a column of integers has a float, or if a model without
-//! formats meets ambiguous cells. Columns outside the signature get their types from an earlier pass.
+//! One pass usually suffices. The rows are read again if a column of integers has a float, or if a model without
+//! formats meets ambiguous cells. Columns outside the signature are read in the types of their first rows, and again if
+//! later rows change those.
 
 mod blocks;
+mod plan;
 mod scan;
+mod source;
 
 #[cfg(test)]
 mod tests;
 
-use std::{io::Seek, ops::RangeInclusive};
+use std::ops::RangeInclusive;
 
-use dml_core::{ColumnType, sort::SharedSort};
+use dml_core::ColumnType;
 
-use self::scan::{RowFields, ScannedRows, Visitor};
+pub(super) use self::source::{InputFile, RowSource};
+use self::{
+    plan::{ColumnPlan, Planner},
+    scan::{RowFields, ScannedRows},
+};
 use super::{ChunkSink, ReadContext, TableSummary, layout::Layout, output::Output};
 use crate::{
-    BadRows, ERROR_COLUMN, Note, ReadOptions, RowDecoder, SignatureColumn, TableError, TimeSpellings,
-    counted,
+    BadRows, ERROR_COLUMN, Note, RowDecoder, TableError, TimeSpellings, counted,
     csv::{
         chunks::{Chunker, RowSegment},
         format::ColumnFormat,
-        infer::{
-            ColumnRule, InferenceRules, PartialDateEvidence, Presence, RecordInference, TextSource, TypeRule,
-        },
+        infer::{ColumnRule, PartialDateEvidence, TextSource},
         losses::TextLosses,
         records::{CsvRecord, RecordReader},
     },
     reader::decoder::{CellDecoder, CellError, Conventions, Dialect, TableFindings, evident_mark},
-    storage::temporary::TemporaryFile,
     values::{
         column::{Cell, ColumnBuilder},
         value::{self, number::DecimalMark},
@@ -39,40 +42,35 @@ use crate::{
 const SEGMENT_CELLS: usize = 64 << 10;
 const SEGMENT_BYTES: u64 = 1 << 20;
 
-/// The spooled rows of a table.
-pub(super) struct SpooledRows<'a> {
+/// The rows of a text table.
+pub(super) struct TextRows<'a> {
     pub(super) context: &'a ReadContext<'a>,
     pub(super) layout: &'a Layout,
     pub(super) decoder: &'a RowDecoder,
-    pub(super) spool: Box<dyn TemporaryFile>,
+    pub(super) source: RowSource<'a>,
 }
 
-/// The way in which a column of the file is read in one pass.
-struct ColumnPlan<'a> {
-    source: usize,
-    /// The column's entry in the signature. Without one, `format` applies; with one, only its type does.
-    entry: Option<&'a SignatureColumn>,
-    format: ColumnFormat,
-    assumed: Conventions,
-}
-
-impl<'a> SpooledRows<'a> {
+impl<'a> TextRows<'a> {
     pub(super) fn decode(
         mut self,
         rules: Vec<ColumnRule>,
         sink: &mut dyn ChunkSink,
     ) -> Result<TableSummary, TableError> {
-        let (mut plan, mut notes) = self.plan(rules)?;
+        let mut planner = Planner::new(self.context.options, self.layout, self.decoder, rules);
         let mut output = Output::for_text(self.context, sink);
+        let mut first_pass = if planner.needs_rows() { self.infer(&mut planner, &mut output)? } else { None };
+        let (mut plan, mut notes) = planner.plan().or_else(|error| self.source.drain().and(Err(error)))?;
         let mut pass = loop {
-            let mut pass = Pass::new(self.decoder, self.layout, &plan);
+            let is_read = first_pass.is_some();
+            let mut pass = first_pass.take().unwrap_or_else(|| Pass::new(self.decoder, self.layout, &plan));
             let mut is_widened = false;
-            self.scan(&mut |reader, rows| {
-                pass.push(reader, rows, &plan, &mut output)?;
-                // Floats usually show in the first segment, and the rest of such a pass would be wasted.
-                is_widened = pass.ends.is_empty() && pass.widen(&mut plan);
-                Ok(!is_widened)
-            })?;
+            if !is_read {
+                self.source.scan(&mut |reader, rows| {
+                    pass.push(reader, rows, &plan, &mut output)?;
+                    is_widened = pass.widen(&mut plan);
+                    Ok(!is_widened)
+                })?;
+            }
             if !is_widened && !pass.revise(&mut plan) {
                 break pass;
             }
@@ -89,7 +87,7 @@ impl<'a> SpooledRows<'a> {
         if self.context.reader.reports_losses {
             let fields = plan.iter().map(|column| (column.source, column.format.clone()));
             let mut losses = TextLosses::new(self.layout.source, fields);
-            self.scan(&mut |reader, rows| {
+            self.source.scan(&mut |reader, rows| {
                 rows.for_each_row(|row| losses.observe(reader.names().len(), |source| row.field(source)));
                 Ok(true)
             })?;
@@ -110,60 +108,41 @@ impl<'a> SpooledRows<'a> {
         Ok(summary)
     }
 
-    /// Plans the first pass, and infers the columns that the signature does not decode.
-    fn plan(&mut self, mut rules: Vec<ColumnRule>) -> Result<(Vec<ColumnPlan<'a>>, Vec<Note>), TableError> {
-        let Self { context, layout, decoder, .. } = *self;
-        let names: Vec<&str> = layout.names.iter().map(String::as_str).collect();
-        let skipped = ColumnRule { presence: Presence::Skipped, ..ColumnRule::default() };
-        let mut copied = vec![skipped.clone(); rules.len()];
-        let mut plan = Vec::new();
-        for (source, (rule, entry)) in rules.iter_mut().zip(decoder.signature.identify(&names)).enumerate() {
-            let is_inferred = rule.presence != Presence::Skipped && rule.r#type == TypeRule::Inferred;
-            let entry =
-                entry.filter(|entry| entry.required || is_inferred && entry.r#type != ColumnType::Text);
-            if let Some(SignatureColumn { r#type, .. }) = entry {
-                plan.push(ColumnPlan {
-                    source,
-                    entry,
-                    format: ColumnFormat::new(*r#type),
-                    assumed: Conventions::default(),
-                });
-                *rule = skipped.clone();
-            } else if names[source] == ERROR_COLUMN && decoder.bad_rows == BadRows::Mark {
-                *rule = skipped.clone();
-            } else if rule.r#type == TypeRule::Verbatim {
-                std::mem::swap(rule, &mut copied[source]);
+    /// Shows all rows to the planner, and meanwhile decodes them by the plan that the first ones suggest. Returns that
+    /// pass if its plan is the final one.
+    fn infer(
+        &mut self,
+        planner: &mut Planner<'a>,
+        output: &mut Output,
+    ) -> Result<Option<Pass<'a>>, TableError> {
+        let mut attempt = None;
+        let mut is_first = true;
+        self.source.scan(&mut |reader, rows| {
+            planner.observe(&rows);
+            // Planning again after each single record would cost more than another pass.
+            let is_batch = matches!(rows, ScannedRows::Blocks(_));
+            if std::mem::take(&mut is_first)
+                && let Ok((guess, _)) = planner.plan()
+            {
+                attempt = Some((Pass::new(self.decoder, self.layout, &guess), guess));
+            } else if is_batch {
+                attempt.take_if(|(_, guess)| !planner.confirms(guess));
             }
-        }
-        // The model's markers apply to a target of classes, but must not erase an identifier that is copied.
-        let mut with_markers = context.options.clone();
-        with_markers.missing = Some(decoder.markers().to_vec());
-        let inference = |options: &ReadOptions, rules| {
-            RecordInference::new(InferenceRules::new(layout.source, options, rules))
-        };
-        let mut inferences: Vec<_> =
-            inference(&with_markers, rules).into_iter().chain(inference(context.options, copied)).collect();
-        if !inferences.is_empty() {
-            self.scan(&mut |_, rows| {
-                for inference in &mut inferences {
-                    rows.for_each_row(|row| inference.observe(|source| row.field(source)));
+            if let Some((pass, guess)) = &mut attempt {
+                match pass.push(reader, rows, guess, output) {
+                    Ok(()) if !pass.widen(guess) => {}
+                    Err(error @ TableError::Io(_)) => return Err(error),
+                    // Any other error may be due to the guess. If not, the next pass meets it again.
+                    Ok(()) | Err(_) => attempt = None,
                 }
-                Ok(true)
-            })?;
+            }
+            Ok(true)
+        })?;
+        attempt.take_if(|(_, guess)| !planner.confirms(guess));
+        if attempt.is_none() {
+            output.restart();
         }
-        let mut notes = Vec::new();
-        for inference in inferences {
-            let (columns, found) = inference.finish(&layout.names, layout.delimiter)?;
-            notes.extend(found);
-            plan.extend(columns.into_iter().map(|column| ColumnPlan {
-                source: column.source,
-                entry: None,
-                format: column.format,
-                assumed: Conventions::default(),
-            }));
-        }
-        plan.shared_sort_by_key(|column| column.source);
-        if plan.is_empty() { Err(TableError::EmptyFile) } else { Ok((plan, notes)) }
+        Ok(attempt.map(|(pass, _)| pass))
     }
 
     /// Returns the spellings of months and times of day. Other dates end the search at once.
@@ -174,7 +153,7 @@ impl<'a> SpooledRows<'a> {
         let mut columns: Vec<_> =
             temporal.map(|column| (column.source, None::<PartialDateEvidence>)).collect();
         if !columns.is_empty() {
-            self.scan(&mut |_, rows| {
+            self.source.scan(&mut |_, rows| {
                 rows.for_each_row(|row| {
                     columns.retain_mut(|(source, evidence)| {
                         let text = value::trim(row.field(*source).0);
@@ -191,12 +170,6 @@ impl<'a> SpooledRows<'a> {
         let spelled =
             columns.iter().filter_map(|(at, found)| Some((names[*at].clone(), (*found)?.spelling()?)));
         Ok(spelled.collect())
-    }
-
-    /// Visits the rows from the first, until `visit` returns false.
-    fn scan(&mut self, visit: &mut Visitor) -> Result<(), TableError> {
-        self.spool.rewind()?;
-        scan::scan(&mut self.spool, self.layout.record_reader(self.context.limits), visit)
     }
 }
 
@@ -387,7 +360,11 @@ impl<'a> Pass<'a> {
     }
 
     /// Turns integer columns into floats where no later row can change that, and returns true if there were any.
+    /// It checks once per segment. Floats usually show in the first, and the rest of such a pass would be wasted.
     fn widen(&self, plan: &mut [ColumnPlan]) -> bool {
+        if !self.ends.is_empty() {
+            return false;
+        }
         let mut is_changed = false;
         for (column, plan) in self.columns.iter().zip(plan) {
             if let Some(cells) = &column.cells

@@ -26,6 +26,7 @@ pub(crate) use self::{
     dates::missing_offset_note,
     findings::{Conventions, TableFindings},
     numbers::evident_mark,
+    plain::PlainCells,
 };
 use crate::{InputSignature, Note, ReadOptions, TableReader};
 

@@ -40,7 +40,8 @@ mod tests;
 
 use std::{
     cell::{Cell, RefCell},
-    io::{self, Read},
+    fs::File,
+    io::{self, Read, Seek},
     sync::Arc,
 };
 
@@ -48,11 +49,14 @@ use arrow_array::{RecordBatch, new_null_array};
 use dml_core::{Column, ColumnType};
 use dml_memory_limit::meter::{Purpose, require};
 
-use self::lookahead::{Counted, Lookahead};
 pub use self::{
     archive::{MAX_FILES, PartsWriter, choose_files, logged_table_above, pack_directory},
     decompress::is_compressed,
     input_column::InputColumn,
+};
+use self::{
+    decode::InputFile,
+    lookahead::{Counted, Lookahead},
 };
 use crate::{
     BadRows, ERROR_COLUMN, InputFormats, Limits, RowDecoder, SignatureColumn, TimeSpellings,
@@ -236,7 +240,22 @@ impl TableReader {
 
     /// Reads a table, and passes its chunks to `sink`. By default, a table without rows is an error.
     pub fn read(&self, input: impl Read, sink: &mut dyn ChunkSink) -> Result<TableSummary, TableError> {
-        let context = ReadContext::new(self);
+        self.read_in(ReadContext::new(self), input, sink)
+    }
+
+    /// Like [`Self::read`], for a regular file. If it has delimited text for prediction, no temporary copy is made.
+    #[doc(hidden)]
+    pub fn read_file(&self, mut file: &File, sink: &mut dyn ChunkSink) -> Result<TableSummary, TableError> {
+        let input = InputFile { start: file.stream_position()?, file };
+        self.read_in(ReadContext { file: Some(input), ..ReadContext::new(self) }, file, sink)
+    }
+
+    fn read_in(
+        &self,
+        context: ReadContext,
+        input: impl Read,
+        sink: &mut dyn ChunkSink,
+    ) -> Result<TableSummary, TableError> {
         let summary = container::read(&context, context.counting_stored(input), sink);
         let summary = summary.map_err(TableError::unwrap_io)?;
         let notes = condense([self.options.notes(), context.notes.into_inner(), summary.notes].concat());
@@ -319,6 +338,10 @@ struct ReadContext<'a> {
     expanded: Cell<u64>,
     /// The CSV and JSON of all files so far.
     text_bytes: Cell<u64>,
+    /// The input, if it is a regular file.
+    file: Option<InputFile<'a>>,
+    /// True if the input is uncompressed delimited text, which costs less to read again than to copy.
+    is_plain_text: Cell<bool>,
 }
 
 impl<'a> ReadContext<'a> {
@@ -331,6 +354,8 @@ impl<'a> ReadContext<'a> {
             stored: Cell::new(0),
             expanded: Cell::new(0),
             text_bytes: Cell::new(0),
+            file: None,
+            is_plain_text: Cell::new(false),
         }
     }
 

@@ -1,10 +1,10 @@
 //! Reading the rows of a text table whose layout is known.
 
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, Read};
 
 use super::{
     ChunkSink, ReadContext, TableSummary,
-    decode::SpooledRows,
+    decode::{RowSource, TextRows},
     doubtful_types, footer,
     layout::{ColumnRole, Layout},
     output::Output,
@@ -50,9 +50,8 @@ pub(super) fn read_from(
         let kept = layout.names.iter().zip(&rules).filter(|(_, rule)| rule.presence != Presence::Skipped);
         let named = decoder.with_names(kept.map(|(name, _)| name.as_str()));
         let decoder = named.as_ref().unwrap_or(decoder);
-        let mut spool = context.temporary_file();
-        produce(&mut |bytes| Ok(spool.write_all(bytes)?))?;
-        return SpooledRows { context, layout, decoder, spool }.decode(rules, sink);
+        let source = RowSource::new(context, layout, Box::new(|consume| produce(consume)));
+        return TextRows { context, layout, decoder, source }.decode(rules, sink);
     }
     let rules = InferenceRules::new(layout.source, context.options, column_rules(context, layout)?);
     let new_inference = || TypeInference::new(layout.record_reader(context.limits), rules.clone());

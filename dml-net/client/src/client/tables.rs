@@ -1,12 +1,13 @@
 //! The [`Client`] calls that upload and download tables with options, and read their notes.
 
 use axum::body::{Body, Bytes};
+use dml_compute::metrics::Report;
 use dml_net_protocol::{
     compile_once, literal,
     routes::{escape, query},
     view::{
-        DatasetDetails, DownloadOptions, InputFormats, MaxFailed, Note, NoteList, TimeSpellings,
-        UploadOptions,
+        DatasetDetails, DownloadOptions, InputFormats, MaxFailed, NewEvaluation, Note, NoteList,
+        TimeSpellings, UploadOptions,
     },
 };
 use futures_util::Stream;
@@ -15,7 +16,7 @@ use serde::Serialize;
 
 use super::{
     UploadChunk,
-    request::{error_for_status, header_notes},
+    request::{error_for_status, header_notes, json},
 };
 use crate::{Client, ClientError};
 
@@ -83,6 +84,20 @@ impl Client {
     pub async fn check_categories(&self, model: &str, dataset: &str) -> Result<Vec<Note>, ClientError> {
         let path = format!("/v1/models/{}/check?dataset={}", escape(model), escape(dataset));
         Ok(self.get::<NoteList>(&path).await?.notes)
+    }
+
+    /// Like [`Self::evaluate`]. Also returns the notes in the response's header, which has a size limit.
+    #[doc(hidden)]
+    pub async fn evaluate_and_check(
+        &self,
+        model: &str,
+        dataset: &str,
+    ) -> Result<(Report, Vec<Note>), ClientError> {
+        let path = format!("/v1/models/{}/evaluate", escape(model));
+        let response =
+            self.send_json(Method::POST, &path, &NewEvaluation { dataset: dataset.into() }).await?;
+        let notes = header_notes(&response);
+        Ok((json(response).await?, notes))
     }
 
     /// Like [`Self::check_categories`], for the model and the dataset of a batch prediction.

@@ -35,8 +35,9 @@ impl RecordInference {
         }
     }
 
-    pub(crate) fn finish(
-        self,
+    /// Returns the columns and the notes that follow from the rows so far.
+    pub(crate) fn plan(
+        &self,
         names: &[String],
         delimiter: u8,
     ) -> Result<(Vec<PlannedColumn>, Vec<Note>), TableError> {

@@ -14,7 +14,7 @@ use crate::{
         number::NumberParser,
         records::RecordReader,
     },
-    reader::decoder::CellError,
+    reader::decoder::{CellError, PlainCells},
     values::value::number::DecimalMark,
 };
 
@@ -99,10 +99,16 @@ impl ColumnState<'_> {
         parser: &mut NumberParser,
         mut fail: impl FnMut(usize, CellError),
     ) {
-        let plain_type = self.cells.as_ref().and_then(|cells| cells.plain_numbers(plan.format.r#type));
+        let mut plain = match &self.cells {
+            Some(cells) => cells.plain_cells(plan.format.r#type),
+            None => PlainCells::of_format(&plan.format),
+        };
         for rows in block.batches() {
-            let numbers = block.numbers(rows.clone(), plan.source, plain_type, parser);
-            let plain = self.cells.as_ref().map(|cells| cells.plain_cells()).unwrap_or_default();
+            let numbers = block.numbers(rows.clone(), plan.source, plain.numbers, parser);
+            if plain.has_numbers(numbers) {
+                self.builder.push_numbers(numbers);
+                continue;
+            }
             let mut pushed = 0;
             for (at, (row, number)) in rows.zip(numbers).enumerate() {
                 if plain.has_number(*number, || block.value(row, plan.source).0) {
@@ -111,13 +117,14 @@ impl ColumnState<'_> {
                 self.builder.push_numbers(&numbers[pushed..at]);
                 pushed = at + 1;
                 let (field, quoted) = block.value(row, plan.source);
-                if !plain.push_canonical(&mut self.builder, field)
+                if !plain.push_field(&mut self.builder, field)
                     && let Err(error) = self.push_field(plan, field, quoted, row_marks[row])
                 {
                     fail(row, error);
                 }
             }
             self.builder.push_numbers(&numbers[pushed..]);
+            self.cells.iter().for_each(|cells| plain.update(cells));
         }
     }
 }

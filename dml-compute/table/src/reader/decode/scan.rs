@@ -1,6 +1,4 @@
-//! Splitting of spooled rows into blocks, or into single records where a block has a malformed row.
-
-use std::io::Read;
+//! Splitting of rows into blocks, or into single records where a block has a malformed row.
 
 use rayon::prelude::*;
 
@@ -13,8 +11,8 @@ use crate::{
     },
 };
 
-/// Number of bytes that are read at a time.
-const BATCH_BYTES: u64 = 4 * BLOCK_BYTES as u64;
+/// Maximum number of bytes that are split at a time.
+const BATCH_BYTES: usize = 4 * BLOCK_BYTES;
 
 /// Consecutive rows of a table.
 pub(super) enum ScannedRows<'a> {
@@ -56,35 +54,52 @@ impl<'a> RowFields<'a> {
     }
 }
 
-/// Visits the rows of `input` in order, until `visit` returns false.
-pub(super) fn scan(
-    mut input: impl Read,
-    mut reader: RecordReader,
-    visit: &mut Visitor,
-) -> Result<(), TableError> {
-    let mut pending = Vec::new();
-    loop {
-        input.by_ref().take(BATCH_BYTES - pending.len() as u64).read_to_end(&mut pending)?;
-        if pending.is_empty() {
-            let last = reader.finish();
-            return visit_record(&reader, last, visit).map(drop);
+/// Visits rows in order as their bytes arrive, until the visitor returns false or an error occurs.
+pub(super) struct Scanner<'a, 'v> {
+    reader: RecordReader,
+    visit: &'a mut Visitor<'v>,
+    /// `Ok(true)` while the scan continues.
+    outcome: Result<bool, TableError>,
+}
+
+impl<'a, 'v> Scanner<'a, 'v> {
+    pub(super) fn new(reader: RecordReader, visit: &'a mut Visitor<'v>) -> Self {
+        Self { reader, visit, outcome: Ok(true) }
+    }
+
+    pub(super) fn is_active(&self) -> bool {
+        matches!(self.outcome, Ok(true))
+    }
+
+    /// Visits the rows that `bytes` complete. Does nothing once the scan has ended.
+    pub(super) fn push(&mut self, mut bytes: &[u8]) {
+        while self.is_active() && !bytes.is_empty() {
+            let reader = &mut self.reader;
+            let batch = &bytes[..bytes.len().min(BATCH_BYTES)];
+            let ranges = if reader.is_between_records() {
+                split_blocks(batch, reader.delimiter())
+            } else {
+                Vec::new()
+            };
+            self.outcome = if let Some(last) = ranges.last() {
+                bytes = &bytes[last.end..];
+                let texts: Vec<&[u8]> = ranges.into_iter().map(|range| &batch[range]).collect();
+                visit_blocks(reader, &texts, self.visit)
+            } else {
+                // The reader buffers an incomplete record, within the size limits.
+                let found = reader.advance(&mut bytes);
+                visit_record(reader, found, self.visit)
+            };
         }
-        let ranges =
-            if reader.is_between_records() { split_blocks(&pending, reader.delimiter()) } else { Vec::new() };
-        let mut rest = &pending[ranges.last().map_or(0, |last| last.end)..];
-        let continues = if ranges.is_empty() {
-            // The reader buffers an incomplete record, within the size limits.
-            let found = reader.advance(&mut rest);
-            visit_record(&reader, found, visit)?
-        } else {
-            let texts: Vec<&[u8]> = ranges.into_iter().map(|range| &pending[range]).collect();
-            visit_blocks(&mut reader, &texts, visit)?
-        };
-        if !continues {
-            return Ok(());
+    }
+
+    /// Visits a last row that has no line feed. Returns the error that ended the scan, if any.
+    pub(super) fn finish(mut self) -> Result<(), TableError> {
+        if self.outcome? {
+            let last = self.reader.finish();
+            visit_record(&self.reader, last, self.visit)?;
         }
-        let consumed = pending.len() - rest.len();
-        pending.drain(..consumed);
+        Ok(())
     }
 }
 

@@ -66,7 +66,9 @@ pub(crate) struct CellDecoder<'a> {
     pub(super) column: &'a SignatureColumn,
     pub(super) dialect: Dialect,
     /// The numbers or timestamps that the markers stand for.
-    marker_values: Vec<f64>,
+    pub(super) marker_values: Vec<f64>,
+    /// The built-in markers that are categories of the column. Found on first use.
+    marker_categories: Option<Vec<&'a str>>,
     /// Built on first use, for each type in which values of a text feature arrive.
     categories: Vec<(ColumnType, CategoriesByValue<'a>)>,
     pub(crate) assumed: Conventions,
@@ -84,6 +86,7 @@ impl<'a> CellDecoder<'a> {
             column,
             dialect,
             marker_values: Vec::new(),
+            marker_categories: None,
             categories: Vec::new(),
             assumed: Conventions::default(),
             row_mark: None,
@@ -224,7 +227,9 @@ impl<'a> CellDecoder<'a> {
             self.findings.has_quoted_marker = true;
             return Ok(builder.push_field(field, true)?);
         }
-        let is_category = self.column.categories.iter().any(|category| category == text);
+        let categories = self.column.categories.iter().map(String::as_str);
+        let find_markers = || categories.filter(|category| value::is_missing(category)).collect();
+        let is_category = self.marker_categories.get_or_insert_with(find_markers).contains(&text);
         let is_target = !self.column.required && !self.column.categories.is_empty();
         let is_verbatim = self.decoder.signature.origin == Origin::Declared && !is_target;
         // Declared markers replace the built-in ones in text columns.

@@ -20,6 +20,10 @@ impl CellDecoder<'_> {
         self.decoder.options.date_format.iter().chain(&self.column.format.date_format)
     }
 
+    pub(super) fn has_date_pattern(&self) -> bool {
+        self.stated_formats().any(|format| matches!(format, DateFormat::Pattern(_)))
+    }
+
     pub(super) fn stated_order(&self) -> Option<DateOrder> {
         self.stated_formats().find_map(|format| match format {
             DateFormat::Order(order) => Some(*order),
