@@ -28,6 +28,9 @@ const FINE_HALVINGS: u64 = 24;
 /// Spacing of curve points in Manhattan distance, small enough that a plot shows no cut corners.
 const POINT_SPACING: f64 = 0.01;
 
+/// Number of steps through a histogram that take as long as one search in it.
+const STEPS_PER_SEARCH: usize = 8;
+
 /// The exponent field of the lowest score that has a fine level.
 const FIRST_FINE: u64 = 1023 - 1 - FINE_HALVINGS;
 
@@ -86,11 +89,21 @@ impl ScoreHistogram {
 
     /// Merges another histogram into this one.
     pub(super) fn add(&mut self, mut next: Self) {
-        // Each level of the smaller histogram takes a search in the larger one.
         if next.levels() > self.levels() {
             std::mem::swap(self, &mut next);
         }
-        for (level, [negatives, positives]) in next.0 {
+        // One walk over both finds the common levels. Only the others take a search, as do all of a tiny histogram.
+        let walked = if next.levels() * STEPS_PER_SEARCH < self.levels() { 0 } else { self.levels() };
+        let mut known = self.0.iter_mut().take(walked).peekable();
+        let mut searched = Vec::new();
+        for (level, more) in next.0 {
+            while known.next_if(|(other, _)| **other < level).is_some() {}
+            match known.next_if(|(other, _)| **other == level) {
+                Some((_, counts)) => *counts = [counts[0] + more[0], counts[1] + more[1]],
+                None => searched.push((level, more)),
+            }
+        }
+        for (level, [negatives, positives]) in searched {
             let counts = self.0.entry(level).or_default();
             counts[0] += negatives;
             counts[1] += positives;

@@ -106,7 +106,7 @@ pub use self::{
     notes::counted,
     output::export::restore_infinities,
     reader::decoder::CategoriesByValue,
-    storage::temporary::StoredChunk,
+    storage::{sparse_blob::SparseBlob, temporary::StoredChunk},
     values::{
         column::{Cell, ColumnView},
         identifier::is_identifier_name,

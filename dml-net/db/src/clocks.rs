@@ -151,11 +151,12 @@ pub(super) async fn run(state: Weak<DbState>) {
         let others = other_reports(&db).await;
         clock::compare_with(&Vec::from_iter(others.into_iter().flat_map(|other| other.times_ms)));
         let (time, _) = db.deletion_clock.read();
-        let store = db.blobs.store();
+        // Shutdown waits until the store is released, so it must not be held during the sleep.
+        let store = stored.is_none_or(|stored| time.differs_from(stored)).then(|| db.blobs.store());
         drop(db);
         let json = serde_json::to_vec(&time).expect("a time is plain data");
         // A time that is not stored only delays expiry after a restart.
-        if stored.is_none_or(|stored| time.differs_from(stored))
+        if let Some(store) = store
             && matches!(spawn_blocking(move || store.set_setting(CLOCK_KEY, &json)).await, Ok(Ok(())))
         {
             stored = Some(time);
@@ -192,6 +193,16 @@ mod tests {
             confirmed(&[(0, 100), (0, 110), (0, 200), (0, 9000), (0, 300), (0, 400)]),
             [0, 0, 100, 200, 200, 300]
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_dropped_node_releases_its_store_between_two_comparisons() {
+        let db = Db::in_memory().unwrap();
+        let store = std::sync::Arc::downgrade(&db.store());
+        sleep(Duration::from_millis(2100)).await;
+        drop(db);
+        sleep(Duration::from_millis(10)).await;
+        assert_eq!(store.strong_count(), 0);
     }
 
     #[test]

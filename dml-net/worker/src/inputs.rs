@@ -54,10 +54,7 @@ impl WorkerState {
                 }
             }
         };
-        // The last chunk may be short, so leave it out of the estimate.
-        if bytes.len().saturating_mul(count - 1) <= self.cache.max_bytes {
-            self.cache.insert_blob(digest, &bytes);
-        }
+        self.cache.insert_chunk(digest, &bytes, count);
         Ok(bytes)
     }
 
@@ -205,6 +202,17 @@ mod tests {
             );
             assert_eq!(shared.cache.bytes(), cached_bytes);
         }
+    }
+
+    #[tokio::test]
+    async fn chunks_of_mostly_zeros_are_cached_compressed() {
+        let shared = worker();
+        let mut bytes = vec![0; 8 << 20];
+        bytes.iter_mut().step_by(401).for_each(|byte| *byte = 7);
+        let digest = shared.link.put_blob(bytes.clone()).await.unwrap();
+        shared.chunk(ChunkOwner::Dataset(Digest::of(b"table")), digest, 50).await.unwrap();
+        assert!(shared.cache.blob(&digest).is_some_and(|cached| cached == bytes));
+        assert!(shared.cache.bytes() < bytes.len() / 20);
     }
 
     #[tokio::test]

@@ -3,4 +3,5 @@
 pub(crate) mod codec;
 pub(crate) mod expansion;
 pub(crate) mod footprint;
+pub(crate) mod sparse_blob;
 pub(crate) mod temporary;

@@ -405,7 +405,13 @@ impl<'a> ChunkUploader<'a> {
             self.cx.worker.cache.insert_blob(Digest::of(&bytes), &bytes);
         }
         let destination = self.destination.clone();
-        let send = async move { Ok::<_, Problem>(Chunk { rows, ..destination.put(bytes).await? }) };
+        let cache = self.cx.worker.cache.clone();
+        let count = self.chunks.len() + self.in_flight.len() + 1;
+        let send = async move {
+            let stored = destination.put(bytes.clone()).await?;
+            cache.insert_sparse_chunk(stored.digest, &bytes, count);
+            Ok::<_, Problem>(Chunk { rows, ..stored })
+        };
         let task = self.runtime.spawn(propagate_async(send));
         self.in_flight.push_back(task.map(|joined| joined.map_err(internal_error)?).boxed().shared());
         Ok(())

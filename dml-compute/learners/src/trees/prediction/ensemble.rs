@@ -412,18 +412,16 @@ impl Predict for TreeEnsemble {
         let mut scores = self.initial_scores(x);
         let quick_scorer =
             self.layout.quick_scorer.get_or_init(|| QuickScorer::new(&self.trees, self.base.len()));
+        let (rows, width) = x.dim();
+        let values = x.as_slice().filter(|_| rows >= MIN_VECTORIZED_ROWS && width >= self.width());
+        let ranked = quick_scorer.as_ref().zip(values);
+        let ranked = ranked.map(|(scorer, values)| (scorer, scorer.rank_rows(values, width, rows)));
         let mut done = 0;
         for step in (1..=steps).filter(|&step| is_curve_step(step) || step == steps) {
             let trees = done * trees_per_step..step * trees_per_step;
-            if let Some(quick) = quick_scorer
-                && quick.pays_off(trees.len())
-                && x.nrows() >= MIN_VECTORIZED_ROWS
-            {
-                self.add(
-                    &|values, width, scores| quick.add_range(trees.clone(), values, width, scores),
-                    x,
-                    &mut scores,
-                );
+            if let Some((quick_scorer, rows)) = &ranked {
+                let scores = scores.as_slice_mut().expect("the raw scores are in standard layout");
+                quick_scorer.add_range(trees, rows, scores);
             } else {
                 let flat = FlatTrees::new(&self.trees[trees], self.base.len());
                 self.add(&|values, width, scores| flat.add_scores(values, width, scores), x, &mut scores);
@@ -542,7 +540,7 @@ mod tests {
 
     #[test]
     fn each_stage_predicts_like_the_truncated_model() {
-        let rows = 2 * MIN_VECTORIZED_ROWS;
+        let rows = ROWS_PER_BATCH + MIN_VECTORIZED_ROWS;
         let x = Array2::from_shape_vec((rows, WIDTH), values(2, rows, true)).unwrap();
         let model =
             TreeEnsemble::new(Link::Softmax, WIDTH, vec![0.0; 3]).with_trees(trees(1, 60, 1, 3)).unwrap();
@@ -552,6 +550,6 @@ mod tests {
             last = step;
         });
         assert_eq!(last, 20);
-        assert!(QuickScorer::new(model.trees(), 3).unwrap().pays_off(3));
+        assert!(QuickScorer::new(model.trees(), 3).is_some());
     }
 }

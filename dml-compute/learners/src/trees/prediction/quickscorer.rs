@@ -8,6 +8,8 @@ use std::{collections::BTreeMap, ops::Range, sync::OnceLock};
 use dml_compute_base::kernels::quickscorer::{
     self as kernel, LANES, SplitNode, THRESHOLDS, exit_leaves, signed,
 };
+use multiversion::multiversion;
+use rayon::prelude::*;
 
 use super::leaf_masks::{LeafMasks, TREES_PER_GROUP};
 use crate::trees::stored::tree::{Tree, TreeNode};
@@ -25,6 +27,18 @@ const SINGLE_ROW_LIMITS: (usize, usize) = (128, 1 << 14);
 
 /// The number of trees whose leaf values are added to a score before it is stored.
 const FUSED_TREES: usize = 4;
+
+/// The number of thresholds up to which comparing a block of values with each is faster than binary searches.
+const MAX_SCANNED_THRESHOLDS: usize = 16;
+
+/// The number of trees times blocks of rows that is worth a parallel task.
+const MIN_TREES_PER_TASK: usize = 256;
+
+/// The ranks of one feature in a block of rows, as [`kernel::rank_column`] writes them.
+type ColumnRanks = [[i8; LANES]; 2];
+
+/// The ranks of each feature that the trees use, by block of rows.
+pub(super) struct RankedRows(Vec<Vec<ColumnRanks>>);
 
 /// The trees of a model, laid out for QuickScorer.
 #[derive(Debug)]
@@ -46,6 +60,8 @@ struct FeatureThresholds {
     feature: usize,
     /// The distinct thresholds in ascending order, padded with infinity.
     thresholds: [f64; THRESHOLDS],
+    /// The number of thresholds before the padding.
+    count: usize,
 }
 
 /// The location of a tree's splits and leaf values.
@@ -122,7 +138,7 @@ impl QuickScorer {
         let columns = thresholds.into_iter().map(|(feature, used)| {
             let mut thresholds = [f64::INFINITY; THRESHOLDS];
             thresholds[..used.len()].copy_from_slice(&used);
-            FeatureThresholds { feature: feature as usize, thresholds }
+            FeatureThresholds { feature: feature as usize, thresholds, count: used.len() }
         });
         values.extend([0.0; 256]);
         Some(Self {
@@ -137,33 +153,55 @@ impl QuickScorer {
 
     /// Adds the trees' predictions, in order, to the raw scores of rows with `width` values each.
     pub(super) fn add_scores(&self, values: &[f64], width: usize, scores: &mut [f64]) {
-        self.add_range(0..self.trees.len(), values, width, scores);
-    }
-
-    /// Returns true if this many trees save more time than it takes to rank the features of the whole model.
-    pub(super) fn pays_off(&self, trees: usize) -> bool {
-        2 * trees >= self.columns.len()
-    }
-
-    /// Does the same as [`QuickScorer::add_scores`] for a range of the trees.
-    pub(super) fn add_range(&self, trees: Range<usize>, values: &[f64], width: usize, scores: &mut [f64]) {
-        let trees = &self.trees[trees];
         let mut ranks = vec![[[0; LANES]; 2]; self.columns.len()];
         for (block, scores) in scores.chunks_mut(LANES * self.outputs).enumerate() {
             let values = &values[block * LANES * width..][..scores.len() / self.outputs * width];
-            for (column, ranks) in self.columns.iter().zip(&mut ranks) {
-                let values = values.chunks_exact(width).map(|row| row[column.feature]);
-                kernel::rank_column(&column.thresholds, values, ranks);
-            }
-            let leaves_of = |tree: &TreeLayout| {
-                exit_leaves::<false>(&self.splits[tree.splits.clone()], ranks.as_flattened())
-            };
-            let (groups, rest) = if self.outputs == 1 { trees.as_chunks() } else { (&[][..], trees) };
-            groups.iter().for_each(|trees| {
-                self.add_fused_leaf_values(trees, &trees.each_ref().map(leaves_of), scores)
-            });
-            rest.iter().for_each(|tree| self.add_leaf_values(tree, &leaves_of(tree), scores));
+            self.rank_block(values, width, &mut ranks);
+            self.add_block(&self.trees, &ranks, scores);
         }
+    }
+
+    /// Ranks `rows` rows with `width` values each, for any number of calls of [`QuickScorer::add_range`].
+    pub(super) fn rank_rows(&self, values: &[f64], width: usize, rows: usize) -> RankedRows {
+        let rank = |first: usize| {
+            let mut ranks = vec![[[0; LANES]; 2]; self.columns.len()];
+            self.rank_block(&values[first * width..rows.min(first + LANES) * width], width, &mut ranks);
+            ranks
+        };
+        RankedRows((0..rows).into_par_iter().step_by(LANES).map(rank).collect())
+    }
+
+    /// Adds the predictions of a range of the trees, in order, to the raw scores of ranked rows.
+    pub(super) fn add_range(&self, trees: Range<usize>, rows: &RankedRows, scores: &mut [f64]) {
+        let trees = &self.trees[trees];
+        let blocks = scores.par_chunks_mut(LANES * self.outputs).zip(&rows.0);
+        let blocks_per_task = MIN_TREES_PER_TASK.div_ceil(trees.len().max(1));
+        blocks.with_min_len(blocks_per_task).for_each(|(scores, ranks)| self.add_block(trees, ranks, scores));
+    }
+
+    /// Ranks at most [`LANES`] rows.
+    fn rank_block(&self, values: &[f64], width: usize, ranks: &mut [ColumnRanks]) {
+        for (column, ranks) in self.columns.iter().zip(ranks) {
+            let values = values.chunks_exact(width).map(|row| row[column.feature]);
+            if column.count > MAX_SCANNED_THRESHOLDS {
+                kernel::rank_column(&column.thresholds, values, ranks);
+            } else {
+                let mut lanes = [0.0; LANES];
+                lanes.iter_mut().zip(values).for_each(|(lane, value)| *lane = value);
+                rank_by_scan(&column.thresholds[..column.count], &lanes, ranks);
+            }
+        }
+    }
+
+    /// Adds the predictions of `trees` to the raw scores of at most [`LANES`] rows.
+    fn add_block(&self, trees: &[TreeLayout], ranks: &[ColumnRanks], scores: &mut [f64]) {
+        let leaves_of =
+            |tree: &TreeLayout| exit_leaves::<false>(&self.splits[tree.splits.clone()], ranks.as_flattened());
+        let (groups, rest) = if self.outputs == 1 { trees.as_chunks() } else { (&[][..], trees) };
+        groups
+            .iter()
+            .for_each(|trees| self.add_fused_leaf_values(trees, &trees.each_ref().map(leaves_of), scores));
+        rest.iter().for_each(|tree| self.add_leaf_values(tree, &leaves_of(tree), scores));
     }
 
     /// Returns true if [`QuickScorer::add_scores_by_row`] can be used for these trees.
@@ -237,6 +275,21 @@ impl QuickScorer {
     }
 }
 
+/// Does the same as [`kernel::rank_column`] by a linear search, which vectorizes.
+#[multiversion(targets("x86_64+avx2"))]
+fn rank_by_scan(thresholds: &[f64], values: &[f64; LANES], ranks: &mut ColumnRanks) {
+    let mut left = [signed(0); LANES];
+    for &threshold in thresholds {
+        for lane in 0..LANES {
+            left[lane] = left[lane].wrapping_add(i8::from(threshold < values[lane]));
+        }
+    }
+    for lane in 0..LANES {
+        ranks[0][lane] = left[lane] ^ -i8::from(values[lane].is_nan());
+    }
+    ranks[1] = left;
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -265,6 +318,20 @@ mod tests {
                 prop_assert_eq!(scores, tests::reference_scores(&trees, &values, outputs));
             }
         }
+
+    #[test]
+    fn a_scan_finds_the_ranks_of_a_binary_search() {
+        let mut values: [f64; LANES] = std::array::from_fn(|at| at as f64 / 4.0 - 3.0);
+        values[..4].copy_from_slice(&[f64::NAN, f64::INFINITY, f64::NEG_INFINITY, -0.0]);
+        let mut thresholds = [f64::INFINITY; THRESHOLDS];
+        for count in 1..=MAX_SCANNED_THRESHOLDS {
+            thresholds[count - 1] = count as f64 - 2.0;
+            let [mut scanned, mut searched] = [[[0; LANES]; 2]; 2];
+            rank_by_scan(&thresholds[..count], &values, &mut scanned);
+            kernel::rank_column(&thresholds, values.into_iter(), &mut searched);
+            assert_eq!(scanned, searched, "{count} thresholds");
+        }
+    }
 
     #[test]
     fn a_single_leaf_tree_adds_its_value() {
