@@ -123,6 +123,10 @@ fn write_codes(engine: &Engine, out: &Path) -> ExampleResult<()> {
         if !model.pipeline.names().iter().any(|name| name.starts_with("count(") && name.contains(", ")) {
             return Err(format!("the model of {target} has no sparse cross").into());
         }
+        let has_fallback = serde_json::to_value(&model.pipeline)?["sections"]["code_fallbacks"].is_array();
+        if task == Task::Classification && !has_fallback {
+            return Err(format!("the model of {target} has no fallback for new codes").into());
+        }
         fixture.write(&model, &out.join(format!("codes-{target}")))?;
         fixture.write(
             &fixture.fit(linear, &Params::default())?,
@@ -197,6 +201,12 @@ fn write_text_models(engine: &Engine, out: &Path) -> ExampleResult<()> {
         let tree = fixture.fit("decision_tree", &Params::default())?;
         let ensemble = Model::ensemble(Method::Stacking, &[(&chars, 0.5), (&words, 0.3), (&tree, 0.2)])?;
         fixture.write(&chars, &out.join(format!("text-{target}")))?;
+        if task == Task::Regression {
+            let mut recipe = Recipe::current(dml_core::Effort::Fast);
+            recipe.metric = Some("poisson_deviance".into());
+            let counts = Fixture::new(engine, text.as_bytes(), task, target, Some(recipe))?;
+            counts.write(&counts.fit("text_linear", &Params::default())?, &out.join("text-poisson"))?;
+        }
         fixture.write(&ensemble, &out.join(format!("text-{target}-ensemble")))?;
     }
     Ok(())

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use dml_compute::{
     Algorithm, Encoding, Engine, Inputs, MemoryInputs, Model, Registry, WorkError,
     engine::{check_problem, shape},
-    plan::TrainingRequest,
+    plan::{NewValidation, TrainingRequest},
     table::{Limits, read_table},
 };
 use dml_core::{
@@ -106,8 +106,8 @@ impl Table {
     }
 }
 
-/// Returns a table with repeated times, 15,000 categories and free text.
-fn derived_csv() -> String {
+/// Returns a table with repeated times, up to 15,000 categories and free text.
+fn derived_csv(rows: u64) -> String {
     let line = |row: u64| {
         let draw = |column, n| rng::below(rng::draw(4, column), row, n);
         let at = format!(
@@ -120,7 +120,16 @@ fn derived_csv() -> String {
         let review: String = (0..12).map(|at| format!(" w{}", draw(10 + at, 9000))).collect();
         format!("{at},user-{},review{review},{},class {}\n", draw(4, 15_000), draw(5, 1000), draw(6, 4))
     };
-    (0..40_000).map(line).fold("at,user,review,y,label\n".into(), |csv, line| csv + &line)
+    (0..rows).map(line).fold("at,user,review,y,label\n".into(), |csv, line| csv + &line)
+}
+
+/// Returns 5,000 pairs of codes that each have their own target.
+fn pairs_csv() -> String {
+    let line = |row: u64| {
+        let draw = |column, n| rng::below(rng::draw(5, column), rng::below(6, row, 5000), n);
+        format!("u{},i{},{},class {}\n", draw(0, 300), draw(1, 300), draw(2, 1000), draw(3, 3))
+    };
+    (0..20_000).map(line).fold("user,item,y,label\n".into(), |csv, line| csv + &line)
 }
 
 /// Inputs that copy what they return, like a worker. Blobs other than chunks stay in memory.
@@ -316,6 +325,48 @@ impl Harness {
         }
     }
 
+    /// Checks the fit, the prediction and the evaluation of the only model of a request, which must have an encoded
+    /// column whose name contains `column`.
+    fn check_request(&mut self, dataset: &Dataset, request: serde_json::Value, column: &str) {
+        let engine = Engine::new(Registry::default());
+        let estimator = engine.memory_estimator(dataset, rayon::current_num_threads());
+        let mut request: TrainingRequest = serde_json::from_value(request).expect("the request is valid");
+        request.options.validation = Some(NewValidation::Holdout(0.2));
+        let training = request.plan(&engine, dataset).expect("the training is valid");
+        let recipe = training.recipe().expect("the training has a recipe");
+        let split = training.validation_splits()[0];
+        let mut run_stage = |stage: Stage| {
+            let mut params = recipe.apply(&Params::default());
+            let json = serde_json::to_string(&stage).expect("a stage is plain data");
+            params.0.insert("dml.stage".into(), Value::Text(json));
+            let work = training.fit(split, dataset.id(), "dml.stage", &params);
+            let job = JobSpec { parent: None, role: String::new(), work, plan: training.prepare };
+            let result = engine.run(&job, &self.store).expect("the table is valid");
+            self.store.put(result)
+        };
+        let survey = run_stage(Stage::Survey);
+        let prepared = run_stage(Stage::Profile { survey });
+
+        let model = &training.models[0];
+        let what = format!("{column} for {}", request.target);
+        self.requires_tight = false;
+        let work = training.fit(split, prepared, &model.kind, &model.params);
+        let fitted = self.check(&format!("{what}, fit"), estimator.fit(&training, model), model.plan, work);
+        let file = self.store.blob(fitted).expect("the model is stored");
+        let loaded = Model::from_bytes(&file).expect("the model is valid");
+        assert!(loaded.pipeline.names().iter().any(|name| name.contains(column)), "no {what}");
+        let plan = engine.plan_prediction(dataset, &loaded);
+        let work = Work::Predict { model: fitted, dataset: dataset.id() };
+        self.check(&format!("{what}, predict"), estimator.predict(&file), plan, work);
+        let work = Work::Evaluate { problem: training.problem.clone(), models: vec![(fitted, split)] };
+        self.check(
+            &format!("{what}, evaluate"),
+            estimator.evaluate(&training, model),
+            training.evaluate,
+            work,
+        );
+    }
+
     /// Checks a boosted fit in three shards.
     fn check_sharded(&mut self, table: &Table, target: &str) {
         self.check_boosting(table, target, 3, 1.0);
@@ -474,8 +525,21 @@ fn estimates_bound_the_measured_peaks() {
     harness.check_boosting(&long, "label", 1, 0.3);
     harness.check_boosting(&long, "label", 3, 0.3);
     harness.check_sharded(&Table { name: "40 classes", rows: 45_000, classes: 40, ..long }, "label");
-    let dataset = harness.put_csv(derived_csv(), 10_000);
+    let dataset = harness.put_csv(derived_csv(40_000), 10_000);
     harness.check_derived(Task::Regression, "y", &dataset);
     harness.check_derived(Task::Classification, "label", &dataset);
+    // These rows exceed the memory budget of the text model, which therefore samples them.
+    let texts = harness.put_csv(derived_csv(12_000), 12_000);
+    let pairs = harness.put_csv(pairs_csv(), 10_000);
+    for (target, task) in [("y", Task::Regression), ("label", Task::Classification)] {
+        let request = |features: &[&str], kind: &str, params: serde_json::Value| {
+            let models = [json!({"kind": kind, "params": params})];
+            json!({"dataset": "table", "target": target, "task": task, "features": features, "models": models})
+        };
+        let params = json!({"max_ngrams": 20_000, "max_sample_mib": 16});
+        harness.check_request(&texts, request(&["review"], "text_linear", params), "review:ngrams");
+        let params = json!({"n_estimators": 3, "max_leaves": 4, "category_crosses": 1});
+        harness.check_request(&pairs, request(&["user", "item"], "gradient_boosting", params), "count(");
+    }
     assert!(harness.failures.is_empty(), "wrong estimates:\n{}", harness.failures.join("\n"));
 }

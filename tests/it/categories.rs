@@ -86,6 +86,56 @@ fn a_new_category_resembles_the_rare_ones_if_they_are_common() {
     assert!(bias(&model, &rows, "new".into()) > 5.0);
 }
 
+/// Like [`districts`] with 120 districts, whose codes are integers in `column`. `effect` gives that of each.
+fn numbered(column: &str, effect: fn(u64) -> f64) -> Vec<Value> {
+    let row = |row: u64| {
+        let code = if row < 10 { 1000 + row } else { level(1, row, 120) };
+        let y = uniform(2, row) + 0.3 * uniform(4, row) + if row < 10 { 6.0 } else { effect(code) };
+        json!({"x": uniform(2, row), column: code, "y": y})
+    };
+    (0..1200).map(row).collect()
+}
+
+/// Returns the prediction for an average `x` and this value of `column`.
+fn predict_code(model: &TrainedModel, column: &str, code: Value) -> f64 {
+    predict(model, &[json!({"x": 0.5, column: code})])[0]
+}
+
+#[test]
+fn a_new_integer_code_has_a_typical_effect() {
+    for (column, params) in [
+        ("store_id", json!({"n_estimators": 40})),
+        ("store_id", json!({"n_estimators": 40, "integer_categories": 0, "category_crosses": 2})),
+        ("district", json!({"n_estimators": 40, "integer_categories": 1})),
+    ] {
+        let mut rows = numbered(column, |code| 2.0 * uniform(3, code));
+        let trained = |rows: &[Value], recipe| train(rows, recipe, booster(params.clone()));
+        assert!(predict_code(&trained(&rows, 3), column, 5000.into()) > 5.0);
+        // Ordinary codes give from 0.65 to 2.65.
+        let model = TrainedModel::from_bytes(&trained(&rows, 4).model().to_bytes()).unwrap();
+        let new = predict_code(&model, column, 5000.into());
+        assert!((0.6..2.7).contains(&new), "{params}: {new}");
+        assert_eq!(new, predict_code(&model, column, Value::Null));
+
+        for row in &mut rows[10..40] {
+            row[column] = Value::Null;
+            row["y"] = 6.0.into();
+        }
+        let model = trained(&rows, 4);
+        let new = predict_code(&model, column, 5000.into());
+        assert!((0.6..2.7).contains(&new), "{params}: {new}");
+        assert!(predict_code(&model, column, Value::Null) > 5.0);
+    }
+}
+
+#[test]
+fn a_new_integer_follows_its_neighbors_if_their_order_matters() {
+    let rows = numbered("store_id", |code| code as f64 / 30.0 + 0.5 * uniform(3, code));
+    let model = train(&rows, 4, booster(json!({"n_estimators": 40, "category_crosses": 2})));
+    assert!(model.model().pipeline.names().iter().any(|name| name == "count(store_id)"));
+    assert_ne!(predict_code(&model, "store_id", 5000.into()), predict_code(&model, "store_id", Value::Null));
+}
+
 /// Returns 750 pairs of 150 users and 150 items, whose effects are independent of each other.
 fn pairs(rows: std::ops::Range<u64>, code: fn(u64) -> Value) -> Vec<Value> {
     let row = |row: u64| {

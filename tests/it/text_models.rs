@@ -152,6 +152,40 @@ fn a_regression_has_weights_other_columns_and_contributions() {
 }
 
 #[test]
+fn a_deviance_makes_the_effects_multiply() {
+    // Squared error would add the effects, and predict a negative amount for the first class at a low `x`.
+    let mean = |index: u64, x: f64| 1000.0 * (2.0 * (index % 2) as f64 + 3.0 * x).exp();
+    let rows =
+        Vec::from_iter((0..).zip(messages(0..1500, 2, latin)).map(|(index, mut row): (u64, Value)| {
+            let x = uniform(4, index);
+            row["x"] = x.into();
+            row["y"] = (mean(index, x) * (0.8 + 0.4 * uniform(5, index))).into();
+            row
+        }));
+    for metric in ["poisson_deviance", "tweedie_deviance=1.3", "gamma_deviance"] {
+        let mut request = named();
+        request["metric"] = metric.into();
+        let model = train(&rows, request);
+        assert_eq!(model.predictor().min_prediction(), Some(0.0));
+        for x in [0.1, 0.9] {
+            let texts = messages(5000..5040, 2, latin);
+            let new = Vec::from_iter(texts.iter().map(|row| json!({"text": row["text"], "x": x})));
+            let objects = Vec::from_iter(new.iter().map(|row| row.as_object().unwrap().clone()));
+            let batch = from_json_rows(&objects, &model.model().inputs()).unwrap();
+            let explanation = model.predictor().explain(&batch).unwrap();
+            let predictions = model.predict(Table::from_rows(&new)).unwrap();
+            let mut bias = [0.0; 2];
+            for (row, predicted) in predictions.values().unwrap().iter().enumerate() {
+                let explained = explanation.base[row] + explanation.contributions.row(row).sum();
+                assert!((explained - predicted.ln()).abs() < 1e-9);
+                bias[row % 2] += (predicted / mean(row as u64, x)).ln() / 20.0;
+            }
+            assert!(bias.iter().all(|bias| bias.abs() < 0.4), "{metric} at {x}: {bias:?}");
+        }
+    }
+}
+
+#[test]
 fn earlier_recipes_have_no_text_model() {
     let rows = messages(0..100, 2, latin);
     let mut request = named();

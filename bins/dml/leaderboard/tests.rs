@@ -171,6 +171,36 @@ fn the_verdict_claims_no_more_than_the_scores_show() {
 }
 
 #[test]
+fn the_verdict_compares_costs_and_omits_the_precision_of_few_rows() {
+    let verdict = |wrong: u32, right: u32| {
+        let confusion = |matrix: Json| json!({"labels": ["No", "Yes"], "matrix": matrix});
+        let missed = 10 - right;
+        let score = json!({
+            "rows": 100, "log_loss": 0.2, "accuracy": f64::from(100 - wrong - missed) / 100.0,
+            "recall": f64::from(right) / 10.0, "precision": f64::from(right) / f64::from(wrong + right),
+            "cost": f64::from(2 * wrong + 5 * missed) / 100.0,
+            "confusion": confusion(json!([[90 - wrong, wrong], [missed, right]])),
+        });
+        let baseline = json!({"rows": 100, "log_loss": 0.33, "accuracy": 0.9, "cost": 0.5,
+                              "confusion": confusion(json!([[90, 0], [10, 0]]))});
+        let models = [model("forest", "succeeded", score)];
+        let fields = json!({"models": models, "baseline": baseline, "metric": "log_loss", "positive": "Yes",
+                            "threshold": "cost=2:5"});
+        lines(fields).remove(0)
+    };
+    let cheaper = verdict(2, 8);
+    for words in
+        ["beats the baseline", "80 % of its 'Yes' predictions", "cost 0.14", "against 0.5", "no row and 1.8"]
+    {
+        assert!(cheaper.contains(words), "{cheaper}");
+    }
+    let dearer = verdict(3, 1);
+    for words in ["does not beat the baseline on cost", "for only 4 held-out rows", "cost 0.51"] {
+        assert!(dearer.contains(words) && !dearer.contains("25 %"), "{dearer}");
+    }
+}
+
+#[test]
 fn eliminated_models_have_no_rank_and_a_worse_ensemble_is_explained() {
     let score = |accuracy: f64| json!({"rows": 40, "accuracy": accuracy});
     let models = [("ensemble", 0.8), ("tree", 0.9), ("forest", 0.85), ("bayes", 0.7)];

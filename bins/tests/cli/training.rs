@@ -151,6 +151,8 @@ fn following_the_notes_removes_them() {
 
     let by_cost = run(here, &format!("{train} --threshold cost=1:5")).done();
     assert_contains(&by_cost, &["(tuned for cost=1:5)", "expected: cost per row 0.", "expected: recall 0."]);
+    let words = Vec::from_iter(by_cost.split_whitespace()).join(" ");
+    assert_contains(&words, &["Its errors cost 0."]);
 }
 
 #[test]

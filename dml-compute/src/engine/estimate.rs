@@ -449,7 +449,8 @@ impl MemoryEstimator<'_> {
         let mut generated = GenerationOptions::new(kind, params, table.named_codes);
         generated.sparse_crosses *= usize::from(table.has_many_values);
         let codes = if generated.sparse_crosses > 0 { table.derived.code_columns() } else { 0 };
-        let width = table.width(encoding) + codes + generated.max_width();
+        let replaced = if kind == TEXT_MODEL { table.derived.replaced_width() } else { 0 };
+        let width = table.width(encoding) + codes + generated.max_width() - replaced;
         let mut size = FitSize::new(table.shape, width, self.chunk_rows, plan, self.threads, table.leaves);
         let (texts, text_bytes) = if kind == TEXT_MODEL { table.derived.free_texts() } else { (0, 0.0) };
         size.text_bytes = text_bytes;

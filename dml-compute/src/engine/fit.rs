@@ -13,6 +13,7 @@ use crate::{
     learner::{Fit, Reduced},
     learners::text::{TEXT_MODEL, detach_ngrams},
     model::{Model, floor_for},
+    preprocess::features::generated::CodeFallback,
     registry::AnyLearner,
 };
 
@@ -125,6 +126,10 @@ pub(super) fn finish_model(
         fallbacks.iter_mut().for_each(|fallback| fallback.leading.clear());
     }
     pipeline.sections.fallbacks = (!fallbacks.is_empty()).then_some(fallbacks);
+    if fit.params.rules().has_category_fallbacks {
+        let fallbacks = CodeFallback::choose(&pipeline, profile, fit.rows);
+        pipeline.sections.code_fallbacks = (!fallbacks.is_empty()).then_some(fallbacks);
+    }
     pipeline.sections.min_prediction = floor_for(learner.kind().name, fit.params, &profile.targets);
     Model {
         task: fit.task,

@@ -7,6 +7,7 @@ mod model;
 mod predictions;
 mod rows;
 mod table;
+mod time_limit;
 mod trainer;
 mod wording;
 

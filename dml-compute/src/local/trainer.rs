@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::{Error, Table, TrainedModel, wording};
+use super::{Error, Table, TrainedModel, time_limit::train_within, wording};
 use crate::{
     Engine, Registry,
     plan::{LocalTable, NEVER_CANCELLED, NewValidation, Runner, TrainingRequest},
@@ -10,7 +10,8 @@ use crate::{
 
 /// Runs a [`TrainingRequest`] in this process, on rayon's threads. The table is held in memory.
 ///
-/// The request's `dataset`, name, priority and requirements have no effect.
+/// The request's `dataset`, name, priority and requirements have no effect. Its time limit counts from when the table has
+/// been read.
 ///
 /// ```
 /// use std::sync::atomic::AtomicBool;
@@ -114,7 +115,10 @@ fn train(
     runner: &mut Runner<'_>,
 ) -> Result<TrainedModel, Error> {
     let is_validated = request.options.validation != Some(NewValidation::Folds(0));
-    let training = table.train(request, runner)?;
+    let training = match request.time_limit {
+        Some(limit) => train_within(&table, &request, limit.duration(), runner)?,
+        None => table.train(request, runner)?,
+    };
     let model = TrainedModel::new(training.model, runner.engine.registry())?;
     let metrics = is_validated.then_some(training.metrics);
     Ok(model.with_results(Some(training.id), metrics, wording::notes(table.with_notes(training.notes))))

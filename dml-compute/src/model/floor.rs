@@ -6,7 +6,10 @@ use dml_core::Params;
 
 use super::{Loaded, Model, Predictor};
 use crate::{
-    explain::Scale, learner::Scores, learners::trees::ObjectiveKind, metrics::requested_power,
+    explain::Scale,
+    learner::Scores,
+    learners::{text::TEXT_MODEL, trees::ObjectiveKind},
+    metrics::requested_power,
     preprocess::prepare::TargetStats,
 };
 
@@ -19,7 +22,8 @@ pub(crate) fn floor_for(kind: &str, params: &Params, targets: &TargetStats) -> O
     if !params.rules().keeps_amounts_nonnegative || targets.count == 0 || targets.min < 0.0 {
         return None;
     }
-    let has_log_link = kind == "glm" || ObjectiveKind::from_params(params).is_deviance();
+    let has_log_link =
+        ["glm", TEXT_MODEL].contains(&kind) || ObjectiveKind::from_params(params).is_deviance();
     if has_log_link || requested_power(params).is_none() {
         return Some(0.0);
     }

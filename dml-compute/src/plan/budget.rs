@@ -30,8 +30,7 @@ impl TrainingRequest {
     /// Returns the budget, or an error if one is given that would be ignored.
     pub(super) fn budget(&self, recipe: Option<&Recipe>) -> Result<f64, PlanError> {
         if self.time_limit.is_some() {
-            let detail =
-                "only a cluster enforces a time limit: send the request to one, or set a budget instead";
+            let detail = "only a cluster or Trainer::train enforces a time limit: use one of them, or set a budget instead";
             return Err(PlanError::new(ErrorCode::BadRecipe, detail));
         }
         let applies = self.models.is_empty()

@@ -9,7 +9,7 @@ const MAX: Duration = Duration::from_secs(365 * DAY);
 const EXPECTED: &str =
     "time_limit must be a number of seconds or a duration such as \"10m\", from 0 to 365 days";
 
-/// The time after which a cluster delivers the best training that has finished.
+/// The time after which the best training that has finished is delivered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TimeLimit(Duration);
 

@@ -146,7 +146,7 @@ fn render(
                 ", seed " (training.seed) ", created " (format::ago(training.created_ms)) ", ID " (format::id(&training.id))
                 @if let Some(ensemble) = &training.ensemble { " " (format::badge(&format!("{} ensemble", ensemble.method.name()), "idle")) } }
             (verdict::render(&training_verdict(training, best).unwrap_or_else(|| describe_state(training.state).into())))
-            @if let Some(evaluation) = evaluation { (ensemble_summary(evaluation)) }
+            @if let Some(evaluation) = evaluation { (ensemble_summary(evaluation, training.ranked_by())) }
         }
         div.actions {
             div #next.actions data-live[!finished] { (next_actions(training)) }
@@ -202,8 +202,9 @@ fn next_actions(training: &TrainingDetails) -> Markup {
 }
 
 /// Renders an ensemble's score and the errors of its members.
-fn ensemble_summary(evaluation: &EnsembleView) -> Markup {
-    let metric = primary(evaluation.task);
+fn ensemble_summary(evaluation: &EnsembleView, ranked_by: &str) -> Markup {
+    let is_reported = evaluation.quality.as_ref().is_some_and(|quality| quality.get(ranked_by).is_some());
+    let metric = if is_reported { ranked_by } else { primary(evaluation.task) };
     html! {
         p { "Ensemble of " strong { (evaluation.members_used) " of " (evaluation.members_total) } " models"
             @if let Some(quality) = &evaluation.quality {

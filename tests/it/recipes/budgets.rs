@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use dml::{
+    Table, Trainer,
     core::training::State,
     view::{NewValidation, Paging, TrainingRequest},
 };
@@ -66,6 +67,30 @@ async fn a_time_limit_keeps_the_last_result_and_cancels_the_next() {
     let race = client.get_training(&last).await.unwrap();
     assert_eq!(race.state, State::Cancelled);
     assert_eq!(client.create_training(&race.to_request("loans").into()).await.unwrap().id, race.id);
+}
+
+#[test]
+fn a_time_limit_applies_in_process() {
+    let rows = Vec::from_iter((0..60).map(|row| json!({"x": row, "y": 2 * row + row % 7})));
+    let mut progress = Vec::new();
+    let mut train = |mut request: Value| {
+        request["dataset"] = "".into();
+        request["target"] = "y".into();
+        request["budget"] = 0.02.into();
+        let request: TrainingRequest = serde_json::from_value(request).unwrap();
+        progress.clear();
+        Trainer::new(&request).on_progress(|fraction| progress.push(fraction)).train(Table::from_rows(&rows))
+    };
+    let error = |result: Result<_, dml::Error>| result.err().unwrap().to_string();
+    assert!(error(train(json!({"time_limit": 0}))).contains("even the smallest budget"));
+    assert!(error(train(json!({"time_limit": "1d", "effort": "fast"}))).contains("scales the portfolio"));
+    let plain = train(json!({})).unwrap();
+    let limited = train(json!({"time_limit": "1d"})).unwrap();
+    assert_eq!(limited.model().to_bytes(), plain.model().to_bytes());
+    assert!(
+        limited.notes().iter().any(|note| note.code == "time-limit-budget" && note.message.ends_with("0.02"))
+    );
+    assert!(progress.is_sorted() && progress.last() == Some(&1.0), "{progress:?}");
 }
 
 #[tokio::test]

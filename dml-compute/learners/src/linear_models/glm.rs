@@ -105,13 +105,14 @@ fn algorithm() -> Algorithm {
     }
 }
 
+/// Returns the prediction whose logarithm is `log`.
+pub(crate) fn inverse_link(log: f64) -> f64 {
+    libm::exp(log.clamp(-MAX_LOG_PREDICTION, MAX_LOG_PREDICTION))
+}
+
 impl Predict for GlmModel {
     fn predict(&self, x: &Array2<f64>) -> Scores {
-        let values = self
-            .log
-            .predict_values(x)
-            .into_iter()
-            .map(|log| libm::exp(log.clamp(-MAX_LOG_PREDICTION, MAX_LOG_PREDICTION)));
+        let values = self.log.predict_values(x).into_iter().map(inverse_link);
         Scores::Values(Array1::from_iter(values))
     }
 

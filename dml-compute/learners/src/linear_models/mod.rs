@@ -4,6 +4,8 @@
 pub mod coordinate_descent;
 #[doc(hidden)]
 pub mod descent;
+#[doc(hidden)]
+pub mod deviance;
 pub mod elastic_net;
 pub mod glm;
 #[doc(hidden)]

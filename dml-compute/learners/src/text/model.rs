@@ -1,7 +1,6 @@
 //! The fitted model, which adds the scores of each text to a linear function of the other features.
 
 use dml_compute_base::kernels::softmax;
-use dml_core::Task;
 use ndarray::{Array2, ArrayView1};
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +11,12 @@ use crate::{
         explain::{ExplainError, Explainer, background},
         onnx,
     },
-    linear_models::{descent::clamp_score, gram::LinearModel, softmax::Softmax},
+    linear_models::{
+        descent::clamp_score,
+        glm::{GlmModel, inverse_link},
+        gram::LinearModel,
+        softmax::Softmax,
+    },
 };
 
 /// The effect of one encoded feature on consecutive outputs: all of them, or the one that a text's score belongs to.
@@ -25,9 +29,18 @@ pub(super) struct Term {
     pub(super) importance: f64,
 }
 
+/// The scale of a model's outputs.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Link {
+    Identity,
+    Logit,
+    Log,
+}
+
 #[derive(Serialize, Deserialize)]
 pub(crate) struct TextModel {
-    pub(super) task: Task,
+    pub(super) link: Link,
     /// One for regression and for two classes, and otherwise one per class.
     pub(super) intercepts: Vec<f64>,
     pub(super) terms: Vec<Term>,
@@ -64,8 +77,11 @@ impl TextModel {
         let weights =
             |output| Vec::from_iter(self.terms.iter().map(|term| weight(term, output).unwrap_or(0.0)));
         let intercept = *self.intercepts.first()?;
-        if self.task == Task::Regression {
-            return Some(Box::new(LinearModel { intercept, weights: weights(0) }));
+        let linear = || LinearModel { intercept, weights: weights(0) };
+        match self.link {
+            Link::Identity => return Some(Box::new(linear())),
+            Link::Log => return Some(Box::new(GlmModel { log: linear() })),
+            Link::Logit => {}
         }
         let outputs =
             self.intercepts.iter().enumerate().map(|(at, last)| [weights(at), vec![*last]].concat());
@@ -76,8 +92,10 @@ impl TextModel {
 impl Predict for TextModel {
     fn predict(&self, x: &Array2<f64>) -> Scores {
         let outputs = x.rows().into_iter().map(|row| self.outputs(row));
-        if self.task == Task::Regression {
-            return Scores::Values(outputs.flatten().collect());
+        match self.link {
+            Link::Identity => return Scores::Values(outputs.flatten().collect()),
+            Link::Log => return Scores::Values(outputs.flatten().map(inverse_link).collect()),
+            Link::Logit => {}
         }
         let mut probabilities = Array2::zeros((x.nrows(), self.classes()));
         for (mut logits, mut row) in outputs.zip(probabilities.rows_mut()) {

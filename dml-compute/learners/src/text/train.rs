@@ -4,13 +4,16 @@ use dml_core::Task;
 
 use super::{
     TEXT_MODEL, max_ngrams,
-    model::{Term, TextModel},
+    model::{Link, Term, TextModel},
     sample::{self, TextRow},
     solver::{SparseRow, SparseTable},
     tuning::fit_table,
     vocabulary::{NgramScores, NgramVocabulary},
 };
-use crate::{Fit, WorkError, linear_models::softmax::outputs};
+use crate::{
+    Fit, WorkError,
+    linear_models::{deviance::requested_power, softmax::outputs},
+};
 
 /// The value of the constant feature, which follows the encoded ones.
 const CONSTANT: f64 = 0.5;
@@ -31,6 +34,8 @@ struct Scaling {
     /// The mean and standard deviation of a numeric target; 0 and 1 for classes.
     target_mean: f64,
     target_std: f64,
+    /// The variance power of the deviance that the training asks for. The target is then only divided by its mean.
+    power: Option<f64>,
 }
 
 impl Scaling {
@@ -57,7 +62,16 @@ impl Scaling {
         }
         let factor = (DENSE_SQUARES / squares.max(1.0)).sqrt();
         let target_std = if target_std > 0.0 { target_std } else { 1.0 };
-        Ok(Self { means, centers, factor, mean_weight, target_mean, target_std })
+        let power = requested_power(fit.params).filter(|_| fit.task == Task::Regression);
+        if power.is_some() {
+            if rows.iter().any(|row| row.target < 0.0) {
+                return Err(WorkError::Input(format!(
+                    "{TEXT_MODEL} needs targets that are never negative for a deviance: use the metric rmse"
+                )));
+            }
+            target_mean = target_mean.max(f64::MIN_POSITIVE);
+        }
+        Ok(Self { means, centers, factor, mean_weight, target_mean, target_std, power })
     }
 
     /// Returns a row with its encoded features, the constant, and the n-grams of each text.
@@ -73,9 +87,13 @@ impl Scaling {
             first += vocabulary.keys.len();
         }
         entries.shrink_to_fit();
+        let target = match self.power {
+            Some(_) => row.target / self.target_mean,
+            None => (row.target - self.target_mean) / self.target_std,
+        };
         SparseRow {
             entries,
-            target: ((row.target - self.target_mean) / self.target_std) as f32,
+            target: target as f32,
             weight: (row.weight / self.mean_weight).max(MIN_WEIGHT) as f32,
             split: row.split,
         }
@@ -97,9 +115,21 @@ pub(super) fn train(fit: &Fit) -> Result<TextModel, WorkError> {
     }
     let width = fit.rows.width();
     let features = width + 1 + vocabularies.iter().map(|vocabulary| vocabulary.keys.len()).sum::<usize>();
-    let table = SparseTable { offsets: offsets(fit.classes, &encoded), rows: encoded, features };
+    let table = SparseTable {
+        offsets: offsets(fit.classes, &encoded),
+        rows: encoded,
+        features,
+        power: scaling.power,
+    };
     let given = Some(fit.params.float("C")).filter(|c| *c > 0.0).map(|c| c.max(1e-9));
     let (coefficients, [offset_factor, factor]) = fit_table(fit, &table, given)?;
+    let (link, origin, unit) = match (scaling.power, fit.task) {
+        (Some(power), _) => {
+            (Link::Log, libm::log(scaling.target_mean) + table.log_shift(power, &coefficients, factor), 1.0)
+        }
+        (None, Task::Regression) => (Link::Identity, scaling.target_mean, scaling.target_std),
+        (None, Task::Classification) => (Link::Logit, 0.0, 1.0),
+    };
     let SparseTable { offsets, .. } = table;
 
     // A model of two classes has one output, which is the difference between their scores.
@@ -108,15 +138,11 @@ pub(super) fn train(fit: &Fit) -> Result<TextModel, WorkError> {
         _ => f64::from(scores[output]),
     };
     let coefficient = |feature: usize, output: usize| {
-        factor
-            * scaling.target_std
-            * of_output(&coefficients[feature * offsets.len()..][..offsets.len()], output)
+        factor * unit * of_output(&coefficients[feature * offsets.len()..][..offsets.len()], output)
     };
     let outputs = outputs(fit.classes);
     let mut intercepts = Vec::from_iter((0..outputs).map(|output| {
-        scaling.target_mean
-            + offset_factor * of_output(&offsets, output)
-            + CONSTANT * coefficient(width, output)
+        origin + offset_factor * of_output(&offsets, output) + CONSTANT * coefficient(width, output)
     }));
     let mut terms = Vec::new();
     for (feature, (mean, center)) in scaling.means.iter().zip(&scaling.centers).enumerate() {
@@ -136,7 +162,7 @@ pub(super) fn train(fit: &Fit) -> Result<TextModel, WorkError> {
         terms.splice(at..at, score_terms(&scores, &rows[..rows.len().min(BACKGROUND_ROWS)], text));
         ngrams.push(scores);
     }
-    Ok(TextModel { task: fit.task, intercepts, terms, ngrams })
+    Ok(TextModel { link, intercepts, terms, ngrams })
 }
 
 fn choose_vocabularies(fit: &Fit, rows: &[TextRow], texts: usize) -> Result<Vec<NgramVocabulary>, WorkError> {

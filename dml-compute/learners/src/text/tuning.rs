@@ -3,8 +3,11 @@
 //! Regularization that ranks the classes well leaves the probabilities too close to the prior. Each strength is therefore
 //! compared after temperature scaling (Guo et al. 2017, "On calibration of modern neural networks").
 
-use super::solver::{Solver, SparseRow, SparseTable};
-use crate::{Fit, WorkError, linear_models::softmax::softmax};
+use super::solver::{DevianceTerms, Solver, SparseRow, SparseTable};
+use crate::{
+    Fit, WorkError,
+    linear_models::{deviance::deviance, softmax::softmax},
+};
 
 /// The values of `C` that are tried in turn, each starting from the solution of the last.
 const PATH: [f64; 6] = [0.25, 1.0, 4.0, 16.0, 64.0, 256.0];
@@ -78,7 +81,7 @@ fn tune(fit: &Fit, table: &SparseTable) -> Result<(f64, Calibration), WorkError>
             solver.run(fit, c, PATH_EPOCHS)?;
             rows.iter().zip(&mut rest).for_each(|(row, scores)| solver.add_scores(row, scores));
         }
-        let (loss, calibration) = calibrate(&table.offsets, &held_out, &scores);
+        let (loss, calibration) = calibrate(table, &held_out, &scores);
         if loss < lowest {
             best = (c, calibration);
         }
@@ -92,7 +95,8 @@ fn tune(fit: &Fit, table: &SparseTable) -> Result<(f64, Calibration), WorkError>
 
 /// Returns the least loss of held-out scores, and the calibration that has it. A unit penalty keeps each factor near 1 if
 /// the rows do not determine it.
-fn calibrate(offsets: &[f32], rows: &[&SparseRow], scores: &[f32]) -> (f64, Calibration) {
+fn calibrate(table: &SparseTable, rows: &[&SparseRow], scores: &[f32]) -> (f64, Calibration) {
+    let offsets = &table.offsets;
     let mut factors: Calibration = [1.0; 2];
     let mut best = (f64::INFINITY, factors);
     let mut cells = vec![0.0; offsets.len()];
@@ -107,11 +111,19 @@ fn calibrate(offsets: &[f32], rows: &[&SparseRow], scores: &[f32]) -> (f64, Cali
                 *cell = factors[0] * inputs(at)[0] + factors[1] * inputs(at)[1];
             }
             if let [predicted] = cells[..] {
-                let error = predicted - f64::from(row.target);
+                let target = f64::from(row.target);
                 let [_, score] = inputs(0);
-                loss += 0.5 * weight * error * error;
-                gradient[1] += weight * error * score;
-                hessian[1][1] += weight * score * score;
+                if let Some(power) = table.power {
+                    let terms = DevianceTerms::new(power, predicted, row);
+                    loss += 0.5 * weight * deviance(power, terms.mean, target);
+                    gradient[1] += weight * terms.slope() * score;
+                    hessian[1][1] += weight * terms.curvature() * score * score;
+                } else {
+                    let error = predicted - target;
+                    loss += 0.5 * weight * error * error;
+                    gradient[1] += weight * error * score;
+                    hessian[1][1] += weight * score * score;
+                }
                 continue;
             }
             let class = row.target as usize;

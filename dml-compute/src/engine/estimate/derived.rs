@@ -122,6 +122,11 @@ impl DerivedBounds {
         (self.words.len().min(MAX_TEXTS), self.words.iter().map(length).sum())
     }
 
+    /// Returns the number of dense word columns that a text model replaces with its scores.
+    pub(super) fn replaced_width(&self) -> usize {
+        self.words.len().min(MAX_TEXTS) * (1 + self.outputs + FeatureLimits::COUNTED_WORDS.1)
+    }
+
     fn vocabularies(&self) -> impl Iterator<Item = &VocabularyBounds> {
         self.values.iter().chain(&self.words)
     }

@@ -9,7 +9,9 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use dml_core::{Dataset, Method, Params, Split, job::LearningProblem, rng, sort::SharedSort};
+use dml_core::{
+    Dataset, Method, Metric, Params, Recipe, Split, Task, job::LearningProblem, rng, sort::SharedSort,
+};
 use ndarray::Array1;
 
 use super::evaluate::{class_labels, sampling_seed, true_targets};
@@ -21,7 +23,7 @@ use crate::{
     ensemble::{combine, stacking_weights, uniform_weights},
     error::WorkError,
     learner::Scores,
-    metrics::{Metrics, Report, Tally},
+    metrics::{Metrics, PartTally, Report, Scoring, Tally, Weight},
     model::{self, Model, Predictor, align_classes},
 };
 
@@ -38,6 +40,8 @@ pub struct HeldOut {
     plain: Sample,
     /// The sample for the first member that was scored.
     chosen: OnceLock<Sample>,
+    /// Set if the members' recipe has a metric that a [`Tally`] lacks.
+    scoring: OnceLock<Scoring>,
 }
 
 /// Sampled test rows of one rule.
@@ -77,7 +81,8 @@ impl HeldOut {
         let classes = class_labels(&dataset, &problem, learned.to_vec());
         let rule = SplitRule::new(*split, &Params::default());
         let plain = Sample::read(&dataset, &problem, &classes, rule, most, inputs)?;
-        Ok(Self { dataset, problem, classes, split: *split, most, plain, chosen: OnceLock::new() })
+        let chosen = OnceLock::new();
+        Ok(Self { dataset, problem, classes, split: *split, most, plain, chosen, scoring: OnceLock::new() })
     }
 
     /// Returns the sample, which follows `rule` unless a member has already been scored.
@@ -106,6 +111,13 @@ impl HeldOut {
             self.plain.rule.clone()
         };
         let sample = self.choose(&rule, inputs)?;
+        let metric = Recipe::from_params(&model.params).and_then(|recipe| recipe.metric);
+        if model.task == Task::Regression
+            && model.params.rules().trains_for_deviance
+            && metric.is_some_and(|metric| metric != Metric::Mae.name())
+        {
+            self.scoring.get_or_init(|| Scoring::new(model.task, &[], &model.params));
+        }
         let mut parts = Vec::new();
         for (chunk, rows) in &sample.rows {
             let batch = read_chunk(&self.dataset, *chunk, inputs)?;
@@ -154,9 +166,18 @@ impl HeldOut {
         let truth =
             rows.map(|(truth, fits_weights)| if stacked && *fits_weights { f64::NAN } else { *truth });
         let truth: Array1<f64> = truth.collect();
-        let mut tally = Tally::new(self.problem.task, self.classes.len());
-        tally.record(&combined, truth.view());
-        Some(EnsembleEvaluation { weights, report: Metrics::summarize(&[tally.metrics()], &self.classes) })
+        let metrics = if let Some(scoring) = self.scoring.get() {
+            let mut tally = PartTally::new(scoring);
+            for (row, truth) in truth.iter().enumerate() {
+                tally.record(scoring, &combined, row, *truth, Weight::unweighted(1));
+            }
+            tally.metrics(scoring)
+        } else {
+            let mut tally = Tally::new(self.problem.task, self.classes.len());
+            tally.record(&combined, truth.view());
+            tally.metrics()
+        };
+        Some(EnsembleEvaluation { weights, report: Metrics::summarize(&[metrics], &self.classes) })
     }
 }
 

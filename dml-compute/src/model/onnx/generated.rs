@@ -5,8 +5,28 @@ use crate::{
         Attribute::{Doubles, Int, Ints},
         Graph, Type, Value,
     },
-    preprocess::features::generated::{Generated, Lookup, Operator, SparseCross},
+    preprocess::features::generated::{CodeFallback, Generated, Lookup, Operator, SparseCross},
 };
+
+/// Returns the encoded matrix `x` with the substitutes for new integer codes.
+pub(super) fn replace_new_codes(
+    graph: &mut Graph,
+    fallbacks: &[CodeFallback],
+    width: usize,
+    mut x: Value,
+) -> Value {
+    for fallback in fallbacks {
+        let operands = [look_up_sparse(graph, &fallback.known, x), graph.doubles(&[1], &[0.0])];
+        let is_new = graph.node("Equal", &operands, &[]);
+        let columns = graph.integers(&[1, width], &Vec::from_iter(0..width as i64));
+        let column = graph.integers(&[1], &[fallback.column() as i64]);
+        let is_code = graph.node("Equal", &[columns, column], &[]);
+        let applies = graph.node("And", &[is_new, is_code], &[]);
+        let substitute = graph.doubles(&[1], &[fallback.substitute.unwrap_or(f64::NAN)]);
+        x = graph.node("Where", &[applies, substitute, x], &[]);
+    }
+    x
+}
 
 /// Returns the encoded matrix `x` followed by the generated columns.
 pub(super) fn append(graph: &mut Graph, generated: &[Generated], x: Value) -> Value {

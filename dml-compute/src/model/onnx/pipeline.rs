@@ -69,6 +69,7 @@ pub(super) fn encode(
         }
     }
     let x = join(graph, &parts);
+    let x = generated::replace_new_codes(graph, pipeline.code_fallbacks(), pipeline.base_width(), x);
     generated::append(graph, pipeline.generated(), x)
 }
 

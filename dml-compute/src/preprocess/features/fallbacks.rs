@@ -126,8 +126,13 @@ impl CategoryRows<'_> {
                 unseen += rows;
             }
         }
-        unseen >= ORDINARY_ROWS.max(ORDINARY_SHARE.0 * total).min(ORDINARY_SHARE.1 * total)
+        is_ordinary(unseen, total)
     }
+}
+
+/// Returns `true` if new values are ordinary in a column of `total` training rows, of which `unseen` are encoded like one.
+pub(super) fn is_ordinary(unseen: f64, total: f64) -> bool {
+    unseen >= ORDINARY_ROWS.max(ORDINARY_SHARE.0 * total).min(ORDINARY_SHARE.1 * total)
 }
 
 /// Returns the median of codes that each have a number of rows.

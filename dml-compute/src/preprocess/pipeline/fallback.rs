@@ -4,7 +4,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{FeatureEncoding, Pipeline};
 use crate::{
-    preprocess::prepare::{ColumnValues, is_number},
+    preprocess::{
+        features::generated::CodeFallback,
+        prepare::{ColumnValues, is_number},
+    },
     table::{StringIndex, is_missing},
 };
 
@@ -26,6 +29,10 @@ impl Pipeline {
     pub(crate) fn fallback(&self, feature: usize) -> Option<&Fallback> {
         let all = self.sections.fallbacks.as_deref()?;
         all.binary_search_by_key(&feature, |fallback| fallback.feature).ok().map(|at| &all[at])
+    }
+
+    pub(crate) fn code_fallbacks(&self) -> &[CodeFallback] {
+        self.sections.code_fallbacks.as_deref().unwrap_or_default()
     }
 
     /// Returns the value that a fallback gives to each column of its feature.
@@ -68,6 +75,10 @@ impl Pipeline {
                     && fallback.leading.iter().all(|value| value.is_finite())
             })
         };
-        all.is_sorted_by(|a, b| a.feature < b.feature) && all.iter().all(is_valid)
+        // A code is replaced when the generated columns are written.
+        let width = if self.generated().is_empty() { 0 } else { self.base_width() };
+        all.is_sorted_by(|a, b| a.feature < b.feature)
+            && all.iter().all(is_valid)
+            && self.code_fallbacks().iter().all(|fallback| fallback.is_valid(width))
     }
 }

@@ -54,7 +54,7 @@ impl Pipeline {
     }
 
     /// Returns the number of encoded columns that are not generated.
-    pub(super) fn base_width(&self) -> usize {
+    pub(crate) fn base_width(&self) -> usize {
         (0..self.columns.len()).map(|feature| self.feature_width(feature)).sum()
     }
 
@@ -82,7 +82,7 @@ impl Pipeline {
         self.write_generated(x.as_slice_mut().expect("encoded rows are row-major"), width, &[]);
     }
 
-    /// Writes the generated columns of row-major `cells`. See [`Self::encode_in_folds`] for `folds`.
+    /// Replaces the new codes of row-major `cells`, and writes the generated columns. See [`Self::encode_in_folds`] for `folds`.
     pub(super) fn write_generated(&self, cells: &mut [f64], width: usize, folds: &[u8]) {
         let generated = self.generated();
         if generated.is_empty() {
@@ -91,6 +91,7 @@ impl Pipeline {
         let base_width = width - self.generated_width();
         for (at, row) in cells.chunks_exact_mut(width).enumerate() {
             let (inputs, mut outputs) = row.split_at_mut(base_width);
+            self.code_fallbacks().iter().for_each(|fallback| fallback.apply(inputs));
             let fold = folds.get(at).copied().unwrap_or(0);
             for columns in generated {
                 columns.write(inputs, fold, outputs.split_off_mut(..columns.width()).unwrap_or_default());

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use super::Fallback;
 use crate::preprocess::{
     calibration::{AmountScale, Intervals, Temperature},
-    features::generated::Generated,
+    features::generated::{CodeFallback, Generated},
 };
 
 /// The postcard encoding of each section, by name.
@@ -26,6 +26,9 @@ pub(crate) struct Sections {
     /// The encodings of categories that training lacked, in the order of the features.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) fallbacks: Option<Vec<Fallback>>,
+    /// The replacements for integer codes that training lacked. They apply before the generated columns.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) code_fallbacks: Option<Vec<CodeFallback>>,
     /// Set if `learner` is the file of another library.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) imported: Option<ImportSection>,
@@ -65,6 +68,7 @@ impl Sections {
         let mut entries = Entries::new();
         put(&mut entries, "generated", self.generated.as_ref());
         put(&mut entries, "fallbacks", self.fallbacks.as_ref());
+        put(&mut entries, "code_fallbacks", self.code_fallbacks.as_ref());
         put(&mut entries, "imported", self.imported.as_ref());
         put(&mut entries, "float32_features", self.float32_features.as_ref());
         put(&mut entries, "intervals", self.intervals.as_ref());
@@ -79,6 +83,7 @@ impl Sections {
         let sections = Self {
             generated: take(&mut entries, "generated")?,
             fallbacks: take(&mut entries, "fallbacks")?,
+            code_fallbacks: take(&mut entries, "code_fallbacks")?,
             imported: take(&mut entries, "imported")?,
             float32_features: take(&mut entries, "float32_features")?,
             intervals: take(&mut entries, "intervals")?,

@@ -32,6 +32,7 @@ impl Pipeline {
             && self.derived == other.derived
             && self.generated() == other.generated()
             && self.sections.fallbacks == other.sections.fallbacks
+            && self.code_fallbacks() == other.code_fallbacks()
     }
 }
 

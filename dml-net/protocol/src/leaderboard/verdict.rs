@@ -1,13 +1,13 @@
 //! States in plain words how a training's best model compares with the baseline, and which features it relies on.
 
 use dml_compute::{
-    metrics::{Report, detects_rare_class, heading},
+    metrics::{COST, Report, ThresholdGoal, detects_rare_class, heading},
     model::FEATURE_SET_MARKER,
 };
-use dml_core::{Metric, Task, training::State};
+use dml_core::{Metric, Recipe, Task, Threshold, training::State};
 
 use crate::{
-    format::metric_mean,
+    format::{counted, decimals, metric_mean},
     view::{ModelDetails, TrainingDetails, report},
 };
 
@@ -16,6 +16,9 @@ const MAX_FEATURES: usize = 5;
 
 /// Minimum importance of a main feature, relative to the most important one.
 const MIN_IMPORTANCE: f64 = 0.05;
+
+/// Minimum number of positive predictions for which the precision is stated.
+const MIN_FLAGGED_ROWS: u64 = 10;
 
 /// Returns the verdict on a training that has succeeded, followed by the main features of `best`, its best model.
 pub fn verdict(training: &TrainingDetails, best: Option<&ModelDetails>) -> Option<String> {
@@ -48,8 +51,14 @@ pub fn verdict(training: &TrainingDetails, best: Option<&ModelDetails>) -> Optio
             metric_mean(baseline, name)
         )
     };
+    let cost = training.baseline.as_ref().zip(training.positive.as_deref()).and_then(|(baseline, class)| {
+        CostComparison::new(&scores, baseline, class, training.threshold.as_ref())
+    });
     let mut text = match &training.baseline {
         None => format!("{subject} {figures}."),
+        Some(_) if cost.as_ref().is_some_and(|cost| !cost.is_cheaper) => {
+            format!("{subject} does not beat the baseline on cost. It {figures}.")
+        }
         Some(baseline) if is_useful && beats(plain, baseline) => {
             format!("{subject} beats the baseline: it {figures}.")
         }
@@ -64,6 +73,7 @@ pub fn verdict(training: &TrainingDetails, best: Option<&ModelDetails>) -> Optio
         }
     };
     text.extend(training.positive.as_ref().and_then(|class| positive_class(&scores, class)));
+    text.extend(cost.map(|cost| cost.sentence));
     // The importances of a model that has learned nothing are noise.
     text.extend(best.filter(|_| is_useful).and_then(main_features));
     Some(text)
@@ -75,7 +85,55 @@ pub fn model_verdict(model: &ModelDetails, baseline: Option<&Report>) -> Option<
     let (_, figures) = figures(model.task, &scores, baseline)?;
     let mut text = format!("This model {figures}.");
     text.extend(model.positive.as_ref().and_then(|class| positive_class(&scores, class)));
+    let threshold = Recipe::from_params(&model.params).and_then(|recipe| recipe.threshold);
+    let cost = baseline
+        .zip(model.positive.as_deref())
+        .and_then(|(baseline, class)| CostComparison::new(&scores, baseline, class, threshold.as_ref()));
+    text.extend(cost.map(|cost| cost.sentence));
     Some(text)
+}
+
+/// A model's mean cost beside those of the constant predictions.
+struct CostComparison {
+    sentence: String,
+    is_cheaper: bool,
+}
+
+impl CostComparison {
+    /// Returns `None` unless the threshold is tuned for costs.
+    fn new(
+        scores: &Report,
+        baseline: &Report,
+        positive: &str,
+        threshold: Option<&Threshold>,
+    ) -> Option<Self> {
+        let ThresholdGoal::Cost([false_positive, false_negative]) = ThresholdGoal::of(threshold)? else {
+            return None;
+        };
+        let own = scores.get(COST)?;
+        let amount = |cost: f64| format!("{cost:.*}", decimals(cost));
+        // Unlike the confusion matrix, the accuracy of a constant follows the sample weights.
+        let (lowest, others) = match constant_class(baseline).zip(baseline.score(Metric::Accuracy)) {
+            Some((class, accuracy)) => {
+                let share = if class == positive { accuracy } else { 1.0 - accuracy };
+                let none = false_negative * share;
+                let all = false_positive * (1.0 - share);
+                let others = format!(
+                    "{} for flagging no row and {} for flagging every row",
+                    amount(none),
+                    amount(all)
+                );
+                (none.min(all), others)
+            }
+            None => {
+                let guess = baseline.get(COST)?;
+                (guess, format!("{} for a guess that ignores the features", amount(guess)))
+            }
+        };
+        let sentence = format!(" Its errors cost {} per row, against {others}.", amount(own));
+        // A model that flags no row differs from that constant only by rounding.
+        Some(Self { sentence, is_cheaper: own < lowest * (1.0 - 1e-9) })
+    }
 }
 
 /// Returns the metric of a task that is easiest to understand, and a predicate that states it.
@@ -135,11 +193,25 @@ fn positive_class(scores: &Report, class: &str) -> Option<String> {
     if recall == 0.0 {
         return Some(format!(" It finds none of the '{class}' rows."));
     }
+    if let Some(flagged) = flagged_rows(scores, class).filter(|rows| *rows < MIN_FLAGGED_ROWS) {
+        return Some(format!(
+            " It finds {} of the '{class}' rows, and predicts '{class}' for only {}, too few to tell how often that is right.",
+            percent(recall),
+            counted(flagged, "held-out row")
+        ));
+    }
     let precision = percent(scores.score(Metric::Precision)?);
     Some(format!(
         " It finds {} of the '{class}' rows, and {precision} of its '{class}' predictions are right.",
         percent(recall)
     ))
+}
+
+/// Returns the number of rows for which `class` is predicted.
+fn flagged_rows(scores: &Report, class: &str) -> Option<u64> {
+    let confusion = scores.confusion.as_ref()?;
+    let column = confusion.labels.iter().position(|label| label == class)?;
+    Some(confusion.matrix.iter().filter_map(|row| row.get(column)).sum())
 }
 
 fn main_features(model: &ModelDetails) -> Option<String> {

@@ -147,6 +147,26 @@ fn rare_classes_are_stratified_across_chunks() {
 }
 
 #[test]
+fn an_ensemble_reports_the_metric_of_its_members() {
+    let table =
+        csv("a,b,c,y", 300, |row| format!("{},{}", features(row), 2.0 + noise(0, row) + noise(3, row)));
+    for (requested, name) in
+        [("gamma_deviance", "gamma_deviance"), ("tweedie_deviance=1.3", "tweedie_deviance"), ("mape", "mape")]
+    {
+        let mut trainer = trainer(Task::Regression, &table);
+        trainer.recipe.metric = Some(requested.into());
+        let expected = metric(&trainer.evaluate("ridge"), name);
+        let model = trainer.model("ridge", HOLDOUT);
+        let Fixture { engine, inputs, dataset, problem } = &trainer.fixture;
+        let rows = HeldOut::read(dataset.clone(), problem.clone(), &HOLDOUT, &[], 3000, inputs).unwrap();
+        let scores = rows.scores(&model.predictor(engine.registry()).unwrap(), inputs).unwrap();
+        let report = |method| rows.evaluate(method, &[&scores, &scores]).unwrap().report;
+        assert!((report(Method::Averaging).values[name] - expected).abs() < 1e-9, "{name}");
+        assert!(report(Method::Stacking).interval.contains_key(name), "{name}");
+    }
+}
+
+#[test]
 fn an_ensemble_is_evaluated_on_the_test_rows_of_its_members() {
     let table = csv("a,b,c,y", 300, |row| format!("{},{}", features(row), noise(3, row) < 0.5));
     let mut stratified = trainer(Task::Classification, &table);

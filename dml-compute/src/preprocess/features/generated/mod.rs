@@ -2,6 +2,7 @@
 //!
 //! A fit selects them from its own training rows, so its test rows affect neither the choice nor the values.
 
+mod code_fallback;
 mod options;
 mod residuals;
 mod sample;
@@ -12,6 +13,7 @@ mod targets;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use code_fallback::CodeFallback;
 pub(crate) use options::GenerationOptions;
 pub(crate) use search::generate;
 pub(crate) use sparse::{MANY_VALUES, SparseCross};
