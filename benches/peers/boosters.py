@@ -76,7 +76,7 @@ def run_dml(program: str, shape: Shape, table: Path, test: Path) -> Run:
     return Run(cost, log_loss(probabilities, predictions[TARGET].astype(int)))
 
 
-def fit_lightgbm(shape: Shape, features: np.ndarray, labels: np.ndarray) -> Predictor:
+def fit_lightgbm(shape: Shape, rate: float, features: np.ndarray, labels: np.ndarray) -> Predictor:
     import lightgbm
 
     params = {
@@ -89,13 +89,15 @@ def fit_lightgbm(shape: Shape, features: np.ndarray, labels: np.ndarray) -> Pred
     }
     if shape.classes > 2:
         params.update(objective="multiclass", num_class=shape.classes)
+    if rate < 1:
+        params.update(data_sample_strategy="goss", top_rate=rate / 2, other_rate=rate / 2)
     categorical = list(range(shape.numeric, features.shape[1]))
     dataset = lightgbm.Dataset(features, labels, categorical_feature=categorical)
     model = lightgbm.train(params, dataset, shape.iterations)
     return lambda rows: np.asarray(model.predict(rows, num_threads=THREADS))
 
 
-def fit_xgboost(shape: Shape, features: np.ndarray, labels: np.ndarray) -> Predictor:
+def fit_xgboost(shape: Shape, rate: float, features: np.ndarray, labels: np.ndarray) -> Predictor:
     import xgboost
 
     params = {
@@ -104,6 +106,7 @@ def fit_xgboost(shape: Shape, features: np.ndarray, labels: np.ndarray) -> Predi
         "max_depth": 0,
         "max_leaves": shape.leaves,
         "learning_rate": shape.learning_rate,
+        "subsample": rate,
         "nthread": THREADS,
     }
     if shape.classes > 2:
@@ -121,8 +124,11 @@ def fit_xgboost(shape: Shape, features: np.ndarray, labels: np.ndarray) -> Predi
 PEERS = {"LightGBM": fit_lightgbm, "XGBoost": fit_xgboost}
 
 
-def run_peer(name: str, shape: Shape, table: Path, test: Path) -> Run:
-    """Runs polars and one of `PEERS`. The time excludes starting Python and importing them."""
+def run_peer(name: str, rate: float, shape: Shape, table: Path, test: Path) -> Run:
+    """Runs polars and one of `PEERS`. The time excludes starting Python and importing them.
+
+    Each tree gets the share `rate` of the rows, which LightGBM draws by GOSS, and XGBoost uniformly.
+    """
     import polars as pl
 
     import_module(name.lower())
@@ -140,7 +146,7 @@ def run_peer(name: str, shape: Shape, table: Path, test: Path) -> Run:
     stop_clock = start_clock(resource.RUSAGE_SELF)
     features, labels = read(table)
     cut = len(labels) * 4 // 5
-    predict = PEERS[name](shape, features[:cut], labels[:cut])
+    predict = PEERS[name](shape, rate, features[:cut], labels[:cut])
     log_loss(predict(features[cut:]), labels[cut:])
     cost = stop_clock()
     features, labels = read(test)

@@ -1,5 +1,7 @@
 """Times DML, and polars with LightGBM and with XGBoost, from a CSV file to a boosted model and its score.
 
+Where DML samples rows, a further line of the report has the peers sample as many.
+
 Needs numpy, polars, lightgbm and xgboost. docs/internals/benchmarks.md has the method.
 """
 
@@ -27,28 +29,38 @@ def in_new_process(function: Callable[[], T]) -> T:
         return pool.submit(function).result()
 
 
-def measure(name: str, options: argparse.Namespace) -> Runs:
-    """Runs the contenders on one shape. They alternate, so that other load affects them alike."""
+def measure(name: str, options: argparse.Namespace) -> dict[str, Runs]:
+    """Runs the contenders on one shape, and returns its lines of the report by their labels.
+
+    The contenders alternate, so that other load affects them alike.
+    """
+    shape = SHAPES[name]
     table, test = in_new_process(partial(prepare, name, options.scratch))
     contenders = {"DML": partial(run_dml, options.dml)}
-    contenders |= {peer: partial(run_peer, peer) for peer in options.peers}
+    contenders |= {peer: partial(run_peer, peer, 1.0) for peer in options.peers}
+    sampling = {peer: f"{peer} with sampling" for peer in options.peers if shape.sampling_rate < 1}
+    contenders |= {label: partial(run_peer, peer, shape.sampling_rate) for peer, label in sampling.items()}
     runs: Runs = {contender: [] for contender in contenders}
     for number in range(1, options.repeat + 1):
         for contender, function in contenders.items():
-            run = in_new_process(partial(function, SHAPES[name], table, test))
+            run = in_new_process(partial(function, shape, table, test))
             runs[contender].append(run)
             times = f"{run.cost.wall_seconds:.1f} s, {run.cost.cpu_seconds:.1f} s of CPU"
             print(f"{name}, run {number} of {options.repeat}: {contender} {times}", file=sys.stderr)
-    return runs
+    lines = {str(shape): {contender: runs[contender] for contender in ["DML", *options.peers]}}
+    if sampling:
+        peers = {peer: runs[label] for peer, label in sampling.items()}
+        lines[f"{shape}; the peers sample {shape.sampling_rate:.0%} too"] = {"DML": runs["DML"], **peers}
+    return lines
 
 
 def wall_seconds(runs: list[Run]) -> float:
     return median(run.cost.wall_seconds for run in runs)
 
 
-def summarize(name: str, runs: Runs) -> dict[str, str]:
+def summarize(label: str, runs: Runs) -> dict[str, str]:
     """Returns one row of the report by heading. Ratios are against the peer with the lowest median time."""
-    cells = {"Table": str(SHAPES[name])}
+    cells = {"Table": label}
     cells |= {contender: f"{wall_seconds(own):.1f} s" for contender, own in runs.items()}
     dml, *peers = runs.values()
     if peers:
@@ -64,13 +76,14 @@ def summarize(name: str, runs: Runs) -> dict[str, str]:
 
 
 def report(results: dict[str, Runs]) -> None:
-    rows = [summarize(name, runs) for name, runs in results.items()]
+    rows = [summarize(label, runs) for label, runs in results.items()]
     print(f"| {' | '.join(rows[0])} |")
     print("|---|" + "---:|" * (len(rows[0]) - 1))
     for row in rows:
         print(f"| {' | '.join(row.values())} |")
-    if "huge" in results and "tall" in results:
-        huge, tall = (wall_seconds(results[name]["DML"]) / SHAPES[name].rows for name in ("huge", "tall"))
+    sizes = [SHAPES["huge"], SHAPES["tall"]]
+    if all(str(shape) in results for shape in sizes):
+        huge, tall = (wall_seconds(results[str(shape)]["DML"]) / shape.rows for shape in sizes)
         print(f"\nDML's time per row on {SHAPES['huge']} is {huge / tall:.2f} of that on {SHAPES['tall']}.")
 
 
@@ -99,7 +112,7 @@ def main() -> None:
     # DML and polars inherit the affinity, and start one thread per available core.
     os.sched_setaffinity(0, sorted(os.sched_getaffinity(0))[:THREADS])
     options.scratch.mkdir(parents=True, exist_ok=True)
-    report({name: measure(name, options) for name in options.shapes})
+    report({label: runs for name in options.shapes for label, runs in measure(name, options).items()})
 
 
 if __name__ == "__main__":

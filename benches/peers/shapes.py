@@ -22,6 +22,12 @@ class Shape:
     leaves: int = 31
     learning_rate: float = 0.1
 
+    @property
+    def sampling_rate(self) -> float:
+        """The share of the training rows that DML samples by default: see docs/reference/boosting.md."""
+        rate = max(80_000, 10_000 * self.classes, 1_500 * self.leaves) / (0.8 * self.rows)
+        return max(rate, 0.2) if rate <= 0.5 else 1.0
+
     def __str__(self) -> str:
         parts = [f"{self.rows:,} × {self.numeric + len(self.categories):,}"]
         if self.classes > 2:

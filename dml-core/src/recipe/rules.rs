@@ -62,6 +62,8 @@ pub struct RecipeRules {
     pub stabilizes_boosting: bool,
     /// Boosting samples the rows of a large table by the size of their gradients.
     pub samples_by_gradient: bool,
+    /// On a large table, boosting has smaller bins towards the extremes of each feature.
+    pub refines_tail_bins: bool,
     /// Samples and the default validation keep enough rows of a rare class.
     pub keeps_rare_classes: bool,
     /// Finalists and ensemble weights follow ROC AUC or average precision where those matter, and exclude diverged models.
@@ -100,6 +102,7 @@ impl RecipeRules {
             jackknifes_weights: since(4),
             stabilizes_boosting: since(4),
             samples_by_gradient: since(4),
+            refines_tail_bins: since(4),
             keeps_rare_classes: since(4),
             selects_by_ranking: since(4),
         }

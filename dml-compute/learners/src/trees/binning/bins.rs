@@ -7,7 +7,7 @@
 mod binner;
 
 use dml_core::{Digest, id::Digester};
-use ndarray::Array2;
+use ndarray::{Array2, ArrayView1};
 use rayon::prelude::*;
 use serde::{Deserialize, Serialize};
 
@@ -45,23 +45,32 @@ impl Bins {
     /// Computes at most `max_bins` bins per feature. A feature with few distinct values is cut between
     /// adjacent values. Otherwise the bins hold roughly equal numbers of rows.
     pub fn of(sample: &Array2<f64>, max_bins: usize) -> Self {
+        Self::of_sample(sample, max_bins, 0)
+    }
+
+    /// Like [`Self::of`]. If the sample is a part of `table_rows` rows, the bins get smaller towards both extremes.
+    fn of_sample(sample: &Array2<f64>, max_bins: usize, table_rows: u64) -> Self {
         let max_bins = max_bins.clamp(2, MAX_BINS);
+        let rows_per_value = table_rows as f64 / sample.nrows() as f64;
         let cuts = (0..sample.ncols()).into_par_iter().map(|feature| {
-            let mut values =
-                sample.column(feature).iter().copied().filter(|v| !v.is_nan()).collect::<Vec<_>>();
-            values.sort_unstable_by(f64::total_cmp);
-            with_tails(&values, max_bins)
+            let values = sorted(sample.column(feature));
+            with_tails(&values, max_bins, &tail_ranks(values.len(), max_bins, rows_per_value))
         });
         Self(cuts.collect())
     }
 
     /// Computes the bins from the sample of a fit's training rows. A feature that is constant in the sample
     /// but not in the full table, because other values are rare, is cut at that constant.
-    pub(crate) fn from_rows(rows: &dyn Rows, max_bins: usize) -> Result<Self, WorkError> {
+    pub(crate) fn from_rows(
+        rows: &dyn Rows,
+        max_bins: usize,
+        refines_tails: bool,
+    ) -> Result<Self, WorkError> {
         let block = rows.shared_sample()?;
         let sample = &block.x;
         rows.check_interrupt()?;
-        let mut bins = Self::of(sample, max_bins);
+        let table_rows = rows.target().map_or_else(|| rows.class_rows().iter().sum(), |all| all.count);
+        let mut bins = Self::of_sample(sample, max_bins, if refines_tails { table_rows } else { 0 });
         rows.check_interrupt()?;
         for (feature, (min, max)) in rows.ranges().into_iter().enumerate() {
             let cuts = &mut bins.0[feature];
@@ -115,23 +124,49 @@ impl Bins {
     }
 }
 
+/// Returns the values that are not missing, in the order of `total_cmp`.
+fn sorted(column: ArrayView1<f64>) -> Vec<f64> {
+    // Integers sort faster. This function is its own inverse.
+    let key = |bits: i64| bits ^ ((bits >> 63) as u64 >> 1) as i64;
+    let present = column.iter().filter(|value| !value.is_nan());
+    let mut keys = Vec::from_iter(present.map(|value| key(value.to_bits() as i64)));
+    keys.sort_unstable();
+    keys.into_iter().map(|bits| f64::from_bits(key(bits) as u64)).collect()
+}
+
 /// The number of sample values at each extreme that get their own bin, because rare cases are often extreme.
 const TAIL: usize = 8;
+/// The number of bins for each one that may go to the refinement of a tail.
+const BINS_PER_TAIL_BIN: usize = 24;
 
-/// Returns the cut points for sorted values. If there are many bins and many more values, the lowest and the
-/// highest [`TAIL`] values each get their own bin.
-fn with_tails(values: &[f64], max_bins: usize) -> Vec<f64> {
-    let equal_frequency = cuts(values, max_bins);
-    let can_reserve_tails = max_bins > 4 * TAIL && values.len() > 2 * TAIL * max_bins;
-    if !can_reserve_tails || equal_frequency.len() + 1 < max_bins {
-        return equal_frequency;
+/// Returns the distances from each end of this many sorted values at which they get an additional cut.
+///
+/// In a heavy tail, the last equal-frequency bin spans most of a feature's range, and a large table has enough rows there for
+/// several leaves. If a value stands for more than one row, each further cut therefore leaves two thirds of the values beyond
+/// it, for as long as those stand for [`TAIL`] rows.
+fn tail_ranks(values: usize, max_bins: usize, rows_per_value: f64) -> Vec<usize> {
+    let mut ranks = Vec::new();
+    if max_bins > 4 * TAIL && values > 2 * TAIL * max_bins {
+        ranks.push(TAIL);
     }
-    let mut all = cuts(values, max_bins - 2);
-    for at in [TAIL, values.len() - TAIL] {
-        let below = values[at - 1];
-        let above = values[at];
-        all.extend((below < above).then(|| between(below, above)));
+    if rows_per_value > 1.0 {
+        let shrinking = std::iter::successors(Some(values / max_bins), |rank| Some(rank * 2 / 3)).skip(1);
+        let has_enough_rows = |rank: &usize| *rank as f64 * rows_per_value >= TAIL as f64;
+        ranks.extend(shrinking.take_while(has_enough_rows).take(max_bins / BINS_PER_TAIL_BIN));
     }
+    ranks
+}
+
+/// Returns the cut points for sorted values. Unless each distinct value has a bin, they include those at `tail_ranks`.
+fn with_tails(values: &[f64], max_bins: usize, tail_ranks: &[usize]) -> Vec<f64> {
+    if tail_ranks.is_empty() || values.chunk_by(|a, b| a == b).nth(max_bins - 1).is_none() {
+        return cuts(values, max_bins);
+    }
+    let positions = tail_ranks.iter().flat_map(|&rank| [rank, values.len() - rank]);
+    let gaps = positions.map(|at| (values[at - 1], values[at])).filter(|(below, above)| below < above);
+    let mut all = Vec::from_iter(gaps.map(|(below, above)| between(below, above)));
+    // Recipes 1 to 3 reserve two bins, even if ties leave them unused.
+    all.extend(cuts(values, max_bins - all.len().max(2)));
     all.sort_by(f64::total_cmp);
     all.dedup();
     all
@@ -144,6 +179,7 @@ fn cuts(values: &[f64], max_bins: usize) -> Vec<f64> {
     // Each bin aims for an equal share of the remaining values. A value starts the next bin if half of its
     // occurrences would already fill the current one, so frequent values get their own bins.
     let mut remaining = values.len();
+    let mut share = remaining / max_bins;
     let mut in_bin = 0;
     for (i, pair) in groups.windows(2).enumerate() {
         let (value, count) = pair[0];
@@ -151,10 +187,10 @@ fn cuts(values: &[f64], max_bins: usize) -> Vec<f64> {
         in_bin += count;
         let bins_left = max_bins - cuts.len();
         let values_left = groups.len() - i;
-        let share = remaining / bins_left.max(1);
         if values_left <= bins_left || in_bin + next_count / 2 >= share {
             cuts.push(between(value, next));
             remaining -= in_bin;
+            share = remaining / (bins_left - 1).max(1);
             in_bin = 0;
         }
         if cuts.len() + 1 == max_bins {
@@ -204,17 +240,34 @@ mod tests {
     #[test]
     fn extreme_values_get_their_own_bins() {
         let values: Vec<f64> = (0..10_000).map(f64::from).collect();
-        let cuts = with_tails(&values, MAX_BINS);
+        let with_tails = |max_bins| with_tails(&values, max_bins, &tail_ranks(values.len(), max_bins, 1.0));
+        let cuts = with_tails(MAX_BINS);
         assert_eq!((cuts[0], cuts.last()), (7.5, Some(&9991.5)));
         assert!(cuts.len() < MAX_BINS && cuts.windows(2).all(|pair| pair[0] < pair[1]), "{cuts:?}");
-        assert_eq!(
-            with_tails(&values, 16),
-            super::cuts(&values, 16),
-            "too few bins to reserve any for the tails"
-        );
+        assert_eq!(with_tails(16), super::cuts(&values, 16), "too few bins to reserve any for the tails");
+    }
+
+    #[test]
+    fn the_tails_of_a_large_table_have_smaller_bins() {
+        assert_eq!(tail_ranks(1 << 14, MAX_BINS, 20.0), [TAIL, 42, 28, 18, 12, 8, 5, 3, 2, 1]);
+        assert_eq!(tail_ranks(1 << 14, MAX_BINS, 1.2), [TAIL, 42, 28, 18, 12, 8]);
+        let sample = Array2::from_shape_fn((1 << 14, 1), |(row, _)| -(row as f64));
+        for max_bins in 2..=MAX_BINS {
+            let cuts = Vec::from(Bins::of_sample(&sample, max_bins, 1 << 20));
+            assert!((max_bins * 9 / 10..max_bins).contains(&cuts[0].len()), "{max_bins}");
+            assert!(Bins::try_from(cuts).is_ok(), "{max_bins}");
+        }
     }
 
     proptest! {
+        #[test]
+        fn values_are_sorted_without_the_missing_ones(mut values in prop::collection::vec(prop::num::f64::ANY, 0..99)) {
+            let found = sorted((&values).into());
+            values.retain(|value| !value.is_nan());
+            values.sort_by(f64::total_cmp);
+            prop_assert!(found.into_iter().map(f64::to_bits).eq(values.into_iter().map(f64::to_bits)));
+        }
+
         #[test]
         fn bins_are_even_and_in_order(mut values in prop::collection::vec(-1e3..1e3f64, 1..2000), max in 2..255usize) {
             values.sort_by(f64::total_cmp);

@@ -25,12 +25,12 @@ use dml_core::{Digest, Params, Plan, Task};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    binned_tree::recompute_scores,
     boost::{Booster, BoosterOutput, StopCallback},
     boosting_stats::BoostingStats,
     early_stopping::{best_iteration, keeps_best},
     objective::{BoostingObjective, GradientBounds, StatsLayout},
     row_sampling::RowSampler,
+    score_update::recompute_scores,
 };
 pub use crate::compat::gradient_boosting::*;
 use crate::{
@@ -282,14 +282,14 @@ fn bins(fit: &Fit) -> Result<Arc<Bins>, WorkError> {
     if let Some(bins) = fit.rows.recall(key).and_then(|cached| cached.downcast().ok()) {
         return Ok(bins);
     }
-    let bins = Arc::new(Bins::from_rows(fit.rows, max_bins)?);
+    let bins = Arc::new(Bins::from_rows(fit.rows, max_bins, fit.params.rules().refines_tail_bins)?);
     fit.rows.keep(key, bins.width() * max_bins * size_of::<f64>(), bins.clone());
     Ok(bins)
 }
 
 /// Returns the cache key of the bins, which is valid for one set of rows.
 fn bins_key(fit: &Fit) -> Digest {
-    Digest::of_value(&("bins", fit.params.int("max_bins")))
+    Digest::of_value(&("bins", fit.params.int("max_bins"), fit.params.rules().refines_tail_bins))
 }
 
 /// Runs the whole iterations of one unsharded round. `is_stopped` gets the round's trees after each, and may end it.

@@ -12,11 +12,11 @@ use rayon::prelude::*;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    binned_tree::SCORES_PER_CHECK,
     class_weights::class_weights,
     logistic::{derivatives, probability},
     regression_loss::{RegressionLoss, percentage_step, quantile, weighted_quantile},
     row_sampling::SamplingPlan,
+    score_update::SCORES_PER_CHECK,
     softmax::{self, PROBABILITY_BLOCK_ROWS, softmax_block},
     trend::LinearTrend,
 };

@@ -73,8 +73,8 @@ impl SamplingPlan {
             return None;
         }
         let rate = match params.float("gradient_sampling") {
-            given if given.is_nan() => default_rate(params, rows, classes)?,
-            given => (given < 1.0).then_some(given)?,
+            given if given > 0.0 => (given < 1.0).then_some(given)?,
+            _ => default_rate(params, rows, classes)?,
         };
         let period = (PERIOD_STEP / params.float("learning_rate")).round().clamp(1.0, MAX_PERIOD) as u64;
         let held_out = if params.bool("early_stopping") { params.float("validation_fraction") } else { 0.0 };
@@ -108,7 +108,7 @@ struct Pilot {
 impl Pilot {
     /// Returns the pilot of a fit from the cache, or builds and caches it.
     fn load(fit: &Fit, bins: &Bins, objective: &BoostingObjective) -> Result<Arc<Self>, WorkError> {
-        let key = Digest::of_value(&("pilot", fit.params.int("max_bins")));
+        let key = Digest::of_value(&("pilot", bins.digest()));
         if let Some(pilot) = fit.rows.recall(key).and_then(|cached| cached.downcast().ok()) {
             return Ok(pilot);
         }

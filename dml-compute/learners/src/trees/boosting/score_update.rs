@@ -1,4 +1,4 @@
-//! Adds newly grown trees to the raw scores of the training rows.
+//! Adds trees to the raw scores of the training rows.
 
 use std::{
     ops::Range,
@@ -9,11 +9,11 @@ use dml_compute_base::kernels::quickscorer::{LANES, SplitNode, exit_leaves, sign
 use multiversion::multiversion;
 use rayon::prelude::*;
 
-use super::binned_tree::{BinnedTree, NODES_PER_PASS};
+use super::binned_tree::BinnedTree;
 use crate::{
-    WorkError,
+    Rows, WorkError,
     trees::{
-        Bins, Tree, TreeNode,
+        Bins, Tree, TreeEnsemble, TreeNode,
         binning::binned::{BinnedTable, FEATURE_GROUP},
         growth::grow::GrownTree,
         interrupt::Interrupt,
@@ -21,6 +21,10 @@ use crate::{
     },
 };
 
+/// The number of nodes from which no more trees are added to a pass over the rows.
+pub(crate) const NODES_PER_PASS: usize = 1 << 14;
+/// The number of raw scores that are initialized or converted between two interrupt checks.
+pub(super) const SCORES_PER_CHECK: usize = 1 << 22;
 /// The number of rows that get a tree's predictions between two interrupt checks.
 const ROWS_PER_CHECK: usize = 1 << 21;
 /// The number of rows times trees between two interrupt checks.
@@ -35,6 +39,33 @@ const MAX_UNPARTITIONED_LEAVES: usize = 256;
 const MIN_VECTORIZED_ROWS: usize = 1 << 13;
 /// The leaf index of a row that the tree was not trained on.
 const NO_LEAF: u32 = u32::MAX;
+
+/// Returns the raw scores of the training rows in row-major order: the base score plus any trend and every tree, in
+/// order. `table` holds these `chunks` of `rows`.
+pub(crate) fn recompute_scores(
+    ensemble: &TreeEnsemble,
+    bins: &Bins,
+    table: &BinnedTable,
+    rows: &dyn Rows,
+    chunks: Range<usize>,
+) -> Result<Vec<f64>, WorkError> {
+    let interrupt = Interrupt::new(rows);
+    let base = ensemble.base();
+    let len = table.rows() * base.len();
+    let mut scores = Vec::with_capacity(len);
+    while scores.len() < len {
+        interrupt.check()?;
+        let end = len.min(scores.len() + SCORES_PER_CHECK);
+        while scores.len() < end {
+            scores.extend_from_slice(base);
+        }
+    }
+    if let Some(trend) = ensemble.trend() {
+        trend.add_to_scores(rows, chunks, &mut scores)?;
+    }
+    add_stored_trees(&mut scores, (base.len(), 0), bins, table, ensemble.trees(), &interrupt)?;
+    Ok(scores)
+}
 
 /// Adds the predictions of trees to consecutive columns of the raw scores, cyclically. `columns` has their number and
 /// the first tree's. After an error, they are partly updated and must be discarded.

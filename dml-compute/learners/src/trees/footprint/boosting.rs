@@ -13,10 +13,10 @@ use crate::{
             sparse_rows::SparseRows,
         },
         boosting::{
-            binned_tree::NODES_PER_PASS,
             boost::{MAX_STORED_PROBABILITIES, MIN_LEAF_CAP_DIVISOR, ROWS_PER_UPDATE, large_table_values},
             regression_loss::ObjectiveKind,
             row_sampling::{PILOT_ROWS, SamplingPlan},
+            score_update::NODES_PER_PASS,
             softmax::PROBABILITY_BLOCK_ROWS,
         },
         sharding::shard::{MAX_CACHED_CELLS, ShardSchedule},

@@ -76,7 +76,7 @@ impl Learner for DecisionTree {
     }
 
     fn start(&self, fit: &Fit) -> Result<Bins, WorkError> {
-        Bins::from_rows(fit.rows, MAX_BINS)
+        Bins::from_rows(fit.rows, MAX_BINS, false)
     }
 
     fn unit(&self, fit: &Fit, _: u32, _: u32, bins: &Bins) -> Result<Tree, WorkError> {

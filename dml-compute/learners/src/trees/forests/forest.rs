@@ -105,7 +105,7 @@ impl Learner for Forest {
 
     /// Computes the bins of every feature.
     fn start(&self, fit: &Fit) -> Result<Bins, WorkError> {
-        Bins::from_rows(fit.rows, MAX_BINS)
+        Bins::from_rows(fit.rows, MAX_BINS, false)
     }
 
     /// Grows the trees of one work unit.

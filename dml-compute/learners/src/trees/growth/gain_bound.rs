@@ -27,6 +27,9 @@ pub(crate) trait BinSum: Copy {
 
     fn plus(self, other: Self) -> Self;
 
+    /// Returns false for a bin without rows, if such bins are common enough to repay the test.
+    fn needs_cut(self) -> bool;
+
     /// Returns the values that hold the gradient and the Hessian.
     fn to_pair(self) -> [i64; 2];
 
@@ -40,6 +43,11 @@ impl BinSum for i64 {
     #[inline(always)]
     fn plus(self, other: Self) -> Self {
         self.wrapping_add(other)
+    }
+
+    #[inline(always)]
+    fn needs_cut(self) -> bool {
+        self != 0
     }
 
     #[inline(always)]
@@ -59,6 +67,11 @@ impl<const C: usize> BinSum for [i64; C] {
     #[inline(always)]
     fn plus(self, other: Self) -> Self {
         std::array::from_fn(|channel| self[channel].wrapping_add(other[channel]))
+    }
+
+    #[inline(always)]
+    fn needs_cut(self) -> bool {
+        true
     }
 
     #[inline(always)]
@@ -119,15 +132,18 @@ fn max_cut_score<B: BinSum, U: Fn(B) -> [i64; 3]>(
     let mut firsts = [0; BLOCK_CUTS + LANES];
     let mut seconds = [0; BLOCK_CUTS + LANES];
     for block in bins.chunks(BLOCK_CUTS) {
-        for (cut, &bin) in block.iter().enumerate() {
+        let mut cuts = 0;
+        for &bin in block {
             left = left.plus(bin);
-            [firsts[cut], seconds[cut]] = left.to_pair();
+            // The remainder only saves the bounds check.
+            [firsts[cuts % BLOCK_CUTS], seconds[cuts % BLOCK_CUTS]] = left.to_pair();
+            cuts += usize::from(bin.needs_cut());
         }
         // Fill the last lanes with copies of the last cut.
-        firsts[block.len()..][..LANES].fill(left.to_pair()[0]);
-        seconds[block.len()..][..LANES].fill(left.to_pair()[1]);
+        firsts[cuts..][..LANES].fill(left.to_pair()[0]);
+        seconds[cuts..][..LANES].fill(left.to_pair()[1]);
         let batches = firsts.as_chunks::<LANES>().0.iter().zip(seconds.as_chunks::<LANES>().0);
-        for (firsts, seconds) in batches.take(block.len().div_ceil(LANES)) {
+        for (firsts, seconds) in batches.take(cuts.div_ceil(LANES)) {
             for lane in 0..LANES {
                 let [gradient, hessian, _] = unpack(B::from_pair([firsts[lane], seconds[lane]]));
                 magnitudes[lane] |= magnitude(gradient) | magnitude(hessian);

@@ -35,6 +35,9 @@ pub(super) const OPTIONAL: [&str; 19] = [
     "one_hot_max_size",
 ];
 
+/// The lowest `gradient_sampling` other than 0.
+const MIN_SAMPLING_RATE: f64 = 0.1;
+
 pub(super) fn all() -> Vec<Param> {
     let float =
         |name, about, default, min, max| Param { name, about, domain: Domain::Float { default, min, max } };
@@ -173,10 +176,10 @@ pub(super) fn all() -> Vec<Param> {
         ),
         float(
             "gradient_sampling",
-            "Fraction of rows to sample by the size of their gradients; 1 uses all. If omitted, tables of 160,000 rows \
-             or more are sampled, down to a fifth.",
-            1.0,
-            0.1,
+            "Fraction of rows to sample by the size of their gradients, from 0.1 to 1, which uses all. With 0, \
+             tables of 160,000 rows or more are sampled, down to a fifth.",
+            0.0,
+            0.0,
             1.0,
         ),
     ];
@@ -207,7 +210,17 @@ pub(super) fn check_combination(classes: Option<u64>, params: &Params) -> Result
             "scale_pos_weight needs two classes, but the target has more; use class_weight.CLASS".into(),
         ));
     }
-    let is_sampled = params.float("gradient_sampling") < 1.0;
+    let rate = params.float("gradient_sampling");
+    let is_sampled = 0.0 < rate && rate < 1.0;
+    if is_sampled && rate < MIN_SAMPLING_RATE {
+        let wanted = format!("0, or from {MIN_SAMPLING_RATE} to 1");
+        return Err(ParamError::Value {
+            kind: NAME,
+            name: "gradient_sampling",
+            wanted,
+            given: rate.to_string(),
+        });
+    }
     if is_sampled && objective.renews_leaves() {
         return Err(conflict(format!(
             "gradient_sampling cannot be combined with objective={name}; use subsample instead"

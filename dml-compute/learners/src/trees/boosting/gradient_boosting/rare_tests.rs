@@ -1,4 +1,4 @@
-//! Tests of rare classes and events, and of class weights.
+//! Tests of rare classes, events and values, and of class weights.
 
 use dml_core::{Value, rng};
 
@@ -84,4 +84,18 @@ fn class_weights_multiply_the_odds() {
         let found = predicted[[0, 1]] / predicted[[0, 0]];
         assert!((found / odds - 1.0).abs() < 0.01, "{given}: {found}");
     }
+}
+
+#[test]
+fn the_trees_follow_a_heavy_tail() {
+    let table = block(ROWS, |row| {
+        let x = libm::exp(8.0 * libm::pow(rng::uniform(7, row), 200.0));
+        (vec![x + rng::uniform(8, row)], x)
+    });
+    let [coarse, refined] = [3, 4].map(|recipe| {
+        let params = parse(recipe, "n_estimators=12,learning_rate=0.5,min_samples_leaf=5");
+        let predicted = values(run(&table, 0, &params, Workers::Steady).model.predict(&table.x));
+        (predicted - &table.y).pow2().mean().unwrap()
+    });
+    assert!(refined < 0.5 * coarse, "{refined} and {coarse}");
 }

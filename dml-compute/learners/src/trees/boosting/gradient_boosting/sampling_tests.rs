@@ -1,7 +1,5 @@
 //! Tests of the sampling of rows by their gradients.
 
-use dml_core::Value;
-
 use super::{
     shard_tests::{Workers, parse, run, run_weighted, table},
     *,
@@ -91,10 +89,9 @@ fn sampling_costs_little_accuracy() {
 
 #[test]
 fn only_large_tables_of_recipe_4_are_sampled_by_default() {
+    // `parse` fills in the default that the reference lists.
     let is_sampled = |recipe, given: &str, rows, classes| {
-        let mut params = parse(recipe, given);
-        params.0.retain(|name, value| name != "gradient_sampling" || *value != Value::Float(1.0));
-        SamplingPlan::new(&params, rows, classes).is_some()
+        SamplingPlan::new(&parse(recipe, given), rows, classes).is_some()
     };
     assert!(is_sampled(4, "", 160_000.0, 2) && is_sampled(4, "subsample=0.8", 1e6, 0));
     assert!(!is_sampled(3, "", 1e6, 2) && !is_sampled(4, "", 159_000.0, 2) && !is_sampled(4, "", 1e6, 100));
@@ -108,4 +105,17 @@ fn only_large_tables_of_recipe_4_are_sampled_by_default() {
         assert!(!is_sampled(4, given, 1e6, 0), "{given}");
     }
     assert_eq!(SamplingPlan::new(&parse(4, "gradient_sampling=1"), 1e6, 0), None);
+    let mut omitted = parse(4, "");
+    omitted.0.remove("gradient_sampling");
+    assert_eq!(SamplingPlan::new(&omitted, 1e6, 0), SamplingPlan::new(&parse(4, ""), 1e6, 0));
+}
+
+#[test]
+fn a_rate_below_a_tenth_is_refused() {
+    let check = |given| GradientBoosting.normalize_params(Task::Regression, parse(4, given));
+    assert!(
+        check("gradient_sampling=0.1").is_ok() && check("gradient_sampling=0,objective=quantile").is_ok()
+    );
+    let refusal = check("gradient_sampling=0.05").unwrap_err().to_string();
+    assert!(refusal.contains("0, or from 0.1 to 1"), "{refusal}");
 }

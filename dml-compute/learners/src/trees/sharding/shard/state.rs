@@ -13,13 +13,12 @@ use crate::{
         Bins,
         binning::binned::BinnedTable,
         boosting::{
-            binned_tree::{add_trees, recompute_scores},
             boost::{sample_rows, split_rules, tree_seed},
             boosting_stats::{BoostingStats, Targets},
             early_stopping::ValidationSet,
             objective::{GradientBounds, SoftmaxNormalizer},
             row_sampling::RowSampler,
-            score_update::{add_stored_trees, add_tree_scores},
+            score_update::{add_stored_trees, add_tree_scores, recompute_scores},
             softmax::class_probabilities,
         },
         growth::{grow::GrownTree, partition::partition_rows, split::BinSplit},
@@ -123,16 +122,12 @@ impl<S: BoostingStats> ShardState<S> {
             // Exactly one group behind, with partitions that can be reused.
             self.add_previous_trees(context, table, iteration)?;
         } else if self.trees < trees {
-            // Further behind, or without usable partitions: traverse the missing trees in order, which gives
+            // Further behind, or without usable partitions: add the missing trees in order, which gives
             // bit-identical scores.
-            add_trees(
-                &mut self.scores,
-                context.ensemble,
-                self.trees,
-                context.bins,
-                table,
-                &context.interrupt,
-            )?;
+            let RoundContext { bins, objective, ensemble, ref interrupt, .. } = *context;
+            let columns = (objective.outputs, self.trees % objective.outputs);
+            let missing = &ensemble.trees()[self.trees..];
+            add_stored_trees(&mut self.scores, columns, bins, table, missing, interrupt)?;
             self.growing.clear();
         } else if iteration.is_new() || !self.is_prefix_of(current) {
             self.growing.clear();
