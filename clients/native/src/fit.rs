@@ -1,11 +1,10 @@
 //! Trains on a table in the interpreter's process, with the results and the wording that a cluster has for an estimator.
 
-use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, atomic::AtomicBool};
 
-use arrow_array::RecordBatch;
 use dml_compute::{
     Engine, Model, Registry, TrainingRequest, WorkError,
-    model::Predictor,
+    model::{Predictor, boosting::Stages},
     plan::{
         NewValidation,
         internal::{LocalTable, Runner, Watcher, warnings_first},
@@ -18,6 +17,7 @@ use dml_net_protocol::{
     remedies::{Interface, OptionGroup, Syntax},
 };
 use pyo3::{
+    exceptions::PyValueError,
     prelude::*,
     types::{PyByteArray, PyBytes},
 };
@@ -44,6 +44,22 @@ impl Table {
                 rows.read_dataset(reader, sink)
             })
         })?;
+        table.map(Self).map_err(|error| reword(error.into()))
+    }
+
+    /// Reads the columns other than the features from `rows`, and shares the features in the sparse `matrix`.
+    #[staticmethod]
+    fn sparse(
+        py: Python<'_>,
+        matrix: &Bound<'_, Rows>,
+        names: Vec<String>,
+        rows: &Bound<'_, Rows>,
+        target: &str,
+        threads: usize,
+    ) -> PyResult<Self> {
+        let matrix =
+            matrix.get().as_sparse().ok_or_else(|| PyValueError::new_err("expected a sparse matrix"))?;
+        let table = Self::new(py, rows, target, threads)?.0.with_sparse_features(names, Arc::clone(matrix));
         table.map(Self).map_err(|error| reword(error.into()))
     }
 
@@ -135,10 +151,10 @@ impl PythonWatcher {
 }
 
 impl Watcher for PythonWatcher {
-    fn decode(&mut self, predictor: &Predictor<Box<Model>>) -> Result<Vec<Vec<RecordBatch>>, WorkError> {
+    fn encode(&mut self, predictor: &Predictor<Box<Model>>) -> Result<Vec<Stages>, WorkError> {
         self.classes.clone_from(&predictor.model().classes);
         let sets: Result<Vec<_>, Problem> =
-            self.sets.iter().map(|rows| stages::decode(predictor, rows.get())).collect();
+            self.sets.iter().map(|rows| stages::encode(predictor, rows.get())).collect();
         sets.map_err(|problem| self.fail(reword(problem)))
     }
 

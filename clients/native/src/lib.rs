@@ -60,6 +60,11 @@ impl LoadedModel {
         self.predictor.boosting_iterations()
     }
 
+    /// Returns true if the model takes sparse rows.
+    fn reads_sparse(&self) -> bool {
+        self.predictor.reads_sparse()
+    }
+
     /// Encodes rows, to predict them after each boosting iteration.
     fn stages(&self, py: Python<'_>, rows: &Bound<'_, Rows>, threads: usize) -> PyResult<Stages> {
         let rows = rows.get();

@@ -11,8 +11,9 @@ use std::{
 
 use arrow_array::{ArrayRef, RecordBatch, cast::AsArray, types::Float64Type};
 use dml_compute::{
-    Model,
+    Model, WorkError,
     model::{CategoryReport, FEATURE_SET_MARKER, OutputOptions, Predictor},
+    plan::internal::SparseMatrix,
     table::{ChunkSink, Note, RowDecoder, TableError},
 };
 use dml_core::IntervalCoverage;
@@ -122,7 +123,23 @@ impl Predictions<'_> {
             return Err(Problem::internal("the prediction was interrupted"));
         }
         let scores = self.predictor.scores_with_report(rows, Some(&mut self.categories))?;
-        let output = self.predictor.output(rows, &scores, self.options)?;
+        self.append(&self.predictor.output(rows, &scores, self.options)?);
+        Ok(())
+    }
+
+    fn add_sparse(&mut self, matrix: &SparseMatrix) -> Result<(), Problem> {
+        if self.options.explain || self.options.interval.is_some() {
+            return Err(Problem::internal("explanations and intervals need dense rows"));
+        }
+        let interrupted = self.interrupted;
+        let check = || if interrupted.load(Ordering::Relaxed) { Err(WorkError::Cancelled) } else { Ok(()) };
+        let scores = self.predictor.sparse_scores(matrix, &mut self.categories, &check)?;
+        let model = self.predictor.model();
+        self.append(&model.output_with_threshold(&scores, self.options.threshold.or(model.threshold())));
+        Ok(())
+    }
+
+    fn append(&mut self, output: &RecordBatch) {
         if self.columns.is_empty() {
             let fields = output.schema_ref().fields().iter();
             self.columns =
@@ -131,7 +148,6 @@ impl Predictions<'_> {
         for (column, array) in self.columns.iter_mut().zip(output.columns()) {
             column.append(array);
         }
-        Ok(())
     }
 }
 
@@ -164,6 +180,10 @@ pub(crate) fn run(
         categories: CategoryReport::default(),
         columns: Vec::new(),
     };
+    if let Some(matrix) = rows.as_sparse() {
+        predictions.add_sparse(matrix)?;
+        return Ok((predictions.columns, predictions.categories.notes()));
+    }
 
     // A feature set is stored in the cluster, so here the rows must show that it has been applied.
     let marker =

@@ -1,6 +1,6 @@
 //! The forms in which Python passes rows.
 
-use std::{ops::Range, sync::Arc};
+use std::{io, ops::Range, sync::Arc};
 
 use arrow_array::{
     Array, ArrayRef, BooleanArray, Float64Array, Int64Array, RecordBatch, RecordBatchReader, StringArray,
@@ -10,7 +10,10 @@ use arrow_array::{
 };
 use arrow_schema::{ArrowError, DataType, Field, Schema, SchemaRef};
 use arrow_select::concat::concat_batches;
-use dml_compute::table::{ChunkSink, Note, ReadOptions, TableError, TableReader, TableSummary};
+use dml_compute::{
+    plan::internal::SparseMatrix,
+    table::{ChunkSink, Note, ReadOptions, TableError, TableReader, TableSummary},
+};
 use pyo3::{
     exceptions::PyValueError,
     prelude::*,
@@ -30,6 +33,8 @@ enum Source {
     /// A table file, with its reading options.
     File(Vec<u8>, Vec<(String, String)>),
     Memory(Arrays),
+    /// The features of a booster in order. No reader takes them.
+    Sparse(Arc<SparseMatrix>),
 }
 
 #[derive(Clone)]
@@ -106,6 +111,16 @@ impl Rows {
         Self::from_columns(names, columns)
     }
 
+    /// Copies the arrays of a CSR matrix: two of `u32`s and one of `f64`s.
+    #[staticmethod]
+    fn sparse(width: usize, starts: &[u8], columns: &[u8], values: &[u8]) -> PyResult<Self> {
+        let indices = |bytes: &[u8]| bytes.as_chunks().0.iter().copied().map(u32::from_ne_bytes).collect();
+        let values = values.as_chunks().0.iter().copied().map(f64::from_ne_bytes).collect();
+        let matrix = SparseMatrix::new(width, indices(starts), indices(columns), values);
+        let matrix = matrix.map_err(|error| PyValueError::new_err(error.to_string()))?;
+        Ok(Self(Source::Sparse(Arc::new(matrix))))
+    }
+
     /// Takes one row. Returns `None` unless every value is a built-in number, boolean or string, or `None`.
     #[staticmethod]
     fn single(names: Vec<String>, values: Vec<Bound<'_, PyAny>>) -> PyResult<Option<Self>> {
@@ -137,7 +152,12 @@ impl Rows {
         match &self.0 {
             Source::File(..) => None,
             Source::Memory(arrays) => Some(arrays.count()),
+            Source::Sparse(matrix) => Some(matrix.rows()),
         }
+    }
+
+    pub(crate) fn as_sparse(&self) -> Option<&Arc<SparseMatrix>> {
+        if let Source::Sparse(matrix) = &self.0 { Some(matrix) } else { None }
     }
 
     /// Returns the reading options, with a further column that the rows must have.
@@ -155,6 +175,7 @@ impl Rows {
     ) -> Result<Vec<Note>, TableError> {
         match &self.0 {
             Source::File(content, _) => Ok(reader.read(content.as_slice(), sink)?.notes),
+            Source::Sparse(_) => Err(not_a_table()),
             Source::Memory(arrays) => {
                 reader.read_in_memory(arrays.schema(), arrays.count(), &|rows| arrays.slice(rows), sink)
             }
@@ -169,6 +190,7 @@ impl Rows {
     ) -> Result<TableSummary, TableError> {
         match &self.0 {
             Source::File(content, _) => reader.read(content.as_slice(), sink),
+            Source::Sparse(_) => Err(not_a_table()),
             Source::Memory(arrays) => reader.read_dataset_in_memory(
                 arrays.schema(),
                 arrays.count(),
@@ -190,6 +212,10 @@ fn import_stream(table: &Bound<'_, PyAny>) -> PyResult<(SchemaRef, Vec<RecordBat
     let reader = reader.map_err(invalid)?;
     let schema = reader.schema();
     Ok((schema, reader.collect::<Result<Vec<_>, _>>().map_err(invalid)?))
+}
+
+fn not_a_table() -> TableError {
+    io::Error::other("a sparse matrix cannot be read as a table").into()
 }
 
 fn invalid(error: ArrowError) -> PyErr {

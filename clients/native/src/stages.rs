@@ -19,16 +19,19 @@ pub(crate) struct Stages(boosting::Stages);
 
 impl Stages {
     pub(crate) fn new(predictor: &Predictor<Box<Model>>, rows: &Rows) -> Result<Self, Problem> {
-        Ok(Self(predictor.stages(&decode(predictor, rows)?)?))
+        Ok(Self(encode(predictor, rows)?))
     }
 }
 
-/// Returns the chunks of `rows` in the types of a model's features.
-pub(crate) fn decode(predictor: &Predictor<Box<Model>>, rows: &Rows) -> Result<Vec<RecordBatch>, Problem> {
+/// Encodes `rows` for a booster.
+pub(crate) fn encode(predictor: &Predictor<Box<Model>>, rows: &Rows) -> Result<boosting::Stages, Problem> {
+    if let Some(matrix) = rows.as_sparse() {
+        return Ok(predictor.sparse_stages(matrix)?);
+    }
     let decoder = RowDecoder::new(Arc::clone(predictor.signature()), rows.read_options(None)?);
     let mut chunks: Vec<RecordBatch> = Vec::new();
     rows.read(&decoder.reader().skipping_unused_columns(), &mut chunks)?;
-    Ok(chunks)
+    Ok(predictor.stages(&chunks)?)
 }
 
 /// Copies numbers to a buffer for NumPy.

@@ -29,6 +29,7 @@ from ._estimator_params import BOOSTING, MAX_ITERATIONS
 from ._estimator_predict import FittedModel
 from ._frames import Frame
 from ._notes import DMLWarning
+from ._sparse_frame import SparseFrame, densified
 from ._tables import materialize
 from ._types import ArrayLike, Scalar
 
@@ -54,6 +55,13 @@ _UNTUNED_METRICS = (None, "accuracy", "average_precision", "brier", "log_loss", 
 
 _VALIDATED = ("metrics_", "notes_", "model_id_", "model_file_")
 """The attributes that need validation. Of the model files, only a regressor's does, for its intervals."""
+
+_NOT_VALIDATED = {
+    "code": "not-validated",
+    "warning": False,
+    "message": "the sparse matrix is too large to be made dense for validation, so there are no metrics or "
+    "intervals; use eval_set or cross_validate instead",
+}
 
 
 @dataclass(frozen=True)
@@ -410,10 +418,15 @@ class DMLEstimator(FittedModel):
         trained = None
         if plan.history is not None:
             sets = [self._frame(each.X) for each in plan.history.sets.values()]
+            if not isinstance(table, SparseFrame):
+                sets = [densified(each, "an eval_set for a dense X needs a dense table") for each in sets]
             trained = job.fit(Watch(sets, plan.history.observe))
         elif can_wait:
             trained = job.fit(None)
-        if trained is None or options["folds"] == 0:
+        is_too_large = isinstance(table, SparseFrame) and not table.can_be_dense()
+        if trained is not None and is_too_large and options["folds"] != 0:
+            trained.view["notes"].append(dict(_NOT_VALIDATED))
+        if trained is None or is_too_large or options["folds"] == 0:
             trained = trained or job.validate()
             self.model_file_ = trained.file
             self._set_validated(trained.view)

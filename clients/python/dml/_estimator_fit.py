@@ -14,8 +14,10 @@ import numpy as np
 
 from . import _loaded_model, _local, _notes
 from ._cluster import Cluster, Training, TrainingFailed
+from ._estimator_params import BOOSTING
 from ._frames import Frame
 from ._http import INTERFACE, NoAnswer, Problem, encoded, segment
+from ._sparse_frame import SparseFrame, densified
 from ._thread_limit import default_threads
 
 if _loaded_model.HAS_MODULE:
@@ -25,6 +27,9 @@ NO_VALIDATION = {"folds": 0, "holdout": None}
 
 _NEEDS_VALIDATION = ("bad-folds", "bad-recipe", "upgrade-incomplete")
 """The codes with which a request, or a cluster of an earlier release, refuses a fit without validation."""
+
+_NEEDS_DENSE = "needs a dense table"
+"""The end of the message with which the extension module refuses a sparse matrix."""
 
 
 class InvalidInput(Problem, ValueError):
@@ -97,6 +102,18 @@ class Job:
 
     def _run(self, options: dict[str, Any], watch: Watch | None) -> Trained:
         with as_estimator(), _notes.once(self._issued):
+            if isinstance(self.table, SparseFrame):
+                reason = self._why_dense(options)
+                if reason is None:
+                    try:
+                        return self._run_in_process(options, watch)
+                    except Problem as problem:
+                        if not problem.detail.endswith(_NEEDS_DENSE):
+                            raise
+                        reason = problem.detail
+                self.table = self.table.dense(reason)
+                if watch is not None:
+                    watch = watch._replace(sets=[densified(each, reason) for each in watch.sets])
             if runs_in_process(self.cluster, options["time_limit"]):
                 return self._run_in_process(options, watch)
             with self._training(options) as training:
@@ -105,18 +122,24 @@ class Job:
                     file = answer.read()
         return Trained(file, best.view | {"notes": training.notes, "budget": training.budget})
 
+    def _why_dense(self, options: dict[str, Any]) -> str | None:
+        """Returns the reason to make a sparse table dense. The extension module knows of further ones."""
+        if [model["kind"] for model in options["models"]] != [BOOSTING]:
+            return f"any kind but {BOOSTING} {_NEEDS_DENSE}"
+        if not runs_in_process(self.cluster, options["time_limit"]):
+            return f"training on a cluster {_NEEDS_DENSE}"
+        return None if options["folds"] == 0 else f"a holdout, an effort or a tuned threshold {_NEEDS_DENSE}"
+
     def _run_in_process(self, options: dict[str, Any], watch: Watch | None) -> Trained:
         threads = self.threads or default_threads()
         request = _request(self.target, options)
         try:
-            if isinstance(self.table, Frame):
-                self.table = _native.Table(_native_rows.for_training(self.table), self.target, threads)
-                _notes.warn(json.loads(self.table.notes()))
+            table = self._native_table(threads)
             if options["folds"] == 0:
                 sets = [_native_rows.from_frame(rows) for rows in watch.sets] if watch else []
-                file, view = self.table.fit(request, sets, watch.observe if watch else None, threads)
+                file, view = table.fit(request, sets, watch.observe if watch else None, threads)
             else:
-                file, view = self.table.train(request, threads)
+                file, view = table.train(request, threads)
         except _native.Error as error:
             problem = json.loads(error.args[0])
             if problem["code"] == "no-model-yet":
@@ -125,6 +148,19 @@ class Job:
         trained = Trained(file, json.loads(view))
         _notes.warn(trained.view["notes"])
         return trained
+
+    def _native_table(self, threads: int) -> _native.Table:
+        """Converts the table. A sparse one is also kept as it is, because validation makes it dense."""
+        if isinstance(self.table, SparseFrame):
+            names, others = self.table.split()
+            matrix = _native_rows.from_frame(self.table)
+            return _native.Table.sparse(
+                matrix, names, _native_rows.for_training(others), self.target, threads
+            )
+        if isinstance(self.table, Frame):
+            self.table = _native.Table(_native_rows.for_training(self.table), self.target, threads)
+            _notes.warn(json.loads(self.table.notes()))
+        return self.table
 
     @contextlib.contextmanager
     def _training(self, options: dict[str, Any]) -> Iterator[Training]:

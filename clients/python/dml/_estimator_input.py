@@ -17,6 +17,7 @@ from sklearn.utils.validation import check_array, column_or_1d, validate_data
 
 from ._frames import Frame, MatrixFrame, has_pyarrow, is_missing
 from ._loaded_model import to_frame
+from ._sparse_frame import SparseFrame, check_size, to_dense
 from ._tables import library_of, materialize
 from ._types import ArrayLike, Scalar
 
@@ -25,9 +26,6 @@ MAX_LABEL_BYTES = 256
 
 MAX_REPEATED_CELLS = 100_000
 """Size up to which integer weights are applied by repeating rows."""
-
-MAX_SPARSE_CELLS = 250_000_000
-"""Rows times columns of a sparse matrix that is made dense at once, which then takes 2 GB."""
 
 SPARSE_BATCH_CELLS = 4_000_000
 
@@ -79,13 +77,19 @@ class Samples:
 def features(
     estimator: BaseEstimator, X: ArrayLike, *, reset: bool, categorical: ArrayLike = None
 ) -> tuple[ArrayLike, list[str]]:
-    """Validates `X` as scikit-learn does. Returns a frame or matrix, and the model's column names."""
+    """Validates `X` as scikit-learn does. Returns a frame or matrix, and the model's column names.
+
+    A sparse matrix stays sparse, unless it has category codes.
+    """
     X = materialize(X)
     if library_of(X) is None:
         X = _array(estimator, X)
     elif 0 in X.shape:
         raise ValueError(f"X has the shape {X.shape}, but at least one row and one column are required")
     validate_data(estimator, X, reset=reset, skip_check_array=True)
+    has_codes = np.ndim(categorical) == 1 and len(categorical) > 0 or vars(estimator).get("_coded_columns_")
+    if has_codes and issparse(X):
+        X = to_dense(X, "categorical_feature needs a dense table")
     if categorical is not None:
         estimator._coded_columns_ = _coded_columns(X, categorical)
     if coded := vars(estimator).get("_coded_columns_"):
@@ -97,6 +101,8 @@ def features(
 def frame(estimator: BaseEstimator, X: ArrayLike, *, reset: bool, categorical: ArrayLike = None) -> Frame:
     """Like `features`, and returns a table with the model's column names."""
     rows, names = features(estimator, X, reset=reset, categorical=categorical)
+    if issparse(rows):
+        return SparseFrame.copy_of(rows, names)
     if type(rows) is np.ndarray and rows.dtype == np.float64 and has_pyarrow():
         return MatrixFrame(rows, names)
     return to_frame(rows, names)
@@ -150,12 +156,12 @@ def _category(code: Scalar) -> str | None:
 
 
 def batches(X: ArrayLike) -> Iterable[ArrayLike]:
-    """Splits a sparse matrix into parts that are small when dense. Anything else is one part."""
+    """Splits a sparse matrix into small dense parts. Anything else is one part."""
     if not issparse(X) or X.ndim != 2 or 0 in X.shape:
         return [X]
     rows = X.tocsr()
     size = max(1, SPARSE_BATCH_CELLS // X.shape[1])
-    return (rows[start : start + size] for start in range(0, X.shape[0], size))
+    return (rows[start : start + size].toarray(order="F") for start in range(0, X.shape[0], size))
 
 
 def group_codes(groups: ArrayLike, rows: int) -> np.ndarray | None:
@@ -259,15 +265,12 @@ def target_name(y: ArrayLike, taken: Iterable[str]) -> str:
     return unused_name(str(name) if is_usable else "target", taken)
 
 
-def _array(estimator: BaseEstimator, X: ArrayLike) -> np.ndarray:
+def _array(estimator: BaseEstimator, X: ArrayLike) -> ArrayLike:
     if issparse(X):
-        if X.shape[0] * X.shape[-1] > MAX_SPARSE_CELLS:
-            raise ValueError(
-                f"the sparse matrix X has the shape {X.shape}, over the limit of {MAX_SPARSE_CELLS:,} cells: "
-                "pass the categories or text without encoding them, or select fewer columns"
-            )
-        X = X.astype(np.result_type(X.dtype, "float64")).toarray(order="F")
-    array = check_array(X, dtype=None, ensure_all_finite="allow-nan", estimator=estimator, input_name="X")
+        check_size(X)
+    array = check_array(
+        X, accept_sparse="csr", dtype=None, ensure_all_finite="allow-nan", estimator=estimator, input_name="X"
+    )
     if array.dtype.kind in "biuf":
         return array.astype("float64", copy=False)
     # NumPy turns the numbers of a list into strings if the list also has a string.

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import weakref
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 import numpy as np
+from scipy.sparse import csr_array, issparse
 from sklearn.base import BaseEstimator
 from sklearn.utils.validation import check_is_fitted
 
@@ -17,6 +18,7 @@ from ._estimator_params import BOOSTING
 from ._frames import Frame
 from ._http import Problem
 from ._loaded_model import LoadedModel, to_frame
+from ._sparse_frame import MAX_DENSE_COLUMNS, to_dense
 from ._types import ArrayLike
 
 if TYPE_CHECKING:
@@ -37,11 +39,15 @@ class FittedModel(BaseEstimator):
         import shap
 
         check_is_fitted(self)
-        rows, names = _estimator_input.features(self, X, reset=False)
+        rows, names = self._dense_features(X)
         cells = self._contributions(rows, names)
         cells = cells[:, 0] if cells.shape[1] == 1 else cells.transpose(0, 2, 1)
         shown = list(getattr(self, "feature_names_in_", names))
         return shap.Explanation(cells[:, :-1], cells[:, -1], data=np.asarray(rows), feature_names=shown)
+
+    def _dense_features(self, X: ArrayLike) -> tuple[ArrayLike, list[str]]:
+        rows, names = _estimator_input.features(self, X, reset=False)
+        return to_dense(rows, "an explanation needs a dense table") if issparse(rows) else rows, names
 
     def _contributions(self, rows: ArrayLike, names: Sequence[str]) -> np.ndarray:
         """Returns for each row and explained output the features' contributions, and then the base value."""
@@ -60,7 +66,7 @@ class FittedModel(BaseEstimator):
 
     def _pred_contrib(self, X: ArrayLike) -> np.ndarray:
         """Returns the contributions in LightGBM's layout."""
-        cells = self._contributions(*_estimator_input.features(self, X, reset=False))
+        cells = self._contributions(*self._dense_features(X))
         return cells.reshape(len(cells), -1)
 
     def _raw_scores(self, X: ArrayLike) -> np.ndarray:
@@ -69,7 +75,7 @@ class FittedModel(BaseEstimator):
             raise ValueError("raw_score needs a single model of kind='gradient_boosting'")
         loaded = self._loaded()
         with as_estimator():
-            parts = [loaded._raw_scores(self._frame(batch)) for batch in _estimator_input.batches(X)]
+            parts = [loaded._raw_scores(self._frame(batch)) for batch in self._batches(X)]
         scores = np.concatenate(parts)
         classes = loaded._description["classes"]
         if len(classes) == 2:
@@ -112,13 +118,25 @@ class FittedModel(BaseEstimator):
     def _frame(self, X: ArrayLike) -> Frame:
         return _estimator_input.frame(self, X, reset=False)
 
+    def _batches(self, X: ArrayLike) -> Iterable[ArrayLike]:
+        """Splits a sparse matrix into dense parts, unless the model reads it as it is."""
+        # Only a sparse matrix can be as wide as some models.
+        is_too_wide = getattr(self, "n_features_in_", 0) > MAX_DENSE_COLUMNS and not issparse(X)
+        X = csr_array(np.asarray(X, dtype="float64")) if is_too_wide else X
+        if issparse(X) and self._predicts_locally() and self._loaded()._reads_sparse:
+            return [X]
+        return _estimator_input.batches(X)
+
+    def _predicts_locally(self) -> bool:
+        return self._file() is not None and _program.find() is not None
+
     def _predict(self, X: ArrayLike, outputs: Sequence[str], interval: float | None = None) -> np.ndarray:
         """Returns the named columns of the model's predictions."""
         if interval is not None:
             self._validate()
-        is_local = self._file() is not None and _program.find() is not None
+        is_local = self._predicts_locally()
         parts = []
-        for batch in _estimator_input.batches(X):
+        for batch in self._batches(X) if interval is None else _estimator_input.batches(X):
             rows, names = _estimator_input.features(self, batch, reset=False)
             with as_estimator():
                 if is_local:
@@ -130,7 +148,7 @@ class FittedModel(BaseEstimator):
     def _predict_labels(self, X: ArrayLike) -> np.ndarray:
         """Returns the labels that the model itself predicts."""
         parts = []
-        for rows in map(self._frame, _estimator_input.batches(X)):
+        for rows in map(self._frame, self._batches(X)):
             with as_estimator():
                 if _program.find() is None:
                     parts.append(_model_file.columns_on_cluster(self._predictor(), self.model_file_, rows))

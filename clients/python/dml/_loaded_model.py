@@ -16,6 +16,7 @@ from ._index import with_levels
 from ._local import LocalCluster
 from ._model_package import Spec, pack
 from ._notes import DMLWarning
+from ._sparse_frame import SparseFrame, densified
 from ._tables import as_frame, from_columns, infer_type, library_of
 from ._thread_limit import default_threads
 from ._types import ArrayLike, DataFrame, Scalar
@@ -194,6 +195,8 @@ class LoadedModel:
 
     def _encode(self, rows: Frame, purpose: str) -> _native.Stages:
         model = self._in_process(purpose)
+        if not self._reads_sparse:
+            rows = densified(rows, "this model needs a dense table")
         return _call(model.stages, _native_rows.from_frame(rows), self.threads or default_threads())
 
     def _split_counts(self, names: Sequence[str]) -> np.ndarray:
@@ -213,6 +216,8 @@ class LoadedModel:
         if isinstance(table, list) and table and isinstance(table[0], Mapping):
             names = list({name: None for row in table for name in row})
             table = [[row.get(name) for name in names] for row in table]
+        if hasattr(table, "tocsr") and self._reads_sparse and not (options.explain or options.interval):
+            table = SparseFrame.copy_of(table, self.features)
         if not isinstance(table, Frame) and library_of(table) is None:
             names = names or self.features
             table = _matrix(table, names)
@@ -245,6 +250,10 @@ class LoadedModel:
     def _class_type(self) -> str:
         classes = self._description["classes"]
         return infer_type(classes) if classes else "text"
+
+    @functools.cached_property
+    def _reads_sparse(self) -> bool:
+        return self._model is not None and self._model.reads_sparse()
 
     @functools.cached_property
     def _text_features(self) -> set[str]:

@@ -8,6 +8,7 @@ import numpy as np
 
 from ._frames import ArrowFrame, Frame, MatrixFrame, PolarsFrame, has_pyarrow, is_instance
 from ._native import Rows
+from ._sparse_frame import SparseFrame
 from ._types import ArrayLike, DataFrame
 
 
@@ -43,6 +44,11 @@ def _in_memory(frame: Frame) -> Rows | None:
         return Rows.arrow(frame._table)
     if isinstance(frame, PolarsFrame) and has_pyarrow():
         return Rows.arrow(frame._frame.to_arrow())
+    if isinstance(frame, SparseFrame):
+        # Only the matrix, without the further columns.
+        matrix = frame._matrix
+        starts, columns = (each.astype(np.uint32).tobytes() for each in (matrix.indptr, matrix.indices))
+        return Rows.sparse(matrix.shape[1], starts, columns, matrix.data.tobytes())
     if not isinstance(frame, MatrixFrame):
         return None
     width = frame._matrix.shape[1]

@@ -22,6 +22,8 @@ mod oracles;
 mod testing;
 
 pub use dml_compute_base::WorkError;
+#[doc(hidden)]
+pub use interface::sparse::SparseMatrix;
 pub use interface::{
     algorithm::{Algorithm, Domain, Encoding, Param, ParamError},
     learner::{Block, Fit, Learner, Predict, Reduced, Rows, Scores, Shape, SizeError, TrainingSize},

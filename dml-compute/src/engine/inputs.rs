@@ -6,6 +6,7 @@ use arrow_array::RecordBatch;
 use bytes::Bytes;
 use dml_core::{Chunk, Dataset, Digest, dataset::Column};
 
+use super::SparseFeatures;
 use crate::{error::WorkError, table};
 
 /// A source of job inputs, such as a store or the network.
@@ -26,6 +27,12 @@ pub trait Inputs: Sync {
     /// often, from any thread and without holding a lock. An implementation may block to suspend them.
     fn check_interrupt(&self) -> Result<(), WorkError> {
         Ok(())
+    }
+
+    /// Returns the features of the only dataset, if its chunks lack them.
+    #[doc(hidden)]
+    fn sparse_features(&self) -> Option<&SparseFeatures> {
+        None
     }
 }
 
@@ -60,6 +67,7 @@ pub trait Inputs: Sync {
 pub struct MemoryInputs {
     datasets: BTreeMap<Digest, Arc<Dataset>>,
     blobs: BTreeMap<Digest, Bytes>,
+    pub(crate) sparse: Option<Arc<SparseFeatures>>,
 }
 
 impl MemoryInputs {
@@ -105,5 +113,9 @@ impl Inputs for MemoryInputs {
 
     fn blob(&self, digest: Digest) -> Result<Bytes, WorkError> {
         self.blobs.get(&digest).cloned().ok_or_else(|| WorkError::Unavailable(format!("no blob {digest}")))
+    }
+
+    fn sparse_features(&self) -> Option<&SparseFeatures> {
+        self.sparse.as_deref()
     }
 }

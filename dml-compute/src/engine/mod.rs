@@ -32,6 +32,7 @@ mod reuse;
 mod rounds;
 mod rows;
 pub(crate) mod selection;
+mod sparse;
 pub(crate) mod splits;
 mod stage;
 mod study;
@@ -74,6 +75,8 @@ pub use rounds::FitSession;
 use rows::{Preprocessing, read_chunk};
 pub(crate) use selection::race::Shortlist;
 pub use selection::select::Selection;
+#[doc(hidden)]
+pub use sparse::SparseFeatures;
 use stage::{StageRunner, unknown_stage};
 use study::StudyRunner;
 pub use study::{ShardedSearch, TrialFit};

@@ -411,7 +411,7 @@ impl Prepared {
         })
     }
 
-    fn to_bytes(&self) -> Vec<u8> {
+    pub(super) fn to_bytes(&self) -> Vec<u8> {
         let structure = Some(&self.structure).filter(|structure| **structure != RowStructure::default());
         let bytes = trailer::prepend(STRUCTURE_MARKER, structure, self.to_weighted_bytes());
         trailer::prepend(ENTITIES_MARKER, self.structure.test_groups.as_ref(), bytes)

@@ -2,14 +2,16 @@
 //! and the contents of the [`Cache`].
 
 use std::{
+    borrow::Cow,
     collections::BTreeMap,
     ops::Range,
     sync::{Arc, OnceLock},
 };
 
 use arrow_array::RecordBatch;
+use dml_compute_learners::SparseMatrix;
 use dml_core::{Bag, Dataset, Digest, Params, Task, job::LearningProblem, recipe::RecipeRules, rng};
-use ndarray::{Array1, Order};
+use ndarray::{Array1, Array2, Order};
 
 use super::{
     Inputs,
@@ -264,6 +266,9 @@ impl TrainingRows<'_> {
     ) -> Result<Block, WorkError> {
         let first = self.dataset.first_row(chunk);
         let rows: Vec<u64> = indices.iter().map(|i| first + *i as u64).collect();
+        if self.inputs.sparse_features().is_some() {
+            return Ok(Block { x: Array2::zeros((rows.len(), 0)), y: Array1::from_vec(y), rows, together });
+        }
         let split_keys = if together.is_empty() { &rows } else { &together };
         let folds = match self.prepared.out_of_fold {
             Some(_) => split_keys.iter().copied().map(inner_fold).collect(),
@@ -353,6 +358,10 @@ impl Rows for TrainingRows<'_> {
         take: &mut dyn FnMut(&Block) -> Result<(), WorkError>,
     ) -> Result<(), WorkError> {
         self.encode_parts(chunk, Order::ColumnMajor)?.try_for_each(|part| take(&part?))
+    }
+
+    fn sparse(&self) -> Option<Cow<'_, SparseMatrix>> {
+        Some(self.prepared.pipeline.encode_sparse(&self.inputs.sparse_features()?.matrix))
     }
 
     fn max_rows(&self, chunks: Range<usize>) -> Option<u64> {

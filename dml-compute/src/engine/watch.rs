@@ -2,7 +2,6 @@
 //!
 //! The learner never sees those rows, so the model is that of an ordinary fit with the kept number of iterations.
 
-use arrow_array::RecordBatch;
 use dml_core::{JobSpec, Plan, Value, Work};
 
 use super::{Engine, Inputs, fit::finish_model};
@@ -15,8 +14,8 @@ use crate::{
 /// The owner of the validation sets of a fit.
 #[doc(hidden)]
 pub trait Watcher {
-    /// Returns the chunks of each validation set, decoded for this model. It is called once.
-    fn decode(&mut self, predictor: &Predictor<Box<Model>>) -> Result<Vec<Vec<RecordBatch>>, WorkError>;
+    /// Returns each validation set, encoded for this model. It is called once.
+    fn encode(&mut self, predictor: &Predictor<Box<Model>>) -> Result<Vec<Stages>, WorkError>;
 
     /// Receives each set's predicted values or probabilities after an iteration, in row-major order. Returns the number
     /// of iterations to keep, which ends the fit.
@@ -40,7 +39,8 @@ impl Engine {
             run_watched(fit, &mut |step: &TreeEnsemble, is_last| {
                 if sets.is_empty() {
                     let trees = postcard::to_allocvec(step).expect("trees are plain data");
-                    sets = self.encode_sets(finish_model(fit, learner, prepared, trees), watcher)?;
+                    let model = Box::new(finish_model(fit, learner, prepared, trees));
+                    sets = watcher.encode(&Predictor::new(model, &self.registry)?)?;
                 }
                 watcher.observe(&Vec::from_iter(sets.iter_mut().map(|set| set.add(step))), is_last)
             })
@@ -49,12 +49,5 @@ impl Engine {
             params.0.insert("n_estimators".into(), Value::Int(kept as i64));
         }
         Ok(self.reduce(&job, 0, None, &[partial], inputs)?.state)
-    }
-
-    fn encode_sets(&self, model: Model, watcher: &mut dyn Watcher) -> Result<Vec<Stages>, WorkError> {
-        let predictor = Predictor::new(Box::new(model), &self.registry)?;
-        let sets = watcher.decode(&predictor)?;
-        let stages = sets.iter().map(|chunks| predictor.stages(chunks));
-        stages.collect::<Result<_, _>>().map_err(|error| WorkError::Input(error.to_string()))
     }
 }

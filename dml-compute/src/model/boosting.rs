@@ -3,18 +3,39 @@
 use std::ops::Deref;
 
 use arrow_array::RecordBatch;
+use dml_compute_learners::SparseMatrix;
 use ndarray::Array2;
 
-use super::{Loaded, Model, PredictError, Predictor, floor::raise_to_floor};
+use super::{
+    Loaded, Model, PredictError, Predictor,
+    floor::raise_to_floor,
+    sparse::{map_batches, map_rows},
+};
 use crate::{error::WorkError, explain::background, learner::Scores, learners::trees::TreeEnsemble};
 
 /// Yields the predicted values or probabilities of some rows after each iteration, in row-major order.
 pub struct Stages {
     trees: TreeEnsemble,
-    /// The encoded rows and the raw scores of each batch.
-    batches: Vec<(Array2<f64>, Array2<f64>)>,
+    rows: EncodedRows,
+    /// The raw scores of each batch.
+    raw: Vec<Array2<f64>>,
     iteration: usize,
     floor: Option<f64>,
+}
+
+enum EncodedRows {
+    Dense(Vec<Array2<f64>>),
+    Sparse(SparseMatrix),
+}
+
+impl EncodedRows {
+    /// Applies a function to each batch.
+    fn map(&self, apply: &(dyn Fn(&Array2<f64>) -> Array2<f64> + Sync)) -> Vec<Array2<f64>> {
+        match self {
+            Self::Dense(batches) => batches.iter().map(apply).collect(),
+            Self::Sparse(matrix) => map_rows(matrix, apply),
+        }
+    }
 }
 
 impl Iterator for Stages {
@@ -22,8 +43,15 @@ impl Iterator for Stages {
 
     fn next(&mut self) -> Option<Vec<f64>> {
         let mut all: Vec<f64> = Vec::new();
-        for (x, raw) in &mut self.batches {
-            let mut scores = self.trees.add_iteration(self.iteration, x, raw)?;
+        let add = |x: &Array2<f64>, raw: &mut Array2<f64>| self.trees.add_iteration(self.iteration, x, raw);
+        let parts = match &self.rows {
+            EncodedRows::Dense(batches) => {
+                batches.iter().zip(&mut self.raw).map(|(x, raw)| add(x, raw)).collect()
+            }
+            EncodedRows::Sparse(matrix) => map_batches(matrix, &mut self.raw, add),
+        };
+        for scores in parts {
+            let mut scores = scores?;
             raise_to_floor(&mut scores, self.floor);
             match scores {
                 Scores::Values(values) => all.extend(values.iter()),
@@ -39,7 +67,7 @@ impl Stages {
     /// Returns the raw scores after all iterations, before the link function, in row-major order.
     #[doc(hidden)]
     pub fn raw_scores(&self) -> Vec<f64> {
-        self.batches.iter().flat_map(|(x, _)| self.trees.raw_scores(x)).collect()
+        self.rows.map(&|x| self.trees.raw_scores(x)).into_iter().flatten().collect()
     }
 
     /// Adds the only iteration of `step` in place of the model's next one, and returns the predictions.
@@ -60,22 +88,35 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     /// Returns the [`Stages`] of decoded rows. Fails unless the model is a single booster.
     #[doc(hidden)]
     pub fn stages(&self, chunks: &[RecordBatch]) -> Result<Stages, PredictError> {
-        let kind = &self.model.kind;
-        if kind != "gradient_boosting" {
-            let why = format!("scores per iteration need a single gradient_boosting model, not {kind}");
-            return Err(WorkError::Input(why).into());
-        }
-        let (fitted, _) = background::split(&self.model.learner);
-        let trees: TreeEnsemble = postcard::from_bytes(fitted)
-            .map_err(|error| WorkError::Corrupt { what: "a model", why: error.to_string() })?;
+        let trees = self.booster()?;
         let mut batches = Vec::new();
         for chunk in chunks {
             let rows: Vec<usize> = (0..chunk.num_rows()).collect();
-            let x = self.with_columns(chunk, None, |columns| Ok(self.encode(columns, &rows)))?;
-            let raw = trees.initial_scores(&x);
-            batches.push((x, raw));
+            batches.push(self.with_columns(chunk, None, |columns| Ok(self.encode(columns, &rows)))?);
         }
-        Ok(Stages { trees, batches, iteration: 0, floor: self.min_prediction() })
+        Ok(self.start_stages(trees, EncodedRows::Dense(batches)))
+    }
+
+    /// Like [`Self::stages`], for a model that [reads sparse rows](Self::reads_sparse).
+    #[doc(hidden)]
+    pub fn sparse_stages(&self, matrix: &SparseMatrix) -> Result<Stages, PredictError> {
+        Ok(self.start_stages(self.booster()?, EncodedRows::Sparse(self.encode_sparse(matrix)?.into_owned())))
+    }
+
+    fn start_stages(&self, trees: TreeEnsemble, rows: EncodedRows) -> Stages {
+        let raw = rows.map(&|x| trees.initial_scores(x));
+        Stages { trees, rows, raw, iteration: 0, floor: self.min_prediction() }
+    }
+
+    fn booster(&self) -> Result<TreeEnsemble, WorkError> {
+        let kind = &self.model.kind;
+        if kind != "gradient_boosting" {
+            let why = format!("scores per iteration need a single gradient_boosting model, not {kind}");
+            return Err(WorkError::Input(why));
+        }
+        let (fitted, _) = background::split(&self.model.learner);
+        postcard::from_bytes(fitted)
+            .map_err(|error| WorkError::Corrupt { what: "a model", why: error.to_string() })
     }
 
     /// Returns the number of splits that depend on each feature, or `None` for an ensemble.

@@ -41,6 +41,7 @@ mod json;
 mod onnx;
 mod ranges;
 mod signature;
+mod sparse;
 mod threshold;
 
 pub use categories::CategoryReport;

@@ -1,5 +1,7 @@
 //! Trains on a table in this machine's memory.
 
+mod sparse;
+
 use std::{
     io::{self, Read},
     sync::{
@@ -21,7 +23,7 @@ use super::{
 };
 use crate::{
     Engine, Inputs, MemoryInputs, Model,
-    engine::{Survey, Watcher},
+    engine::{SparseFeatures, Survey, Watcher},
     metrics::Report,
     model::FEATURE_SET_MARKER,
     table::{
@@ -56,6 +58,8 @@ pub struct LocalTable {
     /// The row count and the bytes of each chunk.
     chunks: Vec<(u64, Bytes)>,
     summary: TableSummary,
+    /// The features, if the chunks lack them.
+    sparse: Option<Arc<SparseFeatures>>,
 }
 
 impl LocalTable {
@@ -69,7 +73,7 @@ impl LocalTable {
         options.set("target", target)?;
         let mut sink = InterruptibleSink { chunks: Vec::new(), cancelled };
         let summary = read(&TableReader::new(options), &mut sink)?;
-        Ok(Self { chunks: sink.chunks, summary })
+        Ok(Self { chunks: sink.chunks, summary, sparse: None })
     }
 
     /// Returns the notes of the reading, which those of a training do not repeat.
@@ -123,6 +127,9 @@ impl LocalTable {
         request: TrainingRequest,
         runner: &mut Runner<'_>,
     ) -> Result<LocalTraining, PlanError> {
+        if self.sparse.is_some() {
+            return Err(sparse::needs_dense("validation"));
+        }
         let (mut inputs, dataset) = self.store(|_, bytes| Digest::of(bytes));
         let spec = self.plan(request, runner.engine, &dataset)?;
         LocalTraining::run_on(runner, spec, &mut inputs)
@@ -153,7 +160,10 @@ impl LocalTable {
             return Err(needs_validation("a request with folds or a holdout"));
         }
         // Only validation depends on the dataset's ID, so the chunks need not be hashed.
-        let (mut inputs, dataset) = self.store(|index, _| Digest::of_value(&("chunk", index)));
+        let (mut inputs, dataset) = match &self.sparse {
+            Some(features) => self.store_sparse(features, request.options.task)?,
+            None => self.store(numbered_key),
+        };
         // With cross-validation, which every recipe has, the last split has all rows.
         request.options.validation = Some(NewValidation::Folds(2));
         let spec = self.plan(request, runner.engine, &dataset)?;
@@ -161,9 +171,13 @@ impl LocalTable {
         if recipe.as_ref().is_some_and(|recipe| recipe.has_final_stage()) {
             return Err(needs_validation("tuning for this threshold or metric"));
         }
-        let (survey, model) = runner.run_final_fit(&spec, &mut inputs, watcher).map_err(|error| {
-            PlanError::new(ErrorCode::NoModelYet, format!("{} failed: {error}", spec.models[0].kind))
-        })?;
+        let stored = self.sparse.as_ref().map(|features| sparse::without_features(&spec, &dataset, features));
+        let stored = stored.transpose()?;
+        let (survey, model) = runner
+            .run_final_fit(stored.as_ref().unwrap_or(&spec), &mut inputs, watcher)
+            .map_err(|error| {
+                PlanError::new(ErrorCode::NoModelYet, format!("{} failed: {error}", spec.models[0].kind))
+            })?;
         let mut notes = Vec::new();
         if let Some(survey) = survey {
             notes.extend(Survey::from_bytes(&inputs.blob(survey)?).map_err(PlanError::internal)?.notes());
@@ -197,6 +211,10 @@ impl LocalTable {
         }
         request.plan(engine, dataset)
     }
+}
+
+fn numbered_key(index: usize, _: &[u8]) -> Digest {
+    Digest::of_value(&("chunk", index))
 }
 
 /// Encodes a table's chunks, and stops the reader once a flag is set.

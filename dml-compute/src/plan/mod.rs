@@ -56,4 +56,5 @@ pub mod internal {
     };
     pub use crate::engine::Watcher;
     pub use crate::engine::selection::race::validated_params;
+    pub use dml_compute_learners::SparseMatrix;
 }

@@ -12,7 +12,10 @@ use std::{
 use bytes::Bytes;
 use dml_core::{Dataset, Digest, Job, JobSpec, Split, TrainingSpec, Work, training::reconcile};
 
-use crate::{Engine, Inputs, MemoryInputs, WorkError, engine::Watcher};
+use crate::{
+    Engine, Inputs, MemoryInputs, WorkError,
+    engine::{SparseFeatures, Watcher},
+};
 
 /// The flag of a training that cannot be cancelled.
 pub(crate) static NEVER_CANCELLED: AtomicBool = AtomicBool::new(false);
@@ -76,7 +79,7 @@ impl Runner<'_> {
         let mut done = 0.0;
         let mut jobs: BTreeMap<Digest, Job> = BTreeMap::new();
         // The first jobs on all rows are the survey and then the profile.
-        let prepared = loop {
+        let mut prepared = loop {
             let next = reconcile(spec, id, |job| jobs.get(job)).into_iter().find(|job| {
                 matches!(
                     job.work,
@@ -93,6 +96,11 @@ impl Runner<'_> {
             jobs.insert(job.spec.id(), job);
         };
         let model = &spec.models[0];
+        if let Some(features) = inputs.sparse.clone() {
+            let profile =
+                features.add_to_profile(&inputs.blob(prepared)?, &spec.problem, &model.params, inputs)?;
+            prepared = inputs.put(profile);
+        }
         let work = spec.fit(Split::All, prepared, &model.kind, &model.params);
         let fit = JobSpec { parent: None, role: "fit".into(), work, plan: model.plan };
         let fitted = match watcher {
@@ -156,6 +164,10 @@ impl Inputs for Interruptible<'_> {
 
     fn blob(&self, digest: Digest) -> Result<Bytes, WorkError> {
         self.inputs.blob(digest)
+    }
+
+    fn sparse_features(&self) -> Option<&SparseFeatures> {
+        self.inputs.sparse_features()
     }
 
     fn check_interrupt(&self) -> Result<(), WorkError> {

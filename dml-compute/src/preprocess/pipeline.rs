@@ -36,7 +36,10 @@ mod sections;
 mod stored;
 mod union;
 
+use std::borrow::Cow;
+
 use arrow_array::RecordBatch;
+use dml_compute_learners::SparseMatrix;
 use dml_core::ColumnType;
 use multiversion::multiversion;
 use ndarray::{Array2, ShapeBuilder};
@@ -315,6 +318,16 @@ impl Pipeline {
             found.push(if column.code.width() == 0 { None } else { Some(values()?) });
         }
         Ok(found)
+    }
+
+    /// Encodes the features of a pipeline that keeps or ignores each number.
+    pub(crate) fn encode_sparse<'a>(&self, matrix: &'a SparseMatrix) -> Cow<'a, SparseMatrix> {
+        let is_used = Vec::from_iter(self.columns().iter().map(|column| column.code.width() > 0));
+        if is_used.contains(&false) {
+            Cow::Owned(matrix.select_columns(&is_used))
+        } else {
+            Cow::Borrowed(matrix)
+        }
     }
 
     /// Encodes the profile's sampled rows. See [`Self::encode_in_folds`] for `folds`.

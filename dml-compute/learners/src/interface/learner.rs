@@ -2,7 +2,7 @@
 //! compute, and how the fitted model predicts. The built-in learners are in [`crate`]; add custom
 //! ones to a [`Registry`](crate::Registry).
 
-use std::{any::Any, ops::Range, sync::Arc};
+use std::{any::Any, borrow::Cow, ops::Range, sync::Arc};
 
 use dml_core::{Digest, Params, Plan, Task};
 use ndarray::{Array1, Array2, Axis};
@@ -18,7 +18,7 @@ pub(crate) use accumulate::NARROW_CHUNKS_PER_THREAD;
 pub use limits::{SizeError, TrainingSize};
 
 use crate::{
-    Moments, SearchDomain, WorkError,
+    Moments, SearchDomain, SparseMatrix, WorkError,
     interface::{
         algorithm::{Algorithm, ParamError},
         explain::{ExplainError, Explainer},
@@ -97,6 +97,13 @@ pub trait Rows: Sync {
         take: &mut dyn FnMut(&Block) -> Result<(), WorkError>,
     ) -> Result<(), WorkError> {
         self.parts(chunk, take)
+    }
+
+    /// Returns the encoded features of every row of the dataset, if they are sparse. Only the sample is then dense, and
+    /// the other blocks have no columns. The fit must be one work unit of gradient boosting.
+    #[doc(hidden)]
+    fn sparse(&self) -> Option<Cow<'_, SparseMatrix>> {
+        None
     }
 
     /// Returns an upper bound on the number of training rows in these chunks, or `None` if it is unknown.

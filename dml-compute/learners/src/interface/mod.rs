@@ -8,3 +8,4 @@ pub mod memory;
 pub(crate) mod moments;
 pub mod onnx;
 pub(crate) mod search_domain;
+pub(crate) mod sparse;

@@ -49,6 +49,22 @@ impl Moments {
         moments
     }
 
+    /// Computes the moments of `count` values that are zero except for those `stored`, of which NaNs are left out.
+    #[doc(hidden)]
+    pub fn of_sparse(stored: &[f64], count: usize) -> Self {
+        let mut moments = Self::of(&Vec::from_iter(stored.iter().copied().filter(|value| !value.is_nan())));
+        if count > stored.len() {
+            moments.merge(&Self {
+                count: (count - stored.len()) as u64,
+                mean: 0.0,
+                m2: 0.0,
+                min: 0.0,
+                max: 0.0,
+            });
+        }
+        moments
+    }
+
     /// Extends the range. Uses comparisons, because `f64::min` may return either of 0.0 and -0.0.
     fn widen(&mut self, min: f64, max: f64) {
         if min < self.min {

@@ -25,7 +25,7 @@ const CHANCE_ROWS: usize = 256;
 const MIN_DISTINCT: usize = 30;
 
 /// Minimum number of copies, share of the rows, and multiple of the expected natural repeats.
-const MIN_COPIES: u64 = 5;
+pub(crate) const MIN_COPIES: u64 = 5;
 const MIN_SHARE: f64 = 0.01;
 const MIN_EXCESS: f64 = 10.0;
 

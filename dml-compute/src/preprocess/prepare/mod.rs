@@ -15,6 +15,7 @@ use rayon::prelude::*;
 use serde::{Deserialize, Serialize};
 
 mod sample;
+mod sparse;
 mod targets;
 mod values;
 mod weighted;

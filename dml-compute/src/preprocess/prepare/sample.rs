@@ -4,6 +4,7 @@
 //! Because the row count is roughly known, rows whose hash is almost certainly too large are rejected at
 //! once. Each partial result then holds only its share of the sample, not a full one.
 
+use dml_compute_learners::SparseMatrix;
 use dml_core::rng;
 use serde::{Deserialize, Serialize};
 
@@ -82,6 +83,25 @@ impl RowSample {
         self.targets.extend(chosen.iter().map(|at| target(*at)));
         self.rows.extend(rows.iter().map(|row| first + *row as u64));
         self.shrink_to_capacity();
+    }
+
+    /// Gives a sample without features those of `matrix`. It shrinks to the rows that a sample of that width has.
+    pub(super) fn set_sparse_features(&mut self, matrix: &SparseMatrix) {
+        let wide = Self::new(self.seed, matrix.rows() as f64, std::iter::repeat_n(true, matrix.width()));
+        self.capacity = wide.capacity;
+        self.greatest = wide.greatest;
+        let accepted =
+            Vec::from_iter((0..self.rows.len()).filter(|at| self.hash(self.rows[*at]) <= self.greatest));
+        retain_indices(&mut self.rows, &accepted);
+        retain_indices(&mut self.targets, &accepted);
+        self.shrink_to_capacity();
+        let mut columns = vec![vec![SampledNumber(0.0); self.rows.len()]; matrix.width()];
+        for (at, row) in self.rows.iter().enumerate() {
+            matrix
+                .entries(*row as usize)
+                .for_each(|(column, value)| columns[column][at] = SampledNumber(value));
+        }
+        self.features = columns.into_iter().map(SampledColumn::Numbers).collect();
     }
 
     /// Replaces the missing texts of a feature with the result of `text` for their row numbers.

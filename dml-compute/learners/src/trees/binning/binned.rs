@@ -2,8 +2,9 @@
 //!
 //! Histograms over all features read the table row by row, in groups of four features whose bins fit in the
 //! L1 cache. Partitioning a node's rows, and histograms over few features, read single columns. Tables that
-//! are not large are stored in both layouts.
+//! are not large are stored in both layouts. The table of a sparse matrix is compressed, and has neither.
 
+mod compressed;
 pub(crate) mod subset;
 
 use std::{ops::Range, sync::Arc};
@@ -15,6 +16,7 @@ use rayon::prelude::*;
 use super::{
     bins::{Bins, FeatureBinner},
     column_cache::ColumnCache,
+    sparse_columns::SparseColumns,
     sparse_rows::SparseRows,
 };
 use crate::{Block, Fit, Rows, WorkError, trees::interrupt::Interrupt};
@@ -39,6 +41,8 @@ pub(crate) struct BinnedTable {
     pub(crate) columns: Vec<Vec<u8>>,
     /// A compressed copy for building histograms, if the table is sparse.
     pub(crate) sparse: Option<SparseRows>,
+    /// The columns of a table that has no dense layout.
+    pub(crate) sparse_columns: Option<SparseColumns>,
     /// For each feature, the prefix sums of the row count of the fullest bin in each block of
     /// [`OCCUPANCY_BLOCK_ROWS`] rows.
     occupancy: Vec<Vec<u32>>,
@@ -96,8 +100,11 @@ impl BinnedTable {
         let rows = fit.rows.target().map_or_else(|| fit.rows.class_rows().iter().sum(), |all| all.count);
         let capacity = reserved_rows(rows, chunks.len(), fit.rows.chunks());
         let is_large = capacity.saturating_mul(bins.width() as u64) > LARGE_TABLE_VALUES;
-        let mut table = Self::read(fit.rows, bins, chunks, capacity as usize, is_large)?;
-        if is_large {
+        let mut table = match fit.rows.sparse() {
+            Some(matrix) => Self::read_compressed(fit.rows, &matrix, bins)?,
+            None => Self::read(fit.rows, bins, chunks, capacity as usize, is_large)?,
+        };
+        if is_large && !table.is_compressed() {
             table.split_columns =
                 ColumnCache::new(table.width, LARGE_TABLE_VALUES as usize / table.rows().max(1));
         }
@@ -176,6 +183,7 @@ impl BinnedTable {
             groups: Vec::new(),
             columns: vec![Vec::new(); width],
             sparse: None,
+            sparse_columns: None,
             occupancy: Vec::new(),
             split_columns: ColumnCache::default(),
             y: Vec::new(),
@@ -273,6 +281,13 @@ impl BinnedTable {
         words: &[i64],
         mut visit: impl FnMut(u8, i64),
     ) {
+        if let Some(columns) = &self.sparse_columns {
+            return columns
+                .gather(feature, rows)
+                .into_iter()
+                .zip(words)
+                .for_each(|(bin, &word)| visit(bin, word));
+        }
         let rows = rows.iter().zip(words);
         match self.column(feature) {
             Some(column) => rows.for_each(|(&row, &word)| visit(column[row as usize], word)),
@@ -280,7 +295,7 @@ impl BinnedTable {
         }
     }
 
-    /// Returns the bins of one row.
+    /// Returns the bins of one row. The table must not be compressed.
     pub(crate) fn row(&self, row: u32) -> &[u8] {
         let groups = self.groups_per_row();
         &self.groups[row as usize * groups..][..groups].as_flattened()[..self.width]
@@ -296,6 +311,9 @@ impl BinnedTable {
         let occupancy = self.width * self.rows().div_ceil(OCCUPANCY_BLOCK_ROWS) * size_of::<u32>();
         let numbers = (self.y.len() + self.row_ids.len() + self.group_keys.len()) * size_of::<u64>();
         let sparse = self.sparse.as_ref().map_or(0, SparseRows::bytes);
+        if let Some(columns) = &self.sparse_columns {
+            return sparse + columns.bytes() + numbers;
+        }
         let columns = self.columns.len() + self.split_columns.capacity();
         sparse + self.rows() * (columns + self.groups_per_row() * FEATURE_GROUP) + numbers + occupancy
     }

@@ -3,4 +3,5 @@
 pub(crate) mod binned;
 pub mod bins;
 pub(crate) mod column_cache;
+pub(crate) mod sparse_columns;
 pub(crate) mod sparse_rows;

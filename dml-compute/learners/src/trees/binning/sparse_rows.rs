@@ -29,11 +29,11 @@ const GATHER_ROWS: usize = 64;
 /// The values outside the default bins, in compressed sparse row (CSR) format.
 #[derive(Debug)]
 pub(crate) struct SparseRows {
-    default_bins: Vec<u8>,
+    pub(super) default_bins: Vec<u8>,
     /// The index of each row's first entry, followed by the number of entries.
-    starts: Vec<u32>,
+    pub(super) starts: Vec<u32>,
     /// The position of each value's bin in a histogram.
-    entries: Vec<u32>,
+    pub(super) entries: Vec<u32>,
 }
 
 impl SparseRows {
@@ -79,7 +79,8 @@ impl SparseRows {
     /// Returns the table's copy, unless the tree uses so few features that the dense kernel is faster.
     pub(crate) fn for_tree<'a, S: SplitStats>(table: &'a BinnedTable, stats: &S) -> Option<&'a Self> {
         let features = stats.rules().features.as_ref().map_or(table.width, Vec::len);
-        table.sparse.as_ref().filter(|copy| copy.entries.len() * VALUES_PER_ENTRY < table.rows() * features)
+        let is_faster = |copy: &Self| copy.entries.len() * VALUES_PER_ENTRY < table.rows() * features;
+        table.sparse.as_ref().filter(|copy| table.is_compressed() || is_faster(copy))
     }
 
     /// Returns the copy of a table that has only these rows.

@@ -13,6 +13,7 @@ use super::{
     row_sampling::RowSampler,
     score_update::{add_stored_trees, add_tree_scores},
     softmax::class_probabilities,
+    sparse_scores::add_sparse_scores,
 };
 use crate::{
     Fit, WorkError,
@@ -342,8 +343,21 @@ impl<'a> Booster<'a> {
 
     /// Adds the trees of consecutive outputs, from `first_output` on, to the model and the raw scores.
     fn apply(&mut self, first_output: usize, grown: Vec<GrownTree>) -> Result<(), WorkError> {
-        let columns = (self.objective.outputs, first_output);
-        add_tree_scores(&mut self.scores, columns, self.bins, self.table, &grown, &self.interrupt)?;
+        let outputs = self.objective.outputs;
+        if let Some(columns) = &self.table.sparse_columns {
+            for (grown, output) in grown.iter().zip(first_output..) {
+                add_sparse_scores(&mut self.scores, (outputs, output), self.bins, columns, grown);
+            }
+        } else {
+            add_tree_scores(
+                &mut self.scores,
+                (outputs, first_output),
+                self.bins,
+                self.table,
+                &grown,
+                &self.interrupt,
+            )?;
+        }
         self.trees.extend(grown.into_iter().map(|grown| grown.tree));
         Ok(())
     }

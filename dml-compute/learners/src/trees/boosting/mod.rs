@@ -12,4 +12,5 @@ pub(crate) mod regression_loss;
 pub(crate) mod row_sampling;
 pub(crate) mod score_update;
 pub(crate) mod softmax;
+mod sparse_scores;
 pub(crate) mod trend;

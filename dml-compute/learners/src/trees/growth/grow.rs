@@ -250,12 +250,17 @@ impl<S: SplitStats> TreeGrower<'_, S> {
             total,
             sums,
         };
-        let left = child(0, left_total, left);
-        let right = child(1, right_total, right);
+        let mut left = child(0, left_total, left);
+        let mut right = child(1, right_total, right);
         let (left_split, right_split) = match is_last {
             true => (None, None),
             false => self.find_sibling_splits((&left, left_rows), (&right, right_rows), scratch),
         };
+        // Beyond the budget, a compressed table builds histograms only for the search.
+        if self.table.is_compressed() && cached_cells >= MAX_CACHED_CELLS {
+            left.sums = NodeSums::None;
+            right.sums = NodeSums::None;
+        }
         let children = [
             pending_leaf(left, left_split, left_rows, left_buffer),
             pending_leaf(right, right_split, right_rows, right_buffer),

@@ -26,6 +26,11 @@ pub(crate) fn partition_rows(
     buffer: &mut [u32],
     parallel: bool,
 ) -> usize {
+    let extra_left_bin = if split.missing_left == Some(true) { missing } else { split.bin };
+    if let Some(columns) = &table.sparse_columns {
+        let goes_left = |bin: u8| usize::from(bin) <= split.bin || usize::from(bin) == extra_left_bin;
+        return columns.partition(split.feature, goes_left, rows, buffer);
+    }
     if rows.len() >= table.rows() / LARGE_NODE_DIVISOR {
         table.cache_column(split.feature);
     }
@@ -36,7 +41,6 @@ pub(crate) fn partition_rows(
             (bins, table.groups_per_row() * FEATURE_GROUP)
         }
     };
-    let extra_left_bin = if split.missing_left == Some(true) { missing } else { split.bin };
     let router =
         RowRouter { bins, stride, last_left_bin: split.bin as u8, extra_left_bin: extra_left_bin as u8 };
     let buffer = &mut buffer[..rows.len()];

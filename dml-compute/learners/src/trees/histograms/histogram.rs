@@ -37,6 +37,7 @@ pub(crate) fn min_batch_rows(channels: usize) -> usize {
 /// Returns true if a node has so few rows that visiting them one by one is cheaper than visiting every bin.
 pub(crate) fn has_few_rows(table: &BinnedTable, rows: usize) -> bool {
     rows * table.width * BINS_PER_SINGLE_ROW < table.bin_offsets[table.width] as usize
+        && !table.is_compressed()
 }
 
 /// Summed statistics, indexed by feature, bin and channel.
@@ -73,7 +74,8 @@ impl Histogram {
             let batches = batches.min(max_batches).min(rows.len() / batch_rows);
             Self::build_in_batches(table, stats, rows, batches, parallel)
         };
-        let mut slices = rows.chunks(threads * (VALUES_PER_CHECK / table.width.max(1)).max(PARALLEL_ROWS));
+        let mut slices =
+            rows.chunks(threads * (VALUES_PER_CHECK / table.values_per_row()).max(PARALLEL_ROWS));
         let mut histogram = build(slices.next().unwrap_or_default());
         for rows in slices.take_while(|_| !interrupt.is_cancelled()) {
             add_all(&mut histogram.cells, &build(rows).cells, 1);

@@ -46,6 +46,12 @@ impl<S: SplitStats> TreeGrower<'_, S> {
     /// Sums `rows` if that is worthwhile. `cached_cells` is the size of the histograms in memory.
     pub(crate) fn sums(&self, rows: &[u32], cached_cells: usize) -> NodeSums {
         let Self { table, stats, parallel, .. } = *self;
+        if table.is_compressed() {
+            return match self.packs(rows.len()) {
+                true => NodeSums::Packed(PackedHistogram::build(table, stats, rows, parallel)),
+                false => NodeSums::Unpacked(Histogram::build(table, stats, rows, parallel, self.interrupt)),
+            };
+        }
         // A histogram of all features pays off only if most features are searched.
         let width = stats.rules().features.as_ref().map_or(table.width, Vec::len);
         if width == 0 || self.sampling.features * 2 <= width || cached_cells >= MAX_CACHED_CELLS {
@@ -80,7 +86,8 @@ impl<S: SplitStats> TreeGrower<'_, S> {
             NodeSums::Packed(mut rest) if small.len() + large.len() >= self.min_packed_rows() => {
                 let packed = PackedHistogram::build(table, stats, small, parallel);
                 rest.subtract(&packed);
-                let keeps_small = cached_cells < MAX_CACHED_CELLS && !has_few_rows(table, small.len());
+                let has_space = cached_cells < MAX_CACHED_CELLS;
+                let keeps_small = table.is_compressed() || has_space && !has_few_rows(table, small.len());
                 [if keeps_small { NodeSums::Packed(packed) } else { NodeSums::None }, NodeSums::Packed(rest)]
             }
             NodeSums::Unpacked(mut rest) if large.len() >= self.min_unpacked_rows() => {

@@ -47,6 +47,7 @@ impl BinnedTable {
             groups,
             columns,
             sparse: self.sparse.as_ref().map(|sparse| sparse.select(rows)),
+            sparse_columns: None,
             occupancy: (0..self.width).map(|feature| self.occupancy_of(feature, rows)).collect(),
             split_columns,
             y: gather(&self.y, rows),
