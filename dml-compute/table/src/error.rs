@@ -431,7 +431,8 @@ impl TableError {
             Self::BadOption { .. } => ErrorCode::BadOption,
             Self::AmbiguousDate { .. } => ErrorCode::AmbiguousDate,
             Self::InFile { error, .. } => error.error_code(),
-            Self::Io(_) | Self::FileChanged => ErrorCode::Internal,
+            Self::FileChanged => ErrorCode::BadBody,
+            Self::Io(_) => ErrorCode::Internal,
         }
     }
 

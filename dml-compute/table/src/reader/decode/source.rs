@@ -7,6 +7,8 @@ use std::{
     io::{Read, Seek, SeekFrom},
 };
 
+use flate2::Crc;
+
 use super::scan::{Scanner, Visitor};
 use crate::{
     TableError,
@@ -37,7 +39,8 @@ pub(in crate::reader) struct InputFile<'a> {
 
 /// The place from which later passes read.
 enum Replay<'a> {
-    File(InputFile<'a>),
+    /// The input, and the checksum of its rows in the first pass.
+    File(InputFile<'a>, Crc),
     Copy(Box<dyn TemporaryFile>),
 }
 
@@ -52,7 +55,10 @@ pub(in crate::reader) struct RowSource<'a> {
 impl<'a> RowSource<'a> {
     pub(in crate::reader) fn new(context: &'a ReadContext, layout: &'a Layout, input: Producer<'a>) -> Self {
         let file = context.file.filter(|_| context.is_plain_text.get());
-        let replay = file.map_or_else(|| Replay::Copy(context.temporary_file()), Replay::File);
+        let replay = match file {
+            Some(file) => Replay::File(file, Crc::new()),
+            None => Replay::Copy(context.temporary_file()),
+        };
         Self { context, layout, input: Some(input), replay }
     }
 
@@ -62,13 +68,20 @@ impl<'a> RowSource<'a> {
         match (self.input.take(), &mut self.replay) {
             // The first pass reads to the end in any case, because an error in the input precedes any in its rows.
             (Some(input), replay) => input(&mut |bytes| {
-                if let Replay::Copy(copy) = replay {
-                    copy.write_all(bytes)?;
+                match replay {
+                    Replay::File(_, checksum) => checksum.update(bytes),
+                    Replay::Copy(copy) => copy.write_all(bytes)?,
                 }
                 scanner.push(bytes);
                 Ok(())
             })?,
-            (None, Replay::File(input)) => scan_file(self.context, *input, &mut scanner)?,
+            (None, Replay::File(input, checksum)) => {
+                match scan_file(self.context, self.layout, *input, checksum.sum(), &mut scanner) {
+                    result @ (Ok(()) | Err(TableError::Io(_))) => result?,
+                    // The first pass read the same stages without an error.
+                    Err(_) => return Err(TableError::FileChanged),
+                }
+            }
             (None, Replay::Copy(copy)) => {
                 copy.rewind()?;
                 let mut buffer = Vec::new();
@@ -88,7 +101,13 @@ impl<'a> RowSource<'a> {
 }
 
 /// Takes a file through the same stages again. It ends where it did in `first`, even if it has grown since.
-fn scan_file(first: &ReadContext, mut input: InputFile, scanner: &mut Scanner) -> Result<(), TableError> {
+fn scan_file(
+    first: &ReadContext,
+    first_layout: &Layout,
+    mut input: InputFile,
+    first_checksum: u32,
+    scanner: &mut Scanner,
+) -> Result<(), TableError> {
     input.file.seek(SeekFrom::Start(input.start))?;
     let context = ReadContext::new(first.reader);
     let bytes = context.counting_stored(input.file.take(first.stored.get()));
@@ -96,14 +115,19 @@ fn scan_file(first: &ReadContext, mut input: InputFile, scanner: &mut Scanner) -
         return Err(TableError::FileChanged);
     };
     let (layout, body) = Layout::detect(&context, text, source)?;
+    if (&layout.names, layout.delimiter) != (&first_layout.names, first_layout.delimiter) {
+        return Err(TableError::FileChanged);
+    }
+    let mut checksum = Crc::new();
     let read = footer::read_rows(&context, &layout, body, |bytes| {
+        checksum.update(bytes);
         scanner.push(bytes);
         // Only an error ends the reading early.
         if scanner.is_active() { Ok(()) } else { Err(TableError::FileChanged) }
     });
     match read {
         _ if !scanner.is_active() => Ok(()),
-        Ok(()) if context.stored != first.stored => Err(TableError::FileChanged),
+        Ok(()) if checksum.sum() != first_checksum => Err(TableError::FileChanged),
         read => read,
     }
 }

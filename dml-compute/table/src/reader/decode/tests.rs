@@ -184,6 +184,28 @@ fn a_file_may_grow_between_passes_but_not_shrink() {
 }
 
 #[test]
+fn a_file_that_is_overwritten_between_passes_is_refused() {
+    struct Overwriting<'a>(&'a File, String);
+    impl ChunkSink for Overwriting<'_> {
+        fn push(&mut self, _: RecordBatch) -> io::Result<()> {
+            Ok(())
+        }
+
+        fn restart(&mut self) {
+            self.0.rewind().unwrap();
+            self.0.write_all(self.1.as_bytes()).unwrap();
+        }
+    }
+    let text = table_with_late_float();
+    for (old, new) in [("a,b", "b,a"), ("10000,", "10001,")] {
+        assert!(text.contains(old));
+        let file = file_with(text.as_bytes());
+        let result = reader_with_id().read_file(&file, &mut Overwriting(&file, text.replacen(old, new, 1)));
+        assert!(matches!(result, Err(TableError::FileChanged)), "{new}");
+    }
+}
+
+#[test]
 fn an_error_in_the_input_precedes_one_in_an_earlier_row() {
     struct Broken;
     impl Read for Broken {
