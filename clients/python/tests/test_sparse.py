@@ -6,6 +6,7 @@ import sys
 import warnings
 
 import dml
+import lightgbm
 import numpy as np
 import pytest
 from dml.sklearn import DMLClassifier, DMLRegressor
@@ -159,6 +160,40 @@ def test_values_outside_the_training_range_warn_and_infinities_fail(stays_sparse
         model.predict(sparse.csr_array(rows))
     with pytest.raises(ValueError, match="features"):
         model.predict(sparse.csr_array(X[:, 1:]))
+
+
+def signed_matrix(rows: int, columns: int, per_row: int, seed: int) -> sparse.csr_array:
+    """Values between -1 and 1 in random columns, with a single one in each block of columns."""
+    rng = np.random.default_rng(seed)
+    block = columns // per_row
+    indices = (rng.integers(block, size=(rows, per_row)) + np.arange(per_row) * block).ravel()
+    parts = (rng.uniform(-1, 1, len(indices)), indices, np.arange(rows + 1) * per_row)
+    return sparse.csr_array(parts, shape=(rows, columns))
+
+
+@pytest.mark.parametrize(("columns", "per_row"), [(12_000, 60), (2000, 10)])
+@pytest.mark.parametrize("is_hit", [lambda x: x < 0, lambda x: x > 0.7], ids=["negative", "large"])
+def test_values_that_the_row_sample_lacks_are_learned_as_by_lightgbm(columns, per_row, is_hit):
+    rows, new_rows = (signed_matrix(40_000, columns, per_row, seed) for seed in (0, 1))
+    signal, new_signal = (is_hit(each[:, :10].toarray()).sum(axis=1) for each in (rows, new_rows))
+    noise = 0.5
+    y = signal + np.random.default_rng(2).normal(0, noise, len(signal))
+    params = {"n_estimators": 30, "learning_rate": 0.2, "num_leaves": 11, "min_child_samples": 10}
+    model = DMLRegressor(**params, folds=0).fit(rows, y)
+    peer = lightgbm.LGBMRegressor(**params, n_jobs=1, verbose=-1).fit(sparse.csr_matrix(rows), y)
+    error = np.mean((model.predict(new_rows) - new_signal) ** 2)
+    peer_error = np.mean((peer.predict(sparse.csr_matrix(new_rows)) - new_signal) ** 2)
+    assert np.sqrt(error + noise**2) < 1.005 * np.sqrt(peer_error + noise**2)
+    assert error < new_signal.var() / 2
+
+
+@pytest.mark.parametrize(("empty_rows", "codes"), [(8, []), (100, ["copies-in-early-stopping"])])
+def test_repeated_rows_do_not_prevent_early_stopping_on_a_wide_matrix(stays_sparse, empty_rows, codes):
+    rows = sparse.vstack([signed_matrix(2000, 12_000, 60, 0), sparse.csr_array((empty_rows, 12_000))])
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        DMLRegressor(n_estimators=3, early_stopping=True).fit(rows, Y[: rows.shape[0]])
+    assert [each.message.code for each in caught if "repeat another" in str(each.message)] == codes
 
 
 LARGE = """

@@ -364,6 +364,10 @@ impl Rows for TrainingRows<'_> {
         Some(self.prepared.pipeline.encode_sparse(&self.inputs.sparse_features()?.matrix))
     }
 
+    fn is_too_wide_for_dense(&self) -> bool {
+        self.inputs.sparse_features().is_some_and(|features| features.is_too_wide(1))
+    }
+
     fn max_rows(&self, chunks: Range<usize>) -> Option<u64> {
         Some(self.dataset.chunks.get(chunks)?.iter().map(|chunk| chunk.rows).sum())
     }

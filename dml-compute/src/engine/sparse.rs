@@ -13,14 +13,18 @@ use super::{
     prepare::Prepared,
     read_chunk,
     splits::{
-        copies::MIN_COPIES,
+        copies::{MIN_COPIES, MIN_SHARE},
         row_split::{RowSplitter, Side},
     },
 };
 use crate::{
     error::WorkError,
     preprocess::{features::generated::GenerationOptions, prepare::drop_missing_targets},
+    table::{Limits, Note},
 };
+
+/// The number of cells up to which the Python package makes a matrix dense.
+const MAX_DENSE_CELLS: u64 = 250_000_000;
 
 /// The features of every row of a dataset.
 #[doc(hidden)]
@@ -32,7 +36,13 @@ pub struct SparseFeatures {
 
 impl SparseFeatures {
     /// Returns the part of a fit that needs dense rows, if any.
-    pub(crate) fn obstacle(&self, problem: &LearningProblem, kind: &str, params: &Params) -> Option<String> {
+    pub(crate) fn obstacle(
+        &self,
+        problem: &LearningProblem,
+        kind: &str,
+        params: &Params,
+        other_columns: usize,
+    ) -> Option<String> {
         let obstacle = if kind != "gradient_boosting" {
             kind
         } else if problem.features != self.names {
@@ -41,7 +51,9 @@ impl SparseFeatures {
             "linear_trend"
         } else if GenerationOptions::new(kind, params, 0).max_width() > 0 {
             "generating features"
-        } else if params.bool("early_stopping") && problem.group.is_none() && self.may_have_copies() {
+        } else if self.can_be_dense(other_columns)
+            && self.repeats_in_early_stopping(problem, params) >= MIN_COPIES
+        {
             // Copies are held out together, by a hash of all their cells.
             "early_stopping on repeated rows, without an eval_set or groups,"
         } else {
@@ -50,12 +62,38 @@ impl SparseFeatures {
         Some(obstacle.into())
     }
 
-    /// Returns `true` if enough rows repeat another for a survey to report copies.
-    fn may_have_copies(&self) -> bool {
+    /// Returns `true` if a dense table cannot have the features and this many other columns.
+    pub(crate) fn is_too_wide(&self, other_columns: usize) -> bool {
+        self.matrix.width() + other_columns > Limits::default().max_columns
+    }
+
+    fn can_be_dense(&self, other_columns: usize) -> bool {
+        let cells = self.matrix.rows() as u64 * self.matrix.width() as u64;
+        cells <= MAX_DENSE_CELLS && !self.is_too_wide(other_columns)
+    }
+
+    /// Returns a warning if early stopping separates enough equal rows for that to matter.
+    pub(crate) fn repeats_note(&self, problem: &LearningProblem, params: &Params) -> Option<Note> {
+        let repeats = self.repeats_in_early_stopping(problem, params);
+        let share = repeats as f64 / self.matrix.rows() as f64;
+        let message = format!(
+            "{:.0}% of the rows repeat another, so early stopping may validate on copies of training rows and stop too \
+             late; remove the copies, or pass groups or an eval_set",
+            100.0 * share
+        );
+        (repeats >= MIN_COPIES && share >= MIN_SHARE)
+            .then(|| Note::warning("copies-in-early-stopping", message))
+    }
+
+    /// Returns the number of rows that repeat another, or 0 unless early stopping holds out random rows.
+    fn repeats_in_early_stopping(&self, problem: &LearningProblem, params: &Params) -> u64 {
+        if !params.bool("early_stopping") || problem.group.is_some() {
+            return 0;
+        }
         let cells = |row: &usize| self.matrix.entries(*row).map(|(column, value)| (column, code(value)));
         let mut rows = Vec::from_iter(0..self.matrix.rows());
         rows.sort_unstable_by(|a, b| cells(a).cmp(cells(b)));
-        rows.windows(2).filter(|pair| cells(&pair[0]).eq(cells(&pair[1]))).count() as u64 >= MIN_COPIES
+        rows.windows(2).filter(|pair| cells(&pair[0]).eq(cells(&pair[1]))).count() as u64
     }
 
     /// Adds the features to `prepared`, the profile of all rows of a `problem` without features.

@@ -110,9 +110,15 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     /// Reports the values that lie far outside the training range. Only a feature with several splits has one.
     fn check_sparse_ranges(&self, matrix: &SparseMatrix, report: &mut CategoryReport) {
         let columns = &self.signature().columns;
-        let has_range = Vec::from_iter(columns.iter().map(|column| column.range.is_some()));
-        let stored = matrix.select_columns(&has_range).transposed(&Vec::from_iter(0..matrix.rows()));
-        for (at, column) in columns.iter().filter(|column| column.range.is_some()).enumerate() {
+        // Later rows are meant to lie beyond the time column's range.
+        let time = self.model.params.time_column();
+        let is_checked = Vec::from_iter(
+            columns.iter().map(|column| column.range.is_some() && time != Some(column.name.as_str())),
+        );
+        let stored = matrix.select_columns(&is_checked).transposed(&Vec::from_iter(0..matrix.rows()));
+        for (at, (column, _)) in
+            columns.iter().zip(is_checked).filter(|(_, is_checked)| *is_checked).enumerate()
+        {
             let mut values = vec![0.0; matrix.rows()];
             stored.entries(at).for_each(|(row, value)| values[row] = value);
             let values = Float64Array::from(values);

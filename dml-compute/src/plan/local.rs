@@ -178,7 +178,9 @@ impl LocalTable {
             .map_err(|error| {
                 PlanError::new(ErrorCode::NoModelYet, format!("{} failed: {error}", spec.models[0].kind))
             })?;
-        let mut notes = Vec::new();
+        let repeats =
+            |features: &Arc<SparseFeatures>| features.repeats_note(&spec.problem, &spec.models[0].params);
+        let mut notes = Vec::from_iter(self.sparse.as_ref().and_then(repeats));
         if let Some(survey) = survey {
             notes.extend(Survey::from_bytes(&inputs.blob(survey)?).map_err(PlanError::internal)?.notes());
         }

@@ -64,6 +64,8 @@ pub struct RecipeRules {
     pub samples_by_gradient: bool,
     /// On a large table, boosting has smaller bins towards the extremes of each feature.
     pub refines_tail_bins: bool,
+    /// Boosting gives a feature's dominant value its own bin, and has bins for the other values that the sample lacks.
+    pub refines_sparse_bins: bool,
     /// Samples and the default validation keep enough rows of a rare class.
     pub keeps_rare_classes: bool,
     /// Finalists and ensemble weights follow ROC AUC or average precision where those matter, and exclude diverged models.
@@ -103,6 +105,7 @@ impl RecipeRules {
             stabilizes_boosting: since(4),
             samples_by_gradient: since(4),
             refines_tail_bins: since(4),
+            refines_sparse_bins: since(4),
             keeps_rare_classes: since(4),
             selects_by_ranking: since(4),
         }

@@ -106,6 +106,12 @@ pub trait Rows: Sync {
         None
     }
 
+    /// Returns `true` if the features are [sparse](Rows::sparse), and more than a dense table can have.
+    #[doc(hidden)]
+    fn is_too_wide_for_dense(&self) -> bool {
+        false
+    }
+
     /// Returns an upper bound on the number of training rows in these chunks, or `None` if it is unknown.
     fn max_rows(&self, _chunks: Range<usize>) -> Option<u64> {
         None

@@ -26,7 +26,7 @@ const MIN_DISTINCT: usize = 30;
 
 /// Minimum number of copies, share of the rows, and multiple of the expected natural repeats.
 pub(crate) const MIN_COPIES: u64 = 5;
-const MIN_SHARE: f64 = 0.01;
+pub(crate) const MIN_SHARE: f64 = 0.01;
 const MIN_EXCESS: f64 = 10.0;
 
 /// Rows with equal features.

@@ -65,10 +65,10 @@ pub(super) fn without_features(
     features: &SparseFeatures,
 ) -> Result<TrainingSpec, PlanError> {
     let model = &spec.models[0];
-    if let Some(obstacle) = features.obstacle(&spec.problem, &model.kind, &model.params) {
+    let columns = dataset.columns[features.names.len()..].to_vec();
+    if let Some(obstacle) = features.obstacle(&spec.problem, &model.kind, &model.params, columns.len()) {
         return Err(needs_dense(&obstacle));
     }
-    let columns = dataset.columns[features.names.len()..].to_vec();
     let mut spec = spec.clone();
     spec.problem.dataset = Dataset { rows: dataset.rows, columns, chunks: dataset.chunks.clone() }.id();
     spec.problem.features.clear();

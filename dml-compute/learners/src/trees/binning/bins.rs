@@ -5,6 +5,7 @@
 //! their own bin, after all others.
 
 mod binner;
+mod sparse;
 
 use dml_core::{Digest, id::Digester};
 use ndarray::{Array2, ArrayView1};
@@ -69,8 +70,7 @@ impl Bins {
         let block = rows.shared_sample()?;
         let sample = &block.x;
         rows.check_interrupt()?;
-        let table_rows = rows.target().map_or_else(|| rows.class_rows().iter().sum(), |all| all.count);
-        let mut bins = Self::of_sample(sample, max_bins, if refines_tails { table_rows } else { 0 });
+        let mut bins = Self::of_sample(sample, max_bins, if refines_tails { training_rows(rows) } else { 0 });
         rows.check_interrupt()?;
         for (feature, (min, max)) in rows.ranges().into_iter().enumerate() {
             let cuts = &mut bins.0[feature];
@@ -122,6 +122,10 @@ impl Bins {
         }
         digester.finish()
     }
+}
+
+fn training_rows(rows: &dyn Rows) -> u64 {
+    rows.target().map_or_else(|| rows.class_rows().iter().sum(), |all| all.count)
 }
 
 /// Returns the values that are not missing, in the order of `total_cmp`.

@@ -282,14 +282,25 @@ fn bins(fit: &Fit) -> Result<Arc<Bins>, WorkError> {
     if let Some(bins) = fit.rows.recall(key).and_then(|cached| cached.downcast().ok()) {
         return Ok(bins);
     }
-    let bins = Arc::new(Bins::from_rows(fit.rows, max_bins, fit.params.rules().refines_tail_bins)?);
+    let rules = fit.params.rules();
+    let mut bins = Bins::from_rows(fit.rows, max_bins, rules.refines_tail_bins)?;
+    if rules.refines_sparse_bins {
+        bins.refine_sparse(fit.rows, max_bins)?;
+    }
+    let bins = Arc::new(bins);
     fit.rows.keep(key, bins.width() * max_bins * size_of::<f64>(), bins.clone());
     Ok(bins)
 }
 
 /// Returns the cache key of the bins, which is valid for one set of rows.
 fn bins_key(fit: &Fit) -> Digest {
-    Digest::of_value(&("bins", fit.params.int("max_bins"), fit.params.rules().refines_tail_bins))
+    let rules = fit.params.rules();
+    Digest::of_value(&(
+        "bins",
+        fit.params.int("max_bins"),
+        rules.refines_tail_bins,
+        rules.refines_sparse_bins,
+    ))
 }
 
 /// Runs the whole iterations of one unsharded round. `is_stopped` gets the round's trees after each, and may end it.
