@@ -13,6 +13,8 @@ use crate::{Rows, SparseMatrix, WorkError};
 const VALUES_PER_BIN: f64 = 6.0;
 /// The number of bins of all features beyond which they get more values each, because every node has a histogram.
 const TOTAL_BINS: f64 = (1 << 19) as f64;
+/// The number of cuts up to which evenly spaced ones are added. More would cost time in every node.
+const MAX_GRID_CUTS: usize = 48;
 
 impl Bins {
     /// Improves the result of [`Self::from_rows`] for sparse features.
@@ -54,7 +56,7 @@ impl Bins {
             cuts.extend(feature.isolating_cuts(cuts));
             // A small count may be chance, so a feature gets at least the bins of an average one.
             let values = (feature.others.len() as f64).max(sampled as f64 / thin.max(1) as f64);
-            let wanted = ((values * bins_per_value) as usize).min(max_bins - 1);
+            let wanted = ((values * bins_per_value) as usize).min(max_bins - 1).min(MAX_GRID_CUTS);
             if feature.others.len() < max_bins {
                 cuts.extend(feature.grid(wanted.saturating_sub(cuts.len())));
             }
