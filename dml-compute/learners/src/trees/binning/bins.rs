@@ -46,16 +46,23 @@ impl Bins {
     /// Computes at most `max_bins` bins per feature. A feature with few distinct values is cut between
     /// adjacent values. Otherwise the bins hold roughly equal numbers of rows.
     pub fn of(sample: &Array2<f64>, max_bins: usize) -> Self {
-        Self::of_sample(sample, max_bins, 0)
+        Self::of_sample(sample, max_bins, 0, &[])
     }
 
     /// Like [`Self::of`]. If the sample is a part of `table_rows` rows, the bins get smaller towards both extremes.
-    fn of_sample(sample: &Array2<f64>, max_bins: usize, table_rows: u64) -> Self {
+    /// `ranges` are those of [`Rows::ranges`].
+    fn of_sample(sample: &Array2<f64>, max_bins: usize, table_rows: u64, ranges: &[(f64, f64)]) -> Self {
         let max_bins = max_bins.clamp(2, MAX_BINS);
         let rows_per_value = table_rows as f64 / sample.nrows() as f64;
         let cuts = (0..sample.ncols()).into_par_iter().map(|feature| {
             let values = sorted(sample.column(feature));
-            with_tails(&values, max_bins, &tail_ranks(values.len(), max_bins, rows_per_value))
+            let ranks = tail_ranks(values.len(), max_bins, rows_per_value);
+            let range = ranges.get(feature).filter(|_| ranks.contains(&1) && fills(&values, max_bins));
+            let mut all = range.map_or_else(Vec::new, |range| outer_cuts(&values, *range));
+            all.extend(with_tails(&values, max_bins - all.len(), &ranks));
+            all.sort_by(f64::total_cmp);
+            all.dedup();
+            all
         });
         Self(cuts.collect())
     }
@@ -70,9 +77,11 @@ impl Bins {
         let block = rows.shared_sample()?;
         let sample = &block.x;
         rows.check_interrupt()?;
-        let mut bins = Self::of_sample(sample, max_bins, if refines_tails { training_rows(rows) } else { 0 });
+        let ranges = rows.ranges();
+        let table_rows = if refines_tails { training_rows(rows) } else { 0 };
+        let mut bins = Self::of_sample(sample, max_bins, table_rows, &ranges);
         rows.check_interrupt()?;
-        for (feature, (min, max)) in rows.ranges().into_iter().enumerate() {
+        for (feature, (min, max)) in ranges.into_iter().enumerate() {
             let cuts = &mut bins.0[feature];
             let constant = || sample.column(feature).iter().copied().find(|value| !value.is_nan());
             if cuts.is_empty()
@@ -161,9 +170,24 @@ fn tail_ranks(values: usize, max_bins: usize, rows_per_value: f64) -> Vec<usize>
     ranks
 }
 
+/// Returns cuts between the second most extreme sorted values and the ends of the table's range, where the sample is too
+/// thin for ranks. They are closer together near the sample, as the rows are.
+fn outer_cuts(values: &[f64], (min, max): (f64, f64)) -> Vec<f64> {
+    let low = values[1];
+    let high = values[values.len() - 2];
+    let sides = [(low, (min - low).min(0.0)), (high, (max - high).max(0.0))];
+    let sides = sides.into_iter().filter(|(_, span)| span.is_normal());
+    sides.flat_map(|(start, span)| [0.125, 0.25, 0.5].map(|share| start + share * span)).collect()
+}
+
+/// Returns true if sorted values have a distinct one for each of `max_bins` bins.
+fn fills(values: &[f64], max_bins: usize) -> bool {
+    values.chunk_by(|a, b| a == b).nth(max_bins - 1).is_some()
+}
+
 /// Returns the cut points for sorted values. Unless each distinct value has a bin, they include those at `tail_ranks`.
 fn with_tails(values: &[f64], max_bins: usize, tail_ranks: &[usize]) -> Vec<f64> {
-    if tail_ranks.is_empty() || values.chunk_by(|a, b| a == b).nth(max_bins - 1).is_none() {
+    if tail_ranks.is_empty() || !fills(values, max_bins) {
         return cuts(values, max_bins);
     }
     let positions = tail_ranks.iter().flat_map(|&rank| [rank, values.len() - rank]);
@@ -256,8 +280,12 @@ mod tests {
         assert_eq!(tail_ranks(1 << 14, MAX_BINS, 20.0), [TAIL, 42, 28, 18, 12, 8, 5, 3, 2, 1]);
         assert_eq!(tail_ranks(1 << 14, MAX_BINS, 1.2), [TAIL, 42, 28, 18, 12, 8]);
         let sample = Array2::from_shape_fn((1 << 14, 1), |(row, _)| -(row as f64));
+        let cuts_within = |max_bins, range| Vec::from(Bins::of_sample(&sample, max_bins, 1 << 20, &[range]));
+        let cuts = cuts_within(MAX_BINS, (f64::NEG_INFINITY, 799.0)).concat();
+        assert_eq!(cuts[0], -16382.5);
+        assert_eq!(cuts[cuts.len() - 4..], [-0.5, 99.0, 199.0, 399.0]);
         for max_bins in 2..=MAX_BINS {
-            let cuts = Vec::from(Bins::of_sample(&sample, max_bins, 1 << 20));
+            let cuts = cuts_within(max_bins, (-1e6, 1e6));
             assert!((max_bins * 9 / 10..max_bins).contains(&cuts[0].len()), "{max_bins}");
             assert!(Bins::try_from(cuts).is_ok(), "{max_bins}");
         }
