@@ -308,7 +308,7 @@ impl<'a> Fixture<'a> {
             // About half of the penguins are lighter.
             let mut floored = linear.clone();
             let mut pipeline = serde_json::to_value(&floored.pipeline)?;
-            pipeline["sections"] = serde_json::json!({"min_prediction": 4200.0});
+            pipeline["sections"] = serde_json::json!({"min_prediction": 4200.0, "max_prediction": 5000.0});
             floored.pipeline = serde_json::from_value(pipeline)?;
             let model = Model::ensemble(Method::Stacking, &[(&floored, 0.5), (&boosted, 0.5)])?;
             self.write(&model, &out.join(format!("{prefix}-ensemble-floored")))?;

@@ -162,6 +162,16 @@ def test_values_outside_the_training_range_warn_and_infinities_fail(stays_sparse
         model.predict(sparse.csr_array(X[:, 1:]))
 
 
+def test_close_thresholds_cause_no_warning_about_the_training_rows(stays_sparse):
+    rng = np.random.default_rng(0)
+    values = np.r_[np.zeros(1500), rng.uniform(0.11, 0.12, 490), np.full(10, 0.9)]
+    rows = sparse.csr_array(values[:, None])
+    model = DMLRegressor(n_estimators=5, folds=0, min_samples_leaf=30).fit(rows, np.clip(values, 0.11, 0.12))
+    with warnings.catch_warnings():
+        warnings.simplefilter("error")
+        assert model.predict(rows)[-1] > model.predict(rows)[0]
+
+
 def signed_matrix(rows: int, columns: int, per_row: int, seed: int) -> sparse.csr_array:
     """Values between -1 and 1 in random columns, with a single one in each block of columns."""
     rng = np.random.default_rng(seed)

@@ -12,7 +12,7 @@ use crate::{
     error::WorkError,
     learner::{Fit, Reduced},
     learners::text::{TEXT_MODEL, detach_ngrams},
-    model::{Model, floor_for},
+    model::{Model, ceiling_for, floor_for},
     preprocess::features::generated::CodeFallback,
     registry::AnyLearner,
 };
@@ -131,6 +131,7 @@ pub(super) fn finish_model(
         pipeline.sections.code_fallbacks = (!fallbacks.is_empty()).then_some(fallbacks);
     }
     pipeline.sections.min_prediction = floor_for(learner.kind().name, fit.params, &profile.targets);
+    pipeline.sections.max_prediction = ceiling_for(learner.kind().name, fit.params, &profile.targets);
     Model {
         task: fit.task,
         target: profile.target.clone(),

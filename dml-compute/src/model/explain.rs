@@ -208,7 +208,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
                     let LinearOutput { mut base, coefficients } =
                         output(&**explainer, &features, classes[*row]);
                     let mut contributions = explainer.contributions(&features, &coefficients);
-                    self.model.explain_floor(scale, &mut base, &mut contributions);
+                    self.model.explain_bounds(scale, &mut base, &mut contributions);
                     for (inputs, value) in sources.iter().zip(contributions) {
                         inputs.iter().for_each(|input| cells[*input] += weight * value / inputs.len() as f64);
                     }

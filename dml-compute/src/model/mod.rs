@@ -52,7 +52,7 @@ pub use evaluate::OTHER_CLASS;
 #[doc(hidden)]
 pub use evaluate::unknown_class_note;
 pub use explain::OutputOptions;
-pub(crate) use floor::floor_for;
+pub(crate) use floor::{ceiling_for, floor_for};
 #[doc(hidden)]
 pub use imported::ExternalScorer;
 pub use inputs::{reader_for, rows_from_json};
@@ -403,7 +403,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
             ));
         };
         let mut scores = loaded.predict(x);
-        self.model.apply_floor(&mut scores);
+        self.model.apply_bounds(&mut scores);
         let is_valid = match &scores {
             Scores::Values(values) => self.model.classes.is_empty() && values.len() == x.nrows(),
             Scores::Probabilities(p) => p.dim() == (x.nrows(), self.model.classes.len()),
@@ -418,7 +418,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     pub(crate) fn staged(&self, x: &Array2<f64>, each: &mut dyn FnMut(u32, Scores)) {
         if let Loaded::Single(loaded) = &self.loaded {
             loaded.staged(x, &mut |steps, mut scores| {
-                self.model.apply_floor(&mut scores);
+                self.model.apply_bounds(&mut scores);
                 each(steps, scores);
             });
         }

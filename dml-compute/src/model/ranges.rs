@@ -84,6 +84,14 @@ pub(super) fn estimate_from_splits(model: &Model, fitted: &dyn AnyModel, columns
     }
 }
 
+/// Returns a column of a sparse matrix. Its values spread from zero, however close together its thresholds are.
+pub(super) fn including_zero(column: &SignatureColumn) -> SignatureColumn {
+    let mut column = column.clone();
+    let margin = column.range.map_or(0.0, |range| SPLIT_MARGIN * range.max.max(-range.min));
+    column.widen(None, Some((-margin, margin)));
+    column
+}
+
 fn add_estimate(column: &mut SignatureColumn, (min, max): (f64, f64), margin: f64) {
     let rounded = |value: f64| format!("{value:.3e}").parse().unwrap_or(value);
     let range = ValueRange::estimate(rounded(min), rounded(max));

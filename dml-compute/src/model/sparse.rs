@@ -122,7 +122,8 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
             let mut values = vec![0.0; matrix.rows()];
             stored.entries(at).for_each(|(row, value)| values[row] = value);
             let values = Float64Array::from(values);
-            report.ranges.check(column, &ColumnValues::Column(ColumnView::Float(&values)), matrix.rows());
+            let column = super::ranges::including_zero(column);
+            report.ranges.check(&column, &ColumnValues::Column(ColumnView::Float(&values)), matrix.rows());
         }
     }
 }

@@ -150,6 +150,23 @@ fn only_a_target_without_negative_values_has_a_floor() {
 }
 
 #[test]
+fn an_outlying_input_cannot_make_a_candidate_with_a_log_link_explode() {
+    let rows = table(1, 400, cost);
+    let largest = column(&rows, "y").into_iter().fold(0.0, f64::max);
+    let x: ArrayRef = Arc::new(Float64Array::from(vec![30.0]));
+    let outlier = RecordBatch::try_from_iter([("x", x)]).unwrap();
+    let predicted = |effort: &str| {
+        let request = json!({"models": [{"kind": "glm"}], "metric": "gamma_deviance", "effort": effort});
+        predict(&train(&rows, request).unwrap(), &outlier)
+    };
+    assert!(column(&predicted("fast"), "prediction")[0] > 1e6 * largest);
+    let bounded = predicted("default");
+    assert_eq!(column(&bounded, "prediction"), [2.0 * largest]);
+    let explained = column(&bounded, "base_value")[0] + column(&bounded, "contribution_x")[0];
+    assert!((explained - (2.0 * largest).ln()).abs() < 1e-9, "{explained}");
+}
+
+#[test]
 fn the_last_stage_of_a_booster_is_its_floored_prediction() {
     let params = json!({"n_estimators": 30, "learning_rate": 1.0, "early_stopping": false});
     let rows = table(1, 1000, claims);

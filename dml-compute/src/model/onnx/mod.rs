@@ -140,10 +140,17 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
             Loaded::External(_) => Err(not_exportable(&model.kind, registry)),
             Loaded::Single(loaded) => {
                 let x = pipeline::encode(graph, &model.features, inputs, &model.pipeline);
-                let scores = loaded.onnx(graph, x).ok_or_else(|| not_exportable(&model.kind, registry))?;
-                let Some(floor) = model.pipeline.sections.min_prediction else { return Ok(scores) };
-                let floor = graph.doubles(&[1], &[floor]);
-                Ok(graph.node("Max", &[scores, floor], &[]))
+                let mut scores =
+                    loaded.onnx(graph, x).ok_or_else(|| not_exportable(&model.kind, registry))?;
+                let sections = &model.pipeline.sections;
+                for (bound, operator) in [(sections.min_prediction, "Max"), (sections.max_prediction, "Min")]
+                {
+                    if let Some(bound) = bound {
+                        let bound = graph.doubles(&[1], &[bound]);
+                        scores = graph.node(operator, &[scores, bound], &[]);
+                    }
+                }
+                Ok(scores)
             }
             Loaded::Ensemble(ensemble) => {
                 let is_vote = ensemble.method == Method::Voting && model.task == Task::Classification;

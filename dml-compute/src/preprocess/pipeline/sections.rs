@@ -44,6 +44,9 @@ pub(crate) struct Sections {
     /// The value to which lower predictions of a single model are raised.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) min_prediction: Option<f64>,
+    /// The value to which higher predictions of a single model are lowered.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) max_prediction: Option<f64>,
     /// The calibration of an ensemble's probabilities.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) temperature: Option<Temperature>,
@@ -60,6 +63,7 @@ impl Sections {
     pub(super) fn has_valid_calibration(&self) -> bool {
         self.intervals.as_ref().is_none_or(Intervals::is_valid)
             && self.min_prediction.is_none_or(|floor| floor.is_finite() && floor >= 0.0)
+            && self.max_prediction.is_none_or(|ceiling| ceiling.is_finite() && ceiling > 0.0)
             && self.temperature.is_none_or(Temperature::is_valid)
             && self.decision_weights.iter().flatten().all(|weight| weight.is_finite() && *weight > 0.0)
     }
@@ -74,6 +78,7 @@ impl Sections {
         put(&mut entries, "intervals", self.intervals.as_ref());
         put(&mut entries, "amount_scale", self.amount_scale.as_ref());
         put(&mut entries, "min_prediction", self.min_prediction.as_ref());
+        put(&mut entries, "max_prediction", self.max_prediction.as_ref());
         put(&mut entries, "temperature", self.temperature.as_ref());
         put(&mut entries, "decision_weights", self.decision_weights.as_ref());
         entries
@@ -89,6 +94,7 @@ impl Sections {
             intervals: take(&mut entries, "intervals")?,
             amount_scale: take(&mut entries, "amount_scale")?,
             min_prediction: take(&mut entries, "min_prediction")?,
+            max_prediction: take(&mut entries, "max_prediction")?,
             temperature: take(&mut entries, "temperature")?,
             decision_weights: take(&mut entries, "decision_weights")?,
         };
