@@ -123,13 +123,14 @@ fn derived_csv(rows: u64) -> String {
     (0..rows).map(line).fold("at,user,review,y,label\n".into(), |csv, line| csv + &line)
 }
 
-/// Returns 5,000 pairs of codes that each have their own target.
+/// Returns 5,000 pairs of codes that each have their own target. The column `x` keeps their rows from being copies.
 fn pairs_csv() -> String {
     let line = |row: u64| {
         let draw = |column, n| rng::below(rng::draw(5, column), rng::below(6, row, 5000), n);
-        format!("u{},i{},{},class {}\n", draw(0, 300), draw(1, 300), draw(2, 1000), draw(3, 3))
+        let x = rng::uniform(7, row);
+        format!("u{},i{},{x},{},class {}\n", draw(0, 300), draw(1, 300), draw(2, 1000), draw(3, 3))
     };
-    (0..20_000).map(line).fold("user,item,y,label\n".into(), |csv, line| csv + &line)
+    (0..20_000).map(line).fold("user,item,x,y,label\n".into(), |csv, line| csv + &line)
 }
 
 /// Inputs that copy what they return, like a worker. Blobs other than chunks stay in memory.
@@ -539,7 +540,7 @@ fn estimates_bound_the_measured_peaks() {
         let params = json!({"max_ngrams": 20_000, "max_sample_mib": 16});
         harness.check_request(&texts, request(&["review"], "text_linear", params), "review:ngrams");
         let params = json!({"n_estimators": 3, "max_leaves": 4, "category_crosses": 1});
-        harness.check_request(&pairs, request(&["user", "item"], "gradient_boosting", params), "count(");
+        harness.check_request(&pairs, request(&["user", "item", "x"], "gradient_boosting", params), "count(");
     }
     assert!(harness.failures.is_empty(), "wrong estimates:\n{}", harness.failures.join("\n"));
 }
