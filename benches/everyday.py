@@ -2,7 +2,7 @@
 
     pip install polars scikit-learn xgboost && python benches/everyday.py target/release/dml
 
-Use an idle machine. docs/internals/benchmarks.md has the results.
+Use an idle machine.
 """
 
 import argparse
