@@ -9,6 +9,7 @@ mod columns;
 mod datasets;
 mod deployments;
 mod fit;
+mod forecast;
 pub(crate) mod groups;
 mod logs;
 mod machines;
@@ -47,6 +48,7 @@ pub(crate) use self::{
     datasets::{DatasetAddArgs, DatasetCommand},
     deployments::{DeployArgs, DeploymentCommand, SubmitArgs, TaskCommand, VersionComparisonArgs},
     fit::FitArgs,
+    forecast::ForecastArgs,
     logs::LogsArgs,
     machines::{INVITATION_LIFETIME, InviteArgs, JoinArgs},
     models::{CompareArgs, ModelCommand, ModelFormat},
@@ -175,6 +177,14 @@ Use `dml model kinds` to list the algorithms and their hyperparameters.")]
 
 The final training has the study's name, so you can pass that name to `dml predict`.")]
     Tune(TuneArgs),
+    /// Forecast one time series or many
+    ///
+    /// Trains a forecaster, compares its backtest with repeating the last season, and writes the forecasts for all series.
+    /// The forecaster is stored under the training's name, and can be registered and deployed like any other model.
+    #[command(after_help = "Examples:
+  dml forecast casualties --target casualties --time month --series seat --horizon 12
+  dml forecast sales.csv --target units --time day --series store,item --horizon 28 --future plan.csv -o out.csv")]
+    Forecast(ForecastArgs),
     /// Predict a table with a model, which need not be deployed
     ///
     /// The table becomes a dataset, and the results are stored as a batch prediction (see `dml prediction`). One
@@ -404,6 +414,7 @@ impl Command {
             |input: &str| input == "-" || input.contains("://") || std::path::Path::new(input).exists();
         match self {
             Self::Train(TrainArgs { fit, .. }) | Self::Tune(TuneArgs { fit, .. }) => is_external(&fit.table),
+            Self::Forecast(args) => is_external(&args.table),
             Self::Deploy(args) => is_external(&args.model),
             Self::Dataset { command: DatasetCommand::Add(args) } => {
                 args.file.as_deref().is_none_or(is_external)

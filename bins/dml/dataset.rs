@@ -86,8 +86,8 @@ async fn add(session: &Session<'_>, options: DatasetAddArgs) -> Result<(), CliEr
     console.show(&dataset, || schema_table(console, &dataset).to_string())?;
     let dml = session.connection.command_prefix();
     let name = quote(&name_or_id(dataset.name.as_ref(), &dataset.id));
-    let target = options.example.map_or("COLUMN", Example::target);
-    console.eprint(&format!("\nNext steps:\n  {dml} train {name} --target {target}"));
+    let (command, arguments) = options.example.map_or(("train", "--target COLUMN"), Example::usage);
+    console.eprint(&format!("\nNext steps:\n  {dml} {command} {name} {arguments}"));
     Ok(())
 }
 

@@ -9,6 +9,8 @@ pub(crate) enum Example {
     Penguins,
     /// House sales in Windsor, Canada (Anglin and Gencay 1996), 546 rows; predict `price`
     Houses,
+    /// Monthly road casualties in Great Britain (Harvey and Durbin 1986), 3 series; forecast `casualties`
+    Casualties,
 }
 
 impl Example {
@@ -17,14 +19,16 @@ impl Example {
         match self {
             Self::Penguins => "penguins",
             Self::Houses => "houses",
+            Self::Casualties => "casualties",
         }
     }
 
-    /// Returns the column that the table is usually used to predict.
-    pub(crate) fn target(self) -> &'static str {
+    /// Returns the command that the table is usually used with, and its options.
+    pub(crate) fn usage(self) -> (&'static str, &'static str) {
         match self {
-            Self::Penguins => "species",
-            Self::Houses => "price",
+            Self::Penguins => ("train", "--target species"),
+            Self::Houses => ("train", "--target price"),
+            Self::Casualties => ("forecast", "--target casualties --time month --series seat --horizon 12"),
         }
     }
 
@@ -33,6 +37,7 @@ impl Example {
         match self {
             Self::Penguins => include_bytes!("../../data/penguins.csv"),
             Self::Houses => include_bytes!("../../data/houses.csv"),
+            Self::Casualties => include_bytes!("../../data/casualties.csv"),
         }
     }
 }

@@ -22,6 +22,7 @@ mod examples;
 mod explain;
 mod features;
 mod file;
+mod forecast;
 mod health;
 mod help;
 mod hints;
@@ -169,6 +170,7 @@ async fn run(args: Args, console: &Console, logs: Arc<LogBuffer>) -> Result<(), 
         Command::Autoscale(options) => autoscale::run(console, &connection, options.pool).await,
         Command::Train(_)
         | Command::Tune(_)
+        | Command::Forecast(_)
         | Command::Predict(_)
         | Command::Deploy(_)
         | Command::Deployment { .. }
@@ -222,6 +224,7 @@ async fn run_on_cluster(session: &Session<'_>, command: Command) -> Result<(), C
     match command {
         Command::Train(options) => train::run(session, options).await,
         Command::Tune(options) => study::tune(session, options).await,
+        Command::Forecast(options) => forecast::run(session, options).await,
         Command::Predict(options) => predict::run(session, options).await,
         Command::Deploy(options) => deploy::run(session, *options).await,
         Command::Deployment { command } => deployment::run(session, command).await,

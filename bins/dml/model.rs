@@ -171,11 +171,20 @@ fn describe(console: &Console, model: &ModelDetails, version: Option<&ModelVersi
         console,
         fields.map(|(name, value)| vec![Cell::new(name), Cell::new(value)]),
     ));
+    if let Some(summary) = &model.forecast {
+        let facts = dml_net::protocol::leaderboard::forecast_facts(&model.target, summary).into_iter();
+        text.push_str("\n\nForecast\n");
+        text.push_str(&borderless_table(
+            console,
+            facts.map(|(name, fact)| vec![Cell::new(name), Cell::new(fact)]),
+        ));
+    }
     if let Some(signature) = &model.signature {
         text.push_str("\n\nInput signature\n");
         text.push_str(&signature_table(console, signature));
     }
-    if let Some(report) = leaderboard::report(model.metrics.as_ref()) {
+    let is_untested = model.forecast.as_ref().is_some_and(|summary| summary.backtest.is_none());
+    if let Some(report) = leaderboard::report(model.metrics.as_ref()).filter(|_| !is_untested) {
         text.push_str(&format!("\n\nMetrics on {}\n", leaderboard::evaluated_rows(&report)));
         text.push_str(&metrics_table(console, &report));
         if let Some(confusion) =

@@ -183,6 +183,10 @@ pub(crate) fn output_name(table: &str) -> &'static str {
 pub(crate) fn suggest_for_models(training: &TrainingView, table: &str) -> [NextStep; 3] {
     let name = name_or_id(training.name.as_ref(), &training.id);
     let best = training.models.iter().find(|model| Some(model.id) == training.best);
+    // A forecaster cannot predict its own history.
+    let is_forecaster = best.is_some_and(|model| model.params.is_forecast());
+    let table = if is_forecaster { "FUTURE.csv" } else { table };
+    let details = if is_forecaster { "dates" } else { "feature importance" };
     let best = best.map_or("it", |model| model.name.as_str());
     [
         NextStep::new(
@@ -192,10 +196,7 @@ pub(crate) fn suggest_for_models(training: &TrainingView, table: &str) -> [NextS
             },
             &["predict", &name, table, "-o", output_name(table)],
         ),
-        NextStep::new(
-            format!("show the metrics and feature importance of {best}"),
-            &["model", "show", &name],
-        ),
+        NextStep::new(format!("show the metrics and {details} of {best}"), &["model", "show", &name]),
         NextStep::new(format!("export {best} to a file"), &["model", "download", &name]),
     ]
 }

@@ -7,6 +7,7 @@ mod commands;
 mod comparison;
 mod deployments;
 mod explanations;
+mod forecasts;
 mod lineage;
 mod names;
 mod parity;

@@ -32,6 +32,7 @@
 //! | Train and validate, with progress and cancellation | [`Trainer::train`] |
 //! | Fit one model without validation | [`Trainer::fit`] |
 //! | Predict, save and load | [`TrainedModel`], which returns [`Predictions`] |
+//! | Forecast time series | [`TrainingRequest::forecast`] and [`TrainedModel::forecast`]; see [`forecast`] |
 //! | Use linfa's `Fit` and `Predict` | [`estimators`] |
 //! | Add an algorithm | [`Learner`], a [`Registry`] and [`Trainer::registry`] |
 //!
@@ -46,6 +47,7 @@
 mod compat;
 pub mod engine;
 pub mod ensemble;
+pub mod forecast;
 pub mod import;
 pub mod learners;
 mod local;
@@ -76,7 +78,7 @@ pub use dml_compute_table as table;
 pub use {arrow_array, arrow_schema, ndarray};
 
 pub use compat::root::*;
-pub use dml_core::{Effort, Metric, Note, SuggestedOption, Task};
+pub use dml_core::{Effort, ForecastOptions, Metric, Note, SuggestedOption, Task};
 pub use engine::{Engine, Inputs, MemoryInputs, RoundOutcome};
 #[doc(hidden)]
 pub use local::open_table;

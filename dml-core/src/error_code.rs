@@ -196,6 +196,11 @@ error_codes! {
         BadTime "bad-time" [422]
             "The `time` column does not exist, is the target, is constant or is not a date, datetime or number. \
              Before recipe 4, also: `group` is set too."
+        BadForecast "bad-forecast" [422]
+            "An option of a forecast is invalid, the future values of its known covariates are incomplete, or the model \
+             is no forecaster."
+        OutsideForecast "outside-forecast" [422]
+            "A forecaster has no history of a row's series, or the row's time is not within its horizon."
         BadThreshold "bad-threshold" [422]
             "The target does not have two classes, or `threshold` is neither a probability between 0 and 1 nor a metric \
              or requirement that it can be tuned for. In a prediction, also: `positive` is not a class."

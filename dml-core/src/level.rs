@@ -111,6 +111,8 @@ pub enum Feature {
     Retraining,
     /// Trainings and studies with recipe 4, and their model files.
     Recipe4,
+    /// Forecasts, and their model files.
+    Forecasts,
 }
 
 impl Feature {
@@ -139,7 +141,9 @@ impl Feature {
             | Self::ImportedModels
             | Self::Monitoring
             | Self::TaskInput2 => FeatureLevel(3),
-            Self::OutcomeTimes | Self::DecisionRules | Self::Retraining | Self::Recipe4 => FeatureLevel(4),
+            Self::OutcomeTimes | Self::DecisionRules | Self::Retraining | Self::Recipe4 | Self::Forecasts => {
+                FeatureLevel(4)
+            }
         }
     }
 }
@@ -150,6 +154,7 @@ impl fmt::Display for Feature {
             Self::Recipe2 => "recipe 2 and its options",
             Self::Recipe3 => "recipe 3 and its options",
             Self::Recipe4 => "recipe 4 and its options",
+            Self::Forecasts => "forecasts",
             Self::ObjectStorage => "tables in an object store",
             Self::Annotations => "descriptions and tags",
             Self::Restore => "restores from snapshots",

@@ -121,7 +121,7 @@ pub use option_remedy::OptionRemedy;
 pub use option_remedy::SuggestedOption;
 pub use param::{Params, Value};
 pub use parent::Parent;
-pub use recipe::{Effort, Monotone, Recipe, Threshold};
+pub use recipe::{Effort, ForecastOptions, Monotone, Recipe, Threshold};
 pub use record::{Body, Record, RecordKind};
 #[doc(hidden)]
 pub use remedy::Remedy;

@@ -56,13 +56,15 @@ pub enum Metric {
     TweedieDeviance,
     /// The mean gamma deviance.
     GammaDeviance,
+    /// The mean absolute error of a forecast, relative to the change of its series from one season to the next.
+    Mase,
 }
 
 /// A metric's name, its label, its task, and whether lower values are better.
 type Row = (Metric, &'static str, &'static str, Task, bool);
 
 /// One row for each variant, in their order.
-const TABLE: [Row; 20] = {
+const TABLE: [Row; 21] = {
     use Metric::*;
     use Task::{Classification, Regression};
     [
@@ -86,6 +88,7 @@ const TABLE: [Row; 20] = {
         (PoissonDeviance, "poisson_deviance", "deviance", Regression, true),
         (TweedieDeviance, "tweedie_deviance", "deviance", Regression, true),
         (GammaDeviance, "gamma_deviance", "deviance", Regression, true),
+        (Mase, "mase", "MASE", Regression, true),
     ]
 };
 

@@ -127,6 +127,11 @@ impl TrainingSpec {
         self.problem.task == crate::Task::Regression && self.rules().calibrates && self.is_validated()
     }
 
+    /// Returns `true` if the only model is a forecaster.
+    pub fn is_forecast(&self) -> bool {
+        self.models.first().is_some_and(|model| model.params.is_forecast())
+    }
+
     /// Returns the rules of the models' recipe.
     #[doc(hidden)]
     pub fn rules(&self) -> RecipeRules {

@@ -7,7 +7,7 @@ pub(crate) type Groups = &'static [(&'static str, &'static [&'static str])];
 
 /// The commands of `dml`. A test fails if one is missing.
 pub(super) const TOP_LEVEL: Groups = &[
-    ("Main commands", &["train", "tune", "predict", "deploy", "up"]),
+    ("Main commands", &["train", "tune", "forecast", "predict", "deploy", "up"]),
     ("Machine commands", &["invite", "join", "leave"]),
     ("Data commands", &["dataset", "features", "file", "prune"]),
     ("Experiment commands", &["training", "study", "model"]),

@@ -18,6 +18,7 @@ const MAX_LABEL: usize = 27;
 const MAIN_OPTIONS: &[(&str, &[&str])] = &[
     ("dml train", &["target", "effort", "model", "without", "time-limit", "name"]),
     ("dml tune", &["target", "model", "param", "trials", "without", "name"]),
+    ("dml forecast", &["target", "time", "horizon", "series", "future", "output"]),
     ("dml predict", &["output", "keep", "explain", "interval", "threshold"]),
     ("dml up", &["share", "listen", "workers", "slots", "memory", "in-memory"]),
 ];

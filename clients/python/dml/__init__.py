@@ -5,6 +5,7 @@ from ._cluster import Cluster, Model
 from ._deployments import Deployment, Task
 from ._display import LazyListing, Listing, Plot
 from ._files import File
+from ._forecast import Forecast
 from ._http import NoAnswer, Problem
 from ._leaderboard import Leaderboard
 from ._loaded_model import LoadedModel, load
@@ -24,6 +25,7 @@ __all__ = [
     "Dataset",
     "Deployment",
     "File",
+    "Forecast",
     "LazyListing",
     "Leaderboard",
     "Listing",

@@ -16,6 +16,7 @@ from ._deployments import Deployments, Tasks
 from ._display import LazyListing, Listing, Plot
 from ._download import save
 from ._files import Files
+from ._forecast import Forecast, column_list
 from ._http import Problem, Workers, encoded, segment, with_query
 from ._index import for_upload, with_levels, without_index
 from ._login import sign_in
@@ -185,6 +186,13 @@ class Cluster:
         recipe: int | None = None,
         priority: int | None = None,
         requires: Mapping[str, Any] | None = None,
+        horizon: int | None = None,
+        series: str | Iterable[str] | None = None,
+        known: str | Iterable[str] | None = None,
+        frequency: str | None = None,
+        season: int | None = None,
+        gaps: str | None = None,
+        timezone: str | None = None,
     ) -> Training:
         """Starts a training. An identical request returns the same training.
 
@@ -209,6 +217,10 @@ class Cluster:
         call waits, and returns the best training so far or raises TimeoutError. Its attribute ``budget``
         reproduces it without a limit.
 
+        With ``horizon`` and ``time``, it trains a forecaster for that many steps: see :meth:`Model.forecast`. The columns ``series``
+        identify a series, and ``known`` are the covariates whose future values are known. ``frequency``, ``season`` and
+        ``timezone`` override the inferred calendar, and ``gaps="zero"`` makes a step without a row 0.
+
         ``like`` is a model, a training, a registered version or a deployment's name. Its request is repeated on the new
         rows, including its target, feature set and threshold. The other arguments override it.
 
@@ -218,14 +230,16 @@ class Cluster:
         """
         seconds = None if time_limit is None else to_seconds(time_limit)
         features = None if features is None else list(features)
-        wanted = [group, weight, time, fold_column, *(features or ())]
+        series, known = column_list(series), column_list(known)
+        wanted = [group, weight, time, fold_column, *(features or ()), *(series or ()), *(known or ())]
         champion = None
         if like is not None:
             reference = like if isinstance(like, str) else like._reference
             champion = warned(request_like(self._workers, reference, {"target": None if target is None else str(target)}))
             own = champion["request"]
             target = own["target"]
-            wanted += [own.get("group"), own.get("weight"), own.get("time"), own.get("fold_column"), *own["features"]]
+            wanted += [own.get("group"), own.get("weight"), own.get("time"), own.get("fold_column")]
+            wanted += [*own.get("features", ()), *own.get("series", ()), *own.get("known", ())]
         if target is None:
             raise TypeError("Cluster.train() missing 1 required positional argument: 'target'")
         dataset = for_upload(dataset, [target, *wanted])
@@ -236,11 +250,13 @@ class Cluster:
         new = common_fields(self, dataset, target, models, features, holdout, folds, group)
         if without is not None:
             columns = self.dataset(new["dataset"]).columns
-            inherited = champion["request"]["features"] if champion else None
+            inherited = champion["request"].get("features") if champion else None
             new["features"] = features_without(columns, without, features, [target, group, weight], inherited)
         new |= {"task": task, "seed": seed, "name": name, "metric": metric, "priority": priority, "requires": requires}
         new |= {"effort": effort, **recipe_options(weight, time, threshold, positive, monotone, recipe)}
         new |= own_validation(self, new, fold_column, validate_on, wanted)
+        new |= {"horizon": horizon, "series": series, "known": known}
+        new |= {"frequency": frequency, "season": season, "gaps": gaps, "timezone": timezone}
         new["ensemble"] = None if ensemble is None else {"method": ensemble, "min_members": min_members}
         if champion:
             repeated = request_like(self._workers, champion["model"], {**new, "budget": budget, "formats": None})
@@ -478,6 +494,13 @@ class Model(Stored):
         2830
         """
         return self.predict(table, explain=True, **options)
+
+    def forecast(self, future: Dataset | Table | None = None, *, interval: float | None = None, **reading: Any) -> Forecast:
+        """Returns a forecaster's forecasts for all series and steps.
+
+        ``future`` has the known covariates for each of those. ``interval=0.8`` adds ``lower`` and ``upper``.
+        """
+        return Forecast(self, None if future is None else self._input(future, reading), interval)
 
     def evaluate(self, dataset: Dataset | Table, **reading: Any) -> dict[str, Any]:
         """Evaluates the model on all rows of a table that contains the target."""

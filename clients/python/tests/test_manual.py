@@ -65,3 +65,14 @@ def test_the_monitoring_guide(tmp_path, monkeypatch):
     assert any("km" in point["drifted"] for point in names["eta"].drift_history(days=1))
     assert names["trial"]["challenger"] == "eta@2"
     assert names["cluster"].deployments.get("eta").serving == "eta@2"
+
+
+def test_the_guide_to_forecasts(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    shutil.copytree(ROOT / "data", "data")
+    names = {}
+    exec(
+        re.search(r"```python\n(.*?)```", (ROOT / "docs/guides/forecasting.md").read_text(), re.DOTALL)[1],
+        names,
+    )
+    assert len(names["forecast"].to_pandas()) == 36

@@ -24,7 +24,7 @@ use super::{
         assess::{HOLDOUT_PARTS, blocks_per_part},
         budget::{EvaluationBudget, MAX_PERMUTATIONS},
     },
-    shape,
+    forecast, shape,
     splits::{copies::CopySurvey, entities::EntitySurvey, stratify::RareClasses, time_split::SAMPLE_ROWS},
 };
 use crate::{
@@ -175,6 +175,9 @@ fn extremes(dimension: &Dimension) -> Vec<Value> {
 impl MemoryEstimator<'_> {
     /// Returns the estimate for a training's survey and prepare jobs.
     pub fn prepare(&self, training: &TrainingSpec) -> u64 {
+        if training.is_forecast() {
+            return BASE_BYTES as u64;
+        }
         self.prepare_with(training, training.recipe().is_some())
             .max(self.copy_survey(training, training.recipe()))
     }
@@ -187,6 +190,9 @@ impl MemoryEstimator<'_> {
 
     /// Returns the estimate for the survey job alone. `recipe` is that of the training or of its study.
     pub fn survey(&self, training: &TrainingSpec, recipe: &Recipe) -> u64 {
+        if training.is_forecast() {
+            return BASE_BYTES as u64;
+        }
         let table = TableBounds::new(self.dataset, &training.problem, true);
         let plan = training.prepare;
         // Each open chunk has the times of all its rows, and each partial result a sample.
@@ -257,6 +263,9 @@ impl MemoryEstimator<'_> {
 
     /// Returns the estimate for the fit jobs of a model.
     pub fn fit(&self, training: &TrainingSpec, model: &ModelSpec) -> u64 {
+        if let Some(bytes) = forecast::memory(self.dataset, training) {
+            return bytes;
+        }
         let peak =
             self.fit_estimate(&self.table(training), &model.kind, &model.params, model.plan).peak as u64;
         if training.has_final_stage() { peak } else { peak.max(self.calibrate(training, model)) }
@@ -264,6 +273,9 @@ impl MemoryEstimator<'_> {
 
     /// Returns the estimate for the evaluate job of a model.
     pub fn evaluate(&self, training: &TrainingSpec, model: &ModelSpec) -> u64 {
+        if let Some(bytes) = forecast::memory(self.dataset, training) {
+            return bytes;
+        }
         let table = self.table(training);
         let fit = self.fit_estimate(&table, &model.kind, &model.params, model.plan);
         let folds = training.validation_splits().len() as f64;

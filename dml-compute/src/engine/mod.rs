@@ -23,6 +23,7 @@ mod estimate;
 mod evaluation;
 mod feature_cache;
 mod fit;
+mod forecast;
 mod inputs;
 mod portfolio;
 mod prepare;
@@ -214,6 +215,7 @@ impl Engine {
         let kind = kind_of(job)?;
         let dataset = inputs.dataset(job.work.dataset())?;
         match kind {
+            _ if forecast::applies(job) => forecast::unit(job, &dataset, inputs),
             JobKind::Prepare => Scan::new(job, &dataset, inputs)?.profile_unit(None, index),
             JobKind::Fit => self.fit_unit(job, round, index, state, inputs),
             JobKind::Stage { stage, recipe, .. } => {
@@ -318,6 +320,7 @@ impl Engine {
         check_partial_count(job, partials)?;
         let done = |state| RoundOutcome { state, finished: true };
         match kind {
+            _ if forecast::applies(job) => Ok(done(partials.concat())),
             JobKind::Prepare => {
                 let dataset = inputs.dataset(job.work.dataset())?;
                 Scan::new(job, &dataset, inputs)?.profile_reduce(None, partials).map(done)
@@ -444,6 +447,7 @@ fn chunk_error(error: PredictError, first: u64) -> WorkError {
         PredictError::Explain { .. }
         | PredictError::NoIntervals { .. }
         | PredictError::Imported { .. }
+        | PredictError::Forecast { .. }
         | PredictError::NotComparable { .. } => WorkError::Input(error.to_string()),
     }
 }

@@ -41,6 +41,11 @@ pub struct Survey {
 }
 
 impl Survey {
+    /// Returns the result of a survey that has nothing to decide.
+    pub(super) fn empty_bytes() -> Vec<u8> {
+        serialize(&Self::default())
+    }
+
     /// Parses the result of a survey job.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, WorkError> {
         let (entities, bytes) = take_entities(bytes, SURVEY)?;

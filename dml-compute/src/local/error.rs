@@ -72,6 +72,7 @@ impl Error {
             PredictError::Explain { .. }
             | PredictError::NoIntervals { .. }
             | PredictError::Imported { .. }
+            | PredictError::Forecast { .. }
             | PredictError::NotComparable { .. } => Self::input(error),
         }
     }

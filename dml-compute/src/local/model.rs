@@ -7,11 +7,12 @@ use std::{
     path::Path,
 };
 
-use dml_core::{Digest, Metric, Note};
+use dml_core::{Digest, IntervalCoverage, Metric, Note};
 
 use super::{Error, Predictions, Table, wording};
 use crate::{
     Model, Registry,
+    forecast::Forecast,
     metrics::Report,
     model::{CategoryReport, Predictor, concat_scores},
     plan::internal::warnings_first,
@@ -79,6 +80,23 @@ impl TrainedModel {
         let scores = concat_scores(model.task, model.classes.len(), parts);
         let notes = warnings_first(notes.into_iter().chain(categories.notes()));
         Ok(Predictions::new(model, scores, wording::notes(notes)))
+    }
+
+    /// Forecasts all series and steps of a [forecaster](crate::forecast). If it has known covariates, `future` must have
+    /// their values for each of those.
+    pub fn forecast(
+        &self,
+        future: Option<Table<'_>>,
+        interval: Option<IntervalCoverage>,
+    ) -> Result<Forecast, Error> {
+        let (chunks, notes) =
+            future.map(|table| table.decode(&self.predictor)).transpose()?.unwrap_or_default();
+        let mut forecast = self
+            .predictor
+            .forecast(&mut chunks.into_iter().map(Ok), interval)
+            .map_err(Error::of_prediction)?;
+        forecast.notes = wording::notes(warnings_first(notes.into_iter().chain(forecast.notes)));
+        Ok(forecast)
     }
 
     /// Returns the model's description, such as its algorithm, features and classes, and its exports.

@@ -53,6 +53,7 @@ pub fn report_columns(report: &Report) -> Vec<(&'static str, &'static str)> {
     let has = |metric: &Metric| report.score(*metric).is_some();
     let metrics = match report.task() {
         None => Vec::new(),
+        Some(Task::Regression) if has(&Metric::Mase) => vec![Metric::Mase, Rmse, Mae],
         Some(Task::Regression) => {
             let losses = [Pinball, PoissonDeviance, TweedieDeviance, GammaDeviance, Mape, Rmsle]
                 .into_iter()

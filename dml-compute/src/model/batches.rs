@@ -94,6 +94,10 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
             append_scores(&mut all.0, combined?);
             return Ok(());
         }
+        if self.forecaster().is_some() {
+            append_scores(&mut all.0, self.scores(batch)?);
+            return Ok(());
+        }
         self.with_columns(batch, None, |columns| {
             let encode = |rows: Range<usize>| self.encode(columns, &rows.collect::<Vec<_>>());
             self.score_batches(batch.num_rows(), check_interrupt, encode, |_, part| {

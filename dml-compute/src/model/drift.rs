@@ -255,7 +255,12 @@ impl Baseline {
             temperature.apply(&mut held_out);
         }
         let held_out = all_outputs(model, &held_out);
-        let trained = all_outputs(model, &predictor.scores(&rows)?);
+        let scores = match predictor.forecaster() {
+            // The training rows are history, which has no forecasts.
+            Some(forecaster) => Scores::Values(forecaster.typical_values(rows.num_rows()).into()),
+            None => predictor.scores(&rows)?,
+        };
+        let trained = all_outputs(model, &scores);
         let mut outputs = trained.iter().enumerate().map(|(at, (name, values))| {
             Distribution::of_output(name, values, held_out.get(at).map(|(_, values)| values))
         });
@@ -274,6 +279,9 @@ impl Baseline {
             };
             Ok(model.features.iter().enumerate().filter_map(fit).collect())
         })?;
+        // Every time of a forecast is new.
+        features
+            .retain(|feature| !model.is_forecaster() || model.params.time_column() != Some(&feature.name));
         let importance = validation.importance.or_else(|| predictor.importance()).unwrap_or_default();
         let total: f64 = importance.values().map(|value| value.max(0.0)).sum();
         for feature in &mut features {

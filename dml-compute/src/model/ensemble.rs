@@ -170,6 +170,9 @@ fn check_members(members: &[(&Model, f64)]) -> Result<Pipeline, String> {
     if members.iter().any(|(member, _)| member.is_imported()) {
         return Err("an imported model cannot be a member".into());
     }
+    if members.iter().any(|(member, _)| member.is_forecaster()) {
+        return Err("a forecaster cannot be a member".into());
+    }
     let (first, _) = members[0];
     for (number, (member, weight)) in (1..).zip(members) {
         if member.is_ensemble() {

@@ -40,10 +40,15 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     /// A model with a [`Recipe`] gets the metrics of a training with one, at its [threshold](Model::threshold). If it
     /// was trained with sample weights and the table has that column, the metrics are weighted, and the report has
     /// [`Report::effective_rows`].
+    ///
+    /// A forecaster is evaluated on the rows within its horizon, and reports `mase` and `seasonal_naive_mase`.
     pub fn evaluate(
         &self,
         batches: impl IntoIterator<Item = Result<RecordBatch, PredictError>>,
     ) -> Result<Report, PredictError> {
+        if let Some(forecaster) = self.forecaster() {
+            return self.evaluate_forecaster(forecaster, &mut batches.into_iter());
+        }
         let mut scored = batches.into_iter().map(|batch| {
             let batch = batch?;
             let scores = self.scores(&batch)?;
@@ -190,7 +195,7 @@ impl<'a> WeightReader<'a> {
 impl Model {
     /// Returns each row's target value or class index, or NaN if it is missing. An unknown class gets the
     /// index `classes.len()`, so every prediction for it counts as wrong.
-    fn truth(&self, batch: &RecordBatch) -> Result<Array1<f64>, PredictError> {
+    pub(super) fn truth(&self, batch: &RecordBatch) -> Result<Array1<f64>, PredictError> {
         if self.target.is_empty() {
             let why =
                 "the imported model has no target to evaluate: import it again, and declare its `target`";

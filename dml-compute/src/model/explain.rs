@@ -115,7 +115,9 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     pub fn explanation_cost(&self) -> Result<u64, PredictError> {
         let mut total = 0_u64;
         match &self.loaded {
-            Loaded::Single(_) | Loaded::External(_) => total = self.explainer()?.encoded.cost(),
+            Loaded::Single(_) | Loaded::External(_) | Loaded::Forecaster(_) => {
+                total = self.explainer()?.encoded.cost()
+            }
             Loaded::Ensemble(ensemble) => {
                 if ensemble.method == Method::Voting && self.model.task == Task::Classification {
                     return Err(self.unexplainable(ExplainError::Voting));
@@ -157,7 +159,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         let row_len = model.features.len() + 1;
         let mut totals = Totals { cells: vec![0.0; classes.len() * row_len], row_len, classes: &classes };
         let scale = match &self.loaded {
-            Loaded::Single(_) | Loaded::External(_) => {
+            Loaded::Single(_) | Loaded::External(_) | Loaded::Forecaster(_) => {
                 let raw = |explainer: &dyn Explainer, _: &[f64], class| LinearOutput::raw(explainer, class);
                 let scale = self.explainer()?.encoded.scale();
                 self.add_contributions(batch, 1.0, raw, scale, &mut totals)?;
@@ -223,7 +225,9 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     fn explainer(&self) -> Result<&ColumnExplainer, PredictError> {
         let built = self.explainer.built.get_or_init(|| match &self.loaded {
             Loaded::Single(loaded) => self.build_explainer(&**loaded),
-            Loaded::Ensemble(_) | Loaded::External(_) => Err(ExplainError::Unsupported),
+            Loaded::Ensemble(_) | Loaded::External(_) | Loaded::Forecaster(_) => {
+                Err(ExplainError::Unsupported)
+            }
         });
         built.as_ref().map_err(|reason| self.unexplainable(*reason))
     }

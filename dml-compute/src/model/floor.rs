@@ -91,7 +91,9 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     /// none of its training targets is negative. It is 0, unless the model was trained for a deviance without a log link.
     pub fn min_prediction(&self) -> Option<f64> {
         match &self.loaded {
-            Loaded::Single(_) | Loaded::External(_) => self.model.pipeline.sections.min_prediction,
+            Loaded::Single(_) | Loaded::External(_) | Loaded::Forecaster(_) => {
+                self.model.pipeline.sections.min_prediction
+            }
             Loaded::Ensemble(ensemble) => ensemble
                 .members
                 .iter()

@@ -21,6 +21,13 @@ impl Model {
             _ if self.task != Task::Regression => {
                 format!("the model classifies '{}'; use its probabilities", self.target)
             }
+            found
+                if self.is_forecaster() && found.as_ref().is_none_or(|intervals| intervals.rows < needed) =>
+            {
+                format!(
+                    "a coverage of {coverage} needs {needed} values in the backtest; add history, or shorten the horizon"
+                )
+            }
             Some(intervals) if intervals.rows >= needed => return Ok(intervals),
             Some(intervals) => format!(
                 "a coverage of {coverage} needs {needed} validation rows, and the model has {}; request a lower \
@@ -52,6 +59,11 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         let intervals = self.model().intervals(coverage)?;
         if predictions.len() != batch.num_rows() {
             return Err(WorkError::Input("the scores belong to other rows or another model".into()).into());
+        }
+        if let Some(forecaster) = self.forecaster() {
+            return Ok(self.with_series(batch, None, |columns| {
+                forecaster.row_bounds(columns, predictions, coverage)
+            })??);
         }
         self.with_columns(batch, None, |columns| {
             Ok(match self.model().pipeline.sections.amount_scale {

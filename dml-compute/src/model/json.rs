@@ -21,6 +21,9 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         let (encoded, fitted): (_, Box<str>) = match &self.loaded {
             Loaded::Single(loaded) => (model.pipeline.names(), loaded.json()?.into()),
             Loaded::External(_) => return Err(no_json()),
+            Loaded::Forecaster(_) => {
+                return Err(WorkError::Input("a forecaster is available only in the native format".into()));
+            }
             Loaded::Ensemble(ensemble) => {
                 let mut members = Vec::new();
                 for (member, weight) in &ensemble.members {

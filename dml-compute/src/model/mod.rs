@@ -14,7 +14,7 @@
 //! trained with a [`Recipe`](dml_core::Recipe): its pipeline may have derived columns, and its `params` and `learner` may hold what
 //! earlier versions would ignore. Version 5 also has [input formats](Model::formats) in `params`.
 //! Version 6 is any model or ensemble of recipe 3, or with optional named sections in `pipeline`. Version 7 is that of
-//! recipe 4. Any other model is written as version 1.
+//! recipe 4, including a [forecaster](crate::forecast), whose `learner` has recent values of its series. Any other model is written as version 1.
 //!
 //! Adding a field or changing its meaning requires a new version. [`Model::to_json`] exports the same content
 //! in readable form, which cannot be imported.
@@ -33,6 +33,7 @@ mod evaluate;
 mod explain;
 mod file;
 mod floor;
+mod forecast;
 mod imported;
 mod imported_trees;
 mod inputs;
@@ -82,6 +83,7 @@ pub use crate::compat::model::*;
 use crate::{
     error::WorkError,
     explain::ExplainError,
+    forecast::Forecaster,
     learner::Scores,
     metrics::{DecisionThreshold, decide},
     model::imported_trees::ImportedTrees,
@@ -149,6 +151,13 @@ pub enum PredictError {
     #[error("{reason}")]
     #[non_exhaustive]
     Imported {
+        /// The reason, with a remedy.
+        reason: String,
+    },
+    /// The model is no forecaster, or the table does not suit its forecast.
+    #[error("{reason}")]
+    #[non_exhaustive]
+    Forecast {
         /// The reason, with a remedy.
         reason: String,
     },
@@ -238,6 +247,7 @@ enum Loaded {
     Single(Box<dyn AnyModel>),
     Ensemble(Ensemble<LoadedMember>),
     External(ExternalScorer),
+    Forecaster(Arc<Forecaster>),
 }
 
 impl<M: Deref<Target = Model> + Sync> Predictor<M> {
@@ -247,6 +257,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         let (loaded, cost) = match (model.decode_ensemble()?, &trees) {
             (Some(ensemble), _) => (Loaded::Ensemble(ensemble.load(registry)?), 0),
             (None, Some(trees)) => (Loaded::Single(Box::new(trees.clone())), 0),
+            (None, None) if model.is_forecaster() => (Loaded::Forecaster(model.load_forecaster()?.into()), 0),
             (None, None) => {
                 let learner =
                     registry.get(&model.kind).map_err(|error| WorkError::Input(error.to_string()))?;
@@ -305,6 +316,10 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     ) -> Result<Scores, PredictError> {
         if let Loaded::External(scorer) = &self.loaded {
             return self.model.score_externally(scorer, batch);
+        }
+        if let Some(forecaster) = self.forecaster() {
+            let values = self.with_series(batch, report, |columns| forecaster.predict(columns))??;
+            return Ok(Scores::Values(values.into()));
         }
         if let Loaded::Ensemble(ensemble) = &self.loaded {
             self.check_columns(batch)?;
@@ -437,7 +452,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         let encoded = match &self.loaded {
             Loaded::Single(loaded) => loaded.importance()?,
             Loaded::Ensemble(ensemble) => return ensemble.importance(),
-            Loaded::External(_) => return None,
+            Loaded::External(_) | Loaded::Forecaster(_) => return None,
         };
         let features = &self.model.features;
         let means = self.model.pipeline.sum_by_feature(&encoded);

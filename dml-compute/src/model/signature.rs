@@ -87,8 +87,13 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
 
     fn build_signature(&self) -> InputSignature {
         let mut signature = self.model.pipeline_signature();
+        if let Loaded::Forecaster(forecaster) = &self.loaded {
+            signature.row_check = Some(super::forecast::row_check(forecaster));
+        }
         let members: Vec<(&Model, &Loaded)> = match &self.loaded {
-            Loaded::Single(_) | Loaded::External(_) => vec![(self.model(), &self.loaded)],
+            Loaded::Single(_) | Loaded::External(_) | Loaded::Forecaster(_) => {
+                vec![(self.model(), &self.loaded)]
+            }
             Loaded::Ensemble(ensemble) => {
                 ensemble.members.iter().map(|(member, _)| (member.model(), &member.loaded)).collect()
             }

@@ -136,6 +136,7 @@ impl StoredReport {
         fields.remove("baseline_margins");
         fields.remove("thresholds");
         fields.remove("decision_weights");
+        fields.remove("forecast");
         Ok(Self { metrics: fields.into(), importance, permutation, curves, assessment })
     }
 

@@ -149,6 +149,9 @@ impl LocalTable {
         };
         let needs_validation =
             |what: &str| PlanError::new(ErrorCode::BadRecipe, format!("{what} needs validation: {remedy}"));
+        if request.forecast.is_some() || request.models.iter().any(|model| model.params.is_forecast()) {
+            return Err(needs_validation("a forecast"));
+        }
         if request.models.len() != 1 || request.ensemble.is_some() {
             return Err(needs_validation("a request that does not name exactly one model"));
         }

@@ -6,6 +6,7 @@ mod boosting_params;
 mod budget;
 mod deviance;
 mod error;
+mod forecast;
 mod leaderboard;
 mod local;
 mod metric;

@@ -39,6 +39,9 @@ pub fn dataset_notes(dataset: &Dataset, spec: &TrainingSpec, recipe: Option<&Rec
         );
         notes.push(Note::info("target-missing", message));
     }
+    if spec.is_forecast() {
+        return notes;
+    }
     notes.extend(recipe.and_then(|recipe| metric_note(spec, recipe)));
     notes.extend(recipe.and_then(|recipe| reversed_constraint_note(dataset, spec, recipe)));
     notes.extend(recipe.and_then(|recipe| resolution_note(dataset, spec, recipe)));
@@ -82,6 +85,10 @@ pub fn group_note(spec: &TrainingSpec, groups: Option<u64>) -> Option<Note> {
 /// Returns the warnings about the best model: that it is suspiciously good, no better than the baseline, untested or
 /// unconstrained, or that its threshold is unreliable.
 pub fn result_notes(spec: &TrainingSpec, leaderboard: &Leaderboard) -> Vec<Note> {
+    if spec.is_forecast() {
+        let summary = leaderboard.assessment(0).and_then(|assessment| assessment.forecast.as_ref());
+        return summary.map(|summary| summary.notes.clone()).unwrap_or_default();
+    }
     // An ensemble is not permuted itself, so its best member stands in for it.
     let single = leaderboard.order.iter().copied().find(|index| Some(*index) != spec.ensemble_index());
     let leakage = single.and_then(|index| {

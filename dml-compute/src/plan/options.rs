@@ -313,7 +313,7 @@ fn stored_formats(formats: &InputFormats) -> Option<String> {
 }
 
 /// Validates a recipe's formats, and removes those of unused columns, which must not change the training's ID.
-fn used_formats(
+pub(super) fn used_formats(
     recipe: &Recipe,
     dataset: &Dataset,
     problem: &LearningProblem,

@@ -46,6 +46,12 @@ impl Planner<'_> {
         default_folds: impl Fn(&Recipe, &LearningProblem) -> Option<u32>,
     ) -> Result<(TrainingSpec, Option<Recipe>), PlanError> {
         let dataset = self.dataset;
+        if recipe.is_some_and(|recipe| recipe.forecast.is_some()) {
+            return Err(PlanError::new(
+                ErrorCode::BadForecast,
+                "a forecaster cannot be tuned: train it instead",
+            ));
+        }
         let fourth_option = self.options.first_fourth_option();
         if let Some(option) =
             fourth_option.filter(|_| !recipe.is_some_and(|recipe| recipe.rules().has_fourth_options))

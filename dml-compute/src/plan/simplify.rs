@@ -54,6 +54,7 @@ impl TrainingRequest {
         self.options.effort = Some(recipe.effort);
         self.options.weight.clone_from(&recipe.weight);
         self.options.time.clone_from(&recipe.time);
+        self.forecast.clone_from(&recipe.forecast);
         self.options.fold_column.clone_from(&recipe.fold_column);
         self.options.threshold.clone_from(&recipe.threshold);
         self.options.positive.clone_from(&recipe.positive);

@@ -63,6 +63,9 @@ impl TrainingRequest {
         dataset: &Dataset,
         recipe: Option<&Recipe>,
     ) -> Result<TrainingSpec, PlanError> {
+        if let Some(forecast) = self.forecast.clone().or_else(|| recipe?.forecast.clone()) {
+            return super::forecast::plan(self, dataset_id, dataset, recipe, forecast);
+        }
         let Self { target, options, .. } = self;
         let algorithms = self.models.iter().map(|model| (model.kind.as_str(), &model.params));
         let needs_regression = needs_regression(engine, algorithms, options.metric.as_deref());

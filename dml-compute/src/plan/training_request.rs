@@ -1,6 +1,9 @@
 //! The request for a training.
 
-use dml_core::{Effort, Method, Metric, Monotone, Params, Task, Validation, Value};
+use dml_core::{
+    Effort, ForecastOptions, Method, Metric, Monotone, Params, Task, Validation, Value,
+    recipe::{Frequency, Gaps},
+};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::{FitOptions, TimeLimit, request_body::object_or_array};
@@ -28,6 +31,9 @@ pub struct TrainingRequest {
     /// in time. It is not part of a training's ID.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub time_limit: Option<TimeLimit>,
+    /// The options of a forecast, which trains a [forecaster](crate::forecast) instead of other models.
+    #[serde(flatten)]
+    pub forecast: Option<ForecastOptions>,
     /// The options that apply to all models.
     #[serde(flatten)]
     pub options: FitOptions,
@@ -136,6 +142,13 @@ impl TrainingRequest {
         self
     }
 
+    /// Trains a [forecaster](crate::forecast), which also needs [`Self::time`].
+    #[must_use]
+    pub fn forecast(mut self, options: ForecastOptions) -> Self {
+        self.forecast = Some(options);
+        self
+    }
+
     /// Sets the column whose values are the [validation folds](FitOptions::fold_column).
     #[must_use]
     pub fn fold_column(mut self, column: impl Into<String>) -> Self {
@@ -165,7 +178,7 @@ impl From<NewTraining> for TrainingRequest {
         let NewTraining { task, features, group, validation, metric, seed, priority, .. } = new;
         let options =
             FitOptions { task, features, group, validation, metric, seed, priority, ..FitOptions::default() };
-        Self { dataset, target, models, ensemble, name, time_limit: None, options }
+        Self { dataset, target, models, ensemble, name, time_limit: None, forecast: None, options }
     }
 }
 
@@ -189,18 +202,44 @@ crate::with_recipe_fields! {
         ensemble: Option<NewEnsemble>,
         metric: Option<String>,
         time_limit: Option<TimeLimit>,
+        horizon: Option<u32>,
+        series: Option<Vec<String>>,
+        known: Option<Vec<String>>,
+        frequency: Option<Frequency>,
+        season: Option<u32>,
+        gaps: Option<Gaps>,
+        timezone: Option<String>,
     }
+}
+
+/// Returns the options of a forecast from the fields of the same names, if one of them is set.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! forecast_options {
+    ($fields:expr) => {{
+        let mut options = dml_core::ForecastOptions::default();
+        options.series = $fields.series.clone().unwrap_or_default();
+        options.known = $fields.known.clone().unwrap_or_default();
+        options.frequency = $fields.frequency;
+        options.season = $fields.season;
+        options.gaps = $fields.gaps;
+        options.timezone.clone_from(&$fields.timezone);
+        let is_set = $fields.horizon.is_some() || options != dml_core::ForecastOptions::default();
+        options.horizon = $fields.horizon.unwrap_or(0);
+        is_set.then_some(options)
+    }};
 }
 
 impl<'de> Deserialize<'de> for TrainingRequest {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         object_or_array::<NewTraining, _, _, _>(deserializer, "NewTraining", |fields: TrainingFields| {
             let options = fields.fit_options();
+            let forecast = forecast_options!(fields);
             let TrainingFields { effort, budget, features, requires, .. } = fields;
             let TrainingFields { dataset, target, models, ensemble, name, time_limit, .. } = fields;
             let options =
                 FitOptions { effort, budget, features, requires: requires.unwrap_or_default(), ..options };
-            Self { dataset, target, models, ensemble, name, time_limit, options }
+            Self { dataset, target, models, ensemble, name, time_limit, forecast, options }
         })
     }
 }

@@ -91,9 +91,19 @@ impl Axes {
 
     /// Draws the heading, grid, ticks, border and axis labels.
     pub(super) fn draw(&self, svg: &mut Svg, heading: &str, x: &str, y: &str) {
+        self.draw_with_ticks(svg, self.x.ticks().collect(), [heading, x, y]);
+    }
+
+    /// Like [`Self::draw`], with the given values and labels on the x axis.
+    pub(super) fn draw_with_ticks(
+        &self,
+        svg: &mut Svg,
+        ticks: Vec<(f64, String)>,
+        [heading, x, y]: [&str; 3],
+    ) {
         let Frame { x: left, y: top, width, height } = self.frame;
         svg.text(left, top - 12.0, Anchor::Start, "head", heading);
-        for (value, label) in self.x.ticks() {
+        for (value, label) in ticks {
             let [at, _] = self.project(value, self.y.low);
             svg.line("grid", [at, top], [at, top + height]);
             svg.text(at, top + height + 16.0, Anchor::Middle, "faint", &label);

@@ -11,6 +11,7 @@
 
 mod axes;
 mod confusion;
+mod forecast;
 mod learning_curve;
 mod probabilities;
 mod roc;
@@ -18,6 +19,7 @@ mod scatter;
 mod study;
 mod svg;
 
+pub use forecast::draw_forecast;
 pub use study::draw_study;
 use svg::{Anchor, Svg};
 

@@ -236,6 +236,15 @@ pub enum TableError {
         /// The expected columns.
         known: Vec<String>,
     },
+    /// A forecaster cannot predict a row's series or time.
+    #[error("{place}: {why}")]
+    #[non_exhaustive]
+    OutsideForecast {
+        /// The row.
+        place: Location,
+        /// The reason, with a remedy.
+        why: String,
+    },
     /// A JSON row is not a valid JSON object.
     #[error("{place} is not a valid JSON object: {why}")]
     BadLine {
@@ -354,6 +363,12 @@ fn padding_hint(missing: &[String], found: &[String]) -> &'static str {
 }
 
 impl TableError {
+    /// Creates [`Self::OutsideForecast`] for the row with this index.
+    #[doc(hidden)]
+    pub fn outside_forecast(row: usize, why: String) -> Self {
+        Self::OutsideForecast { place: Location { row: Some(row as u64 + 1), line: None, column: None }, why }
+    }
+
     /// Returns the message for a row's cell in the column of errors. Any interface may show it, so it names no flags.
     pub(super) fn row_message(&self) -> String {
         let message = self.to_string();
@@ -418,6 +433,7 @@ impl TableError {
             Self::MissingColumns { .. } => ErrorCode::MissingColumn,
             Self::UnknownColumn { .. } => ErrorCode::UnknownColumn,
             Self::EmptyRow { .. } => ErrorCode::EmptyRow,
+            Self::OutsideForecast { .. } => ErrorCode::OutsideForecast,
             Self::BadLine { .. } => ErrorCode::BadLine,
             Self::Nested { .. } => ErrorCode::NestedValue,
             Self::Sparse { .. } => ErrorCode::TooSparse,
@@ -468,6 +484,7 @@ impl TableError {
             | Self::Ambiguous { place, .. }
             | Self::UnknownColumn { place, .. }
             | Self::EmptyRow { place, .. }
+            | Self::OutsideForecast { place, .. }
             | Self::BadLine { place, .. }
             | Self::Nested { place }
             | Self::UnknownType { place, .. } => Some(place),

@@ -105,7 +105,7 @@ pub use self::{
     names::{DATE_INDEX, NameIndex, loose_key, match_names},
     notes::counted,
     output::export::restore_infinities,
-    reader::decoder::CategoriesByValue,
+    reader::decoder::{CategoriesByValue, RowCheck},
     storage::{sparse_blob::SparseBlob, temporary::StoredChunk},
     values::{
         column::{Cell, ColumnView},

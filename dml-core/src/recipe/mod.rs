@@ -6,6 +6,7 @@
 //! A recipe is stored among the hyperparameters of every model, under names that start with `dml.`. From there it
 //! reaches each job and each model file without a change to the record or file formats.
 
+mod forecast;
 pub(crate) mod graph;
 mod monotone;
 mod race;
@@ -17,6 +18,7 @@ use alloc::{collections::BTreeMap, string::String};
 
 use serde::{Deserialize, Serialize};
 
+pub use forecast::{FORECASTER, ForecastOptions, Frequency, Gaps};
 pub use monotone::Monotone;
 pub use race::Race;
 #[doc(hidden)]
@@ -111,6 +113,8 @@ pub struct Recipe {
     pub formats: Option<String>,
     /// The constraints that every model obeys, by feature. From version 4.
     pub monotone: BTreeMap<String, Monotone>,
+    /// The options of a forecast, whose only model is a [`FORECASTER`]. From version 4.
+    pub forecast: Option<ForecastOptions>,
 }
 
 impl Default for Recipe {
@@ -135,6 +139,7 @@ impl Recipe {
             is_nested: false,
             formats: None,
             monotone: BTreeMap::new(),
+            forecast: None,
         }
     }
 

@@ -25,6 +25,7 @@ const THRESHOLD_KEY: &str = "dml.threshold";
 const METRIC_KEY: &str = "dml.metric";
 const NESTED_KEY: &str = "dml.nested";
 const FORMATS_KEY: &str = "dml.formats";
+const FORECAST_KEY: &str = "dml.forecast";
 /// Followed by the name of a column.
 const MONOTONE_PREFIX: &str = "dml.monotone.";
 const STAGE_KEY: &str = "dml.stage";
@@ -68,6 +69,7 @@ impl Recipe {
             is_nested: params.bool(NESTED_KEY),
             formats: text(FORMATS_KEY),
             monotone: monotone.collect(),
+            forecast: text(FORECAST_KEY).and_then(|json| serde_json::from_str(&json).ok()),
         })
     }
 
@@ -77,6 +79,7 @@ impl Recipe {
             Threshold::Fixed(probability) => Value::Float(probability),
             Threshold::Tuned(metric) => Value::Text(metric),
         });
+        let forecast = self.forecast.as_ref().and_then(|options| serde_json::to_string(options).ok());
         let options = [
             (VERSION_KEY, Some(Value::Int(self.version.into()))),
             (EFFORT_KEY, (self.effort != Effort::Fast).then(|| Value::Text(self.effort.name().into()))),
@@ -89,6 +92,7 @@ impl Recipe {
             (THRESHOLD_KEY, threshold),
             (METRIC_KEY, self.metric.clone().map(Value::Text)),
             (FORMATS_KEY, self.formats.clone().map(Value::Text)),
+            (FORECAST_KEY, forecast.map(Value::Text)),
             (NESTED_KEY, self.is_nested.then_some(Value::Bool(true))),
         ];
         let mut params = params.hyperparameters();
@@ -143,6 +147,9 @@ impl Params {
                 self.formats().map_or(Feature::Recipe2, |_| Feature::InputFormats).level()
             }
             Some(Value::Int(3)) if Stage::decode(self).is_ok() => Feature::Recipe3.level(),
+            Some(Value::Int(4)) if Stage::decode(self).is_ok() && self.is_forecast() => {
+                Feature::Forecasts.level()
+            }
             Some(Value::Int(4)) if Stage::decode(self).is_ok() => Feature::Recipe4.level(),
             Some(_) => FeatureLevel::new(FeatureLevel::CURRENT.number() + 1),
         }
@@ -151,6 +158,11 @@ impl Params {
     /// Returns `true` if these hyperparameters hold a recipe of version 3 or later.
     pub fn is_v3(&self) -> bool {
         self.int(VERSION_KEY) >= 3
+    }
+
+    /// Returns `true` if these hyperparameters hold the [options of a forecast](Recipe::forecast).
+    pub fn is_forecast(&self) -> bool {
+        self.0.contains_key(FORECAST_KEY)
     }
 
     /// Returns [`Recipe::rules`] without decoding the recipe.

@@ -18,6 +18,7 @@ mod deployments;
 mod extract;
 mod file_upload;
 mod files;
+mod forecast;
 mod format;
 mod health;
 mod jobs;

@@ -64,6 +64,9 @@ pub(super) struct PageQuery {
     row: u64,
     /// The position of the threshold's slider.
     cut: Option<usize>,
+    /// The series of a forecaster to plot.
+    #[serde(default)]
+    series: String,
 }
 
 pub(super) async fn page(
@@ -124,6 +127,7 @@ async fn render(
         TryIt::new(client, &model, &reference, query.row, submitted),
         compatible_datasets(client, &model)
     )?;
+    let forecast_tab = crate::forecast::section(client, &model, &reference, &query.series).await?;
     let report = report(model.metrics.as_ref());
     let training_name = model.name.split_once('/').map_or("", |(training, _)| training);
     let registered = registered_version(&model);
@@ -147,7 +151,7 @@ async fn render(
     let features_tab = html! {
         (coefficients::render(&model))
         (feature_importance(&model))
-        @if model.features.is_some() { div.actions { a.button.secondary href={ (path) "/dependence" } { "Partial dependence" } } }
+        @if model.features.is_some() && model.forecast.is_none() { div.actions { a.button.secondary href={ (path) "/dependence" } { "Partial dependence" } } }
         (unused_features(&model))
     };
     let details_tab = html! {
@@ -155,7 +159,9 @@ async fn render(
         div.actions {
             (report_link(&model, &reference))
             @for (format, name) in [("native", "DML"), ("onnx", "ONNX"), ("json", "JSON")] {
-                a.button.secondary href={ "v1/" (path) "/download?format=" (format) } download { "Download " (name) }
+                @if format == "native" || model.forecast.is_none() {
+                    a.button.secondary href={ "v1/" (path) "/download?format=" (format) } download { "Download " (name) }
+                }
             }
         }
         @for note in &model.export_notes { p.notice { "Warning: " (note) } }
@@ -173,6 +179,7 @@ async fn render(
             section.panel { (deploy_this(&reference, registered.map_or(training_name, |(name, _)| name), "model")) }
         }
         (tabs::render([
+            ("forecast", "Forecast", forecast_tab),
             ("try", "Try it", try_tab),
             ("batch", "Batch prediction", batch_form(&model, &reference, &datasets)),
             ("evaluation", "Evaluation", evaluation_tab),
@@ -336,10 +343,15 @@ pub(super) async fn plot(
     Extension(client): Extension<Client>,
     layout: Layout,
     Path(id): Path<String>,
+    LenientQuery(query): LenientQuery<PageQuery>,
 ) -> PageResult {
     let model = client.get_model(&id).await.map_err(layout.error_page())?;
-    let report = report(model.metrics.as_ref()).unwrap_or_default();
-    let svg = model.plot(&model.name, &report);
+    let svg = if model.forecast.is_some() {
+        let series = client.forecast_series(&id, &query.series).await.map_err(layout.error_page())?;
+        Some(dml_compute::plot::draw_forecast(&model.target, &series))
+    } else {
+        model.plot(&model.name, &report(model.metrics.as_ref()).unwrap_or_default())
+    };
     let missing = || ClientError::Problem(Problem::not_found("no plots are available for this model"));
     let svg = svg.ok_or_else(missing).map_err(layout.error_page())?;
     Ok(([(header::CONTENT_TYPE, "image/svg+xml")], svg).into_response())

@@ -67,7 +67,10 @@ impl<'a> TryIt<'a> {
         submitted: Option<Values>,
     ) -> Result<Self, ClientError> {
         let mut section = Self::empty(model, Target::Model(reference));
-        section.load_row(client, number.max(1)).await;
+        // A forecaster cannot predict the rows of its history.
+        if model.forecast.is_none() {
+            section.load_row(client, number.max(1)).await;
+        }
         if submitted.is_some() || section.source.is_some() {
             section.submit(client, submitted).await?;
         }

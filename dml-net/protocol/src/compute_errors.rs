@@ -29,6 +29,9 @@ impl From<PredictError> for Problem {
         if let PredictError::NotComparable { .. } = error {
             return Self::of(ErrorCode::NotComparable, error.to_string());
         }
+        if let PredictError::Forecast { .. } = error {
+            return Self::of(ErrorCode::BadForecast, error.to_string());
+        }
         if let PredictError::Imported { .. } = error {
             return Self::of(ErrorCode::InferenceFailed, error.to_string());
         }

@@ -28,6 +28,7 @@ pub(super) fn level_of(kind: &str, arguments: &Value) -> Option<FeatureLevel> {
         (Register::NAME, "positive"),
         (Register::NAME, "threshold"),
         (Train::NAME, "like"),
+        (Train::NAME, "horizon"),
         (Train::NAME, "fold_column"),
         (Train::NAME, "validate_on"),
         (Tune::NAME, "fold_column"),
@@ -36,6 +37,9 @@ pub(super) fn level_of(kind: &str, arguments: &Value) -> Option<FeatureLevel> {
         (Tune::NAME, "monotone"),
     ];
     let is_used = |(step, argument): (&str, &str)| step == kind && arguments.get(argument).is_some();
+    if kind == Predict::NAME && arguments.get("dataset").is_none() {
+        return Some(Feature::Forecasts.level());
+    }
     if kind == DeploymentStep::NAME || later_arguments.into_iter().any(is_used) {
         return Some(Feature::Retraining.level());
     }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     engine::Evaluation,
     error::WorkError,
+    forecast::ForecastSummary,
     metrics::{
         CalibrationCurve, Curves, DecisionThreshold, Metrics, PrecisionRecallCurve, Report, Scoring,
         ThresholdCurve, ValidationSummary, compare, rank,
@@ -14,7 +15,7 @@ use crate::{
 };
 
 /// The result of an evaluation job for models with a [`Recipe`](dml_core::Recipe). Its JSON form is that of
-/// [`Evaluation`] plus [`Self::EXTRA_KEYS`], `baseline_margins`, `thresholds` and `decision_weights`.
+/// [`Evaluation`] plus [`Self::EXTRA_KEYS`], `baseline_margins`, `thresholds`, `decision_weights` and `forecast`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Assessment {
@@ -53,6 +54,9 @@ pub struct Assessment {
     /// The [decision weights](crate::Model::decision_weights) by class, which are cross-fitted like a tuned threshold.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub decision_weights: BTreeMap<String, f64>,
+    /// How a forecaster has read its table. Its `baseline` is the seasonal naive forecast.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub forecast: Option<ForecastSummary>,
     /// It is not stored.
     #[serde(skip)]
     pub(crate) cross_fit: CrossFit,
@@ -84,18 +88,33 @@ impl Assessment {
             curves: (!summary.roc.is_empty()).then(|| Curves { roc: summary.roc, ..Curves::default() }),
         };
         Self {
-            evaluation,
             parts: summary.parts,
-            baseline: None,
-            baseline_margins: BTreeMap::new(),
-            iterations: None,
             positive: scoring.positive_label().cloned(),
             threshold: summary.threshold,
             calibration: summary.calibration,
             precision_recall: summary.precision_recall,
             thresholds: summary.thresholds,
-            decision_weights: BTreeMap::new(),
             cross_fit: CrossFit { thresholds: summary.part_thresholds, ..CrossFit::default() },
+            ..Self::of(evaluation)
+        }
+    }
+
+    /// Creates an assessment that adds nothing to an evaluation.
+    pub(crate) fn of(evaluation: Evaluation) -> Self {
+        Self {
+            evaluation,
+            parts: Vec::new(),
+            baseline: None,
+            baseline_margins: BTreeMap::new(),
+            iterations: None,
+            positive: None,
+            threshold: None,
+            calibration: None,
+            precision_recall: Vec::new(),
+            thresholds: None,
+            decision_weights: BTreeMap::new(),
+            forecast: None,
+            cross_fit: CrossFit::default(),
         }
     }
 

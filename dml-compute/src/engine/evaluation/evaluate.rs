@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     engine::{
-        Assessment, Inputs, UnitRows,
+        Assessment, Inputs, UnitRows, forecast,
         rare_class::class_rows,
         read_chunk,
         splits::row_split::{RowSplitter, Side, SplitRule},
@@ -123,6 +123,11 @@ impl<'a> Evaluator<'a> {
         });
         let models = models.collect::<Result<Vec<_>, WorkError>>()?;
         Ok(Self::from_models(registry, dataset, problem, models, inputs))
+    }
+
+    /// Returns the only model if it is a forecaster, whose fit has evaluated it.
+    fn forecaster(&self) -> Option<&Model> {
+        self.models.first().map(|(model, _)| model).filter(|model| model.is_forecaster())
     }
 
     /// Creates an evaluator for models that are already parsed.
@@ -251,6 +256,9 @@ impl<'a> Evaluator<'a> {
 
     /// Returns the serialized statistics of each model on a unit's test rows.
     pub(crate) fn unit(&self, unit: &UnitRows) -> Result<Vec<u8>, WorkError> {
+        if let Some(model) = self.forecaster() {
+            return forecast::assessment(model);
+        }
         if let Some(assessor) = Assessor::new(self) {
             return assessor.unit(unit);
         }
@@ -339,6 +347,9 @@ impl<'a> Evaluator<'a> {
 
     /// Merges the partial results and returns the [`Evaluation`] as JSON.
     pub(crate) fn reduce(&self, partials: &[&[u8]]) -> Result<Vec<u8>, WorkError> {
+        if self.forecaster().is_some() {
+            return Ok(partials.concat());
+        }
         if let Some(assessor) = Assessor::new(self) {
             return assessor.reduce(partials);
         }

@@ -119,7 +119,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     fn min_onnx_bytes(&self) -> usize {
         match &self.loaded {
             Loaded::Single(loaded) => loaded.min_onnx_bytes(),
-            Loaded::External(_) => 0,
+            Loaded::External(_) | Loaded::Forecaster(_) => 0,
             Loaded::Ensemble(ensemble) => {
                 let sizes = ensemble.members.iter().map(|(member, _)| member.min_onnx_bytes());
                 sizes.fold(0, usize::saturating_add)
@@ -137,7 +137,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         let model = self.model();
         match &self.loaded {
             Loaded::Single(_) if model.is_imported() => Err(not_exportable(&model.kind, registry)),
-            Loaded::External(_) => Err(not_exportable(&model.kind, registry)),
+            Loaded::External(_) | Loaded::Forecaster(_) => Err(not_exportable(&model.kind, registry)),
             Loaded::Single(loaded) => {
                 let x = pipeline::encode(graph, &model.features, inputs, &model.pipeline);
                 let mut scores =

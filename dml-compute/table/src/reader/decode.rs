@@ -25,13 +25,14 @@ use super::{ChunkSink, ReadContext, TableSummary, layout::Layout, output::Output
 use crate::{
     BadRows, ERROR_COLUMN, Note, RowDecoder, TableError, TimeSpellings, counted,
     csv::{
-        chunks::{Chunker, RowSegment},
+        chunks::{Chunker, RowSegment, batch},
         format::ColumnFormat,
         infer::{ColumnRule, PartialDateEvidence, TextSource},
         losses::TextLosses,
         records::{CsvRecord, RecordReader},
     },
     reader::decoder::{CellDecoder, CellError, Conventions, Dialect, TableFindings, evident_mark},
+    schema_of,
     values::{
         column::{Cell, ColumnBuilder},
         value::{self, number::DecimalMark},
@@ -213,6 +214,7 @@ impl ColumnState<'_> {
 
 /// One pass over the rows.
 struct Pass<'a> {
+    decoder: &'a RowDecoder,
     columns: Vec<ColumnState<'a>>,
     /// The fields that show whether a row has decimal commas, or comes from a download.
     comma_fields: Vec<usize>,
@@ -258,6 +260,7 @@ impl<'a> Pass<'a> {
         let is_marked = decoder.bad_rows == BadRows::Mark;
         types.extend(is_marked.then(|| (ERROR_COLUMN.into(), ColumnType::Text)));
         Self {
+            decoder,
             columns,
             comma_fields,
             errors: is_marked.then(|| ColumnBuilder::new(ColumnType::Text)),
@@ -349,10 +352,12 @@ impl<'a> Pass<'a> {
 
     fn flush(&mut self, output: &mut Output) -> Result<(), TableError> {
         let builders = self.columns.iter_mut().map(|column| &mut column.builder).chain(&mut self.errors);
-        let segment = RowSegment::with_ends(
-            builders.map(ColumnBuilder::finish).collect(),
-            std::mem::take(&mut self.ends),
-        );
+        let mut arrays = Vec::from_iter(builders.map(ColumnBuilder::finish));
+        if self.decoder.signature.row_check.is_some() {
+            let rows = batch(&schema_of(self.chunks.types()), arrays, self.ends.len());
+            arrays = self.decoder.check_rows(rows).columns().to_vec();
+        }
+        let segment = RowSegment::with_ends(arrays, std::mem::take(&mut self.ends));
         if self.first_error.is_none() {
             self.chunks.push(segment);
         }

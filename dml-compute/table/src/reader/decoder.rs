@@ -9,6 +9,7 @@ mod json;
 mod numbers;
 mod plain;
 mod positional;
+mod row_check;
 mod row_errors;
 
 #[cfg(test)]
@@ -20,6 +21,7 @@ use arrow_array::RecordBatch;
 use dml_core::ColumnType;
 
 pub use self::categories::CategoriesByValue;
+pub use self::row_check::RowCheck;
 pub use self::row_errors::{ERROR_COLUMN, RowErrors};
 pub(crate) use self::{
     cell::{CellDecoder, CellError, Dialect},

@@ -5,7 +5,9 @@ use std::fmt;
 use dml_core::{Column, ColumnType, Note, Summary, sort::SharedSort};
 use serde::{Deserialize, Serialize};
 
-use crate::{InputColumn, InputFormats, ValueFormat, error::NameList, names::match_names, values::value};
+use crate::{
+    InputColumn, InputFormats, RowCheck, ValueFormat, error::NameList, names::match_names, values::value,
+};
 
 /// The columns that a model takes, and the way in which its training file wrote them.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -21,6 +23,10 @@ pub struct InputSignature {
     #[serde(skip)]
     #[doc(hidden)]
     pub outcomes: Vec<SignatureColumn>,
+    /// The model's own check of decoded rows.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub row_check: Option<RowCheck>,
     #[serde(skip)]
     pub(super) origin: Origin,
     /// True if the spaces around an unquoted field can belong to its category, as they do in pandas.

@@ -13,6 +13,7 @@ mod exploration;
 mod failover;
 mod feature_sets;
 mod files;
+mod forecasts;
 mod isolation;
 mod ledger;
 mod lineage;

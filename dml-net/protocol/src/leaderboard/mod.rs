@@ -1,5 +1,6 @@
 //! The content and wording of leaderboards and study results, shared by the CLI and the web console.
 
+mod forecast;
 mod notes;
 mod verdict;
 
@@ -14,6 +15,7 @@ use crate::{
     view::{ModelDetails, NewValidation, StudyDetails, TrainedView, TrainingDetails, report},
 };
 
+pub use forecast::forecast_facts;
 pub(crate) use notes::without_remedy;
 pub use notes::{class_notes, metric_notes, training_notes, with_remedy};
 pub use verdict::{model_verdict, verdict};
@@ -92,6 +94,9 @@ pub fn split_description(validation: NewValidation, time: Option<&str>, fold_col
 
 /// Returns the [`split_description`] of a training.
 pub fn training_split(training: &TrainingDetails) -> String {
+    if training.models.iter().any(|model| model.params.is_forecast()) {
+        return "a backtest".into();
+    }
     split_description(training.validation, training.time.as_deref(), training.fold_column.as_deref())
 }
 
@@ -102,6 +107,9 @@ fn percent(fraction: f64) -> String {
 /// Returns labeled statements about the model that a finished training delivers: how it was trained, when it predicts
 /// the positive class, and the score to expect of it. `best` is that model.
 pub fn outcome(training: &TrainingDetails, best: Option<&ModelDetails>) -> Vec<(&'static str, String)> {
+    if let Some(summary) = &training.forecast {
+        return forecast_facts(&training.target, summary);
+    }
     // The members of an ensemble predict together, so none of them is selected.
     let has_winner = training.state == State::Succeeded && training.ensemble.is_none();
     let Some(winner) = training.models.iter().find(|model| has_winner && Some(model.id) == training.best)

@@ -22,6 +22,9 @@ const MIN_FLAGGED_ROWS: u64 = 10;
 
 /// Returns the verdict on a training that has succeeded, followed by the main features of `best`, its best model.
 pub fn verdict(training: &TrainingDetails, best: Option<&ModelDetails>) -> Option<String> {
+    if let Some(summary) = &training.forecast {
+        return super::forecast::verdict(summary);
+    }
     let winner = training.models.iter().find(|model| Some(model.id) == training.best)?;
     let scores = report(winner.metrics.as_ref()).filter(|_| training.state == State::Succeeded)?;
     let (plain, figures) = figures(training.task, &scores, training.baseline.as_ref())?;
@@ -81,6 +84,9 @@ pub fn verdict(training: &TrainingDetails, best: Option<&ModelDetails>) -> Optio
 
 /// States the scores of any model beside those of the baseline, without claiming that the difference is significant.
 pub fn model_verdict(model: &ModelDetails, baseline: Option<&Report>) -> Option<String> {
+    if let Some(summary) = &model.forecast {
+        return super::forecast::verdict(summary);
+    }
     let scores = report(model.metrics.as_ref())?;
     let (_, figures) = figures(model.task, &scores, baseline)?;
     let mut text = format!("This model {figures}.");

@@ -14,6 +14,7 @@ mod ensemble;
 #[cfg(feature = "compute")]
 mod exploration;
 mod files;
+mod forecast;
 mod health;
 mod isolation;
 mod ledger;
@@ -88,6 +89,7 @@ pub use deployment::{
     VersionStats,
 };
 #[cfg(feature = "compute")]
+pub use dml_compute::forecast::{Backtest, ForecastSummary, SeriesForecast, SeriesPoint};
 pub use dml_compute::plan::{
     FitOptions, NewEnsemble, NewModel, NewRequirements, NewSpace, NewStudy, NewTraining, NewValidation,
     ParamSetting, Range, SearchDomain, StudyRequest, TimeLimit, TrainingRequest,
@@ -99,6 +101,7 @@ pub use ensemble::{EnsemblePredictions, EnsembleStep, EnsembleView, MemberError,
 #[cfg(feature = "compute")]
 pub use exploration::{DependenceQuery, DependenceView, RetypeRequest};
 pub use files::{FileQuery, FileReplicas, FileView, StoredFile};
+pub use forecast::ForecastQuery;
 pub use health::{Alert, AlertSeverity, CertificateValidity, HealthView};
 pub use isolation::{IsolationView, SharingView};
 pub use ledger::{

@@ -111,6 +111,9 @@ pub struct ModelDetails {
     /// only when a single model is requested.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub min_prediction: Option<f64>,
+    /// The calendar, the columns and the backtest of a forecaster. Present only when a single model is requested.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub forecast: Option<super::ForecastSummary>,
 }
 
 impl From<ModelView> for ModelDetails {
@@ -127,6 +130,7 @@ impl From<ModelView> for ModelDetails {
             signature: None,
             coefficients: None,
             min_prediction: None,
+            forecast: None,
         }
     }
 }

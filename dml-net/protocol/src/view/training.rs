@@ -167,6 +167,9 @@ pub struct TrainingDetails {
     /// winner is refitted.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub selection: Option<SelectionView>,
+    /// The calendar, the columns and the backtest of a forecast, once it is trained. Its `baseline` repeats the last season.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub forecast: Option<super::ForecastSummary>,
     /// Notes on the columns and the results, with warnings first. Absent if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub notes: Vec<Note>,

@@ -81,7 +81,8 @@ impl ModelInput {
         // The markers that a dataset was uploaded with replace the model's, as those of a request do.
         let own_markers = &details.formats.missing;
         let has_markers = own_markers.is_empty() && !reader.signature.missing.is_empty();
-        if !columns.is_empty() && (has_markers || has_other_types) {
+        let checks_rows = reader.signature.row_check.is_some() && reader.options.lets_rows_fail();
+        if !columns.is_empty() && (has_markers || has_other_types || checks_rows) {
             let options = ReadOptions::from_pairs(own_markers.iter().map(|marker| ("missing", marker)))?;
             input.check_decoding(cx, reader.decoder(options)).await?;
         }
@@ -164,7 +165,7 @@ impl ModelInput {
                 let chunk = text_columns.apply(&chunk?);
                 let decoded = decoder.decode_batch(&chunk, rows)?;
                 rows += chunk.num_rows() as u64;
-                is_needed |= differs(&chunk, &decoded.rows);
+                is_needed |= differs(&chunk, &decoded.rows) || has_failures(&decoded.rows);
                 add_decoding_notes(&mut notes, &decoded.notes);
             }
             notes.retain(|note| note.warning);
@@ -295,6 +296,10 @@ fn misread_thousands(trained: &SignatureColumn, stored: &Column, formats: &Input
                    numbers such as 850.000, predict that file instead of the dataset";
     (is_possible && is_unusual && formats.column(&stored.name).is_empty())
         .then(|| Note::warning("ambiguous-number", message).in_column(&stored.name))
+}
+
+fn has_failures(decoded: &RecordBatch) -> bool {
+    decoded.column_by_name(ERROR_COLUMN).is_some_and(|errors| errors.null_count() < errors.len())
 }
 
 /// Returns `true` if decoding did more than the casts of a model would: it parsed text, or removed a value.

@@ -2,14 +2,14 @@
 
 use dml_core::{
     ErrorCode, Feature, Metric, Note, Scope,
-    ledger::{Key, Namespace},
+    ledger::{Key, Namespace, Selector},
 };
 use dml_net_protocol::{
     compile_once,
     format::{abbreviate, parse_duration},
     literal,
     problem::Problem,
-    view::{NewRetraining, NewWorkflow, RetrainingView, RetrainingWorkflow, WorkflowVersionView},
+    view::{Lineage, NewRetraining, NewWorkflow, RetrainingView, RetrainingWorkflow, WorkflowVersionView},
 };
 
 use super::{
@@ -22,6 +22,7 @@ use super::{
 use crate::{
     Requester,
     idempotency::IdempotencyKey,
+    ledger::UserLedger,
     registry::contract::{Contract, GraphContract},
 };
 
@@ -50,6 +51,7 @@ impl Deployments<'_> {
                 format!("{serving} was imported without a target: deploy its file again with --target");
             return Err(Problem::of(ErrorCode::TargetMissing, detail));
         }
+        refuse_forecaster(&ledger, &log).await?;
         check(&log, &contract, &new)?;
         let has_baseline = has_baseline(&ledger, &log.key, &log.deployment).await?;
         let mut view = RetrainingView::default();
@@ -193,6 +195,19 @@ fn render(template: &str, name: &str, every: Option<&str>, has_baseline: bool, m
 
 fn fixed_lines(source: &str) -> impl Iterator<Item = &str> {
     source.lines().filter(|line| !VARIABLE_KEYS.iter().any(|key| line.starts_with(key)))
+}
+
+/// Fails if a forecaster serves. Retraining it on the log would drop its history.
+async fn refuse_forecaster(ledger: &UserLedger, log: &DeploymentLog) -> Result<(), Problem> {
+    let Some(serving) = &log.deployment.serving else { return Ok(()) };
+    let item = ledger.get(serving.key(&log.key), Selector::Number(serving.number)).await?;
+    let lineage = serde_json::from_str::<Lineage>(&item.version.details);
+    if !lineage.is_ok_and(|lineage| lineage.params.is_forecast()) {
+        return Ok(());
+    }
+    let detail = "a forecaster needs its whole history, which the log lacks: schedule a workflow that trains on the \
+                  current table, and deploys the result";
+    Err(Problem::of(ErrorCode::BadForecast, detail))
 }
 
 #[cfg(test)]

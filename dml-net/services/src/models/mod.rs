@@ -4,6 +4,7 @@ mod comparison;
 mod dependence;
 pub(crate) mod ensembles;
 pub(crate) mod export_notes;
+mod forecast;
 pub(super) mod model_loader;
 pub(super) mod model_resolution;
 mod report;
@@ -201,6 +202,12 @@ impl Models<'_> {
                     "an imported tree model is available only in the native format",
                 ));
             }
+            if predictor.model().is_forecaster() {
+                return Err(Problem::of(
+                    ErrorCode::NotExportable,
+                    "a forecaster is available only in the native format",
+                ));
+            }
             // The export must not depend on the owner, as the ID of a private model does.
             let id = if cx.worker.link.is_isolated().await? { resolved.digest } else { resolved.id };
             // A compact forest expands most. The model itself cannot be evicted meanwhile, so both must fit.
@@ -353,6 +360,7 @@ impl ResolvedModel {
             details.export_notes = export_notes::of(model, false);
             details.coefficients = predictor.coefficients();
             details.min_prediction = predictor.min_prediction();
+            details.forecast = predictor.forecast_summary().cloned();
             details.threshold = model.threshold().map(|threshold| threshold.probability);
             details.positive = model.positive_class().and_then(|class| model.classes.get(class).cloned());
         } else if let ModelSource::Registry(version) = &self.source {

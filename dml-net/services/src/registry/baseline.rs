@@ -40,7 +40,9 @@ pub(crate) async fn measure(
 ) -> Result<Baseline, Problem> {
     let mut rows = sample(cx, id).await?;
     let mut validation = Validation::default();
-    if let Some(trained) = trained {
+    // A forecaster cannot predict the rows of its history.
+    let is_forecaster = model.model().is_forecaster();
+    if let Some(trained) = trained.filter(|_| !is_forecaster) {
         match super::validation_scores::measure(cx, &model, trained).await {
             Ok(measured) => validation = measured,
             Err(error) if is_outage(&error) => return Err(error),
@@ -49,7 +51,7 @@ pub(crate) async fn measure(
     }
     let fit = move || -> Result<Baseline, PredictError> {
         let started = Instant::now();
-        if let Some(batch) = rows.first() {
+        if let Some(batch) = rows.first().filter(|_| !is_forecaster) {
             model.scores(&sample_rows(batch, TIMED_ROWS)?)?;
         }
         let affordable = SAMPLE_TIME.div_duration_f64(started.elapsed()) * TIMED_ROWS as f64;

@@ -53,6 +53,11 @@ impl Trainings<'_> {
             return Err(Problem::not_found("a registered version has no validation rows: name its training"));
         };
         let spec = &snapshot.training.spec;
+        if spec.is_forecast() {
+            let detail =
+                "a forecaster has no out-of-fold predictions: see the backtest of a series in its plot";
+            return Err(Problem::of(dml_core::ErrorCode::BadForecast, detail));
+        }
         check_validated(snapshot, *index, *is_whole)?;
         // The predictions describe the rows, so a reader of the training must also be one of its dataset. The worker's cache
         // may still hold a deleted one.

@@ -309,6 +309,7 @@ impl LongRunning for TrainingSnapshot {
             monotone,
             baseline: leaderboard.baseline().cloned(),
             selection: self.selection(cx, leaderboard, effort).await?,
+            forecast: leaderboard.assessment(0).and_then(|assessment| assessment.forecast.clone()),
             notes: Vec::new(),
         });
         let notes = [

@@ -9,6 +9,7 @@ mod datasets;
 mod deployments;
 mod ensembles;
 mod files;
+mod forecasts;
 mod inference;
 mod isolation;
 mod ledger;

@@ -110,6 +110,7 @@ pub(super) fn declare(api: &mut Operations) {
             "One prediction per row. A classifier also returns the probability of each class.",
             table_formats().chain([predicted]),
         );
+    super::forecasts::declare(api);
     super::datasets::declare_model_inputs(api);
     declare_model_files(api);
 }

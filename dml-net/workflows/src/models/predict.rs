@@ -11,8 +11,8 @@ use dml_net_protocol::{
     literal,
     routes::FILE_PREFIX,
     view::{
-        DatasetView, DownloadOptions, MaxFailed, NewRequirements, NewTask, PredictOptions, PredictionView,
-        TaskState, TaskView, UploadOptions, failed_rows, read_options,
+        DatasetView, DownloadOptions, ForecastQuery, MaxFailed, NewRequirements, NewTask, PredictOptions,
+        PredictionView, TaskState, TaskView, UploadOptions, failed_rows, read_options,
     },
 };
 use futures_util::TryStreamExt;
@@ -43,8 +43,11 @@ pub(crate) struct PredictArguments {
     model: Option<String>,
     /// A deployment, whose serving version makes the predictions.
     deployment: Option<String>,
-    /// The dataset ID or name, or a versioned file as `file:NAME[@VERSION]`.
-    dataset: String,
+    /// The dataset ID or name, or a versioned file as `file:NAME[@VERSION]`. Without it, a forecaster predicts all its series
+    /// and steps.
+    dataset: Option<String>,
+    /// For a forecaster without `dataset`, the dataset with the future values of its known covariates.
+    future: Option<String>,
     /// The input columns to copy in front of the predictions, such as an ID.
     #[serde(default)]
     keep: Vec<String>,
@@ -65,7 +68,8 @@ pub(crate) struct PredictArguments {
 
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct PredictOutputs {
-    /// The ID of the dataset with the kept columns, `prediction` and, for a classifier, `probability_CLASS`.
+    /// The ID of the dataset with the kept columns, `prediction` and, for a classifier, `probability_CLASS`. Without
+    /// the argument `dataset`, it has the series, the time and `forecast`.
     dataset: String,
     /// The number of rows.
     rows: u64,
@@ -88,6 +92,13 @@ impl Step for Predict {
         } else if arguments.deployment.is_some() && arguments.requires != NewRequirements::default() {
             check.error("requires", "a deployment predicts on its own workers: remove requires");
         }
+        let reads_rows =
+            !arguments.keep.is_empty() || !arguments.read.is_empty() || arguments.max_failed.is_some();
+        if arguments.dataset.is_none() && (arguments.deployment.is_some() || reads_rows) {
+            check.error("", "missing field `dataset`");
+        } else if arguments.dataset.is_some() && arguments.future.is_some() {
+            check.error("future", "the dataset has the known covariates of its rows: remove future");
+        }
         check.read_options(&arguments.read);
     }
 
@@ -96,7 +107,8 @@ impl Step for Predict {
         arguments: PredictArguments,
         context: &StepContext,
     ) -> Result<PredictOutputs, StepError> {
-        if !arguments.read.is_empty() && !arguments.dataset.starts_with(FILE_PREFIX) {
+        let Some(dataset) = arguments.dataset.clone() else { return forecast(arguments, context).await };
+        if !arguments.read.is_empty() && !dataset.starts_with(FILE_PREFIX) {
             return Err(StepError::permanent(
                 "read applies only to file:NAME: move it to the step that imports the dataset",
             ));
@@ -111,14 +123,7 @@ impl Step for Predict {
             interval: arguments.interval,
             ..PredictOptions::default()
         });
-        let batch = Batch {
-            context,
-            dataset: arguments.dataset,
-            keep: arguments.keep,
-            read: arguments.read,
-            options,
-            upload,
-        };
+        let batch = Batch { context, dataset, keep: arguments.keep, read: arguments.read, options, upload };
         let outputs = match (arguments.model, arguments.deployment) {
             (Some(model), None) => batch.with_model(&model, arguments.requires).await,
             (None, Some(deployment)) => batch.with_deployment(&deployment).await,
@@ -127,6 +132,30 @@ impl Step for Predict {
         skew::warn(context, &outputs.model).await?;
         Ok(outputs)
     }
+}
+
+/// Stores the forecasts for all series and steps.
+async fn forecast(arguments: PredictArguments, context: &StepContext) -> Result<PredictOutputs, StepError> {
+    let client = context.client();
+    let model = client
+        .model(&arguments.model.ok_or_else(|| StepError::permanent("missing field `dataset`"))?)
+        .await?;
+    if !model.params.is_forecast() {
+        return Err(StepError::permanent("missing field `dataset`, which only a forecaster can do without"));
+    }
+    let mut query = ForecastQuery::default();
+    query.future = arguments.future;
+    query.interval = arguments.interval;
+    let arrow = OutputFormat::Arrow.media_type();
+    let model = model.reference();
+    let (rows, notes) = client.forecast(&model, &query, arrow).await?;
+    context.add_notes(&notes);
+    let name = arguments.name.unwrap_or_else(|| context.default_name());
+    let upload = literal!(UploadOptions { name: Some(name), ..UploadOptions::default() });
+    let stored =
+        client.create_dataset(&upload, arrow, rows.into_data_stream().map_err(io::Error::other)).await?;
+    context.log(format!("{model} forecast {}", counted(stored.rows, "row")));
+    Ok(PredictOutputs { dataset: stored.id.to_string(), rows: stored.rows, failed_rows: 0, model })
 }
 
 /// A reference that keeps its meaning when a name or an alias moves.

@@ -55,6 +55,20 @@ dml_compute::with_recipe_fields! {
         validation: Option<NewValidation>,
         /// The metric that ranks the models. Defaults to log loss or RMSE, or to accuracy for `models` with effort `fast`.
         metric: Option<String>,
+        /// The number of time steps to forecast. It trains a forecaster, and needs `time`.
+        horizon: Option<u32>,
+        /// The columns that identify a series of a forecast.
+        series: Option<Vec<String>>,
+        /// The covariates of a forecast whose future values are known.
+        known: Option<Vec<String>>,
+        /// The time step of a forecast. Inferred by default.
+        frequency: Option<dml_core::recipe::Frequency>,
+        /// The number of time steps in a seasonal cycle. Follows from the frequency by default.
+        season: Option<u32>,
+        /// The meaning of a time step without a row. Defaults to `missing`.
+        gaps: Option<dml_core::recipe::Gaps>,
+        /// The time zone whose days and hours a forecast follows, such as `Europe/Oslo`.
+        timezone: Option<String>,
     } .. {
         /// The random seed. Defaults to 0.
         seed: Option<u64>,
@@ -144,6 +158,9 @@ impl Step for Train {
         if arguments.target.is_none() && arguments.like.is_none() {
             check.error("", MISSING_TARGET);
         }
+        if arguments.like.is_some() && dml_compute::forecast_options!(arguments).is_some() {
+            check.error("like", "like repeats the options of a forecast: remove either");
+        }
     }
 
     async fn run(&self, arguments: TrainArguments, context: &StepContext) -> Result<TrainOutputs, StepError> {
@@ -152,6 +169,7 @@ impl Step for Train {
             return Err(StepError::permanent(MISSING_TARGET));
         }
         let mut options = arguments.fit_options();
+        let forecast = dml_compute::forecast_options!(arguments);
         let mut data = match (&arguments.like, arguments.features) {
             // The cluster reads a versioned file as the model does.
             (Some(_), None) => TrainingData { dataset: arguments.dataset, columns: None, feature_set: None },
@@ -164,6 +182,7 @@ impl Step for Train {
         let mut request = TrainingRequest::new(data.dataset, arguments.target.unwrap_or_default());
         request.models = arguments.models;
         request.ensemble = arguments.ensemble;
+        request.forecast = forecast;
         request.name = Some(arguments.name.unwrap_or_else(|| context.default_name()));
         request.options = options;
         if let Some(model) = &arguments.like {

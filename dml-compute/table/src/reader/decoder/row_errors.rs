@@ -58,6 +58,11 @@ impl RowErrors {
         Ok(())
     }
 
+    /// Records an error, unless the row has one.
+    pub(super) fn mark(&mut self, row: usize, message: String) {
+        self.messages.entry(row).or_insert(message);
+    }
+
     /// Returns the number of all rows.
     pub fn rows(&self) -> usize {
         self.rows

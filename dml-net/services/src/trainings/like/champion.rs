@@ -65,6 +65,16 @@ impl Champion {
         };
         let mut champion =
             Self { reference, request: request_for(model.model()), model, columns: Vec::new() };
+        if let Some(recipe) =
+            Recipe::from_params(&champion.model.model().params).filter(|recipe| recipe.forecast.is_some())
+        {
+            // Any other column of the new table may be an attribute.
+            champion.request.options.features = None;
+            champion.request.options.seed = origin.map(|origin| origin.snapshot.training.spec.seed);
+            champion.request.forecast.clone_from(&recipe.forecast);
+            set_recipe(&mut champion.request.options, Some(recipe));
+            return Ok(champion);
+        }
         if let Some(origin) = origin {
             champion.read_training(cx, &origin, notes).await?;
             return Ok(champion);

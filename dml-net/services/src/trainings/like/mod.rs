@@ -59,6 +59,7 @@ fn merge(mut own: TrainingRequest, given: &TrainingRequest, notes: &mut Vec<Note
         notes.push(Note::warning("like-option-dropped", message));
     }
     let mut request = given.clone();
+    request.forecast = request.forecast.or(own.forecast);
     if request.target.is_empty() {
         request.target = own.target;
     }

@@ -66,7 +66,7 @@ pub(super) async fn adapt(
     drop_absent_roles(given, &mut request.options, &dataset, notes);
     let feature_set = FeatureSetVersion::find(names(&dataset.columns));
     match &reader {
-        _ if given.features.is_some() => {}
+        _ if given.features.is_some() || request.forecast.is_some() => {}
         Some(reader) => {
             keep_features(champion, given, request, &dataset, notes)?;
             notes.extend(unused_columns(champion, reader, request, &raw));

@@ -1,0 +1,88 @@
+//! Arguments of `dml forecast`.
+
+use std::path::{Path, PathBuf};
+
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use dml_core::{
+    IntervalCoverage,
+    recipe::{Frequency, Gaps},
+};
+use serde::de::DeserializeOwned;
+
+use super::ReadArgs;
+
+const CALENDAR: &str = "Calendar options";
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct ForecastArgs {
+    /// The history, with one row per series and time: a table file or URL, a dataset, file:NAME, or - for stdin
+    #[arg(value_name = "FILE-or-DATASET")]
+    pub(crate) table: String,
+    /// The numeric column to forecast
+    #[arg(short, long, value_name = "COLUMN")]
+    pub(crate) target: String,
+    /// The column of dates, times, quarters or integers
+    #[arg(long, value_name = "COLUMN")]
+    pub(crate) time: String,
+    /// The number of time steps to forecast, up to 1,000
+    #[arg(long, value_name = "STEPS")]
+    pub(crate) horizon: u32,
+    /// The columns that identify a series [default: the table is one series]
+    #[arg(long, value_name = "COLUMN,…", value_delimiter = ',')]
+    pub(crate) series: Vec<String>,
+    /// A table with the known covariates, such as prices, for every series and future step
+    #[arg(long, value_name = "FILE-or-DATASET")]
+    pub(crate) future: Option<String>,
+    /// The covariates whose future values are known [default: the other columns of --future]
+    ///
+    /// Without --future, the command only trains the model.
+    #[arg(long, value_name = "COLUMN,…", value_delimiter = ',')]
+    pub(crate) known: Vec<String>,
+    /// Add a prediction interval with this coverage, such as 0.8, as the columns lower and upper
+    #[arg(long, value_name = "COVERAGE")]
+    pub(crate) interval: Option<IntervalCoverage>,
+    /// Forecast the median (mase), or the mean (rmse), whose totals are right for intermittent demand [default: mase]
+    #[arg(long)]
+    pub(crate) metric: Option<String>,
+    /// Write the forecasts to this file, in the format of its extension [default: CSV on stdout]
+    #[arg(short, long, value_name = "FILE")]
+    output: Option<PathBuf>,
+    /// Name the training [default: DATASET-TARGET]
+    #[arg(long)]
+    pub(crate) name: Option<String>,
+    /// The random seed [default: 0]
+    #[arg(long)]
+    pub(crate) seed: Option<u64>,
+    /// The time step [default: inferred]
+    #[arg(
+        long,
+        value_parser = one_of::<Frequency>(&["hourly", "daily", "weekdays", "weekly", "monthly", "quarterly", "yearly"]),
+        help_heading = CALENDAR
+    )]
+    pub(crate) frequency: Option<Frequency>,
+    /// The number of time steps in a seasonal cycle [default: that of the frequency]
+    #[arg(long, value_name = "STEPS", help_heading = CALENDAR)]
+    pub(crate) season: Option<u32>,
+    /// What a time step without a row means [default: missing]
+    #[arg(long, value_parser = one_of::<Gaps>(&["missing", "zero"]), help_heading = CALENDAR)]
+    pub(crate) gaps: Option<Gaps>,
+    /// Follow the days and hours of this time zone, such as Europe/Oslo; times without an offset count as UTC
+    #[arg(long, value_name = "ZONE", help_heading = CALENDAR)]
+    pub(crate) timezone: Option<String>,
+    #[command(flatten)]
+    pub(crate) read: ReadArgs,
+}
+
+impl ForecastArgs {
+    /// Returns the output file, unless the output is stdout.
+    pub(crate) fn file(&self) -> Option<&Path> {
+        self.output.as_deref().filter(|path| *path != Path::new("-"))
+    }
+}
+
+/// Parses the names that the variants of an enum have in JSON.
+fn one_of<T: DeserializeOwned + Clone + Send + Sync + 'static>(
+    names: &'static [&'static str],
+) -> impl TypedValueParser<Value = T> {
+    PossibleValuesParser::new(names.iter().copied()).try_map(|name| serde_json::from_value::<T>(name.into()))
+}

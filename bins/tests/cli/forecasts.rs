@@ -1,0 +1,91 @@
+//! `dml forecast`, and the life of its model. Each command starts the cluster anew.
+
+use std::{fs, path::Path};
+
+use serde_json::json;
+
+use super::deployments::{assert_contains, run};
+
+const HISTORY: &str = include_str!("../../../data/casualties.csv");
+const FORECAST: &str =
+    "forecast early.csv --target casualties --time month --series seat --horizon 12 --name road";
+
+/// Writes the history without its last year, that year, and both.
+fn write_tables(at: &Path) {
+    let (header, rows) = HISTORY.split_once('\n').unwrap();
+    let (late, early): (Vec<_>, Vec<_>) = rows.lines().partition(|line| line.starts_with("1984"));
+    for (name, lines) in [("early.csv", early), ("late.csv", late)] {
+        fs::write(at.join(name), format!("{header}\n{}\n", lines.join("\n"))).unwrap();
+    }
+    fs::write(at.join("all.csv"), HISTORY).unwrap();
+}
+
+fn column(csv: &str, index: usize) -> Vec<f64> {
+    csv.lines().skip(1).map(|line| line.split(',').nth(index).unwrap().parse().unwrap()).collect()
+}
+
+#[test]
+fn a_forecaster_is_stored_deployed_and_restored_like_any_model() {
+    let directory = tempfile::tempdir().unwrap();
+    let at = directory.path();
+    write_tables(at);
+    let printed = run(at, &format!("{FORECAST} --future late.csv --interval 0.8 -o out.csv")).done();
+    assert_contains(
+        &printed,
+        &["monthly", "1984-01-01 to 1984-12-01", "known      belt_law", "seasonal naive"],
+    );
+    let written = fs::read_to_string(at.join("out.csv")).unwrap();
+    assert!(written.starts_with("seat,month,forecast,lower,upper\ndriver,1984-01-01,"), "{written}");
+    let expected = column(&written, 2);
+
+    assert_eq!(column(&run(at, "predict road late.csv --interval 0.8").done(), 2), column(&written, 4));
+    run(at, "model download road -o road.dml").done();
+    assert_eq!(column(&run(at, "predict road.dml late.csv").done(), 0), expected);
+    assert_contains(&run(at, "predict road all.csv").failed(4), &["part of the history"]);
+    for table in ["all.csv", "all"] {
+        let marked = run(at, &format!("predict road {table} --max-failed 1")).done();
+        assert_eq!(marked.matches("part of the history").count(), 540);
+    }
+
+    let deployed = run(at, "deploy road --name road --log-predictions");
+    assert!(!deployed.err.contains("drift"), "{}", deployed.err);
+    deployed.done();
+    assert_eq!(column(&run(at, "deployment query road late.csv").done(), 0), expected);
+    assert_contains(&run(at, "deployment retrain road").failed(4), &["whole history"]);
+    run(at, "snapshot backup").done();
+    let restored = tempfile::tempdir().unwrap();
+    write_tables(restored.path());
+    run(restored.path(), &format!("restore {}", at.join("backup").display())).done();
+    assert_eq!(column(&run(restored.path(), "predict road@1 late.csv").done(), 0), expected);
+
+    let retrained = run(at, "--json train all.csv --like road@1 --name again").json();
+    assert_eq!(
+        [&retrained["forecast"]["from"], &retrained["forecast"]["known"]],
+        [&json!("1985-01-01"), &json!(["belt_law"])]
+    );
+}
+
+#[test]
+fn a_workflow_scores_the_last_forecaster_and_trains_the_next() {
+    let directory = tempfile::tempdir().unwrap();
+    let at = directory.path();
+    write_tables(at);
+    let forecasts = column(&run(at, FORECAST).done(), 2);
+    let actuals = column(&fs::read_to_string(at.join("late.csv")).unwrap(), 2);
+    let mae = forecasts.iter().zip(actuals).map(|(a, b)| (a - b).abs()).sum::<f64>() / 36.0;
+    run(at, "dataset add all.csv").done();
+    let definition = format!(
+        r#"name = "yearly"
+        steps.score.evaluate = {{ model = "road", dataset = "all" }}
+        [steps.fit]
+        when = "score.rows == 36 and score.metrics.mae > {low} and score.metrics.mae < {high}"
+        train = {{ dataset = "all", target = "casualties", time = "month", series = ["seat"], horizon = 6 }}
+        [steps.ahead]
+        predict = {{ model = "${{fit.model}}", name = "ahead" }}"#,
+        low = mae - 1e-6,
+        high = mae + 1e-6
+    );
+    fs::write(at.join("yearly.toml"), definition).unwrap();
+    run(at, "run start yearly.toml").done();
+    assert_eq!(run(at, "--json dataset show ahead").json()["rows"], 18);
+}

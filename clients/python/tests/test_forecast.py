@@ -1,0 +1,32 @@
+"""Forecasts from data frames."""
+
+import dml
+import numpy as np
+import pandas as pd
+import pytest
+
+
+def sales(days):
+    frame = pd.MultiIndex.from_product([[7, 12], days], names=["store", "day"]).to_frame(index=False)
+    offer = frame.day.dt.dayofyear * 7919 % 11 < 3
+    return frame.assign(offer=offer.astype(int), units=10.0 * frame.store + frame.day.dt.weekday + 40 * offer)
+
+
+def test_a_forecast_follows_its_covariates_and_matches_predictions(remote):
+    history = sales(pd.date_range("2025-01-01", periods=200)).set_index(["store", "day"])
+    future = sales(pd.date_range("2025-07-20", periods=7))
+    options = {"time": "day", "series": "store", "horizon": 7, "known": "offer"}
+    model = remote.train(history, "units", **options).wait().best
+    forecast = model.forecast(future.drop(columns="units"), interval=0.8)
+    assert (forecast.summary["frequency"], forecast.summary["from"]) == ("daily", "2025-07-20")
+
+    rows = forecast.to_pandas()
+    assert list(rows.columns) == ["store", "day", "forecast", "lower", "upper"]
+    assert list(rows.store) == list(future.store) and list(pd.to_datetime(rows.day)) == list(future.day)
+    assert np.abs(rows.forecast - future.units).mean() < 4
+    predicted = model.predict(future, interval=0.8)
+    assert np.array_equal(predicted.to_numpy(), rows[["forecast", "lower", "upper"]].to_numpy())
+    assert model.evaluate(future)["mae"] == pytest.approx(np.abs(rows.forecast - future.units).mean())
+    assert "units: 12" in forecast.plot(12).svg
+    with pytest.raises(dml.Problem, match="the series '7' at 2025-07-20"):
+        model.forecast().to_pandas()

@@ -1,0 +1,222 @@
+//! The regular times of a table, numbered as consecutive steps.
+
+use std::collections::BTreeMap;
+
+use chrono::{Datelike, NaiveDate};
+use dml_core::recipe::Frequency;
+use serde::{Deserialize, Serialize};
+
+use super::clock::{DAY, HOUR, date_of};
+
+const ALL_DAYS: u8 = 0b111_1111;
+const WORKING_DAYS: u8 = 0b001_1111;
+const DAY_NAMES: [&str; 7] = ["Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday"];
+
+/// The number of days from the Monday before to 1970-01-01.
+const EPOCH_WEEKDAY: i64 = 3;
+
+/// A rule that numbers local times. `time` is a time of day, from which daylight saving may shift a row by an hour.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(super) enum Calendar {
+    /// Steps of equal length.
+    Fixed { length: i64, phase: i64 },
+    /// The days of the week whose bit is set, from Monday.
+    Weekdays { days: u8, time: i64 },
+    /// One day of every few months. A `day` beyond a month's end is its last, and `None` is any.
+    Months { every: i64, phase: i64, day: Option<u32>, time: i64 },
+}
+
+impl Calendar {
+    /// Returns the calendar that most of these ascending, distinct times follow. There must be at least one.
+    pub(super) fn infer(times: &[i64], has_dates: bool, frequency: Option<Frequency>) -> Self {
+        let last = times[times.len() - 1];
+        let time = last.rem_euclid(DAY);
+        let fixed = |length| Self::Fixed { length, phase: last.rem_euclid(length) };
+        let weekly = Self::Weekdays { days: 1 << weekday(last.div_euclid(DAY)), time };
+        match frequency {
+            Some(Frequency::Hourly) => return fixed(HOUR),
+            Some(Frequency::Daily) => return Self::Weekdays { days: ALL_DAYS, time },
+            Some(Frequency::Weekdays) => return Self::Weekdays { days: WORKING_DAYS, time },
+            Some(Frequency::Weekly) => return weekly,
+            Some(Frequency::Monthly) => return Self::periods(times, 1),
+            Some(Frequency::Quarterly) => return Self::periods(times, 3),
+            Some(Frequency::Yearly) => return Self::periods(times, 12),
+            Some(_) | None => {}
+        }
+        let usual = mode(times.windows(2).map(|pair| pair[1] - pair[0]));
+        if !has_dates || usual < DAY - HOUR {
+            return fixed(usual);
+        }
+        let days = (usual + DAY / 2) / DAY;
+        let candidates = match days {
+            1 => vec![Self::occurring_days(times, time)],
+            2..7 => vec![fixed(days * DAY), Self::occurring_days(times, time)],
+            7 => vec![weekly],
+            8..28 => vec![fixed(days * DAY)],
+            _ => vec![Self::months(times, (days + 15) * 16 / 487), fixed(days * DAY)],
+        };
+        candidates.iter().copied().find(|calendar| calendar.fits(times)).unwrap_or(candidates[0])
+    }
+
+    fn fits(&self, times: &[i64]) -> bool {
+        times.iter().all(|time| self.step(*time).is_some())
+    }
+
+    /// Returns a daily calendar without the days of the week that were absent at least twice, and never present.
+    fn occurring_days(times: &[i64], time: i64) -> Self {
+        let all = Vec::from_iter(times.iter().filter_map(|local| nearest_day(*local, time)));
+        let mut days = all.iter().fold(0_u8, |days, day| days | 1 << weekday(*day));
+        let span = all[0]..=all[all.len() - 1];
+        for day_of_week in 0..7 {
+            if span.clone().take(14).filter(|day| weekday(*day) == day_of_week).count() < 2 {
+                days |= 1 << day_of_week;
+            }
+        }
+        // Sparse rows miss some days of the week by chance.
+        let steps = span.filter(|day| days & 1 << weekday(*day) != 0).count();
+        Self::Weekdays { days: if 3 * all.len() >= 2 * steps { days } else { ALL_DAYS }, time }
+    }
+
+    /// Returns the calendar with the month and the day of the last time.
+    fn months(times: &[i64], every: i64) -> Self {
+        let last = times[times.len() - 1];
+        let date = date_of(last.div_euclid(DAY));
+        let phase = month_number(date).rem_euclid(every);
+        let on = |day| Self::Months { every, phase, day: Some(day), time: last.rem_euclid(DAY) };
+        (date.day()..=31).rev().map(on).find(|calendar| calendar.fits(times)).unwrap_or(on(date.day()))
+    }
+
+    /// Like [`Self::months`], but accepts any day of a period if the days differ, as the last trading days do.
+    fn periods(times: &[i64], every: i64) -> Self {
+        let exact = Self::months(times, every);
+        if exact.fits(times) { exact } else { Self::Months { every, phase: 0, day: None, time: 0 } }
+    }
+
+    /// Returns the number of a local time, if it is on the calendar.
+    pub(super) fn step(&self, local: i64) -> Option<i64> {
+        match *self {
+            Self::Fixed { length, phase } => {
+                (local.rem_euclid(length) == phase).then(|| local.div_euclid(length))
+            }
+            Self::Weekdays { days, time } => {
+                let day = nearest_day(local, time)?;
+                let bit = 1_u8 << weekday(day);
+                let week = (day + EPOCH_WEEKDAY).div_euclid(7);
+                let earlier = (days & (bit - 1)).count_ones();
+                (days & bit != 0).then(|| week * i64::from(days.count_ones()) + i64::from(earlier))
+            }
+            Self::Months { every, day: None, .. } => {
+                Some(month_number(date_of(local.div_euclid(DAY))).div_euclid(every))
+            }
+            Self::Months { every, phase, day: Some(day), time } => {
+                let date = date_of(nearest_day(local, time)?);
+                let month = month_number(date);
+                let is_due = month.rem_euclid(every) == phase
+                    && date.day() == day.min(date.num_days_in_month().into());
+                is_due.then(|| month.div_euclid(every))
+            }
+        }
+    }
+
+    /// Returns the local time of a step.
+    pub(super) fn time(&self, step: i64) -> i64 {
+        match *self {
+            Self::Fixed { length, phase } => step.saturating_mul(length).saturating_add(phase),
+            Self::Weekdays { days, time } => {
+                let count = i64::from(days.count_ones());
+                let day_of_week =
+                    (0..7_i64).filter(|day| days & 1 << day != 0).nth(step.rem_euclid(count) as usize);
+                (step.div_euclid(count) * 7 + day_of_week.unwrap_or(0) - EPOCH_WEEKDAY) * DAY + time
+            }
+            Self::Months { every, phase, day, time } => {
+                let month = step * every + phase;
+                let first =
+                    NaiveDate::from_ymd_opt(month.div_euclid(12) as i32, month.rem_euclid(12) as u32 + 1, 1);
+                let first = first.unwrap_or(NaiveDate::MAX);
+                let day = day.unwrap_or(1).min(first.num_days_in_month().into());
+                (i64::from(first.to_epoch_days()) + i64::from(day) - 1) * DAY + time
+            }
+        }
+    }
+
+    pub(super) fn is_valid(&self) -> bool {
+        match *self {
+            Self::Fixed { length, .. } => length > 0,
+            Self::Weekdays { days, .. } => (1..=ALL_DAYS).contains(&days),
+            Self::Months { every, .. } => every > 0,
+        }
+    }
+
+    /// Returns `true` if a day has several steps.
+    pub(super) fn is_intraday(&self) -> bool {
+        matches!(self, Self::Fixed { length, .. } if *length < DAY)
+    }
+
+    /// Returns the lengths of the seasonal cycles of dates, in steps. The first is the main one, and is 1 if there is none.
+    pub(super) fn seasons(&self) -> Vec<usize> {
+        match *self {
+            Self::Fixed { length, .. } if length < DAY && DAY % length == 0 && DAY / length <= 1440 => {
+                vec![(DAY / length) as usize, (7 * DAY / length) as usize]
+            }
+            Self::Fixed { length, .. } if 364 * DAY % length == 0 && length >= DAY => {
+                vec![(364 * DAY / length) as usize]
+            }
+            Self::Weekdays { days, .. } if days.count_ones() == 1 => vec![52],
+            Self::Weekdays { days, .. } => vec![days.count_ones() as usize, 52 * days.count_ones() as usize],
+            Self::Months { every, .. } if 12 % every == 0 => vec![(12 / every) as usize],
+            Self::Fixed { .. } | Self::Months { .. } => vec![1],
+        }
+    }
+
+    /// Returns a description such as `weekly, on Monday`.
+    pub(super) fn describe(&self, has_dates: bool) -> String {
+        match *self {
+            Self::Fixed { length, .. } if !has_dates => format!("in steps of {length}"),
+            Self::Fixed { length: HOUR, .. } => "hourly".into(),
+            Self::Fixed { length, .. } => {
+                let units = [(DAY, "day"), (HOUR, "hour"), (60_000, "minute"), (1000, "second")];
+                let (unit, name) =
+                    units.into_iter().find(|(unit, _)| length % unit == 0).unwrap_or((1, "millisecond"));
+                format!("every {}", crate::table::counted((length / unit) as u64, name))
+            }
+            Self::Weekdays { days: ALL_DAYS, .. } => "daily".into(),
+            Self::Weekdays { days: WORKING_DAYS, .. } => "daily, on business days".into(),
+            Self::Weekdays { days, .. } => {
+                let names =
+                    Vec::from_iter((0..7).filter(|day| days & 1 << day != 0).map(|day| DAY_NAMES[day]));
+                format!("{}, on {}", if names.len() == 1 { "weekly" } else { "daily" }, names.join(", "))
+            }
+            Self::Months { every, day, .. } => {
+                let period = match every {
+                    1 => "monthly".into(),
+                    3 => "quarterly".into(),
+                    12 => "yearly".into(),
+                    _ => format!("every {every} months"),
+                };
+                if day == Some(31) { period + ", at the month's end" } else { period }
+            }
+        }
+    }
+}
+
+/// Returns the day of the week of a day since 1970, from 0 for Monday.
+pub(super) fn weekday(day: i64) -> i64 {
+    (day + EPOCH_WEEKDAY).rem_euclid(7)
+}
+
+fn month_number(date: NaiveDate) -> i64 {
+    12 * i64::from(date.year()) + i64::from(date.month0())
+}
+
+/// Returns the day whose `time` of day is `local`, or an hour before or after it.
+fn nearest_day(local: i64, time: i64) -> Option<i64> {
+    let day = (local - time + DAY / 2).div_euclid(DAY);
+    [0, HOUR].contains(&(local - time - day * DAY).abs()).then_some(day)
+}
+
+/// Returns the smallest of the most frequent values, or 1 if there are none.
+fn mode(values: impl Iterator<Item = i64>) -> i64 {
+    let mut counts = BTreeMap::new();
+    values.for_each(|value| *counts.entry(value).or_insert(0_usize) += 1);
+    counts.into_iter().rev().max_by_key(|(_, count)| *count).map_or(1, |(value, _)| value)
+}

@@ -1,0 +1,163 @@
+//! The notes on a forecast's table and on its backtest.
+
+use dml_core::{Metric, Note};
+
+use super::{
+    Backtest, ForecastSummary, Job,
+    columns::describe_series,
+    forecaster::StoredSeries,
+    panel::{Panel, Series},
+};
+use crate::table::counted;
+
+/// The share of gaps from which they get a warning.
+const MANY_GAPS: f64 = 0.2;
+
+/// The error of the backtest's total from which it gets a warning.
+const MAX_BIAS: f64 = 0.2;
+
+/// Returns all notes, with the warnings first.
+pub(super) fn collect(
+    job: &Job,
+    panel: &Panel,
+    stored: &[StoredSeries],
+    summary: &ForecastSummary,
+) -> Vec<Note> {
+    let mut notes = Vec::from_iter(gaps(job, panel));
+    notes.extend(clock_notes(job, panel));
+    let ended = Vec::from_iter(stored.iter().filter(|series| series.context.is_none()));
+    if let Some(first) = ended.first() {
+        let message = format!(
+            "{} of {} series had no value in the last {} and got no forecast, such as {}, which ended at {}; if absent rows \
+             mean 0, use --gaps zero",
+            ended.len(),
+            stored.len(),
+            counted(panel.silence() as u64, "step"),
+            describe_series(&first.key),
+            panel.text(first.end)
+        );
+        notes.push(Note::warning("series-ended", message));
+    }
+    let is_short = |series: &&Series| panel.origin - series.start + 1 < (2 * panel.seasons[0]).max(4) as i64;
+    let short = Vec::from_iter(panel.series.iter().filter(is_short));
+    if let Some(first) = short.first() {
+        let message = format!(
+            "{} of {} series began too recently to show a season, so their forecasts are less reliable, such as {} at {}",
+            short.len(),
+            stored.len(),
+            describe_series(&first.key),
+            panel.text(first.start)
+        );
+        notes.push(Note::info("series-short", message));
+    }
+    if !summary.ignored.is_empty() {
+        let message = "not used, because the future values are unknown; if you have them, pass them with --future or --known";
+        let mut note = Note::info("forecast-unused-columns", message);
+        note.columns = summary.ignored.iter().take(10).cloned().collect();
+        note.more_columns = (summary.ignored.len() - note.columns.len()) as _;
+        notes.push(note);
+    }
+    if !summary.known.is_empty() && summary.boosting_weight == 0.0 {
+        let message = "the history is too short to learn the effect of the known covariates, so the forecast ignores them";
+        notes.push(Note::warning("covariates-unused", message));
+    } else if !summary.known.is_empty() && panel.zeros > 0 {
+        let message = "steps without a row repeat the previous covariates, so a change of those seems to cause a value, and the \
+                       forecast and its backtest may be too optimistic; add those rows, with 0 and their real covariates";
+        notes.push(Note::warning("covariates-filled", message));
+    }
+    match &summary.backtest {
+        Some(backtest) => notes.extend(backtest_notes(job, backtest)),
+        None => notes.push(Note::warning(
+            "no-backtest",
+            "the history is too short to test a forecast of this horizon, so the forecast is that of the Theta method \
+             alone, without scores or intervals; shorten the horizon, or add history",
+        )),
+    }
+    let (warnings, others): (Vec<_>, Vec<_>) = notes.into_iter().partition(|note| note.warning);
+    [warnings, others].concat()
+}
+
+fn gaps(job: &Job, panel: &Panel) -> Option<Note> {
+    if panel.zeros > 0 {
+        return Some(Note::info(
+            "gaps-filled",
+            format!("set {} without a row to 0", counted(panel.zeros, "step")),
+        ));
+    }
+    // A series that has ended has no gap after its last value.
+    let last = |series: &Series| {
+        if panel.origin - series.end() < panel.silence() as i64 { panel.origin } else { series.end() }
+    };
+    let is_gap = |series: &Series, step: i64| {
+        series.value(step).is_nan() && !panel.clock.is_skipped(panel.calendar.time(step))
+    };
+    let all =
+        panel.series.iter().flat_map(|series| (series.start..=last(series)).map(move |step| (series, step)));
+    let mut gaps = all.filter(|(series, step)| is_gap(series, *step));
+    let (series, step) = gaps.next()?;
+    let count = 1 + gaps.count() as u64;
+    let mut message = format!(
+        "no value for {} of the series, such as {} at {}; such gaps count as unknown",
+        counted(count, "step"),
+        describe_series(&series.key),
+        panel.text(step)
+    );
+    let mut values = panel.series.iter().flat_map(|series| &series.values).filter(|value| !value.is_nan());
+    let are_counts = job.options.gaps.is_none() && values.all(|value| *value > 0.0 && value.fract() == 0.0);
+    if are_counts {
+        message
+            .push_str(", but the values are counts that are never 0: if absent rows mean 0, use --gaps zero");
+    }
+    let is_doubtful = are_counts || count as f64 > MANY_GAPS * (count + panel.rows) as f64;
+    Some(if is_doubtful { Note::warning("series-gaps", message) } else { Note::info("series-gaps", message) })
+}
+
+fn clock_notes(job: &Job, panel: &Panel) -> Vec<Note> {
+    let mut notes = Vec::new();
+    if let Some(zone) = &job.options.timezone {
+        let message = format!("times are read and written in UTC, and follow the days and hours of {zone}");
+        notes.push(Note::info("forecast-timezone", message));
+    }
+    if let Some(time) = panel.shifted.filter(|_| !panel.clock.has_zone()) {
+        let message = format!(
+            "times such as {} are an hour off the others, which is taken for daylight saving; to follow local days, state \
+             the --timezone",
+            panel.clock.text(time)
+        );
+        notes.push(Note::info("times-shifted", message));
+    }
+    if let Some((series, step)) = panel.repeated.first() {
+        let message = format!(
+            "averaged the two values of {} that daylight saving repeats, such as for {} at {}",
+            counted(panel.repeated.len() as u64, "time"),
+            describe_series(&panel.series[*series].key),
+            panel.text(*step)
+        );
+        notes.push(Note::info("times-repeated", message));
+    }
+    notes
+}
+
+fn backtest_notes(job: &Job, backtest: &Backtest) -> Vec<Note> {
+    let mut notes = Vec::new();
+    let metric = if job.fits_mean { Metric::Rmse } else { Metric::Mase };
+    if let Some((own, naive)) = backtest.metrics.score(metric).zip(backtest.seasonal_naive.score(metric))
+        && own > naive
+    {
+        let message = format!(
+            "in the backtest, repeating the last season did better, with a {} of {naive:.3} against {own:.3}",
+            metric.label()
+        );
+        notes.push(Note::warning("no-better-than-baseline", message));
+    }
+    if let Some(ratio) = backtest.total_ratio.filter(|ratio| (ratio - 1.0).abs() > MAX_BIAS) {
+        let remedy = match job.fits_mean {
+            true => "check for a recent change of level",
+            false => "forecasts are medians, so use --metric rmse for means, which add up",
+        };
+        let message =
+            format!("the backtest's forecasts add up to {:.0} % of the real total; {remedy}", 100.0 * ratio);
+        notes.push(Note::warning("forecast-total-biased", message));
+    }
+    notes
+}

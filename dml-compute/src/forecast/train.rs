@@ -1,0 +1,155 @@
+//! Trains a forecaster: reads the series, backtests, and fits on all values.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use arrow_array::RecordBatch;
+use dml_core::{ColumnType, Dataset, ForecastOptions};
+use rayon::prelude::*;
+
+use super::{
+    Clock, ForecastSummary, Interrupt, backtest,
+    booster::Booster,
+    columns::KEY_END,
+    features::{Context, Layout},
+    forecaster::{Stored, StoredSeries},
+    notes,
+    panel::{Panel, Series},
+};
+use crate::{WorkError, pipeline::MAX_CODES, preprocess::calibration::Intervals};
+
+/// The number of past values that a model keeps for plots, unless two horizons of each series need more.
+const PLOTTED_VALUES: usize = 200_000;
+
+/// The table and the options of a forecast.
+pub(crate) struct Job<'a> {
+    pub(crate) dataset: &'a Dataset,
+    pub(crate) read_chunk: &'a (dyn Fn(usize) -> Result<RecordBatch, WorkError> + Sync),
+    pub(crate) interrupt: Interrupt<'a>,
+    pub(crate) target: &'a str,
+    pub(crate) time: &'a str,
+    pub(crate) options: &'a ForecastOptions,
+    /// The columns without a role, which may be attributes.
+    pub(crate) others: &'a [String],
+    /// Set to forecast the mean instead of the median.
+    pub(crate) fits_mean: bool,
+    pub(crate) seed: u64,
+}
+
+/// The parts of a model file.
+pub(crate) struct Trained {
+    /// What [`Forecaster::load`](super::Forecaster::load) reads.
+    pub(crate) bytes: Vec<u8>,
+    pub(crate) attributes: Vec<String>,
+    pub(crate) intervals: Option<Intervals>,
+    pub(crate) is_nonnegative: bool,
+    /// The values of the keys and of the known covariates that are text, by column, unless they are too many.
+    pub(crate) categories: BTreeMap<String, Vec<String>>,
+    pub(crate) rows: u64,
+}
+
+pub(crate) fn train(job: &Job) -> Result<Trained, WorkError> {
+    let type_of = |name: &str| job.dataset.column(name).map_or(ColumnType::Text, |column| column.r#type);
+    let clock = Clock::new(type_of(job.time), job.options.timezone.as_deref()).map_err(WorkError::Input)?;
+    let panel = Panel::read(job, clock)?;
+    let mut outcome = backtest::run(job, &panel)?;
+    let layout = Layout::new(&panel, panel.origin);
+    let booster = if outcome.is_some() { Booster::fit(job, &panel, &layout, panel.origin)? } else { None };
+    let weight = booster.as_ref().and(outcome.as_ref()).map_or(0.0, |outcome| outcome.weight);
+    let needs_booster = booster.is_some() && !job.options.known.is_empty();
+
+    let steps = Vec::from_iter(1..=panel.horizon);
+    let wanted = (6 * panel.horizon).max(4 * panel.seasons[0]);
+    let plotted = wanted.min(PLOTTED_VALUES / panel.series.len()).max(2 * panel.horizon);
+    let store = |series: &Series| {
+        (job.interrupt)()?;
+        let mut context = Context::new(&panel, &layout, series, panel.origin, &steps);
+        // Without covariates, the forecasts are final, and much smaller than the booster's inputs.
+        if let Some(context) = context.as_mut().filter(|_| !needs_booster) {
+            let rows = (0..panel.horizon).map(|index| (index, &[][..]));
+            let corrections =
+                booster.as_ref().map(|booster| booster.corrections(&layout, context, panel.origin, rows));
+            context.apply(&corrections.unwrap_or_default(), weight);
+        }
+        if context.as_ref().is_some_and(|context| !context.base.iter().all(|value| value.is_finite())) {
+            let series = super::columns::describe_series(&series.key);
+            return Err(WorkError::Input(format!(
+                "the values of {series} are too large to forecast: rescale them"
+            )));
+        }
+        let history = super::theta::tail(&series.values, plotted).to_vec();
+        Ok(StoredSeries {
+            key: series.key.clone(),
+            end: series.end(),
+            history,
+            backtest: Vec::new(),
+            context,
+        })
+    };
+    let mut series = panel.series.par_iter().map(store).collect::<Result<Vec<_>, WorkError>>()?;
+    for (series, latest) in
+        series.iter_mut().zip(outcome.iter_mut().flat_map(|outcome| outcome.latest.drain(..)))
+    {
+        series.backtest = latest;
+    }
+
+    let is_attribute =
+        |name: &String| panel.attributes.iter().any(|(found, change)| found == name && *change == i64::MAX);
+    let (attributes, ignored): (Vec<_>, Vec<_>) = job.others.iter().cloned().partition(is_attribute);
+    let mut summary = ForecastSummary {
+        time: job.time.into(),
+        series: job.options.series.clone(),
+        known: job.options.known.clone(),
+        attributes: attributes.clone(),
+        ignored,
+        frequency: panel.calendar.describe(panel.clock.has_dates()),
+        seasons: panel.seasons.iter().map(|season| *season as u32).collect(),
+        horizon: job.options.horizon,
+        start: panel.text(panel.start),
+        origin: panel.text(panel.origin),
+        from: panel.text(panel.origin + 1),
+        until: panel.text(panel.origin + panel.horizon as i64),
+        series_count: series.iter().filter(|series| series.context.is_some()).count() as u64,
+        boosting_weight: weight,
+        backtest: outcome.as_ref().map(|outcome| outcome.summary.clone()),
+        notes: Vec::new(),
+    };
+    summary.notes = notes::collect(job, &panel, &series, &summary);
+
+    let key_part = |at: usize| {
+        BTreeSet::from_iter(
+            series.iter().filter_map(|series| Some(series.key.split(KEY_END).nth(at)?.to_owned())),
+        )
+    };
+    let values = (0..job.options.series.len()).map(key_part).chain(panel.categories);
+    let categories = job.options.series.iter().chain(&job.options.known).zip(values);
+    let categories =
+        categories.filter(|(name, values)| type_of(name) == ColumnType::Text && values.len() <= MAX_CODES);
+    let categories: BTreeMap<_, _> =
+        categories.map(|(name, values)| (name.clone(), Vec::from_iter(values))).collect();
+    let is_nonnegative = panel.first_negative == i64::MAX;
+    let stored = Stored {
+        summary: serde_json::to_string(&summary).expect("a summary is plain data"),
+        time_type: type_of(job.time),
+        key_types: job.options.series.iter().map(|name| type_of(name)).collect(),
+        categories: job
+            .options
+            .known
+            .iter()
+            .map(|name| categories.get(name).cloned().unwrap_or_default())
+            .collect(),
+        layout,
+        origin: panel.origin,
+        is_nonnegative,
+        booster: booster.filter(|_| needs_booster).map(|booster| booster.bytes),
+        weight,
+        series,
+    };
+    Ok(Trained {
+        bytes: postcard::to_allocvec(&stored).expect("a forecaster is plain data"),
+        attributes,
+        intervals: outcome.and_then(|outcome| outcome.intervals),
+        is_nonnegative,
+        categories,
+        rows: panel.rows,
+    })
+}

@@ -1,0 +1,140 @@
+//! The methods that only a [forecaster](crate::forecast) has.
+
+use std::{ops::Deref, sync::Arc};
+
+use arrow_array::RecordBatch;
+use dml_core::{IntervalCoverage, Recipe};
+
+use super::{CategoryReport, Loaded, Model, PredictError, Predictor};
+use crate::{
+    WorkError,
+    forecast::{Columns, Forecast, ForecastSummary, Forecaster, ScoredRows, SeriesForecast},
+    metrics::Report,
+    preprocess::prepare::ColumnValues,
+    table::RowCheck,
+};
+
+/// Batches of decoded rows.
+type Batches<'a> = &'a mut dyn Iterator<Item = Result<RecordBatch, PredictError>>;
+
+impl Model {
+    /// Returns `true` if the model forecasts series.
+    pub fn is_forecaster(&self) -> bool {
+        self.params.is_forecast()
+    }
+
+    pub(crate) fn load_forecaster(&self) -> Result<Forecaster, WorkError> {
+        let options = Recipe::from_params(&self.params).and_then(|recipe| recipe.forecast);
+        let options = options
+            .ok_or(WorkError::Corrupt { what: "a forecaster", why: "its options are invalid".into() })?;
+        Forecaster::load(&self.learner, options, self.pipeline.sections.intervals.clone())
+    }
+}
+
+/// Returns the check that fails the rows whose series or time has no forecast.
+pub(super) fn row_check(forecaster: &Arc<Forecaster>) -> RowCheck {
+    let forecaster = Arc::clone(forecaster);
+    RowCheck::new(Arc::new(move |rows: &RecordBatch| {
+        let columns = Columns::of_batch(&forecaster.summary.time, &forecaster.options, rows);
+        columns.map(|columns| forecaster.row_errors(&columns)).unwrap_or_default()
+    }))
+}
+
+fn refusal(reason: impl Into<String>) -> PredictError {
+    PredictError::Forecast { reason: reason.into() }
+}
+
+impl<M: Deref<Target = Model> + Sync> Predictor<M> {
+    pub(super) fn forecaster(&self) -> Option<&Forecaster> {
+        if let Loaded::Forecaster(forecaster) = &self.loaded { Some(forecaster) } else { None }
+    }
+
+    fn require_forecaster(&self) -> Result<&Forecaster, PredictError> {
+        self.forecaster().ok_or_else(|| refusal("the model is no forecaster: train one with a horizon"))
+    }
+
+    /// Returns how a forecaster has read its table and has done in its backtest, or `None` for any other model.
+    pub fn forecast_summary(&self) -> Option<&ForecastSummary> {
+        Some(&self.forecaster()?.summary)
+    }
+
+    /// Forecasts all series and steps. If the model has known covariates, `future` must have them for each of those, as
+    /// [decoded](crate::table::RowDecoder) rows.
+    pub fn forecast(
+        &self,
+        future: Batches,
+        interval: Option<IntervalCoverage>,
+    ) -> Result<Forecast, PredictError> {
+        let forecaster = self.require_forecaster()?;
+        if let Some(coverage) = interval {
+            self.model.check_interval(coverage)?;
+        }
+        let mut values = forecaster.empty_future();
+        let mut categories = CategoryReport::default();
+        for batch in future {
+            self.with_series(&batch?, Some(&mut categories), |columns| {
+                forecaster.read_future(columns, &mut values)
+            })?
+            .map_err(refusal)?;
+        }
+        let mut forecast = forecaster.forecast(&values, interval).map_err(refusal)?;
+        // A series without history has its own note.
+        let is_on_covariate =
+            |note: &dml_core::Note| note.columns.iter().any(|name| forecaster.options.known.contains(name));
+        forecast.notes.extend(categories.notes().into_iter().filter(is_on_covariate));
+        Ok(forecast)
+    }
+
+    /// Returns the history, the backtest and the forecast of the series named `search`, or of the first whose name contains it.
+    pub fn forecast_series(&self, search: &str) -> Result<SeriesForecast, PredictError> {
+        self.require_forecaster()?.series(search).ok_or_else(|| {
+            let search = crate::table::Truncated(search);
+            refusal(format!(
+                "no series matches '{search}': give the values of its columns, separated by commas"
+            ))
+        })
+    }
+
+    /// Scores a forecaster on the rows within its horizon, so that the table may also have the history.
+    pub(super) fn evaluate_forecaster(
+        &self,
+        forecaster: &Forecaster,
+        batches: Batches,
+    ) -> Result<Report, PredictError> {
+        let mut scored = ScoredRows::default();
+        for batch in batches {
+            let batch = batch?;
+            let actuals = self.model.truth(&batch)?.to_vec();
+            self.with_series(&batch, None, |columns| forecaster.score(columns, &actuals, &mut scored))?;
+        }
+        let ForecastSummary { from, until, .. } = &forecaster.summary;
+        let none = || {
+            refusal(format!(
+                "the table has no value from {from} to {until} of a series that the model forecasts"
+            ))
+        };
+        Some(scored.report()).filter(|report| report.rows > 0).ok_or_else(none)
+    }
+
+    /// Like [`Self::with_columns`], with the columns in their roles.
+    pub(super) fn with_series<T>(
+        &self,
+        batch: &RecordBatch,
+        report: Option<&mut CategoryReport>,
+        use_columns: impl FnOnce(&Columns) -> T,
+    ) -> Result<T, PredictError> {
+        let forecaster = self.require_forecaster()?;
+        self.with_columns(batch, report, |values| {
+            let find = |name: &str| match values
+                [self.model.features.iter().position(|(feature, _)| feature == name)?]?
+            {
+                ColumnValues::Column(view) => Some(view),
+                ColumnValues::Sampled(_) => None,
+            };
+            let columns =
+                Columns::new(&forecaster.summary.time, &forecaster.options, batch.num_rows(), &find);
+            let why = "its features do not match its options".into();
+            Ok(use_columns(&columns.ok_or(WorkError::Corrupt { what: "a forecaster", why })?))
+        })
+    }
+}

@@ -1,0 +1,195 @@
+//! Plans a forecast.
+
+use dml_core::{
+    Column, ColumnType, Dataset, Digest, Effort, ErrorCode, ForecastOptions, Metric, ModelSpec, Params, Plan,
+    Recipe, Summary, Task, TrainingSpec, Validation, job::LearningProblem, recipe::FORECASTER,
+};
+
+use super::{NewValidation, PlanError, TrainingRequest, options::used_formats};
+use crate::{
+    engine::{ProblemError, check_problem, missing_column_hint},
+    forecast::{Clock, MAX_COVARIATES, MAX_HORIZON},
+    table::{Cell, NameIndex},
+};
+
+/// The validation that a forecast states. Its backtest covers at most this share of the history, or else one horizon.
+const BACKTEST_SHARE: f64 = 0.25;
+
+const MAX_SEASON: u32 = 10_000;
+const MAX_KEY_COLUMNS: usize = 16;
+
+/// The names of the output's own columns.
+const OUTPUTS: [&str; 3] = ["forecast", "lower", "upper"];
+
+fn invalid(detail: impl Into<String>) -> PlanError {
+    PlanError::new(ErrorCode::BadForecast, detail)
+}
+
+pub(super) fn plan(
+    request: &TrainingRequest,
+    dataset_id: Digest,
+    dataset: &Dataset,
+    recipe: Option<&Recipe>,
+    mut options: ForecastOptions,
+) -> Result<TrainingSpec, PlanError> {
+    let recipe = recipe.filter(|recipe| recipe.rules().has_fourth_options);
+    let mut recipe = recipe.ok_or_else(|| invalid("a forecast needs recipe 4: set recipe to 4"))?.clone();
+    check_other_options(request, &recipe)?;
+    if !(1..=MAX_HORIZON).contains(&options.horizon) {
+        return Err(invalid(format!("a forecast needs a horizon from 1 to {MAX_HORIZON} steps")));
+    }
+    if options.season.is_some_and(|season| !(1..=MAX_SEASON).contains(&season)) {
+        return Err(invalid(format!("season must be from 1 to {MAX_SEASON} steps")));
+    }
+    if options.known.len() > MAX_COVARIATES || options.series.len() > MAX_KEY_COLUMNS {
+        return Err(invalid(format!(
+            "a forecast can have at most {MAX_COVARIATES} known covariates and {MAX_KEY_COLUMNS} series columns: use fewer"
+        )));
+    }
+    let metric = match request.options.metric.as_deref().or(recipe.metric.as_deref()) {
+        None | Some("mase" | "mae") => Metric::Mase,
+        Some("rmse") => Metric::Rmse,
+        Some(other) => {
+            let detail =
+                format!("a forecast has no metric '{other}': use mase for the median, or rmse for the mean");
+            return Err(PlanError::new(ErrorCode::MetricUnknown, detail));
+        }
+    };
+    let mut time = recipe.time.clone().ok_or_else(|| invalid("a forecast needs a time column: name it"))?;
+    let roles = resolve_roles(dataset, &request.target, &mut time, &mut options)?;
+    check_time(dataset.column(&time).expect("the roles are columns"), &options)?;
+
+    let listed = request.options.features.as_ref().map(|features| [&features[..], &roles].concat());
+    let features = match check_problem(dataset, Task::Regression, &request.target, listed.as_deref()) {
+        Ok(problem) => problem.features,
+        // One value is enough for a forecast.
+        Err(
+            ProblemError::TargetConstant { .. }
+            | ProblemError::TooFewRows { .. }
+            | ProblemError::NoFeatures { .. },
+        ) => {
+            let all = dataset.columns.iter().map(|column| column.name.clone());
+            listed.unwrap_or_else(|| all.filter(|name| *name != request.target).collect())
+        }
+        Err(error) => return Err(error.into()),
+    };
+    let names = dataset.columns.iter().map(|column| column.name.clone());
+    let features = names.filter(|name| features.contains(name) || roles.contains(name)).collect();
+    let problem = LearningProblem {
+        task: Task::Regression,
+        dataset: dataset_id,
+        target: request.target.clone(),
+        features,
+        group: None,
+    };
+
+    recipe.effort = Effort::Fast;
+    recipe.time = Some(time);
+    recipe.metric = (metric == Metric::Rmse).then(|| metric.name().into());
+    recipe.forecast = Some(options);
+    recipe.formats = used_formats(&recipe, dataset, &problem)?;
+    let plan = Plan::sequential(1);
+    Ok(TrainingSpec {
+        problem,
+        models: vec![ModelSpec { kind: FORECASTER.into(), params: recipe.apply(&Params::default()), plan }],
+        validation: Validation::Holdout(BACKTEST_SHARE),
+        seed: request.options.seed.unwrap_or(0),
+        prepare: plan,
+        evaluate: plan,
+        ensemble: None,
+        metric: Some(metric.name().into()),
+    })
+}
+
+/// Rejects the options that a forecast would ignore. A repeated request states the forecast's own model and validation.
+fn check_other_options(request: &TrainingRequest, recipe: &Recipe) -> Result<(), PlanError> {
+    let options = &request.options;
+    let is_other =
+        |model: &super::NewModel| model.kind != FORECASTER || !model.params.hyperparameters().0.is_empty();
+    let all = [
+        ("models", request.models.iter().any(is_other)),
+        ("ensemble", request.ensemble.is_some()),
+        ("budget or time limit", options.budget.is_some() || request.time_limit.is_some()),
+        ("effort", options.effort.is_some_and(|effort| effort != Effort::Fast)),
+        (
+            "classes",
+            options.task == Some(Task::Classification)
+                || recipe.threshold.is_some()
+                || recipe.positive.is_some(),
+        ),
+        (
+            "holdout or folds",
+            options.validation.is_some_and(|given| given != NewValidation::Holdout(BACKTEST_SHARE)),
+        ),
+        ("fold column or validation table", recipe.fold_column.is_some() || options.validate_on.is_some()),
+        ("group", options.group.is_some()),
+        ("weight", recipe.weight.is_some()),
+        ("monotone constraints", !recipe.monotone.is_empty()),
+    ];
+    let found = all.into_iter().find(|(_, is_set)| *is_set);
+    found.map_or(Ok(()), |(name, _)| Err(invalid(format!("a forecast has no {name}: remove that option"))))
+}
+
+/// Spells the time, the series and the known columns as the table does, and returns them.
+fn resolve_roles(
+    dataset: &Dataset,
+    target: &str,
+    time: &mut String,
+    options: &mut ForecastOptions,
+) -> Result<Vec<String>, PlanError> {
+    let index = NameIndex::new(dataset.columns.iter().map(|column| column.name.as_str()));
+    let series = options.series.iter_mut().map(|name| ("series", name));
+    let known = options.known.iter_mut().map(|name| ("known", name));
+    let mut all: Vec<String> = Vec::new();
+    for (role, name) in [("time", time)].into_iter().chain(series).chain(known) {
+        let found = index.find(name).map(|at| &dataset.columns[at].name);
+        let defect = match found {
+            None => format!("was not found; {}", missing_column_hint(dataset, name)),
+            Some(found) if found == target || all.contains(found) => {
+                "has another role already: choose another column".into()
+            }
+            Some(found) if role != "known" && OUTPUTS.contains(&found.as_str()) => {
+                "has the name of an output: rename it".into()
+            }
+            Some(found) => {
+                name.clone_from(found);
+                all.push(found.clone());
+                continue;
+            }
+        };
+        return Err(invalid(format!("the {role} column '{name}' {defect}")).in_column(name));
+    }
+    Ok(all)
+}
+
+fn check_time(column: &Column, options: &ForecastOptions) -> Result<(), PlanError> {
+    let name = &column.name;
+    let clock = Clock::new(column.r#type, options.timezone.as_deref()).map_err(invalid)?;
+    let is_hourly = options.frequency == Some(dml_core::recipe::Frequency::Hourly);
+    let defect = match &column.summary {
+        Summary::Blank => "is missing in every row".into(),
+        Summary::Categories { top, .. } => {
+            match top.iter().find(|count| clock.read(Cell::Text(&count.value)).is_none()) {
+                Some(count) => format!(
+                    "has text such as '{}', which is no date or quarter: state its --date-format",
+                    count.value
+                ),
+                None if options
+                    .frequency
+                    .is_some_and(|frequency| frequency != dml_core::recipe::Frequency::Quarterly) =>
+                {
+                    "has quarters: remove the frequency".into()
+                }
+                None => return Ok(()),
+            }
+        }
+        Summary::Numeric { .. } if column.r#type.is_numeric() && options.frequency.is_some() => {
+            "has numbers, to which no frequency applies: state the season instead".into()
+        }
+        Summary::Numeric { .. } if is_hourly && column.r#type == ColumnType::Date => {
+            "has no times of day, so it is not hourly".into()
+        }
+        Summary::Numeric { .. } => return Ok(()),
+    };
+    Err(PlanError::new(ErrorCode::BadTime, format!("the time column '{name}' {defect}")).in_column(name))
+}

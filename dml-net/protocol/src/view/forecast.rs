@@ -1,0 +1,15 @@
+//! Request types for forecasts.
+
+use dml_core::IntervalCoverage;
+use serde::Deserialize;
+
+/// The options of a forecast for all series and steps.
+#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ForecastQuery {
+    /// The dataset with the future values of the known covariates: an ID, a name or `file:NAME[@VERSION]`.
+    pub future: Option<String>,
+    /// The coverage of the columns `lower` and `upper`.
+    pub interval: Option<IntervalCoverage>,
+}

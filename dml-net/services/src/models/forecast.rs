@@ -1,0 +1,79 @@
+//! The forecasts of a forecaster for all its series, and the details of one.
+
+use bytes::Bytes;
+use dml_compute::{forecast::Forecast, table::OutputFormat};
+use dml_core::Scope;
+use dml_net_protocol::{
+    compile_once,
+    problem::Problem,
+    view::{ForecastQuery, Note, SeriesForecast},
+};
+use dml_net_transport::memory::Reservation;
+
+use super::{Models, model_loader::load, model_resolution::resolve_native, scan};
+use crate::{
+    Requester,
+    datasets::{model_input::ModelInput, model_reader::ModelReader},
+    lookup::internal_error,
+};
+
+/// The memory for a cell of the forecast, as a value and as text in a buffer that grows.
+const CELL_BYTES: u64 = 64;
+
+#[compile_once]
+impl Models<'_> {
+    /// Returns the forecasts for all series and steps, and the notes on the future values.
+    pub async fn forecast(
+        &self,
+        user: &Requester,
+        id: &str,
+        query: ForecastQuery,
+        format: OutputFormat,
+    ) -> Result<(Bytes, Vec<Note>), Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let predictor = load(&cx, resolve_native(&cx, id).await?.digest).await?;
+        let cells = predictor.forecast_summary().map_or(0, |summary| {
+            summary.series_count
+                * u64::from(summary.horizon)
+                * (4 + summary.series.len() + summary.known.len() / 4) as u64
+        });
+        Reservation::of_request().grow_to(CELL_BYTES * cells).await?;
+        let interval = query.interval;
+        let forecast: Forecast = match &query.future {
+            Some(future) => {
+                let input =
+                    ModelInput::resolve(&cx, future, &ModelReader::new(&cx, &[&predictor]).await?).await?;
+                scan::check_columns(predictor.model(), &input)?;
+                scan::run(&cx, input.id, input.dataset.clone(), move |batches| {
+                    let mut forecast = predictor
+                        .forecast(&mut batches.map(|batch| Ok(input.valid_rows(&batch?)?.0)), interval)?;
+                    forecast.notes.extend(input.notes);
+                    Ok(forecast)
+                })
+                .await?
+            }
+            None => {
+                let forecast = move || predictor.forecast(&mut std::iter::empty(), interval);
+                tokio::task::spawn_blocking(forecast).await.map_err(internal_error)??
+            }
+        };
+        let Forecast { rows, notes, .. } = forecast;
+        let encoded =
+            tokio::task::spawn_blocking(move || format.encode(&rows)).await.map_err(internal_error)??;
+        Ok((encoded.into(), notes))
+    }
+
+    /// Returns the history, the backtest and the forecast of one series.
+    pub async fn series(
+        &self,
+        user: &Requester,
+        id: &str,
+        search: String,
+    ) -> Result<SeriesForecast, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let predictor = load(&cx, resolve_native(&cx, id).await?.digest).await?;
+        Ok(tokio::task::spawn_blocking(move || predictor.forecast_series(&search))
+            .await
+            .map_err(internal_error)??)
+    }
+}
