@@ -274,6 +274,8 @@ impl Matrix {
             let names_resource = variants[0].contains('<');
             let is_served = |response: &Response| match response.status {
                 ..=399 | 409 => true,
+                // So does the refusal of a model that is no forecaster.
+                422 if response.contains("bad-forecast") => true,
                 401 | 403 => false,
                 _ => !names_resource,
             };

@@ -166,6 +166,7 @@ where
             .replace(", `formats`", "")
             .replace(", `monotone`", "")
             .replace(", `time_limit`", "")
+            .replace(", `horizon`, `series`, `known`, `frequency`, `season`, `gaps`, `timezone`", "")
             .replace(", `invitation`", "")
             .replace(", `max_failed`", "")
             .replace(", `interval`", "");

@@ -2,6 +2,7 @@
 
 use std::{fs, path::Path};
 
+use dml_compute::{ForecastOptions, Trainer, TrainingRequest};
 use serde_json::json;
 
 use super::deployments::{assert_contains, run};
@@ -40,6 +41,13 @@ fn a_forecaster_is_stored_deployed_and_restored_like_any_model() {
 
     assert_eq!(column(&run(at, "predict road late.csv --interval 0.8").done(), 2), column(&written, 4));
     run(at, "model download road -o road.dml").done();
+    let options = ForecastOptions::new(12).series(["seat"]).known(["belt_law"]);
+    let request = TrainingRequest::for_target("casualties").time("month").forecast(options);
+    let local = Trainer::new(&request).train(at.join("early.csv").as_path()).unwrap();
+    assert!(
+        local.model().to_bytes() == fs::read(at.join("road.dml")).unwrap(),
+        "a cluster gives the same model"
+    );
     assert_eq!(column(&run(at, "predict road.dml late.csv").done(), 0), expected);
     assert_contains(&run(at, "predict road all.csv").failed(4), &["part of the history"]);
     for table in ["all.csv", "all"] {

@@ -26,6 +26,7 @@ class Forecast(Downloadable):
     """The forecasts for all series and steps: the columns of the series, the time and ``forecast``.
 
     ``summary`` has the frequency, the dates, the role of each column and the backtest.
+    Downloaded times of day are in UTC.
     """
 
     def __init__(self, model: Model, future: str | None, interval: float | None) -> None:

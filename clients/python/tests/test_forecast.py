@@ -8,8 +8,10 @@ import pytest
 
 def sales(days):
     frame = pd.MultiIndex.from_product([[7, 12], days], names=["store", "day"]).to_frame(index=False)
-    offer = frame.day.dt.dayofyear * 7919 % 11 < 3
-    return frame.assign(offer=offer.astype(int), units=10.0 * frame.store + frame.day.dt.weekday + 40 * offer)
+    offer = frame.day.dt.day_of_year * 7919 % 11 < 3
+    return frame.assign(
+        offer=offer.astype(int), units=10.0 * frame.store + frame.day.dt.day_of_week + 40 * offer
+    )
 
 
 def test_a_forecast_follows_its_covariates_and_matches_predictions(remote):
@@ -18,11 +20,12 @@ def test_a_forecast_follows_its_covariates_and_matches_predictions(remote):
     options = {"time": "day", "series": "store", "horizon": 7, "known": "offer"}
     model = remote.train(history, "units", **options).wait().best
     forecast = model.forecast(future.drop(columns="units"), interval=0.8)
-    assert (forecast.summary["frequency"], forecast.summary["from"]) == ("daily", "2025-07-20")
+    assert (forecast.summary["frequency"], forecast.summary["from"]) == ("daily", "2025-07-20T00:00:00")
 
     rows = forecast.to_pandas()
     assert list(rows.columns) == ["store", "day", "forecast", "lower", "upper"]
-    assert list(rows.store) == list(future.store) and list(pd.to_datetime(rows.day)) == list(future.day)
+    assert list(rows.store) == list(future.store)
+    assert list(rows.day) == list(future.day.dt.tz_localize("UTC"))
     assert np.abs(rows.forecast - future.units).mean() < 4
     predicted = model.predict(future, interval=0.8)
     assert np.array_equal(predicted.to_numpy(), rows[["forecast", "lower", "upper"]].to_numpy())

@@ -94,6 +94,7 @@ fn a_recipe_round_trips_through_hyperparameters() {
         is_nested: true,
         formats: Some(r#"{"decimal":"comma"}"#.into()),
         monotone: [("net.debt".into(), Monotone::Down)].into(),
+        forecast: Some(crate::ForecastOptions::new(7).series(["store"])),
     };
     assert_eq!(Recipe::from_params(&full.apply(&own)).as_ref(), Some(&full));
     let replaced = Recipe::default().apply(&full.apply(&own));
