@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use dml_compute::{ForecastOptions, Trainer, TrainingRequest};
+use dml_compute::{ForecastOptions, Table, Trainer, TrainingRequest};
 use serde_json::json;
 
 use super::deployments::{assert_contains, run};
@@ -43,7 +43,7 @@ fn a_forecaster_is_stored_deployed_and_restored_like_any_model() {
     run(at, "model download road -o road.dml").done();
     let options = ForecastOptions::new(12).series(["seat"]).known(["belt_law"]);
     let request = TrainingRequest::for_target("casualties").time("month").forecast(options);
-    let local = Trainer::new(&request).train(at.join("early.csv").as_path()).unwrap();
+    let local = Trainer::new(&request).train(Table::from_path(at.join("early.csv"))).unwrap();
     assert!(
         local.model().to_bytes() == fs::read(at.join("road.dml")).unwrap(),
         "a cluster gives the same model"
