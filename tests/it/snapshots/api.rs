@@ -49,6 +49,9 @@ const NOT_STATE: &[&str] = &[
     "/v1/deployments/{name}/drift",
     // It derives from the model, its training and its dataset, which are compared.
     "/v1/models/{id}/report",
+    // These derive from the model file, which is compared. The tests of `dml forecast` restore a forecaster.
+    "/v1/models/{id}/forecast",
+    "/v1/models/{id}/series",
     // It needs a challenger, and derives from the log, which is compared.
     "/v1/deployments/{name}/comparison",
     // These derive from the log and the runs, and from the time.
