@@ -63,7 +63,7 @@ pub(crate) struct ForecastArgs {
     /// The number of time steps in a seasonal cycle [default: that of the frequency]
     #[arg(long, value_name = "STEPS", help_heading = CALENDAR)]
     pub(crate) season: Option<u32>,
-    /// What a time step without a row means [default: missing]
+    /// Meaning of a time step without a row [default: missing]
     #[arg(long, value_parser = one_of::<Gaps>(&["missing", "zero"]), help_heading = CALENDAR)]
     pub(crate) gaps: Option<Gaps>,
     /// Follow the days and hours of this time zone, such as Europe/Oslo; times without an offset count as UTC

@@ -112,7 +112,7 @@ fn internal(error: impl ToString) -> WorkError {
 struct Examples<'a> {
     block: Arc<Block>,
     weights: Option<Vec<f64>>,
-    /// What the learner keeps from one round to the next.
+    /// The learner's cached values, such as its binned rows.
     cache: Mutex<BTreeMap<Digest, CachedValue>>,
     interrupt: Interrupt<'a>,
 }

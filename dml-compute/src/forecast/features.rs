@@ -1,4 +1,4 @@
-//! What a forecast knows at its origin, and the booster's features. Training and prediction share both.
+//! The state of a series at an origin, and the booster's features. Training and prediction share both.
 
 use chrono::Datelike;
 use serde::{Deserialize, Serialize};

@@ -2,7 +2,7 @@
 //!
 //! A forecaster is a regression model whose inputs are a series, a time and the covariates that are known in advance. The
 //! Theta method forecasts each series, and one gradient-boosted model for all series corrects its errors. The model stores
-//! what it needs of the history, so each row is predicted alone.
+//! the recent state of each series, so each row is predicted alone.
 //!
 //! The *origin* of a forecast is the last time that it sees, and the *horizon* is the number of steps that follow.
 //!

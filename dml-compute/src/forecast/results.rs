@@ -1,4 +1,4 @@
-//! What a forecaster reports and returns.
+//! The result types of a forecaster: its summary, its backtest and its forecasts.
 
 use arrow_array::RecordBatch;
 use dml_core::Note;

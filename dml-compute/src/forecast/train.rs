@@ -37,7 +37,7 @@ pub(crate) struct Job<'a> {
 
 /// The parts of a model file.
 pub(crate) struct Trained {
-    /// What [`Forecaster::load`](super::Forecaster::load) reads.
+    /// The serialized forecaster. See [`Forecaster::load`](super::Forecaster::load).
     pub(crate) bytes: Vec<u8>,
     pub(crate) attributes: Vec<String>,
     pub(crate) intervals: Option<Intervals>,
