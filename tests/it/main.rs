@@ -32,6 +32,7 @@ mod exhaustive_types;
 mod explanations;
 mod feature_sets;
 mod files;
+mod forecasts;
 mod formats;
 #[path = "../support/generated.rs"]
 mod generated;

@@ -36,7 +36,10 @@ use dml::{
     view::Paging,
 };
 
-use crate::common::{cluster, digests_and_metrics, fast_training, houses, penguins, training, upload};
+use crate::{
+    common::{cluster, digests_and_metrics, fast_training, houses, penguins, training, upload},
+    forecasts,
+};
 
 fn three_dbs() -> Cluster {
     Cluster::start(Options { dbs: 3, workers: 2, slots: 1, ..Options::default() })
@@ -127,6 +130,23 @@ async fn models_are_identical_after_two_of_three_db_nodes_die() {
     let predicted = client.predict_csv(&best, houses().into()).await.unwrap();
     let lines = |bytes: &[u8]| bytes.iter().filter(|byte| **byte == b'\n').count();
     assert_eq!(lines(&predicted), lines(&houses()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forecaster_gives_the_same_forecasts_after_its_owner_dies() {
+    let expected = forecasts::results_on(1, 1).await;
+    let mut cluster = three_dbs();
+    let client = cluster.client();
+    wait_for_members(&client, 3).await;
+    wait_for_full_replication(&cluster).await;
+    let training = forecasts::start(&client).await;
+    forecasts::finish(&client, &training).await;
+    let id = training.id.to_string();
+    wait_for_replicas(&client, &id, 3).await;
+    let owner = client.routing(&id).await.unwrap().owner.unwrap();
+    let position = cluster.dbs().iter().position(|db| db.id() == owner).unwrap();
+    cluster.kill_db(position);
+    assert_eq!(forecasts::results(&client, &training).await, expected);
 }
 
 #[tokio::test(flavor = "multi_thread")]

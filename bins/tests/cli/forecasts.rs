@@ -97,3 +97,15 @@ fn a_workflow_scores_the_last_forecaster_and_trains_the_next() {
     run(at, "run start yearly.toml").done();
     assert_eq!(run(at, "--json dataset show ahead").json()["rows"], 18);
 }
+
+#[test]
+fn future_values_without_a_covariate_are_refused_before_training() {
+    let directory = tempfile::tempdir().unwrap();
+    let at = directory.path();
+    write_tables(at);
+    fs::write(at.join("plan.csv"), "month,seat\n1984-01-01,driver\n").unwrap();
+    let refused = run(at, &format!("{FORECAST} --future plan.csv -o out.csv")).failed(4);
+    assert_contains(&refused, &["share no covariate", "remove --future"]);
+    assert!(!at.join("out.csv").exists());
+    run(at, "predict road late.csv").failed(3);
+}
