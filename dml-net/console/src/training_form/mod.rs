@@ -106,7 +106,8 @@ pub(super) async fn rerun_page(
     let request = client.get_training_request(&id).await.map_err(layout.error_page())?;
     let dataset = client.dataset(&request.dataset).await.map_err(layout.error_page())?;
     let columns: Vec<&str> = dataset.columns.iter().map(|column| column.name.as_str()).collect();
-    let fields = prefill::fields(&request, &columns);
+    let fields =
+        prefill::fields(&request, &columns).map_err(ClientError::from).map_err(layout.error_page())?;
     let query =
         FormQuery { dataset: request.dataset, target: Some(request.target), task: request.options.task };
     let notice = html! {

@@ -1,8 +1,10 @@
 //! Converts a request into the form fields that yield it.
 
 use dml_compute::table::DATE_INDEX;
+use dml_core::ErrorCode;
 use dml_net_protocol::{
     format::plain_value,
+    problem::Problem,
     view::{NewModel, TrainingRequest},
 };
 use serde_json::json;
@@ -10,8 +12,12 @@ use serde_json::json;
 use super::inputs::MAX_LISTED_COLUMNS;
 use crate::names;
 
-/// Returns the fields for a request on a dataset with these columns.
-pub(super) fn fields(request: &TrainingRequest, columns: &[&str]) -> Vec<(String, String)> {
+/// Returns the fields for a request on a dataset with these columns. Fails for a forecast, whose options the form lacks.
+pub(super) fn fields(request: &TrainingRequest, columns: &[&str]) -> Result<Vec<(String, String)>, Problem> {
+    if request.forecast.is_some() || request.models.iter().any(|model| model.params.is_forecast()) {
+        let detail = "this form cannot train a forecaster: use `dml forecast`";
+        return Err(Problem::of(ErrorCode::BadForecast, detail));
+    }
     let body = json!(request);
     let mut fields: Vec<(&str, String)> = Vec::new();
     // Most fields have the name of their option.
@@ -39,7 +45,7 @@ pub(super) fn fields(request: &TrainingRequest, columns: &[&str]) -> Vec<(String
         }
         Some(features) => fields.push(("only", features.join("\n"))),
     }
-    fields.into_iter().map(|(name, value)| (name.into(), value)).collect()
+    Ok(fields.into_iter().map(|(name, value)| (name.into(), value)).collect())
 }
 
 /// Returns `true` if the form has checkboxes and they can select these features in this order.
@@ -54,4 +60,21 @@ fn model_line(model: &NewModel) -> String {
     let params = model.params.0.iter().map(|(name, value)| format!("{name}={}", plain_value(&json!(value))));
     let params = Vec::from_iter(params).join(",");
     if params.is_empty() { model.kind.clone() } else { format!("{}:{params}", model.kind) }
+}
+
+#[cfg(test)]
+mod tests {
+    use dml_core::ForecastOptions;
+
+    use super::*;
+
+    #[test]
+    fn a_forecast_does_not_fill_the_form_of_a_regression() {
+        let columns = ["day", "units"];
+        let mut request = TrainingRequest::new("sales", "units");
+        request.options.time = Some("day".into());
+        assert!(fields(&request, &columns).is_ok());
+        request.forecast = Some(ForecastOptions::new(7));
+        assert!(fields(&request, &columns).unwrap_err().detail.contains("dml forecast"));
+    }
 }
