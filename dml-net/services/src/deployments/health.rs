@@ -16,6 +16,7 @@ use dml_net_worker::streams::now_ms;
 use super::{
     Deployments,
     decay::MIN_OUTCOMES,
+    retraining::{FORECASTER_REMEDY, serves_forecaster},
     status::{self, own_key, version_name},
 };
 use crate::Requester;
@@ -43,10 +44,15 @@ impl Deployments<'_> {
     pub async fn health(&self, user: &Requester, name: &str) -> Result<DeploymentHealth, Problem> {
         let observation = self.observe(user, name).await?;
         let drift = self.drift(user, name).await?.items.into_iter().next();
+        let decay = observation.serving().and_then(|version| version.decay.clone());
+        let ledger = self.0.ledger(user, Scope::Read)?;
+        // Only the alert on a decay needs this read.
+        let is_forecaster =
+            decay.is_some() && serves_forecaster(&ledger, &observation.key, &observation.deployment).await?;
         Ok(literal!(DeploymentHealth {
-            alerts: observation.alerts(drift.as_ref(), now_ms() as u64),
+            alerts: observation.alerts(drift.as_ref(), is_forecaster, now_ms() as u64),
             trial: observation.trial(),
-            decay: observation.serving().and_then(|version| version.decay.clone()),
+            decay,
             changed_ms: observation
                 .latest_decay()
                 .map(|decay| observation.pure_since_ms(decay).unwrap_or(decay.since_ms)),
@@ -147,7 +153,7 @@ impl Observation {
         Some(literal!(TrialView { challenger, since_ms: *updated_ms, predictions, outcomes, message }))
     }
 
-    fn alerts(&self, drift: Option<&DriftView>, now_ms: u64) -> Vec<Alert> {
+    fn alerts(&self, drift: Option<&DriftView>, is_forecaster: bool, now_ms: u64) -> Vec<Alert> {
         let name = self.name();
         let drifted = drift.filter(|drift| drift.alarm).map(|drift| {
             let columns = Vec::from_iter(drift.columns().filter(|column| column.alarm).map(|column| column.name.as_str()));
@@ -161,6 +167,7 @@ impl Observation {
             let decay = describe_decay(&version.model, version.decay.as_ref()?);
             let next = match self.trial() {
                 Some(trial) => format!("{} is on trial", trial.challenger),
+                None if is_forecaster => FORECASTER_REMEDY.into(),
                 None => "see `dml deployment retrain`".into(),
             };
             Some(format!("the quality of '{name}' has fallen, as {decay}: {next}"))
@@ -245,4 +252,32 @@ pub(crate) fn describe_decay(model: &str, decay: &Decay) -> String {
         number(*expected),
         utc_time(*since_ms)
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_decay_of_a_forecaster_does_not_suggest_retraining_on_the_log() {
+        let mut observation = Observation {
+            key: Key::parse(Namespace::Deployment, "road", "team").unwrap(),
+            own: "team".into(),
+            deployment: Deployment::default(),
+            report: QualityView::default(),
+        };
+        observation.deployment.serving =
+            serde_json::from_value(json!({"name": "road", "number": 1})).unwrap();
+        let model = observation.serving_name().unwrap();
+        let decay = Some(Decay::default());
+        observation.report.versions.push(literal!(VersionQuality {
+            model,
+            decay,
+            ..VersionQuality::default()
+        }));
+        assert!(observation.alerts(None, false, 0)[0].message.ends_with("see `dml deployment retrain`"));
+        assert!(observation.alerts(None, true, 0)[0].message.ends_with(FORECASTER_REMEDY));
+    }
 }

@@ -2,7 +2,7 @@
 
 use dml_core::{
     ErrorCode, Feature, Metric, Note, Scope,
-    ledger::{Key, Namespace, Selector},
+    ledger::{Deployment, Key, Namespace, Selector},
 };
 use dml_net_protocol::{
     compile_once,
@@ -25,6 +25,10 @@ use crate::{
     ledger::UserLedger,
     registry::contract::{Contract, GraphContract},
 };
+
+/// The way to keep a forecaster current.
+pub(super) const FORECASTER_REMEDY: &str =
+    "schedule a workflow that trains on the current table, and deploys the result";
 
 /// The suffix of each workflow's name, and its definition.
 const TEMPLATES: [(&str, &str); 2] =
@@ -51,7 +55,11 @@ impl Deployments<'_> {
                 format!("{serving} was imported without a target: deploy its file again with --target");
             return Err(Problem::of(ErrorCode::TargetMissing, detail));
         }
-        refuse_forecaster(&ledger, &log).await?;
+        if serves_forecaster(&ledger, &log.key, &log.deployment).await? {
+            let detail =
+                format!("a forecaster needs its whole history, which the log lacks: {FORECASTER_REMEDY}");
+            return Err(Problem::of(ErrorCode::BadForecast, detail));
+        }
         check(&log, &contract, &new)?;
         let has_baseline = has_baseline(&ledger, &log.key, &log.deployment).await?;
         let mut view = RetrainingView::default();
@@ -197,17 +205,16 @@ fn fixed_lines(source: &str) -> impl Iterator<Item = &str> {
     source.lines().filter(|line| !VARIABLE_KEYS.iter().any(|key| line.starts_with(key)))
 }
 
-/// Fails if a forecaster serves. Retraining it on the log would drop its history.
-async fn refuse_forecaster(ledger: &UserLedger, log: &DeploymentLog) -> Result<(), Problem> {
-    let Some(serving) = &log.deployment.serving else { return Ok(()) };
-    let item = ledger.get(serving.key(&log.key), Selector::Number(serving.number)).await?;
+/// Returns `true` if a forecaster serves. Retraining it on the log would drop its history.
+pub(super) async fn serves_forecaster(
+    ledger: &UserLedger,
+    key: &Key,
+    deployment: &Deployment,
+) -> Result<bool, Problem> {
+    let Some(serving) = &deployment.serving else { return Ok(false) };
+    let item = ledger.get(serving.key(key), Selector::Number(serving.number)).await?;
     let lineage = serde_json::from_str::<Lineage>(&item.version.details);
-    if !lineage.is_ok_and(|lineage| lineage.params.is_forecast()) {
-        return Ok(());
-    }
-    let detail = "a forecaster needs its whole history, which the log lacks: schedule a workflow that trains on the \
-                  current table, and deploys the result";
-    Err(Problem::of(ErrorCode::BadForecast, detail))
+    Ok(lineage.is_ok_and(|lineage| lineage.params.is_forecast()))
 }
 
 #[cfg(test)]
