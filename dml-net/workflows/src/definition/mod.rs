@@ -1,6 +1,7 @@
 //! The compiler from the text of a workflow to a checked [`Definition`].
 
 mod document;
+mod forecasts;
 mod graph;
 mod step;
 mod syntax;
@@ -128,6 +129,7 @@ fn workflow(document: &mut Document, syntax: WorkflowSyntax, custom: &StepKinds)
     }
     if let Some(mut steps) = graph::connect(document, steps) {
         types::check(document, &definition.params, &mut steps);
+        forecasts::check(document, &steps);
         definition.steps = steps.into_iter().map(|step| step.definition).collect();
     }
     if definition.cleanup {
