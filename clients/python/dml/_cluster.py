@@ -16,7 +16,7 @@ from ._deployments import Deployments, Tasks
 from ._display import LazyListing, Listing, Plot
 from ._download import save
 from ._files import Files
-from ._forecast import Forecast, column_list
+from ._forecast import Forecast, column_list, time_dtype
 from ._http import Problem, Workers, encoded, segment, with_query
 from ._index import for_upload, with_levels, without_index
 from ._login import sign_in
@@ -243,6 +243,7 @@ class Cluster:
         if target is None:
             raise TypeError("Cluster.train() missing 1 required positional argument: 'target'")
         dataset = for_upload(dataset, [target, *wanted])
+        dtype = time_dtype(dataset, time or (own.get("time") if champion else None))
         dataset, task = with_task(dataset, target, task)
         # A frame has its own types.
         if champion and features is None and as_frame(dataset) is None and self._stored(dataset) is None:
@@ -255,8 +256,9 @@ class Cluster:
         new |= {"task": task, "seed": seed, "name": name, "metric": metric, "priority": priority, "requires": requires}
         new |= {"effort": effort, **recipe_options(weight, time, threshold, positive, monotone, recipe)}
         new |= own_validation(self, new, fold_column, validate_on, wanted)
-        new |= {"horizon": horizon, "series": series, "known": known}
-        new |= {"frequency": frequency, "season": season, "gaps": gaps, "timezone": timezone}
+        forecast = dict(horizon=horizon, series=series, known=known, frequency=frequency, season=season, gaps=gaps, timezone=timezone)
+        # The cluster replaces a champion's forecast options as a whole.
+        new |= {key: own.get(key) if champion and value is None else value for key, value in forecast.items()}
         new["ensemble"] = None if ensemble is None else {"method": ensemble, "min_members": min_members}
         if champion:
             repeated = request_like(self._workers, champion["model"], {**new, "budget": budget, "formats": None})
@@ -273,6 +275,7 @@ class Cluster:
             limited = train_limited(self, _given({**new, "budget": budget, "name": name}), seconds)
             return limited or train_within(start, 1 if budget is None else budget, seconds)
         training = start(budget)
+        training._time_dtype = dtype
         warn_once(training, training.notes)
         return training
 
@@ -500,7 +503,7 @@ class Model(Stored):
 
         ``future`` has the known covariates for each of those. ``interval=0.8`` adds ``lower`` and ``upper``.
         """
-        return Forecast(self, None if future is None else self._input(future, reading), interval)
+        return Forecast(self, None if future is None else self._input(future, reading), interval, future)
 
     def evaluate(self, dataset: Dataset | Table, **reading: Any) -> dict[str, Any]:
         """Evaluates the model on all rows of a table that contains the target."""

@@ -7,8 +7,9 @@ from typing import TYPE_CHECKING, Any
 
 from ._display import Plot
 from ._http import segment, with_query
+from ._index import with_levels
 from ._notes import read_warned
-from ._tables import Downloadable, Library, read_frame
+from ._tables import Downloadable, Library, library_of, read_frame
 from ._types import DataFrame
 
 if TYPE_CHECKING:
@@ -22,19 +23,36 @@ def column_list(columns: str | Iterable[str] | None) -> list[str] | None:
     return [columns] if isinstance(columns, str) else [str(column) for column in columns]
 
 
+def time_dtype(table: object, time: str | None) -> Any:
+    """Returns the dtype of a pandas frame's timestamps, whose zone and unit an upload discards. Otherwise returns None."""
+    frame: DataFrame = with_levels(table, lambda: [time])
+    dtypes = frame.dtypes.items() if library_of(frame) == "pandas" else ()
+    return next((dtype for name, dtype in dtypes if str(name) == time and dtype.kind == "M"), None)
+
+
+def _as_dtype(times: Any, dtype: Any) -> Any:
+    """Converts dates or times in UTC to a pandas dtype. An upload reads naive times as UTC."""
+    import pandas
+
+    zone = getattr(getattr(dtype, "pyarrow_dtype", dtype), "tz", None)
+    return pandas.to_datetime(times, utc=True).dt.tz_convert(zone).astype(dtype)
+
+
 class Forecast(Downloadable):
     """The forecasts for all series and steps: the columns of the series, the time and ``forecast``.
 
     ``summary`` has the frequency, the dates, the role of each column and the backtest.
-    Downloaded times of day are in UTC.
+    In pandas, times have the dtype of the future or training frame, if it is known. Other times of day are in UTC.
     """
 
-    def __init__(self, model: Model, future: str | None, interval: float | None) -> None:
+    def __init__(self, model: Model, future: str | None, interval: float | None, table: object = None) -> None:
         self.model = model
         self._details = model._cluster.model(model._reference).view
         self.summary: dict[str, Any] = self._details.get("forecast") or {}
         if not self.summary:
             raise ValueError("the model is no forecaster: train one with a horizon")
+        dtype = time_dtype(table, self.summary["time"])
+        self._time_dtype = model._time_dtype if dtype is None else dtype
         query = [("future", future), ("interval", interval)]
         self._path = with_query(f"/v1/models/{segment(model._reference)}/forecast", query)
 
@@ -52,7 +70,11 @@ class Forecast(Downloadable):
 
         keys = [*self.summary["series"], self.summary["time"]]
         types = {each["name"]: each["type"] for each in self._details["features"] if each["name"] in keys}
-        return read_frame(library, fetch, types)
+        frame = read_frame(library, fetch, types)
+        if library == "pandas" and self._time_dtype is not None:
+            time = self.summary["time"]
+            frame[time] = _as_dtype(frame[time], self._time_dtype)
+        return frame
 
     def _repr_svg_(self) -> str:
         return self.plot().svg

@@ -35,6 +35,8 @@ class Stored(Annotated):
     """A resource with an ID, as of its last request."""
 
     _kind: str
+    # For a training on a pandas frame and its best model, the dtype of the time column.
+    _time_dtype: Any = None
 
     def __init__(self, cluster: Cluster, view: dict[str, Any]) -> None:
         self._cluster, self.view = cluster, view
@@ -183,7 +185,9 @@ class Training(Job):
         """The best finished model."""
         if self._current()["best"] is None:
             raise TrainingFailed(self._why() or "no model is finished yet: wait()")
-        return self._cluster.model(self.view["best"])
+        model = self._cluster.model(self.view["best"])
+        model._time_dtype = self._time_dtype
+        return model
 
     @property
     def baseline(self) -> dict[str, Any] | None:

@@ -25,7 +25,7 @@ def test_a_forecast_follows_its_covariates_and_matches_predictions(remote):
     rows = forecast.to_pandas()
     assert list(rows.columns) == ["store", "day", "forecast", "lower", "upper"]
     assert list(rows.store) == list(future.store)
-    assert list(rows.day) == list(future.day.dt.tz_localize("UTC"))
+    assert list(rows.day) == list(future.day)
     assert np.abs(rows.forecast - future.units).mean() < 4
     predicted = model.predict(future, interval=0.8)
     assert np.array_equal(predicted.to_numpy(), rows[["forecast", "lower", "upper"]].to_numpy())
@@ -33,3 +33,22 @@ def test_a_forecast_follows_its_covariates_and_matches_predictions(remote):
     assert "units: 12" in forecast.plot(12).svg
     with pytest.raises(dml.Problem, match="the series '7' at 2025-07-20"):
         model.forecast().to_pandas()
+
+
+@pytest.mark.parametrize("zone", [None, "Asia/Tokyo"])
+def test_a_forecast_has_the_times_of_the_given_frame(remote, encoding, zone):
+    rows = sales(pd.date_range("2025-01-01", periods=63, tz=zone)).drop(columns="offer")
+    is_future = rows.day > rows.day[59]
+    history, future = rows[~is_future].set_index("day"), rows[is_future]
+    model = remote.train(history, "units", time="day", series="store", horizon=3).wait().best
+    for forecast in (model.forecast(), remote.model(model.id).forecast(future.drop(columns="units"))):
+        found = forecast.to_pandas()
+        assert found.day.dtype == future.day.dtype
+        assert len(found.merge(future, on=["store", "day"])) == 6
+
+
+def test_like_keeps_the_forecast_options_that_are_not_overridden(remote):
+    history = sales(pd.date_range("2025-01-01", periods=60))
+    first = remote.train(history, "units", time="day", series="store", horizon=3, known="offer").wait().best
+    summary = remote.train(history, like=first, horizon=5).wait().best.forecast().summary
+    assert (summary["horizon"], summary["series"], summary["known"]) == (5, ["store"], ["offer"])
