@@ -99,6 +99,8 @@ full_install() {
 }
 
 full_library() {
+    # A build of the workspace enables the features that a db node alone lacks.
+    cargo check --locked --target-dir "$target/alone" -p dml-net-db
     bash tests/install/library.sh
 }
 

@@ -90,6 +90,7 @@ pub use deployment::{
 };
 #[cfg(feature = "compute")]
 pub use dml_compute::forecast::{Backtest, ForecastSummary, SeriesForecast, SeriesPoint};
+#[cfg(feature = "compute")]
 pub use dml_compute::plan::{
     FitOptions, NewEnsemble, NewModel, NewRequirements, NewSpace, NewStudy, NewTraining, NewValidation,
     ParamSetting, Range, SearchDomain, StudyRequest, TimeLimit, TrainingRequest,
