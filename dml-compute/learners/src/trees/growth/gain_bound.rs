@@ -124,6 +124,10 @@ fn max_cut_score<B: BinSum, U: Fn(B) -> [i64; 3]>(
         right = right.plus(*last);
         bins = rest;
     }
+    // This is the case for most sparse features in a small node.
+    if bins.is_empty() {
+        return 0.0;
+    }
 
     let mut magnitudes = [0; LANES];
     let mut max_scores = [0.0; LANES];

@@ -10,7 +10,7 @@ use super::{Bins, MAX_BINS, between, cuts, sorted, tail_ranks, training_rows, wi
 use crate::{Rows, SparseMatrix, WorkError};
 
 /// The minimum number of values for each bin.
-const VALUES_PER_BIN: f64 = 6.0;
+const VALUES_PER_BIN: f64 = 12.0;
 /// The number of bins of all features beyond which they get more values each, because every node has a histogram.
 const TOTAL_BINS: f64 = (1 << 19) as f64;
 /// The number of cuts up to which evenly spaced ones are added. More would cost time in every node.
@@ -179,7 +179,7 @@ mod tests {
         let rows = Vec::from_iter((0..60).chain(0..2));
         let columns = SparseMatrix::new(1000, vec![0, 60, 62, 62], rows, values).unwrap();
         let bins = Bins::of_columns(&columns, MAX_BINS);
-        assert_eq!(Vec::from_iter(bins.0.iter().map(Vec::len)), [10, 2, 0]);
+        assert_eq!(Vec::from_iter(bins.0.iter().map(Vec::len)), [4, 2, 0]);
         assert_eq!([-1e-6, 0.0, 1e-6].map(|value| bins.bin(1, value)), [0, 1, 2]);
         for max_bins in 2..20 {
             let cuts = Vec::from(Bins::of_columns(&columns, max_bins));
