@@ -76,3 +76,24 @@ fn climb(
     training.notes.push(Note::info("time-limit-budget", message));
     Ok(training)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Engine, Registry, Table};
+
+    #[test]
+    fn a_limit_that_expires_during_a_training_leaves_the_previous_result() {
+        let rows = Vec::from_iter((0..60).map(|row| serde_json::json!({"x": row, "y": 2 * row + row % 7})));
+        let mut request = TrainingRequest::for_target("y");
+        let stop = &AtomicBool::new(false);
+        let table = Table::from_rows(&rows).read_for_training(&mut request, stop).unwrap();
+        // The budgets are 0.01 and 0.03, so the second training starts at a quarter of the progress.
+        request.options.budget = Some(0.03);
+        let on_progress = &mut |fraction: f64| stop.store(fraction > 0.26, Ordering::Relaxed);
+        let engine = &Engine::new(Registry::default());
+        let runner = &mut Runner { engine, cancelled: stop, on_progress };
+        let notes = climb(&table, &request, stop, runner).unwrap().notes;
+        assert!(notes.last().is_some_and(|note| note.message.ends_with("a budget of 0.01")), "{notes:?}");
+    }
+}
