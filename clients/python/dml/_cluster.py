@@ -256,9 +256,8 @@ class Cluster:
         new |= {"task": task, "seed": seed, "name": name, "metric": metric, "priority": priority, "requires": requires}
         new |= {"effort": effort, **recipe_options(weight, time, threshold, positive, monotone, recipe)}
         new |= own_validation(self, new, fold_column, validate_on, wanted)
-        forecast = dict(horizon=horizon, series=series, known=known, frequency=frequency, season=season, gaps=gaps, timezone=timezone)
-        # The cluster replaces a champion's forecast options as a whole.
-        new |= {key: own.get(key) if champion and value is None else value for key, value in forecast.items()}
+        new |= {"horizon": horizon, "series": series, "known": known}
+        new |= {"frequency": frequency, "season": season, "gaps": gaps, "timezone": timezone}
         new["ensemble"] = None if ensemble is None else {"method": ensemble, "min_members": min_members}
         if champion:
             repeated = request_like(self._workers, champion["model"], {**new, "budget": budget, "formats": None})

@@ -49,6 +49,10 @@ def test_a_forecast_has_the_times_of_the_given_frame(remote, encoding, zone):
 
 def test_like_keeps_the_forecast_options_that_are_not_overridden(remote):
     history = sales(pd.date_range("2025-01-01", periods=60))
-    first = remote.train(history, "units", time="day", series="store", horizon=3, known="offer").wait().best
-    summary = remote.train(history, like=first, horizon=5).wait().best.forecast().summary
-    assert (summary["horizon"], summary["series"], summary["known"]) == (5, ["store"], ["offer"])
+    history["region"] = history.store
+    options = {"time": "day", "series": "store", "known": "offer", "features": ["offer"]}
+    first = remote.train(history, "units", horizon=3, **options).wait().best
+    for changes, horizon in [({"horizon": 5}, 5), ({"season": 14}, 3)]:
+        summary = remote.train(history, like=first, **changes).wait().best.forecast().summary
+        assert (summary["horizon"], summary["series"], summary["known"]) == (horizon, ["store"], ["offer"])
+        assert summary["attributes"] == []

@@ -158,9 +158,6 @@ impl Step for Train {
         if arguments.target.is_none() && arguments.like.is_none() {
             check.error("", MISSING_TARGET);
         }
-        if arguments.like.is_some() && dml_compute::forecast_options!(arguments).is_some() {
-            check.error("like", "like repeats the options of a forecast: remove either");
-        }
     }
 
     async fn run(&self, arguments: TrainArguments, context: &StepContext) -> Result<TrainOutputs, StepError> {

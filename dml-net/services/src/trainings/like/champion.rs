@@ -68,8 +68,6 @@ impl Champion {
         if let Some(recipe) =
             Recipe::from_params(&champion.model.model().params).filter(|recipe| recipe.forecast.is_some())
         {
-            // Any other column of the new table may be an attribute.
-            champion.request.options.features = None;
             champion.request.options.seed = origin.map(|origin| origin.snapshot.training.spec.seed);
             champion.request.forecast.clone_from(&recipe.forecast);
             set_recipe(&mut champion.request.options, Some(recipe));

@@ -5,7 +5,7 @@ mod portfolio;
 mod table;
 
 use dml_compute::{plan::internal::VALIDATION_COLUMN, table::condense};
-use dml_core::{Effort, ErrorCode, Note, Scope};
+use dml_core::{Effort, ErrorCode, ForecastOptions, Note, Scope};
 use dml_net_protocol::{
     compile_once, literal,
     problem::Problem,
@@ -59,7 +59,10 @@ fn merge(mut own: TrainingRequest, given: &TrainingRequest, notes: &mut Vec<Note
         notes.push(Note::warning("like-option-dropped", message));
     }
     let mut request = given.clone();
-    request.forecast = request.forecast.or(own.forecast);
+    request.forecast = match (request.forecast, own.forecast) {
+        (Some(given), Some(own)) => Some(merge_forecast(given, own)),
+        (given, own) => given.or(own),
+    };
     if request.target.is_empty() {
         request.target = own.target;
     }
@@ -143,6 +146,23 @@ fn remove_contradictions(own: &mut TrainingRequest, given: &TrainingRequest) {
     if given.ensemble.is_some() || !given.models.is_empty() || given.options.effort == Some(Effort::Fast) {
         options.budget = None;
     }
+}
+
+/// Fills in the options of a forecast that the request does not set.
+fn merge_forecast(mut given: ForecastOptions, own: ForecastOptions) -> ForecastOptions {
+    for (given, own) in [(&mut given.series, own.series), (&mut given.known, own.known)] {
+        if given.is_empty() {
+            *given = own;
+        }
+    }
+    if given.horizon == 0 {
+        given.horizon = own.horizon;
+    }
+    given.frequency = given.frequency.or(own.frequency);
+    given.season = given.season.or(own.season);
+    given.gaps = given.gaps.or(own.gaps);
+    given.timezone = given.timezone.or(own.timezone);
+    given
 }
 
 #[cfg(test)]

@@ -66,7 +66,12 @@ pub(super) async fn adapt(
     drop_absent_roles(given, &mut request.options, &dataset, notes);
     let feature_set = FeatureSetVersion::find(names(&dataset.columns));
     match &reader {
-        _ if given.features.is_some() || request.forecast.is_some() => {}
+        _ if given.features.is_some() => {}
+        // A forecast needs only the columns that have a role, which its plan checks.
+        _ if request.forecast.is_some() => {
+            let is_present = |name: &String| dataset.column(name).is_some();
+            request.options.features.iter_mut().for_each(|features| features.retain(is_present));
+        }
         Some(reader) => {
             keep_features(champion, given, request, &dataset, notes)?;
             notes.extend(unused_columns(champion, reader, request, &raw));
