@@ -2,13 +2,13 @@
 
 use std::path::Path;
 
-use dml_compute::table::{ChunkSpool, InputSignature, NameIndex, RowDecoder, SignatureColumn};
+use dml_compute::table::{ChunkSpool, InputSignature, NameIndex, RowDecoder, SignatureColumn, condense};
 use dml_core::{ForecastOptions, Metric, training::State};
 use dml_net::{
     Problem,
     protocol::{format::metric_mean, leaderboard::forecast_facts},
     view::{
-        DatasetDetails, ForecastQuery, ForecastSummary, PredictOptions, ReadOptions, TrainingDetails,
+        DatasetDetails, ForecastQuery, ForecastSummary, Note, PredictOptions, ReadOptions, TrainingDetails,
         TrainingRequest,
     },
 };
@@ -55,7 +55,10 @@ pub(crate) async fn run(session: &Session<'_>, args: ForecastArgs) -> Result<(),
         return Err(CliError::input("the future values share no covariate with the history")
             .hint("give their columns the names that the history has, or remove --future"));
     }
-    let training = train(session, &request, &dataset).await?;
+    let mut training = train(session, &request, &dataset).await?;
+    if args.known.is_empty() {
+        training.notes.extend(unmatched_columns(&dataset, &future_columns));
+    }
     let (model, summary) = training
         .best
         .zip(training.forecast.as_ref())
@@ -144,6 +147,15 @@ fn request(args: &ForecastArgs, dataset: &DatasetDetails, future_columns: &[Stri
     request.options.metric.clone_from(&args.metric);
     request.options.seed = args.seed;
     request
+}
+
+/// Warns about the columns of the future values that the history lacks, which may be misspelled covariates.
+fn unmatched_columns(history: &DatasetDetails, future_columns: &[String]) -> Vec<Note> {
+    let index = NameIndex::new(history.columns.iter().map(|column| column.name.as_str()));
+    let message =
+        "not used, because only the future values have it; a covariate needs the same name in both tables";
+    let unmatched = future_columns.iter().filter(|name| index.find(name).is_none());
+    condense(unmatched.map(|name| Note::warning("future-columns-unused", message).in_column(name)))
 }
 
 async fn train(

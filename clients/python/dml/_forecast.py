@@ -57,7 +57,10 @@ class Forecast(Downloadable):
         self._path = with_query(f"/v1/models/{segment(model._reference)}/forecast", query)
 
     def plot(self, *series: object) -> Plot:
-        """Plots the history, backtest and forecast of the series with these values, or of the first."""
+        """Plots the history, backtest and forecast of the series with these values, or of the first.
+
+        The plot assumes that known covariates repeat their last season, whatever ``future`` has.
+        """
         name = ",".join(map(str, series))
         path = with_query(f"/models/{segment(self.model._reference)}/plot.svg", [("series", name)])
         with self.model._cluster._workers.send("GET", path) as answer:
@@ -76,8 +79,8 @@ class Forecast(Downloadable):
             frame[time] = _as_dtype(frame[time], self._time_dtype)
         return frame
 
-    def _repr_svg_(self) -> str:
-        return self.plot().svg
+    def _repr_svg_(self) -> str | None:
+        return None if self.summary["known"] else self.plot().svg
 
     def __repr__(self) -> str:
         summary = self.summary

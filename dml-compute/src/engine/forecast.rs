@@ -3,13 +3,13 @@
 
 use dml_core::{
     Column, ColumnType, Dataset, JobSpec, Metric, Recipe, Summary, Task, TrainingSpec, Work,
-    recipe::{FORECASTER, Gaps, Stage},
+    recipe::{FORECASTER, Frequency, Gaps, Stage},
 };
 
 use super::{Assessment, Evaluation, Inputs, Survey, read_chunk};
 use crate::{
     Model, WorkError,
-    forecast::{self, Job, MAX_COVARIATES, MAX_FORECASTS, MAX_SERIES},
+    forecast::{self, Job, MAX_COVARIATES, MAX_FORECASTS, MAX_SERIES, MAX_VALUES},
     model::FEATURE_SET_MARKER,
     pipeline::{EncodedFeature, FeatureEncoding, Pipeline},
 };
@@ -109,7 +109,8 @@ pub(super) fn assessment(model: &Model) -> Result<Vec<u8>, WorkError> {
 
 /// Estimates the peak memory of a forecast's fit, which also covers its other jobs. Returns `None` for any other training.
 pub(super) fn memory(dataset: &Dataset, training: &TrainingSpec) -> Option<u64> {
-    let options = training.recipe()?.forecast?;
+    let recipe = training.recipe()?;
+    let options = recipe.forecast?;
     let rows = dataset.rows as f64;
     let distinct = |name: &String| match dataset.column(name).map(|column| (column.r#type, &column.summary)) {
         Some((_, Summary::Categories { distinct: Some(distinct), .. })) => *distinct as f64,
@@ -119,16 +120,38 @@ pub(super) fn memory(dataset: &Dataset, training: &TrainingSpec) -> Option<u64> 
     };
     let horizon = f64::from(options.horizon);
     // The statistics only bound the number of series. Few are shorter than the horizon.
-    let series =
-        options.series.iter().map(distinct).product::<f64>().min(rows / horizon).min(MAX_SERIES as f64);
+    let keys = options.series.iter().map(distinct).product::<f64>().min(MAX_SERIES as f64);
+    let series = keys.min(rows / horizon);
     let forecasts = (series.max(200.0) * horizon).min(MAX_FORECASTS as f64);
     let known = options.known.len() as f64;
-    let steps_per_row = if options.gaps == Some(Gaps::Zero) { 4.0 } else { 1.25 };
-    let history = steps_per_row * rows * (9.0 + 4.0 * known);
+    let time = recipe.time.and_then(|name| dataset.column(&name));
+    let span =
+        time.filter(|_| options.gaps == Some(Gaps::Zero)).map(|time| max_steps(time, options.frequency));
+    let steps = (keys.min(rows) * span.unwrap_or(0.0)).min(MAX_VALUES as f64).max(1.25 * rows);
+    let history = steps * (9.0 + 4.0 * known);
     let attributes = training.problem.features.len().min(MAX_COVARIATES + options.series.len()) as f64;
     // The model exists as values, as the learner's bytes and as a file.
     let model = 3.0 * forecasts * if known > 0.0 { 80.0 + 4.0 * known } else { 40.0 };
     let booster = 3.0 * (8.0 * rows).min(40_000.0) * 8.0 * (32.0 + attributes + 4.0 * known);
     let chunk = dataset.chunks.iter().map(|chunk| chunk.bytes).max().unwrap_or(0) as f64;
     Some((history + series * (400.0 + 24.0 * attributes) + model + booster + 3.0 * chunk) as u64 + (16 << 20))
+}
+
+/// Estimates the number of steps that a time column spans. Unless it has few values, its steps are taken to be short.
+fn max_steps(time: &Column, frequency: Option<Frequency>) -> f64 {
+    const DAY_MS: f64 = 86_400_000.0;
+    let (min, max) = match &time.summary {
+        Summary::Numeric { min, max, counts, .. } if counts.is_empty() => (min, max),
+        Summary::Numeric { counts, .. } => return counts.len() as f64,
+        Summary::Categories { distinct, .. } => return distinct.unwrap_or(0) as f64,
+        Summary::Blank => return 0.0,
+    };
+    let days = if time.r#type == ColumnType::DateTime { (max - min) / DAY_MS } else { max - min };
+    let days_per_step = match frequency {
+        Some(Frequency::Weekly) => 7.0,
+        Some(Frequency::Monthly | Frequency::Quarterly | Frequency::Yearly) => 30.0,
+        Some(Frequency::Hourly) | None if days.fract() != 0.0 => 1.0 / 24.0,
+        Some(_) | None => 1.0,
+    };
+    days / days_per_step + 1.0
 }

@@ -44,7 +44,13 @@ impl Calendar {
             Some(_) | None => {}
         }
         let usual = mode(times.windows(2).map(|pair| pair[1] - pair[0]));
-        if !has_dates || usual < DAY - HOUR {
+        if !has_dates {
+            // Integers have no frequency that could be stated instead.
+            return fixed(
+                times.iter().fold(usual, |length, time| greatest_common_divisor(length, last - time)),
+            );
+        }
+        if usual < DAY - HOUR {
             return fixed(usual);
         }
         let days = (usual + DAY / 2) / DAY;
@@ -219,4 +225,8 @@ fn mode(values: impl Iterator<Item = i64>) -> i64 {
     let mut counts = BTreeMap::new();
     values.for_each(|value| *counts.entry(value).or_insert(0_usize) += 1);
     counts.into_iter().rev().max_by_key(|(_, count)| *count).map_or(1, |(value, _)| value)
+}
+
+fn greatest_common_divisor(a: i64, b: i64) -> i64 {
+    if b == 0 { a } else { greatest_common_divisor(b, a % b) }
 }

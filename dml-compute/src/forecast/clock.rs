@@ -89,9 +89,10 @@ impl Clock {
             && (HOUR..4 * HOUR).contains(&local.rem_euclid(DAY))
     }
 
-    fn instant(&self, local: i64) -> i64 {
+    /// Returns the instant of a local time, or of its repetition.
+    fn instant(&self, local: i64, is_repetition: bool) -> i64 {
         let [first, second] = self.instants(local);
-        first.or(second).unwrap_or_else(|| local - self.offset(local - DAY))
+        first.filter(|_| !is_repetition).or(second).unwrap_or_else(|| local - self.offset(local - DAY))
     }
 
     /// Formats a local time.
@@ -109,15 +110,16 @@ impl Clock {
         text
     }
 
-    /// Returns local times as a column that [`Self::read`] reads back.
-    pub(super) fn column(&self, times: &[i64]) -> ArrayRef {
-        let times = times.iter().copied();
+    /// Returns local times as a column that [`Self::read`] reads back. A time that follows itself is its repetition.
+    pub(super) fn column(&self, local: &[i64]) -> ArrayRef {
+        let times = local.iter().copied();
         match self.r#type {
             ColumnType::Date => {
                 Arc::new(Date32Array::from_iter_values(times.map(|time| time.div_euclid(DAY) as i32)))
             }
             ColumnType::DateTime => {
-                Arc::new(TimestampMillisecondArray::from_iter_values(times.map(|time| self.instant(time))))
+                let instant = |(at, time)| self.instant(time, local[..at].last() == Some(&time));
+                Arc::new(TimestampMillisecondArray::from_iter_values(times.enumerate().map(instant)))
             }
             ColumnType::Text => Arc::new(StringArray::from_iter_values(times.map(|time| self.text(time)))),
             ColumnType::Integer | ColumnType::Float | ColumnType::Boolean => {

@@ -1,5 +1,7 @@
 //! A trained forecaster: its stored form, and its predictions.
 
+mod scores;
+
 use std::sync::Arc;
 
 use arrow_array::{ArrayRef, Float64Array, RecordBatch, StringArray};
@@ -7,16 +9,16 @@ use dml_core::{ColumnType, ForecastOptions, IntervalCoverage, Note};
 use rayon::prelude::*;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::scores::ScoredRows;
 use super::{
-    Clock, Columns, Forecast, ForecastSummary, SeriesForecast, SeriesPoint,
-    backtest::Errors,
+    Clock, Columns, Forecast, ForecastSummary, MAX_FORECASTS, MAX_HORIZON, MAX_SEASON, SeriesForecast,
+    SeriesPoint,
     booster::Booster,
     columns::{KEY_END, describe_series, number, series_name},
     features::{Context, Layout},
 };
 use crate::{
     WorkError,
-    metrics::Report,
     preprocess::{calibration::Intervals, prepare::ColumnValues},
     table::{self, Cell, CellMap, ColumnView, TableError, counted},
 };
@@ -103,12 +105,19 @@ impl Forecaster {
         let corrupt = |why: String| WorkError::Corrupt { what: "a forecaster", why };
         let mut stored: Stored = postcard::from_bytes(bytes).map_err(|error| corrupt(error.to_string()))?;
         let horizon = options.horizon as usize;
-        let mut contexts = stored.series.iter().flat_map(|series| &series.context);
-        let is_valid = horizon > 0
+        let is_consistent = |series: &StoredSeries| {
+            let silence = stored.origin.saturating_sub(series.end);
+            series.context.as_ref().is_none_or(|context| {
+                [context.base.len(), context.naive.len()] == [horizon; 2]
+                    && (0..i64::from(MAX_SEASON.max(MAX_HORIZON))).contains(&silence)
+            })
+        };
+        let is_valid = (1..=MAX_HORIZON).contains(&options.horizon)
+            && stored.series.len() * horizon <= MAX_FORECASTS
             && stored.layout.calendar.is_valid()
             && [stored.key_types.len(), stored.categories.len()]
                 == [options.series.len(), options.known.len()]
-            && contexts.all(|context| context.base.len() == horizon && context.naive.len() == horizon);
+            && stored.series.iter().all(is_consistent);
         if !is_valid {
             return Err(corrupt("its series do not match its options".into()));
         }
@@ -277,20 +286,6 @@ impl Forecaster {
         bounds.map(unscaled).collect()
     }
 
-    /// Scores the forecasts of the rows that have one and a value in `actuals`. Other rows are skipped.
-    pub(crate) fn score(&self, columns: &Columns, actuals: &[f64], errors: &mut ScoredRows) {
-        let mut key = String::new();
-        let rows = (0..columns.rows).filter(|row| actuals[*row].is_finite());
-        let (rows, slots): (Vec<_>, Vec<_>) =
-            rows.filter_map(|row| Some((row, self.locate(columns, row, &mut key).ok()?))).unzip();
-        let known = Vec::from_iter(rows.iter().flat_map(|row| self.known(columns, *row)));
-        for ((row, slot), value) in rows.into_iter().zip(&slots).zip(self.values(&slots, &known)) {
-            let context = self.context(*slot);
-            errors.own.push(value, actuals[row], context);
-            errors.naive.push(context.naive[slot.index], actuals[row], context);
-        }
-    }
-
     pub(crate) fn empty_future(&self) -> FutureValues {
         let slots = self.stored.series.len() * self.horizon();
         FutureValues {
@@ -338,7 +333,12 @@ impl Forecaster {
         future: &FutureValues,
         coverage: Option<IntervalCoverage>,
     ) -> Result<Forecast, String> {
-        let slots = Vec::from_iter((0..self.stored.series.len()).flat_map(|series| self.slots(series)));
+        // An hour that daylight saving repeats has two rows in UTC.
+        let may_repeat = self.clock.has_zone() && self.stored.layout.calendar.is_intraday();
+        let rows =
+            |slot: Slot| 1 + usize::from(may_repeat && self.clock.is_repeated(self.time_of(slot.index)));
+        let slots = (0..self.stored.series.len()).flat_map(|series| self.slots(series));
+        let slots = Vec::from_iter(slots.flat_map(|slot| std::iter::repeat_n(slot, rows(slot))));
         let position = |slot: &Slot| slot.series * self.horizon() + slot.index;
         let key = |slot: &Slot| &self.stored.series[slot.series].key;
         let width = self.options.known.len();
@@ -366,8 +366,11 @@ impl Forecaster {
             let typed = table::cast(&text, &[(name.clone(), *r#type)]).map_err(|error| error.to_string())?;
             columns.push((name.as_str(), typed.column(0).clone()));
         }
-        let times = Vec::from_iter((0..self.horizon()).map(|index| self.time_of(index)));
-        let indices = arrow_array::UInt32Array::from_iter_values(slots.iter().map(|slot| slot.index as u32));
+        let first = slots.iter().take_while(|slot| slot.series == slots[0].series);
+        let times = Vec::from_iter(first.map(|slot| self.time_of(slot.index)));
+        let indices = arrow_array::UInt32Array::from_iter_values(
+            (0..slots.len()).map(|row| (row % times.len()) as u32),
+        );
         let times = arrow_select::take::take(&self.clock.column(&times), &indices, None)
             .map_err(|error| error.to_string())?;
         columns.push((&self.summary.time, times));
@@ -441,22 +444,5 @@ impl Forecaster {
         }
         let matches = matches.into_iter().take(MAX_MATCHES).map(|(_, name)| name).collect();
         Some(SeriesForecast { name, matches, assumes_covariates: self.booster.is_some(), points })
-    }
-}
-
-/// The errors of a forecaster and of the seasonal naive forecast on later values.
-#[derive(Default)]
-pub(crate) struct ScoredRows {
-    own: Errors,
-    naive: Errors,
-}
-
-impl ScoredRows {
-    /// Returns the forecaster's metrics, with the other's MASE as `seasonal_naive_mase`.
-    pub(crate) fn report(self) -> Report {
-        let mut report = self.own.report();
-        let naive = self.naive.report().score(dml_core::Metric::Mase);
-        report.values.extend(naive.map(|mase| ("seasonal_naive_mase".into(), mase)));
-        report
     }
 }

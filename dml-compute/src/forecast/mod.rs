@@ -42,6 +42,9 @@ pub(crate) use train::{Job, train};
 /// The maximum number of steps to forecast.
 pub const MAX_HORIZON: u32 = 1000;
 
+/// The maximum number of steps in a season that a request states.
+pub(crate) const MAX_SEASON: u32 = 10_000;
+
 /// The maximum number of series.
 pub const MAX_SERIES: usize = 200_000;
 
@@ -52,7 +55,7 @@ pub const MAX_FORECASTS: usize = 5_000_000;
 pub const MAX_COVARIATES: usize = 32;
 
 /// The maximum number of values in the history, counting gaps, and a known covariate as half a value.
-const MAX_VALUES: usize = 250_000_000;
+pub(crate) const MAX_VALUES: usize = 250_000_000;
 
 /// A function that fails once the work should stop.
 type Interrupt<'a> = &'a (dyn Fn() -> Result<(), crate::WorkError> + Sync);

@@ -180,6 +180,7 @@ fn calendars_are_inferred_and_continued() {
         (single(["2024Q2", "2024-Q3", "Q4 2024"]), "quarterly", ["2025Q1", "2025Q2"]),
         (single(["2022-01-01", "2023-01-01", "2024-01-01"]), "yearly", ["2025-01-01", "2026-01-01"]),
         (single([10, 20, 30, 50]), "in steps of 10", ["60", "70"]),
+        (single([10, 30, 50, 60, 80]), "in steps of 10", ["90", "100"]),
         (
             single((0..24).map(|hour| instant(MONDAY * DAY + hour * DAY / 24))),
             "hourly",
@@ -223,8 +224,11 @@ fn daylight_saving_keeps_local_days_and_hours() {
         "{ahead:?}"
     );
 
-    let hours = single((0..72).map(|hour| instant((MONDAY + 299) * DAY + hour * DAY / 24) + "Z"));
-    let repeated = train(&hours, in_oslo(12));
+    let hour = |hour: i64| instant((MONDAY + 299) * DAY + hour * DAY / 24);
+    let hours = |count: i64| single((0..count).map(|at| hour(at) + "Z"));
+    let across = lines(&train(&hours(23), in_oslo(3)));
+    assert_eq!(Vec::from_iter(across.iter().map(|line| &line[..19])), [23, 24, 25, 26].map(hour));
+    let repeated = train(&hours(72), in_oslo(12));
     assert!(codes(&repeated).contains(&"times-repeated"));
     let points = repeated.predictor().forecast_series("").unwrap().points;
     assert_eq!(
@@ -360,6 +364,9 @@ fn sparse_or_unaligned_rows_do_not_change_the_calendar() {
 fn covariates_that_are_unused_or_filled_get_a_warning() {
     let mut options = by_store().known(["promo"]);
     assert!(codes(&train(&stores(1, 0..14, sales), options.clone())).contains(&"covariates-unused"));
+    let future = table(&stores(1, 14..21, sales));
+    let plain = train(&stores(1, 0..14, sales), by_store()).forecast(Some(future), None).unwrap();
+    assert_eq!(Vec::from_iter(plain.notes.iter().map(|note| &note.code)), ["covariates-unused"]);
     // Days without sales have no row, and the covariate is irrelevant.
     let csv =
         stores(
@@ -373,4 +380,27 @@ fn covariates_that_are_unused_or_filled_get_a_warning() {
     assert!(codes(&model).contains(&"covariates-filled"));
     let forecasts = values(&model, Some(&stores(8, 130..150, sales)));
     assert!(forecasts.iter().sum::<f64>() < 7.0 * forecasts.len() as f64, "{forecasts:?}");
+}
+
+#[test]
+fn another_spelling_is_a_series_without_history() {
+    let model = train("store,t,y\n7,1,3\n7,2,3\nOslo,1,5\nOslo,2,5\n", by_store());
+    for store in ["007", "oslo"] {
+        let error = model.predict(table(&format!("store,t\n{store},3\n"))).unwrap_err();
+        assert!(error.to_string().contains("has no history"), "{error}");
+    }
+}
+
+#[test]
+fn an_evaluation_counts_the_gaps_that_are_zeros() {
+    let mut options = ForecastOptions::new(5).series(["store"]);
+    options.gaps = Some(Gaps::Zero);
+    let model = train("store,t,y\na,1,3\na,2,3\nb,1,5\nb,2,5\nc,1,9\nc,2,9\n", options);
+    // The table ends at 5 and lacks the series c. It has no row for a at 4, or for b at 3 and 5.
+    let later = "store,t,y\na,3,3\na,5,3\nb,4,\n";
+    let reader = model.model().reader(ReadOptions::default());
+    let (rows, _) = reader.read_batch(later.as_bytes(), 1 << 20).unwrap();
+    let report = model.predictor().evaluate([Ok(rows)]).unwrap();
+    assert_eq!(report.rows, 5);
+    assert!((report.score(Metric::Mae).unwrap() - (3.0 + 5.0 + 5.0) / 5.0).abs() < 1e-9);
 }

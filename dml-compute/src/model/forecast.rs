@@ -3,7 +3,7 @@
 use std::{ops::Deref, sync::Arc};
 
 use arrow_array::RecordBatch;
-use dml_core::{IntervalCoverage, Recipe};
+use dml_core::{IntervalCoverage, Note, Recipe};
 
 use super::{CategoryReport, Loaded, Model, PredictError, Predictor};
 use crate::{
@@ -71,6 +71,8 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         }
         let mut values = forecaster.empty_future();
         let mut categories = CategoryReport::default();
+        let mut future = future.peekable();
+        let is_unused = forecaster.options.known.is_empty() && future.peek().is_some();
         for batch in future {
             self.with_series(&batch?, Some(&mut categories), |columns| {
                 forecaster.read_future(columns, &mut values)
@@ -78,9 +80,13 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
             .map_err(refusal)?;
         }
         let mut forecast = forecaster.forecast(&values, interval).map_err(refusal)?;
+        if is_unused {
+            let message = "the model has no known covariates, so it ignores the future values; name them when you train it";
+            forecast.notes.push(Note::warning("covariates-unused", message));
+        }
         // A series without history has its own note.
         let is_on_covariate =
-            |note: &dml_core::Note| note.columns.iter().any(|name| forecaster.options.known.contains(name));
+            |note: &Note| note.columns.iter().any(|name| forecaster.options.known.contains(name));
         forecast.notes.extend(categories.notes().into_iter().filter(is_on_covariate));
         Ok(forecast)
     }
@@ -101,7 +107,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         forecaster: &Forecaster,
         batches: Batches,
     ) -> Result<Report, PredictError> {
-        let mut scored = ScoredRows::default();
+        let mut scored = ScoredRows::new(forecaster);
         for batch in batches {
             let batch = batch?;
             let actuals = self.model.truth(&batch)?.to_vec();
@@ -113,7 +119,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
                 "the table has no value from {from} to {until} of a series that the model forecasts"
             ))
         };
-        Some(scored.report()).filter(|report| report.rows > 0).ok_or_else(none)
+        Some(forecaster.report(scored)).filter(|report| report.rows > 0).ok_or_else(none)
     }
 
     /// Like [`Self::with_columns`], with the columns in their roles.

@@ -264,10 +264,13 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
                 (Loaded::Single(learner.load(&model.learner)?), model.prediction_cost(registry))
             }
         };
+        // Another spelling may be a new series, which must not get the forecast of a known one.
+        let keys = if let Loaded::Forecaster(own) = &loaded { &own.options.series[..] } else { &[] };
         let features = model.pipeline.columns().iter().enumerate();
-        let categorical = features.filter(|(at, feature)| {
-            feature.r#type == ColumnType::Text && !model.pipeline.categories(*at).is_empty()
-        });
+        let categorical =
+            features.filter(|(_, feature)| !keys.contains(&feature.name)).filter(|(at, feature)| {
+                feature.r#type == ColumnType::Text && !model.pipeline.categories(*at).is_empty()
+            });
         let matchers = categorical.map(|(at, _)| CategoryMatcher::new(at)).collect();
         let explainer = LazyExplainer::new(&model);
         Ok(Self {

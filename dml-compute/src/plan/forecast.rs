@@ -8,14 +8,13 @@ use dml_core::{
 use super::{NewValidation, PlanError, TrainingRequest, options::used_formats};
 use crate::{
     engine::{ProblemError, check_problem, missing_column_hint},
-    forecast::{Clock, MAX_COVARIATES, MAX_HORIZON},
+    forecast::{Clock, MAX_COVARIATES, MAX_HORIZON, MAX_SEASON},
     table::{Cell, NameIndex},
 };
 
 /// The validation that a forecast states. Its backtest covers at most this share of the history, or else one horizon.
 const BACKTEST_SHARE: f64 = 0.25;
 
-const MAX_SEASON: u32 = 10_000;
 const MAX_KEY_COLUMNS: usize = 16;
 
 /// The names of the output's own columns.

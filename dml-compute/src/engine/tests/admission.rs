@@ -54,6 +54,21 @@ fn rare_classes_and_repeated_rows_limit_the_estimate_of_a_forest() {
 }
 
 #[test]
+fn the_estimate_of_a_forecast_covers_the_zeros_of_sparse_series() {
+    // Each of 2,000 series has two rows, and starts in the first tenth of 10,000 steps.
+    let cell =
+        |row: u64, column: u64| [row / 2, row / 4 + row % 2 * 9000, row % 3][column as usize].to_string();
+    let fixture = fixture(&generate_csv(4000, 2, cell), Task::Regression);
+    let mut options = crate::ForecastOptions::new(1).series(["x0"]);
+    options.gaps = Some(dml_core::recipe::Gaps::Zero);
+    let request = crate::TrainingRequest::for_target("y").time("x1").forecast(options);
+    let training = request.plan(&fixture.engine, &fixture.dataset).unwrap();
+    let estimate = fixture.engine.memory_estimator(&fixture.dataset, 2).fit(&training, &training.models[0]);
+    let zeros = 2000 * 9000 * size_of::<f64>() as u64;
+    assert!((zeros..2 * zeros).contains(&estimate), "{estimate}");
+}
+
+#[test]
 fn too_many_numeric_columns_are_rejected_with_advice_about_features() {
     let mut fixture = fixture(&generate_csv(20, 5000, random_cell), Task::Regression);
     for kind in ["linear", "ridge", "lasso", "elastic_net", "linfa_linear"] {

@@ -96,6 +96,8 @@ impl Step for Predict {
             !arguments.keep.is_empty() || !arguments.read.is_empty() || arguments.max_failed.is_some();
         if arguments.dataset.is_none() && (arguments.deployment.is_some() || reads_rows) {
             check.error("", "missing field `dataset`");
+        } else if arguments.dataset.is_none() && arguments.requires != NewRequirements::default() {
+            check.error("requires", "a forecast of all series has no work units: remove requires");
         } else if arguments.dataset.is_some() && arguments.future.is_some() {
             check.error("future", "the dataset has the known covariates of its rows: remove future");
         }

@@ -1,0 +1,79 @@
+//! Scores a forecaster and the seasonal naive forecast on later values.
+
+use dml_core::{Metric, recipe::Gaps};
+
+use super::{Forecaster, Slot};
+use crate::{
+    forecast::{Columns, backtest::Errors},
+    metrics::Report,
+};
+
+/// The errors on the rows that have been read, and the part of the forecast that those rows cover.
+pub(crate) struct ScoredRows {
+    own: Errors,
+    naive: Errors,
+    /// For each series with a row at any time, the steps of the horizon that have one. Otherwise it is empty.
+    has_row: Vec<Vec<bool>>,
+    /// The first and the last step with a value.
+    first: i64,
+    last: i64,
+}
+
+impl ScoredRows {
+    pub(crate) fn new(forecaster: &Forecaster) -> Self {
+        let has_row = vec![Vec::new(); forecaster.stored.series.len()];
+        Self { own: Errors::default(), naive: Errors::default(), has_row, first: i64::MAX, last: i64::MIN }
+    }
+
+    fn push(&mut self, forecaster: &Forecaster, slot: Slot, forecast: f64, actual: f64) {
+        let context = forecaster.context(slot);
+        self.own.push(forecast, actual, context);
+        self.naive.push(context.naive[slot.index], actual, context);
+    }
+}
+
+impl Forecaster {
+    /// Scores the forecasts of the rows that have one and a value in `actuals`. Other rows are skipped.
+    pub(crate) fn score(&self, columns: &Columns, actuals: &[f64], scored: &mut ScoredRows) {
+        let mut key = String::new();
+        let mut found = Vec::new();
+        for (row, actual) in actuals.iter().enumerate() {
+            let slot = self.locate(columns, row, &mut key).ok();
+            let Some(&series) = self.indices.get(&key) else { continue };
+            scored.has_row[series].resize(self.horizon(), false);
+            if let Some(slot) = slot {
+                scored.has_row[series][slot.index] = true;
+            }
+            let time = self.clock.read(columns.time.cell(row)).filter(|_| actual.is_finite());
+            if let Some(step) = time.and_then(|time| self.stored.layout.calendar.step(time)) {
+                scored.first = scored.first.min(step);
+                scored.last = scored.last.max(step);
+                found.extend(slot.map(|slot| (row, slot)));
+            }
+        }
+        let known = Vec::from_iter(found.iter().flat_map(|(row, _)| self.known(columns, *row)));
+        let values = self.values(&Vec::from_iter(found.iter().map(|(_, slot)| *slot)), &known);
+        for ((row, slot), value) in found.into_iter().zip(values) {
+            scored.push(self, slot, value, actuals[row]);
+        }
+    }
+
+    /// Returns the forecaster's metrics, with the other's MASE as `seasonal_naive_mase`.
+    pub(crate) fn report(&self, mut scored: ScoredRows) -> Report {
+        if self.options.gaps == Some(Gaps::Zero) {
+            let is_gap = |slot: &Slot| {
+                scored.has_row[slot.series].get(slot.index) == Some(&false)
+                    && (scored.first..=scored.last).contains(&(self.stored.origin + 1 + slot.index as i64))
+            };
+            let slots = (0..self.stored.series.len()).flat_map(|series| self.slots(series));
+            let gaps = Vec::from_iter(slots.filter(is_gap));
+            for (slot, value) in gaps.iter().zip(self.assumed_values(&gaps)) {
+                scored.push(self, *slot, value, 0.0);
+            }
+        }
+        let mut report = scored.own.report();
+        let naive = scored.naive.report().score(Metric::Mase);
+        report.values.extend(naive.map(|mase| ("seasonal_naive_mase".into(), mase)));
+        report
+    }
+}
