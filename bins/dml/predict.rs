@@ -158,7 +158,15 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
     let evaluation = report.map(|report| match report {
         Ok(report) => {
             metadata["quality"] = json!(report);
-            leaderboard::evaluation_summary(model.task, &model.target, &report)
+            let summary = leaderboard::evaluation_summary(model.task, &model.target, &report);
+            if model.params.is_forecast() && report.rows != dataset.rows {
+                format!(
+                    "{summary}\nthe scores cover {}, including any gaps that are zeros",
+                    counted(report.rows, "step")
+                )
+            } else {
+                summary
+            }
         }
         // A failed evaluation does not invalidate the predictions.
         Err(error) => format!("cannot evaluate the predictions: {error}"),

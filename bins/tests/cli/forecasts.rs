@@ -109,3 +109,13 @@ fn future_values_without_a_covariate_are_refused_before_training() {
     assert!(!at.join("out.csv").exists());
     run(at, "predict road late.csv").failed(3);
 }
+
+#[test]
+fn a_prediction_says_that_its_scores_include_gaps() {
+    let directory = tempfile::tempdir().unwrap();
+    let at = directory.path();
+    fs::write(at.join("sold.csv"), "day,units\n1,3\n2,3\n").unwrap();
+    fs::write(at.join("later.csv"), "day,units\n3,3\n5,3\n").unwrap();
+    run(at, "forecast sold.csv --target units --time day --horizon 3 --gaps zero --name sales").done();
+    assert_contains(&run(at, "predict sales later.csv").err, &["MAE 1", "cover 3 steps"]);
+}

@@ -41,8 +41,9 @@ def test_a_forecast_has_the_times_of_the_given_frame(remote, encoding, zone):
     is_future = rows.day > rows.day[59]
     history, future = rows[~is_future].set_index("day"), rows[is_future]
     model = remote.train(history, "units", time="day", series="store", horizon=3).wait().best
-    for forecast in (model.forecast(), remote.model(model.id).forecast(future.drop(columns="units"))):
-        found = forecast.to_pandas()
+    with pytest.warns(dml.DMLWarning, match="ignores the future values"):
+        like_future = remote.model(model.id).forecast(future.drop(columns="units")).to_pandas()
+    for found in (model.forecast().to_pandas(), like_future):
         assert found.day.dtype == future.day.dtype
         assert len(found.merge(future, on=["store", "day"])) == 6
 

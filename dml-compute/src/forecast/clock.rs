@@ -95,12 +95,19 @@ impl Clock {
         first.filter(|_| !is_repetition).or(second).unwrap_or_else(|| local - self.offset(local - DAY))
     }
 
-    /// Formats a local time.
+    /// Formats a local time, with its offset if there is a zone.
     pub(super) fn text(&self, local: i64) -> String {
         let mut text = String::new();
         match self.r#type {
             ColumnType::Date => Cell::Date(local.div_euclid(DAY) as i32).write(&mut text),
-            ColumnType::DateTime => Cell::DateTime(local).write(&mut text),
+            ColumnType::DateTime => {
+                Cell::DateTime(local).write(&mut text);
+                if self.has_zone() {
+                    let minutes = (local - self.instant(local, false)) / 60_000;
+                    let sign = if minutes < 0 { '-' } else { '+' };
+                    text += &format!("{sign}{:02}:{:02}", minutes.abs() / 60, minutes.abs() % 60);
+                }
+            }
             ColumnType::Text => {
                 let date = date_of(local.div_euclid(DAY));
                 text = format!("{}Q{}", date.year(), date.month0() / 3 + 1);

@@ -343,8 +343,11 @@ impl Forecaster {
         let key = |slot: &Slot| &self.stored.series[slot.series].key;
         let width = self.options.known.len();
         if let Some(absent) = slots.iter().find(|slot| width > 0 && !future.is_given[position(slot)]) {
+            let unknown = future.unknown.as_ref().map_or(String::new(), |(_, key)| {
+                format!(", and have rows for {}, which has no history", describe_series(key))
+            });
             return Err(format!(
-                "the future values of {} lack a row for {} at {}: give a future table with a row for every series and step from {} to {}",
+                "the future values of {} lack a row for {} at {}{unknown}: give a future table with a row for every series and step from {} to {}",
                 self.options.known.join(", "),
                 describe_series(key(absent)),
                 self.clock.text(self.time_of(absent.index)),

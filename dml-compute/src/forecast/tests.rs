@@ -124,6 +124,8 @@ fn known_covariates_are_learned_and_rows_are_predicted_alone() {
 
     let incomplete = model.forecast(Some(table(&stores(6, 140..146, sales))), None).unwrap_err();
     assert!(incomplete.to_string().contains("the series '0' at 2024-05-26"), "{incomplete}");
+    let misspelled = model.forecast(Some(table(&future.replace("\n5,", "\n55,"))), None).unwrap_err();
+    assert!(misspelled.to_string().contains("rows for the series '55'"), "{misspelled}");
 }
 
 #[test]
@@ -232,7 +234,7 @@ fn daylight_saving_keeps_local_days_and_hours() {
     assert!(codes(&repeated).contains(&"times-repeated"));
     let points = repeated.predictor().forecast_series("").unwrap().points;
     assert_eq!(
-        points.iter().find(|point| point.time == "2024-10-27T02:00:00").unwrap().actual,
+        points.iter().find(|point| point.time == "2024-10-27T02:00:00+02:00").unwrap().actual,
         Some((4.5 + 0.5) / 2.0)
     );
 }

@@ -1,6 +1,9 @@
 //! Request and response types for repeating a model's training on new rows.
 
-use dml_core::{Effort, Note, Task};
+use dml_core::{
+    Effort, Note, Task,
+    recipe::{Frequency, Gaps},
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -47,17 +50,33 @@ dml_compute::with_recipe_fields! {
         priority: Option<i32>,
         /// The resources that each work unit needs.
         requires: Option<NewRequirements>,
+        /// The number of time steps to forecast.
+        horizon: Option<u32>,
+        /// The columns that identify a series of a forecast.
+        series: Option<Vec<String>>,
+        /// The covariates of a forecast whose future values are known.
+        known: Option<Vec<String>>,
+        /// The time step of a forecast.
+        frequency: Option<Frequency>,
+        /// The number of time steps in a seasonal cycle.
+        season: Option<u32>,
+        /// The meaning of a time step without a row.
+        gaps: Option<Gaps>,
+        /// The IANA time zone of a forecast.
+        timezone: Option<String>,
     }
 }
 
 impl From<TrainingOverrides> for TrainingRequest {
     fn from(fields: TrainingOverrides) -> Self {
         let options = fields.fit_options();
+        let forecast = dml_compute::forecast_options!(fields);
         let mut request = Self::new(fields.dataset.unwrap_or_default(), fields.target.unwrap_or_default());
         request.models = fields.models;
         request.ensemble = fields.ensemble;
         request.name = fields.name;
         request.time_limit = fields.time_limit;
+        request.forecast = forecast;
         request.options = options;
         request.options.effort = fields.effort;
         request.options.budget = fields.budget;
