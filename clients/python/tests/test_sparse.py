@@ -8,6 +8,7 @@ import warnings
 import dml
 import lightgbm
 import numpy as np
+import pandas as pd
 import pytest
 from dml.sklearn import DMLClassifier, DMLRegressor
 from scipy import sparse
@@ -170,6 +171,16 @@ def test_close_thresholds_cause_no_warning_about_the_training_rows(stays_sparse)
     with warnings.catch_warnings():
         warnings.simplefilter("error")
         assert model.predict(rows)[-1] > model.predict(rows)[0]
+
+
+def test_the_time_column_may_lie_beyond_its_range(remote, stays_sparse, tmp_path):
+    frame = pd.DataFrame({"t": np.arange(400) + 0.5, "x": np.arange(400) % 9 + 0.5})
+    frame["y"] = frame.t + 40 * frame.x
+    model = remote.train(frame, "y", time="t", models=["gradient_boosting"], effort="fast").wait().best
+    model.download(tmp_path / "model.dml")
+    with pytest.warns(dml.DMLWarning) as caught:
+        dml.load(tmp_path / "model.dml").predict(sparse.csr_array([[1e9, 1e9]]))
+    assert [column for each in caught for column in each.message.columns] == ["x"]
 
 
 def signed_matrix(rows: int, columns: int, per_row: int, seed: int) -> sparse.csr_array:

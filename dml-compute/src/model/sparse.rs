@@ -127,25 +127,3 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         }
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use std::io::Cursor;
-
-    use dml_core::Effort;
-
-    use super::*;
-    use crate::{Table, Trainer, TrainingRequest};
-
-    #[test]
-    fn the_time_column_may_lie_beyond_its_range() {
-        let rows = (0..400).map(|time| format!("{},{},{}\n", time / 2, time % 9, time + 40 * (time % 9)));
-        let csv = format!("t,x,y\n{}", String::from_iter(rows));
-        let request = TrainingRequest::for_target("y").time("t").effort(Effort::Fast);
-        let model = Trainer::new(&request).train(Table::from_reader(Cursor::new(csv))).unwrap();
-        let matrix = SparseMatrix::new(2, vec![0, 2], vec![0, 1], vec![1e9, 1e9]).unwrap();
-        let mut report = CategoryReport::default();
-        model.predictor().sparse_scores(&matrix, &mut report, &|| Ok(())).unwrap();
-        assert_eq!(Vec::from_iter(report.notes().into_iter().flat_map(|note| note.columns)), ["x"]);
-    }
-}
