@@ -23,29 +23,31 @@ def column_list(columns: str | Iterable[str] | None) -> list[str] | None:
     return [columns] if isinstance(columns, str) else [str(column) for column in columns]
 
 
-def time_dtype(table: object, time: str | None) -> Any:
-    """Returns the dtype of a pandas frame's timestamps, whose zone and unit an upload discards. Otherwise returns None."""
+def time_dtype(table: object, time: str | None) -> object:
+    """Returns the dtype of a pandas frame's timestamps, if it has any. An upload discards their zone."""
     frame: DataFrame = with_levels(table, lambda: [time])
     dtypes = frame.dtypes.items() if library_of(frame) == "pandas" else ()
     return next((dtype for name, dtype in dtypes if str(name) == time and dtype.kind == "M"), None)
 
 
-def _as_dtype(times: Any, dtype: Any) -> Any:
-    """Converts dates or times in UTC to a pandas dtype. An upload reads naive times as UTC."""
+def _convert_times(frame: DataFrame, time: str, dtype: object) -> None:
+    """Converts a column of dates or times in UTC to a pandas dtype. An upload reads naive times as UTC."""
     import pandas
 
     zone = getattr(getattr(dtype, "pyarrow_dtype", dtype), "tz", None)
-    return pandas.to_datetime(times, utc=True).dt.tz_convert(zone).astype(dtype)
+    frame[time] = pandas.to_datetime(frame[time], utc=True).dt.tz_convert(zone).astype(dtype)
 
 
 class Forecast(Downloadable):
     """The forecasts for all series and steps: the columns of the series, the time and ``forecast``.
 
     ``summary`` has the frequency, the dates, the role of each column and the backtest.
-    In pandas, times have the dtype of the future or training frame, if it is known. Other times of day are in UTC.
+    In pandas, times have the dtype of the future or training frame. Without one, they are in UTC.
     """
 
-    def __init__(self, model: Model, future: str | None, interval: float | None, table: object = None) -> None:
+    def __init__(
+        self, model: Model, future: str | None, interval: float | None, table: object = None
+    ) -> None:
         self.model = model
         self._details = model._cluster.model(model._reference).view
         self.summary: dict[str, Any] = self._details.get("forecast") or {}
@@ -75,8 +77,7 @@ class Forecast(Downloadable):
         types = {each["name"]: each["type"] for each in self._details["features"] if each["name"] in keys}
         frame = read_frame(library, fetch, types)
         if library == "pandas" and self._time_dtype is not None:
-            time = self.summary["time"]
-            frame[time] = _as_dtype(frame[time], self._time_dtype)
+            _convert_times(frame, self.summary["time"], self._time_dtype)
         return frame
 
     def _repr_svg_(self) -> str | None:

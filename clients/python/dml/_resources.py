@@ -36,7 +36,7 @@ class Stored(Annotated):
 
     _kind: str
     # For a training on a pandas frame and its best model, the dtype of the time column.
-    _time_dtype: Any = None
+    _time_dtype: object = None
 
     def __init__(self, cluster: Cluster, view: dict[str, Any]) -> None:
         self._cluster, self.view = cluster, view
