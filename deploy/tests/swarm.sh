@@ -60,7 +60,12 @@ replace_volumes() {
     # On a fast network, a new node would be filled before even a liveness check passed.
     local n
     for n in "${machines[@]}"; do tc qdisc add dev "machine$n" root tbf rate 16mbit burst 64k latency 20ms; done
-    docker service update -d --update-delay 0s --mount-add type=volume,source=empty,target=/var/lib/dml dml_db >/dev/null
+    # The autoscaler's deployment uses this file too, and so restarts no db node, which would forget the workers that left.
+    cat >"$work/replaced.yaml" <<YAML
+services: {db: {volumes: ['empty:/var/lib/dml'], deploy: {update_config: {delay: 0s}}}}
+volumes: {empty: {name: empty}}
+YAML
+    docker stack deploy -d --resolve-image never -c deploy/swarm.yaml -c "$work/replaced.yaml" dml >/dev/null
     eventually 600 has_update_state dml_db completed
     for n in "${machines[@]}"; do tc qdisc del dev "machine$n" root; done
 }
@@ -109,7 +114,6 @@ step "the autoscaler"
 docker secret create dml_ca "$secrets/ca.pem" >/dev/null
 echo "token = '$(dml token add autoscaler --scope read 2>/dev/null)'" | docker secret create dml_autoscaler - >/dev/null
 echo "services: {autoscaler: {command: 'autoscale swarm dml_worker ${scaling[*]}'}}" >"$work/faster.yaml"
-echo "services: {db: {volumes: ['empty:/var/lib/dml']}}"$'\n'"volumes: {empty: {name: empty}}" >"$work/replaced.yaml"
 docker stack deploy -d --resolve-image never -c deploy/swarm.yaml -c deploy/autoscale/swarm.yaml \
     -c "$work/faster.yaml" -c "$work/replaced.yaml" dml >/dev/null
 check_autoscaling count_workers
