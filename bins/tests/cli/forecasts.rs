@@ -119,3 +119,18 @@ fn a_prediction_says_that_its_scores_include_gaps() {
     run(at, "forecast sold.csv --target units --time day --horizon 3 --gaps zero --name sales").done();
     assert_contains(&run(at, "predict sales later.csv").err, &["MAE 1", "cover 3 steps"]);
 }
+
+#[test]
+fn inputs_that_a_forecast_would_ignore_are_reported() {
+    let directory = tempfile::tempdir().unwrap();
+    let at = directory.path();
+    fs::write(at.join("sold.csv"), "day,units,price\n1,3,5\n2,4,6\n").unwrap();
+    fs::write(at.join("plan.csv"), "day,price,offer\n3,5,1\n").unwrap();
+    let warned = run(at, "forecast sold.csv --target units --time day --horizon 1 --future plan.csv");
+    assert_contains(&warned.err, &["'offer'", "only the future values have it"]);
+    warned.done();
+
+    let definition = "name = 'w'\nsteps.ahead.predict = { model = 'm', requires = { memory = 1000000 } }";
+    fs::write(at.join("w.toml"), definition).unwrap();
+    assert_contains(&run(at, "run start w.toml").failed(4), &["remove requires"]);
+}
