@@ -137,20 +137,22 @@ pub(super) fn memory(dataset: &Dataset, training: &TrainingSpec) -> Option<u64> 
     Some((history + series * (400.0 + 24.0 * attributes) + model + booster + 3.0 * chunk) as u64 + (16 << 20))
 }
 
-/// Estimates the number of steps that a time column spans. Unless it has few values, its steps are taken to be short.
+/// Estimates the number of steps that a time column spans. Without a frequency, they are taken to be short, unless the
+/// column has few values.
 fn max_steps(time: &Column, frequency: Option<Frequency>) -> f64 {
     const DAY_MS: f64 = 86_400_000.0;
     let (min, max) = match &time.summary {
-        Summary::Numeric { min, max, counts, .. } if counts.is_empty() => (min, max),
+        Summary::Numeric { min, max, counts, .. } if counts.is_empty() || frequency.is_some() => (min, max),
         Summary::Numeric { counts, .. } => return counts.len() as f64,
         Summary::Categories { distinct, .. } => return distinct.unwrap_or(0) as f64,
         Summary::Blank => return 0.0,
     };
     let days = if time.r#type == ColumnType::DateTime { (max - min) / DAY_MS } else { max - min };
     let days_per_step = match frequency {
+        Some(Frequency::Hourly) => 1.0 / 24.0,
         Some(Frequency::Weekly) => 7.0,
         Some(Frequency::Monthly | Frequency::Quarterly | Frequency::Yearly) => 30.0,
-        Some(Frequency::Hourly) | None if days.fract() != 0.0 => 1.0 / 24.0,
+        None if days.fract() != 0.0 => 1.0 / 24.0,
         Some(_) | None => 1.0,
     };
     days / days_per_step + 1.0

@@ -1,7 +1,7 @@
 use dml_core::{Dimension, Space, Strategy, Summary};
 
 use super::*;
-use crate::SizeError;
+use crate::{SizeError, table::format_date};
 
 const HOLDOUT: Validation = Validation::Holdout(0.2);
 
@@ -66,6 +66,29 @@ fn the_estimate_of_a_forecast_covers_the_zeros_of_sparse_series() {
     let estimate = fixture.engine.memory_estimator(&fixture.dataset, 2).fit(&training, &training.models[0]);
     let zeros = 2000 * 9000 * size_of::<f64>() as u64;
     assert!((zeros..2 * zeros).contains(&estimate), "{estimate}");
+}
+
+#[test]
+fn the_estimate_of_a_forecast_follows_its_stated_frequency() {
+    // Every series starts at one of a few or of many midnights, and the table ends after 400 days.
+    for starts in [2, 200] {
+        let cell = |row: u64, column: u64| match column {
+            0 => (row / 2).to_string(),
+            1 if row.is_multiple_of(2) => format!("{}T00:00:00Z", format_date((row / 2 % starts) as i64)),
+            1 => format!("{}T00:00:00Z", format_date(400)),
+            _ => (row % 3).to_string(),
+        };
+        let fixture = fixture(&generate_csv(4000, 2, cell), Task::Regression);
+        let mut options = crate::ForecastOptions::new(1).series(["x0"]);
+        options.gaps = Some(dml_core::recipe::Gaps::Zero);
+        options.frequency = Some(dml_core::recipe::Frequency::Hourly);
+        let request = crate::TrainingRequest::for_target("y").time("x1").forecast(options);
+        let training = request.plan(&fixture.engine, &fixture.dataset).unwrap();
+        let estimate =
+            fixture.engine.memory_estimator(&fixture.dataset, 2).fit(&training, &training.models[0]);
+        let zeros = 2000 * 400 * 24 * size_of::<f64>() as u64;
+        assert!((zeros..2 * zeros).contains(&estimate), "{starts}: {estimate}");
+    }
 }
 
 #[test]
