@@ -5,7 +5,7 @@ use dml_compute::{
     metrics::{Report, heading, leaderboard_columns, primary, report_columns},
     model::unknown_class_note,
 };
-use dml_core::{Method, Metric, Task, training::State};
+use dml_core::{Method, Metric, Params, Recipe, Task, recipe::Gaps, training::State};
 pub(crate) use dml_net::{
     protocol::format::{evaluated_rows, interval, metric},
     view::report,
@@ -68,6 +68,18 @@ pub(crate) fn evaluation_summary(task: Task, target: &str, report: &Report) -> S
         scores.join(", "),
         unseen.unwrap_or_default()
     )
+}
+
+/// Returns a line to follow [`evaluation_summary`] if a forecaster's scores may not cover exactly the table's `rows`.
+pub(crate) fn scored_steps(params: &Params, report: &Report, rows: u64) -> String {
+    let steps = counted(report.rows, "step");
+    match Recipe::from_params(params).and_then(|recipe| recipe.forecast) {
+        Some(options) if options.gaps == Some(Gaps::Zero) => {
+            format!("\nthe scores cover {steps}, including any gaps, which are zeros")
+        }
+        Some(_) if report.rows != rows => format!("\nthe scores cover {steps}"),
+        Some(_) | None => String::new(),
+    }
 }
 
 /// Formats a training's verdict, title, leaderboard, outcome and failures. `best` is its best model.

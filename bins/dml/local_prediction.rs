@@ -46,6 +46,14 @@ pub(crate) fn decode_rows(
     Ok((spool, condense(notes)))
 }
 
+/// Evaluates a model on the valid rows. A forecaster also gets the others, to tell them from gaps.
+fn evaluate(predictor: &Predictor<Box<Model>>, rows: &mut ChunkSpool) -> Result<Report, PredictError> {
+    predictor.evaluate(rows.chunks().map(|chunk| {
+        let chunk = chunk?;
+        Ok(if predictor.model().is_forecaster() { chunk } else { RowErrors::split(&chunk).0 })
+    }))
+}
+
 /// A model that is loaded with the options of `dml predict`.
 pub(crate) struct LocalPredictor {
     predictor: Arc<Predictor<Box<Model>>>,
@@ -156,7 +164,7 @@ impl LocalPredictor {
 
     /// Evaluates the model, with its threshold, on rows that contain the target.
     pub(crate) fn evaluate(&self, rows: &mut ChunkSpool) -> Result<Report, PredictError> {
-        self.predictor.evaluate(rows.chunks().map(|chunk| Ok(RowErrors::split(&chunk?).0)))
+        evaluate(&self.predictor, rows)
     }
 
     /// Predicts the rows and streams the results to `out`. If `evaluates` is set, also returns the result of
@@ -206,10 +214,17 @@ impl LocalPredictor {
                     predictor.scores(&valid).map(|scores| (valid, scores))
                 }
             });
-            let report = evaluates.then(|| predictor.model().evaluate_scored(&mut scored).ok()).flatten();
+            let is_forecaster = predictor.model().is_forecaster();
+            let report =
+                (evaluates && !is_forecaster).then(|| predictor.model().evaluate_scored(&mut scored));
             // An evaluation stops at its first error, such as an absent target.
             chunks.for_each(drop);
-            failure.map_or(Ok(report), Err)
+            if let Some(failure) = failure {
+                return Err(failure);
+            }
+            // A forecaster is also scored on the steps that have no row.
+            let forecast_report = (evaluates && is_forecaster).then(|| evaluate(&predictor, &mut rows));
+            Ok(report.or(forecast_report).and_then(Result::ok))
         };
         let predicting = tokio::task::spawn_blocking(predict);
         let mut writer = TableWriter::new(out.format());

@@ -118,7 +118,8 @@ pub(crate) async fn run(console: &Console, options: &PredictArgs) -> Result<(), 
         options.model
     ));
     if let Some(report) = report.filter(|report| report.rows > 0) {
-        console.eprint(&leaderboard::evaluation_summary(model.task, &model.target, &report));
+        let summary = leaderboard::evaluation_summary(model.task, &model.target, &report);
+        console.eprint(&(summary + &leaderboard::scored_steps(&model.params, &report, rows)));
     }
     // The reader skips the columns that the model does not use.
     let mut unused = model.pipeline.ignored().map(|(name, _)| name);

@@ -159,14 +159,7 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
         Ok(report) => {
             metadata["quality"] = json!(report);
             let summary = leaderboard::evaluation_summary(model.task, &model.target, &report);
-            if model.params.is_forecast() && report.rows != dataset.rows {
-                format!(
-                    "{summary}\nthe scores cover {}, including any gaps that are zeros",
-                    counted(report.rows, "step")
-                )
-            } else {
-                summary
-            }
+            summary + &leaderboard::scored_steps(&model.params, &report, dataset.rows)
         }
         // A failed evaluation does not invalidate the predictions.
         Err(error) => format!("cannot evaluate the predictions: {error}"),

@@ -86,7 +86,7 @@ fn a_workflow_scores_the_last_forecaster_and_trains_the_next() {
         r#"name = "yearly"
         steps.score.evaluate = {{ model = "road", dataset = "all" }}
         [steps.fit]
-        when = "score.rows == 36 and score.metrics.mae > {low} and score.metrics.mae < {high}"
+        when = "score.rows == 36 and score.metrics.mae > {low} and score.metrics.mae < {high} and score.metrics.mase < 2 * score.metrics.seasonal_naive_mase"
         train = {{ dataset = "all", target = "casualties", time = "month", series = ["seat"], horizon = 6 }}
         [steps.ahead]
         predict = {{ model = "${{fit.model}}", name = "ahead" }}"#,
@@ -96,6 +96,18 @@ fn a_workflow_scores_the_last_forecaster_and_trains_the_next() {
     fs::write(at.join("yearly.toml"), definition).unwrap();
     run(at, "run start yearly.toml").done();
     assert_eq!(run(at, "--json dataset show ahead").json()["rows"], 18);
+}
+
+#[test]
+fn a_comparison_of_forecasters_has_no_intervals() {
+    let directory = tempfile::tempdir().unwrap();
+    let at = directory.path();
+    write_tables(at);
+    run(at, FORECAST).done();
+    run(at, &format!("{FORECAST}-yearless --season 1")).done();
+    let compared = run(at, "--json model compare road road-yearless --on late.csv").json();
+    let mae = &compared["metrics"]["mae"];
+    assert!(mae["difference"].as_f64().unwrap() != 0.0 && mae["interval"].is_null(), "{compared}");
 }
 
 #[test]
@@ -133,4 +145,30 @@ fn inputs_that_a_forecast_would_ignore_are_reported() {
     let definition = "name = 'w'\nsteps.ahead.predict = { model = 'm', requires = { memory = 1000000 } }";
     fs::write(at.join("w.toml"), definition).unwrap();
     assert_contains(&run(at, "run start w.toml").failed(4), &["remove requires"]);
+}
+
+#[test]
+fn a_file_and_a_cluster_score_gaps_as_zeros_but_not_failed_rows() {
+    let directory = tempfile::tempdir().unwrap();
+    let at = directory.path();
+    let history = (1..=20).map(|day| format!("a,{day},3\nb,{day},5\n")).collect::<String>();
+    fs::write(at.join("history.csv"), format!("store,day,units\n{history}")).unwrap();
+    let forecast = "forecast history.csv --target units --time day --series store --horizon 3";
+    run(at, &format!("{forecast} --gaps zero --name units")).done();
+    run(at, "model download units -o units.dml").done();
+    // The store a has a gap on day 22. The store b has only a past row, which fails, and so three gaps.
+    fs::write(at.join("later.csv"), "store,day,units\na,21,3\na,23,3\nb,20,5\n").unwrap();
+    for model in ["units", "units.dml"] {
+        let predicted = run(at, &format!("predict {model} later.csv --max-failed 1"));
+        assert_contains(&predicted.err, &["the scores cover 6 steps", "MAE 3"]);
+    }
+
+    // A comparison scores only the rows, on which the higher forecast has an advantage.
+    run(at, &format!("{forecast} --name plain")).done();
+    for (rows, has_gaps) in [("a,21,3\na,23,4\n", true), ("a,21,3\na,22,0\na,23,4\n", false)] {
+        fs::write(at.join("later.csv"), format!("store,day,units\n{rows}")).unwrap();
+        let compared = run(at, "--json model compare plain units --on later.csv").json();
+        let has_note = |code| compared["notes"].as_array().unwrap().iter().any(|note| note["code"] == code);
+        assert_eq!([has_note("unusable-labels"), has_note("correlated-errors")], [has_gaps, true]);
+    }
 }

@@ -40,8 +40,8 @@ const DEFAULT_WEIGHT_FORECASTS: f64 = 50.0;
 /// The results of a backtest.
 pub(super) struct Outcome {
     pub(super) summary: Backtest,
-    /// The share of the booster's correction that did best.
-    pub(super) weight: f64,
+    /// The share of the booster's correction that did best, or `None` if there were too few values to fit one.
+    pub(super) weight: Option<f64>,
     pub(super) intervals: Option<Intervals>,
     /// For each series, the forecast of the last horizon, if there is one.
     pub(super) latest: Vec<Vec<f64>>,
@@ -125,7 +125,7 @@ pub(super) fn run(job: &Job, panel: &Panel) -> Result<Option<Outcome>, WorkError
     let trials = pairs.into_par_iter().map(forecast).collect::<Result<Vec<_>, WorkError>>()?;
     let mut trials = Vec::from_iter(trials.into_iter().flatten());
 
-    let weight = apply_weights(job, panel, &mut trials);
+    let weight = booster.is_some().then(|| apply_weights(job, panel, &mut trials));
     let mut own = Errors::default();
     let mut naive = Errors::default();
     let mut latest = vec![Vec::new(); panel.series.len()];
@@ -196,14 +196,20 @@ fn calibrate(job: &Job, panel: &Panel, trials: &[Trial]) -> Option<Intervals> {
         }
     }
     if rows.is_empty() && trials.iter().all(|trial| trial.context.is_constant) {
-        // Constant series have no scaled errors, so their bounds rest on their magnitudes.
-        let error = |trial: &Trial, index, actual: f64| {
-            (actual - trial.forecast(index, 0.0)) / trial.context.scale.max(f64::MIN_POSITIVE)
-        };
-        let errors = trials
-            .iter()
-            .flat_map(|trial| trial.actuals(panel).map(move |(index, actual)| error(trial, index, actual)));
-        rows.extend(errors.map(|truth| ValidationRow { prediction: 0.0, truth, weight: 1.0, split_key: 0 }));
+        // Constant series have no scaled errors, so these take the final scale, by which the bounds are multiplied.
+        let layout = Layout::new(panel, panel.origin);
+        for trial in trials {
+            let last = Context::new(panel, &layout, &panel.series[trial.series], panel.origin, &[]);
+            let scale = last.map_or(trial.context.scale, |last| last.scale).max(f64::MIN_POSITIVE);
+            let errors =
+                trial.actuals(panel).map(|(index, actual)| (actual - trial.forecast(index, 0.0)) / scale);
+            rows.extend(errors.map(|truth| ValidationRow {
+                prediction: 0.0,
+                truth,
+                weight: 1.0,
+                split_key: 0,
+            }));
+        }
         return Intervals::fit(&rows, &[], true);
     }
     Intervals::fit(&rows, &inputs[..if has_spread { 2 } else { 1 }], true)

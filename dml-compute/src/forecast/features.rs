@@ -16,6 +16,9 @@ const SCALE_SEASONS: usize = 30;
 /// The number of cycles over which a seasonal feature is averaged.
 const CYCLES: usize = 4;
 
+/// The mean change, relative to the largest value, up to which a series differs only by rounding errors.
+const ROUNDING: f64 = 1e-13;
+
 /// The choices that all rows of a booster share. They depend only on the history up to its cutoff.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Layout {
@@ -60,7 +63,7 @@ impl Layout {
 /// The state of one series at an origin, for some of the steps that follow.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Context {
-    /// The mean absolute seasonal difference or, if there is none, the magnitude of the values.
+    /// The mean absolute seasonal difference or, for a constant series, the mean change if it had risen from 0.
     pub(super) scale: f64,
     /// Set if the values never change. Such a series is neither corrected nor scaled in a score.
     pub(super) is_constant: bool,
@@ -112,10 +115,11 @@ impl Context {
         }
         let values = fill_gaps(&observed, season);
         let scaled = tail(&observed, SCALE_SEASONS * season);
+        let magnitude = values.iter().fold(0.0, |largest, value| value.abs().max(largest));
         let changes = [mean_change(scaled, season), mean_change(&values, 1)]
             .into_iter()
-            .find(|change| change.is_normal());
-        let scale = changes.unwrap_or(values[0].abs());
+            .find(|change| change.is_normal() && *change > ROUNDING * magnitude);
+        let scale = changes.unwrap_or(magnitude / values.len() as f64);
         let staleness = observed.iter().rev().take_while(|value| value.is_nan()).count();
         let theta = Theta::fit(&values[..values.len() - staleness], season);
         let latest = tail(&values, (2 * season).max(8));

@@ -38,6 +38,14 @@ pub(super) fn collect(
         );
         notes.push(Note::warning("series-ended", message));
     }
+    if let Some(key) = &panel.valueless {
+        let message = format!(
+            "series whose '{}' is empty in every row got no forecast, such as {}",
+            job.target,
+            describe_series(key)
+        );
+        notes.push(Note::warning("series-unknown", message));
+    }
     let is_short = |series: &&Series| panel.origin - series.start + 1 < (2 * panel.seasons[0]).max(4) as i64;
     let short = Vec::from_iter(panel.series.iter().filter(is_short));
     if let Some(first) = short.first() {

@@ -106,6 +106,8 @@ pub(super) struct Panel {
     pub(super) repeated: BTreeSet<(usize, i64)>,
     /// The first time that is an hour off the calendar.
     pub(super) shifted: Option<i64>,
+    /// The lowest key of a series that has rows, but no value.
+    pub(super) valueless: Option<String>,
     /// The number of gaps that were filled with zeros.
     pub(super) zeros: u64,
     pub(super) rows: u64,
@@ -167,6 +169,11 @@ impl Extents {
                 columns.write_key(row, &mut key);
                 match extents.series.get_mut(&key) {
                     Some([first, last]) => [*first, *last] = [time.min(*first), time.max(*last)],
+                    None if key.matches(KEY_END).count() > columns.series.len() => {
+                        return refuse(format!(
+                            "row {place} has a NUL character in the name of its series: remove the character"
+                        ));
+                    }
                     None => drop(extents.series.insert(key.clone(), [time, time])),
                 }
             }
@@ -245,6 +252,7 @@ impl Panel {
             first_negative: i64::MAX,
             repeated: BTreeSet::new(),
             shifted: times.iter().copied().find(is_shifted),
+            valueless: None,
             zeros: 0,
             rows: 0,
             clock,
@@ -254,7 +262,9 @@ impl Panel {
         let spans = extents.series.into_iter().map(|(key, extent)| (key, span(extent))).collect();
         panel.allocate(spans)?;
         panel.read_values(job)?;
-        if job.options.frequency.is_none() {
+        // Integer times have no frequency that could be stated.
+        let is_sparse = !panel.clock.has_dates() && (fills || panel.series.len() == 1);
+        if job.options.frequency.is_none() && !is_sparse {
             panel.check_shared_calendar()?;
         }
         panel.finish(fills);
@@ -312,10 +322,15 @@ impl Panel {
                 Vec::from_iter(self.attributes.iter().filter_map(|(name, _)| find_column(batch, name)));
             for row in 0..columns.rows {
                 columns.write_key(row, &mut key);
-                // A row without a target still gives the covariates of a gap.
-                let Some((&index, step)) = indices.get(&key).zip(self.step_of(columns, row)) else {
+                let Some(&index) = indices.get(&key) else {
+                    let has_key = columns.series.iter().all(|column| column.cell(row) != Cell::Missing);
+                    if has_key && self.valueless.as_ref().is_none_or(|lowest| key < *lowest) {
+                        self.valueless = Some(key.clone());
+                    }
                     continue;
                 };
+                // A row without a target still gives the covariates of a gap.
+                let Some(step) = self.step_of(columns, row) else { continue };
                 let series = &mut self.series[index];
                 if !(series.start..=series.end()).contains(&step) {
                     continue;
@@ -379,10 +394,15 @@ impl Panel {
         match self.series.iter().find(has_pattern) {
             Some(series) if !self.series.iter().any(has_neighbors) => refuse(format!(
                 "the series do not share their times: together they are {}, but none has two steps in a row, such as {} from \
-                 {} on; give them the same times with SQL, or state the --frequency",
+                 {} on; give them the same times with SQL, or {}",
                 self.calendar.describe(self.clock.has_dates()),
                 describe_series(&series.key),
-                self.text(series.start)
+                self.text(series.start),
+                if self.clock.has_dates() {
+                    "state the --frequency"
+                } else {
+                    "use --gaps zero if absent rows mean 0"
+                }
             )),
             Some(_) | None => Ok(()),
         }
@@ -392,10 +412,14 @@ impl Panel {
         let known = self.categories.len();
         for series in &mut self.series {
             for (at, rows) in std::mem::take(&mut series.row_counts).into_iter().enumerate() {
-                if fills && rows == 0 {
+                if !fills || rows > 0 {
+                    continue;
+                }
+                // Missing covariates would give away that the value is 0. A series' first step always has a row.
+                series.known.copy_within((at - 1) * known..at * known, at * known);
+                let step = series.start + at as i64;
+                if !(self.calendar.is_intraday() && self.clock.is_skipped(self.calendar.time(step))) {
                     series.values[at] = 0.0;
-                    // Missing covariates would give away that the value is 0. A series' first step always has a row.
-                    series.known.copy_within((at - 1) * known..at * known, at * known);
                     self.zeros += 1;
                 }
             }
@@ -460,15 +484,15 @@ fn key_order(key: &str) -> impl Iterator<Item = (Option<i64>, &str)> {
     key.split(KEY_END).map(|part| (part.parse().ok(), part))
 }
 
-/// Returns `true` if all integers are a year followed by a quarter, a month or a week, or a month and a day.
+/// Returns `true` if all integers are a year followed by a quarter, a month or a week, or by a month, a day and any hour.
 fn are_compact_dates(times: &[i64]) -> bool {
     let is_year = |year: i64| (1800..2200).contains(&year);
+    let is_date = |time: i64| {
+        is_year(time / 10_000) && (1..=12).contains(&(time / 100 % 100)) && (1..=31).contains(&(time % 100))
+    };
     let all = |test: &dyn Fn(i64) -> bool| times.iter().all(|time| test(*time));
     all(&|time| is_year(time / 10) && (1..=4).contains(&(time % 10)))
-        || all(&|time| is_year(time / 100) && (1..=53).contains(&(time % 100)))
-        || all(&|time| {
-            is_year(time / 10_000)
-                && (1..=12).contains(&(time / 100 % 100))
-                && (1..=31).contains(&(time % 100))
-        })
+        || all(&|time| is_year(time / 100) && (0..=53).contains(&(time % 100)))
+        || all(&is_date)
+        || all(&|time| is_date(time / 100) && (0..=24).contains(&(time % 100)))
 }

@@ -7,7 +7,7 @@ use dml_core::{
     rng::uniform,
 };
 
-use super::{ForecastSummary, clock::DAY};
+use super::{ForecastSummary, Forecaster, clock::DAY, forecaster::Stored};
 use crate::{
     Engine, ForecastOptions, Registry, Table, TrainedModel, TrainingRequest, plan,
     table::{BadRows, Cell, OutputFormat, ReadOptions, RowDecoder, RowErrors, format_date},
@@ -246,6 +246,8 @@ fn ambiguous_tables_are_refused_with_an_example() {
         (single([1, 2, 3, 2]), "rows 2 and 4 both belong to the series at 2"),
         (single(weeks), "2024-01-23 in row 4 does not fit 2024-01-29 in row 5"),
         (single([202_411, 202_412, 202_501]), "look like dates"),
+        (single([202_452, 202_453, 202_500]), "look like dates"),
+        (single([2_024_123_122, 2_024_123_123, 2_025_010_100]), "look like dates"),
         (single(["spring", "summer"]), "--date-format"),
         (single(["1", "", "3"]), "row 2 has no 't'"),
     ] {
@@ -405,4 +407,113 @@ fn an_evaluation_counts_the_gaps_that_are_zeros() {
     let report = model.predictor().evaluate([Ok(rows)]).unwrap();
     assert_eq!(report.rows, 5);
     assert!((report.score(Metric::Mae).unwrap() - (3.0 + 5.0 + 5.0) / 5.0).abs() < 1e-9);
+}
+
+#[test]
+fn a_nul_character_does_not_merge_two_series() {
+    let request = request(ForecastOptions::new(1).series(["store", "item"]));
+    let csv = "store,item,t,y\nx,y,1,1\na\0b,c,1,3\na,b\0c,2,50\n";
+    let error = try_train(csv, &request).unwrap_err();
+    assert!(error.contains("row 2 has a NUL character"), "{error}");
+}
+
+#[test]
+fn a_forecaster_whose_parts_disagree_does_not_load() {
+    let model = train(&stores(2, 0..20, sales), by_store());
+    let load = |change: fn(&mut Stored), options| {
+        let mut stored: Stored = postcard::from_bytes(&model.model().learner).unwrap();
+        change(&mut stored);
+        Forecaster::load(&postcard::to_allocvec(&stored).unwrap(), options, None).is_ok()
+    };
+    assert!(load(|_| (), by_store()));
+    assert!(!load(|_| (), ForecastOptions::new(8).series(["store"])));
+    assert!(!load(|_| (), by_store().known(["promo"])));
+    assert!(!load(|stored| stored.key_types.clear(), by_store()));
+    assert!(!load(|stored| stored.origin = i64::MAX, by_store()));
+    assert!(!load(|stored| stored.series[0].end = stored.origin + 1, by_store()));
+}
+
+#[test]
+fn a_failed_row_is_not_scored_as_a_gap() {
+    let mut options = by_store().known(["promo"]);
+    options.gaps = Some(Gaps::Zero);
+    let model = train(&stores(1, 0..60, sales), options);
+    let decoder = RowDecoder::new(model.predictor().signature().clone(), ReadOptions::default());
+    let evaluate = |csv: String| {
+        let reader = decoder.clone().with_bad_rows(BadRows::Mark).reader();
+        model.predictor().evaluate([Ok(reader.read_batch(csv.as_bytes(), 1 << 20).unwrap().0)]).unwrap()
+    };
+    let later = |middle: &str| format!("store,t,y,promo\n0,2024-03-01,70,0\n{middle}0,2024-03-03,70,0\n");
+    assert_eq!(evaluate(later("")).rows, 3);
+    let failed = evaluate(later("0,2024-03-02,70,perhaps\n"));
+    assert_eq!(failed.rows, 2);
+    assert_eq!(failed.values, evaluate(later("0,2024-03-02,,0\n")).values);
+    assert_eq!(failed.values, evaluate(later("0,2024-03-0x,70,0\n")).values);
+}
+
+#[test]
+fn a_booster_that_the_backtest_lacked_is_not_used() {
+    let weight = |steps| summary(&train(&single(1..=steps), ForecastOptions::new(12))).boosting_weight;
+    // All 40 values would suffice for a booster, but not the 28 before the backtest.
+    assert_eq!(weight(40), 0.0);
+    assert!(weight(60) > 0.0);
+}
+
+#[test]
+fn rounding_errors_are_no_scale() {
+    let mase = |third: f64| {
+        let value = |store, day| match (store, day) {
+            (0, ..55) => [0.3, third][day as usize % 2],
+            (0, _) => 0.5,
+            _ => sales(store, day),
+        };
+        let model = train(&stores(3, 0..60, value), by_store());
+        summary(&model).backtest.as_ref().unwrap().metrics.score(Metric::Mase).unwrap()
+    };
+    assert!((mase(0.1 + 0.2) / mase(0.3) - 1.0).abs() < 0.05);
+}
+
+#[test]
+fn the_intervals_of_constant_series_are_in_the_unit_of_their_changes() {
+    let first_width = |csv: &str, options| {
+        let rows = train(csv, options).forecast(None, IntervalCoverage::new(0.8)).unwrap().rows;
+        let [lower, upper] = ["lower", "upper"].map(|name| rows[name].as_primitive::<Float64Type>().value(0));
+        upper - lower
+    };
+    let among_others = stores(10, 0..140, |store, day| if store == 0 { 5000.0 } else { sales(store, day) });
+    let width = first_width(&among_others, by_store());
+    assert!(width < 500.0, "{width}");
+
+    // The series is constant at the only origin of the backtest, and then off by 50.
+    let value = |_, day| if day < 20 { 1e6 } else { 1e6 + [50.0, -50.0][day as usize % 2] };
+    let width = first_width(&stores(1, 0..48, value), ForecastOptions::new(28));
+    assert!((90.0..110.0).contains(&width), "{width}");
+}
+
+#[test]
+fn a_series_without_any_value_gets_a_warning() {
+    let history = "store,t,y\na,1,3\na,2,3\n,3,\n";
+    assert!(!codes(&train(history, by_store())).contains(&"series-unknown"));
+    let model = train(&format!("{history}c,1,\nb,2,\n"), by_store());
+    let note = summary(&model).notes.iter().find(|note| note.code == "series-unknown").unwrap();
+    assert!(note.warning && note.message.ends_with("the series 'b'"), "{note:?}");
+}
+
+#[test]
+fn sparse_integer_times_need_no_frequency() {
+    assert_eq!(summary(&train(&single([1, 4, 9, 11, 15]), ForecastOptions::new(1))).from, "16");
+    let csv = "store,t,y\na,1,1\na,4,1\na,9,1\nb,2,1\n";
+    assert!(try_train(csv, &request(by_store())).unwrap_err().contains("--gaps zero"));
+    let mut options = by_store();
+    options.gaps = Some(Gaps::Zero);
+    assert_eq!(summary(&train(csv, options)).from, "10");
+}
+
+#[test]
+fn the_hour_that_daylight_saving_skips_is_no_zero() {
+    let mut options = ForecastOptions::new(3);
+    options.timezone = Some("Europe/Oslo".into());
+    options.gaps = Some(Gaps::Zero);
+    let csv = single((0..72).map(|hour| instant((MONDAY + 89) * DAY + hour * DAY / 24) + "Z"));
+    assert!(!codes(&train(&csv, options)).contains(&"gaps-filled"));
 }

@@ -53,8 +53,11 @@ pub(crate) fn train(job: &Job) -> Result<Trained, WorkError> {
     let panel = Panel::read(job, clock)?;
     let mut outcome = backtest::run(job, &panel)?;
     let layout = Layout::new(&panel, panel.origin);
-    let booster = if outcome.is_some() { Booster::fit(job, &panel, &layout, panel.origin)? } else { None };
-    let weight = booster.as_ref().and(outcome.as_ref()).map_or(0.0, |outcome| outcome.weight);
+    // The scores and the intervals would not describe a booster that the backtest lacked.
+    let tested_weight = outcome.as_ref().and_then(|outcome| outcome.weight);
+    let booster =
+        if tested_weight.is_some() { Booster::fit(job, &panel, &layout, panel.origin)? } else { None };
+    let weight = booster.as_ref().and(tested_weight).unwrap_or(0.0);
     let needs_booster = booster.is_some() && !job.options.known.is_empty();
 
     let steps = Vec::from_iter(1..=panel.horizon);

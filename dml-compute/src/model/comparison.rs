@@ -15,9 +15,10 @@ use super::{
     inputs::column_names,
 };
 use crate::{
+    forecast::ScoredRows,
     learner::Scores,
     metrics::{PairedDifference, PairedTally, Weight, decide, matching_class},
-    table::{RowErrors, canonical_text, find_columns, loose_key},
+    table::{RowErrors, canonical_text, counted, find_columns, loose_key},
 };
 
 /// The code of the warning that a model was trained on the table's rows.
@@ -26,7 +27,7 @@ pub const TRAINING_DATA: &str = "compared-on-training-data";
 pub const CHAMPION_TRAINING_ROWS: &str = "champion-training-rows";
 /// The code of the note that a model's training rows could not be checked.
 pub const UNKNOWN_TRAINING_DATA: &str = "unknown-training-data";
-/// The code of the warning that the table's labels cannot tell which classifier is better.
+/// The code of the warning that the table's labels cannot tell which model is better.
 pub const UNUSABLE_LABELS: &str = "unusable-labels";
 
 /// The valid rows of each chunk, and the errors of the others.
@@ -113,6 +114,7 @@ pub fn compare(contenders: [Contender<'_>; 2], target: Option<&str>) -> Result<C
     let [first, second] = contenders;
     let mut cursors =
         [(first, &positions[0]), (second, &positions[1])].map(|(contender, positions)| Cursor {
+            steps: contender.predictor.forecaster().map(ScoredRows::new),
             contender,
             target,
             classes: &classes,
@@ -187,6 +189,13 @@ pub fn compare(contenders: [Contender<'_>; 2], target: Option<&str>) -> Result<C
         result.metrics = tally.differences((unknown_rows > 0).then_some(OTHER_CLASS));
     }
     result.notes.extend(check_labels(target, &classes, &class_rows, unknown_rows));
+    result.notes.extend(cursors.iter().find_map(Cursor::check_zeros));
+    if models.iter().any(|model| model.is_forecaster()) {
+        result.metrics.values_mut().for_each(|metric| metric.interval = None);
+        let message =
+            "the errors of a forecast are correlated, so the differences have no interval and no verdict";
+        result.notes.push(Note::info("correlated-errors", message));
+    }
     for cursor in cursors {
         cursor.finish(&mut result);
     }
@@ -279,6 +288,8 @@ struct Cursor<'a, 'b> {
     positions: &'b [usize],
     weights: WeightReader<'b>,
     categories: CategoryReport,
+    /// The part of a forecast that the rows cover.
+    steps: Option<ScoredRows>,
     scores: Scores,
     pending: std::vec::IntoIter<Result<ScoredRow, String>>,
 }
@@ -312,6 +323,12 @@ impl Cursor<'_, '_> {
         }
         let truth = model.truth_in(batch, columns[target])?;
         let scores = predictor.scores_with_report(batch, Some(&mut self.categories))?;
+        if let Some((forecaster, steps)) = predictor.forecaster().zip(self.steps.as_mut()) {
+            let errors = RowErrors::default();
+            predictor.with_series(batch, None, |columns| {
+                forecaster.score(columns, &truth.to_vec(), &errors, steps)
+            })?;
+        }
         let threshold = model.threshold();
         let mut rows = Vec::new();
         for (index, weight) in self.weights.read(batch)?.into_iter().enumerate() {
@@ -338,6 +355,18 @@ impl Cursor<'_, '_> {
         let labels = Vec::from_iter(self.positions.iter().map(|at| self.classes[*at].clone()));
         self.scores = align_classes(scores, &labels, self.classes);
         Ok(rows)
+    }
+
+    /// Warns if the table lacks steps that a forecaster takes for zeros. The other rows favor the higher forecast.
+    fn check_zeros(&self) -> Option<Note> {
+        let zeros = self.contender.predictor.forecaster()?.count_zeros(self.steps.as_ref()?);
+        let message = format!(
+            "the scores leave out {} without a row, which {} takes for zeros, so there is no verdict; add those rows, or \
+             evaluate each model",
+            counted(zeros, "step"),
+            self.contender.name
+        );
+        (zeros > 0).then(|| Note::warning(UNUSABLE_LABELS, message))
     }
 
     /// Adds this model's notes. On its training data, also removes the intervals, which would not cover the bias.

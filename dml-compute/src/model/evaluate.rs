@@ -41,7 +41,8 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     /// was trained with sample weights and the table has that column, the metrics are weighted, and the report has
     /// [`Report::effective_rows`].
     ///
-    /// A forecaster is evaluated on the rows within its horizon, and reports `mase` and `seasonal_naive_mase`.
+    /// A forecaster is evaluated on the rows within its horizon, and reports `mase` and `seasonal_naive_mase`. If its gaps
+    /// are zeros, leave the [failed rows](crate::table::RowErrors) in the batches, or their steps count as zeros.
     pub fn evaluate(
         &self,
         batches: impl IntoIterator<Item = Result<RecordBatch, PredictError>>,

@@ -11,7 +11,7 @@ use crate::{
     forecast::{Columns, Forecast, ForecastSummary, Forecaster, ScoredRows, SeriesForecast},
     metrics::Report,
     preprocess::prepare::ColumnValues,
-    table::RowCheck,
+    table::{RowCheck, RowErrors},
 };
 
 /// Batches of decoded rows.
@@ -111,7 +111,10 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         for batch in batches {
             let batch = batch?;
             let actuals = self.model.truth(&batch)?.to_vec();
-            self.with_series(&batch, None, |columns| forecaster.score(columns, &actuals, &mut scored))?;
+            let (_, errors) = RowErrors::split(&batch);
+            self.with_series(&batch, None, |columns| {
+                forecaster.score(columns, &actuals, &errors, &mut scored)
+            })?;
         }
         let ForecastSummary { from, until, .. } = &forecaster.summary;
         let none = || {

@@ -6,6 +6,7 @@ use super::{Forecaster, Slot};
 use crate::{
     forecast::{Columns, backtest::Errors},
     metrics::Report,
+    table::RowErrors,
 };
 
 /// The errors on the rows that have been read, and the part of the forecast that those rows cover.
@@ -33,22 +34,36 @@ impl ScoredRows {
 }
 
 impl Forecaster {
-    /// Scores the forecasts of the rows that have one and a value in `actuals`. Other rows are skipped.
-    pub(crate) fn score(&self, columns: &Columns, actuals: &[f64], scored: &mut ScoredRows) {
+    /// Scores the forecasts of the rows that have one and a value in `actuals`. Other rows, and those with `errors`, are
+    /// skipped, but their steps are no gaps.
+    pub(crate) fn score(
+        &self,
+        columns: &Columns,
+        actuals: &[f64],
+        errors: &RowErrors,
+        scored: &mut ScoredRows,
+    ) {
+        let mut failed = errors.iter().map(|(row, _)| row).peekable();
         let mut key = String::new();
         let mut found = Vec::new();
         for (row, actual) in actuals.iter().enumerate() {
+            let has_failed = failed.next_if_eq(&row).is_some();
             let slot = self.locate(columns, row, &mut key).ok();
             let Some(&series) = self.indices.get(&key) else { continue };
             scored.has_row[series].resize(self.horizon(), false);
             if let Some(slot) = slot {
                 scored.has_row[series][slot.index] = true;
             }
-            let time = self.clock.read(columns.time.cell(row)).filter(|_| actual.is_finite());
-            if let Some(step) = time.and_then(|time| self.stored.layout.calendar.step(time)) {
+            let time = self.clock.read(columns.time.cell(row));
+            let Some(step) = time.and_then(|time| self.stored.layout.calendar.step(time)) else {
+                // The row may be meant for any step.
+                scored.has_row[series].fill(true);
+                continue;
+            };
+            if actual.is_finite() {
                 scored.first = scored.first.min(step);
                 scored.last = scored.last.max(step);
-                found.extend(slot.map(|slot| (row, slot)));
+                found.extend(slot.filter(|_| !has_failed).map(|slot| (row, slot)));
             }
         }
         let known = Vec::from_iter(found.iter().flat_map(|(row, _)| self.known(columns, *row)));
@@ -58,18 +73,28 @@ impl Forecaster {
         }
     }
 
+    /// Returns the steps that are zeros, because the rows that have been read lack them.
+    fn zeros(&self, scored: &ScoredRows) -> Vec<Slot> {
+        if self.options.gaps != Some(Gaps::Zero) {
+            return Vec::new();
+        }
+        let is_gap = |slot: &Slot| {
+            scored.has_row[slot.series].get(slot.index) == Some(&false)
+                && (scored.first..=scored.last).contains(&(self.stored.origin + 1 + slot.index as i64))
+        };
+        (0..self.stored.series.len()).flat_map(|series| self.slots(series)).filter(is_gap).collect()
+    }
+
+    /// Returns the number of steps without a row that a [report](Self::report) would include.
+    pub(crate) fn count_zeros(&self, scored: &ScoredRows) -> u64 {
+        self.zeros(scored).len() as u64
+    }
+
     /// Returns the forecaster's metrics, with the other's MASE as `seasonal_naive_mase`.
     pub(crate) fn report(&self, mut scored: ScoredRows) -> Report {
-        if self.options.gaps == Some(Gaps::Zero) {
-            let is_gap = |slot: &Slot| {
-                scored.has_row[slot.series].get(slot.index) == Some(&false)
-                    && (scored.first..=scored.last).contains(&(self.stored.origin + 1 + slot.index as i64))
-            };
-            let slots = (0..self.stored.series.len()).flat_map(|series| self.slots(series));
-            let gaps = Vec::from_iter(slots.filter(is_gap));
-            for (slot, value) in gaps.iter().zip(self.assumed_values(&gaps)) {
-                scored.push(self, *slot, value, 0.0);
-            }
+        let zeros = self.zeros(&scored);
+        for (slot, value) in zeros.iter().zip(self.assumed_values(&zeros)) {
+            scored.push(self, *slot, value, 0.0);
         }
         let mut report = scored.own.report();
         let naive = scored.naive.report().score(Metric::Mase);

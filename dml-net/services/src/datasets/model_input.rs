@@ -148,9 +148,14 @@ impl ModelInput {
 
     /// Returns the valid rows of a chunk, and the errors of the others.
     pub(crate) fn valid_rows(&self, chunk: &RecordBatch) -> Result<(RecordBatch, RowErrors), TableError> {
+        Ok(RowErrors::split(&self.decode(chunk)?))
+    }
+
+    /// Returns all rows of a chunk, with their errors in a column.
+    pub(crate) fn decode(&self, chunk: &RecordBatch) -> Result<RecordBatch, TableError> {
         Ok(match &self.decoder {
-            Some(decoder) => RowErrors::split(&decoder.decode_batch(chunk, 0)?.rows),
-            None => RowErrors::split(chunk),
+            Some(decoder) => decoder.decode_batch(chunk, 0)?.rows,
+            None => chunk.clone(),
         })
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use arrow_array::{cast::AsArray, types::Int64Type};
 use dml_compute::metrics::{LiveTally, Metrics, Report};
-use dml_core::{Metric, Note, Recipe};
+use dml_core::{Metric, Note, Recipe, recipe::Gaps};
 use dml_net_protocol::{
     format::counted,
     literal,
@@ -49,8 +49,8 @@ pub(super) struct VersionTally {
     /// Set for a version with two classes.
     positive: Option<String>,
     expected: Estimates,
-    /// Set if the training weighted its rows, so that its metrics are no yardstick for live ones.
-    is_weighted: bool,
+    /// Set if the training weighted its rows or added zeros, so that its metrics are no yardstick for live ones.
+    has_other_basis: bool,
     first_ms: Option<i64>,
     total: LiveTally,
     /// The number of predictions and their statistics, by the start of the period.
@@ -148,7 +148,10 @@ impl VersionTally {
             classes: ClassIndex::new(&contract.classes, positive.as_deref()),
             positive,
             expected: report.map(estimates).unwrap_or_default(),
-            is_weighted: recipe.is_some_and(|recipe| recipe.weight.is_some()),
+            has_other_basis: recipe.is_some_and(|recipe| {
+                recipe.weight.is_some()
+                    || recipe.forecast.is_some_and(|options| options.gaps == Some(Gaps::Zero))
+            }),
             ..Self::default()
         }
     }
@@ -244,7 +247,7 @@ impl VersionTally {
         let periods = Vec::from_iter(self.periods.into_iter().map(period_view));
         let mature = &periods[..periods.partition_point(|period| (period.start_ms as i64) < mature_ms)];
         let decay = recent.as_ref().filter(|_| is_trusted).and_then(|recent| {
-            if !self.expected.values.is_empty() && !self.is_weighted {
+            if !self.expected.values.is_empty() && !self.has_other_basis {
                 return decay::detect(&self.expected, recent, mature);
             }
             let earliest = earliest.filter(|earliest| earliest.outcomes >= MIN_OUTCOMES)?;
@@ -289,5 +292,27 @@ mod tests {
         let version = VersionTally { positive: Some("fraud".into()), periods, ..VersionTally::default() };
         let recent = version.window(version.periods.iter().rev()).unwrap();
         assert!(recent.outcomes == 3000 && recent.intervals.contains_key("log_loss"), "{recent:?}");
+    }
+
+    #[test]
+    fn outcomes_without_the_zeros_of_a_backtest_are_no_decay() {
+        let has_decayed = |gaps| {
+            let mut options = dml_core::ForecastOptions::new(1);
+            options.gaps = Some(gaps);
+            let mut recipe = Recipe::current(dml_core::Effort::Fast);
+            recipe.time = Some("day".into());
+            recipe.forecast = Some(options);
+            let lineage = serde_json::json!({
+                "kind": "forecaster", "task": "regression", "target": "units",
+                "params": recipe.apply(&dml_core::Params::default()), "metrics": {"rows": 500, "rmse": 3.0}
+            });
+            let lineage = serde_json::from_value(lineage).unwrap();
+            let mut day = LiveTally::default();
+            (0..300).for_each(|row| day.record_value(0.0, f64::from(9 + row % 3)));
+            let mut version = VersionTally::new(Some(Contract::default()), Some(lineage));
+            version.periods = (0..20).map(|at| (at * DAY_MS, (300, day.clone()))).collect();
+            version.into_view("units@1".into(), false, i64::MAX).decay.is_some()
+        };
+        assert_eq!([Gaps::Missing, Gaps::Zero].map(has_decayed), [true, false]);
     }
 }

@@ -22,7 +22,7 @@ use dml_compute::{
     metrics::Report,
     model::{CategoryReport, unknown_class_note},
     onnx::OnnxError,
-    table::{InputColumn, InputSignature},
+    table::{InputColumn, InputSignature, RowErrors},
 };
 use dml_core::{ColumnType, Digest, ErrorCode, Scope, record::RecordKind};
 use dml_net_protocol::{
@@ -264,9 +264,10 @@ impl Models<'_> {
         scan::run(&cx, input.id, dataset, move |batches| {
             let mut values = CategoryReport::default();
             let report = predictor.evaluate(batches.map(|batch| {
-                let rows = input.valid_rows(&batch?)?.0;
-                predictor.check_categories(&rows, &mut values)?;
-                Ok(rows)
+                let rows = input.decode(&batch?)?;
+                let (valid, _) = RowErrors::split(&rows);
+                predictor.check_categories(&valid, &mut values)?;
+                Ok(if predictor.model().is_forecaster() { rows } else { valid })
             }))?;
             let notes = [input.notes, values.notes(), Vec::from_iter(unknown_class_note(&report))].concat();
             Ok((report, notes))

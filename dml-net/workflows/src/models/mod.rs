@@ -48,7 +48,7 @@ fn metric_names() -> Vec<&'static str> {
 
 /// Returns a schema that names every metric, so that checking a definition finds a misspelled one.
 fn metrics_schema(_: &mut SchemaGenerator) -> Schema {
-    let names = metric_names().into_iter();
+    let names = metric_names().into_iter().chain([dml_core::Metric::Mase.name(), "seasonal_naive_mase"]);
     let properties = Map::from_iter(names.map(|name| (name.to_string(), json!({"type": "number"}))));
     json_schema!({"type": "object", "properties": properties})
 }
