@@ -270,7 +270,10 @@ class DMLEstimator(FittedModel):
         if not sets:
             self._fit(frame, y, sample_weight, groups, plan)
             return self
-        metrics = _estimator_eval.metrics(eval_metric, metric, self._task, params.get("objective"), y)
+        implied = _estimator_eval.TRAINING_LOSSES.get(options["metric"]) if self.kind == BOOSTING else None
+        metrics = _estimator_eval.metrics(
+            eval_metric, metric, self._task, params.get("objective", implied), y
+        )
         limit = int(params.get("n_estimators", 100)) if stopping.rounds else 0
 
         def score_iterations(model: DMLEstimator, rows: Frame, plan: Plan, iterations: int) -> History:
@@ -366,6 +369,9 @@ class DMLEstimator(FittedModel):
     def _take_options(self, params: dict[str, Any], frame: Frame) -> dict[str, Any]:
         """Removes the options of the training from `params`, and returns them."""
         seed = params.pop("seed", self.random_state) if self.kind == BOOSTING else self.random_state
+        if self.random_state not in (None, 0, seed):
+            message = f"seed={seed!r} overrides random_state={self.random_state!r}: remove one"
+            warnings.warn(DMLWarning(message), stacklevel=3)
         if seed is not None and not isinstance(seed, numbers.Integral):
             seed = check_random_state(seed).randint(2**31)
         monotone = params.pop("monotone", {})

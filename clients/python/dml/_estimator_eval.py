@@ -12,6 +12,7 @@ import numpy as np
 from sklearn.base import BaseEstimator, is_classifier
 from sklearn.utils import check_consistent_length
 
+from . import _estimator_input
 from ._types import ArrayLike, Scalar
 
 _EPSILON = np.finfo("float64").eps
@@ -19,6 +20,7 @@ _EPSILON = np.finfo("float64").eps
 _REGRESSION_LOSSES: dict[str, Callable[..., np.ndarray]] = {
     "l2": lambda y, mu, _: (y - mu) ** 2,
     "rmse": lambda y, mu, _: (y - mu) ** 2,
+    "rmsle": lambda y, mu, _: (np.log1p(y) - np.log1p(mu)) ** 2,
     "l1": lambda y, mu, _: np.abs(y - mu),
     "quantile": lambda y, mu, alpha: np.maximum(alpha * (y - mu), (alpha - 1) * (y - mu)),
     "mape": lambda y, mu, _: np.abs(y - mu) / np.maximum(1, np.abs(y)),
@@ -41,6 +43,14 @@ _ALIASES = {
     **dict.fromkeys(["log_loss", "binary", "multiclass"], "logloss"),
     "mean_absolute_percentage_error": "mape",
 }
+
+TRAINING_LOSSES = {
+    "gamma_deviance": "gamma",
+    "poisson_deviance": "poisson",
+    "rmsle": "rmsle",
+    "tweedie_deviance": "tweedie",
+}
+"""The loss that boosting minimizes for each of these metrics of a training."""
 
 _NO_METRIC = (None, "None", "custom", "na", "null")
 
@@ -71,7 +81,7 @@ class Scorer:
     def __init__(self, model: BaseEstimator, rows: EvalSet, params: Mapping[str, Any]) -> None:
         self._model = model
         self._y = np.asarray(rows.y).ravel()
-        self._weights = None if rows.weights is None else np.asarray(rows.weights, dtype="float64")
+        self._weights = _estimator_input.weights(rows.weights, len(self._y), "eval_sample_weight")
         self._parameters = {
             "quantile": params.get("alpha") or 0.9,
             "tweedie": params.get("tweedie_variance_power") or 1.5,
@@ -93,6 +103,9 @@ class Scorer:
                 scores += self._call(metric, predicted)
             else:
                 scores.append((metric, self._score(metric, predicted), metric in _MAXIMIZED))
+        names = [name for name, _, _ in scores]
+        if len(set(names)) < len(names):
+            raise ValueError(f"the metrics {names} repeat a name: let eval_metric return another")
         return scores
 
     def _score(self, metric: str, predicted: np.ndarray) -> float:
@@ -107,7 +120,7 @@ class Scorer:
         mean = float(np.average(losses, weights=self._weights))
         if not np.isfinite(mean):
             raise ValueError("cannot score eval_set: a target is not finite, or a prediction is not positive")
-        return mean**0.5 if metric == "rmse" else mean
+        return mean**0.5 if metric in ("rmse", "rmsle") else mean
 
     def _ranking_score(self, metric: str, predicted: np.ndarray) -> float:
         """Returns the area under the ROC curve, or the average precision."""
@@ -207,6 +220,7 @@ def take_stopping(params: dict[str, Any], callbacks: Iterable[Any], has_eval_set
     if has_eval_set and params.get("early_stopping") in (True, "true"):
         del params["early_stopping"]
         rule = rule._replace(rounds=rule.rounds or params.get("n_iter_no_change", 10))
+        rule = rule._replace(min_delta=rule.min_delta or params.get("tol", 0.0))
     for callback in callbacks:
         if hasattr(callback, "stopping_rounds"):
             rule = Stopping(callback.stopping_rounds, callback.first_metric_only, callback.min_delta)
@@ -258,6 +272,10 @@ class History:
             if self._rule.rounds and not rows.is_training:
                 deciding += [(name, score) for score in scores[: 1 if self._rule.first_metric_only else None]]
         for name, (metric, value, is_maximized) in deciding:
+            if np.isnan(value):
+                raise ValueError(
+                    f"cannot stop early by {metric!r}, which is NaN in iteration {self._iteration}"
+                )
             lowest, at = self._best.setdefault((name, metric), (np.inf, 1))
             loss = -value if is_maximized else value
             if loss < lowest - self._rule.min_delta:

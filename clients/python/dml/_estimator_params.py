@@ -166,7 +166,9 @@ def translate(
     if params.get("early_stopping") == "auto":
         params["early_stopping"] = rows > _AUTO_STOPPING_ROWS
     elif type(params.get("early_stopping")) is int and params["early_stopping"] > 1:
-        params["early_stopping_rounds"] = params.pop("early_stopping")
+        rounds = params.pop("early_stopping")
+        if params.setdefault("early_stopping_rounds", rounds) != rounds:
+            raise ValueError("early_stopping and early_stopping_rounds give different rounds: remove one")
     objective = params.pop("objective", None)
     if callable(objective):
         raise ValueError(f"{spellings['objective']} cannot be a function: name one of DML's objectives")

@@ -176,6 +176,7 @@ class DMLClassifier(ClassifierMixin, DMLEstimator):
         values, self._labels = _estimator_input.class_labels(self.classes_)
         samples = Samples(frame, codes, weights, groups=groups).repeated()
         params = dict(plan.params)
+        _estimator_input.align_constraints(params, self._labels)
         factors = _estimator_input.take_class_weights(params, self.classes_, rows)
         options = plan.options | {"threshold": self.threshold}
         has_rule = any(options[name] is not None for name in ("threshold", "metric", "monotone"))

@@ -5,6 +5,7 @@ import numpy as np
 import optuna
 import pandas as pd
 import pytest
+from dml import DMLWarning
 from dml.sklearn import DMLClassifier, DMLRegressor
 from scipy import special
 from sklearn import metrics
@@ -145,3 +146,57 @@ def test_a_callable_metric_alone_stops_boosting_and_its_errors_propagate():
     assert (model.best_iteration_, model.evals_result_) == (2, {"valid_0": {"given": [1, 3, 2, 2]}})
     with pytest.raises(ZeroDivisionError):
         model.fit(X, Y, eval_set=[(X.copy(), Y)], eval_metric=lambda y, p: 1 / 0)
+
+
+HELD_OUT = {"eval_set": [(X[320:], np.exp(Y[320:] / 2))]}
+
+
+@pytest.mark.parametrize(("metric", "name"), [("rmsle", "rmsle"), ("poisson_deviance", "poisson")])
+def test_early_stopping_follows_the_loss_that_a_metric_implies(metric, name):
+    y = np.exp(Y / 2)
+    model = DMLRegressor(metric=metric, n_estimators=300, early_stopping_rounds=5)
+    curves = model.fit(X[:320], y[:320], **HELD_OUT).evals_result_["valid_0"]
+    assert list(curves) == [name] and model.best_iteration_ == np.argmin(curves[name]) + 1
+    if metric == "rmsle":
+        expected = metrics.root_mean_squared_log_error(y[320:], model.predict(X[320:]))
+        assert min(curves[name]) == pytest.approx(expected)
+
+
+def test_tol_applies_to_a_validation_set():
+    def iterations(tol):
+        model = DMLRegressor(early_stopping=True, tol=tol, max_iter=200)
+        return model.fit(X[:320], Y[:320], X_val=X[320:], y_val=Y[320:]).best_iteration_
+
+    assert iterations(100.0) == 1 < iterations(1e-7)
+
+
+@pytest.mark.parametrize("labels", [("10", "2"), ("1", "2"), ("-1", "-2")])
+def test_a_monotone_constraint_refers_to_the_second_class(labels):
+    y = np.where(Y > 4, labels[1], labels[0])
+    model = DMLClassifier(monotone_constraints=[1, 0, 0], n_estimators=20).fit(X, y)
+    rising = model.predict_proba([[value, 3, 3] for value in range(6)])[:, 1]
+    assert tuple(model.classes_) == labels and (np.diff(rising) >= 0).all() and rising[-1] > rising[0] + 0.3
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        (
+            {"eval_sample_weight": [np.ones(320)]},
+            "eval_sample_weight must have one number for each of the 80",
+        ),
+        ({"eval_sample_weight": [-np.ones(80)]}, "eval_sample_weight must be finite and not negative"),
+        ({"eval_metric": lambda y, predicted: ("own", np.nan, False)}, "'own', which is NaN"),
+        ({"eval_metric": lambda y, predicted: ("l2", 1.0, False)}, "repeat a name"),
+    ],
+)
+def test_scores_that_cannot_select_an_iteration_are_refused(arguments, message):
+    with pytest.raises(ValueError, match=message):
+        DMLRegressor(early_stopping_rounds=3).fit(X[:320], Y[:320], **HELD_OUT, **arguments)
+
+
+def test_conflicting_seeds_and_rounds_are_reported():
+    with pytest.warns(DMLWarning, match="seed=7 overrides random_state=3"):
+        DMLRegressor(seed=7, random_state=3, n_estimators=1).fit(X, Y)
+    with pytest.raises(ValueError, match="different rounds"):
+        DMLRegressor(early_stopping=50, early_stopping_rounds=5).fit(X, Y, **HELD_OUT)
