@@ -75,7 +75,7 @@ pub(crate) fn scored_steps(params: &Params, report: &Report, rows: u64) -> Strin
     let steps = counted(report.rows, "step");
     match Recipe::from_params(params).and_then(|recipe| recipe.forecast) {
         Some(options) if options.gaps == Some(Gaps::Zero) => {
-            format!("\nthe scores cover {steps}, including any gaps, which are zeros")
+            format!("\nthe scores cover {steps}, with gaps as zeros; series without any row are left out")
         }
         Some(_) if report.rows != rows => format!("\nthe scores cover {steps}"),
         Some(_) | None => String::new(),

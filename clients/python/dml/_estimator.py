@@ -257,6 +257,8 @@ class DMLEstimator(FittedModel):
         stopping = _estimator_eval.Stopping()
         if self.kind == BOOSTING:
             metric = params.pop("metric", None)
+            if X_val is not None and "tol" in params:
+                params.setdefault("early_stopping_min_delta", params["tol"])
             stopping = _estimator_eval.take_stopping(params, callbacks or (), bool(sets))
         elif callbacks:
             raise ValueError("callbacks need kind='gradient_boosting'")

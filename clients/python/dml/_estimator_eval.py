@@ -12,7 +12,6 @@ import numpy as np
 from sklearn.base import BaseEstimator, is_classifier
 from sklearn.utils import check_consistent_length
 
-from . import _estimator_input
 from ._types import ArrayLike, Scalar
 
 _EPSILON = np.finfo("float64").eps
@@ -81,7 +80,11 @@ class Scorer:
     def __init__(self, model: BaseEstimator, rows: EvalSet, params: Mapping[str, Any]) -> None:
         self._model = model
         self._y = np.asarray(rows.y).ravel()
-        self._weights = _estimator_input.weights(rows.weights, len(self._y), "eval_sample_weight")
+        self._weights = None if rows.weights is None else np.asarray(rows.weights, dtype="float64")
+        if self._weights is not None and (
+            len(self._weights) != len(self._y) or not np.isfinite(self._weights).all()
+        ):
+            raise ValueError(f"eval_sample_weight needs a finite number for each of the {len(self._y)} rows")
         self._parameters = {
             "quantile": params.get("alpha") or 0.9,
             "tweedie": params.get("tweedie_variance_power") or 1.5,
@@ -220,7 +223,6 @@ def take_stopping(params: dict[str, Any], callbacks: Iterable[Any], has_eval_set
     if has_eval_set and params.get("early_stopping") in (True, "true"):
         del params["early_stopping"]
         rule = rule._replace(rounds=rule.rounds or params.get("n_iter_no_change", 10))
-        rule = rule._replace(min_delta=rule.min_delta or params.get("tol", 0.0))
     for callback in callbacks:
         if hasattr(callback, "stopping_rounds"):
             rule = Stopping(callback.stopping_rounds, callback.first_metric_only, callback.min_delta)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import functools
 import numbers
-import re
 import unicodedata
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
@@ -215,8 +214,8 @@ def target(estimator: BaseEstimator, y: ArrayLike, rows: int) -> np.ndarray:
     return values
 
 
-def weights(sample_weight: ArrayLike, rows: int, name: str = "sample_weight") -> np.ndarray | None:
-    """Validates the weights in the argument `name`."""
+def weights(sample_weight: ArrayLike, rows: int) -> np.ndarray | None:
+    """Validates `sample_weight`."""
     if sample_weight is None:
         return None
     values = np.asarray(sample_weight, dtype="float64")
@@ -224,10 +223,10 @@ def weights(sample_weight: ArrayLike, rows: int, name: str = "sample_weight") ->
         values = np.full(rows, values)
     if values.shape != (rows,):
         raise ValueError(
-            f"{name} must have one number for each of the {rows} rows, not the shape {values.shape}"
+            f"sample_weight must have one number for each of the {rows} rows, not the shape {values.shape}"
         )
     if not (np.isfinite(values) & (values >= 0)).all():
-        raise ValueError(f"{name} must be finite and not negative")
+        raise ValueError("sample_weight must be finite and not negative")
     if not values.any():
         raise ValueError("Sample weights must contain at least one non-zero number.")
     return values
@@ -244,13 +243,6 @@ def class_labels(classes: np.ndarray) -> tuple[np.ndarray, list[str]]:
     if not all(_are_distinct(names)):
         names = numbered_labels(len(classes))
     return np.array(names, dtype=object), names
-
-
-def align_constraints(params: dict[str, Any], labels: Sequence[str]) -> None:
-    """Makes the monotone constraints refer to the second of two labels. A model sorts "2" before "10"."""
-    are_integers = len(labels) == 2 and all(re.fullmatch(r"[+-]?[0-9]{1,18}", label) for label in labels)
-    if are_integers and int(labels[0]) > int(labels[1]):
-        params.update({name: -int(sign) for name, sign in params.items() if name.startswith("monotone.")})
 
 
 def numbered_labels(count: int) -> list[str]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import numbers
 import os
+import re
 import warnings
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -191,6 +192,14 @@ def translate(
     if isinstance(signs, (str, Mapping, numbers.Number)) or len(signs) != len(features):
         raise ValueError(f"monotone_constraints must list -1, 0 or 1 for all {len(features)} features")
     return params | {f"monotone.{name}": sign for name, sign in zip(features, signs, strict=True) if sign}
+
+
+def align_constraints(params: dict[str, Any], given: Mapping[str, Any], labels: Sequence[str]) -> None:
+    """Makes `monotone_constraints` refer to the second of two labels. A model sorts "2" before "10"."""
+    are_integers = len(labels) == 2 and all(re.fullmatch(r"[+-]?[0-9]{1,18}", label) for label in labels)
+    if are_integers and int(labels[0]) > int(labels[1]):
+        derived = [name for name in params if name.startswith("monotone.") and name not in given]
+        params.update({name: -int(params[name]) for name in derived})
 
 
 def lookup(given: Mapping[str, Any], kind: str | None, name: str) -> Scalar:

@@ -16,7 +16,7 @@ from sklearn.preprocessing import LabelEncoder
 from sklearn.utils.multiclass import check_classification_targets
 from sklearn.utils.validation import check_array, check_is_fitted
 
-from . import _estimator_input
+from . import _estimator_input, _estimator_params
 from ._cluster import Cluster
 from ._estimator import INTERVAL_FOLDS, DMLEstimator, Plan
 from ._estimator_input import Samples
@@ -176,7 +176,7 @@ class DMLClassifier(ClassifierMixin, DMLEstimator):
         values, self._labels = _estimator_input.class_labels(self.classes_)
         samples = Samples(frame, codes, weights, groups=groups).repeated()
         params = dict(plan.params)
-        _estimator_input.align_constraints(params, self._labels)
+        _estimator_params.align_constraints(params, self._given(), self._labels)
         factors = _estimator_input.take_class_weights(params, self.classes_, rows)
         options = plan.options | {"threshold": self.threshold}
         has_rule = any(options[name] is not None for name in ("threshold", "metric", "monotone"))

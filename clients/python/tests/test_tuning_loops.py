@@ -183,9 +183,9 @@ def test_a_monotone_constraint_refers_to_the_second_class(labels):
     [
         (
             {"eval_sample_weight": [np.ones(320)]},
-            "eval_sample_weight must have one number for each of the 80",
+            "a finite number for each of the 80",
         ),
-        ({"eval_sample_weight": [-np.ones(80)]}, "eval_sample_weight must be finite and not negative"),
+        ({"eval_sample_weight": [np.full(80, np.nan)]}, "a finite number for each of the 80"),
         ({"eval_metric": lambda y, predicted: ("own", np.nan, False)}, "'own', which is NaN"),
         ({"eval_metric": lambda y, predicted: ("l2", 1.0, False)}, "repeat a name"),
     ],

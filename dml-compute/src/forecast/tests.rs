@@ -517,3 +517,16 @@ fn the_hour_that_daylight_saving_skips_is_no_zero() {
     let csv = single((0..72).map(|hour| instant((MONDAY + 89) * DAY + hour * DAY / 24) + "Z"));
     assert!(!codes(&train(&csv, options)).contains(&"gaps-filled"));
 }
+
+#[test]
+fn a_row_between_two_steps_of_the_horizon_leaves_no_gap() {
+    let mut options = ForecastOptions::new(3);
+    options.gaps = Some(Gaps::Zero);
+    let model = train(&single([10, 20, 30]), options);
+    let steps = |odd: i64| {
+        let reader = model.model().reader(ReadOptions::default());
+        let (rows, _) = reader.read_batch(single([40, odd, 60]).as_bytes(), 1 << 20).unwrap();
+        model.predictor().evaluate([Ok(rows)]).unwrap().rows
+    };
+    assert_eq!([51, 11].map(steps), [2, 3]);
+}

@@ -361,8 +361,8 @@ impl Cursor<'_, '_> {
     fn check_zeros(&self) -> Option<Note> {
         let zeros = self.contender.predictor.forecaster()?.count_zeros(self.steps.as_ref()?);
         let message = format!(
-            "the scores leave out {} without a row, which {} takes for zeros, so there is no verdict; add those rows, or \
-             evaluate each model",
+            "the scores leave out {} without a valid row, which {} takes for zeros, so there is no verdict; add or correct \
+             those rows, or evaluate each model",
             counted(zeros, "step"),
             self.contender.name
         );

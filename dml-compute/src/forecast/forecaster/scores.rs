@@ -56,8 +56,11 @@ impl Forecaster {
             }
             let time = self.clock.read(columns.time.cell(row));
             let Some(step) = time.and_then(|time| self.stored.layout.calendar.step(time)) else {
-                // The row may be meant for any step.
-                scored.has_row[series].fill(true);
+                // The row may be meant for any step, unless its time is clearly outside the horizon.
+                let horizon = self.time(self.stored.origin)..self.time_of(self.horizon());
+                if time.is_none_or(|time| horizon.contains(&time)) {
+                    scored.has_row[series].fill(true);
+                }
                 continue;
             };
             if actual.is_finite() {

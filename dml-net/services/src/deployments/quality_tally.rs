@@ -49,8 +49,8 @@ pub(super) struct VersionTally {
     /// Set for a version with two classes.
     positive: Option<String>,
     expected: Estimates,
-    /// Set if the training weighted its rows or added zeros, so that its metrics are no yardstick for live ones.
-    has_other_basis: bool,
+    /// Set if the training weighted its rows or added zeros, so that its metrics are not comparable with live ones.
+    has_incomparable_metrics: bool,
     first_ms: Option<i64>,
     total: LiveTally,
     /// The number of predictions and their statistics, by the start of the period.
@@ -148,7 +148,7 @@ impl VersionTally {
             classes: ClassIndex::new(&contract.classes, positive.as_deref()),
             positive,
             expected: report.map(estimates).unwrap_or_default(),
-            has_other_basis: recipe.is_some_and(|recipe| {
+            has_incomparable_metrics: recipe.is_some_and(|recipe| {
                 recipe.weight.is_some()
                     || recipe.forecast.is_some_and(|options| options.gaps == Some(Gaps::Zero))
             }),
@@ -247,7 +247,7 @@ impl VersionTally {
         let periods = Vec::from_iter(self.periods.into_iter().map(period_view));
         let mature = &periods[..periods.partition_point(|period| (period.start_ms as i64) < mature_ms)];
         let decay = recent.as_ref().filter(|_| is_trusted).and_then(|recent| {
-            if !self.expected.values.is_empty() && !self.has_other_basis {
+            if !self.expected.values.is_empty() && !self.has_incomparable_metrics {
                 return decay::detect(&self.expected, recent, mature);
             }
             let earliest = earliest.filter(|earliest| earliest.outcomes >= MIN_OUTCOMES)?;
