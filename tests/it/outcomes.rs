@@ -168,10 +168,15 @@ async fn late_outcomes_of_repeated_ids_need_the_times_of_their_queries() {
     assert_eq!(s.right_training_rows().await, 3 * ROWS);
 
     assert_eq!(s.promote(", margin = 100, max_duration = '1d'").await, "undecided");
-    until("the trial is given up", async || {
-        (s.promote(", margin = 100, max_duration = '1s'").await == "rolled_back").then_some(())
-    })
-    .await;
+    // The trial expires after the last change to the log, unless the hour of its queries ends first.
+    let report = s.quality().await;
+    let start_ms = s.client().deployment("d", WAIT).await.unwrap().updated_ms;
+    let seconds = (report.computed_ms - start_ms) / 1000 + 1;
+    if start_ms + seconds * 1000 <= report.mature_ms.unwrap() {
+        let arguments = format!(", margin = 100, max_duration = '{seconds}s'");
+        until("the trial is given up", async || (s.promote(&arguments).await == "rolled_back").then_some(()))
+            .await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -5,6 +5,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use dml_core::Note;
 use dml_net_protocol::{
+    clock,
     format::parse_duration,
     literal,
     view::{
@@ -220,7 +221,10 @@ impl PromoteArguments {
         }
         let query = literal!(QualityQuery { since: None, until: None, stale: true });
         let report = context.client().deployment_quality(&self.deployment, &query).await?;
-        let reached_ms = report.mature_ms.unwrap_or(0).min(report.computed_ms);
+        // A report on an unchanged log is not computed again, but still holds.
+        let is_stale = report.notes.iter().any(|note| note.code == "stale-report");
+        let valid_ms = if is_stale { report.computed_ms } else { clock::cluster_time().as_millis() as u64 };
+        let reached_ms = report.mature_ms.unwrap_or(0).min(valid_ms);
         let is_overdue = reached_ms >= deployment.updated_ms.saturating_add(limit.as_millis() as u64);
         if is_overdue {
             context.log(format!(
