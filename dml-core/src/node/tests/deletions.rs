@@ -154,7 +154,9 @@ proptest! {
     fn uploads_and_deletions_in_partitions_are_an_observed_remove_set(
         steps in proptest::collection::vec((0..8_usize, 0..4_usize, any::<bool>()), 1..10),
     ) {
-        let mut net = TestCluster::with(Settings { replication: 4, ..Settings::default() }, 4);
+        // An owner may take 12 passes to compare with a replica again, and a few more to reach all of them.
+        let settings = Settings { replication: 4, sweep: SECOND / 4, ..Settings::default() };
+        let mut net = TestCluster::with(settings, 4);
         let mut known = vec![Knowledge::default(); 4];
         for (step, (sides, at, is_upload)) in steps.into_iter().enumerate() {
             let side = |n: usize| sides >> n & 1 == 1;
