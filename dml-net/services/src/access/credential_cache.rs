@@ -61,10 +61,11 @@ impl CredentialCache {
         fetch: impl Future<Output = Result<Lookup, E>>,
     ) -> Result<Lookup, E> {
         let cached = self.lock().get(&id).cloned();
-        let Some((_, stale)) = cached.filter(|(at, _)| (TTL..MAX_STALE_AGE).contains(&at.elapsed())) else {
+        let Some((at, stale)) = cached.filter(|(at, _)| at.elapsed() < MAX_STALE_AGE) else {
             return self.get_or_fetch(id, fetch).await;
         };
-        if !is_disconnected()
+        if at.elapsed() >= TTL
+            && !is_disconnected()
             && let Ok(Ok(fresh)) = tokio::time::timeout(REFRESH_TIMEOUT, self.get_or_fetch(id, fetch)).await
         {
             return Ok(fresh);
