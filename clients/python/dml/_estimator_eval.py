@@ -80,7 +80,7 @@ class Scorer:
     def __init__(self, model: BaseEstimator, rows: EvalSet, params: Mapping[str, Any]) -> None:
         self._model = model
         self._y = np.asarray(rows.y).ravel()
-        self._weights = None if rows.weights is None else np.asarray(rows.weights, dtype="float64")
+        self._weights = None if rows.weights is None else np.asarray(rows.weights, dtype="float64").ravel()
         if self._weights is not None and (
             len(self._weights) != len(self._y) or not np.isfinite(self._weights).all()
         ):

@@ -186,6 +186,7 @@ def test_a_monotone_constraint_refers_to_the_second_class(labels):
             "a finite number for each of the 80",
         ),
         ({"eval_sample_weight": [np.full(80, np.nan)]}, "a finite number for each of the 80"),
+        ({"eval_sample_weight": [2.0]}, "a finite number for each of the 80"),
         ({"eval_metric": lambda y, predicted: ("own", np.nan, False)}, "'own', which is NaN"),
         ({"eval_metric": lambda y, predicted: ("l2", 1.0, False)}, "repeat a name"),
     ],
@@ -193,6 +194,15 @@ def test_a_monotone_constraint_refers_to_the_second_class(labels):
 def test_scores_that_cannot_select_an_iteration_are_refused(arguments, message):
     with pytest.raises(ValueError, match=message):
         DMLRegressor(early_stopping_rounds=3).fit(X[:320], Y[:320], **HELD_OUT, **arguments)
+
+
+def test_validation_weights_may_be_a_column():
+    weights = np.linspace(1, 9, 80)
+    held_out = {"eval_set": [(X[320:], LABELS[320:])], "eval_sample_weight": [weights[:, None]]}
+    model = DMLClassifier(metric="auc", n_estimators=5).fit(X[:320], LABELS[:320], **held_out)
+    scores = model.predict_proba(X[320:])[:, 1]
+    expected = metrics.roc_auc_score(LABELS[320:], scores, sample_weight=weights)
+    assert model.best_score_["valid_0"]["auc"] == pytest.approx(expected)
 
 
 def test_conflicting_seeds_and_rounds_are_reported():
