@@ -19,9 +19,9 @@ export DML_TEST_URL=http://127.0.0.1:7496
 work=$work/release cluster "$DML_TEST_URL"
 PYTHONPATH=$root/clients/python "$python" -m pytest -q -p no:cacheprovider "$root/tests/compat/release/clients/python/tests"
 
-# Prints one digest of a test file, its fixtures and the pages that it reads: `inputs TREE FILE`.
+# Prints one digest of a test file, its fixtures and the pages and notebooks that it reads: `inputs TREE FILE`.
 inputs() {
-    (cd "$1" && cat "$2" clients/python/tests/conftest.py $(grep -oE '[a-z/-]+/[A-Za-z-]+\.md' "$2") | sha256sum)
+    (cd "$1" && cat "$2" clients/python/tests/conftest.py $(grep -oE '[a-z/-]+/[A-Za-z-]+\.(md|ipynb)' "$2") | sha256sum)
 }
 
 # The frozen tests of the later releases. A file is left out if it has already run with the same inputs.

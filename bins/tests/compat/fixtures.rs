@@ -19,28 +19,25 @@ pub(super) const FROZEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/comp
 pub(super) static V0_1: Release = Release::new("0.1.0", "fixtures", 1);
 pub(super) static V0_2: Release = Release::new("0.2.0", "0.2.0/fixtures", 2);
 pub(super) static V0_3: Release = Release::new("0.3.0", "0.3.0/fixtures", 3);
-pub(super) static RELEASES: [&Release; 3] = [&V0_1, &V0_2, &V0_3];
+pub(super) static V0_4: Release = Release::new("0.4.0", "0.4.0/fixtures", 4);
+pub(super) static RELEASES: [&Release; 4] = [&V0_1, &V0_2, &V0_3, &V0_4];
 
-/// Makes a test for each release out of functions that take a [`Release`].
+/// Makes a test for each release out of functions that take a [`Release`]. `since 0.3:` leaves out the earlier ones.
 macro_rules! test_each_release {
-    ($($check:ident),+ $(,)?) => {$(
-        mod $check {
+    (since 0.3: $($check:ident),+ $(,)?) => {
+        $(test_each_release!(@tests $check: v0_3 V0_3, v0_4 V0_4);)+
+    };
+    ($($check:ident),+ $(,)?) => {
+        $(test_each_release!(@tests $check: v0_1 V0_1, v0_2 V0_2, v0_3 V0_3, v0_4 V0_4);)+
+    };
+    (@tests $check:ident: $($test:ident $release:ident),+) => {
+        mod $check {$(
             #[test]
-            fn v0_1() {
-                super::$check(&crate::compat::fixtures::V0_1);
+            fn $test() {
+                super::$check(&crate::compat::fixtures::$release);
             }
-
-            #[test]
-            fn v0_2() {
-                super::$check(&crate::compat::fixtures::V0_2);
-            }
-
-            #[test]
-            fn v0_3() {
-                super::$check(&crate::compat::fixtures::V0_3);
-            }
-        }
-    )+};
+        )+}
+    };
 }
 pub(super) use test_each_release;
 

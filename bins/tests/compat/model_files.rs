@@ -8,14 +8,28 @@ use std::{
 use super::{
     cli,
     compare::{assert_preserved, csv_rows},
-    fixtures::{Predictions, Release, test_each_release},
+    fixtures::{Predictions, RELEASES, Release, test_each_release},
 };
 use crate::support::cluster::DML;
 
 test_each_release!(downloaded_models_predict_the_same, models_in_a_snapshot_predict_the_same);
 
 fn downloaded_models_predict_the_same(release: &Release) {
-    check_predictions(release, &release.path("models"), &release.expected().model_files);
+    let mut cases = release.expected().model_files.clone();
+    for earlier in RELEASES.into_iter().take_while(|earlier| earlier.version != release.version) {
+        cases.retain(|name, case| {
+            earlier.expected().model_files.get(name) != Some(case)
+                || input_files(earlier, name, &case.0) != input_files(release, name, &case.0)
+        });
+    }
+    assert!(!cases.is_empty());
+    check_predictions(release, &release.path("models"), &cases);
+}
+
+/// Returns the content of the files that a case reads. A case that an earlier release has too runs only there.
+fn input_files(release: &Release, name: &str, table: &str) -> Vec<Vec<u8>> {
+    let files = name.split(' ').filter_map(|word| fs::read(release.path("models").join(word)).ok());
+    files.chain([release.table(&format!("{table}-new"))]).collect()
 }
 
 fn models_in_a_snapshot_predict_the_same(release: &Release) {

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::{
     compare::assert_preserved,
-    fixtures::{Release, V0_2, V0_3},
+    fixtures::{Release, V0_2, V0_3, V0_4},
     server::Server,
 };
 
@@ -16,6 +16,11 @@ fn an_interrupted_training_of_0_2_0_finishes_with_the_same_models() {
 #[test]
 fn an_interrupted_race_of_0_3_0_finishes_with_the_same_models() {
     check_training(&V0_3, &V0_3.expected().unfinished, "name");
+}
+
+#[test]
+fn an_interrupted_race_of_0_4_0_finishes_with_the_same_models() {
+    check_training(&V0_4, &V0_4.expected().unfinished, "name");
 }
 
 /// Resumes the training. `key` is the field of a model by which `expected` lists the digests.

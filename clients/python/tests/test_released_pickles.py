@@ -9,16 +9,22 @@ import numpy as np
 import pandas as pd
 import pytest
 
-FIXTURES = pathlib.Path(__file__).parents[3] / "tests/compat/release/0.3.0/fixtures"
-# The value of each expression in `model` and `rows`, by file.
-EXPECTED = json.loads(gzip.decompress((FIXTURES / "expected.json.gz").read_bytes()))["pickles"]
+RELEASES = pathlib.Path(__file__).parents[3] / "tests/compat/release"
+# The value of each expression in `model` and `rows`, by release and file. The first releases have no pickles.
+EXPECTED = {
+    (path.parts[-3], file): values
+    for path in sorted(RELEASES.glob("*/fixtures/expected.json.gz"))
+    for file, values in json.loads(gzip.decompress(path.read_bytes())).get("pickles", {}).items()
+}
+assert EXPECTED
 
 
-@pytest.mark.parametrize("file", EXPECTED)
-def test_a_pickle_gives_the_same_results(file: str) -> None:
-    model = pickle.loads((FIXTURES / "models" / file).read_bytes())
-    rows = pd.read_csv(FIXTURES / "tables/loans-new.csv")
-    for expression, recorded in EXPECTED[file].items():
+@pytest.mark.parametrize(("release", "file"), EXPECTED)
+def test_a_pickle_gives_the_same_results(release: str, file: str) -> None:
+    fixtures = RELEASES / release / "fixtures"
+    model = pickle.loads((fixtures / "models" / file).read_bytes())
+    rows = pd.read_csv(fixtures / "tables/loans-new.csv")
+    for expression, recorded in EXPECTED[release, file].items():
         actual = np.asarray(eval(expression, {"model": model, "rows": rows}))
         if np.asarray(recorded).dtype.kind == "f":
             assert actual == pytest.approx(np.asarray(recorded), rel=1e-9, abs=1e-12), expression

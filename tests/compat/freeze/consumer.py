@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import re
 from collections.abc import Iterator
 from dataclasses import replace
 
@@ -193,6 +194,9 @@ def impls(printer: Printer, item: Item) -> Iterator[str]:
         except Unnameable:
             continue
         generics += Generics(["'elided"] * ("'elided" in type + bound), [])
+        # An implementation implies that a borrowed type outlives its reference, but a supertrait does not.
+        borrowed = re.findall(r"\w+", bound.partition("&'elided ")[2])
+        generics += Generics([], [f"{name}: 'elided" for name in generics.names if name in borrowed])
         if bound:
             key = (type, generics.declaration, angled(generics.names), generics.where)
             traits.setdefault(key, []).append(bound)

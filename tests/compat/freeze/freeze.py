@@ -21,6 +21,7 @@ CRATES = ["dml_core", "dml_store", "dml_compute", "dml_net", *NESTED, "dml"]
 # The examples and Python tests, and the files that they read.
 COPIED = [
     "examples/*.rs",
+    "examples/*.ipynb",
     "dml-*/examples/*.rs",
     "dml-core/tests/**/membership/world.rs",
     "clients/python/README.md",
@@ -29,8 +30,8 @@ COPIED = [
     "data/*.csv",
     "data/**/*.json",
 ]
-# This test reads the fixtures of all releases, so a copy would only repeat it.
-NOT_COPIED = "test_released_pickles.py"
+# These tests read the fixtures of all releases, or the current docstrings, so copies would only repeat them.
+NOT_COPIED = {"test_released_pickles.py", "test_reference.py"}
 
 
 def write(file: pathlib.Path, text: str) -> None:
@@ -40,6 +41,12 @@ def write(file: pathlib.Path, text: str) -> None:
 
 def code_blocks(markdown: str) -> list[str]:
     return re.findall(r"(?ms)^```.*?^```$", markdown)
+
+
+def with_tables_of(version: str, block: str) -> str:
+    """Makes a doc example read a release's copy of `data/`, from the directory of this suite."""
+    block = re.sub(r"(?m)^# std::env::set_current_dir\(.*\n", "", block)
+    return re.sub(r'"(release/[\d.]+/)?data/', f'"release/{version}/data/', block)
 
 
 def freeze_rust(documents: pathlib.Path, out: pathlib.Path) -> None:
@@ -55,13 +62,15 @@ def freeze_rust(documents: pathlib.Path, out: pathlib.Path) -> None:
 
     items = (item for crate in crates for item in crate.document["index"].values() if item["crate_id"] == 0)
     blocks = {block for item in items for block in code_blocks(item["docs"] or "")}
-    blocks -= {block for file in RELEASES.glob("*/doctests.md") for block in code_blocks(file.read_text())}
+    blocks = {with_tables_of(out.name, block) for block in blocks}
+    for file in RELEASES.glob("*/doctests.md"):
+        blocks -= {with_tables_of(out.name, block) for block in code_blocks(file.read_text())}
     rust = (block for block in sorted(blocks) if re.match(r"```(rust|no_run)?\n", block))
     write(out / "doctests.md", "\n\n".join(rust) + "\n")
 
 
 def freeze_sources(checkout: pathlib.Path, out: pathlib.Path) -> None:
-    files = [file for pattern in COPIED for file in checkout.glob(pattern) if file.name != NOT_COPIED]
+    files = [file for pattern in COPIED for file in checkout.glob(pattern) if file.name not in NOT_COPIED]
     tests = "".join(file.read_text() for file in files if file.suffix == ".py")
     files += [checkout / page for page in re.findall(r'"(docs/[\w/-]+\.md)"', tests)]
     for file in files:

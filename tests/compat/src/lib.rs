@@ -69,6 +69,24 @@ mod v0_3 {
     mod registry;
 }
 
+// The other examples of this release have the code of earlier ones.
+#[rustfmt::skip]
+#[path = "../release/0.4.0"]
+mod v0_4 {
+    #[cfg(unix)]
+    mod api;
+    #[path = "dml-compute/examples/onnx_cases.rs"]
+    mod onnx_cases;
+    #[path = "dml-compute/examples/train.rs"]
+    mod train;
+    #[path = "dml-core/examples/three_nodes.rs"]
+    mod three_nodes;
+    #[path = "examples/beside_linfa.rs"]
+    mod beside_linfa;
+    #[path = "examples/local_cluster.rs"]
+    mod local_cluster;
+}
+
 /// The examples in the releases' API documentation.
 #[cfg(doctest)]
 mod doctests {
@@ -92,4 +110,7 @@ mod doctests {
 
     #[doc = include_str!("../release/0.3.0/doctests.md")]
     mod v0_3 {}
+
+    #[doc = include_str!("../release/0.4.0/doctests.md")]
+    mod v0_4 {}
 }

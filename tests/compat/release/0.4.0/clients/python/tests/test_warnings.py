@@ -1,0 +1,102 @@
+"""Notes as Python warnings, with remedies in Python's terms."""
+
+import pickle
+import warnings
+
+import dml
+import numpy as np
+import pandas as pd
+import pytest
+from dml._notes import without_flags
+from dml.sklearn import DMLRegressor
+
+
+@pytest.fixture
+def tiers():
+    rng = np.random.default_rng(0)
+    X = pd.DataFrame({"tier": rng.choice(["basic", "premium"], 200), "size": rng.random(200)})
+    return X, (X["tier"] == "basic") + X["size"] + rng.random(200)
+
+
+def issued(action):
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        action()
+    caught = [warning for warning in caught if warning.category is dml.DMLWarning]
+    assert all(warning.filename == __file__ for warning in caught)
+    return [warning.message for warning in caught]
+
+
+def test_following_the_remedy_of_an_upload_removes_its_warning(remote):
+    table = b"day,n\n01/02/2024,5\n03/04/2023,7\n05/01/2025,2\n"
+    (warning,) = issued(lambda: remote.upload(table))
+    assert 'date_format="dmy"' in str(warning) and "--" not in str(warning)
+    restored = pickle.loads(pickle.dumps(warning))
+    assert (restored.code, restored.columns) == ("ambiguous-date", ["day"])
+    assert issued(lambda: remote.upload(table, date_format="dmy")) == []
+
+
+def test_a_training_warns_once(remote, tiers):
+    X, y = tiers
+    (warning,) = issued(lambda: remote.train(X.assign(y=y, leak=2 * y), "y", "linear").wait().wait())
+    assert (warning.code, warning.columns) == ("target-leakage", ["leak"])
+
+
+def test_every_kind_of_prediction_warns(remote, tiers, encoding):
+    X, y = tiers
+    model = remote.train(X.assign(y=y), "y", "linear").wait().best
+    assert issued(lambda: model.predict(X)) == []
+    new = X.assign(tier="gold")
+    for action in (
+        lambda: model.predict(new),
+        lambda: model.predict(new.to_dict("records")),
+        lambda: model.predict(new.to_csv(index=False).encode()),
+        lambda: model.evaluate(new.assign(y=y)),
+        lambda: model.predict_dataset(new).wait().to_pandas(),
+    ):
+        assert [warning.code for warning in issued(action)] == ["unseen-categories"]
+
+
+def test_rollouts_and_tasks_warn(remote, tiers):
+    X, y = tiers
+    first = remote.train(X.assign(y=y), "y", "linear").wait()
+    renamed = remote.train(X.rename(columns={"size": "area"}).assign(y=y), "y", "linear").wait()
+    deployment = remote.deployments.deploy("warned", first, strict_inputs=True).wait()
+    (warning,) = issued(lambda: deployment.submit(X.assign(tier="gold")).wait())
+    assert warning.code == "unseen-categories"
+    with pytest.raises(dml.Problem, match="strict_inputs=False"):
+        remote.deployments.deploy("warned", renamed)
+    changes = issued(lambda: remote.deployments.deploy("warned", renamed, strict_inputs=False).wait())
+    assert {warning.code for warning in changes} == {"inputs-changed"}
+    deployment.delete()
+
+
+@pytest.mark.parametrize("has_program", [True, False])
+def test_an_estimator_warns(remote, tiers, request, has_program):
+    if not has_program:
+        request.getfixturevalue("without_program")
+    X, y = tiers
+    model = DMLRegressor("linear", cluster=remote)
+    with_ids = X.assign(customer_id=np.random.default_rng(1).permutation(5000)[:200])
+    (warning,) = issued(lambda: model.fit(with_ids, y))
+    assert warning.code == "identifier-column" and "type" not in str(warning)
+    assert issued(lambda: model.fit(X, y).predict(X)) == []
+    (warning,) = issued(lambda: model.predict(X.assign(tier="gold")))
+    assert (warning.code, warning.columns) == ("unseen-categories", ["tier"])
+
+
+def test_flags_are_removed_and_data_stays():
+    assert without_flags("ambiguous; if not, use --delimiter ';'; more") == "ambiguous; more"
+    assert without_flags("unseen: 'a; b --c' (1)") == "unseen: 'a; b --c' (1)"
+
+
+@pytest.mark.parametrize("log", ["_delta_log/0.json", ".hoodie/0.commit", "metadata/v1.metadata.json"])
+def test_a_data_file_of_a_table_with_a_log_warns(remote, tmp_path, log):
+    file = tmp_path / "data/day=1/logged.parquet"
+    file.parent.mkdir(parents=True)
+    pd.DataFrame({"x": [1, 5]}).to_parquet(file)
+    (tmp_path / "metadata").mkdir()
+    assert issued(lambda: remote.upload(file)) == []
+    (tmp_path / log).parent.mkdir(exist_ok=True)
+    (tmp_path / log).touch()
+    assert [warning.code for warning in issued(lambda: remote.upload(file))] == ["table-log"]
