@@ -279,6 +279,8 @@ error_codes! {
             "A db node runs a version without the ledger, or the request needs a [feature \
              level](upgrade-steps.md#feature-level) that a node lacks. Finish the \
              [upgrade](../operations/upgrade.md)."
+        ClientTooOld "client-too-old" [409]
+            "The ledger has items that this client would drop from a snapshot. Upgrade `dml`."
         LedgerConflict "ledger-conflict" [409]
             "The db nodes have two ledgers. [Keep one](ledger.md#recovery)."
         LedgerChanged "ledger-changed" [409]

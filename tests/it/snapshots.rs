@@ -1,6 +1,7 @@
 //! A restored cluster shows everything that the original showed, and a damaged snapshot changes nothing.
 
 pub(crate) mod api;
+mod earlier_clients;
 mod history;
 mod levels;
 mod omissions;

@@ -29,6 +29,9 @@ pub const BLOB: &str = "/v1/backup/records/{record}/content/{digest}";
 /// Returns a [`LedgerExport`], or takes a part of a [`SavedItem`].
 pub const LEDGER: &str = "/v1/backup/ledger";
 
+/// The request header with the [`FeatureLevel`] of a client that reads [`LEDGER`]. Releases 0.3.0 and 0.4.0 send none.
+pub const READER_LEVEL_HEADER: &str = "dml-feature-level";
+
 /// A db node's route that takes an [`ExportRequest`] and returns a [`LedgerExport`].
 pub const EXPORT: &str = "/v1/ledger/export";
 

@@ -8,6 +8,7 @@ use dml_core::{
     ledger::{DEFAULT_OWNER, Key, Namespace, SavedItem, Version},
     record::Names,
 };
+use dml_net_services::complete_saved_state;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -114,7 +115,11 @@ impl Index {
         if Digest::of(index.get().as_bytes()) != digest {
             return Err(SnapshotError::damaged(path, "does not match its recorded digest"));
         }
-        Ok(Self { level: Some(level), ..serde_json::from_str(index.get()).map_err(invalid)? })
+        let mut index: Self = serde_json::from_str(index.get()).map_err(invalid)?;
+        // An earlier release may have saved the items, and has then stated its own level.
+        index.ledger.iter_mut().for_each(|item| complete_saved_state(&mut item.state));
+        index.level = Some(index.ledger.iter().map(|item| item.state.level()).fold(level, Ord::max));
+        Ok(index)
     }
 
     /// Returns the feature level that a reader needs, and so does the cluster of a restore.

@@ -26,7 +26,7 @@ mod transfer;
 #[doc(hidden)]
 pub use self::{
     agent::{Connector, StepRunner},
-    definition::{check_with, compile},
+    definition::{check_with, compile, recover_triggers},
     sql::duckdb_tables,
 };
 pub use self::{

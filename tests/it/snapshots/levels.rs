@@ -77,7 +77,7 @@ async fn a_snapshot_has_the_level_of_its_cluster_and_of_what_it_keeps() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reader_of_level_3_is_refused_only_for_items_that_it_would_drop() {
+async fn an_export_has_the_level_of_its_items() {
     let api = Api::start(1, None).await;
     api.upload("t", 30).await;
     let model = api.train("m", "t", 1).await;

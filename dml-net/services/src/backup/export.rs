@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dml_core::{
-    Body, Digest, ErrorCode, Job, Parent, Record, RecordKind, Scope, Work, ledger::Stamp, stream::Segment,
+    Body, Digest, ErrorCode, FeatureLevel, Job, Parent, Record, RecordKind, Scope, Work, ledger::Stamp,
+    stream::Segment,
 };
 use dml_net_client::link::{LinkError, pointer_target};
 use dml_net_protocol::{
@@ -17,7 +18,7 @@ use dml_net_protocol::{
 use dml_net_transport::memory::Reservation;
 use dml_net_worker::audit;
 
-use super::Backup;
+use super::{Backup, earlier_clients::export_for};
 use crate::{
     Context, Requester,
     lookup::{check_requested, fetch_family, fetch_record, unexpected_response},
@@ -26,10 +27,16 @@ use crate::{
 
 #[compile_once]
 impl Backup<'_> {
-    /// Exports the items of the ledger.
-    pub async fn ledger(&self, user: &Requester, stale: bool) -> Result<LedgerExport, Problem> {
+    /// Exports the items of the ledger, for a client that has stated this level or none.
+    pub async fn ledger(
+        &self,
+        user: &Requester,
+        stale: bool,
+        reader: Option<FeatureLevel>,
+    ) -> Result<LedgerExport, Problem> {
         let cx = self.0.authorize(user, Scope::Read)?;
-        cx.worker.link.export_ledger(&ExportRequest { actor: user.actor.clone(), is_stale: stale }).await
+        let request = ExportRequest { actor: user.actor.clone(), is_stale: stale };
+        export_for(reader, cx.worker.link.export_ledger(&request).await?)
     }
 
     /// Returns a page of the resources of a kind, with all their names.

@@ -17,7 +17,7 @@ use dml_net_protocol::{
 };
 use dml_net_transport::identity::admin_proof::Credential;
 
-use super::Backup;
+use super::{Backup, complete_saved_state};
 use crate::{
     Requester,
     access::tokens::require_authentication,
@@ -34,9 +34,10 @@ impl Backup<'_> {
         &self,
         user: &Requester,
         idempotency: &IdempotencyKey,
-        item: SavedItem,
+        mut item: SavedItem,
     ) -> Result<(), Problem> {
         let ledger = self.0.ledger(user, Scope::Admin)?;
+        complete_saved_state(&mut item.state);
         ledger.write(idempotency, &item.key, Operation::Import(Box::new(item.state))).await.map(drop)
     }
 

@@ -88,6 +88,18 @@ pub fn compile(source: &str, custom: &StepKinds) -> Result<(String, Definition),
     Ok((name, definition))
 }
 
+/// Takes the triggers `decay` and `trial` from the source, if a program that does not know them has copied the definition.
+#[doc(hidden)]
+pub fn recover_triggers(definition: &mut Definition) {
+    let Some(source) = Document::new(&definition.source).parse() else { return };
+    let triggers = &mut definition.triggers;
+    for (key, trigger) in [("decay", &mut triggers.decay), ("trial", &mut triggers.trial)] {
+        if let Some(deployment) = source["trigger"][key].as_str() {
+            trigger.get_or_insert_with(|| deployment.into());
+        }
+    }
+}
+
 fn workflow(document: &mut Document, syntax: WorkflowSyntax, custom: &StepKinds) -> Definition {
     let at = |key: &str| child(&[], [key]);
     check_name(document, &at("name"), Namespace::Workflow, &syntax.name);
