@@ -1,5 +1,9 @@
 //! A rolling upgrade from each release under load, with that release's own programs.
 
+mod from_0_4_0;
+mod shared_cluster;
+mod snapshots;
+
 use std::{
     net::SocketAddr,
     sync::{
@@ -24,6 +28,11 @@ use crate::support::{
     cluster::{DB, DML, DbCluster, Process, WORKER, program, read_back, responds_ok, table, upload},
     http,
 };
+
+/// Returns the path of a release's program.
+fn released(version: &str, program: &str) -> String {
+    format!("{}/{version}/{program}", std::env::var("DML_RELEASES").unwrap())
+}
 
 /// Uploads table `number`, trains a model on it and predicts with that. No step may fail.
 fn use_cluster(worker: SocketAddr, number: usize) {
