@@ -53,4 +53,4 @@ __all__ = [
     "load",
     "local",
 ]
-__version__ = "0.4.0"
+__version__ = "0.5.0"
