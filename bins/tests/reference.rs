@@ -1,6 +1,7 @@
-//! Generates the manual's reference for commands, metrics and hyperparameters, and compares it with the committed pages.
+//! Generates the manual's reference for commands, capabilities, metrics and hyperparameters, and compares it with the committed pages.
 //! `DML_REWRITE=1 cargo test --test programs reference::` updates them.
 
+mod capabilities;
 mod commands;
 mod hyperparameters;
 #[cfg(target_os = "linux")] // Other systems have no process metrics.

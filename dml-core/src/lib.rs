@@ -50,6 +50,8 @@
 
 extern crate alloc;
 
+#[doc(hidden)]
+pub mod capabilities;
 mod compat;
 mod coverage;
 pub mod dataset;
@@ -58,6 +60,7 @@ pub mod digest_summary;
 pub mod ensemble;
 #[doc(hidden)]
 pub mod error_code;
+mod fields;
 pub mod id;
 #[doc(hidden)]
 pub mod injected_bugs;

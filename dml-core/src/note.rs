@@ -1,6 +1,6 @@
 //! Notes and warnings for the user.
 
-use alloc::{boxed::Box, string::String, vec, vec::Vec};
+use alloc::{boxed::Box, format, string::String, vec, vec::Vec};
 use core::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -35,14 +35,27 @@ pub struct Note {
     /// Not serialized, because the notes of an upload are part of its hashed description.
     #[serde(skip)]
     pub(crate) option_remedy: Option<Box<OptionRemedy>>,
+    /// The number of values with which the message starts, or 0. Not serialized, for the same reason.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub value_count: u64,
 }
 
 /// Compares what is serialized, so that a note equals its stored form.
 impl PartialEq for Note {
     fn eq(&self, other: &Self) -> bool {
-        let Self { code, warning, columns, more_columns, message, remedy, option_remedy: _ } = self;
+        let Self { code, warning, columns, more_columns, message, remedy, option_remedy: _, value_count: _ } =
+            self;
         (code, warning, columns) == (&other.code, &other.warning, &other.columns)
             && (more_columns, message, remedy) == (&other.more_columns, &other.message, &other.remedy)
+    }
+}
+
+fn count_prefix(values: u64) -> String {
+    match values {
+        0 => String::new(),
+        1 => "1 value ".into(),
+        _ => format!("{values} values "),
     }
 }
 
@@ -61,6 +74,7 @@ impl Note {
             message: message.into(),
             remedy: None,
             option_remedy: None,
+            value_count: 0,
         }
     }
 
@@ -73,6 +87,14 @@ impl Note {
     #[must_use]
     pub fn in_column(self, name: &str) -> Self {
         Self { columns: vec![name.into()], ..self }
+    }
+
+    /// Starts the message with a number of values, which replaces any earlier one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn counting(self, value_count: u64) -> Self {
+        let rest = self.message.strip_prefix(&count_prefix(self.value_count)).unwrap_or(&self.message);
+        Self { message: count_prefix(value_count) + rest, value_count, ..self }
     }
 
     /// Ends the message with a remedy.

@@ -2,6 +2,7 @@
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
+    format,
     string::String,
 };
 use core::time::Duration;
@@ -9,6 +10,7 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    id::Digest,
     job::Plan,
     level::FeatureLevel,
     record::{Body, Record},
@@ -27,6 +29,21 @@ pub const MAX_LABEL_BYTES: usize = 63;
 pub fn is_valid_label(label: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./=".contains(&byte);
     (1..=MAX_LABEL_BYTES).contains(&label.len()) && label.bytes().all(is_allowed)
+}
+
+/// The start of each [`algorithm_label`].
+#[doc(hidden)]
+pub const ALGORITHM_LABEL: &str = "algorithm=";
+
+/// Returns the label of the workers that have a custom algorithm. A digest stands for a name that a label cannot hold.
+#[doc(hidden)]
+pub fn algorithm_label(name: &str) -> String {
+    let label = format!("{ALGORITHM_LABEL}{name}");
+    if is_valid_label(&label) {
+        label
+    } else {
+        format!("{ALGORITHM_LABEL}{}", Digest::of(name.as_bytes()).short())
+    }
 }
 
 /// The resources that each work unit of a job needs. Jobs with equal requirements form a *scheduling class*.

@@ -75,8 +75,10 @@ def _wait(run: Run) -> None:
     while True:
         with contextlib.suppress(TimeoutError):
             return run._until_succeeded(timeout)
-        note = run.view["steps"]["sql"].get("note") or ""
-        if note.startswith("no worker has DuckDB"):
+        step = run.view["steps"]["sql"]
+        note = step.get("note") or ""
+        # A cluster of a release up to 0.4.0 has only the note.
+        if step.get("obstacle") == "duckdb" or note.startswith("no worker has DuckDB"):
             raise OperationFailed(note)
         timeout *= 2
 

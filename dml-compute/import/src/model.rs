@@ -6,7 +6,7 @@ use dml_compute_base::kernels::{logistic, softmax};
 use dml_memory_limit::meter::{self, Purpose};
 use rayon::prelude::*;
 
-use crate::{ImportError, Input, InputKind, error::check_limit};
+use crate::{ImportError, Input, error::check_limit};
 
 /// The maximum size of a model file.
 pub const MAX_FILE_BYTES: usize = 512 << 20;
@@ -151,19 +151,10 @@ impl TreeModel {
         self.outputs
     }
 
-    /// Returns what a user must know to get the predictions that the library gives.
-    pub fn warnings(&self) -> Vec<String> {
-        let coded = self.inputs.iter().filter(|input| matches!(input.kind, InputKind::Codes));
-        let coded: Vec<_> = coded.map(|input| format!("{:?}", input.name)).collect();
-        let mut warnings = self.warnings.clone();
-        if !coded.is_empty() {
-            warnings.push(format!(
-                "the model file has only integer codes for the categories of {}; pass the codes used in training \
-                 (for a pandas category, .cat.codes)",
-                coded.join(", ")
-            ));
-        }
-        warnings
+    /// Returns what a user must know to get the predictions that the library gives, apart from the inputs that take
+    /// [codes](crate::InputKind::Codes).
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
     }
 
     /// Returns the raw scores of each row.

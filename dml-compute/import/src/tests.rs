@@ -120,7 +120,7 @@ fn pandas_categories_are_matched_with_their_columns() {
             InputKind::Numeric | InputKind::Hashed(_) => "number".into(),
         });
         assert_eq!(kinds.collect::<Vec<_>>().join(" "), expected);
-        assert_eq!(!model.warnings().is_empty(), warns, "{infos}");
+        assert_eq!(expected.contains("codes") || !model.warnings().is_empty(), warns, "{infos}");
     }
     assert_refused(format!("{STUMP}pandas_categorical:[[1],[1],[1],[1]]"), "cannot be matched");
 }
@@ -186,7 +186,7 @@ fn truncated_files_are_refused() {
             let text = start.trim_ascii_end();
             if text.ends_with(b"end of trees") || text.ends_with(b"end of parameters") {
                 // A complete file can also end here.
-                assert!(parse(start).warnings()[0].contains("integer codes"));
+                assert!(parse(start).inputs().iter().any(|input| matches!(input.kind, InputKind::Codes)));
             } else {
                 assert_refused(start, "truncated");
             }

@@ -103,38 +103,39 @@ pub trait AnyModel: Predict {
 }
 
 /// The algorithms that can be trained, by name.
+#[derive(Clone)]
 pub struct Registry {
-    learners: BTreeMap<&'static str, Box<dyn AnyLearner>>,
+    learners: BTreeMap<&'static str, Arc<dyn AnyLearner>>,
 }
 
 impl Default for Registry {
     /// Creates a registry of the built-in algorithms.
     fn default() -> Self {
         let mut registry = Self::empty();
-        let built_in: [Box<dyn AnyLearner>; 23] = [
-            Box::new(ErasedLearner(linear_models::linear::Linear)),
-            Box::new(ErasedLearner(linear_models::ridge::Ridge)),
-            Box::new(ErasedLearner(linear_models::lasso::Lasso)),
-            Box::new(ErasedLearner(linear_models::elastic_net::ElasticNet)),
-            Box::new(ErasedLearner(linear_models::glm::GLM)),
-            Box::new(ErasedLearner(linear_models::linear_svr::LINEAR_SVR)),
-            Box::new(ErasedLearner(linear_models::ridge_classifier::RidgeClassifier)),
-            Box::new(ErasedLearner(linear_models::linear_svm::LINEAR_SVM)),
-            Box::new(ErasedLearner(naive_bayes::bernoulli_nb::BernoulliNb)),
-            Box::new(ErasedLearner(naive_bayes::multinomial_nb::MultinomialNb)),
-            Box::new(ErasedLearner(linear_models::sgd_classifier::SGD_CLASSIFIER)),
-            Box::new(ErasedLearner(linear_models::sgd_regressor::SGD_REGRESSOR)),
-            Box::new(ErasedLearner(knn::knn_classifier::KnnClassifier)),
-            Box::new(ErasedLearner(knn::knn_regressor::KnnRegressor)),
-            Box::new(ErasedLearner(linear_models::logistic::LOGISTIC)),
-            Box::new(ErasedLearner(naive_bayes::gaussian_nb::GaussianNb)),
-            Box::new(ErasedLearner(linear_models::linfa_linear::LinfaLinear)),
-            Box::new(ErasedLearner(neural_network::NeuralNetwork)),
-            Box::new(ErasedLearner(text::TextLinear)),
-            Box::new(ErasedLearner(trees::decision_tree::DecisionTree)),
-            Box::new(ErasedLearner(trees::random_forest::RANDOM_FOREST)),
-            Box::new(ErasedLearner(trees::extra_trees::EXTRA_TREES)),
-            Box::new(ErasedLearner(trees::gradient_boosting::GradientBoosting)),
+        let built_in: [Arc<dyn AnyLearner>; 23] = [
+            Arc::new(ErasedLearner(linear_models::linear::Linear)),
+            Arc::new(ErasedLearner(linear_models::ridge::Ridge)),
+            Arc::new(ErasedLearner(linear_models::lasso::Lasso)),
+            Arc::new(ErasedLearner(linear_models::elastic_net::ElasticNet)),
+            Arc::new(ErasedLearner(linear_models::glm::GLM)),
+            Arc::new(ErasedLearner(linear_models::linear_svr::LINEAR_SVR)),
+            Arc::new(ErasedLearner(linear_models::ridge_classifier::RidgeClassifier)),
+            Arc::new(ErasedLearner(linear_models::linear_svm::LINEAR_SVM)),
+            Arc::new(ErasedLearner(naive_bayes::bernoulli_nb::BernoulliNb)),
+            Arc::new(ErasedLearner(naive_bayes::multinomial_nb::MultinomialNb)),
+            Arc::new(ErasedLearner(linear_models::sgd_classifier::SGD_CLASSIFIER)),
+            Arc::new(ErasedLearner(linear_models::sgd_regressor::SGD_REGRESSOR)),
+            Arc::new(ErasedLearner(knn::knn_classifier::KnnClassifier)),
+            Arc::new(ErasedLearner(knn::knn_regressor::KnnRegressor)),
+            Arc::new(ErasedLearner(linear_models::logistic::LOGISTIC)),
+            Arc::new(ErasedLearner(naive_bayes::gaussian_nb::GaussianNb)),
+            Arc::new(ErasedLearner(linear_models::linfa_linear::LinfaLinear)),
+            Arc::new(ErasedLearner(neural_network::NeuralNetwork)),
+            Arc::new(ErasedLearner(text::TextLinear)),
+            Arc::new(ErasedLearner(trees::decision_tree::DecisionTree)),
+            Arc::new(ErasedLearner(trees::random_forest::RANDOM_FOREST)),
+            Arc::new(ErasedLearner(trees::extra_trees::EXTRA_TREES)),
+            Arc::new(ErasedLearner(trees::gradient_boosting::GradientBoosting)),
         ];
         registry.learners.extend(built_in.into_iter().map(|learner| (learner.kind().name, learner)));
         registry
@@ -158,7 +159,7 @@ impl Registry {
         if self.learners.contains_key(name) {
             return Err(AlgorithmError::Taken(name));
         }
-        self.learners.insert(name, Box::new(ErasedLearner(learner)));
+        self.learners.insert(name, Arc::new(ErasedLearner(learner)));
         Ok(())
     }
 
@@ -169,7 +170,7 @@ impl Registry {
             known: join_names(self.algorithms().iter()),
             near: closest_match(name, self.learners.keys().copied()).map(Into::into),
         };
-        self.learners.get(name).map(Box::as_ref).ok_or_else(unknown)
+        self.learners.get(name).map(Arc::as_ref).ok_or_else(unknown)
     }
 
     /// Returns all algorithms, sorted by name with the default ones first.

@@ -262,9 +262,7 @@ impl TreeDeclaration {
 
     fn notes(&self, trees: &TreeModel, names: &[String]) -> Vec<Note> {
         let mut notes = Vec::new();
-        // The declaration can settle the warning about codes, so it is issued per column below.
-        for warning in trees.warnings().into_iter().filter(|warning| !warning.contains("only integer codes"))
-        {
+        for warning in trees.warnings() {
             notes.push(Note::warning("imported-model", warning));
         }
         if self.columns.is_none() && !trees.has_input_names() {

@@ -190,7 +190,7 @@ pub fn compare(contenders: [Contender<'_>; 2], target: Option<&str>) -> Result<C
     }
     result.notes.extend(check_labels(target, &classes, &class_rows, unknown_rows));
     result.notes.extend(cursors.iter().find_map(Cursor::check_zeros));
-    if models.iter().any(|model| model.is_forecaster()) {
+    if models.iter().any(|model| !model.capabilities().has_independent_rows) {
         result.metrics.values_mut().for_each(|metric| metric.interval = None);
         let message =
             "the errors of a forecast are correlated, so the differences have no interval and no verdict";

@@ -167,17 +167,11 @@ fn check_member_count(count: usize) -> Result<(), String> {
 /// Checks that the members can be combined, and returns the ensemble's pipeline.
 fn check_members(members: &[(&Model, f64)]) -> Result<Pipeline, String> {
     check_member_count(members.len())?;
-    if members.iter().any(|(member, _)| member.is_imported()) {
-        return Err("an imported model cannot be a member".into());
-    }
-    if members.iter().any(|(member, _)| member.is_forecaster()) {
-        return Err("a forecaster cannot be a member".into());
+    for (number, (member, _)) in (1..).zip(members) {
+        member.capabilities().combination.map_err(|refusal| format!("member {number} {}", refusal.reason))?;
     }
     let (first, _) = members[0];
     for (number, (member, weight)) in (1..).zip(members) {
-        if member.is_ensemble() {
-            return Err(format!("member {number} is itself an ensemble, and ensembles cannot be nested"));
-        }
         if !member.pipeline_matches_features() {
             return Err(format!("the features of member {number} do not match its preprocessing pipeline"));
         }

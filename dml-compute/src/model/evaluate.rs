@@ -15,6 +15,7 @@ use crate::{
         weighted_intervals,
     },
     preprocess::prepare::ColumnValues,
+    table::RowErrors,
     table::{canonical_text, cast, column_type, counted, loose_key},
 };
 
@@ -41,8 +42,9 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     /// was trained with sample weights and the table has that column, the metrics are weighted, and the report has
     /// [`Report::effective_rows`].
     ///
-    /// A forecaster is evaluated on the rows within its horizon, and reports `mase` and `seasonal_naive_mase`. If its gaps
-    /// are zeros, leave the [failed rows](crate::table::RowErrors) in the batches, or their steps count as zeros.
+    /// A forecaster is evaluated on the rows within its horizon, and reports `mase` and `seasonal_naive_mase`.
+    ///
+    /// [Failed rows](RowErrors) are skipped. Leave them in the batches, or a forecaster whose gaps are zeros takes them for gaps.
     pub fn evaluate(
         &self,
         batches: impl IntoIterator<Item = Result<RecordBatch, PredictError>>,
@@ -51,9 +53,9 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
             return self.evaluate_forecaster(forecaster, &mut batches.into_iter());
         }
         let mut scored = batches.into_iter().map(|batch| {
-            let batch = batch?;
-            let scores = self.scores(&batch)?;
-            Ok((batch, scores))
+            let (valid, _) = RowErrors::split(&batch?);
+            let scores = self.scores(&valid)?;
+            Ok((valid, scores))
         });
         self.model().evaluate_scored(&mut scored)
     }

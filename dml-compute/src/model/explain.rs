@@ -113,6 +113,9 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     /// Returns the approximate number of multiplications to explain one row, or the reason why the model has no
     /// explanations.
     pub fn explanation_cost(&self) -> Result<u64, PredictError> {
+        if !self.model.capabilities().explains {
+            return Err(self.unexplainable(ExplainError::Unsupported));
+        }
         let mut total = 0_u64;
         match &self.loaded {
             Loaded::Single(_) | Loaded::External(_) | Loaded::Forecaster(_) => {

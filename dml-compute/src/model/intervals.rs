@@ -21,6 +21,7 @@ impl Model {
             _ if self.task != Task::Regression => {
                 format!("the model classifies '{}'; use its probabilities", self.target)
             }
+            _ if let Err(refusal) = self.capabilities().intervals => refusal.reason.into(),
             found
                 if self.is_forecaster() && found.as_ref().is_none_or(|intervals| intervals.rows < needed) =>
             {

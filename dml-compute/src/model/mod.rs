@@ -69,7 +69,10 @@ use std::{
 
 use arrow_array::{ArrayRef, Float64Array, RecordBatch, StringArray};
 use arrow_schema::{DataType, Field, Schema};
-use dml_core::{ColumnType, Params, Task};
+use dml_core::{
+    ColumnType, Params, Task,
+    capabilities::{Capabilities, ModelKind, ONNX},
+};
 use ndarray::{Array1, Array2};
 use rayon::prelude::*;
 use serde::{Deserialize, Serialize};
@@ -171,6 +174,25 @@ pub enum PredictError {
 }
 
 impl Model {
+    #[doc(hidden)]
+    pub fn model_kind(&self) -> ModelKind {
+        // The content decides, because a custom algorithm may have the name of a library.
+        if self.is_imported() {
+            if self.kind == ONNX { ModelKind::ImportedOnnx } else { ModelKind::ImportedTrees }
+        } else if self.is_ensemble() {
+            ModelKind::Ensemble
+        } else if self.is_forecaster() {
+            ModelKind::Forecaster
+        } else {
+            ModelKind::Single
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn capabilities(&self) -> Capabilities {
+        self.model_kind().capabilities()
+    }
+
     /// Loads the model for prediction.
     pub fn predictor(&self, registry: &Registry) -> Result<Predictor<&Self>, WorkError> {
         Predictor::new(self, registry)

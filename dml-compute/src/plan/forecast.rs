@@ -5,7 +5,7 @@ use dml_core::{
     Recipe, Summary, Task, TrainingSpec, Validation, job::LearningProblem, recipe::FORECASTER,
 };
 
-use super::{NewValidation, PlanError, TrainingRequest, options::used_formats};
+use super::{FitOptions, NewValidation, PlanError, TrainingRequest, options::used_formats};
 use crate::{
     engine::{ProblemError, check_problem, missing_column_hint},
     forecast::{Clock, MAX_COVARIATES, MAX_HORIZON, MAX_SEASON},
@@ -102,26 +102,44 @@ pub(super) fn plan(
 
 /// Rejects the options that a forecast would ignore. A repeated request states the forecast's own model and validation.
 fn check_other_options(request: &TrainingRequest, recipe: &Recipe) -> Result<(), PlanError> {
-    let options = &request.options;
+    let FitOptions {
+        task,
+        group,
+        validation,
+        effort,
+        budget,
+        validate_on,
+        // The recipe has these, also if the request's model carries them.
+        weight: _,
+        fold_column: _,
+        threshold: _,
+        positive: _,
+        monotone: _,
+        // A forecast has these.
+        features: _,
+        metric: _,
+        seed: _,
+        priority: _,
+        time: _,
+        recipe: _,
+        formats: _,
+        default_formats: _,
+        requires: _,
+    } = &request.options;
     let is_other =
         |model: &super::NewModel| model.kind != FORECASTER || !model.params.hyperparameters().0.is_empty();
     let all = [
         ("models", request.models.iter().any(is_other)),
         ("ensemble", request.ensemble.is_some()),
-        ("budget or time limit", options.budget.is_some() || request.time_limit.is_some()),
-        ("effort", options.effort.is_some_and(|effort| effort != Effort::Fast)),
+        ("budget or time limit", budget.is_some() || request.time_limit.is_some()),
+        ("effort", effort.is_some_and(|effort| effort != Effort::Fast)),
         (
             "classes",
-            options.task == Some(Task::Classification)
-                || recipe.threshold.is_some()
-                || recipe.positive.is_some(),
+            *task == Some(Task::Classification) || recipe.threshold.is_some() || recipe.positive.is_some(),
         ),
-        (
-            "holdout or folds",
-            options.validation.is_some_and(|given| given != NewValidation::Holdout(BACKTEST_SHARE)),
-        ),
-        ("fold column or validation table", recipe.fold_column.is_some() || options.validate_on.is_some()),
-        ("group", options.group.is_some()),
+        ("holdout or folds", validation.is_some_and(|given| given != NewValidation::Holdout(BACKTEST_SHARE))),
+        ("fold column or validation table", recipe.fold_column.is_some() || validate_on.is_some()),
+        ("group", group.is_some()),
         ("weight", recipe.weight.is_some()),
         ("monotone constraints", !recipe.monotone.is_empty()),
     ];

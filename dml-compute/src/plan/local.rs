@@ -12,7 +12,7 @@ use std::{
 
 use arrow_array::RecordBatch;
 use bytes::Bytes;
-use dml_core::{Dataset, Digest, Effort, ErrorCode, Training, TrainingSpec};
+use dml_core::{Dataset, Digest, Effort, ErrorCode, Training, TrainingSpec, capabilities::ModelKind};
 
 use super::{
     NEVER_CANCELLED, NewValidation, PlanError, Runner, TrainingRequest,
@@ -149,7 +149,7 @@ impl LocalTable {
         };
         let needs_validation =
             |what: &str| PlanError::new(ErrorCode::BadRecipe, format!("{what} needs validation: {remedy}"));
-        if request.forecast.is_some() || request.models.iter().any(|model| model.params.is_forecast()) {
+        if request.model_kind() == ModelKind::Forecaster {
             return Err(needs_validation("a forecast"));
         }
         if request.models.len() != 1 || request.ensemble.is_some() {

@@ -6,6 +6,7 @@ mod boosting_params;
 mod budget;
 mod deviance;
 mod error;
+mod fit_options;
 mod forecast;
 mod leaderboard;
 mod local;
@@ -29,9 +30,11 @@ mod training_request;
 
 pub use dml_compute_learners::{Range, SearchDomain};
 pub use error::PlanError;
+pub use fit_options::FitOptions;
+#[doc(hidden)]
+pub use fit_options::{ColumnRole, FitFields};
 pub(crate) use local::LocalTable;
 pub use local::{LocalTraining, train};
-pub use options::FitOptions;
 pub(crate) use runner::{NEVER_CANCELLED, Runner};
 pub use space::{NewSpace, ParamSetting};
 pub use study_request::{NewStudy, StudyRequest};

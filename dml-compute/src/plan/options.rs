@@ -1,190 +1,24 @@
-//! The options that trainings and studies share, and the recipe that follows from them.
+//! The recipe that follows from the options of a training or study.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use dml_core::{
-    Column, ColumnType, Dataset, Effort, ErrorCode, Monotone, Params, Recipe, Summary, Task, Threshold,
+    Column, ColumnType, Dataset, Effort, ErrorCode, Params, Recipe, Summary, Task,
     dataset::Count,
     job::LearningProblem,
     recipe::{PREFIX, VERSION},
 };
-use serde::Serialize;
 
 use super::{
-    NewRequirements, NewValidation, PlanError,
+    FitOptions, PlanError,
     threshold::{check_threshold, not_binary},
 };
 use crate::{
     Engine,
     engine::missing_column_hint,
     model::{FEATURE_SET_MARKER, class_index},
-    table::{InputFormats, NameIndex},
+    table::InputFormats,
 };
-
-/// The options of a training or study that apply to all its models.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
-pub struct FitOptions {
-    /// Regression or classification. By default, a target of text, booleans or two distinct numbers is classified.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub task: Option<Task>,
-    /// The feature columns. Defaults to all columns except the target, `group` and `weight`.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub features: Option<Vec<String>>,
-    /// The group column. Rows with the same value in it (such as a patient ID) stay on one side of the train/test
-    /// split.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub group: Option<String>,
-    /// The validation method. Defaults to a 20% holdout or to cross-validation, depending on the effort and the size
-    /// of the table.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub validation: Option<NewValidation>,
-    /// The metric that ranks the models or trials, such as `macro_f1`. Defaults to RMSE for regression, and to log loss for
-    /// classification, or to accuracy for named models with effort `fast`.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub metric: Option<String>,
-    /// The random seed. Defaults to 0.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub seed: Option<u64>,
-    /// The scheduling priority. Higher values run first. Defaults to 0.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub priority: Option<i32>,
-    /// The amount of model selection in a training. Defaults to `default`, or to `fast` if the request has `models`
-    /// or `ensemble`.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub effort: Option<Effort>,
-    /// The factor on the work of the portfolio of effort `default` or `best`, from 0.01 to 100. Defaults to 1.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    #[cfg_attr(feature = "schema", schemars(range(min = 0.01, max = 100)))]
-    pub budget: Option<f64>,
-    /// The column of sample weights, which must be non-negative numbers. It is not a feature.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub weight: Option<String>,
-    /// The date or numeric column that orders the rows. Models are validated on rows later than their training rows.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub time: Option<String>,
-    /// The column whose values are the validation folds, at most 64. A row without a value is always a training row, so a
-    /// single value makes a holdout. The column is not a feature.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub fold_column: Option<String>,
-    /// The table to validate on, which needs all columns of the training table: a dataset ID or name, or
-    /// `file:NAME[@VERSION]`. Unless the effort is `fast`, the best model is then refitted on both tables.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub validate_on: Option<String>,
-    /// The decision threshold of a binary classifier: a probability, a metric to tune it for, such as `f1`, or one of the
-    /// requirements `precision=0.9`, `recall=0.8` and `cost=FP:FN`. By default, the most probable class is predicted.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub threshold: Option<Threshold>,
-    /// The positive class of a binary target. Defaults to `1`, `true` or `yes`, or else to the rarer class.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub positive: Option<String>,
-    /// The numeric features with which the prediction must never fall (`up`) or never rise (`down`). For two classes, this
-    /// applies to the probability of the positive one. Only gradient boosting is then trained.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
-    pub monotone: BTreeMap<String, Monotone>,
-    /// The version of the training procedure. Defaults to 4. Version 1 is that of release 0.1.0, and has none of the
-    /// options `effort`, `weight`, `time`, `threshold` and `positive`.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    #[cfg_attr(feature = "schema", schemars(range(min = 1, max = 4)))]
-    pub recipe: Option<u32>,
-    /// The formats of the training file, as its upload reports them. The models read their input in these formats.
-    /// Defaults to those of the dataset's latest upload. Recipe 1 stores none.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub formats: Option<InputFormats>,
-    /// The formats that apply unless `formats` or a recipe among the hyperparameters decides.
-    #[serde(skip)]
-    #[doc(hidden)]
-    pub default_formats: InputFormats,
-    /// The resources that each work unit needs.
-    #[serde(skip_serializing_if = "NewRequirements::is_empty", default)]
-    pub requires: NewRequirements,
-}
-
-impl FitOptions {
-    /// Spells the names of columns, here and in `target`, as the table does. They may differ in case and spacing.
-    #[doc(hidden)]
-    pub fn match_columns(&mut self, target: &mut String, columns: &[Column]) {
-        let index = NameIndex::new(columns.iter().map(|column| column.name.as_str()));
-        let roles =
-            [&mut self.group, &mut self.weight, &mut self.time, &mut self.fold_column].into_iter().flatten();
-        for name in roles.chain(self.features.iter_mut().flatten()).chain([target]) {
-            if let Some(at) = index.find(name) {
-                name.clone_from(&columns[at].name);
-            }
-        }
-        let respell = |name: String| index.find(&name).map_or(name, |at| columns[at].name.clone());
-        let constraints = std::mem::take(&mut self.monotone).into_iter();
-        self.monotone = constraints.map(|(name, direction)| (respell(name), direction)).collect();
-    }
-
-    /// Returns the name of an option that is set and that needs recipe 4.
-    #[doc(hidden)]
-    pub fn first_fourth_option(&self) -> Option<&'static str> {
-        let all = [
-            ("fold_column", self.fold_column.is_some()),
-            ("validate_on", self.validate_on.is_some()),
-            ("monotone", !self.monotone.is_empty()),
-        ];
-        all.into_iter().find_map(|(name, is_set)| is_set.then_some(name))
-    }
-}
-
-/// Declares a struct with the options of the recipe between two lists of fields, to deserialize a request or the
-/// arguments of a step. `serde(flatten)` would drop the field's path and the list of valid fields from error messages.
-#[doc(hidden)]
-#[macro_export]
-macro_rules! with_recipe_fields {
-    ($(#[$attribute:meta])* $visibility:vis struct $name:ident { $($before:tt)* } .. { $($after:tt)* }) => {
-        $(#[$attribute])*
-        $visibility struct $name {
-            $($before)*
-            /// The column of sample weights.
-            weight: Option<String>,
-            /// The column that orders the rows in time. Models are then validated on later rows.
-            time: Option<String>,
-            /// The column whose values are the validation folds. A row without a value is always a training row.
-            fold_column: Option<String>,
-            /// The table to validate on: a dataset ID or name, or `file:NAME[@VERSION]`.
-            validate_on: Option<String>,
-            /// The decision threshold of a binary classifier: a probability, a metric to tune it for, such as `f1`, or one
-            /// of the requirements `precision=0.9`, `recall=0.8` and `cost=FP:FN`.
-            threshold: Option<dml_core::Threshold>,
-            /// The positive class of a binary target. Defaults to `1`, `true` or `yes`, or else to the rarer class.
-            positive: Option<String>,
-            /// The numeric features with which the prediction must never fall (`up`) or never rise (`down`).
-            monotone: Option<std::collections::BTreeMap<String, dml_core::Monotone>>,
-            /// The version of the training procedure. Defaults to 4.
-            recipe: Option<u32>,
-            /// The formats of the training file. Defaults to those of the dataset's latest upload.
-            formats: Option<$crate::table::InputFormats>,
-            $($after)*
-        }
-
-        impl $name {
-            /// Returns the options, except `effort`, `features` and `requires`, whose types differ between requests.
-            fn fit_options(&self) -> $crate::plan::FitOptions {
-                let mut options = $crate::plan::FitOptions::default();
-                options.task.clone_from(&self.task);
-                options.group.clone_from(&self.group);
-                options.validation.clone_from(&self.validation);
-                options.metric.clone_from(&self.metric);
-                options.seed.clone_from(&self.seed);
-                options.priority.clone_from(&self.priority);
-                options.weight.clone_from(&self.weight);
-                options.time.clone_from(&self.time);
-                options.fold_column.clone_from(&self.fold_column);
-                options.validate_on.clone_from(&self.validate_on);
-                options.threshold.clone_from(&self.threshold);
-                options.positive.clone_from(&self.positive);
-                options.monotone = self.monotone.clone().unwrap_or_default();
-                options.recipe.clone_from(&self.recipe);
-                options.formats.clone_from(&self.formats);
-                options
-            }
-        }
-    };
-}
 
 /// Pairs of class labels whose second one is the positive class, however frequent it is.
 const CONVENTIONAL_CLASSES: [[&str; 2]; 4] = [["0", "1"], ["-1", "1"], ["false", "true"], ["no", "yes"]];
@@ -247,7 +81,7 @@ impl RecipeRequest<'_> {
     pub(super) fn resolve(&self, target: Option<&Column>) -> Result<RequestedRecipe, PlanError> {
         let carried = self.params.iter().filter_map(|params| carried_recipe(params).transpose());
         let carried = carried.collect::<Result<Vec<_>, _>>()?;
-        let new_option = first_new_option(self.options);
+        let new_option = self.options.first_option_after(1);
         match (self.options.recipe, new_option) {
             (Some(1), None) => return Ok(RequestedRecipe::First),
             (Some(1), Some(option)) => {
@@ -286,22 +120,44 @@ impl RecipeRequest<'_> {
     }
 
     fn merge(&self, mut recipe: Recipe, target: Option<&Column>) -> Recipe {
-        let options = self.options.clone();
+        let FitOptions {
+            effort,
+            weight,
+            time,
+            fold_column,
+            threshold,
+            positive,
+            monotone,
+            recipe: version,
+            formats,
+            // The plan applies these.
+            task: _,
+            features: _,
+            group: _,
+            validation: _,
+            metric: _,
+            seed: _,
+            priority: _,
+            budget: _,
+            validate_on: _,
+            default_formats: _,
+            requires: _,
+        } = self.options.clone();
         // A carried positive class was usually inferred, so it must not fail a request with another target.
         let is_class =
             |class: &String| target.and_then(two_classes).is_some_and(|all| find_class(all, class).is_some());
-        recipe.positive = options.positive.or(recipe.positive.filter(is_class));
+        recipe.positive = positive.or(recipe.positive.filter(is_class));
         recipe.effort =
-            options.effort.unwrap_or(if self.inherits_effort { recipe.effort } else { self.default_effort });
-        recipe.version = options.recipe.unwrap_or(recipe.version);
+            effort.unwrap_or(if self.inherits_effort { recipe.effort } else { self.default_effort });
+        recipe.version = version.unwrap_or(recipe.version);
         let can_race = self.inherits_effort && recipe.rules().races && recipe.effort != Effort::Fast;
         recipe.race = recipe.race.filter(|_| can_race);
-        recipe.weight = options.weight.or(recipe.weight);
-        recipe.time = options.time.or(recipe.time);
-        recipe.fold_column = options.fold_column.or(recipe.fold_column);
-        recipe.threshold = options.threshold.or(recipe.threshold);
-        recipe.monotone.extend(options.monotone);
-        recipe.formats = options.formats.as_ref().map_or(recipe.formats, stored_formats);
+        recipe.weight = weight.or(recipe.weight);
+        recipe.time = time.or(recipe.time);
+        recipe.fold_column = fold_column.or(recipe.fold_column);
+        recipe.threshold = threshold.or(recipe.threshold);
+        recipe.monotone.extend(monotone);
+        recipe.formats = formats.as_ref().map_or(recipe.formats, stored_formats);
         recipe.is_nested = false;
         recipe
     }
@@ -335,19 +191,6 @@ pub(super) fn used_formats(
 
 fn bad_recipe(detail: String) -> PlanError {
     PlanError::new(ErrorCode::BadRecipe, detail)
-}
-
-/// Returns the name of an option that is set and that recipe 1 does not have.
-fn first_new_option(options: &FitOptions) -> Option<&'static str> {
-    let all = [
-        ("effort", options.effort.is_some()),
-        ("budget", options.budget.is_some()),
-        ("weight", options.weight.is_some()),
-        ("time", options.time.is_some()),
-        ("threshold", options.threshold.is_some()),
-        ("positive", options.positive.is_some()),
-    ];
-    all.into_iter().find_map(|(name, is_set)| is_set.then_some(name)).or(options.first_fourth_option())
 }
 
 /// Returns the recipe among a model's hyperparameters. Rejects reserved entries that a response would not contain.

@@ -52,7 +52,7 @@ impl Planner<'_> {
                 "a forecaster cannot be tuned: train it instead",
             ));
         }
-        let fourth_option = self.options.first_fourth_option();
+        let fourth_option = self.options.first_option_after(3);
         if let Some(option) =
             fourth_option.filter(|_| !recipe.is_some_and(|recipe| recipe.rules().has_fourth_options))
         {

@@ -3,7 +3,7 @@
 use dml_core::{Dataset, Params, Recipe, recipe::ENSEMBLE};
 
 use super::{PlanError, TrainingRequest};
-use crate::{Engine, engine::shape, table::InputFormats};
+use crate::{Engine, engine::shape};
 
 impl TrainingRequest {
     /// Returns a request for the same training that leaves to defaults what it can. This request must have the complete
@@ -51,16 +51,9 @@ impl TrainingRequest {
 
     /// Moves the recipe from the hyperparameters to the options. A race has no option, so it stays with its ensemble.
     fn move_to_options(&mut self, recipe: &Recipe) {
-        self.options.effort = Some(recipe.effort);
-        self.options.weight.clone_from(&recipe.weight);
-        self.options.time.clone_from(&recipe.time);
+        self.options.copy_recipe(recipe.clone());
+        self.options.formats.get_or_insert_default();
         self.forecast.clone_from(&recipe.forecast);
-        self.options.fold_column.clone_from(&recipe.fold_column);
-        self.options.threshold.clone_from(&recipe.threshold);
-        self.options.positive.clone_from(&recipe.positive);
-        self.options.monotone.clone_from(&recipe.monotone);
-        self.options.formats =
-            Some(recipe.formats.as_deref().and_then(InputFormats::from_json).unwrap_or_default());
         let mut only_race = Recipe::current(recipe.effort);
         only_race.race = recipe.race;
         self.models.retain(|model| model.kind != ENSEMBLE || recipe.race.is_some());

@@ -4,7 +4,7 @@ use dml_core::{
     Dataset, Digest, Effort, EnsembleSpec, ErrorCode, Method, ModelSpec, Params, Plan, Recipe, TrainingSpec,
     Validation,
     job::LearningProblem,
-    recipe::{ENSEMBLE, Race},
+    recipe::{ENSEMBLE, Race, RecipeFields},
     training::MAX_MODELS,
 };
 
@@ -259,13 +259,28 @@ fn check_bagging(effort: Effort, validation: Validation, candidates: usize) -> R
 
 /// Rejects the options that the members of an `ensemble` cannot have.
 fn check_ensemble_recipe(recipe: &Recipe, method: Method) -> Result<(), PlanError> {
+    let RecipeFields {
+        effort,
+        time,
+        fold_column,
+        weight,
+        threshold,
+        monotone,
+        version: _,
+        race: _,
+        positive: _,
+        metric: _,
+        is_nested: _,
+        formats: _,
+        forecast: _,
+    } = recipe.clone().into_fields();
     let options = [
-        (recipe.effort != Effort::Fast, format!("effort {}", recipe.effort.name())),
-        (recipe.time.is_some(), "time".into()),
-        (recipe.fold_column.is_some(), "fold_column or validate_on".into()),
-        (recipe.weight.is_some(), "weight".into()),
-        (recipe.threshold.is_some(), "threshold".into()),
-        (method == Method::Stacking && !recipe.monotone.is_empty(), "monotone if it stacks".into()),
+        (effort != Effort::Fast, format!("effort {}", effort.name())),
+        (time.is_some(), "time".into()),
+        (fold_column.is_some(), "fold_column or validate_on".into()),
+        (weight.is_some(), "weight".into()),
+        (threshold.is_some(), "threshold".into()),
+        (method == Method::Stacking && !monotone.is_empty(), "monotone if it stacks".into()),
     ];
     let Some((_, option)) = options.into_iter().find(|(is_set, _)| *is_set) else { return Ok(()) };
     let detail = format!(

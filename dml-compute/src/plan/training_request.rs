@@ -2,6 +2,7 @@
 
 use dml_core::{
     Effort, ForecastOptions, Method, Metric, Monotone, Params, Task, Validation, Value,
+    capabilities::ModelKind,
     recipe::{Frequency, Gaps},
 };
 use serde::{Deserialize, Deserializer, Serialize};
@@ -49,6 +50,18 @@ impl TrainingRequest {
     /// Like [`Self::new`], for a table that is passed along with the request, as to [`Trainer`](crate::Trainer).
     pub fn for_target(target: impl Into<String>) -> Self {
         Self::new("", target)
+    }
+
+    /// Returns the kind of model that the request trains. Under some efforts, an ensemble may win instead of a single model.
+    #[doc(hidden)]
+    pub fn model_kind(&self) -> ModelKind {
+        if self.forecast.is_some() || self.models.iter().any(|model| model.params.is_forecast()) {
+            ModelKind::Forecaster
+        } else if self.ensemble.is_some() {
+            ModelKind::Ensemble
+        } else {
+            ModelKind::Single
+        }
     }
 
     /// Sets the target column.
@@ -217,13 +230,15 @@ crate::with_recipe_fields! {
 #[macro_export]
 macro_rules! forecast_options {
     ($fields:expr) => {{
-        let mut options = dml_core::ForecastOptions::default();
-        options.series = $fields.series.clone().unwrap_or_default();
-        options.known = $fields.known.clone().unwrap_or_default();
-        options.frequency = $fields.frequency;
-        options.season = $fields.season;
-        options.gaps = $fields.gaps;
-        options.timezone.clone_from(&$fields.timezone);
+        let mut options = dml_core::ForecastOptions::from_fields(dml_core::recipe::ForecastFields {
+            horizon: 0,
+            series: $fields.series.clone().unwrap_or_default(),
+            known: $fields.known.clone().unwrap_or_default(),
+            frequency: $fields.frequency,
+            season: $fields.season,
+            gaps: $fields.gaps,
+            timezone: $fields.timezone.clone(),
+        });
         let is_set = $fields.horizon.is_some() || options != dml_core::ForecastOptions::default();
         options.horizon = $fields.horizon.unwrap_or(0);
         is_set.then_some(options)

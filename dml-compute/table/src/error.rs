@@ -18,14 +18,32 @@ pub struct Location {
     pub column: Option<String>,
 }
 
+impl Location {
+    const ROW: &str = "row ";
+    const LINE: [&str; 2] = [" (line ", ")"];
+
+    /// Removes the row and the line from a message that starts with a location. The failed rows of a dataset have only
+    /// such a message, so this must also read what earlier releases have stored.
+    #[doc(hidden)]
+    pub fn strip_row(message: &str) -> &str {
+        let Some(rest) = message.strip_prefix(Self::ROW) else { return message };
+        let rest = rest.trim_start_matches(|c: char| c.is_ascii_digit());
+        let [open, close] = Self::LINE;
+        let rest =
+            rest.strip_prefix(open).and_then(|line| line.split_once(close)).map_or(rest, |(_, rest)| rest);
+        rest.strip_prefix(", ").or_else(|| rest.strip_prefix(": ")).unwrap_or(message)
+    }
+}
+
 impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.row {
-            Some(row) => write!(f, "row {row}")?,
+            Some(row) => write!(f, "{}{row}", Self::ROW)?,
             None => f.write_str("the header")?,
         }
         if let Some(line) = self.line {
-            write!(f, " (line {line})")?;
+            let [open, close] = Self::LINE;
+            write!(f, "{open}{line}{close}")?;
         }
         if let Some(column) = &self.column {
             write!(f, ", column '{}'", Truncated(column))?;

@@ -18,6 +18,8 @@ use alloc::{collections::BTreeMap, string::String};
 
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)]
+pub use forecast::ForecastFields;
 pub use forecast::{FORECASTER, ForecastOptions, Frequency, Gaps};
 pub use monotone::Monotone;
 pub use race::Race;
@@ -83,38 +85,41 @@ pub enum Threshold {
     Tuned(String),
 }
 
-/// The options of a training that apply to all its models.
-#[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
-pub struct Recipe {
-    /// The version, from 2 to [`VERSION`].
-    pub version: u32,
-    /// The amount of model selection.
-    pub effort: Effort,
-    /// The settings of the race, if cheap trials decide which models are trained at full strength.
-    pub race: Option<Race>,
-    /// The column of sample weights.
-    pub weight: Option<String>,
-    /// The column that orders the rows in time. Models are then validated on rows later than their training rows.
-    pub time: Option<String>,
-    /// The column whose values are the validation folds. A row without a value is always a training row. From version 4.
-    pub fold_column: Option<String>,
-    /// The positive class of a binary target.
-    pub positive: Option<String>,
-    /// The decision threshold, or `None` to predict the most probable class.
-    pub threshold: Option<Threshold>,
-    /// The metric that the models are trained for: `mae`, `mape` or `rmsle`, or a [decision metric](Self::decision_metric).
-    /// From version 3. From version 4, also a deviance, such as `poisson_deviance` or `tweedie_deviance=1.3`.
-    pub metric: Option<String>,
-    /// `true` for the trials of a study, whose splits leave out a holdout of [`RESERVED_FRACTION`]. The best trials are
-    /// then evaluated on rows that did not select them.
-    pub is_nested: bool,
-    /// The formats of the training file, as the JSON of `dml_compute::table::InputFormats`. They do not affect the fit.
-    pub formats: Option<String>,
-    /// The constraints that every model obeys, by feature. From version 4.
-    pub monotone: BTreeMap<String, Monotone>,
-    /// The options of a forecast, whose only model is a [`FORECASTER`]. From version 4.
-    pub forecast: Option<ForecastOptions>,
+crate::with_twin! {
+    RecipeFields;
+    /// The options of a training that apply to all its models.
+    #[derive(Debug, Clone, PartialEq)]
+    #[non_exhaustive]
+    pub struct Recipe {
+        /// The version, from 2 to [`VERSION`].
+        pub version: u32,
+        /// The amount of model selection.
+        pub effort: Effort,
+        /// The settings of the race, if cheap trials decide which models are trained at full strength.
+        pub race: Option<Race>,
+        /// The column of sample weights.
+        pub weight: Option<String>,
+        /// The column that orders the rows in time. Models are then validated on rows later than their training rows.
+        pub time: Option<String>,
+        /// The column whose values are the validation folds. A row without a value is always a training row. From version 4.
+        pub fold_column: Option<String>,
+        /// The positive class of a binary target.
+        pub positive: Option<String>,
+        /// The decision threshold, or `None` to predict the most probable class.
+        pub threshold: Option<Threshold>,
+        /// The metric that the models are trained for: `mae`, `mape` or `rmsle`, or a [decision metric](Self::decision_metric).
+        /// From version 3. From version 4, also a deviance, such as `poisson_deviance` or `tweedie_deviance=1.3`.
+        pub metric: Option<String>,
+        /// `true` for the trials of a study, whose splits leave out a holdout of [`RESERVED_FRACTION`]. The best trials are
+        /// then evaluated on rows that did not select them.
+        pub is_nested: bool,
+        /// The formats of the training file, as the JSON of `dml_compute::table::InputFormats`. They do not affect the fit.
+        pub formats: Option<String>,
+        /// The constraints that every model obeys, by feature. From version 4.
+        pub monotone: BTreeMap<String, Monotone>,
+        /// The options of a forecast, whose only model is a [`FORECASTER`]. From version 4.
+        pub forecast: Option<ForecastOptions>,
+    }
 }
 
 impl Default for Recipe {

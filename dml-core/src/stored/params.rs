@@ -75,29 +75,44 @@ impl Recipe {
 
     /// Returns the hyperparameters in `params` together with this recipe, which replaces any earlier one.
     pub fn apply(&self, params: &Params) -> Params {
-        let threshold = self.threshold.clone().map(|threshold| match threshold {
+        let Self {
+            version,
+            effort,
+            race,
+            weight,
+            time,
+            fold_column,
+            positive,
+            threshold,
+            metric,
+            is_nested,
+            formats,
+            monotone,
+            forecast,
+        } = self.clone();
+        let threshold = threshold.map(|threshold| match threshold {
             Threshold::Fixed(probability) => Value::Float(probability),
             Threshold::Tuned(metric) => Value::Text(metric),
         });
-        let forecast = self.forecast.as_ref().and_then(|options| serde_json::to_string(options).ok());
+        let forecast = forecast.and_then(|options| serde_json::to_string(&options).ok());
         let options = [
-            (VERSION_KEY, Some(Value::Int(self.version.into()))),
-            (EFFORT_KEY, (self.effort != Effort::Fast).then(|| Value::Text(self.effort.name().into()))),
-            (FINALISTS_KEY, self.race.map(|race| Value::Int(race.finalists.into()))),
-            (TRIAL_PERMILLE_KEY, self.race.map(|race| Value::Int(race.trial_permille.into()))),
-            (WEIGHT_KEY, self.weight.clone().map(Value::Text)),
-            (TIME_KEY, self.time.clone().map(Value::Text)),
-            (FOLD_COLUMN_KEY, self.fold_column.clone().map(Value::Text)),
-            (POSITIVE_KEY, self.positive.clone().map(Value::Text)),
+            (VERSION_KEY, Some(Value::Int(version.into()))),
+            (EFFORT_KEY, (effort != Effort::Fast).then(|| Value::Text(effort.name().into()))),
+            (FINALISTS_KEY, race.map(|race| Value::Int(race.finalists.into()))),
+            (TRIAL_PERMILLE_KEY, race.map(|race| Value::Int(race.trial_permille.into()))),
+            (WEIGHT_KEY, weight.map(Value::Text)),
+            (TIME_KEY, time.map(Value::Text)),
+            (FOLD_COLUMN_KEY, fold_column.map(Value::Text)),
+            (POSITIVE_KEY, positive.map(Value::Text)),
             (THRESHOLD_KEY, threshold),
-            (METRIC_KEY, self.metric.clone().map(Value::Text)),
-            (FORMATS_KEY, self.formats.clone().map(Value::Text)),
+            (METRIC_KEY, metric.map(Value::Text)),
+            (FORMATS_KEY, formats.map(Value::Text)),
             (FORECAST_KEY, forecast.map(Value::Text)),
-            (NESTED_KEY, self.is_nested.then_some(Value::Bool(true))),
+            (NESTED_KEY, is_nested.then_some(Value::Bool(true))),
         ];
         let mut params = params.hyperparameters();
         params.0.extend(options.into_iter().filter_map(|(key, value)| Some((key.into(), value?))));
-        for (column, direction) in &self.monotone {
+        for (column, direction) in monotone {
             params.0.insert(format!("{MONOTONE_PREFIX}{column}"), Value::Text(direction.name().into()));
         }
         params

@@ -9,6 +9,7 @@ mod coverage;
 mod definition;
 mod expression;
 mod message;
+mod obstacle;
 mod parameter;
 mod run;
 mod schedule;
@@ -25,6 +26,8 @@ pub use definition::{
 };
 pub use expression::{Expression, ExpressionError, Type};
 pub use message::{Assignment, AttemptId, AttemptReport, Claim, DriftWatch, Grant, StopReason};
+#[doc(hidden)]
+pub use obstacle::Obstacle;
 pub use parameter::{MAX_INPUT_BYTES, Parameter, ParameterError, ParameterType, resolve_parameters};
 pub use run::{
     Attempt, AttemptLog, Cause, ItemRun, MAX_INLINE_LOG_BYTES, Run, RunRequest, RunState, StepRun, StepState,

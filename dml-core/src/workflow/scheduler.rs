@@ -12,7 +12,7 @@ use alloc::{
 use core::{cmp::Reverse, time::Duration};
 
 use super::{
-    CatchUp, QualityTrigger,
+    CatchUp, Obstacle, QualityTrigger,
     advance::AttemptEnd,
     definition::{Definition, StepDefinition},
     message::{Assignment, AttemptId, AttemptReport, Claim, DriftWatch, Grant, StopReason},
@@ -457,20 +457,27 @@ impl Scheduler {
 
     /// Like [`Self::obstacle`], but also considers whether the workers run programs for `owner`.
     pub fn obstacle_for(&self, now: Duration, owner: &str, step: &StepDefinition) -> Option<String> {
-        if now.saturating_sub(self.started) >= DISCOVERY_TIME && self.is_forbidden(owner, step) {
-            return Some(format!(
-                "no worker may run this command for the owner '{owner}': see --exec-owners"
-            ));
-        }
-        self.obstacle(now, step)
+        self.find_obstacle(now, Some(owner), step).map(|obstacle| obstacle.to_string())
     }
 
     /// Returns the reason why none of the live workers can ever run a step, if that is so.
     pub fn obstacle(&self, now: Duration, step: &StepDefinition) -> Option<String> {
+        self.find_obstacle(now, None, step).map(|obstacle| obstacle.to_string())
+    }
+
+    #[doc(hidden)]
+    pub fn find_obstacle<'a>(
+        &self,
+        now: Duration,
+        owner: Option<&'a str>,
+        step: &'a StepDefinition,
+    ) -> Option<Obstacle<'a>> {
         let workers = || self.workers.values();
-        if now.saturating_sub(self.started) < DISCOVERY_TIME || workers().any(|worker| worker.can_hold(step))
-        {
+        if now.saturating_sub(self.started) < DISCOVERY_TIME {
             return None;
+        }
+        if workers().any(|worker| worker.can_hold(step)) {
+            return owner.filter(|owner| self.is_forbidden(owner, step)).map(Obstacle::Owner);
         }
         let capability =
             step.capabilities.iter().find(|needed| !workers().any(|w| w.capabilities.contains(*needed)));
@@ -480,21 +487,13 @@ impl Scheduler {
             .iter()
             .find(|needed| !workers().any(|w| w.resources.labels.contains(*needed)));
         Some(match (capability.and_then(|capability| capability.split_once('=')), label) {
-            _ if self.workers.is_empty() => "no worker runs steps".into(),
-            (Some(("connection", name)), _) => {
-                format!("no worker has the connection '{name}': see --connections")
-            }
-            (Some(("program", name)), _) => format!("no worker may run '{name}': see --allow-exec"),
-            (Some(("engine", _)), _) => {
-                "no worker has DuckDB: run `pip install duckdb-cli` on a worker, or set DML_DUCKDB to the \
-                 program's path, and restart it"
-                    .into()
-            }
-            (Some((_, name)), _) => format!("no worker has the custom step '{name}'"),
-            (None, Some(label)) => format!("no worker has the label '{label}'"),
-            (None, None) => {
-                "no worker has all the slots, memory, labels and connections that the step needs".into()
-            }
+            _ if self.workers.is_empty() => Obstacle::Workers,
+            (Some(("connection", name)), _) => Obstacle::Connection(name),
+            (Some(("program", name)), _) => Obstacle::Program(name),
+            (Some(("engine", _)), _) => Obstacle::DuckDb,
+            (Some((_, name)), _) => Obstacle::CustomStep(name),
+            (None, Some(label)) => Obstacle::Label(label),
+            (None, None) => Obstacle::Resources,
         })
     }
 }

@@ -132,6 +132,12 @@ async fn render(
     let training_name = model.name.split_once('/').map_or("", |(training, _)| training);
     let registered = registered_version(&model);
     let path = format!("models/{}", escape(&reference));
+    let capabilities = model.capabilities();
+    let exports = [
+        ("native", "DML", Ok(())),
+        ("onnx", "ONNX", capabilities.onnx_export),
+        ("json", "JSON", capabilities.json_export),
+    ];
     let try_tab = html! {
         (try_it.render())
         @if let (Some(threshold), Some(positive)) = (model.threshold, &model.positive) {
@@ -151,15 +157,15 @@ async fn render(
     let features_tab = html! {
         (coefficients::render(&model))
         (feature_importance(&model))
-        @if model.features.is_some() && model.forecast.is_none() { div.actions { a.button.secondary href={ (path) "/dependence" } { "Partial dependence" } } }
+        @if model.features.is_some() && capabilities.partial_dependence.is_ok() { div.actions { a.button.secondary href={ (path) "/dependence" } { "Partial dependence" } } }
         (unused_features(&model))
     };
     let details_tab = html! {
         h2 { "Download" }
         div.actions {
             (report_link(&model, &reference))
-            @for (format, name) in [("native", "DML"), ("onnx", "ONNX"), ("json", "JSON")] {
-                @if format == "native" || model.forecast.is_none() {
+            @for (format, name, support) in exports {
+                @if support.is_ok() {
                     a.button.secondary href={ "v1/" (path) "/download?format=" (format) } download { "Download " (name) }
                 }
             }

@@ -150,7 +150,7 @@ fn render(
         }
         div.actions {
             div #next.actions data-live[!finished] { (next_actions(training)) }
-            @if !is_forecast(training) { a.button.secondary href={ "trainings/" (id) "/rerun" } { "Edit and rerun" } }
+            @if training.model_kind().capabilities().training_form.is_ok() { a.button.secondary href={ "trainings/" (id) "/rerun" } { "Edit and rerun" } }
             a.button.secondary href={ "jobs/" (id) } { "Timeline" }
             (layout::confirm_button(&format!("trainings/{id}/delete"), "Delete", "Delete this training, its models and all its names from every node?"))
         }
@@ -166,11 +166,6 @@ fn render(
         }
         (tabs::render([("leaderboard", "Leaderboard", leaderboard_tab), ("best", "Best model", best_tab)]))
     }
-}
-
-/// Unlike [`TrainingDetails::forecast`], this does not wait for the backtest.
-fn is_forecast(training: &TrainingDetails) -> bool {
-    training.models.iter().any(|model| model.params.is_forecast())
 }
 
 /// Stands in for the verdict of a training that has no scores.
@@ -194,7 +189,7 @@ fn next_actions(training: &TrainingDetails) -> Markup {
             a.button href={ "models/" (model) "#tab-batch" } { "Predict…" }
             a.button href={ "models/" (model) "#deploy" } { "Deploy…" }
         }
-        @if training.state == State::Succeeded && training.validation != NewValidation::Folds(0) && !is_forecast(training) {
+        @if training.state == State::Succeeded && training.validation != NewValidation::Folds(0) && training.model_kind().capabilities().out_of_fold.is_ok() {
             a.button.secondary href={ "v1/trainings/" (training.id) "/predictions?escape=formulas" } download="out-of-fold.csv"
                 title="In the order of the dataset. The reported score can differ if it is corrected for model selection, or uses a sample." {
                 "Out-of-fold predictions"

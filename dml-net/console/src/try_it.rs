@@ -67,8 +67,7 @@ impl<'a> TryIt<'a> {
         submitted: Option<Values>,
     ) -> Result<Self, ClientError> {
         let mut section = Self::empty(model, Target::Model(reference));
-        // A forecaster cannot predict the rows of its history.
-        if model.forecast.is_none() {
+        if model.capabilities().predicts_training_rows {
             section.load_row(client, number.max(1)).await;
         }
         if submitted.is_some() || section.source.is_some() {

@@ -4,7 +4,7 @@ use axum::{
     http::{HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
 };
-use dml_core::{ErrorCode, error_code::TABLE, node::Refusal};
+use dml_core::{ErrorCode, capabilities::Unsupported, error_code::TABLE, node::Refusal};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -130,6 +130,13 @@ impl IntoResponse for Problem {
         let content_type = HeaderValue::from_static("application/problem+json");
         response.headers_mut().insert(header::CONTENT_TYPE, content_type);
         response
+    }
+}
+
+#[doc(hidden)]
+impl From<Unsupported> for Problem {
+    fn from(refusal: Unsupported) -> Self {
+        Self::of(refusal.code, refusal.reason)
     }
 }
 

@@ -1,8 +1,12 @@
 //! Creation of trainings, studies and predictions together with their requirements.
 
+use dml_compute::Model;
 use dml_core::{
-    Body, Effort, JobRequirements, JobSpec, Parent, Plan, Requirements, Work, node::Response,
-    record::Metadata, resources::NEGLIGIBLE_MEMORY, retention::Marks,
+    Body, Effort, JobRequirements, JobSpec, Parent, Plan, Requirements, Work,
+    node::Response,
+    record::Metadata,
+    resources::{ALGORITHM_LABEL, NEGLIGIBLE_MEMORY, algorithm_label},
+    retention::Marks,
 };
 use dml_net_client::link::LinkError;
 use dml_net_protocol::compile_once;
@@ -65,6 +69,33 @@ impl WorkerState {
             requirements.set_estimate(role, estimator.predict(&file).max(floor(*plan)));
         }
         Ok(requirements)
+    }
+
+    /// Returns those of this worker's labels that stand for a custom algorithm of the resource. Its jobs must require them,
+    /// because they would fail on a worker without the algorithm.
+    pub async fn algorithm_labels(&self, body: &Body) -> Result<Vec<String>, LinkError> {
+        let offered = self.slots.resources().labels;
+        // Most workers have no custom algorithm, and need not parse a model file.
+        if !offered.iter().any(|label| label.starts_with(ALGORITHM_LABEL)) {
+            return Ok(Vec::new());
+        }
+        let mut algorithms = Vec::new();
+        if let Some(training) = body.as_training() {
+            algorithms.extend(training.spec.models.iter().map(|model| model.kind.clone()));
+        } else if let Some(study) = body.as_study() {
+            algorithms.extend(study.spec.spaces.iter().map(|space| space.kind.clone()));
+        } else if let Some(Work::Predict { model, .. }) = body.as_job().map(|job| &job.spec.work) {
+            let file = self.blob(*model).await?;
+            Reservation::of_request().grow_toward(3 * file.len() as u64).await?;
+            // A damaged file fails the job, on any worker.
+            if let Ok(model) = Model::from_bytes(&file) {
+                algorithms
+                    .extend(model.member_params().into_iter().flatten().map(|(algorithm, _)| algorithm));
+                algorithms.push(model.kind);
+            }
+        }
+        let labels = algorithms.iter().map(|algorithm| algorithm_label(algorithm));
+        Ok(labels.filter(|label| offered.contains(label)).collect())
     }
 
     /// Creates a resource, or adds the name to an existing one and replaces its requirements.

@@ -2,7 +2,8 @@
 
 use std::sync::LazyLock;
 
-use dml_core::{Feature, FeatureLevel};
+use dml_compute::plan::FitOptions;
+use dml_core::{Feature, FeatureLevel, Params, Recipe};
 use serde_json::Value;
 
 use crate::{
@@ -29,14 +30,17 @@ pub(super) fn level_of(kind: &str, arguments: &Value) -> Option<FeatureLevel> {
         (Register::NAME, "threshold"),
         (Train::NAME, "like"),
         (Train::NAME, "horizon"),
-        (Train::NAME, "fold_column"),
-        (Train::NAME, "validate_on"),
-        (Tune::NAME, "fold_column"),
-        (Tune::NAME, "validate_on"),
-        (Train::NAME, "monotone"),
-        (Tune::NAME, "monotone"),
     ];
     let is_used = |(step, argument): (&str, &str)| step == kind && arguments.get(argument).is_some();
+    // A step's worker sends the request, so it must know the options. Every worker with workflows knows those of recipe 3.
+    if [Train::NAME, Tune::NAME].contains(&kind) {
+        let options = arguments.as_object().into_iter().flat_map(|fields| fields.keys());
+        let mut recipe = Recipe::default();
+        recipe.version = options.map(|name| FitOptions::first_recipe_of(name)).max().unwrap_or(1);
+        if recipe.version > 3 {
+            return Some(recipe.apply(&Params::default()).feature_level());
+        }
+    }
     if kind == Predict::NAME && arguments.get("dataset").is_none() {
         return Some(Feature::Forecasts.level());
     }

@@ -199,6 +199,21 @@ impl Domain {
 }
 
 impl Algorithm {
+    /// Describes a deterministic algorithm on dense features, which has no hyperparameters and is trained only on request.
+    pub fn new(name: &'static str, about: &'static str, tasks: impl IntoIterator<Item = Task>) -> Self {
+        Self {
+            name,
+            about,
+            tasks: tasks.into_iter().collect(),
+            params: Vec::new(),
+            default: false,
+            parallel: false,
+            deterministic: true,
+            exportable: vec!["native", "json"],
+            encoding: Encoding::Dense,
+        }
+    }
+
     /// Validates hyperparameters, fills in defaults and normalizes types, so that equivalent hyperparameters
     /// have equal digests.
     pub fn check(&self, given: &Params) -> Result<Params, ParamError> {

@@ -1,7 +1,6 @@
 //! Converts a request into the form fields that yield it.
 
 use dml_compute::table::DATE_INDEX;
-use dml_core::ErrorCode;
 use dml_net_protocol::{
     format::plain_value,
     problem::Problem,
@@ -14,10 +13,7 @@ use crate::names;
 
 /// Returns the fields for a request on a dataset with these columns. Fails for a forecast, whose options the form lacks.
 pub(super) fn fields(request: &TrainingRequest, columns: &[&str]) -> Result<Vec<(String, String)>, Problem> {
-    if request.forecast.is_some() || request.models.iter().any(|model| model.params.is_forecast()) {
-        let detail = "this form cannot train a forecaster: use `dml forecast`";
-        return Err(Problem::of(ErrorCode::BadForecast, detail));
-    }
+    request.model_kind().capabilities().training_form?;
     let body = json!(request);
     let mut fields: Vec<(&str, String)> = Vec::new();
     // Most fields have the name of their option.

@@ -3,6 +3,7 @@
 use std::{str::FromStr, time::Duration};
 
 use bytesize::ByteSize;
+use dml_compute::plan::FitFields;
 use dml_compute::table::DATE_INDEX;
 use dml_core::{Effort, ErrorCode, Params, Task, Value};
 use dml_net_protocol::{
@@ -102,36 +103,38 @@ impl<'a> FormFields<'a> {
             |name| Effort::from_name(name).ok_or_else(|| Self::invalid("effort", "fast, default or best"));
         let threshold =
             |text| parse_threshold(text).map_err(|_| Self::invalid("threshold", "a probability or a metric"));
-        let mut options = FitOptions::default();
-        // The form leaves the default effort unset, unless it is asked for along with selected algorithms.
-        options.effort = self.get("effort").or(self.get("algorithm_effort")).map(effort).transpose()?;
-        options.budget = self.read("budget", "a number")?;
-        if options.budget.is_some_and(|budget| !budget.is_finite()) {
-            return Err(Self::invalid("budget", "a number"));
-        }
-        options.weight = self.column("weight");
-        options.time = self.column("time");
-        options.fold_column = self.column("fold_column");
-        options.validate_on = self.get("validate_on").map(Into::into);
-        options.threshold = self.get("threshold").map(threshold).transpose()?;
-        options.positive = self.column("positive");
-        let constraints = self.lines("monotone").map(parse_constraint).collect::<Result<_, _>>();
-        options.monotone =
-            constraints.map_err(|_| Self::invalid("monotone", "COLUMN=up or COLUMN=down on each line"))?;
-        options.recipe = self.read("recipe", "a version number")?;
         let formats = |json| {
             InputFormats::from_json(json).ok_or_else(|| Self::invalid("formats", "valid JSON formats"))
         };
-        options.formats = self.get("formats").map(formats).transpose()?;
-        options.requires = self.requirements()?;
-        options.task = self.task()?;
-        options.features = self.features(columns)?;
-        options.group = self.column("group");
-        options.metric = self.get("metric").map(Into::into);
-        options.validation = self.validation()?;
-        options.seed = self.read("seed", "a non-negative integer")?;
-        options.priority = self.read("priority", "an integer")?;
-        Ok(options)
+        let budget: Option<f64> = self.read("budget", "a number")?;
+        if budget.is_some_and(|budget| !budget.is_finite()) {
+            return Err(Self::invalid("budget", "a number"));
+        }
+        let constraints = self.lines("monotone").map(parse_constraint).collect::<Result<_, _>>();
+        Ok(FitOptions::from_fields(FitFields {
+            // The form leaves the default effort unset, unless it is asked for along with selected algorithms.
+            effort: self.get("effort").or(self.get("algorithm_effort")).map(effort).transpose()?,
+            budget,
+            weight: self.column("weight"),
+            time: self.column("time"),
+            fold_column: self.column("fold_column"),
+            validate_on: self.get("validate_on").map(Into::into),
+            threshold: self.get("threshold").map(threshold).transpose()?,
+            positive: self.column("positive"),
+            monotone: constraints
+                .map_err(|_| Self::invalid("monotone", "COLUMN=up or COLUMN=down on each line"))?,
+            recipe: self.read("recipe", "a version number")?,
+            formats: self.get("formats").map(formats).transpose()?,
+            default_formats: InputFormats::default(),
+            requires: self.requirements()?,
+            task: self.task()?,
+            features: self.features(columns)?,
+            group: self.column("group"),
+            metric: self.get("metric").map(Into::into),
+            validation: self.validation()?,
+            seed: self.read("seed", "a non-negative integer")?,
+            priority: self.read("priority", "an integer")?,
+        }))
     }
 
     fn requirements(&self) -> Result<NewRequirements, Problem> {

@@ -8,7 +8,7 @@ use std::{
 use dml_core::{
     Digest, Note,
     ledger::{Key, Ledger, Namespace, Workflow},
-    workflow::{self, Cause, Run, Scheduler, StepDefinition, StepState},
+    workflow::{self, Cause, Obstacle, Run, Scheduler, StepDefinition, StepState},
 };
 use dml_net_protocol::{
     calendar::{CronCalendar, format_time},
@@ -234,11 +234,10 @@ impl Reader<'_> {
     ) -> (StepStatus, Vec<ItemView>) {
         let stored = &run.steps[index];
         let obstacle = (stored.state == StepState::Running)
-            .then(|| self.scheduler.obstacle_for(self.now, run.key.owner(), step))
+            .then(|| self.scheduler.find_obstacle(self.now, Some(run.key.owner()), step))
             .flatten();
-        let mut items: Vec<ItemView> = (0..stored.items.len())
-            .map(|item| self.item(run, index, item, obstacle.as_deref(), has_details))
-            .collect();
+        let mut items: Vec<ItemView> =
+            (0..stored.items.len()).map(|item| self.item(run, index, item, obstacle, has_details)).collect();
         if step.for_each.is_none()
             && let Some(only) = items.pop()
         {
@@ -247,7 +246,9 @@ impl Reader<'_> {
         let statuses = || items.iter().map(|item| &item.status);
         let live = PRECEDENCE.into_iter().find(|state| statuses().any(|status| status.state == *state));
         let done = statuses().filter(|status| status.state.is_final()).count();
-        let progress = live.map(|_| obstacle.unwrap_or_else(|| format!("{done} of {} items", items.len())));
+        let progress = live.map(|_| {
+            obstacle.map_or_else(|| format!("{done} of {} items", items.len()), |found| found.to_string())
+        });
         let names: BTreeSet<&String> = statuses().flat_map(|status| status.outputs.keys()).collect();
         let status = literal!(StepStatus {
             state: live.unwrap_or(stored.state),
@@ -258,6 +259,7 @@ impl Reader<'_> {
                 .collect(),
             error: stored.error().map(Into::into),
             note: progress.or_else(|| stored.reason.clone().filter(|_| stored.state == StepState::Skipped)),
+            obstacle: live.and(obstacle).map(|found| found.code().into()),
             notes: distinct_notes(&items),
             worker: None,
             started_ms: statuses().filter_map(|status| status.started_ms).min(),
@@ -271,7 +273,7 @@ impl Reader<'_> {
         run: &Run,
         step: usize,
         index: usize,
-        obstacle: Option<&str>,
+        obstacle: Option<Obstacle>,
         has_details: bool,
     ) -> ItemView {
         let item = &run.steps[step].items[index];
@@ -279,12 +281,12 @@ impl Reader<'_> {
             (item.state == StepState::Running).then(|| self.scheduler.report(run, step, index)).flatten();
         let last = item.attempts.last();
         let delay_s = item.not_before_ms.saturating_sub(cluster_time().as_millis() as u64).div_ceil(1000);
+        let is_delayed = item.state == StepState::Retrying && delay_s > 0;
+        let obstacle = obstacle.filter(|_| report.is_none() && !is_delayed && item.needs_attempt());
         let note = match report {
             Some(report) => report.progress.clone(),
-            None if item.state == StepState::Retrying && delay_s > 0 => {
-                Some(format!("next attempt in {delay_s} s"))
-            }
-            None => obstacle.filter(|_| item.needs_attempt()).map(Into::into),
+            None if is_delayed => Some(format!("next attempt in {delay_s} s")),
+            None => obstacle.map(|found| found.to_string()),
         };
         let status = literal!(StepStatus {
             state: if report.is_some_and(|report| report.is_waiting) {
@@ -296,6 +298,7 @@ impl Reader<'_> {
             outputs: if has_details { item.outputs.clone() } else { BTreeMap::new() },
             error: last.and_then(|attempt| attempt.error.clone()),
             note,
+            obstacle: obstacle.map(|found| found.code().into()),
             notes: if has_details { item.notes.clone() } else { Vec::new() },
             worker: last.map(|attempt| attempt.worker.clone()),
             started_ms: item.attempts.first().map(|attempt| attempt.started_ms),

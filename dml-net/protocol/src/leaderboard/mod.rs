@@ -8,7 +8,9 @@ use dml_compute::{
     metrics::{Report, ThresholdGoal, heading, leaderboard_columns, report_columns},
     plan::internal::VALIDATION_COLUMN,
 };
-use dml_core::{Metric, Params, Threshold, Value, recipe::RESERVED_FRACTION, training::State};
+use dml_core::{
+    Metric, Params, Threshold, Value, capabilities::ModelKind, recipe::RESERVED_FRACTION, training::State,
+};
 
 use crate::{
     format::{counted, interval, metric_mean, number},
@@ -94,10 +96,12 @@ pub fn split_description(validation: NewValidation, time: Option<&str>, fold_col
 
 /// Returns the [`split_description`] of a training.
 pub fn training_split(training: &TrainingDetails) -> String {
-    if training.models.iter().any(|model| model.params.is_forecast()) {
-        return "a backtest".into();
+    match training.model_kind() {
+        ModelKind::Forecaster => "a backtest".into(),
+        ModelKind::Single | ModelKind::Ensemble | ModelKind::ImportedTrees | ModelKind::ImportedOnnx => {
+            split_description(training.validation, training.time.as_deref(), training.fold_column.as_deref())
+        }
     }
-    split_description(training.validation, training.time.as_deref(), training.fold_column.as_deref())
 }
 
 fn percent(fraction: f64) -> String {

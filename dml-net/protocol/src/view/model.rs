@@ -8,7 +8,10 @@ use dml_compute::{
     },
     model::Coefficients,
 };
-use dml_core::{Digest, Params, Task};
+use dml_core::{
+    Digest, Params, Task,
+    capabilities::{Capabilities, ModelKind},
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -55,6 +58,13 @@ pub struct ModelView {
     /// The class labels. Present only when a single model is requested.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub classes: Option<Vec<String>>,
+}
+
+impl ModelView {
+    #[doc(hidden)]
+    pub fn capabilities(&self) -> Capabilities {
+        ModelKind::of(&self.kind, &self.params).capabilities()
+    }
 }
 
 /// An input feature of a model.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dml_core::{Digest, Params, Task, ledger::AliasMove};
+use dml_core::{Digest, Params, Task, capabilities::ModelKind, ledger::AliasMove};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -98,7 +98,12 @@ pub struct Lineage {
 
 impl Lineage {
     /// The [`kind`](Self::kind) of an imported ONNX model.
-    pub const ONNX: &str = "onnx";
+    pub const ONNX: &str = dml_core::capabilities::ONNX;
+
+    #[doc(hidden)]
+    pub fn model_kind(&self) -> ModelKind {
+        ModelKind::of(&self.kind, &self.params)
+    }
 
     /// Returns `true` if the version's file is an ONNX model instead of a native one.
     pub fn is_onnx(&self) -> bool {

@@ -153,6 +153,10 @@ pub struct StepStatus {
     pub error: Option<String>,
     /// The progress of a running step, or the reason why it is queued or was skipped.
     pub note: Option<String>,
+    /// What the workers lack, if none can run the step: `workers`, `connection`, `program`, `duckdb`, `custom-step`, `label`,
+    /// `owner` or `resources`. `note` then has the details.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub obstacle: Option<String>,
     /// The notes and warnings of the latest attempt, once it has ended. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<Note>,

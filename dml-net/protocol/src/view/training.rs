@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, ops::Deref};
 
 use dml_compute::metrics::Report;
-use dml_core::{Digest, Effort, Monotone, Params, Task, Threshold, training::State};
+use dml_core::{Digest, Effort, Monotone, Params, Task, Threshold, capabilities::ModelKind, training::State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -60,6 +60,12 @@ pub struct TrainingView {
 }
 
 impl TrainingView {
+    /// Returns the kind of the first model, which is known before any has been trained.
+    #[doc(hidden)]
+    pub fn model_kind(&self) -> ModelKind {
+        self.models.first().map_or(ModelKind::Single, |model| ModelKind::of(&model.kind, &model.params))
+    }
+
     /// Returns a request that recreates this training on `dataset`.
     pub fn to_request(&self, dataset: impl Into<String>) -> NewTraining {
         let mut models = Vec::from_iter(&self.models);

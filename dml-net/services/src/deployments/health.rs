@@ -2,6 +2,7 @@
 
 use dml_core::{
     Scope,
+    capabilities::ModelKind,
     ledger::{Deployment, Key, LogSettings, Namespace},
 };
 use dml_net_protocol::{
@@ -16,7 +17,7 @@ use dml_net_worker::streams::now_ms;
 use super::{
     Deployments,
     decay::MIN_OUTCOMES,
-    retraining::{FORECASTER_REMEDY, serves_forecaster},
+    retraining::serving_kind,
     status::{self, own_key, version_name},
 };
 use crate::Requester;
@@ -47,10 +48,12 @@ impl Deployments<'_> {
         let decay = observation.serving().and_then(|version| version.decay.clone());
         let ledger = self.0.ledger(user, Scope::Read)?;
         // Only the alert on a decay needs this read.
-        let is_forecaster =
-            decay.is_some() && serves_forecaster(&ledger, &observation.key, &observation.deployment).await?;
+        let kind = match decay {
+            Some(_) => serving_kind(&ledger, &observation.key, &observation.deployment).await?,
+            None => ModelKind::Single,
+        };
         Ok(literal!(DeploymentHealth {
-            alerts: observation.alerts(drift.as_ref(), is_forecaster, now_ms() as u64),
+            alerts: observation.alerts(drift.as_ref(), kind, now_ms() as u64),
             trial: observation.trial(),
             decay,
             changed_ms: observation
@@ -153,7 +156,7 @@ impl Observation {
         Some(literal!(TrialView { challenger, since_ms: *updated_ms, predictions, outcomes, message }))
     }
 
-    fn alerts(&self, drift: Option<&DriftView>, is_forecaster: bool, now_ms: u64) -> Vec<Alert> {
+    fn alerts(&self, drift: Option<&DriftView>, kind: ModelKind, now_ms: u64) -> Vec<Alert> {
         let name = self.name();
         let drifted = drift.filter(|drift| drift.alarm).map(|drift| {
             let columns = Vec::from_iter(drift.columns().filter(|column| column.alarm).map(|column| column.name.as_str()));
@@ -167,7 +170,7 @@ impl Observation {
             let decay = describe_decay(&version.model, version.decay.as_ref()?);
             let next = match self.trial() {
                 Some(trial) => format!("{} is on trial", trial.challenger),
-                None if is_forecaster => FORECASTER_REMEDY.into(),
+                None if let Err(refusal) = kind.capabilities().retraining_from_log => refusal.reason.into(),
                 None => "see `dml deployment retrain`".into(),
             };
             Some(format!("the quality of '{name}' has fallen, as {decay}: {next}"))
@@ -277,7 +280,15 @@ mod tests {
             decay,
             ..VersionQuality::default()
         }));
-        assert!(observation.alerts(None, false, 0)[0].message.ends_with("see `dml deployment retrain`"));
-        assert!(observation.alerts(None, true, 0)[0].message.ends_with(FORECASTER_REMEDY));
+        assert!(
+            observation.alerts(None, ModelKind::Single, 0)[0]
+                .message
+                .ends_with("see `dml deployment retrain`")
+        );
+        assert!(
+            observation.alerts(None, ModelKind::Forecaster, 0)[0]
+                .message
+                .ends_with("schedule a workflow that trains on the current table, and deploys the result")
+        );
     }
 }

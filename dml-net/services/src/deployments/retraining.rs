@@ -2,6 +2,7 @@
 
 use dml_core::{
     ErrorCode, Feature, Metric, Note, Scope,
+    capabilities::ModelKind,
     ledger::{Deployment, Key, Namespace, Selector},
 };
 use dml_net_protocol::{
@@ -25,10 +26,6 @@ use crate::{
     ledger::UserLedger,
     registry::contract::{Contract, GraphContract},
 };
-
-/// The way to keep a forecaster current.
-pub(super) const FORECASTER_REMEDY: &str =
-    "schedule a workflow that trains on the current table, and deploys the result";
 
 /// The suffix of each workflow's name, and its definition.
 const TEMPLATES: [(&str, &str); 2] =
@@ -55,11 +52,7 @@ impl Deployments<'_> {
                 format!("{serving} was imported without a target: deploy its file again with --target");
             return Err(Problem::of(ErrorCode::TargetMissing, detail));
         }
-        if serves_forecaster(&ledger, &log.key, &log.deployment).await? {
-            let detail =
-                format!("a forecaster needs its whole history, which the log lacks: {FORECASTER_REMEDY}");
-            return Err(Problem::of(ErrorCode::BadForecast, detail));
-        }
+        serving_kind(&ledger, &log.key, &log.deployment).await?.capabilities().retraining_from_log?;
         check(&log, &contract, &new)?;
         let has_baseline = has_baseline(&ledger, &log.key, &log.deployment).await?;
         let mut view = RetrainingView::default();
@@ -205,16 +198,16 @@ fn fixed_lines(source: &str) -> impl Iterator<Item = &str> {
     source.lines().filter(|line| !VARIABLE_KEYS.iter().any(|key| line.starts_with(key)))
 }
 
-/// Returns `true` if a forecaster serves. Retraining it on the log would drop its history.
-pub(super) async fn serves_forecaster(
+/// Returns the kind of the serving model. Without one, nothing restricts the deployment.
+pub(super) async fn serving_kind(
     ledger: &UserLedger,
     key: &Key,
     deployment: &Deployment,
-) -> Result<bool, Problem> {
-    let Some(serving) = &deployment.serving else { return Ok(false) };
+) -> Result<ModelKind, Problem> {
+    let Some(serving) = &deployment.serving else { return Ok(ModelKind::Single) };
     let item = ledger.get(serving.key(key), Selector::Number(serving.number)).await?;
     let lineage = serde_json::from_str::<Lineage>(&item.version.details);
-    Ok(lineage.is_ok_and(|lineage| lineage.params.is_forecast()))
+    Ok(lineage.map_or(ModelKind::Single, |lineage| lineage.model_kind()))
 }
 
 #[cfg(test)]

@@ -29,9 +29,7 @@ pub(super) async fn compute(
 ) -> Result<DependenceView, Problem> {
     let resolved = resolve_native(cx, id).await?;
     let predictor = load(cx, resolved.digest).await?;
-    if predictor.model().is_forecaster() {
-        return Err(Problem::of(ErrorCode::NotExplainable, "a forecaster has no partial dependence"));
-    }
+    predictor.model().capabilities().partial_dependence?;
     let features = ranked_features(&predictor);
     let feature = query.feature.or_else(|| features.first().cloned()).unwrap_or_default();
     if !features.contains(&feature) {

@@ -8,7 +8,9 @@ use dml_net_sql::FeatureSetVersion;
 /// Returns the warnings for a model's file. Only the native format applies the formats of the training file.
 pub(super) fn of(model: &Model, is_native: bool) -> Vec<Note> {
     let mut notes = Vec::from_iter(FeatureSetVersion::of_model(model).as_ref().map(without_feature_set));
-    if !is_native && !model.is_forecaster() && !model.formats().is_empty() {
+    let capabilities = model.capabilities();
+    let has_exports = capabilities.onnx_export.or(capabilities.json_export).is_ok();
+    if !is_native && has_exports && !model.formats().is_empty() {
         notes.push(Note::warning(
             "export-without-formats",
             "outside DML, an export applies neither the number and date formats of the training file nor its \

@@ -24,7 +24,7 @@ use dml_compute::{
     onnx::OnnxError,
     table::{InputColumn, InputSignature, RowErrors},
 };
-use dml_core::{ColumnType, Digest, ErrorCode, Scope, record::RecordKind};
+use dml_core::{ColumnType, Digest, ErrorCode, Scope, capabilities::ModelKind, record::RecordKind};
 use dml_net_protocol::{
     compile_once,
     json::CachedJson,
@@ -147,10 +147,6 @@ impl Models<'_> {
         let resolved = resolve(&cx, id).await?;
         let (media_type, extension) = match format {
             "native" | "onnx" if resolved.is_onnx() => ("application/octet-stream", "onnx"),
-            "json" if resolved.is_onnx() => {
-                let detail = "an imported model is available only as its ONNX file: download that, or serve it with `dml deploy`";
-                return Err(Problem::of(ErrorCode::NotExportable, detail));
-            }
             "native" => ("application/octet-stream", "dml"),
             "json" => ("application/json", "json"),
             "onnx" => ("application/octet-stream", "onnx"),
@@ -159,6 +155,10 @@ impl Models<'_> {
                 return Err(Problem::of(ErrorCode::UnknownFormat, detail).with_status(400_u16));
             }
         };
+        // An ONNX model is never loaded here, because this worker may lack its runtime.
+        if format == "json" && resolved.is_onnx() {
+            ModelKind::ImportedOnnx.capabilities().json_export?;
+        }
         let name = match &resolved.source {
             ModelSource::Training { snapshot, index, .. } => {
                 snapshot.training.spec.model_names().swap_remove(*index)
@@ -196,18 +196,8 @@ impl Models<'_> {
         } else {
             let is_json = format == "json";
             let predictor = load(&cx, resolved.digest).await?;
-            if predictor.model().is_imported() {
-                return Err(Problem::of(
-                    ErrorCode::NotExportable,
-                    "an imported tree model is available only in the native format",
-                ));
-            }
-            if predictor.model().is_forecaster() {
-                return Err(Problem::of(
-                    ErrorCode::NotExportable,
-                    "a forecaster is available only in the native format",
-                ));
-            }
+            let capabilities = predictor.model().capabilities();
+            (if is_json { capabilities.json_export } else { capabilities.onnx_export })?;
             // The export must not depend on the owner, as the ID of a private model does.
             let id = if cx.worker.link.is_isolated().await? { resolved.digest } else { resolved.id };
             // A compact forest expands most. The model itself cannot be evicted meanwhile, so both must fit.
@@ -267,7 +257,7 @@ impl Models<'_> {
                 let rows = input.decode(&batch?)?;
                 let (valid, _) = RowErrors::split(&rows);
                 predictor.check_categories(&valid, &mut values)?;
-                Ok(if predictor.model().is_forecaster() { rows } else { valid })
+                Ok(rows)
             }))?;
             let notes = [input.notes, values.notes(), Vec::from_iter(unknown_class_note(&report))].concat();
             Ok((report, notes))

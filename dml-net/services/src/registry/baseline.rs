@@ -40,9 +40,8 @@ pub(crate) async fn measure(
 ) -> Result<Baseline, Problem> {
     let mut rows = sample(cx, id).await?;
     let mut validation = Validation::default();
-    // A forecaster cannot predict the rows of its history.
-    let is_forecaster = model.model().is_forecaster();
-    if let Some(trained) = trained.filter(|_| !is_forecaster) {
+    let can_predict_rows = model.model().capabilities().predicts_training_rows;
+    if let Some(trained) = trained.filter(|_| can_predict_rows) {
         match super::validation_scores::measure(cx, &model, trained).await {
             Ok(measured) => validation = measured,
             Err(error) if is_outage(&error) => return Err(error),
@@ -51,7 +50,7 @@ pub(crate) async fn measure(
     }
     let fit = move || -> Result<Baseline, PredictError> {
         let started = Instant::now();
-        if let Some(batch) = rows.first().filter(|_| !is_forecaster) {
+        if let Some(batch) = rows.first().filter(|_| can_predict_rows) {
             model.scores(&sample_rows(batch, TIMED_ROWS)?)?;
         }
         let affordable = SAMPLE_TIME.div_duration_f64(started.elapsed()) * TIMED_ROWS as f64;

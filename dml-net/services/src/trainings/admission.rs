@@ -135,8 +135,9 @@ pub(super) async fn admit_training(
 }
 
 async fn assess(cx: &Context, body: &mut Body, requested: &NewRequirements) -> Result<Admission, Problem> {
-    let declared = check_requirements(requested)?;
     let worker = &cx.worker;
+    let mut declared = check_requirements(requested)?;
+    declared.labels.extend(worker.algorithm_labels(body).await?);
     let requirements = worker.estimate(body, declared.clone(), worker.slots.resources().threads).await?;
     if requirements == JobRequirements::default() {
         return Ok(Admission::Admitted(requirements));

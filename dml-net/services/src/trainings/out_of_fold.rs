@@ -7,7 +7,7 @@ use dml_compute::{
     plan::internal::{Leaderboard, ranking_metric},
     table::{OutputFormat, TimeSpellings},
 };
-use dml_core::{Dataset, ErrorCode, Method, Scope, TrainingSpec, training::State};
+use dml_core::{Dataset, ErrorCode, Method, Scope, TrainingSpec, capabilities::ModelKind, training::State};
 use dml_net_protocol::{
     compile_once,
     format::metric,
@@ -53,11 +53,7 @@ impl Trainings<'_> {
             return Err(Problem::not_found("a registered version has no validation rows: name its training"));
         };
         let spec = &snapshot.training.spec;
-        if spec.is_forecast() {
-            let detail =
-                "a forecaster has no out-of-fold predictions: see the backtest of a series in its plot";
-            return Err(Problem::of(dml_core::ErrorCode::BadForecast, detail));
-        }
+        ModelKind::of(&spec.models[*index].kind, &spec.models[*index].params).capabilities().out_of_fold?;
         check_validated(snapshot, *index, *is_whole)?;
         // The predictions describe the rows, so a reader of the training must also be one of its dataset. The worker's cache
         // may still hold a deleted one.

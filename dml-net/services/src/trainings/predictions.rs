@@ -64,14 +64,10 @@ impl Predictions<'_> {
     ) -> Result<(Created<PredictionDetails>, Option<String>), Problem> {
         let cx = self.0.authorize(user, Scope::Write)?;
         let resolved = model_resolution::resolve_native(&cx, &request.model).await?;
-        // The results of a job must be bit-identical on every worker.
-        if resolved.is_onnx() {
-            let detail = "an ONNX model has no stored predictions: use `dml predict`, or `dml deploy` and `dml task submit`";
-            return Err(Problem::of(dml_core::ErrorCode::ImportedModel, detail));
-        }
         // The response has only the digest of the model's file, which users do not know it by.
         dml_net_worker::audit::note("model", resolved.version().unwrap_or_else(|| resolved.id.to_string()));
         let predictor = model_loader::load(&cx, resolved.digest).await?;
+        predictor.model().capabilities().stored_predictions?;
         if let Some(coverage) = request.interval {
             predictor.model().check_interval(coverage)?;
         }

@@ -6,7 +6,6 @@ use dml_compute::table::Note;
 #[doc(hidden)]
 pub fn add_decoding_notes(total: &mut Vec<Note>, batch: &[Note]) {
     for note in batch.iter().flat_map(by_column) {
-        let found = split_count(&note.message);
         let same = total.iter_mut().find(|known| {
             known.code == note.code && known.warning == note.warning && known.columns == note.columns
         });
@@ -15,8 +14,8 @@ pub fn add_decoding_notes(total: &mut Vec<Note>, batch: &[Note]) {
             continue;
         };
         known.more_columns = known.more_columns.max(note.more_columns);
-        if let Some(((before, rest), (added, _))) = split_count(&known.message).zip(found) {
-            known.message = format!("{} values such as {rest}", before.saturating_add(added));
+        if known.value_count > 0 {
+            *known = known.clone().counting(known.value_count.saturating_add(note.value_count));
         }
     }
 }
@@ -32,13 +31,6 @@ fn by_column(note: &Note) -> Vec<Note> {
         other
     });
     std::iter::once(first).chain(others).collect()
-}
-
-/// Returns the count of a message that starts like `3 values such as`, and the text after those words.
-fn split_count(message: &str) -> Option<(u64, &str)> {
-    let (values, rest) = message.split_once(" such as ")?;
-    let count = values.strip_suffix(" values").or_else(|| values.strip_suffix(" value"))?;
-    Some((count.parse().ok()?, rest))
 }
 
 #[cfg(test)]

@@ -98,7 +98,7 @@ pub(super) async fn run(step: &RunningStep, index: u32) -> Result<(), StepError>
         step,
         model: &model,
         sampled: Some(sampled.clone()),
-        describe: |problem| without_position(&problem.detail),
+        describe: without_position,
         record: &|time, done, failed| record(step, &version, time, done, failed),
     };
     let mut outcomes = match predictor.predict(&queries, &mut notes.values).await {

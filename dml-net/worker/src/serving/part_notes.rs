@@ -11,17 +11,20 @@ use super::decoding_notes::add_decoding_notes;
 /// The version of the format.
 const FORMAT: u32 = 1;
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct PartNotes {
     format: u32,
     /// The notes from decoding the rows of a dataset.
     decoding: Vec<Note>,
+    /// The [`Note::value_count`] of each of those, in the encoded form only. Releases up to 0.4.0 omit it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    value_counts: Vec<u64>,
     pub(super) values: CategoryReport,
 }
 
 impl PartNotes {
     pub(super) fn new(decoding: Vec<Note>) -> Self {
-        Self { format: FORMAT, decoding, values: CategoryReport::default() }
+        Self { format: FORMAT, decoding, value_counts: Vec::new(), values: CategoryReport::default() }
     }
 
     /// Adds the counts of a later part.
@@ -35,13 +38,27 @@ impl PartNotes {
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("notes have string keys")
+        let mut stored = self.clone();
+        if self.decoding.iter().any(|note| note.value_count > 0) {
+            stored.value_counts = self.decoding.iter().map(|note| note.value_count).collect();
+        }
+        serde_json::to_vec(&stored).expect("notes have string keys")
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, String> {
         let notes = serde_json::from_slice::<Self>(bytes).ok().filter(|notes| notes.format == FORMAT);
-        notes.ok_or_else(|| "a part's notes have a format that this worker does not know".into())
+        let mut notes = notes.ok_or("a part's notes have a format that this worker does not know")?;
+        let mut counts = std::mem::take(&mut notes.value_counts).into_iter();
+        for note in &mut notes.decoding {
+            note.value_count = counts.next().or_else(|| released_count(&note.message)).unwrap_or(0);
+        }
+        Ok(notes)
     }
+}
+
+/// Returns the count in a message of a release up to 0.4.0, which starts like `3 values such as`.
+fn released_count(message: &str) -> Option<u64> {
+    message.split_once(" such as ")?.0.split_once(" value")?.0.parse().ok()
 }
 
 #[cfg(test)]
@@ -50,6 +67,19 @@ mod tests {
 
     /// Never change it. A new format gets a file of its own.
     const VERSION_1: &str = include_str!("../../tests/fixtures/part-notes-1.json");
+
+    #[test]
+    fn counts_add_up_in_any_wording_and_from_earlier_releases() {
+        let sum = |bytes: &[u8]| {
+            let mut total = PartNotes::decode(bytes).unwrap();
+            total.merge(PartNotes::decode(bytes).unwrap());
+            total.notes().remove(0).message
+        };
+        let reworded = PartNotes::new(vec![Note::warning("infinite", "like 'inf'").counting(1)]);
+        assert_eq!(sum(&reworded.encode()), "2 values like 'inf'");
+        let released = PartNotes::new(vec![Note::warning("infinite", "3 values such as 'inf'")]);
+        assert_eq!(sum(&released.encode()), "6 values such as 'inf'");
+    }
 
     #[test]
     fn version_1_is_read_and_added_up() {

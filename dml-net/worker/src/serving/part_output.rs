@@ -4,7 +4,8 @@ use std::{collections::VecDeque, sync::Arc};
 
 use arrow_array::{ArrayRef, Int64Array, RecordBatch, StringArray, cast::AsArray, new_null_array};
 use arrow_schema::ArrowError;
-use dml_compute::table::RowErrors;
+use dml_compute::table::{Location, RowErrors};
+use dml_net_protocol::problem::Problem;
 
 use super::task_input::TaskPart;
 
@@ -16,7 +17,10 @@ pub(super) type Outcome = Result<RecordBatch, String>;
 
 /// Inserts the errors of the unreadable rows among the outcomes of the others.
 pub(super) fn with_unreadable(outcomes: Vec<Outcome>, unreadable: &RowErrors) -> Vec<Outcome> {
-    with_errors(outcomes, unreadable.iter().map(|(row, error)| (row, without_position(error))).collect())
+    with_errors(
+        outcomes,
+        unreadable.iter().map(|(row, error)| (row, Location::strip_row(error).into())).collect(),
+    )
 }
 
 /// Inserts errors, which are ordered by their rows, among the outcomes of the other rows.
@@ -45,16 +49,15 @@ pub(super) fn with_errors(outcomes: Vec<Outcome>, errors: Vec<(usize, String)>) 
     all
 }
 
-/// Removes a position such as `row 1` or `row 2 (line 3)` from an error. It may count within a batch, and the output states
-/// the real one.
-pub(super) fn without_position(error: &str) -> String {
-    let Some(rest) = error.strip_prefix("row ").or_else(|| error.strip_prefix("image ")) else {
-        return error.into();
-    };
-    let rest = rest.trim_start_matches(|c: char| c.is_ascii_digit());
-    let rest =
-        rest.strip_prefix(" (line ").and_then(|line| line.split_once(')')).map_or(rest, |(_, rest)| rest);
-    rest.strip_prefix(", ").or_else(|| rest.strip_prefix(": ")).unwrap_or(error).into()
+/// Returns the message of a query's error without its position, which counts within a batch. The output states the real one.
+pub(super) fn without_position(problem: &Problem) -> String {
+    let of_image = problem.row.and_then(|row| problem.detail.strip_prefix(&image_position(row)));
+    of_image.unwrap_or_else(|| Location::strip_row(&problem.detail)).into()
+}
+
+/// Returns the start of the message on an image.
+pub(super) fn image_position(row: u64) -> String {
+    format!("image {row}: ")
 }
 
 /// Returns the first error in a part's result.

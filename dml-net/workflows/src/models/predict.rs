@@ -142,7 +142,7 @@ async fn forecast(arguments: PredictArguments, context: &StepContext) -> Result<
     let model = client
         .model(&arguments.model.ok_or_else(|| StepError::permanent("missing field `dataset`"))?)
         .await?;
-    if !model.params.is_forecast() {
+    if !model.capabilities().forecasts {
         return Err(StepError::permanent("missing field `dataset`, which only a forecaster can do without"));
     }
     let mut query = ForecastQuery::default();

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use dml_compute::table::ERROR_COLUMN;
+use dml_core::Note;
 use dml_net_client::ClientError;
 use dml_net_protocol::{
     format::counted,
@@ -85,6 +86,8 @@ impl Step for SqlStep {
         let mut outputs = SqlOutputs { rows: summary.rows, ..SqlOutputs::default() };
         match arguments.output {
             SqlOutput::Dataset if summary.rows == 0 && !arguments.allow_empty => {
+                // A step's error has no code, so this note lets a client recognize it.
+                context.add_notes(&[Note::info("no-rows", "no dataset was stored")]);
                 return Err(StepError::permanent(
                     "the query returned no rows: check its conditions, or set allow_empty = true in the step",
                 ));

@@ -5,7 +5,7 @@ use super::{
     dates::{likely_orders, missing_offset_note},
 };
 use crate::{
-    Note, counted,
+    Note,
     csv::infer::Occurrences,
     reader::signature::Origin,
     values::value::{
@@ -132,9 +132,7 @@ impl CellDecoder<'_> {
     /// Returns the notes on the cells so far.
     pub(crate) fn notes(&self, table: &TableFindings) -> Vec<Note> {
         let findings = &self.findings;
-        let such = |values: &Occurrences| {
-            format!("{} such as '{}'", counted(values.count, "value"), values.example())
-        };
+        let such = |values: &Occurrences| format!("such as '{}'", values.example());
         let mut notes = Vec::new();
         let evident = if findings.marks == [false; 2] { table.marks } else { findings.marks };
         for (mark, other, symbol) in [(Point, Comma, ","), (Comma, Point, ".")] {
@@ -158,7 +156,8 @@ impl CellDecoder<'_> {
             notes.push(note.suggest("; to state the order, use", "date_format", Some(order.name())));
         }
         if findings.local_times.any() {
-            notes.push(missing_offset_note(&such(&findings.local_times)));
+            notes
+                .push(missing_offset_note(&such(&findings.local_times)).counting(findings.local_times.count));
         }
         if self.assumed.quoted_markers {
             let message = "a marker such as NA was read as a category in quotes, and as missing without them";
@@ -166,13 +165,14 @@ impl CellDecoder<'_> {
         }
         if let Some(unit) = findings.unit.as_ref().filter(|_| findings.other_units.any()) {
             let message = format!("{} not in '{unit}', and not converted", such(&findings.other_units));
-            notes.push(Note::warning("mixed-formats", message));
+            notes.push(Note::warning("mixed-formats", message).counting(findings.other_units.count));
         } else if findings.unit.as_deref() == Some("%") && self.column.format.unit.is_none() {
             let message =
                 "percentages were divided by 100, but the model does not record that it was trained on any";
             notes.push(Note::warning("number-format", message));
         } else if findings.formatted.any() && self.column.format.is_empty() {
-            notes.push(Note::info("number-format", format!("{} read as numbers", such(&findings.formatted))));
+            let message = format!("{} read as numbers", such(&findings.formatted));
+            notes.push(Note::info("number-format", message).counting(findings.formatted.count));
         }
         let gaps = [
             (&findings.placeholders, "missing-marker"),
@@ -180,7 +180,9 @@ impl CellDecoder<'_> {
             (&findings.strays, "stray-values"),
         ];
         for (values, code) in gaps.into_iter().filter(|(values, _)| values.any()) {
-            notes.push(Note::warning(code, format!("{} read as missing", such(values))));
+            notes.push(
+                Note::warning(code, format!("{} read as missing", such(values))).counting(values.count),
+            );
         }
         notes.into_iter().map(|note| note.in_column(&self.column.name)).collect()
     }

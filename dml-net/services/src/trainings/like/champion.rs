@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dml_compute::{Model, model::FEATURE_SET_MARKER, table::InputFormats};
+use dml_compute::{Model, model::FEATURE_SET_MARKER};
 use dml_core::{Effort, Note, Params, Recipe, Threshold, ledger::Namespace};
 use dml_net_protocol::{
     ledger::Consistency,
@@ -236,15 +236,8 @@ fn request_for(model: &Model) -> TrainingRequest {
 fn set_recipe(options: &mut FitOptions, recipe: Option<Recipe>) {
     options.recipe = Some(recipe.as_ref().map_or(1, |recipe| recipe.version));
     let Some(recipe) = recipe else { return };
-    options.effort = Some(recipe.effort);
-    options.weight = recipe.weight;
-    options.time = recipe.time;
-    options.fold_column = recipe.fold_column;
-    options.threshold = recipe.threshold;
-    options.positive = recipe.positive;
-    options.monotone = recipe.monotone;
-    options.metric = recipe.metric;
-    options.formats = recipe.formats.as_deref().and_then(InputFormats::from_json);
+    options.metric.clone_from(&recipe.metric);
+    options.copy_recipe(recipe);
 }
 
 fn new_model(kind: &str, params: &Params) -> NewModel {

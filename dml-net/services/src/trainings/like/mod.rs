@@ -4,8 +4,11 @@ mod champion;
 mod portfolio;
 mod table;
 
-use dml_compute::{plan::internal::VALIDATION_COLUMN, table::condense};
-use dml_core::{Effort, ErrorCode, ForecastOptions, Note, Scope};
+use dml_compute::{
+    plan::{FitFields, FitOptions, internal::VALIDATION_COLUMN},
+    table::condense,
+};
+use dml_core::{Effort, ErrorCode, ForecastOptions, Note, Scope, recipe::ForecastFields};
 use dml_net_protocol::{
     compile_once, literal,
     problem::Problem,
@@ -69,36 +72,12 @@ fn merge(mut own: TrainingRequest, given: &TrainingRequest, notes: &mut Vec<Note
     if request.models.is_empty() {
         request.models = own.models;
     }
-    let options = &mut request.options;
-    options.task = options.task.or(own.options.task);
-    options.features = options.features.take().or(own.options.features);
-    options.group = options.group.take().or(own.options.group);
-    options.validation = options.validation.or(own.options.validation);
-    options.metric = options.metric.take().or(own.options.metric);
-    options.seed = options.seed.or(own.options.seed);
-    options.effort = options.effort.or(own.options.effort);
-    options.budget = options.budget.or(own.options.budget);
-    options.weight = options.weight.take().or(own.options.weight);
-    options.time = options.time.take().or(own.options.time);
-    options.fold_column = options.fold_column.take().or(own.options.fold_column);
-    options.threshold = options.threshold.take().or(own.options.threshold);
-    options.positive = options.positive.take().or(own.options.positive);
-    options.formats = options.formats.take().or(own.options.formats);
-    options.monotone = own.options.monotone.into_iter().chain(given.options.monotone.clone()).collect();
+    request.options = merge_options(request.options, own.options);
 
+    let options = &request.options;
     let has_own_folds = options.fold_column.is_some() || options.validate_on.is_some();
     let has_column = options.weight.is_some() || options.time.is_some() || has_own_folds;
     let changes_fit = has_column || options.threshold.is_some();
-    let has_later_option =
-        changes_fit || options.effort.is_some() || options.budget.is_some() || options.positive.is_some();
-    let first_recipe = match options.first_fourth_option() {
-        Some(_) => 4,
-        None if options.time.is_some() && options.group.is_some() => 4,
-        None if has_later_option => 2,
-        None => 1,
-    };
-    options.recipe = options.recipe.or(own.options.recipe.filter(|version| *version >= first_recipe));
-
     let excludes_ensemble = changes_fit
         || options.effort.is_some_and(|effort| effort != Effort::Fast)
         || matches!(options.validation, Some(NewValidation::Folds(_)))
@@ -148,21 +127,46 @@ fn remove_contradictions(own: &mut TrainingRequest, given: &TrainingRequest) {
     }
 }
 
+/// Fills in the options that the request does not set.
+fn merge_options(given: FitOptions, own: FitOptions) -> FitOptions {
+    let mut merged = FitOptions::from_fields(FitFields {
+        task: given.task.or(own.task),
+        features: given.features.or(own.features),
+        group: given.group.or(own.group),
+        validation: given.validation.or(own.validation),
+        metric: given.metric.or(own.metric),
+        seed: given.seed.or(own.seed),
+        effort: given.effort.or(own.effort),
+        budget: given.budget.or(own.budget),
+        weight: given.weight.or(own.weight),
+        time: given.time.or(own.time),
+        fold_column: given.fold_column.or(own.fold_column),
+        threshold: given.threshold.or(own.threshold),
+        positive: given.positive.or(own.positive),
+        formats: given.formats.or(own.formats),
+        monotone: own.monotone.into_iter().chain(given.monotone).collect(),
+        recipe: given.recipe,
+        // These are not repeated.
+        priority: given.priority,
+        validate_on: given.validate_on,
+        default_formats: given.default_formats,
+        requires: given.requires,
+    });
+    merged.recipe = merged.recipe.or(own.recipe.filter(|version| *version >= merged.first_recipe()));
+    merged
+}
+
 /// Fills in the options of a forecast that the request does not set.
-fn merge_forecast(mut given: ForecastOptions, own: ForecastOptions) -> ForecastOptions {
-    for (given, own) in [(&mut given.series, own.series), (&mut given.known, own.known)] {
-        if given.is_empty() {
-            *given = own;
-        }
-    }
-    if given.horizon == 0 {
-        given.horizon = own.horizon;
-    }
-    given.frequency = given.frequency.or(own.frequency);
-    given.season = given.season.or(own.season);
-    given.gaps = given.gaps.or(own.gaps);
-    given.timezone = given.timezone.or(own.timezone);
-    given
+fn merge_forecast(given: ForecastOptions, own: ForecastOptions) -> ForecastOptions {
+    ForecastOptions::from_fields(ForecastFields {
+        horizon: if given.horizon == 0 { own.horizon } else { given.horizon },
+        series: if given.series.is_empty() { own.series } else { given.series },
+        known: if given.known.is_empty() { own.known } else { given.known },
+        frequency: given.frequency.or(own.frequency),
+        season: given.season.or(own.season),
+        gaps: given.gaps.or(own.gaps),
+        timezone: given.timezone.or(own.timezone),
+    })
 }
 
 #[cfg(test)]

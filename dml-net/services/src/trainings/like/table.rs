@@ -140,23 +140,11 @@ fn merge_formats(own: Option<InputFormats>, table: &DatasetDetails) -> InputForm
 
 /// Drops the champion's weight, group, time and fold columns if the table lacks them, as a prediction log does.
 fn drop_absent_roles(given: &FitOptions, options: &mut FitOptions, dataset: &Dataset, notes: &mut Vec<Note>) {
-    let roles = [
-        (&given.weight, &mut options.weight, "weight column, so all rows count equally"),
-        (
-            &given.group,
-            &mut options.group,
-            "group column, so the split ignores groups and scores may be optimistic",
-        ),
-        (&given.time, &mut options.time, "time column, so the split is random and scores may be optimistic"),
-        (
-            &given.fold_column,
-            &mut options.fold_column,
-            "fold column, so the split is random and scores may be optimistic",
-        ),
-    ];
-    for (given, column, effect) in roles {
-        if let Some(name) = column.take_if(|name| given.is_none() && dataset.column(name).is_none()) {
-            let message = format!("the table lacks the champion's {effect}");
+    for (given, role) in given.clone().column_roles().into_iter().zip(options.column_roles()) {
+        if let Some(name) =
+            role.column.take_if(|name| given.column.is_none() && dataset.column(name).is_none())
+        {
+            let message = format!("the table lacks the champion's {} column, so {}", role.name, role.without);
             notes.push(Note::warning("like-option-dropped", message).in_column(&name));
         }
     }

@@ -53,8 +53,9 @@ use self::{
     table_input::TableInput,
     wire::{ImagePipeline, Request},
 };
-use super::runtime::{
-    LoadedModel, ModelRuntime, ModelSignature, Predictions, Queries, RuntimeOutput, no_scores,
+use super::{
+    part_output::image_position,
+    runtime::{LoadedModel, ModelRuntime, ModelSignature, Predictions, Queries, RuntimeOutput, no_scores},
 };
 
 pub use declaration::{Channels, Declaration, DeclarationError, Interpolation, TensorLayout};
@@ -265,7 +266,7 @@ impl OnnxModel {
         // Names the image that caused a problem, given the number of those in earlier runs.
         let locate = |problem: Problem, earlier: u64| match problem.row.map(|row| earlier + row) {
             Some(row) if files.len() > 1 => {
-                Problem { detail: format!("image {row}: {problem}"), row: Some(row), ..problem }
+                Problem { detail: format!("{}{problem}", image_position(row)), row: Some(row), ..problem }
             }
             Some(_) | None => problem,
         };

@@ -1,0 +1,313 @@
+//! The options that trainings and studies share.
+//!
+//! Code that must handle every option names all fields, without `..`, so that it fails to compile when one is added. Other
+//! crates do so through `FitFields`.
+
+use std::collections::BTreeMap;
+
+use dml_core::{Column, Effort, Monotone, Recipe, Task, Threshold, recipe::RecipeFields};
+use serde::Serialize;
+
+use super::{NewRequirements, NewValidation};
+use crate::table::{InputFormats, NameIndex};
+
+dml_core::with_twin! {
+    FitFields;
+    /// The options of a training or study that apply to all its models.
+    #[derive(Debug, Clone, Default, PartialEq, Serialize)]
+    #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+    #[non_exhaustive]
+    pub struct FitOptions {
+        /// Regression or classification. By default, a target of text, booleans or two distinct numbers is classified.
+        #[serde(skip_serializing_if = "Option::is_none", default)]
+        pub task: Option<Task>,
+        /// The feature columns. Defaults to all columns except the target, `group` and `weight`.
+        #[serde(skip_serializing_if = "Option::is_none", default)]
+        pub features: Option<Vec<String>>,
+        /// The group column. Rows with the same value in it (such as a patient ID) stay on one side of the train/test
+        /// split.
+        #[serde(skip_serializing_if = "Option::is_none", default)]
+        pub group: Option<String>,
+        /// The validation method. Defaults to a 20% holdout or to cross-validation, depending on the effort and the size
+        /// of the table.
+        #[serde(skip_serializing_if = "Option::is_none", default)]
+        pub validation: Option<NewValidation>,
+        /// The metric that ranks the models or trials, such as `macro_f1`. Defaults to RMSE for regression, and to log loss for
+        /// classification, or to accuracy for named models with effort `fast`.
+        #[serde(skip_serializing_if = "Option::is_none", default)]
+        pub metric: Option<String>,
+        /// The random seed. Defaults to 0.
+        #[serde(skip_serializing_if = "Option::is_none", default)]
+        pub seed: Option<u64>,
+        /// The scheduling priority. Higher values run first. Defaults to 0.
+        #[serde(skip_serializing_if = "Option::is_none", default)]
+        pub priority: Option<i32>,
+        /// The amount of model selection in a training. Defaults to `default`, or to `fast` if the request has `models`
+        /// or `ensemble`.
+        #[serde(skip_serializing_if = "Option::is_none", default)]
+        pub effort: Option<Effort>,
+        /// The factor on the work of the portfolio of effort `default` or `best`, from 0.01 to 100. Defaults to 1.
+        #[serde(skip_serializing_if = "Option::is_none", default)]
+        #[cfg_attr(feature = "schema", schemars(range(min = 0.01, max = 100)))]
+        pub budget: Option<f64>,
+        /// The column of sample weights, which must be non-negative numbers. It is not a feature.
+        #[serde(skip_serializing_if = "Option::is_none", default)]
+        pub weight: Option<String>,
+        /// The date or numeric column that orders the rows. Models are validated on rows later than their training rows.
+        #[serde(skip_serializing_if = "Option::is_none", default)]
+        pub time: Option<String>,
+        /// The column whose values are the validation folds, at most 64. A row without a value is always a training row, so a
+        /// single value makes a holdout. The column is not a feature.
+        #[serde(skip_serializing_if = "Option::is_none", default)]
+        pub fold_column: Option<String>,
+        /// The table to validate on, which needs all columns of the training table: a dataset ID or name, or
+        /// `file:NAME[@VERSION]`. Unless the effort is `fast`, the best model is then refitted on both tables.
+        #[serde(skip_serializing_if = "Option::is_none", default)]
+        pub validate_on: Option<String>,
+        /// The decision threshold of a binary classifier: a probability, a metric to tune it for, such as `f1`, or one of the
+        /// requirements `precision=0.9`, `recall=0.8` and `cost=FP:FN`. By default, the most probable class is predicted.
+        #[serde(skip_serializing_if = "Option::is_none", default)]
+        pub threshold: Option<Threshold>,
+        /// The positive class of a binary target. Defaults to `1`, `true` or `yes`, or else to the rarer class.
+        #[serde(skip_serializing_if = "Option::is_none", default)]
+        pub positive: Option<String>,
+        /// The numeric features with which the prediction must never fall (`up`) or never rise (`down`). For two classes, this
+        /// applies to the probability of the positive one. Only gradient boosting is then trained.
+        #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
+        pub monotone: BTreeMap<String, Monotone>,
+        /// The version of the training procedure. Defaults to 4. Version 1 is that of release 0.1.0, and has none of the
+        /// options `effort`, `weight`, `time`, `threshold` and `positive`.
+        #[serde(skip_serializing_if = "Option::is_none", default)]
+        #[cfg_attr(feature = "schema", schemars(range(min = 1, max = 4)))]
+        pub recipe: Option<u32>,
+        /// The formats of the training file, as its upload reports them. The models read their input in these formats.
+        /// Defaults to those of the dataset's latest upload. Recipe 1 stores none.
+        #[serde(skip_serializing_if = "Option::is_none", default)]
+        pub formats: Option<InputFormats>,
+        /// The formats that apply unless `formats` or a recipe among the hyperparameters decides.
+        #[serde(skip)]
+        #[doc(hidden)]
+        pub default_formats: InputFormats,
+        /// The resources that each work unit needs.
+        #[serde(skip_serializing_if = "NewRequirements::is_empty", default)]
+        pub requires: NewRequirements,
+    }
+}
+
+/// A column that an option names, other than the features.
+#[doc(hidden)]
+pub struct ColumnRole<'a> {
+    pub column: &'a mut Option<String>,
+    /// The role, as in "the weight column".
+    pub name: &'static str,
+    /// The consequence of training without the column.
+    pub without: &'static str,
+}
+
+impl FitOptions {
+    /// Spells the names of columns, here and in `target`, as the table does. They may differ in case and spacing.
+    #[doc(hidden)]
+    pub fn match_columns(&mut self, target: &mut String, columns: &[Column]) {
+        let index = NameIndex::new(columns.iter().map(|column| column.name.as_str()));
+        let respell = |name: &mut String| {
+            if let Some(at) = index.find(name) {
+                name.clone_from(&columns[at].name);
+            }
+        };
+        self.column_roles().into_iter().filter_map(|role| role.column.as_mut()).for_each(respell);
+        self.features.iter_mut().flatten().chain([target]).for_each(respell);
+        for (mut name, direction) in std::mem::take(&mut self.monotone) {
+            respell(&mut name);
+            self.monotone.insert(name, direction);
+        }
+    }
+
+    /// Returns the options that each name one column.
+    #[doc(hidden)]
+    pub fn column_roles(&mut self) -> [ColumnRole<'_>; 4] {
+        // `match_columns` also handles `features` and `monotone`, which name several.
+        let Self {
+            task: _,
+            features: _,
+            group,
+            validation: _,
+            metric: _,
+            seed: _,
+            priority: _,
+            effort: _,
+            budget: _,
+            weight,
+            time,
+            fold_column,
+            validate_on: _,
+            threshold: _,
+            positive: _,
+            monotone: _,
+            recipe: _,
+            formats: _,
+            default_formats: _,
+            requires: _,
+        } = self;
+        const RANDOM_SPLIT: &str = "the split is random and scores may be optimistic";
+        [
+            ColumnRole { column: weight, name: "weight", without: "all rows count equally" },
+            ColumnRole {
+                column: group,
+                name: "group",
+                without: "the split ignores groups and scores may be optimistic",
+            },
+            ColumnRole { column: time, name: "time", without: RANDOM_SPLIT },
+            ColumnRole { column: fold_column, name: "fold", without: RANDOM_SPLIT },
+        ]
+    }
+
+    /// Returns each option that recipe 1 lacks: its name, the first recipe that has it, and whether it is set.
+    fn later_options(&self) -> [(&'static str, u32, bool); 9] {
+        let Self {
+            task: _,
+            features: _,
+            group: _,
+            validation: _,
+            metric: _,
+            seed: _,
+            priority: _,
+            effort,
+            budget,
+            weight,
+            time,
+            fold_column,
+            validate_on,
+            threshold,
+            positive,
+            monotone,
+            recipe: _,
+            formats: _,
+            default_formats: _,
+            requires: _,
+        } = self;
+        [
+            ("effort", 2, effort.is_some()),
+            ("budget", 2, budget.is_some()),
+            ("weight", 2, weight.is_some()),
+            ("time", 2, time.is_some()),
+            ("threshold", 2, threshold.is_some()),
+            ("positive", 2, positive.is_some()),
+            ("fold_column", 4, fold_column.is_some()),
+            ("validate_on", 4, validate_on.is_some()),
+            ("monotone", 4, !monotone.is_empty()),
+        ]
+    }
+
+    /// Returns the name of an option that is set and that recipe `version` lacks.
+    #[doc(hidden)]
+    pub fn first_option_after(&self, version: u32) -> Option<&'static str> {
+        let mut all = self.later_options().into_iter();
+        all.find_map(|(name, first, is_set)| (is_set && first > version).then_some(name))
+    }
+
+    /// Returns the first recipe that has all options that are set.
+    #[doc(hidden)]
+    pub fn first_recipe(&self) -> u32 {
+        let set = self.later_options().into_iter().filter(|(_, _, is_set)| *is_set);
+        let combination = (self.time.is_some() && self.group.is_some()).then_some(4);
+        set.map(|(_, first, _)| first).chain(combination).max().unwrap_or(1)
+    }
+
+    /// Returns the first recipe that has the option with this name.
+    #[doc(hidden)]
+    pub fn first_recipe_of(option: &str) -> u32 {
+        let mut all = Self::default().later_options().into_iter();
+        all.find_map(|(name, first, _)| (name == option).then_some(first)).unwrap_or(1)
+    }
+
+    /// Sets the options that lead to `recipe`, except its version and its metric.
+    #[doc(hidden)]
+    pub fn copy_recipe(&mut self, recipe: Recipe) {
+        let RecipeFields {
+            effort,
+            weight,
+            time,
+            fold_column,
+            threshold,
+            positive,
+            monotone,
+            formats,
+            // Callers differ in these.
+            version: _,
+            metric: _,
+            // These are not among the options.
+            race: _,
+            is_nested: _,
+            forecast: _,
+        } = recipe.into_fields();
+        self.effort = Some(effort);
+        self.weight = weight;
+        self.time = time;
+        self.fold_column = fold_column;
+        self.threshold = threshold;
+        self.positive = positive;
+        self.monotone = monotone;
+        self.formats = formats.as_deref().and_then(InputFormats::from_json);
+    }
+}
+
+/// Declares a struct with the options of the recipe between two lists of fields, to deserialize a request or the
+/// arguments of a step. `serde(flatten)` would drop the field's path and the list of valid fields from error messages.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! with_recipe_fields {
+    ($(#[$attribute:meta])* $visibility:vis struct $name:ident { $($before:tt)* } .. { $($after:tt)* }) => {
+        $(#[$attribute])*
+        $visibility struct $name {
+            $($before)*
+            /// The column of sample weights.
+            weight: Option<String>,
+            /// The column that orders the rows in time. Models are then validated on later rows.
+            time: Option<String>,
+            /// The column whose values are the validation folds. A row without a value is always a training row.
+            fold_column: Option<String>,
+            /// The table to validate on: a dataset ID or name, or `file:NAME[@VERSION]`.
+            validate_on: Option<String>,
+            /// The decision threshold of a binary classifier: a probability, a metric to tune it for, such as `f1`, or one
+            /// of the requirements `precision=0.9`, `recall=0.8` and `cost=FP:FN`.
+            threshold: Option<dml_core::Threshold>,
+            /// The positive class of a binary target. Defaults to `1`, `true` or `yes`, or else to the rarer class.
+            positive: Option<String>,
+            /// The numeric features with which the prediction must never fall (`up`) or never rise (`down`).
+            monotone: Option<std::collections::BTreeMap<String, dml_core::Monotone>>,
+            /// The version of the training procedure. Defaults to 4.
+            recipe: Option<u32>,
+            /// The formats of the training file. Defaults to those of the dataset's latest upload.
+            formats: Option<$crate::table::InputFormats>,
+            $($after)*
+        }
+
+        impl $name {
+            /// Returns the options. Those whose types differ between requests have their defaults.
+            fn fit_options(&self) -> $crate::plan::FitOptions {
+                $crate::plan::FitOptions::from_fields($crate::plan::FitFields {
+                    task: self.task,
+                    group: self.group.clone(),
+                    validation: self.validation,
+                    metric: self.metric.clone(),
+                    seed: self.seed,
+                    priority: self.priority,
+                    weight: self.weight.clone(),
+                    time: self.time.clone(),
+                    fold_column: self.fold_column.clone(),
+                    validate_on: self.validate_on.clone(),
+                    threshold: self.threshold.clone(),
+                    positive: self.positive.clone(),
+                    monotone: self.monotone.clone().unwrap_or_default(),
+                    recipe: self.recipe,
+                    formats: self.formats.clone(),
+                    effort: None,
+                    budget: None,
+                    features: None,
+                    requires: Default::default(),
+                    default_formats: Default::default(),
+                })
+            }
+        }
+    };
+}
