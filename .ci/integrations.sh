@@ -12,8 +12,9 @@ gate_integration-tools() {
 gate_external-tools() {
     (python_tools && run_tests --test sql -- --ignored)
     run_tests --test it workflow_commands::datasets_and_results -- --ignored
+    (python_tools && run_tests --test programs model_kinds:: -- --ignored)
     run_tests --test programs -- --ignored --skip chaos:: --skip faults:: --skip nodes::disks:: --skip ledger::upgrade:: \
-        --skip deployments::query_rates
+        --skip deployments::query_rates --skip model_kinds::
 }
 
 # The four clusters run side by side.

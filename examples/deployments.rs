@@ -10,9 +10,9 @@ use std::{
 };
 
 use dml::{
-    Client, Cluster,
+    Client, Cluster, TrainingRequest,
     cluster::Options,
-    view::{DeploymentView, NewDeployment, NewModel, NewTask, NewTraining, NewValidation, TaskQuery},
+    view::{DeploymentView, NewDeployment, NewTask, TaskQuery},
 };
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
@@ -90,13 +90,11 @@ async fn upload(client: &Client, name: &str, rows: u64) -> Result<()> {
 
 async fn train(client: &Client, name: &str, rows: u64) -> Result<()> {
     upload(client, name, rows).await?;
-    let models = vec![NewModel { kind: "knn_regressor".into(), ..NewModel::default() }];
     // The models' quality does not matter here, so little time goes into evaluating them.
-    let validation = Some(NewValidation::Holdout(0.01));
-    client
-        .train(&NewTraining { models, validation, name: Some(name.into()), ..NewTraining::new(name, "y") })
-        .await?;
-    client.watch(name, |_| ()).await?;
+    let mut request = TrainingRequest::new(name, "y").model("knn_regressor").holdout(0.01);
+    request.name = Some(name.into());
+    client.create_training(&request).await?;
+    client.watch_training(name, |_| ()).await?;
     Ok(())
 }
 

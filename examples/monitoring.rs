@@ -7,11 +7,11 @@
 use std::{error::Error, ops::Range, time::Duration};
 
 use dml::{
-    Client, Cluster,
+    Client, Cluster, TrainingRequest,
     cluster::Options,
     view::{
-        ComparisonVerdict, NewDeployment, NewLogDataset, NewModel, NewTraining, OutcomesQuery,
-        PredictionLogView, QualityQuery, VersionComparisonQuery,
+        ComparisonVerdict, NewDeployment, NewLogDataset, OutcomesQuery, PredictionLogView, QualityQuery,
+        VersionComparisonQuery,
     },
 };
 
@@ -85,10 +85,9 @@ fn csv(header: &str, orders: Range<u32>, row: impl Fn(u32) -> String) -> String 
 
 /// Trains on a dataset, and returns the training's ID.
 async fn train(client: &Client, dataset: &str) -> Result<String> {
-    let models = vec![NewModel { kind: "ridge".into(), ..NewModel::default() }];
-    let id =
-        client.train(&NewTraining { models, ..NewTraining::new(dataset, "minutes") }).await?.id.to_string();
-    client.watch(&id, |_| ()).await?;
+    let request = TrainingRequest::new(dataset, "minutes").model("ridge");
+    let id = client.create_training(&request).await?.id.to_string();
+    client.watch_training(&id, |_| ()).await?;
     Ok(id)
 }
 

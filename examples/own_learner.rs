@@ -7,11 +7,10 @@
 #![allow(clippy::print_stdout, reason = "the example prints its results")]
 
 use dml::{
-    Cluster, Learner, Registry,
+    Cluster, Learner, Registry, TrainingRequest,
     cluster::Options,
-    compute::{Algorithm, Encoding, Fit, FitMemory, FitSize, Predict, Reduced, Scores, Shape, WorkError},
+    compute::{Algorithm, Fit, FitMemory, FitSize, Predict, Reduced, Scores, Shape, WorkError},
     core::{Params, Plan, Task},
-    view::{NewModel, NewTraining},
 };
 use ndarray::{Array1, Array2, Axis};
 use serde::{Deserialize, Serialize};
@@ -41,17 +40,8 @@ impl Learner for NearestCentroid {
     type Model = CentroidModel;
 
     fn kind(&self) -> Algorithm {
-        Algorithm {
-            name: "nearest_centroid",
-            about: "predicts the class with the nearest centroid",
-            tasks: vec![Task::Classification],
-            params: Vec::new(),
-            default: false,
-            parallel: true,
-            deterministic: true,
-            exportable: vec!["native", "json"],
-            encoding: Encoding::Dense,
-        }
+        let about = "predicts the class with the nearest centroid";
+        Algorithm { parallel: true, ..Algorithm::new("nearest_centroid", about, [Task::Classification]) }
     }
 
     fn plan(&self, _: &Params, shape: &Shape) -> Plan {
@@ -118,9 +108,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let client = Cluster::start(Options { registry, ..Options::default() })?.client();
     let table = std::fs::read("data/penguins.csv")?;
     client.upload("penguins", "text/csv", futures_util::stream::iter([Ok(table.into())])).await?;
-    let models = vec![NewModel { kind: "nearest_centroid".into(), ..NewModel::default() }];
-    let training = client.train(&NewTraining { models, ..NewTraining::new("penguins", "species") }).await?;
-    let training = client.watch(&training.id.to_string(), |_| ()).await?;
+    let request = TrainingRequest::new("penguins", "species").model("nearest_centroid");
+    let training = client.create_training(&request).await?;
+    let training = client.watch_training(&training.id.to_string(), |_| ()).await?;
     println!("{:#}", training.models[0].metrics.as_ref().ok_or("the model was not evaluated")?["accuracy"]);
     Ok(())
 }

@@ -15,7 +15,7 @@ use dml::{
     core::{Strategy, Value, node::Settings},
     net::{db, link::Link, worker},
     store::MemoryStore,
-    view::{NewSpace, NewStudy, Range, SearchDomain, StudyView},
+    view::{NewSpace, Range, SearchDomain, StudyRequest, StudyView},
 };
 use futures_util::stream;
 
@@ -41,14 +41,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let rates = SearchDomain::Range(Range { low: 0.02, high: 0.5, log: true });
     let space = BTreeMap::from([("max_leaves".into(), values), ("learning_rate".into(), rates)]);
     let boosting = NewSpace { kind: "gradient_boosting".into(), space, ..NewSpace::default() };
-    let study = NewStudy {
-        models: vec![boosting],
-        strategy: Some(Strategy::LatinHypercube),
-        trials: Some(60),
-        metric: Some("log_loss".into()),
-        ..NewStudy::new("penguins", "species")
-    };
-    let id = producer.tune(&study).await?.id.to_string();
+    let mut study = StudyRequest::new("penguins", "species");
+    study.models = vec![boosting];
+    study.strategy = Some(Strategy::LatinHypercube);
+    study.trials = Some(60);
+    study.options.metric = Some("log_loss".into());
+    let id = producer.create_study(&study).await?.id.to_string();
     println!("produced: 60 trials");
 
     let mut running: Vec<_> =
@@ -71,7 +69,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let best = study.leaders.first().ok_or("no trial finished")?;
     println!("best hyperparameters: {}", serde_json::to_string(&best.params)?);
     let training_id = study.training.ok_or("the study created no training")?.to_string();
-    let training = collector.watch(&training_id, |_| ()).await?;
+    let training = collector.watch_training(&training_id, |_| ()).await?;
     println!("final model: {}", training.best.ok_or("no model finished training")?);
     Ok(())
 }

@@ -5,9 +5,9 @@
 #![allow(clippy::print_stdout, reason = "the example prints its results")]
 
 use dml::{
-    Client, ClientError, Cluster,
+    Client, ClientError, Cluster, TrainingRequest,
     cluster::Options,
-    view::{NewModel, NewModelVersion, NewTraining, PredictOptions, RowsToPredict},
+    view::{NewModelVersion, PredictOptions, RowsToPredict},
 };
 
 #[tokio::main]
@@ -26,10 +26,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         let file = client.put_file("sales/houses.csv", sales, None).await?;
         println!("stored {}@{} on {} db nodes", file.name, file.version, file.replicas);
 
-        let models = vec![NewModel { kind: "ridge".into(), ..NewModel::default() }];
         let source = format!("file:{}@{}", file.name, file.version);
-        let training = client.train(&NewTraining { models, ..NewTraining::new(&source, "price") }).await?;
-        let training = client.watch(&training.id.to_string(), |_| ()).await?;
+        let training = client.create_training(&TrainingRequest::new(&source, "price").model("ridge")).await?;
+        let training = client.watch_training(&training.id.to_string(), |_| ()).await?;
 
         let mut new = NewModelVersion::new(training.id.to_string());
         new.tags.insert("table".into(), source);

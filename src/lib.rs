@@ -89,7 +89,7 @@
 //! ```
 //! use dml::{
 //!     Learner, Registry, Task, Trainer, TrainingRequest,
-//!     compute::{Algorithm, Encoding, Fit, Predict, Reduced, Scores, Shape, WorkError},
+//!     compute::{Algorithm, Fit, Predict, Reduced, Scores, Shape, WorkError},
 //!     core::{Params, Plan},
 //!     ndarray::{Array1, Array2},
 //! };
@@ -107,17 +107,7 @@
 //!     type Model = Constant;
 //!
 //!     fn kind(&self) -> Algorithm {
-//!         Algorithm {
-//!             name: "mean",
-//!             about: "the mean of the target",
-//!             tasks: vec![Task::Regression],
-//!             params: Vec::new(),
-//!             default: false,
-//!             parallel: true,
-//!             deterministic: true,
-//!             exportable: vec!["native", "json"],
-//!             encoding: Encoding::Dense,
-//!         }
+//!         Algorithm { parallel: true, ..Algorithm::new("mean", "the mean of the target", [Task::Regression]) }
 //!     }
 //!
 //!     fn plan(&self, _: &Params, shape: &Shape) -> Plan {
@@ -159,7 +149,8 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! A cluster takes the registry in its [`cluster::Options`].
+//! A cluster takes the registry in its [`cluster::Options`]. With the default feature `cli`, `Program` makes your executable a
+//! `dml` or `worker` that has the algorithm.
 //!
 //! # Crate overview
 //!
@@ -172,6 +163,13 @@
 //! - [`net::telemetry::logs`] buffers recent log lines so that they can be read from a worker remotely.
 //! - [`core`], [`store`], [`compute`] and [`net`] re-export the underlying crates: the sans-I/O cluster logic, storage,
 //!   machine learning and networking.
+
+#[cfg(feature = "cli")]
+mod additions;
+#[cfg(feature = "cli")]
+mod cli;
+#[cfg(feature = "cli")]
+mod programs;
 
 pub use dml_compute as compute;
 pub use dml_core as core;
@@ -187,3 +185,9 @@ pub use dml_net::{
     Client, ClientError, Cluster, Db, Peer, Problem, Storage, StorageError, Worker, cluster, snapshot, view,
     workflows,
 };
+/// The global allocator of DML's programs. glibc's retains freed memory per thread, which adds up to gigabytes for a table
+/// of ten million rows.
+#[cfg(feature = "cli")]
+pub use mimalloc::MiMalloc as Allocator;
+#[cfg(feature = "cli")]
+pub use programs::Program;

@@ -51,8 +51,3 @@ pub fn run(
         }
     }
 }
-
-/// The global allocator. glibc's retains freed memory per thread, which adds up to gigabytes for a table of
-/// ten million rows.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -11,9 +11,6 @@ use std::{
 
 /// The cycles that remain, each after the directory of its crate. They may only shrink.
 const KNOWN_CYCLES: &[&str] = &[
-    "bins/dml: args console error remedies",
-    "bins/dml: dataset sql",
-    "bins/dml: model s3",
     "bins/program: onnx resources",
     "dml-core/src: job lease ledger recipe record resources retention revocation stored study training workflow",
     "dml-core/src: node stream",
@@ -29,6 +26,9 @@ const KNOWN_CYCLES: &[&str] = &[
     "dml-net/worker/src: claim compute report slots",
     "dml-net/workflows/src: command context options registry sql step",
     "dml-net/workflows/src: kinds models",
+    "src/cli: args console error remedies",
+    "src/cli: dataset sql",
+    "src/cli: model s3",
 ];
 
 /// The segments of a path, starting at the crate root.
@@ -224,7 +224,8 @@ fn read_sources(directory: &Path, module: &[String], sources: &mut Sources) {
         if path.is_dir() {
             read_sources(&path, &child, sources);
         } else if path.extension().is_some_and(|extension| extension == "rs") {
-            sources.insert(child, fs::read_to_string(&path).unwrap());
+            // The modules of the command line are checked like those of a crate.
+            sources.insert(child, fs::read_to_string(&path).unwrap().replace("crate::cli::", "crate::"));
         }
     }
 }
@@ -236,7 +237,7 @@ fn source_directories() -> Vec<PathBuf> {
     let packages = members.split('"').skip(1).step_by(2).map(PathBuf::from);
     let candidates = packages.flat_map(|package| [package.join("src"), package]);
     let libraries = candidates.filter(|directory| directory.join("lib.rs").exists());
-    libraries.chain(["src", "bins/dml"].map(PathBuf::from)).collect()
+    libraries.chain(["src", "src/cli"].map(PathBuf::from)).collect()
 }
 
 #[test]

@@ -40,7 +40,7 @@ fn sources(path: &Path) -> String {
 #[test]
 fn the_reference_has_exactly_the_notes_in_use() {
     let source =
-        ["dml-core/src", "dml-compute", "dml-net", "bins/dml"].map(|path| sources(Path::new(path))).concat();
+        ["dml-core/src", "dml-compute", "dml-net", "src/cli"].map(|path| sources(Path::new(path))).concat();
     let source = source + &fs::read_to_string("clients/python/dml/_estimator.py").unwrap();
     let page = fs::read_to_string("docs/reference/notes.md").unwrap();
     let cells = page.lines().filter_map(|line| line.strip_prefix("| `")?.split_once("` |"));

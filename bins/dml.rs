@@ -1,0 +1,8 @@
+//! The program `dml`.
+
+#[global_allocator]
+static ALLOCATOR: dml::Allocator = dml::Allocator;
+
+fn main() -> std::process::ExitCode {
+    dml::Program::new().run_dml()
+}

@@ -1,0 +1,122 @@
+//! Options that select the feature columns, the group column and the weight column.
+
+use dml_compute::table::{DATE_INDEX, find_columns};
+use dml_net::view::DatasetView;
+
+use crate::cli::error::CliError;
+
+const COLUMNS: &str = "Column options";
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct ColumnArgs {
+    /// Use only these columns as features [default: all except the target]
+    #[arg(long, value_name = "COLUMN,…", help_heading = COLUMNS)]
+    features: Vec<String>,
+    /// Exclude these columns from the features
+    ///
+    /// Use this for columns that will not be available at prediction time.
+    #[arg(long, value_name = "COLUMN,…", conflicts_with = "features", help_heading = COLUMNS)]
+    without: Vec<String>,
+    /// Keep rows with the same value in this column on one side of the train/test split
+    ///
+    /// Use this for related rows, such as those that share a patient ID. The column is not used as a feature
+    /// unless --features lists it.
+    #[arg(long, value_name = "COLUMN", help_heading = COLUMNS)]
+    pub(crate) group: Option<String>,
+    /// Weight each row by this column, in training and in the metrics
+    ///
+    /// Weights are numbers of 0 or more, and a row of weight 2 counts as two rows. The column is not a feature.
+    #[arg(long, value_name = "COLUMN", help_heading = COLUMNS)]
+    pub(crate) weight: Option<String>,
+}
+
+impl ColumnArgs {
+    /// Returns `true` if the features are given by `--features`.
+    pub(crate) fn lists_features(&self) -> bool {
+        !self.features.is_empty()
+    }
+
+    /// Returns the selected feature columns, or `None` for the default selection.
+    pub(crate) fn features(
+        &self,
+        dataset: &DatasetView,
+        target: &str,
+    ) -> Result<Option<Vec<String>>, CliError> {
+        let all: Vec<&str> = dataset.columns.iter().map(|column| column.name.as_str()).collect();
+        if self.without.is_empty() {
+            return Ok((!self.features.is_empty()).then(|| split_names(&self.features, &all)));
+        }
+        let position = |name: &str| find_columns(&[name.into()], &all).ok().map(|found| found[0]);
+        let special = [Some(target), self.group.as_deref(), self.weight.as_deref(), Some(DATE_INDEX)];
+        let mut excluded: Vec<usize> = special.into_iter().flatten().filter_map(position).collect();
+        for name in split_names(&self.without, &all) {
+            excluded.push(position(&name).ok_or_else(|| {
+                CliError::usage(format!(
+                    "cannot exclude unknown column '{name}'; the columns are {}",
+                    all.join(", ")
+                ))
+            })?);
+        }
+        Ok(Some((0..all.len()).filter(|at| !excluded.contains(at)).map(|at| all[at].into()).collect()))
+    }
+}
+
+/// Splits option values at commas, except for a value that is itself a column name.
+fn split_names(values: &[String], all: &[&str]) -> Vec<String> {
+    let names = |value: &String| match all.contains(&value.as_str()) {
+        true => vec![value.clone()],
+        false => value.split(',').map(|name| name.trim().into()).collect(),
+    };
+    values.iter().flat_map(names).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+    use dml_core::{Column, ColumnType, Digest, Summary};
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct TestArgs {
+        #[command(flatten)]
+        columns: ColumnArgs,
+    }
+
+    fn features(args: &[&str]) -> Result<Option<Vec<String>>, CliError> {
+        let column = |name: &str| Column {
+            name: name.into(),
+            r#type: ColumnType::Float,
+            nulls: 0,
+            summary: Summary::Blank,
+        };
+        let columns = ["id", "Income, total", "age", "y"].map(column).to_vec();
+        let dataset = DatasetView {
+            id: Digest::of(b""),
+            name: None,
+            rows: 1,
+            bytes: 1,
+            columns,
+            created_ms: 0,
+            replicas: None,
+        };
+        TestArgs::parse_from(["dml"].iter().chain(args)).columns.features(&dataset, "y")
+    }
+
+    #[test]
+    fn column_names_may_contain_commas() {
+        let chosen = |args: &[&str]| features(args).unwrap().unwrap();
+        assert_eq!(chosen(&["--features", "id, age"]), ["id", "age"]);
+        assert_eq!(chosen(&["--features", "Income, total", "--features", "age"]), ["Income, total", "age"]);
+        assert_eq!(features(&[]).unwrap(), None);
+    }
+
+    #[test]
+    fn without_selects_the_remaining_columns() {
+        assert_eq!(features(&["--without", "id"]).unwrap().unwrap(), ["Income, total", "age"]);
+        assert_eq!(features(&["--without", "Income, total", "--group", "id"]).unwrap().unwrap(), ["age"]);
+        assert_eq!(features(&["--without", "id", "--weight", "age"]).unwrap().unwrap(), ["Income, total"]);
+        let error = features(&["--without", "ages"]).unwrap_err();
+        assert!(error.message().contains("cannot exclude unknown column 'ages'"), "{}", error.message());
+    }
+}

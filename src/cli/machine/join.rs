@@ -1,0 +1,160 @@
+//! `dml join`: exchanges an invitation for credentials, and starts the machine's nodes.
+
+use std::{io::Read, net::SocketAddr, path::Path, time::Duration};
+
+use dml_net::{
+    Client, ClientError, db,
+    transport::{
+        identity::{
+            Credentials, Identity, JoinError, Trust,
+            invitation::{Admission, Invitation, ParseInvitationError},
+        },
+        peer::PeerError,
+    },
+    view::MachineRole,
+};
+use dml_store::DiskStore;
+use serde_json::json;
+use tokio::time::timeout;
+
+use super::{
+    greeting::Greeting,
+    listeners::Listeners,
+    nodes::{self, NodeOptions},
+    share::{node_name, open_store},
+};
+use crate::cli::{
+    args::JoinArgs,
+    attach,
+    connect::ConnectOptions,
+    console::Console,
+    error::CliError,
+    saved_cluster::{self, CA, Machine, WORKER},
+};
+
+const MAX_INVITATION_BYTES: u64 = 4096;
+
+const WORKER_TIMEOUT: Duration = Duration::from_secs(6);
+
+pub(crate) async fn run(
+    console: &Console,
+    connection: &ConnectOptions,
+    args: JoinArgs,
+) -> Result<(), CliError> {
+    let data = &connection.data;
+    let invitation = read_invitation(args.invitation)?;
+    if saved_cluster::is_shared(data) {
+        let message = format!("{} is already part of a cluster", data.display());
+        return Err(CliError::failed(message).hint(
+            "`dml up` returns to it, and `dml leave` leaves it; or choose another directory with --data",
+        ));
+    }
+    let options = NodeOptions::new(connection.resources(&args.resources)?, args.server, args.slots)?;
+    let mut machine = Machine::new(invitation.role, String::new());
+    machine.dbs.clone_from(&invitation.dbs);
+    let listeners = match machine.role == MachineRole::Client {
+        true => None,
+        false => Some(Listeners::bind(console, &machine, args.listen, args.advertise).await?),
+    };
+    let addresses =
+        Vec::from_iter(listeners.iter().flat_map(Listeners::iter).map(|listener| listener.address));
+    let checked = invitation.check(&addresses).await.map_err(|error| explain(error, &invitation))?;
+    if machine.role == MachineRole::Client {
+        check_workers(&checked.preview).await?;
+    }
+
+    // Everything that can fail on this machine comes before the invitation is spent.
+    let holder = attach::take(data, console).await?;
+    let store = open_store(data)?;
+    check_unused(data, &store)?;
+    machine.name = node_name(&store)?;
+    saved_cluster::create_directory(data)?;
+    let (admission, identity) = checked.accept().await.map_err(|error| explain(error, &invitation))?;
+    machine.set_addresses(None, &admission.dbs, &admission.workers);
+    let members = admission.dbs.len() + 1;
+    save_credentials(data, &mut machine, admission, identity)?;
+
+    if let Some(listeners) = listeners {
+        let prepared = nodes::Prepared { holder, store, machine, listeners };
+        return nodes::run(console, connection, prepared, options, Greeting::Joined { members }).await;
+    }
+    machine.save(data)?;
+    drop(store);
+    holder.close().await;
+    let url = machine.url();
+    console.show(&json!({ "role": machine.role, "url": url, "data": data }), || {
+        format!("Joined {url} as a client. Commands that use {} now run there.", data.display())
+    })
+}
+
+fn read_invitation(mut text: String) -> Result<Invitation, CliError> {
+    if text == "-" {
+        text.clear();
+        let read = std::io::stdin().take(MAX_INVITATION_BYTES).read_to_string(&mut text);
+        read.map_err(|error| CliError::usage(format!("cannot read the invitation from stdin: {error}")))?;
+    }
+    // This also accepts the whole line that `dml invite` prints.
+    let word = text.trim_start_matches('\u{feff}').split_whitespace().last().unwrap_or_default();
+    word.trim_matches('\'').parse().map_err(|error: ParseInvitationError| CliError::usage(error.to_string()))
+}
+
+/// Refuses a directory with data, which the cluster would hide, or whose ledger would conflict with the cluster's.
+fn check_unused(data: &Path, store: &DiskStore) -> Result<(), CliError> {
+    if db::is_unused(store).map_err(|error| CliError::failed(error.to_string()))? {
+        return Ok(());
+    }
+    let message =
+        format!("{} has been used already, and a machine joins with an empty directory", data.display());
+    Err(CliError::failed(message)
+        .hint("choose another with --data; the invitation is still valid")
+        .add_hint("`dml snapshot` and `dml restore` then copy the old content to the cluster"))
+}
+
+/// Checks that a client can reach a worker, whose port is not the one that has answered so far.
+async fn check_workers(cluster: &Admission) -> Result<(), CliError> {
+    if cluster.workers.is_empty() {
+        return Err(
+            CliError::unreachable("the cluster has no running worker").hint("start one, and try again")
+        );
+    }
+    let urls = Vec::from_iter(cluster.workers.iter().map(|worker| format!("https://{worker}")));
+    let client = Client::https(&urls.join(","), &Trust::cluster(cluster.ca.as_bytes())?, None)?;
+    match timeout(WORKER_TIMEOUT, client.whoami()).await {
+        Ok(Ok(_) | Err(ClientError::Problem(_))) => Ok(()),
+        Ok(Err(_)) | Err(_) => Err(blocked(&cluster.workers, "no worker responds")),
+    }
+}
+
+fn save_credentials(
+    data: &Path,
+    machine: &mut Machine,
+    admission: Admission,
+    identity: Option<Identity>,
+) -> Result<(), CliError> {
+    if let Some(pem) = admission.cluster_key {
+        let key = Credentials::from_pem(pem.as_bytes())?.into_key().ok_or(JoinError::Garbled)?;
+        return saved_cluster::write_member_credentials(data, &key);
+    }
+    let (label, token) = admission.token.ok_or(JoinError::Garbled)?;
+    machine.name = label;
+    machine.token = Some(token);
+    saved_cluster::write(data, CA, &admission.ca)?;
+    identity.map_or(Ok(()), |identity| saved_cluster::write(data, WORKER, &identity.to_pem()))
+}
+
+fn explain(error: JoinError, invitation: &Invitation) -> CliError {
+    let JoinError::Peer(error) = error else { return error.into() };
+    // The port is open if the machine has presented a certificate.
+    if let PeerError::Silent { address, why } = &error
+        && why.contains("certificate")
+    {
+        return CliError::failed(format!("cannot trust {address}: {why}"));
+    }
+    blocked(&invitation.dbs, &error.to_string())
+}
+
+fn blocked(addresses: &[SocketAddr], why: &str) -> CliError {
+    let places = Vec::from_iter(addresses.iter().map(|at| format!("port {} of {}", at.port(), at.ip())));
+    CliError::unreachable(format!("cannot reach the cluster: {why}"))
+        .hint(format!("check that it runs, and that no firewall blocks {}", places.join(" or ")))
+}

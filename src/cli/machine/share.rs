@@ -1,0 +1,86 @@
+//! `dml up` in a directory that is shared, or becomes so.
+
+use std::{path::Path, sync::Arc};
+
+use dml_net::{db, transport::identity::ClusterKey, view::MachineRole};
+use dml_store::DiskStore;
+
+use super::{
+    greeting::Greeting,
+    listeners::Listeners,
+    nodes::{self, NodeOptions},
+};
+use crate::cli::{
+    args::UpArgs,
+    attach,
+    connect::ConnectOptions,
+    console::Console,
+    error::CliError,
+    saved_cluster::{self, Machine},
+};
+
+pub(crate) async fn run(
+    console: &Console,
+    connection: &ConnectOptions,
+    args: UpArgs,
+) -> Result<(), CliError> {
+    let data = &connection.data;
+    check_options(connection, &args)?;
+    let options = NodeOptions::new(connection.resources(&args.resources)?, args.server, args.slots)?;
+    if let Some(machine) = Machine::load(data)?
+        && (machine.role == MachineRole::Client || args.share && machine.role != MachineRole::Member)
+    {
+        let action = if args.share { "share" } else { "run" };
+        let message =
+            format!("this machine is a {} of a cluster, and has nothing to {action}", machine.role.name());
+        return Err(
+            CliError::usage(message).hint("run `dml leave` first, or choose another directory with --data")
+        );
+    }
+    let holder = attach::take(data, console).await?;
+    let store = open_store(data)?;
+    let known = Machine::load(data)?;
+    let is_new = known.is_none();
+    let machine = match known {
+        Some(machine) => machine,
+        None => Machine::new(MachineRole::Member, node_name(&store)?),
+    };
+    let listeners = Listeners::bind(console, &machine, args.listen, args.advertise).await?;
+    if is_new {
+        saved_cluster::create_directory(data)?;
+        saved_cluster::write_member_credentials(data, &ClusterKey::generate()?)?;
+    }
+    let greeting = if args.share { Greeting::Shared } else { Greeting::Restarted };
+    let prepared = nodes::Prepared { holder, store, machine, listeners };
+    nodes::run(console, connection, prepared, options, greeting).await
+}
+
+fn check_options(connection: &ConnectOptions, args: &UpArgs) -> Result<(), CliError> {
+    let conflicts = [
+        ("--cluster", connection.cluster.is_some()),
+        ("--identity", connection.identity.is_some()),
+        ("--insecure", args.insecure),
+        ("--in-memory", args.in_memory),
+        ("--dbs", args.dbs != 1),
+        ("--workers", args.workers != 1),
+        ("--exit-with-stdin", args.exit_with_stdin),
+    ];
+    if let Some((option, _)) = conflicts.iter().find(|(_, is_set)| *is_set) {
+        return Err(CliError::usage(format!("{option} cannot be used with a shared directory")));
+    }
+    if connection.data.join("db-2").is_dir() {
+        let message = "this directory has several db nodes from --dbs, and a machine can share only one";
+        return Err(CliError::failed(message).hint(
+            "move its content to a new directory with `dml snapshot` and `dml restore`, and share that",
+        ));
+    }
+    Ok(())
+}
+
+pub(super) fn open_store(data: &Path) -> Result<Arc<DiskStore>, CliError> {
+    DiskStore::open(data).map(Arc::new).map_err(|error| CliError::failed(error.to_string()))
+}
+
+pub(super) fn node_name(store: &DiskStore) -> Result<String, CliError> {
+    db::node_id(store).map(|id| id.to_string()).map_err(|error| CliError::failed(error.to_string()))
+}

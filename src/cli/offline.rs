@@ -1,0 +1,134 @@
+//! `dml predict` with a model file. Uses no cluster and stores nothing.
+
+use std::{fs::File, path::Path};
+
+use dml_compute::{
+    Registry,
+    import::Content,
+    table::{ChunkSink, ChunkSpool, TableError, TimeSpellings, is_identifier_name},
+};
+use dml_net::{Problem, sql::FeatureSetVersion};
+use serde_json::json;
+
+use crate::cli::{
+    args::PredictArgs,
+    atomic_file::refuse_inside,
+    console::Console,
+    error::CliError,
+    input, leaderboard,
+    local_prediction::LocalPredictor,
+    model_file,
+    output::TableFile,
+    prediction_output::{deliver, predicted_rows, suggest_keep, target_name},
+    quick_build,
+};
+
+pub(crate) async fn run(
+    console: &Console,
+    registry: &Registry,
+    options: &PredictArgs,
+) -> Result<(), CliError> {
+    if options.name.is_some() {
+        return Err(CliError::usage(
+            "--name cannot be used with a model file, because the prediction is not stored",
+        ));
+    }
+    let spec = model_file::declaration(&options.model, &options.declaration)?;
+    let mut imported = model_file::read(console, &options.model, &spec)?;
+    let model_notes = std::mem::take(&mut imported.notes);
+    console.notes(&model_notes);
+    let predictor = if let Content::Onnx(file) = imported.content {
+        LocalPredictor::onnx(console, file.into(), options)?
+    } else {
+        LocalPredictor::new(
+            imported.into_model().map_err(|error| CliError::input(error.to_string()))?,
+            registry,
+            options,
+        )?
+    };
+    let model = predictor.model();
+    refuse_inside(&options.table, options.output.file())?;
+    let file = options.output.file().map(TableFile::create).transpose()?;
+
+    // A feature set is stored in the cluster, so here the rows must show that it has been applied.
+    let feature_set = FeatureSetVersion::of_model(model);
+    let marker = feature_set.as_ref().map(FeatureSetVersion::marker);
+    let read_options = options.read.options(&[&options.output.keep[..], marker.as_slice()].concat())?;
+    let (input, size) =
+        input::open(console, &options.table, &read_options).map_err(|error| match error.is_not_found() {
+            true => error.hint(
+                "a model file needs a table file; to predict a dataset, use a model stored in the cluster",
+            ),
+            false => error,
+        })?;
+    quick_build::note_large_table(console, size.unwrap_or(0));
+    let reader = predictor
+        .decoder(read_options)
+        .reader()
+        .skipping_unused_columns()
+        .assuming_json(input::is_json(&options.table));
+    let mut chunks = ChunkSpool::default();
+    let path = Path::new(&options.table);
+    let table = match size.is_some() && path.is_file() {
+        true => {
+            reader.read_file(&File::open(path).map_err(|error| CliError::file(path, &error))?, &mut chunks)
+        }
+        false => reader.read(input, &mut chunks),
+    };
+    let (rows, mut notes, spellings) = match table {
+        Ok(table) => (table.rows, table.notes, table.time_spellings),
+        Err(TableError::HeaderOnly { .. }) => {
+            chunks.push(reader.no_rows())?;
+            (0, Vec::new(), TimeSpellings::default())
+        }
+        Err(TableError::MissingColumns { found, .. })
+            if let Some(version) = &feature_set
+                && !found.contains(&version.marker()) =>
+        {
+            return Err(CliError::input(format!("the model needs the output of the feature set {version}")).hint(
+                format!("predict with the model in its cluster, or run `dml features apply {version} TABLE -o FILE` first"),
+            ));
+        }
+        Err(error) => {
+            return Err(
+                CliError::from(Problem::from(error)).with_input_name(input::display_name(&options.table))
+            );
+        }
+    };
+
+    let failed = predictor.count_failures(&mut chunks)?;
+    notes.extend(predictor.check(&mut chunks)?);
+    console.notes(&notes);
+    notes.extend(model_notes);
+
+    let mut metadata =
+        json!({ "model": options.model, "target": model.target, "rows": rows, "rows_failed": failed });
+    if let Some(output) = options.output.file() {
+        metadata["file"] = json!(output);
+    }
+    if !notes.is_empty() {
+        metadata["notes"] = json!(notes);
+    }
+    // The target column is optional. If present, it is used for evaluation.
+    let mut report = None;
+    deliver(console, file, &metadata, async |out| {
+        report = predictor.write(console, chunks, &spellings, true, out).await?;
+        Ok(())
+    })
+    .await?;
+    let destination = options.output.file().map_or(String::new(), |path| format!(", see {}", path.display()));
+    let row_count = predicted_rows(rows, failed, &options.predict_options());
+    console.eprint(&format!(
+        "predicted {} for {row_count} with {}{destination}",
+        target_name(&model.target),
+        options.model
+    ));
+    if let Some(report) = report.filter(|report| report.rows > 0) {
+        let summary = leaderboard::evaluation_summary(model.task, &model.target, &report);
+        console.eprint(&(summary + &leaderboard::scored_steps(&model.params, &report, rows)));
+    }
+    // The reader skips the columns that the model does not use.
+    let mut unused = model.pipeline.ignored().map(|(name, _)| name);
+    suggest_keep(console, &options.output, unused.find(|name| is_identifier_name(name)), false);
+    Ok(())
+}
