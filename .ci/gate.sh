@@ -56,6 +56,7 @@ gate_dependencies() {
         echo "dml-net-db must build without the learners, SQL and the console" >&2
         return 1
     fi
+    python -B -m pytest -q -p no:cacheprovider tests/wheel/test_backend.py
     cargo deny --locked check licenses bans sources
 }
 
@@ -113,7 +114,7 @@ gate_examples() {
     local example
     for example in examples/*.rs building_blocks three_nodes train release_examples; do
         echo "-- $example"
-        "$target/debug/examples/$(basename "$example" .rs)"
+        "$target/debug/examples/$(basename "$example" .rs)" </dev/null
     done
 }
 

@@ -25,6 +25,8 @@ build_editable = maturin.build_editable
 MODULE = "dml/_native.pyd" if sys.platform == "win32" else "dml/_native.abi3.so"
 # These match the feature of pyo3 in clients/native/Cargo.toml.
 TAGS = ["--python-tag=cp310", "--abi-tag=abi3"]
+# `cargo build` enables these through tests/features. With them, it and `pip wheel .` share one build.
+WORKSPACE_FEATURES = ["--features", "dml-program/otlp,tokio/io-std,tokio/test-util"]
 
 
 def check_requirements() -> None:
@@ -50,11 +52,13 @@ def build_wheel(
     """Builds the wheel. The setting `profile` names a Cargo profile."""
     check_requirements()
     profile = (config_settings or {}).get("profile", "release")
-    module = build_module(profile)
+    # A published wheel is built alone, and has only the features that it needs.
+    options = ["--profile", profile, *([] if profile == "dist" else WORKSPACE_FEATURES)]
+    module = build_module(options)
     with tempfile.TemporaryDirectory() as name:
         scratch = pathlib.Path(name)
         # maturin finds the program up to date, and tags the wheel with the oldest glibc that can run it.
-        subprocess.run(["maturin", "build", "--profile", profile, "--out", scratch], check=True)
+        subprocess.run(["maturin", "build", *options, "--out", scratch], check=True)
         [plain] = scratch.glob("*.whl")
         wheel("unpack", "--dest", scratch / "unpacked", plain)
         plain.unlink()
@@ -82,10 +86,10 @@ def build_sdist(sdist_directory: str, config_settings: Mapping[str, Any] | None 
     return f"{metadata.stem}.tar.gz"
 
 
-def build_module(profile: str) -> str:
+def build_module(options: list[str]) -> str:
     """Returns the path of the library. With both packages selected, it shares the program's dependencies."""
     targets = ["-p", "dml", "-p", "dml-python", "--lib"]
-    command = ["cargo", "build", "--locked", "--profile", profile, "--message-format=json-render-diagnostics"]
+    command = ["cargo", "build", "--locked", *options, "--message-format=json-render-diagnostics"]
     messages = map(json.loads, subprocess.check_output([*command, *targets]).splitlines())
     files = [pathlib.Path(file) for message in messages for file in message.get("filenames", ())]
     return next(

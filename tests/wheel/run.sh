@@ -26,9 +26,6 @@ assert_no_process() {
     done
 }
 
-echo "== the build backend's refusals"
-"$tools/python" -B -m pytest -q -p no:cacheprovider "$root/tests/wheel/test_backend.py"
-
 if [[ -z $wheel ]]; then
     echo "== build the wheel"
     (cd "$root" && PATH=$tools:$PATH python -B deploy/wheel_backend.py "$work/dist")
