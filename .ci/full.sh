@@ -1,6 +1,6 @@
 # Sourced by .ci/run: the long suites. Suite NAME is the function full_NAME.
 FULL=(simulation injected-bugs fuzz openapi fair-scaling drift disks chaos faults memory static release containers
-    kubernetes install library wheel newest-python upgrade aarch64 type-check semver advisories)
+    kubernetes install library wheel newest-python upgrade aarch64 type-check semver advisories test-times)
 source tests/platforms/toolchain.sh
 
 full_simulation() {
@@ -160,4 +160,14 @@ full_advisories() {
     sed "/^\[advisories\]/a db-path = \"$target/advisories\"" deny.toml >"$target/deny.toml"
     GIT_CONFIG_COUNT=1 GIT_CONFIG_KEY_0="url.file://$copy.insteadOf" GIT_CONFIG_VALUE_0=https://github.com/RustSec/advisory-db \
         cargo deny --locked --config "$target/deny.toml" check advisories
+}
+
+# Lists the CPU time of each test, the costliest first.
+full_test-times() {
+    local report=$target/ci/test-times.txt
+    cargo test --workspace --locked --tests --no-fail-fast --config "target.'cfg(unix)'.runner = ['$PWD/.ci/test-times', '$report']"
+    sort -rn -o "$report" "$report"
+    printf '%7s %7s  test\n' CPU wall
+    head -n 40 "$report"
+    awk '{ total += $1 } END { printf "%d tests took %d CPU seconds; see %s\n", NR, total, FILENAME }' "$report"
 }

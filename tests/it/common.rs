@@ -30,6 +30,14 @@ pub(crate) fn houses() -> Vec<u8> {
     std::fs::read("data/houses.csv").expect("the dataset is in the repository")
 }
 
+/// Returns a table of random numbers. Extra trees memorize it in a model of more than 4 MiB, which is cheap to predict with.
+pub(crate) fn noise_table(target: &str) -> String {
+    let cell = |n: u64| dml::core::rng::mix(n) % 100_000;
+    let rows =
+        (0..5_000).map(|row| format!("{},{},{}\n", cell(3 * row), cell(3 * row + 1), cell(3 * row + 2)));
+    format!("x1,x2,{target}\n{}", String::from_iter(rows))
+}
+
 /// An in-process cluster that exposes its components.
 pub(crate) struct TestCluster {
     pub(crate) store: Arc<MemoryStore>,

@@ -89,3 +89,6 @@ mod workflow_reruns;
 mod workflow_sql;
 mod workflow_support;
 mod workflows;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

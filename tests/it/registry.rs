@@ -180,22 +180,11 @@ async fn an_ensemble_is_registered_as_one_model() {
 async fn model_files_of_several_chunks_are_registered_and_other_bytes_are_not() {
     let cluster = cluster(1, 2);
     let client = &cluster.client;
-    // Nearest neighbors store their training rows, which makes the model larger than one chunk.
-    let cell = |n: u64| (dml::core::rng::mix(n) % 100_000).to_string();
-    let line =
-        |row: u64| (0..100).map(|column| cell(row * 100 + column)).collect::<Vec<_>>().join(",") + "\n";
-    let header = (1..100).map(|column| format!("x{column},")).collect::<String>() + "price\n";
-    let rows = header.clone() + &line(0);
-    crate::common::upload_whole(
-        client,
-        "houses",
-        (header + &(0..14_000).map(line).collect::<String>()).into(),
-    )
-    .await;
-    // Each validation row is compared with all of them, so there are few.
-    let validation = Some(dml::view::NewValidation::Holdout(0.005));
-    train(client, &NewTraining { validation, ..request("near", &["knn_regressor"]) }).await;
-    let bytes = client.download("near", "native").await.unwrap();
+    let table = crate::common::noise_table("price");
+    let rows = String::from_iter(table.split_inclusive('\n').take(2));
+    crate::common::upload_whole(client, "houses", table.into()).await;
+    train(client, &request("forest", &["extra_trees"])).await;
+    let bytes = client.download("forest", "native").await.unwrap();
     assert!(bytes.len() > 4 << 20, "{} bytes", bytes.len());
 
     let new = NewModelVersion::default();
@@ -207,7 +196,7 @@ async fn model_files_of_several_chunks_are_registered_and_other_bytes_are_not() 
     let sources: Vec<_> = versions.iter().map(|version| version.lineage.source.as_deref()).collect();
     assert_eq!(sources, [Some("m@2"), Some("file:m.dml@1"), None]);
     assert!(client.download("m@3", "native").await.unwrap() == bytes);
-    let expected = client.predict_csv("near", rows.clone().into()).await.unwrap();
+    let expected = client.predict_csv("forest", rows.clone().into()).await.unwrap();
     upload(client, "houses", rows.into()).await;
     assert_eq!(batch_predict(client, "m@1").await, expected);
 

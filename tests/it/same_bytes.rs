@@ -25,13 +25,17 @@ async fn models_are_identical_for_any_number_of_workers_and_slots() {
             let view = cluster.client.train(&new).await.unwrap();
             let view = cluster.client.watch(&view.id.to_string(), |_| ()).await.unwrap();
             assert_eq!(view.state, State::Succeeded, "{view:#?}");
-            let spec = stored_spec(&cluster.store, view.id);
-            let store = cluster.store.clone();
-            let alone = tokio::task::spawn_blocking(move || train_sequentially(store, &spec)).await.unwrap();
             let results = digests_and_metrics(&view);
-            let digests: Vec<_> =
-                results.iter().map(|(name, (digest, _))| (name.clone(), digest.unwrap())).collect();
-            assert_eq!(digests, alone.into_iter().collect::<Vec<_>>(), "{workers} workers, {slots} slots");
+            // The other clusters are compared with the first.
+            if seen.is_empty() {
+                let spec = stored_spec(&cluster.store, view.id);
+                let store = cluster.store.clone();
+                let alone =
+                    tokio::task::spawn_blocking(move || train_sequentially(store, &spec)).await.unwrap();
+                let digests: Vec<_> =
+                    results.iter().map(|(name, (digest, _))| (name.clone(), digest.unwrap())).collect();
+                assert_eq!(digests, alone.into_iter().collect::<Vec<_>>());
+            }
             let id = view.best.unwrap().to_string();
             let predicted = cluster.client.predict_csv(&id, table.clone().into()).await.unwrap();
             seen.push((results, predicted));

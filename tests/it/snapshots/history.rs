@@ -336,17 +336,12 @@ async fn a_model_in_several_parts_is_restored_with_its_feature_set() {
     let directory = tempfile::tempdir().unwrap();
     let snapshot = Snapshot::in_directory(directory.path());
     let api = Api::start(1, None).await;
-    // Nearest neighbors store their training rows, which makes the model larger than one part.
-    let cell = |n: u64| (dml_core::rng::mix(n) % 100_000).to_string();
-    let line =
-        |row: u64| (0..100).map(|column| cell(row * 100 + column)).collect::<Vec<_>>().join(",") + "\n";
-    let header = (1..100).map(|column| format!("x{column},")).collect::<String>() + "y\n";
-    let table = header + &(0..14_000).map(line).collect::<String>();
+    let table = crate::common::noise_table("y");
     crate::common::upload_whole(&api.client, "t", table.into()).await;
     api.client.put_feature_set("f", "select * from input", "t", Default::default()).await.unwrap();
     api.client.apply_feature_set("f", "t", "derived", |_| ()).await.unwrap();
-    for (name, kind) in [("small", "ridge"), ("large", "knn_regressor")] {
-        let training = json!({"name": name, "dataset": "derived", "target": "y", "models": [{"kind": kind}], "validation": {"holdout": 0.005}});
+    for (name, kind) in [("small", "ridge"), ("large", "extra_trees")] {
+        let training = json!({"name": name, "dataset": "derived", "target": "y", "models": [{"kind": kind}]});
         api.finish("/v1/trainings", training).await;
         api.ok("POST", &format!("/v1/registry/{name}/versions"), json!({"model": name})).await;
     }
