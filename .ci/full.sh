@@ -164,10 +164,12 @@ full_advisories() {
 
 # Lists the CPU time of each test, the costliest first.
 full_test-times() {
-    local report=$target/ci/test-times.txt
-    cargo test --workspace --locked --tests --no-fail-fast --config "target.'cfg(unix)'.runner = ['$PWD/.ci/test-times', '$report']"
+    local report=$target/ci/test-times.txt status=0
+    cargo test --workspace --locked --tests --no-fail-fast --config "target.'cfg(unix)'.runner = ['$PWD/.ci/test-times', '$report']" ||
+        status=1
     sort -rn -o "$report" "$report"
     printf '%7s %7s  test\n' CPU wall
     head -n 40 "$report"
     awk '{ total += $1 } END { printf "%d tests took %d CPU seconds; see %s\n", NR, total, FILENAME }' "$report"
+    return "$status"
 }

@@ -2,7 +2,7 @@
 QUICK=(
     "compiler format"
     "build"
-    "changed-tests, pages changed-scripts"
+    "changed-tests, pages changed-files"
 )
 
 # Prints the files that differ from the last commit, or else those of that commit.
@@ -41,11 +41,12 @@ gate_changed-tests() {
 
 # The generated pages, the snapshots of the help, and the checks that read the sources.
 gate_pages() {
-    run_tests --test programs -- reference:: help::
+    run_tests --test programs -- docs:: help:: reference::
     run_tests --test it -- docs:: exhaustive_types:: import_cycles:: reference::
 }
 
-gate_changed-scripts() {
+gate_changed-files() {
+    if grep -q '^\.ci/' <<<"$changed"; then gate_runner; fi
     if grep -q '\.py$' <<<"$changed"; then gate_python-lint; fi
     if grep -q '\.md$' <<<"$changed"; then gate_book; fi
 }

@@ -7,7 +7,7 @@
 //! own_program predict price.dml data/houses.csv
 //! ```
 
-use dml::{Learner, Program, Registry, Task, compute::*, core::Params, core::Plan};
+use dml::{Program, compute::*, core::Params, core::Plan};
 
 /// Predicts the target of the nearest training row.
 #[derive(Default, serde::Serialize, serde::Deserialize)]

@@ -186,7 +186,7 @@ pub use dml_net::{
     workflows,
 };
 /// The global allocator of DML's programs. glibc's retains freed memory per thread, which adds up to gigabytes for a table
-/// of ten million rows.
+/// of ten million rows. Use it only under this name, because a later version may choose another allocator.
 #[cfg(feature = "cli")]
 pub use mimalloc::MiMalloc as Allocator;
 #[cfg(feature = "cli")]

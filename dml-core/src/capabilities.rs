@@ -83,13 +83,20 @@ impl ModelKind {
     pub const ALL: [Self; 5] =
         [Self::Single, Self::Ensemble, Self::ImportedTrees, Self::ImportedOnnx, Self::Forecaster];
 
-    /// Returns the kind of a model that is known only by its description. A loaded model knows its own.
+    /// Returns the kind of a registered version that is known only by its description. A loaded model knows its own.
     pub fn of(algorithm: &str, params: &Params) -> Self {
+        match algorithm {
+            ONNX => Self::ImportedOnnx,
+            _ if TREE_LIBRARIES.contains(&algorithm) => Self::ImportedTrees,
+            _ => Self::of_trained(algorithm, params),
+        }
+    }
+
+    /// Returns the kind of a model of a training, whose custom algorithm may have the name of a library.
+    pub fn of_trained(algorithm: &str, params: &Params) -> Self {
         match algorithm {
             _ if params.is_forecast() => Self::Forecaster,
             ENSEMBLE => Self::Ensemble,
-            ONNX => Self::ImportedOnnx,
-            _ if TREE_LIBRARIES.contains(&algorithm) => Self::ImportedTrees,
             _ => Self::Single,
         }
     }

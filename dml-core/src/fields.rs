@@ -1,14 +1,14 @@
-//! Exhaustive twins of non-exhaustive structs.
+//! Exhaustive counterparts of non-exhaustive structs.
 
-/// Declares a `#[non_exhaustive]` struct together with a hidden twin that has the same fields, and converts between them.
+/// Declares a `#[non_exhaustive]` struct together with a hidden, exhaustive one that has the same fields, and converts between them.
 ///
 /// Another crate cannot build or destructure the struct without `..`, so its lists of fields would still compile after one
-/// is added. Code that must handle every field uses the twin instead.
+/// is added. Code that must handle every field uses the second struct instead.
 #[doc(hidden)]
 #[macro_export]
-macro_rules! with_twin {
+macro_rules! with_exhaustive_fields {
     (
-        $twin:ident;
+        $fields:ident;
         $(#[$attribute:meta])*
         pub struct $name:ident { $($(#[$field_attribute:meta])* pub $field:ident: $type:ty,)* }
     ) => {
@@ -16,16 +16,16 @@ macro_rules! with_twin {
         pub struct $name { $($(#[$field_attribute])* pub $field: $type,)* }
 
         #[doc(hidden)]
-        pub struct $twin { $(pub $field: $type,)* }
+        pub struct $fields { $(pub $field: $type,)* }
 
         impl $name {
             #[doc(hidden)]
-            pub fn into_fields(self) -> $twin {
-                $twin { $($field: self.$field,)* }
+            pub fn into_fields(self) -> $fields {
+                $fields { $($field: self.$field,)* }
             }
 
             #[doc(hidden)]
-            pub fn from_fields(fields: $twin) -> Self {
+            pub fn from_fields(fields: $fields) -> Self {
                 Self { $($field: fields.$field,)* }
             }
         }

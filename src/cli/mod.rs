@@ -156,7 +156,7 @@ async fn run(
         Command::Snapshot(args) if args.verify => snapshot::verify(console, &args).await,
         Command::Snapshot(args) if args.list => snapshot::list(console, &args.directory).await,
         Command::Workflow { command: WorkflowCommand::Check(options) } => {
-            workflow::definition::check(console, &options.file)
+            workflow::definition::check(console, &connection.additions.workflows, &options.file)
         }
         Command::Workflow { command: WorkflowCommand::Schema } => workflow::definition::print_schema(console),
         Command::Predict(options) if model_file::exists(&options.model) => {

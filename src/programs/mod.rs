@@ -28,6 +28,7 @@ use crate::{additions::Additions, cli};
 ///
 /// The `run` methods take over the process. They parse its arguments, start a runtime, handle signals, and may execute the
 /// program again, for example to run an ONNX model. Call one from a synchronous `main` that prints and reads nothing before.
+/// On Windows, link with a stack of 8 MiB, which is the default elsewhere.
 #[derive(Default)]
 #[must_use]
 pub struct Program {

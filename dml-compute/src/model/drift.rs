@@ -280,8 +280,9 @@ impl Baseline {
             Ok(model.features.iter().enumerate().filter_map(fit).collect())
         })?;
         // Every time of a forecast is new.
-        features
-            .retain(|feature| !model.is_forecaster() || model.params.time_column() != Some(&feature.name));
+        features.retain(|feature| {
+            !model.capabilities().forecasts || model.params.time_column() != Some(&feature.name)
+        });
         let importance = validation.importance.or_else(|| predictor.importance()).unwrap_or_default();
         let total: f64 = importance.values().map(|value| value.max(0.0)).sum();
         for feature in &mut features {

@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::{NewRequirements, NewValidation};
 use crate::table::{InputFormats, NameIndex};
 
-dml_core::with_twin! {
+dml_core::with_exhaustive_fields! {
     FitFields;
     /// The options of a training or study that apply to all its models.
     #[derive(Debug, Clone, Default, PartialEq, Serialize)]
@@ -102,6 +102,8 @@ pub struct ColumnRole<'a> {
     pub name: &'static str,
     /// The consequence of training without the column.
     pub without: &'static str,
+    /// `true` if the column is also a feature by default.
+    pub is_feature: bool,
 }
 
 impl FitOptions {
@@ -150,15 +152,60 @@ impl FitOptions {
         } = self;
         const RANDOM_SPLIT: &str = "the split is random and scores may be optimistic";
         [
-            ColumnRole { column: weight, name: "weight", without: "all rows count equally" },
+            ColumnRole {
+                column: weight,
+                name: "weight",
+                without: "all rows count equally",
+                is_feature: false,
+            },
             ColumnRole {
                 column: group,
                 name: "group",
                 without: "the split ignores groups and scores may be optimistic",
+                is_feature: false,
             },
-            ColumnRole { column: time, name: "time", without: RANDOM_SPLIT },
-            ColumnRole { column: fold_column, name: "fold", without: RANDOM_SPLIT },
+            ColumnRole { column: time, name: "time", without: RANDOM_SPLIT, is_feature: true },
+            ColumnRole { column: fold_column, name: "fold", without: RANDOM_SPLIT, is_feature: false },
         ]
+    }
+
+    /// Returns the columns that their role keeps from being features by default.
+    #[doc(hidden)]
+    pub fn non_features(&self) -> Vec<String> {
+        let mut options = self.clone();
+        let roles = options.column_roles().into_iter().filter(|role| !role.is_feature);
+        roles.filter_map(|role| role.column.take()).collect()
+    }
+
+    /// Returns `true` if a request with these options cannot have an `ensemble`.
+    #[doc(hidden)]
+    pub fn exclude_ensemble(&self) -> bool {
+        let Self {
+            task: _,
+            features: _,
+            group: _,
+            validation,
+            metric: _,
+            seed: _,
+            priority: _,
+            effort,
+            budget: _,
+            weight,
+            time,
+            fold_column,
+            validate_on,
+            threshold,
+            positive: _,
+            monotone: _,
+            recipe: _,
+            formats: _,
+            default_formats: _,
+            requires: _,
+        } = self;
+        [weight, time, fold_column, validate_on].iter().any(|option| option.is_some())
+            || threshold.is_some()
+            || effort.is_some_and(|effort| effort != Effort::Fast)
+            || matches!(validation, Some(NewValidation::Folds(_)))
     }
 
     /// Returns each option that recipe 1 lacks: its name, the first recipe that has it, and whether it is set.

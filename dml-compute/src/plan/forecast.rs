@@ -2,7 +2,9 @@
 
 use dml_core::{
     Column, ColumnType, Dataset, Digest, Effort, ErrorCode, ForecastOptions, Metric, ModelSpec, Params, Plan,
-    Recipe, Summary, Task, TrainingSpec, Validation, job::LearningProblem, recipe::FORECASTER,
+    Recipe, Summary, Task, TrainingSpec, Validation,
+    job::LearningProblem,
+    recipe::{FORECASTER, RecipeFields},
 };
 
 use super::{FitOptions, NewValidation, PlanError, TrainingRequest, options::used_formats};
@@ -126,6 +128,21 @@ fn check_other_options(request: &TrainingRequest, recipe: &Recipe) -> Result<(),
         default_formats: _,
         requires: _,
     } = &request.options;
+    let RecipeFields {
+        weight,
+        fold_column,
+        threshold,
+        positive,
+        monotone,
+        version: _,
+        effort: _,
+        race: _,
+        time: _,
+        metric: _,
+        is_nested: _,
+        formats: _,
+        forecast: _,
+    } = recipe.clone().into_fields();
     let is_other =
         |model: &super::NewModel| model.kind != FORECASTER || !model.params.hyperparameters().0.is_empty();
     let all = [
@@ -133,15 +150,12 @@ fn check_other_options(request: &TrainingRequest, recipe: &Recipe) -> Result<(),
         ("ensemble", request.ensemble.is_some()),
         ("budget or time limit", budget.is_some() || request.time_limit.is_some()),
         ("effort", effort.is_some_and(|effort| effort != Effort::Fast)),
-        (
-            "classes",
-            *task == Some(Task::Classification) || recipe.threshold.is_some() || recipe.positive.is_some(),
-        ),
+        ("classes", *task == Some(Task::Classification) || threshold.is_some() || positive.is_some()),
         ("holdout or folds", validation.is_some_and(|given| given != NewValidation::Holdout(BACKTEST_SHARE))),
-        ("fold column or validation table", recipe.fold_column.is_some() || validate_on.is_some()),
+        ("fold column or validation table", fold_column.is_some() || validate_on.is_some()),
         ("group", group.is_some()),
-        ("weight", recipe.weight.is_some()),
-        ("monotone constraints", !recipe.monotone.is_empty()),
+        ("weight", weight.is_some()),
+        ("monotone constraints", !monotone.is_empty()),
     ];
     let found = all.into_iter().find(|(_, is_set)| *is_set);
     found.map_or(Ok(()), |(name, _)| Err(invalid(format!("a forecast has no {name}: remove that option"))))

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// The algorithm name of the only model of a forecast.
 pub const FORECASTER: &str = "forecaster";
 
-crate::with_twin! {
+crate::with_exhaustive_fields! {
     ForecastFields;
     /// The options of a forecast. The training's `time` column orders the values of each series.
     #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

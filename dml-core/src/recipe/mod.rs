@@ -85,7 +85,7 @@ pub enum Threshold {
     Tuned(String),
 }
 
-crate::with_twin! {
+crate::with_exhaustive_fields! {
     RecipeFields;
     /// The options of a training that apply to all its models.
     #[derive(Debug, Clone, PartialEq)]

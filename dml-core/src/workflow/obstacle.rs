@@ -2,7 +2,7 @@
 
 use core::fmt;
 
-/// The thing that the live workers lack for a step.
+/// The requirement of a step that no live worker meets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[doc(hidden)]
 pub enum Obstacle<'a> {

@@ -352,7 +352,7 @@ pub(super) async fn plot(
     LenientQuery(query): LenientQuery<PageQuery>,
 ) -> PageResult {
     let model = client.get_model(&id).await.map_err(layout.error_page())?;
-    let svg = if model.forecast.is_some() {
+    let svg = if model.capabilities().forecasts {
         let series = client.forecast_series(&id, &query.series).await.map_err(layout.error_page())?;
         Some(dml_compute::plot::draw_forecast(&model.target, &series))
     } else {

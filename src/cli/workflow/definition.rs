@@ -8,7 +8,7 @@ use std::{
 
 use dml_net::{
     view::{DefinitionError, WorkflowCheck},
-    workflows,
+    workflows::{self, WorkflowOptions},
 };
 use serde::Serialize;
 
@@ -60,13 +60,13 @@ pub(super) fn read_valid(file: &str) -> Result<String, CliError> {
 /// Like [`read_valid`], for a file that may have several definitions.
 pub(super) fn read_all_valid(file: &str) -> Result<Vec<String>, CliError> {
     let source = read(file)?;
-    let (texts, checks) = check_all(&source);
+    let (texts, checks) = check_all(&source, &WorkflowOptions::default());
     require_valid(file, &source, &checks)?;
     Ok(texts)
 }
 
 /// Returns the definitions in a file, and their checks. The lines of errors refer to the file.
-fn check_all(source: &str) -> (Vec<String>, Vec<WorkflowCheck>) {
+fn check_all(source: &str, options: &WorkflowOptions) -> (Vec<String>, Vec<WorkflowCheck>) {
     let mut parts = vec![(0, String::new())];
     for (index, line) in source.lines().enumerate() {
         match parts.last_mut() {
@@ -77,13 +77,13 @@ fn check_all(source: &str) -> (Vec<String>, Vec<WorkflowCheck>) {
     let is_comment = |line: &str| line.trim().is_empty() || line.trim().starts_with('#');
     parts.retain(|(_, text)| !text.lines().all(is_comment));
     // In a file that is valid as a whole, a separator is only a comment or part of a string.
-    let whole = workflows::check(source);
+    let whole = workflows::check_with(source, &options.custom);
     if parts.len() < 2 || whole.errors.is_empty() {
         return (vec![source.into()], vec![whole]);
     }
     let checked = parts.into_iter().map(|(offset, text)| {
         let text = format!("{}\n", text.trim_end());
-        let mut check = workflows::check(&text);
+        let mut check = workflows::check_with(&text, &options.custom);
         check.errors.iter_mut().for_each(|error| error.line += offset);
         (text, check)
     });
@@ -108,10 +108,10 @@ pub(super) fn show_each<T: Serialize>(
     }
 }
 
-/// Implements `dml workflow check`.
-pub(crate) fn check(console: &Console, file: &str) -> Result<(), CliError> {
+/// Implements `dml workflow check`, which also checks the arguments of the custom steps in `options`.
+pub(crate) fn check(console: &Console, options: &WorkflowOptions, file: &str) -> Result<(), CliError> {
     let source = read(file)?;
-    let (_, checks) = check_all(&source);
+    let (_, checks) = check_all(&source, options);
     let validity = require_valid(file, &source, &checks);
     if validity.is_ok() {
         checks.iter().for_each(|check| console.notes(&check.notes));

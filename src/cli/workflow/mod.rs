@@ -25,7 +25,9 @@ pub(crate) async fn run(session: &Session<'_>, command: WorkflowCommand) -> Resu
     let console = session.console;
     let client = &session.client;
     match command {
-        WorkflowCommand::Check(options) => definition::check(console, &options.file),
+        WorkflowCommand::Check(options) => {
+            definition::check(console, &session.connection.additions.workflows, &options.file)
+        }
         WorkflowCommand::Schema => definition::print_schema(console),
         WorkflowCommand::Apply { definition, paused } => apply(session, &definition.file, paused).await,
         WorkflowCommand::Run(options) => start(session, options).await,

@@ -84,13 +84,18 @@ fn missing_worker(run: &RunView, is_embedded: bool) -> Option<CliError> {
     run.ordered_steps().into_iter().find_map(|(name, step)| {
         let statuses = [&step.status].into_iter().chain(step.items.iter().map(|item| &item.status));
         let mut queued = statuses.filter(|status| status.state == StepState::Queued);
-        let (obstacle, note) = queued.find_map(|status| status.obstacle.as_ref().zip(status.note.as_ref()))?;
+        let (status, note) = queued.find_map(|status| Some((status, status.note.as_ref()?)))?;
+        // A cluster of a release up to 0.4.0 has only the note.
+        let lacks_duckdb = match &status.obstacle {
+            Some(obstacle) => obstacle == Obstacle::DuckDb.code(),
+            None => note.starts_with("no worker has DuckDB"),
+        };
         let error = CliError::failed(format!("the step {name} cannot start: {note}"));
-        if obstacle == Obstacle::DuckDb.code() {
+        if lacks_duckdb {
             return Some(error);
         }
         // On a remote cluster, a suitable worker may still join.
-        is_embedded.then(|| error.hint(
+        (is_embedded && status.obstacle.is_some()).then(|| error.hint(
             "the embedded cluster takes connections from --connections FILE and programs from --allow-exec PROGRAM; \
              for labels, use `dml up --label`",
         ))

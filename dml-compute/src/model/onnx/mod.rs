@@ -136,7 +136,9 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     ) -> Result<Value, OnnxError> {
         let model = self.model();
         match &self.loaded {
-            Loaded::Single(_) if model.is_imported() => Err(not_exportable(&model.kind, registry)),
+            Loaded::Single(_) if model.capabilities().onnx_export.is_err() => {
+                Err(not_exportable(&model.kind, registry))
+            }
             Loaded::External(_) | Loaded::Forecaster(_) => Err(not_exportable(&model.kind, registry)),
             Loaded::Single(loaded) => {
                 let x = pipeline::encode(graph, &model.features, inputs, &model.pipeline);

@@ -46,8 +46,9 @@ pub(super) fn fields(request: &TrainingRequest, columns: &[&str]) -> Result<Vec<
 
 /// Returns `true` if the form has checkboxes and they can select these features in this order.
 fn fits_checkboxes(request: &TrainingRequest, features: &[String], columns: &[&str]) -> bool {
-    let special = [request.options.group.as_deref(), request.options.weight.as_deref(), Some(DATE_INDEX)];
-    let mut remaining = columns.iter().copied().filter(|name| !special.contains(&Some(*name)));
+    let special = request.options.non_features();
+    let is_listed = |name: &&str| *name != DATE_INDEX && !special.iter().any(|column| column == name);
+    let mut remaining = columns.iter().copied().filter(is_listed);
     columns.len() <= MAX_LISTED_COLUMNS + 1
         && features.iter().all(|feature| remaining.any(|name| name == feature))
 }

@@ -69,7 +69,7 @@ impl<'a> FormFields<'a> {
 
     /// Returns the features among the dataset's `columns`, or `None` if they are the default ones. The group and weight
     /// columns are features only if they are typed as such.
-    fn features(&self, columns: &[&str]) -> Result<Option<Vec<String>>, Problem> {
+    fn features(&self, columns: &[&str], options: &FitOptions) -> Result<Option<Vec<String>>, Problem> {
         let typed = |field: &str| -> Result<Vec<&str>, Problem> {
             let find = |line: &str| {
                 let named = |name: &str| columns.iter().copied().find(|column| *column == name);
@@ -81,10 +81,10 @@ impl<'a> FormFields<'a> {
             };
             self.lines(field).map(find).collect()
         };
-        let special =
-            [self.column("target"), self.column("group"), self.column("weight"), self.column("fold_column")];
+        let mut special = options.non_features();
+        special.extend(self.column("target"));
         let mut default = columns.to_vec();
-        default.retain(|name| *name != DATE_INDEX && !special.iter().flatten().any(|column| column == name));
+        default.retain(|name| *name != DATE_INDEX && !special.iter().any(|column| column == name));
         let mut features = typed("only")?;
         if features.is_empty() {
             let checked = self.columns("feature");
@@ -111,7 +111,7 @@ impl<'a> FormFields<'a> {
             return Err(Self::invalid("budget", "a number"));
         }
         let constraints = self.lines("monotone").map(parse_constraint).collect::<Result<_, _>>();
-        Ok(FitOptions::from_fields(FitFields {
+        let mut options = FitOptions::from_fields(FitFields {
             // The form leaves the default effort unset, unless it is asked for along with selected algorithms.
             effort: self.get("effort").or(self.get("algorithm_effort")).map(effort).transpose()?,
             budget,
@@ -128,13 +128,15 @@ impl<'a> FormFields<'a> {
             default_formats: InputFormats::default(),
             requires: self.requirements()?,
             task: self.task()?,
-            features: self.features(columns)?,
+            features: None,
             group: self.column("group"),
             metric: self.get("metric").map(Into::into),
             validation: self.validation()?,
             seed: self.read("seed", "a non-negative integer")?,
             priority: self.read("priority", "an integer")?,
-        }))
+        });
+        options.features = self.features(columns, &options)?;
+        Ok(options)
     }
 
     fn requirements(&self) -> Result<NewRequirements, Problem> {

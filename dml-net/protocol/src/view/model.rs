@@ -63,7 +63,8 @@ pub struct ModelView {
 impl ModelView {
     #[doc(hidden)]
     pub fn capabilities(&self) -> Capabilities {
-        ModelKind::of(&self.kind, &self.params).capabilities()
+        let kind_of = if self.is_registered() { ModelKind::of } else { ModelKind::of_trained };
+        kind_of(&self.kind, &self.params).capabilities()
     }
 }
 

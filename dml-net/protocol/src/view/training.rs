@@ -63,7 +63,9 @@ impl TrainingView {
     /// Returns the kind of the first model, which is known before any has been trained.
     #[doc(hidden)]
     pub fn model_kind(&self) -> ModelKind {
-        self.models.first().map_or(ModelKind::Single, |model| ModelKind::of(&model.kind, &model.params))
+        self.models
+            .first()
+            .map_or(ModelKind::Single, |model| ModelKind::of_trained(&model.kind, &model.params))
     }
 
     /// Returns a request that recreates this training on `dataset`.

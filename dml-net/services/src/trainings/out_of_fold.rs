@@ -53,7 +53,9 @@ impl Trainings<'_> {
             return Err(Problem::not_found("a registered version has no validation rows: name its training"));
         };
         let spec = &snapshot.training.spec;
-        ModelKind::of(&spec.models[*index].kind, &spec.models[*index].params).capabilities().out_of_fold?;
+        ModelKind::of_trained(&spec.models[*index].kind, &spec.models[*index].params)
+            .capabilities()
+            .out_of_fold?;
         check_validated(snapshot, *index, *is_whole)?;
         // The predictions describe the rows, so a reader of the training must also be one of its dataset. The worker's cache
         // may still hold a deleted one.

@@ -74,14 +74,7 @@ fn merge(mut own: TrainingRequest, given: &TrainingRequest, notes: &mut Vec<Note
     }
     request.options = merge_options(request.options, own.options);
 
-    let options = &request.options;
-    let has_own_folds = options.fold_column.is_some() || options.validate_on.is_some();
-    let has_column = options.weight.is_some() || options.time.is_some() || has_own_folds;
-    let changes_fit = has_column || options.threshold.is_some();
-    let excludes_ensemble = changes_fit
-        || options.effort.is_some_and(|effort| effort != Effort::Fast)
-        || matches!(options.validation, Some(NewValidation::Folds(_)))
-        || request.models.len() == 1;
+    let excludes_ensemble = request.options.exclude_ensemble() || request.models.len() == 1;
     if request.ensemble.is_none() && own.ensemble.is_some() && excludes_ensemble {
         let message = "the models are not combined as the champion's are, because an ensemble needs several models and a \
                        holdout, and allows no effort, weight, time or threshold";

@@ -217,10 +217,8 @@ fn keep_features(
 }
 
 /// Returns the target, and the other columns that are no features by default.
-fn special_columns(request: &TrainingRequest) -> impl Iterator<Item = &str> {
-    let roles =
-        [&request.options.weight, &request.options.group, &request.options.fold_column].into_iter().flatten();
-    roles.chain([&request.target]).map(String::as_str).chain([DATE_INDEX])
+fn special_columns(request: &TrainingRequest) -> Vec<String> {
+    [request.options.non_features(), vec![request.target.clone(), DATE_INDEX.into()]].concat()
 }
 
 /// Returns a note for each column of the table that is new to the champion.
@@ -233,7 +231,8 @@ fn unused_columns(
     let inputs = reader.signature.columns.iter().map(|column| &column.name);
     let used = request.options.features.iter().flatten().chain(&request.options.time);
     let known = champion.columns.iter().chain(inputs).chain(used).map(String::as_str);
-    let known = BTreeSet::from_iter(known.chain(special_columns(request)));
+    let special = special_columns(request);
+    let known = BTreeSet::from_iter(known.chain(special.iter().map(String::as_str)));
     let new =
         names(&table.columns).filter(|name| !known.contains(name) && !name.starts_with(FEATURE_SET_MARKER));
     let message = "not used, because it is no feature of the champion; to use it, list the features";
@@ -249,7 +248,8 @@ fn select_derived_features(
 ) {
     let own = BTreeSet::from_iter(champion.request.options.features.iter().flatten());
     let left_out = champion.columns.iter().filter(|name| !own.contains(name)).map(String::as_str);
-    let excluded = BTreeSet::from_iter(left_out.chain(special_columns(request)));
+    let special = special_columns(request);
+    let excluded = BTreeSet::from_iter(left_out.chain(special.iter().map(String::as_str)));
     let features = names(&dataset.columns)
         .filter(|name| !excluded.contains(name) && !name.starts_with(FEATURE_SET_MARKER));
     let features: Vec<String> = features.map(Into::into).collect();
