@@ -58,7 +58,7 @@ impl Subject {
         machine.ok("dataset add history.csv");
         machine.ok("dataset add future.csv");
 
-        let train = "train history --target y --features even --name t --model ridge";
+        let train = "train history --target y --features even --name t --model ridge --folds 3";
         let (commands, trained): (&[&str], _) = match kind {
             ModelKind::Single => (&[train], Some("t/ridge")),
             ModelKind::Ensemble => {
@@ -166,9 +166,10 @@ fn try_common_operations(subject: &Subject) {
     assert_near(&column(&machine.ok(&format!("predict {file} future.csv")), "prediction"), &FUTURE);
     let rows = fs::read(machine.path("future.csv")).unwrap();
     for path in ["/v1/models/m@1/predict", "/v1/deployments/m/predict"] {
-        let response = parse(&subject.request("POST", path, "text/csv", &rows).unwrap());
-        let predicted = response["predictions"].as_array().unwrap().iter();
-        assert_near(&Vec::from_iter(predicted.map(|row| row["prediction"].as_f64().unwrap())), &FUTURE);
+        assert_near(
+            &column(&subject.request("POST", path, "text/csv", &rows).unwrap(), "prediction"),
+            &FUTURE,
+        );
     }
     machine.ok("task submit m future.csv -o task.csv");
     assert_near(&column(&fs::read_to_string(machine.path("task.csv")).unwrap(), "prediction"), &FUTURE);
@@ -243,7 +244,7 @@ fn try_capabilities(subject: &Subject) {
         assert_near(&column(&rows, "prediction"), &history);
     }
 
-    if let Some(workflows) = expect(retraining_from_log, subject.run("deployment retrain m --dry-run")) {
+    if let Some(workflows) = expect(retraining_from_log, subject.run("deployment retrain m --print")) {
         assert!(workflows.contains("like"), "{workflows}");
     }
 

@@ -27,13 +27,17 @@ fn it_joins_a_shared_cluster_trains_there_and_predicts_from_the_file() {
     let squares: String = (0..100).map(|side| format!("{side}.5,{}\n", side * side)).collect();
     fs::write(own.path("squares.csv"), format!("side,area\n{squares}")).unwrap();
     fs::write(own.path("new.csv"), "side\n3.4\n40.7\n500\n").unwrap();
-    let nearest = "prediction\n9\n1600\n9801\n";
+    let nearest = "prediction\n9.0\n1600.0\n9801.0\n";
     // The other worker would fail any of these jobs that it got.
     own.ok("train squares.csv --target area --model nearest_row --folds 10 --name areas");
     assert_eq!(own.ok("predict areas new.csv"), nearest);
     own.ok("model download areas -o areas.dml");
     stock.refuses("train squares --target area --model nearest_row", "nearest_row");
     assert_eq!(stock.json("training show areas")["state"], "succeeded");
+    own.ok("train squares --target area --model nearest_row --model ridge --ensemble averaging --name both");
+    let degraded = stock.command("predict both squares -o degraded.csv").output().unwrap();
+    let summary = String::from_utf8(degraded.stderr).unwrap();
+    assert!(summary.contains("with 1 of the 2 models of both"), "{summary}");
 
     own.process = None;
     stock.process = None;
