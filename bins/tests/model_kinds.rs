@@ -52,6 +52,7 @@ impl Subject {
         };
         fs::write(machine.path("history.csv"), table(1..=HISTORY_DAYS)).unwrap();
         fs::write(machine.path("future.csv"), table(HISTORY_DAYS + 1..=HISTORY_DAYS + FUTURE.len())).unwrap();
+        fs::write(machine.path("horizon.csv"), table(HISTORY_DAYS + 1..=HISTORY_DAYS + 40)).unwrap();
         let printed = machine.serve("up");
         let address =
             printed.split(' ').find_map(|word| word.strip_prefix("http://")).unwrap().parse().unwrap();
@@ -65,7 +66,7 @@ impl Subject {
                 (&[&format!("{train} --model decision_tree --effort best")], Some("t/ensemble"))
             }
             ModelKind::Forecaster => (
-                &["forecast history --target y --time day --season 2 --horizon 4 --name t"],
+                &["forecast history --target y --time day --season 2 --horizon 40 --name t"],
                 Some("t/forecaster"),
             ),
             ModelKind::ImportedTrees => {
@@ -269,14 +270,16 @@ fn try_capabilities(subject: &Subject) {
     }
 
     if let Some(rows) = expect_or(forecasts, "is no forecaster", subject.get("/v1/models/m@1/forecast")) {
-        assert_near(&column(&rows, "forecast"), &FUTURE);
+        assert_near(&column(&rows, "forecast"), &FUTURE.repeat(10));
     }
 
-    if let Some(rows) = expect_or(predicts_training_rows, "horizon", subject.run("predict m@1 history.csv")) {
+    if let Some(rows) =
+        expect_or(predicts_training_rows, "is part of the history", subject.run("predict m@1 history.csv"))
+    {
         assert_near(&column(&rows, "prediction"), &history);
     }
 
-    let comparison = subject.machine.json("model compare m@1 m@1 --on future.csv");
+    let comparison = subject.machine.json("model compare m@1 m@1 --on horizon.csv");
     let rmse = &comparison["metrics"]["rmse"];
     assert_eq!((&rmse["difference"], rmse["interval"].is_array()), (&json!(0.0), has_independent_rows));
 }

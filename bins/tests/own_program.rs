@@ -34,8 +34,12 @@ fn it_joins_a_shared_cluster_trains_there_and_predicts_from_the_file() {
     own.ok("model download areas -o areas.dml");
     stock.refuses("train squares --target area --model nearest_row", "nearest_row");
     assert_eq!(stock.json("training show areas")["state"], "succeeded");
-    own.ok("train squares --target area --model nearest_row --model ridge --ensemble averaging --name both");
-    let degraded = stock.command("predict both squares -o degraded.csv").output().unwrap();
+
+    // The other worker lacks one member of this ensemble, which is not the best.
+    let rows: String = (0..100).map(|x| format!("{x}.5,{}\n", 3 * x)).collect();
+    fs::write(own.path("line.csv"), format!("x,y\n{rows}")).unwrap();
+    own.ok("train line.csv --target y --model nearest_row --model linear --ensemble averaging --name both");
+    let degraded = stock.command("predict both line -o degraded.csv").output().unwrap();
     let summary = String::from_utf8(degraded.stderr).unwrap();
     assert!(summary.contains("with 1 of the 2 models of both"), "{summary}");
 

@@ -91,7 +91,7 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
     } else if is_ensemble {
         let ensemble = session.client.evaluate_ensemble(&options.model).await?;
         let mut predictor = format!("the {} models of {}", ensemble.members_total, ensemble.name);
-        if ensemble.members.len() < ensemble.members_total as usize {
+        if ensemble.members.len() < ensemble.members_total {
             predictor = format!("{} of {predictor}", ensemble.members.len());
         }
         (ResultSource::Ensemble { ensemble: &options.model, dataset: &prepared }, json!(ensemble), predictor)
