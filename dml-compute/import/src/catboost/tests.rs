@@ -59,8 +59,7 @@ fn predictions_and_explanations_equal_catboosts() {
         let percentages: Vec<_> = model.importance().iter().map(|value| 100.0 * value / total).collect();
         assert_close(&percentages, &answers["importance"], 1);
         assert!(model.has_input_names());
-        let coded = model.inputs().iter().filter(|input| matches!(input.kind, crate::InputKind::Codes));
-        assert_eq!(Vec::from_iter(coded.map(|input| &input.name)), ["city", "shop", "member"]);
+        assert!(model.warnings()[0].contains(r#""city", "shop", "member""#));
     }
 }
 
