@@ -14,7 +14,7 @@ use crate::support::{
     reserve, reserve_address,
 };
 
-/// What a machine keeps through an upgrade: the place of its `dml`, which links to one version, and its address.
+/// A machine's address and the link to its `dml`, which both outlast an upgrade.
 struct Installation {
     directory: TempDir,
     address: SocketAddr,
@@ -49,7 +49,7 @@ impl Installation {
     }
 }
 
-/// What the cluster has acknowledged.
+/// The writes that the cluster has acknowledged.
 struct Stored {
     predictions: String,
     /// The content of each version of the file `notes`.

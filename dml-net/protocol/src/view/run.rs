@@ -153,7 +153,7 @@ pub struct StepStatus {
     pub error: Option<String>,
     /// The progress of a running step, or the reason why it is queued or was skipped.
     pub note: Option<String>,
-    /// What the workers lack, if none can run the step: `workers`, `connection`, `program`, `duckdb`, `custom-step`, `label`,
+    /// The unmet requirement, if no worker can run the step: `workers`, `connection`, `program`, `duckdb`, `custom-step`, `label`,
     /// `owner` or `resources`. `note` then has the details.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub obstacle: Option<String>,
