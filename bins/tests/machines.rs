@@ -143,7 +143,9 @@ fn each_refusal_names_its_cause_and_leaves_the_invitation_valid() {
     used.refuses("invite", "up --share");
 
     new.ok(&format!("join {text}"));
-    new.refuses(&format!("join {text}"), "already part of a cluster");
+    new.refuses(&first.ok("invite"), "already part of a cluster, and this invitation is for a member");
+    let foreign = Invitation { cluster: Default::default(), ..valid };
+    new.refuses(&format!("join {}", foreign.reveal()), "for another cluster");
     Machine::local().refuses(&format!("join {text}"), "already been used");
 }
 

@@ -14,6 +14,7 @@ mod compat;
 mod deployments;
 mod docs;
 mod duckdb;
+mod expulsion;
 mod faults;
 #[path = "../../tests/support/generated.rs"]
 mod generated;

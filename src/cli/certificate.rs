@@ -4,15 +4,20 @@ use std::{
     fs::{self, File},
     io::Write,
     path::Path,
+    time::{Duration, Instant},
 };
 
 use dml_net::transport::identity::{
     CertificateOptions, ClusterKey, Credentials, Identity, JoinToken, ParseJoinTokenError, Principal,
+    machines::MachineList,
 };
 use program::identity::{self, renewal::expiry};
 use serde_json::json;
 
-use crate::cli::{args::CertifyRole, connect::quote, console::Console, error::CliError};
+use crate::cli::{args::CertifyRole, connect::quote, console::Console, error::CliError, saved_cluster::keys};
+
+/// The time that a running member takes at most to list a new certificate.
+const LISTING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Creates `ca.pem`, `cluster.pem` and `admin.pem`. Does nothing if all three exist.
 pub(crate) fn init(console: &Console, out: &Path) -> Result<(), CliError> {
@@ -73,13 +78,31 @@ pub(crate) fn certify(
     options: &CertificateOptions,
     out: &Path,
 ) -> Result<(), CliError> {
-    let key = read_key(key)?;
     let principal = match role {
         CertifyRole::Db => Principal::db(),
         CertifyRole::Worker => Principal::worker(),
         CertifyRole::Admin => Principal::admin(),
     };
-    save_certificate(console, &key.issue(principal, options)?, out)
+    let identity = read_key(key)?.issue(principal, options)?;
+    ensure_absent(out)?;
+    list_certificate(console, key, &identity)?;
+    save_certificate(console, &identity, out)
+}
+
+/// Adds a certificate to the credentials of the member whose cluster key has issued it, if that is a member's.
+fn list_certificate(console: &Console, key: &Path, identity: &Identity) -> Result<(), CliError> {
+    let Some(data) = keys::record_issued(key, identity)? else { return Ok(()) };
+    let certificate = identity.certificate_id();
+    let is_accepted = |list: MachineList| !list.is_closed() || list.has_key(&certificate.key);
+    let deadline = Instant::now() + LISTING_TIMEOUT;
+    while !is_accepted(keys::machines(&data)?) {
+        if Instant::now() > deadline {
+            console.eprint("note: the cluster accepts this certificate once `dml up` has run on this member");
+            break;
+        }
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    Ok(())
 }
 
 /// Rewrites an identity file with a new certificate for the same principal and key.

@@ -3,7 +3,7 @@
 use comfy_table::Cell;
 use dml_net::{
     transport::identity::{JoinToken, Principal},
-    view::{DiskView, LevelView, NewToken, Role},
+    view::{DiskView, LevelView, MachineRole, NewToken, Role},
 };
 use serde_json::json;
 
@@ -13,7 +13,7 @@ use crate::cli::{
     console::{ago, count, right_aligned, size},
     error::CliError,
     isolation::ISOLATED,
-    ledger, listing,
+    ledger, listing, machine,
 };
 
 pub(crate) async fn show(session: &Session<'_>) -> Result<(), CliError> {
@@ -26,8 +26,16 @@ pub(crate) async fn show(session: &Session<'_>) -> Result<(), CliError> {
     let level = if has_db { session.client.feature_level().await.ok() } else { None };
     let is_isolated =
         if has_db { session.client.isolation().await.ok().map(|view| view.is_isolated) } else { None };
-    let document =
-        json!({ "items": nodes, "ledger": ledger, "feature_level": level, "is_isolated": is_isolated });
+    let machines = if has_db { session.client.machines().await.ok() } else { None };
+    let machines = machines.unwrap_or_default();
+    machines.warnings.iter().for_each(|warning| session.console.eprint(&format!("warning: {warning}")));
+    let document = json!({
+        "items": nodes,
+        "machines": machines.items,
+        "ledger": ledger,
+        "feature_level": level,
+        "is_isolated": is_isolated,
+    });
     session.console.show(&document, || {
         let headings = [
             "node",
@@ -93,6 +101,7 @@ pub(crate) async fn show(session: &Session<'_>) -> Result<(), CliError> {
             _ => Some(format!("{} resources are under-replicated", count(under_replicated))),
         };
         let sections = [
+            machine::table(session.console, &machines),
             Some(table.to_string()),
             ledger.as_ref().map(ledger::describe),
             level.as_ref().map(describe_level),
@@ -151,10 +160,21 @@ pub(crate) async fn token(
 }
 
 pub(crate) async fn revoke(session: &Session<'_>, node: &str) -> Result<(), CliError> {
+    let machines = session.client.machines().await.unwrap_or_default().items;
     let revocation = session.client.revoke(node).await?;
     session.console.show(&revocation, || {
         format!("{} is revoked; all nodes will reject it within seconds", revocation.node)
     })?;
+    if let Some(machine) =
+        machines.iter().find(|machine| machine.id == node || machine.nodes.iter().any(|id| id == node))
+    {
+        if machine.role == MachineRole::Member {
+            let note =
+                format!("note: {} is a member; to expel it, run `dml cluster remove {node}`", machine.name);
+            session.console.eprint(&note);
+        }
+        return Ok(());
+    }
     let is_admin = matches!(Principal::from_name(node), Ok(Principal::Admin(_)));
     if is_admin || session.client.nodes().await?.iter().any(|known| known.id == node) {
         return Ok(());

@@ -5,8 +5,10 @@ use std::{
     time::Duration,
 };
 
+use dml_core::ErrorCode;
 use dml_net::{
     ClientError,
+    protocol::literal,
     view::{ChangeState, ChangeView, NewRebalance, NewRemoval, ReplicationView},
 };
 use indicatif::ProgressBar;
@@ -18,6 +20,7 @@ use crate::cli::{
     console::{Console, counted, sanitize, size},
     error::CliError,
     poll, progress,
+    saved_cluster::Machine,
 };
 
 /// The minimum interval between lines of progress if stderr is not a terminal.
@@ -37,30 +40,49 @@ pub(crate) async fn run(session: &Session<'_>, command: ChangeCommand) -> Result
 }
 
 async fn remove(session: &Session<'_>, request: NewRemoval) -> Result<(), CliError> {
-    let (node, view) = remove_node(session, request).await?;
-    session.console.show(&view, || match view.state == ChangeState::Done {
-        true => format!("{node} has been removed; delete its data directory before you start it again"),
-        false => format!("{node} stays in the cluster; `dml cluster rebalance` moves data back to it"),
+    let given = request.node.clone();
+    let view = remove_node(session, request).await?;
+    let node = view.node.as_ref().unwrap_or(&given);
+    session.console.show(&view, || match (view.state == ChangeState::Done, &view.machine) {
+        (true, Some(name)) if name != node => format!("{name} ({node}) has been removed"),
+        (true, Some(_)) => format!("{node} has been removed"),
+        (true, None) => {
+            format!("{node} has been removed; delete its data directory before you start it again")
+        }
+        (false, _) => format!("{node} stays in the cluster; `dml cluster rebalance` moves data back to it"),
     })
 }
 
-/// Follows a removal to its end. Returns the node's ID and the final state.
-pub(crate) async fn remove_node(
-    session: &Session<'_>,
-    request: NewRemoval,
-) -> Result<(String, ChangeView), CliError> {
+/// Follows a removal to its end, and prints its warnings.
+pub(crate) async fn remove_node(session: &Session<'_>, request: NewRemoval) -> Result<ChangeView, CliError> {
     let interrupted =
         format!("a drain continues; to stop it, run `dml cluster remove --cancel {}`", request.node);
-    let request = RefCell::new(request);
+    let own = Machine::load(&session.connection.data).ok().flatten().map(|machine| machine.name);
+    let latest = RefCell::new(ChangeView::new(ChangeState::Waiting));
     let step = async || {
-        let current = request.borrow().clone();
-        let view = session.client.remove_node(&current).await?;
+        let mut view = latest.borrow().clone();
+        let mut request = request.clone();
         // The address no longer names the node once it has left.
-        request.borrow_mut().node = view.node.clone().unwrap_or(current.node);
+        request.node = view.node.clone().unwrap_or(request.node);
+        let is_own = view.node.is_some() && view.node == own;
+        match session.client.remove_node(&request).await {
+            Ok(next) => view = next,
+            // A member that removes itself loses its credentials at the end.
+            Err(ClientError::Problem(problem)) if is_own && problem.is(ErrorCode::Revoked) => {
+                view = literal!(ChangeView { state: ChangeState::Done, waiting_for: None, ..view });
+            }
+            Err(error) => return Err(error),
+        }
+        latest.replace(view.clone());
         Ok(view)
     };
-    let view = follow(session.console, step, interrupted).await?;
-    Ok((request.into_inner().node, view))
+    let outcome = follow(session.console, step, interrupted).await;
+    latest
+        .borrow()
+        .warnings
+        .iter()
+        .for_each(|warning| session.console.eprint(&format!("warning: {warning}")));
+    outcome
 }
 
 async fn rebalance(session: &Session<'_>, cancel: bool) -> Result<(), CliError> {

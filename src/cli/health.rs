@@ -15,7 +15,7 @@ use crate::cli::{
     connect::{Session, quote},
     console::field_list,
     error::CliError,
-    progress, tolerance,
+    machine, progress, tolerance,
 };
 
 /// The time for which `dml status` waits for the quality reports of an embedded cluster, and that of other commands.
@@ -32,13 +32,17 @@ pub(crate) async fn run(session: &Session<'_>) -> Result<(), CliError> {
         health.alerts.sort_by_key(|alert| alert.severity);
     }
     let tolerance = if session.console.json { None } else { tolerance::describe(&session.client).await };
+    let machines = if session.console.json { None } else { session.client.machines().await.ok() };
     session.console.show(&health, || {
         let mut lines = Vec::from_iter(health.alerts.iter().map(describe));
         if lines.is_empty() {
             lines.push("nothing needs attention".into());
         }
         lines.extend(tolerance.map(|tolerance| format!("\n{tolerance}")));
-        format!("{}\n\n{}", session.console.wrap(&lines.join("\n")), field_list(health.figures()))
+        let mut sections = vec![session.console.wrap(&lines.join("\n"))];
+        sections.extend(machines.and_then(|machines| machine::table(session.console, &machines)));
+        sections.push(field_list(health.figures()));
+        sections.join("\n\n")
     })
 }
 

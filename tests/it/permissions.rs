@@ -16,7 +16,7 @@ pub(crate) fn expected_scope(method: &str, path: &str) -> Option<Scope> {
         (_, ["healthz" | "readyz"] | ["v2", "health", _] | ["kserve", ""] | ["v1", "login", ..]) => None,
         (_, ["login", ..] | ["logout"]) => None,
         (_, ["v1", "tokens" | "revocations" | "logs", ..] | ["logs"]) => Some(Scope::Admin),
-        (_, ["audit"] | ["usage", "quota"]) => Some(Scope::Admin),
+        (_, ["audit"] | ["usage", "quota"] | ["cluster", "invite" | "remove"]) => Some(Scope::Admin),
         (_, ["v1", "audit"]) => Some(Scope::Admin),
         ("GET", _) => Some(Scope::Read),
         (_, ["v1", "ledger" | "cluster" | "backup" | "quotas", ..]) => Some(Scope::Admin),
@@ -35,10 +35,12 @@ pub(crate) fn expected_scope(method: &str, path: &str) -> Option<Scope> {
 }
 
 /// The console, unknown routes, and names that resemble other routes.
-const UNLISTED: [(&str, &str); 18] = [
+const UNLISTED: [(&str, &str); 20] = [
     ("GET", "/openapi.json"),
     ("GET", "/jobs"),
     ("GET", "/logs"),
+    ("POST", "/cluster/invite"),
+    ("POST", "/cluster/remove"),
     ("POST", "/models/best"),
     ("POST", "/models/best/anything"),
     ("POST", "/deployments"),

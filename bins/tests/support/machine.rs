@@ -68,6 +68,20 @@ impl<'a> Machine<'a> {
         assert!(!output.status.success() && stderr(&output).contains(cause), "{line}: {}", stderr(&output));
     }
 
+    /// Waits until a command fails, with this text in its error.
+    #[track_caller]
+    pub(crate) fn wait_until_refused(&self, line: &str, cause: &str) {
+        until(LIMIT, line, || {
+            let output = self.command(line).output().unwrap();
+            (!output.status.success() && stderr(&output).contains(cause)).then_some(()).ok_or(stderr(&output))
+        });
+    }
+
+    /// Returns the ID under which the cluster lists this machine.
+    pub(crate) fn id(&self) -> String {
+        self.saved()["name"].as_str().unwrap().into()
+    }
+
     /// Starts a command that keeps running, and returns what it prints first.
     pub(crate) fn serve(&mut self, line: &str) -> String {
         let [out, log] = ["out", "log"].map(|name| File::create(self.path(name)).unwrap());

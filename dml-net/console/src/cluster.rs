@@ -1,6 +1,7 @@
 //! The cluster page: node states as reported by one db node, with the resource usage of each node.
 
 use axum::extract::Extension;
+use dml_core::Scope;
 use dml_net_client::Client;
 use dml_net_protocol::view::{NodeDetails, NodeUsage, NodeView, Role};
 use maud::{Markup, html};
@@ -10,6 +11,7 @@ use crate::{
     layout::{Layout, PageResult},
     ledger,
     list::ListQuery,
+    machines,
     pager::Pager,
     usage,
 };
@@ -27,12 +29,16 @@ pub(super) async fn page(
     let pager = Pager::new(&query, PAGE_SIZE, nodes.len());
     let shown = &details[pager.range()];
     let names: Vec<&str> = shown.iter().map(|node| node.id.as_str()).collect();
-    let (usage, ledger) = tokio::join!(client.usage(&names), ledger::fetch(&client));
+    let (usage, ledger, machines, user) =
+        tokio::join!(client.usage(&names), ledger::fetch(&client), client.machines(), client.whoami());
+    let is_admin = user.is_ok_and(|user| user.scope == Scope::Admin);
     // The page matters most when no db node responds.
     let usage = usage.unwrap_or_default();
+    let machines = machines.unwrap_or_default();
     let main = html! {
         h1 { "Cluster" }
         p.muted { "Cluster state as reported by one db node. During a network partition, each side shows only its own nodes as active." }
+        (machines::section(&machines, is_admin))
         div #live data-live {
             (alerts(&nodes))
             @if let Ok(ledger) = &ledger { (ledger::alert(ledger)) }

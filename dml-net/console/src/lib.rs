@@ -29,6 +29,7 @@ mod list;
 mod live;
 pub mod login;
 mod logs;
+mod machines;
 mod model_comparison;
 mod model_version;
 mod models;
@@ -79,6 +80,8 @@ pub fn routers(stopping: live::Stopping) -> [(Permission, Router); 3] {
     let logs = Router::new()
         .route("/logs", get(logs::page))
         .route("/audit", get(audit::page))
+        .route("/cluster/invite", post(machines::invite))
+        .route("/cluster/remove", post(machines::remove))
         .route("/usage/quota", post(space::set_quota));
     let pages = pages().layer(Extension(stopping.clone()));
     let live = middleware::from_fn_with_state(stopping, live::follow);

@@ -18,7 +18,14 @@ use dml_net_protocol::{
 };
 use dml_net_transport::identity::{Caller, Principal, admin_proof};
 
-use crate::{Db, dispatch::dispatch};
+use crate::{Db, dispatch::dispatch, machines::attribute_token};
+
+/// An administrator whose credential has been verified.
+struct Administrator {
+    name: String,
+    /// The member that has issued the credential, unless it has been removed.
+    machine: Option<Digest>,
+}
 
 /// Rejects a worker's request if it impersonates another worker, or changes access rights without an
 /// administrator's credential.
@@ -62,9 +69,14 @@ async fn authorize_access_change(
     } else {
         admin_proof::creation_path(kind)
     };
-    if let Some(who) = administrator(db, headers, &path).await? {
+    if let Some(Administrator { name: who, machine }) = administrator(db, headers, &path).await? {
         let what = if let Request::Create { body, .. } = request { body.id().short() } else { String::new() };
         tracing::info!(who, kind = kind.name(), what, "administrator is changing access rights");
+        if let Request::Create { body: Body::Token(token), name } = request
+            && let Some(machine) = machine.filter(|_| extension.restored.is_empty())
+        {
+            attribute_token(db, machine, token, name.as_deref()).await;
+        }
         return Ok(());
     }
     let detail = "only administrators may change access rights, and a worker cannot present a certificate on their \
@@ -98,20 +110,27 @@ async fn require_administrator(
     Err(Problem::of(ErrorCode::NoAdministrator, detail))
 }
 
-/// Returns the name of the administrator whose credential authorizes a request to the public route `path`, if any.
-async fn administrator(db: &Db, headers: &HeaderMap, path: &str) -> Result<Option<String>, Problem> {
+/// Returns the administrator whose credential authorizes a request to the public route `path`, if any.
+async fn administrator(db: &Db, headers: &HeaderMap, path: &str) -> Result<Option<Administrator>, Problem> {
+    let list = db.state.machines.list.get();
     if let Some(secret) = secret(headers) {
         if secret.is_external() {
-            return external_administrator(db, &secret).await;
+            let name = external_administrator(db, &secret).await?;
+            return Ok(name.map(|name| Administrator { name, machine: None }));
         }
         let token = valid_token(db, &secret).await?.filter(|token| token.scope == Scope::Admin);
-        return Ok(token.map(|token| format!("token {}", token.id().short())));
+        let Some(id) = token.as_ref().map(Token::id) else { return Ok(None) };
+        let machine = list.current().find(|(_, machine)| machine.tokens.contains_key(&id)).map(|(id, _)| *id);
+        return Ok(Some(Administrator { name: format!("token {}", id.short()), machine }));
     }
     let Some(identity) = &db.state.identity else { return Ok(None) };
-    let principal = identity.verify_admin_proof(authorization_header(headers), path, now());
-    Ok(principal
-        .filter(|principal| identity.revoked().allows(Some(*principal)))
-        .map(|principal| principal.name()))
+    let Some(signer) = identity.admin_proof_signer(authorization_header(headers), path, now()) else {
+        return Ok(None);
+    };
+    db.state.machines.list.check(&signer)?;
+    let machine =
+        list.current().find(|(_, machine)| machine.certificates.contains(&signer)).map(|(id, _)| *id);
+    Ok((!db.is_revoked(&signer.name)).then_some(Administrator { name: signer.name, machine }))
 }
 
 async fn external_administrator(db: &Db, secret: &Secret) -> Result<Option<String>, Problem> {
@@ -160,6 +179,9 @@ pub(super) async fn valid_token(db: &Db, secret: &Secret) -> Result<Option<Token
 
 /// Returns a stored token, which may have expired.
 pub(super) async fn find_token(db: &Db, id: Digest) -> Result<Option<Token>, Problem> {
+    if db.state.machines.list.get().has_token_ended(&id) {
+        return Ok(None);
+    }
     let found = dispatch(db, Request::Watch { id, seen: 0, wait_ms: 0 }).await?;
     let found = if let Response::Family { entries, .. } = found { entries.into_iter().next() } else { None };
     Ok(found.and_then(|entry| entry.record.body?.into_token()))

@@ -25,12 +25,13 @@ use dml_net_transport::{
         CertificateOptions, Principal,
         invitation::{Admission, Application},
         join::parse_public_key,
+        machines::{MachineList, MachineRecord, MachineToken, verify_signature},
     },
 };
 use futures_util::future::try_join_all;
 use tokio::{net::TcpStream, time::timeout};
 
-use crate::{Db, audit, authorization::find_token, dispatch::dispatch, join::cluster_key};
+use crate::{Db, audit, authorization::find_token, dispatch::dispatch, join::cluster_key, machines};
 
 /// The largest difference between two clocks. It is a little less than an administrator's proof tolerates.
 const MAX_SKEW: Duration = Duration::from_secs(4 * 60);
@@ -82,6 +83,7 @@ async fn check(db: &Db, id: Digest, application: &Application) -> Result<Admissi
         dbs: dbs.take(MAX_ADDRESSES).collect(),
         workers: workers.take(MAX_ADDRESSES).collect(),
         ca,
+        machines: MachineList::clone(&db.state.machines.list.get()),
         ..Admission::default()
     })
 }
@@ -126,25 +128,78 @@ async fn grant(
     let bad_key =
         || Problem::of(ErrorCode::BadKey, "the key must be an uncompressed P-256 point in hexadecimal");
     let public_key = parse_public_key(public_key).ok_or_else(bad_key)?;
+    let mut machine = machine_for(db, id, application, &public_key).await?;
     if dispatch(db, Request::Redeem { id }).await? != Response::Done {
         return Err(spent());
     }
-    let role = application.role;
-    let mut name = format!("{}-{}", role.name(), id.short());
-    if role == MachineRole::Worker {
-        let principal = Principal::worker();
+    let name = machine.node.clone();
+    if let Ok(principal @ Principal::Worker(_)) = Principal::from_name(&name) {
         let addresses = application.listeners.iter().take(MAX_LISTENERS).map(|address| address.ip().into());
         let certificates = key.certify_key(principal, &public_key, &CertificateOptions::new(addresses, None));
         admission.certificates = Some(certificates.map_err(|error| Problem::internal(error.to_string()))?);
-        name = principal.name();
     }
-    if role == MachineRole::Member {
+    if machine.is_member() {
         admission.cluster_key = Some(key.to_pem());
     } else {
-        admission.token = Some((name.clone(), create_token(db, &name).await?));
+        let secret = create_token(db, &name).await?;
+        machine.add_token(Token::id_of(secret.reveal()), MachineToken::OWN);
+        admission.token = Some((name.clone(), secret));
+    }
+    // A machine of release 0.4.0 does not check its callers, so it is listed only after its upgrade.
+    if let Some(applicant) = &application.applicant {
+        machine.profile.report(&applicant.host, &application.listeners, now().as_millis() as u64);
+        let mut addition = MachineList::default();
+        addition.machines.insert(Digest::of(&public_key), machine);
+        db.state.machines.list.merge(&addition);
+        machines::publish(db).await?;
+        admission.machines = MachineList::clone(&db.state.machines.list.get());
     }
     tracing::info!(name, token = %id.short(), "machine joined with an invitation");
     Ok(name)
+}
+
+/// Returns the applicant's record: the listed one if it joins again, or else a new one.
+async fn machine_for(
+    db: &Db,
+    invitation: Digest,
+    application: &Application,
+    public_key: &[u8],
+) -> Result<MachineRecord, Problem> {
+    let list = db.state.machines.list.get();
+    let role = application.role;
+    let mut name = match role == MachineRole::Worker {
+        true => Principal::worker().name(),
+        false => format!("{}-{}", role.name(), invitation.short()),
+    };
+    let Some(applicant) = &application.applicant else {
+        if list.is_closed() && role != MachineRole::Client {
+            let detail =
+                "this cluster has removed a member, which this version of dml would still trust: upgrade dml";
+            return Err(Problem::of(ErrorCode::BadKey, detail));
+        }
+        return Ok(MachineRecord::new(role, name, None));
+    };
+    if !verify_signature(public_key, &application.secret, &applicant.signature) {
+        return Err(Problem::of(ErrorCode::BadKey, "the application is not signed with its key"));
+    }
+    let cannot_return = || {
+        let detail = "this directory's machine has been removed from the cluster: join with an empty directory, such as \
+                      another one with --data; the invitation is still valid";
+        Problem::of(ErrorCode::Revoked, detail)
+    };
+    if role == MachineRole::Member {
+        let id = applicant.db;
+        name = id.to_string();
+        let is_removed = db.state.inbox.inspect(move |node| node.removed().contains(&id)).await;
+        if is_removed == Some(true) || db.is_revoked(&name) {
+            return Err(cannot_return());
+        }
+    }
+    match list.machines.get(&Digest::of(public_key)) {
+        Some(known) if known.is_removed() || known.role != role => Err(cannot_return()),
+        Some(known) => Ok(known.clone()),
+        None => machines::check_capacity(&list).map(|()| MachineRecord::new(role, name, Some(invitation))),
+    }
 }
 
 async fn create_token(db: &Db, label: &str) -> Result<Secret, Problem> {

@@ -10,17 +10,22 @@ use axum::{
     response::Response as HttpResponse,
 };
 use dml_core::{
-    ErrorCode, Scope, Token,
+    Digest, ErrorCode, Scope, Token,
     node::{Request, Response},
 };
-use dml_net_protocol::{json::Json, problem::Problem, view::Role};
+use dml_net_protocol::{
+    json::Json,
+    problem::Problem,
+    view::{MachineRole, Role},
+};
 use dml_net_transport::identity::{
     Caller, CertificateOptions, ClusterKey, Principal, SubjectName,
     join::{JoinQuery, JoinRequest, JoinResponse, RenewRequest, parse_public_key, scope},
+    machines::MachineRecord,
     standard_names,
 };
 
-use crate::{Db, audit, authorization, dispatch::dispatch};
+use crate::{Db, audit, authorization, dispatch::dispatch, machines};
 
 pub(super) async fn join(
     State(db): State<Db>,
@@ -55,6 +60,7 @@ async fn redeem(
         Some(token) => {
             check_scope(token.scope, request.role)?;
             check_names(db, &request.names)?;
+            machines::check_capacity(&db.state.machines.list.get())?;
             true
         }
         None => false,
@@ -71,8 +77,24 @@ async fn redeem(
     };
     let certificates = key.certify_key(principal, &public_key, &options);
     let certificates = certificates.map_err(|error| Problem::internal(error.to_string()))?;
+    list_node(db, principal, Digest::of(&public_key), id).await?;
     tracing::info!(name = %principal.name(), token = %id.short(), "machine joined with a token");
     Ok((principal, JoinResponse { certificates }))
+}
+
+/// Lists a new node of a shared cluster as a machine of its own.
+async fn list_node(db: &Db, principal: Principal, key: Digest, token: Digest) -> Result<(), Problem> {
+    let shared = &db.state.machines.list;
+    if !shared.get().has_members() {
+        return Ok(());
+    }
+    let role = if matches!(principal, Principal::Db(_)) { MachineRole::Member } else { MachineRole::Worker };
+    shared.update(|list| {
+        if !list.has_key(&key) {
+            list.machines.insert(key, MachineRecord::new(role, principal.name(), Some(token)));
+        }
+    });
+    machines::publish(db).await.map(drop)
 }
 
 pub(super) async fn renew(

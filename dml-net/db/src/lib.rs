@@ -33,6 +33,7 @@ mod join;
 mod ledger;
 mod ledger_host;
 mod log_search;
+mod machines;
 pub mod membership;
 mod messaging;
 mod metrics;
@@ -42,6 +43,7 @@ mod nodes;
 mod probe;
 mod recent_blobs;
 mod retention;
+mod revocations;
 mod routes;
 mod runtime;
 mod scrub;
@@ -67,7 +69,7 @@ use dml_core::{
 use dml_net_protocol::{compile_once, random::random, view::Role};
 use dml_net_transport::{
     discovery::{Discover, Discovery},
-    identity::{ClusterKey, Identity, IdentityError, Principal},
+    identity::{ClusterKey, Identity, IdentityError},
     oidc::IdentityProvider,
     peer::{self, Dialer},
     telemetry::{activity::ActivityStore, logs::LogBuffer},
@@ -134,6 +136,9 @@ pub enum DbError {
     /// The node has stopped.
     #[error("this db node has stopped")]
     Stopped,
+    /// The stored list of machines is corrupt or of an unsupported version.
+    #[error(transparent)]
+    Machines(std::io::Error),
 }
 
 /// A db node's configuration.
@@ -231,6 +236,7 @@ struct DbState {
     /// The node's certificate, if it requires callers to authenticate.
     identity: Option<Identity>,
     key: Option<Arc<ClusterKey>>,
+    machines: machines::Replica,
     identity_provider: OnceLock<IdentityProvider>,
     logs: OnceLock<Arc<LogBuffer>>,
     /// Set if the cluster keeps its tables in a bucket.
@@ -273,6 +279,7 @@ impl Db {
         ledger.has_seeds = settings.expects_others;
         let expects_peers = ledger.expect.map_or(ledger.has_seeds, |nodes| nodes > 1);
         let id = node_id(&*store)?;
+        let machines = machines::Replica::load(&*store, identity.as_ref())?;
         let worker_dialer = match &identity {
             Some(identity) => identity.dial(Role::Worker)?,
             None => peer::http(),
@@ -348,6 +355,7 @@ impl Db {
             fatal_error,
             identity,
             key,
+            machines,
             identity_provider: OnceLock::new(),
             logs: OnceLock::new(),
             storage: OnceLock::new(),
@@ -372,7 +380,9 @@ impl Db {
         tokio::spawn(disk_health::watch_speed(Arc::downgrade(&db.state), disk_health.delays()));
         tokio::spawn(disk_health::watch(Arc::downgrade(&db.state), disk_health));
         if db.state.identity.is_some() {
-            tokio::spawn(watch_revocations(Arc::downgrade(&db.state)));
+            tokio::spawn(revocations::watch(Arc::downgrade(&db.state)));
+            tokio::spawn(machines::replicate(Arc::downgrade(&db.state)));
+            tokio::spawn(machines::follow_removals(Arc::downgrade(&db.state)));
         }
         Ok(db)
     }
@@ -466,29 +476,6 @@ async fn forward_membership_changes(state: Weak<DbState>, mut changes: mpsc::Unb
     while let Some(change) = changes.recv().await {
         let Some(state) = state.upgrade() else { return };
         state.inbox.membership_changed(change).await;
-    }
-}
-
-/// Interval between checks for new revocations.
-const REVOCATION_POLL_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Copies revocations from the state machine to the TLS revocation list. Every node stores all revocation
-/// records.
-async fn watch_revocations(state: Weak<DbState>) {
-    loop {
-        let Some(state) = state.upgrade() else { return };
-        let names = |node: &Node| node.revoked().map(String::from).collect::<Vec<_>>();
-        let Some(names) = state.inbox.inspect(names).await else { return };
-        let added =
-            state.identity.as_ref().map(|identity| identity.revoked().extend(names)).unwrap_or_default();
-        // Reassign the work of revoked workers immediately.
-        for worker in
-            added.into_iter().filter(|name| matches!(Principal::from_name(name), Ok(Principal::Worker(_))))
-        {
-            state.inbox.ask(Request::Leave { worker, dead: true }).await;
-        }
-        drop(state);
-        tokio::time::sleep(REVOCATION_POLL_INTERVAL).await;
     }
 }
 

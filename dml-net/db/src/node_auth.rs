@@ -9,14 +9,24 @@ use axum::{
 };
 use dml_core::ErrorCode;
 use dml_net_protocol::{
+    json::Json,
     problem::Problem,
     routes::{self, DB_ONLY},
 };
-use dml_net_transport::identity::{Caller, Principal, RevocationList, revoked_response};
+use dml_net_transport::identity::{
+    Caller, Principal, RevocationList, machines::CertificateId, revoked_response,
+};
 
 /// Routes that need no certificate. Some of them require a token instead.
-const PUBLIC_PATHS: [&str; 6] =
-    ["/healthz", "/readyz", routes::REPLICATED, routes::JOIN, routes::ADMIT, routes::METRICS];
+const PUBLIC_PATHS: [&str; 7] = [
+    "/healthz",
+    "/readyz",
+    routes::REPLICATED,
+    routes::JOIN,
+    routes::ADMIT,
+    routes::MACHINE_REPORT,
+    routes::METRICS,
+];
 
 /// Admits nodes of the cluster to the routes for their role.
 pub(crate) async fn require_node_certificate(
@@ -27,6 +37,16 @@ pub(crate) async fn require_node_certificate(
 ) -> Response {
     let path = request.uri().path();
     let principal = caller.and_then(|Extension(Caller(principal))| principal);
+    if let Some(certificate) = request.extensions().get::<CertificateId>()
+        && let Err(problem) = revoked.machines().check(certificate)
+    {
+        // This is how a running machine learns of its removal.
+        let list = revoked.machines().get();
+        if path == routes::MACHINE_EXCHANGE && list.is_removed(&certificate.key) {
+            return Json(list.excerpt(&certificate.key)).into_response();
+        }
+        return problem.into_response();
+    }
     if !revoked.allows(principal) {
         return revoked_response(principal);
     }

@@ -27,7 +27,7 @@ use dml_net_protocol::{
 };
 use dml_net_transport::{
     handshake::require_same_cluster,
-    identity::Caller,
+    identity::{Caller, machines::CertificateId},
     rpc::VerifiedBlob,
     server::BodyBudget,
     telemetry::{
@@ -114,6 +114,7 @@ fn base_router(db: Db) -> Router {
         .merge(crate::clocks::router())
         .merge(crate::health::router())
         .merge(log_search::router())
+        .merge(crate::machines::router())
         .merge(crate::retention::router())
         .merge(crate::space::router())
         .merge(crate::standby::router())
@@ -237,6 +238,7 @@ impl Drop for PendingResponse<'_> {
 async fn receive_messages(
     State(db): State<Db>,
     caller: Option<Extension<Caller>>,
+    certificate: Option<Extension<CertificateId>>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<StatusCode, Problem> {
@@ -252,6 +254,10 @@ async fn receive_messages(
         };
         if let Some(Extension(caller)) = &caller {
             caller.require_db_node(from)?;
+        }
+        // The stream may outlast the sender's removal.
+        if let Some(Extension(certificate)) = &certificate {
+            db.state.machines.list.check(certificate)?;
         }
         match received {
             DecodedMessage::Known(envelope, attached) => deliver_traced(&db, *envelope, attached).await,

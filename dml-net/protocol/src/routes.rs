@@ -100,6 +100,15 @@ pub const JOIN: &str = "/v1/join";
 /// Exchanges an invitation for the credentials of its role.
 pub const ADMIT: &str = "/v1/join/invitation";
 
+/// Lists the machines. Workers forward this route to the same path on a db node.
+pub const MACHINES: &str = "/v1/machines";
+
+/// Exchanges the list of machines between nodes.
+pub const MACHINE_EXCHANGE: &str = "/v1/machines/exchange";
+
+/// Accepts the report of an invited worker or client.
+pub const MACHINE_REPORT: &str = "/v1/machines/report";
+
 /// Extends the certificate of the calling node.
 pub const RENEW: &str = "/v1/renew";
 

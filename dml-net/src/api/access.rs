@@ -16,7 +16,7 @@ use dml_net_protocol::{
     routes::{LOG_SEARCH, NODE_LOG_SEARCH},
 };
 use dml_net_services::{Requester, Services, access::authentication::Freshness};
-use dml_net_transport::identity::{Caller, Principal, revoked_response};
+use dml_net_transport::identity::{Caller, Principal, machines::CertificateId, revoked_response};
 use futures_util::StreamExt;
 
 /// Authenticates a request. Returns its user if it may proceed, or else the error response.
@@ -24,10 +24,22 @@ pub(super) async fn authorize(
     services: &Services,
     permission: Permission,
     caller: Option<Extension<Caller>>,
+    certificate: Option<&CertificateId>,
     (method, headers): (&Method, &HeaderMap),
 ) -> Result<Requester, Response> {
     if !services.is_guarded() {
         return Ok(Requester::anonymous(Scope::Admin));
+    }
+    if let Some(certificate) = certificate.filter(|_| permission != Permission::Public)
+        && let Err(problem) = services.check_certificate(certificate).await
+    {
+        let response = problem.into_response();
+        return Err(match caller {
+            Some(Extension(Caller(Some(admin @ Principal::Admin(_))))) => {
+                attributed(administrator(admin), response)
+            }
+            Some(_) | None => response,
+        });
     }
     let needed = match permission {
         Permission::Public => return Ok(Requester::anonymous(Scope::Read)),

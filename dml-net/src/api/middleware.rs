@@ -14,7 +14,7 @@ use dml_net_protocol::{permission::Permission, problem::Problem};
 use dml_net_services::Services;
 use dml_net_transport::{
     gzip,
-    identity::Caller,
+    identity::{Caller, machines::CertificateId},
     server::{BodyBudget, MountPath},
 };
 
@@ -48,7 +48,8 @@ pub(super) async fn handle(
 ) -> Response {
     let is_inference_protocol = online::is_protocol_path(request.method(), request.uri().path());
     let head = (request.method(), request.headers());
-    let requester = match access::authorize(&gate.services, permission, caller, head).await {
+    let certificate = request.extensions().get::<CertificateId>();
+    let requester = match access::authorize(&gate.services, permission, caller, certificate, head).await {
         Ok(requester) => requester,
         Err(rejection) if is_inference_protocol => return online::add_error_field(rejection).await,
         Err(rejection) => return rejection,

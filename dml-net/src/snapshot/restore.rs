@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use dml_core::{Digest, FeatureLevel, RecordKind, Revocation, ledger::Namespace};
 use dml_net_client::{Client, ClientError};
-use dml_net_protocol::{backup::ListedResource, format::counted, ledger::level_too_low};
+use dml_net_protocol::{backup::ListedResource, format::counted, ledger::level_too_low, view::MachineRole};
+use dml_net_transport::identity::machines::CONSOLE_TOKEN;
 use futures_util::{StreamExt, stream};
 
 use super::{
@@ -53,6 +54,8 @@ pub(super) async fn run(
             for token in saved.extract_if(.., |token| existing.iter().all(|other| other.id != token.id)) {
                 report.omit(kind.name(), label(token.id, &token.names), "this cluster has revoked it since");
             }
+        } else if kind == RecordKind::Token {
+            report.notes.extend(machine_tokens_note(&saved));
         } else if !is_credential(kind) {
             yield_names(kind, &mut saved, &existing, &mut report);
         }
@@ -63,6 +66,24 @@ pub(super) async fn run(
     index.segments.restore(store, client, &ledger.log_moves(&mut report).await?, &mut report).await?;
     ledger.wait_for_deployments(&mut report).await?;
     Ok(report)
+}
+
+/// Warns that another cluster does not know which machines the saved one has removed since the snapshot.
+fn machine_tokens_note(tokens: &[IndexedResource]) -> Option<String> {
+    let is_of_machine = |label: &&str| {
+        MachineRole::of_token_label(label).is_some()
+            || *label == CONSOLE_TOKEN
+            || label.ends_with("-invitation")
+    };
+    let labels =
+        BTreeSet::from_iter(tokens.iter().filter_map(|token| token.names.latest()).filter(is_of_machine));
+    let labels = Vec::from_iter(labels).join(", ");
+    (!labels.is_empty()).then(|| {
+        format!(
+            "the removal of a machine after this snapshot does not hold here: end the old machines' tokens with \
+             `dml token rm`: {labels}"
+        )
+    })
 }
 
 /// Isolates the cluster if the saved one was, before any token or workflow can create a resource in it.

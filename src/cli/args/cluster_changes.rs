@@ -7,18 +7,19 @@ use program::drain::parse_duration;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ChangeCommand {
-    /// Remove a db node from the cluster for good
+    /// Remove a machine or a db node from the cluster for good
     ///
-    /// An active node first moves its data to the others, and then exits. A dead node is forgotten once its data has
-    /// been replicated again. A removal that would lose data, or leave fewer nodes than the replication factor, is
-    /// refused. A removed node can only return with an empty data directory.
+    /// A machine loses all its credentials. An active db node first moves its data to the others, and then exits. A dead
+    /// one is forgotten once its data has been replicated again. A removal that would lose data, or leave too few db
+    /// nodes, is refused. A removed db node can only return with an empty data directory.
     #[command(after_help = "Examples:
+  dml cluster remove reception-pc
   dml cluster remove db-3f2a9c01b7de
   dml cluster remove 10.0.0.7:7301")]
     Remove {
-        /// The node's ID or address, as shown by `dml cluster`
+        /// A machine's name or ID, or a db node's ID or address, as shown by `dml cluster`
         node: String,
-        /// Forget a dead node even if that may lose data or leaves too few nodes
+        /// Forget a dead node even if that may lose data or leaves too few nodes; expel a running member at once
         #[arg(long)]
         force: bool,
         /// Stop draining the node, so that it stays a member

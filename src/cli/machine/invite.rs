@@ -1,11 +1,9 @@
 //! `dml invite`: creates the command that adds a machine.
 
-use std::net::SocketAddr;
-
 use dml_net::{
     Client,
     transport::{handshake::ClusterId, identity::invitation::Invitation},
-    view::{MachineRole, Role, TokenRequest},
+    view::MachineRole,
 };
 use serde_json::json;
 
@@ -15,9 +13,6 @@ use crate::cli::{
     error::CliError,
     saved_cluster::Machine,
 };
-
-/// The number of db nodes that an invitation names.
-const MAX_ADDRESSES: usize = 3;
 
 pub(super) const MEMBER_WARNING: &str = "A full member is trusted like this machine, and can invite others.";
 
@@ -56,23 +51,7 @@ pub(super) async fn create(
     role: MachineRole,
     lifetime: &str,
 ) -> Result<Invitation, CliError> {
-    let mut request = TokenRequest::new(format!("{}-invitation", role.name()), role.scope());
-    request.expires_in = Some(lifetime.into());
-    request.invitation = Some(role);
-    let token = client.issue_token(&request).await?;
-    let secret =
-        token.secret.clone().ok_or_else(|| CliError::failed("the cluster did not return a secret"))?;
-    let mut nodes = client.nodes().await?;
-    // The others may be `db` programs, which admit no members.
-    nodes.sort_by_key(|node| inviter.is_none_or(|machine| machine.name != node.id));
-    let dbs = nodes.iter().filter(|node| node.role == Role::Db && node.active);
-    let dbs = dbs.filter_map(|node| node.address.as_deref()?.parse::<SocketAddr>().ok());
-    let dbs = Vec::from_iter(dbs.take(MAX_ADDRESSES));
-    if dbs.is_empty() {
-        return Err(CliError::failed("no db node of this cluster has a network address")
-            .hint("start it with `dml up --share`"));
-    }
-    Ok(Invitation { role, dbs, cluster, secret, expires_ms: token.expires_ms.unwrap_or(u64::MAX) })
+    Ok(client.invite(cluster, inviter.map(|machine| machine.name.as_str()), role, lifetime).await?)
 }
 
 pub(super) fn command(invitation: &Invitation) -> String {

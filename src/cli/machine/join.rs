@@ -1,4 +1,6 @@
 //! `dml join`: exchanges an invitation for credentials, and starts the machine's nodes.
+//!
+//! In a directory of the same cluster, it renews the addresses and the credentials, and keeps the data.
 
 use std::{io::Read, net::SocketAddr, path::Path, time::Duration};
 
@@ -6,8 +8,9 @@ use dml_net::{
     Client, ClientError, db,
     transport::{
         identity::{
-            Credentials, Identity, JoinError, Trust,
+            Credentials, JoinError, Trust,
             invitation::{Admission, Invitation, ParseInvitationError},
+            machines::MachineKey,
         },
         peer::PeerError,
     },
@@ -21,7 +24,7 @@ use super::{
     greeting::Greeting,
     listeners::Listeners,
     nodes::{self, NodeOptions},
-    share::{node_name, open_store},
+    share::open_store,
 };
 use crate::cli::{
     args::JoinArgs,
@@ -29,7 +32,7 @@ use crate::cli::{
     connect::ConnectOptions,
     console::Console,
     error::CliError,
-    saved_cluster::{self, CA, Machine, WORKER},
+    saved_cluster::{self, CA, Machine, WORKER, keys},
 };
 
 const MAX_INVITATION_BYTES: u64 = 4096;
@@ -43,14 +46,18 @@ pub(crate) async fn run(
 ) -> Result<(), CliError> {
     let data = &connection.data;
     let invitation = read_invitation(args.invitation)?;
-    if saved_cluster::is_shared(data) {
-        let message = format!("{} is already part of a cluster", data.display());
-        return Err(CliError::failed(message).hint(
-            "`dml up` returns to it, and `dml leave` leaves it; or choose another directory with --data",
-        ));
-    }
     let options = NodeOptions::new(connection.resources(&args.resources)?, args.server, args.slots)?;
-    let mut machine = Machine::new(invitation.role, String::new());
+    let known = Machine::load(data)?;
+    let is_new = known.is_none();
+    // If this machine's `dml up` is running, the lock says so, and a busy port would not.
+    let holder = match &known {
+        Some(machine) => {
+            check_same_part(data, machine, &invitation)?;
+            Some(attach::take(data, console).await?)
+        }
+        None => None,
+    };
+    let mut machine = known.unwrap_or_else(|| Machine::new(invitation.role, String::new()));
     machine.dbs.clone_from(&invitation.dbs);
     let listeners = match machine.role == MachineRole::Client {
         true => None,
@@ -64,15 +71,32 @@ pub(crate) async fn run(
     }
 
     // Everything that can fail on this machine comes before the invitation is spent.
-    let holder = attach::take(data, console).await?;
+    let holder = match holder {
+        Some(holder) => holder,
+        None => attach::take(data, console).await?,
+    };
     let store = open_store(data)?;
-    check_unused(data, &store)?;
-    machine.name = node_name(&store)?;
-    saved_cluster::create_directory(data)?;
-    let (admission, identity) = checked.accept().await.map_err(|error| explain(error, &invitation))?;
+    let node = db::node_id(&*store).map_err(|error| CliError::failed(error.to_string()))?;
+    let mut own_key = None;
+    if is_new {
+        check_unused(data, &store)?;
+        saved_cluster::create_directory(data)?;
+    } else {
+        own_key = reusable_key(data, &machine, &checked.preview, addresses).await?;
+    }
+    let has_new_key = own_key.is_none();
+    let key = own_key.map_or_else(MachineKey::generate, Ok)?;
+    let admission = checked.accept(&key, node).await.map_err(|error| explain(error, &invitation))?;
+    machine.name = node.to_string();
     machine.set_addresses(None, &admission.dbs, &admission.workers);
-    let members = admission.dbs.len() + 1;
-    save_credentials(data, &mut machine, admission, identity)?;
+    let listed = admission.machines.current().filter(|(_, other)| other.is_member()).count();
+    let members = listed.max(admission.dbs.len() + 1);
+    // A member that keeps its key keeps its administrator too.
+    if has_new_key || machine.role != MachineRole::Member {
+        save_credentials(data, &mut machine, &admission, &key)?;
+    }
+    keys::save_machines(data, &admission.machines)?;
+    machine.set_hosts(&admission.machines);
 
     if let Some(listeners) = listeners {
         let prepared = nodes::Prepared { holder, store, machine, listeners };
@@ -96,6 +120,37 @@ fn read_invitation(mut text: String) -> Result<Invitation, CliError> {
     // This also accepts the whole line that `dml invite` prints.
     let word = text.trim_start_matches('\u{feff}').split_whitespace().last().unwrap_or_default();
     word.trim_matches('\'').parse().map_err(|error: ParseInvitationError| CliError::usage(error.to_string()))
+}
+
+/// Refuses an invitation that would change a machine's cluster or role.
+fn check_same_part(data: &Path, machine: &Machine, invitation: &Invitation) -> Result<(), CliError> {
+    let difference = if saved_cluster::cluster_id(data)? != invitation.cluster {
+        "another cluster".into()
+    } else if machine.role != invitation.role {
+        format!("a {} instead of a {}", invitation.role.name(), machine.role.name())
+    } else {
+        return Ok(());
+    };
+    let message =
+        format!("{} is already part of a cluster, and this invitation is for {difference}", data.display());
+    Err(CliError::failed(message)
+        .hint("`dml up` returns to it, and `dml leave` leaves it; or choose another directory with --data"))
+}
+
+/// Returns the key of a machine that joins again, unless the cluster has removed that.
+async fn reusable_key(
+    data: &Path,
+    machine: &Machine,
+    cluster: &Admission,
+    addresses: Vec<SocketAddr>,
+) -> Result<Option<MachineKey>, CliError> {
+    keys::save_machines(data, &cluster.machines)?;
+    // A machine from release 0.4.0 lists its old token first, so that a removal ends that too.
+    if let Ok(report) = machine.report(data, addresses) {
+        let _ = machine.send(data, &report, WORKER_TIMEOUT).await;
+    }
+    let key = machine.key(data)?;
+    Ok((!keys::machines(data)?.is_removed(&key.id())).then_some(key))
 }
 
 /// Refuses a directory with data, which the cluster would hide, or whose ledger would conflict with the cluster's.
@@ -128,18 +183,21 @@ async fn check_workers(cluster: &Admission) -> Result<(), CliError> {
 fn save_credentials(
     data: &Path,
     machine: &mut Machine,
-    admission: Admission,
-    identity: Option<Identity>,
+    admission: &Admission,
+    key: &MachineKey,
 ) -> Result<(), CliError> {
-    if let Some(pem) = admission.cluster_key {
-        let key = Credentials::from_pem(pem.as_bytes())?.into_key().ok_or(JoinError::Garbled)?;
-        return saved_cluster::write_member_credentials(data, &key);
+    match &admission.certificates {
+        Some(certificates) => saved_cluster::write(data, WORKER, &key.identity(certificates)?.to_pem())?,
+        None => saved_cluster::write(data, keys::KEY, &key.to_pem())?,
     }
-    let (label, token) = admission.token.ok_or(JoinError::Garbled)?;
+    if let Some(pem) = &admission.cluster_key {
+        let cluster_key = Credentials::from_pem(pem.as_bytes())?.into_key().ok_or(JoinError::Garbled)?;
+        return saved_cluster::write_member_credentials(data, &cluster_key);
+    }
+    let (label, token) = admission.token.clone().ok_or(JoinError::Garbled)?;
     machine.name = label;
     machine.token = Some(token);
-    saved_cluster::write(data, CA, &admission.ca)?;
-    identity.map_or(Ok(()), |identity| saved_cluster::write(data, WORKER, &identity.to_pem()))
+    saved_cluster::write(data, CA, &admission.ca)
 }
 
 fn explain(error: JoinError, invitation: &Invitation) -> CliError {

@@ -6,6 +6,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::released;
+use crate::expulsion::{copy_of, statuses_with_key};
 use crate::support::{
     checks::until,
     clean,
@@ -151,4 +152,55 @@ fn it_keeps_its_data_credentials_and_invitations() {
         let has_access = client.command("dataset ls").output().unwrap().status.success();
         (!has_access).then_some(()).ok_or("it has access".into())
     });
+}
+
+#[test]
+#[ignore = "needs the programs of the release: run tests/upgrade/run.sh"]
+fn it_expels_the_machines_that_joined_under_the_release() {
+    let installations = [(); 6].map(|()| Installation::of_release());
+    let mut machines = installations.each_ref().map(Installation::machine);
+    let [first, second, lost, asleep, worker, client] = &mut machines;
+    first.serve("up --share");
+    first.ok("dataset add --example penguins");
+    second.serve(&first.ok("invite"));
+    lost.serve(&first.ok("invite"));
+    asleep.serve(&first.ok("invite --worker"));
+    worker.serve(&first.ok("invite --worker"));
+    client.ok(&first.ok("invite --client"));
+    let unused = lost.ok("invite --client");
+    first.ok("cluster wait --nodes 3 --timeout 5m");
+    let copies = [&*lost, &*worker, &*client].map(copy_of);
+    for machine in [&mut *lost, &mut *asleep] {
+        machine.process.as_ref().unwrap().terminate();
+        machine.wait_for_exit();
+    }
+    let upgrade = |machine: &mut Machine, index: usize| {
+        machine.process.as_ref().unwrap().terminate();
+        machine.wait_for_exit();
+        installations[index].upgrade();
+        machine.serve("up");
+        machine.wait_for_nodes(2, 3);
+    };
+    upgrade(first, 0);
+    upgrade(second, 1);
+
+    // A worker of the release does not check its callers' keys.
+    let remove = format!("cluster remove {}", lost.id());
+    let warnings = first.json(&remove)["warnings"].to_string();
+    assert!(warnings.contains("still gives full access") && warnings.contains(&worker.id()), "{warnings}");
+    first.ok(&format!("cluster remove {}", worker.id()));
+    first.ok(&format!("cluster remove {}", client.id()));
+    worker.process = None;
+    assert!(!first.json(&remove).to_string().contains("still gives full access"));
+    assert_eq!(statuses_with_key(lost, second), [403; 3]);
+    for (copy, cause) in copies.iter().zip(["no known machine", "revoked", "revoked"]) {
+        copy.wait_until_refused("dataset ls", cause);
+    }
+    Machine::local().refuses(&unused, "withdrawn");
+
+    // A worker that has slept through all this lists itself with its token.
+    installations[3].upgrade();
+    asleep.serve("up");
+    first.wait_for_nodes(2, 3);
+    assert_eq!(asleep.json("dataset show penguins")["rows"], 344);
 }

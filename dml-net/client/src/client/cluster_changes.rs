@@ -21,7 +21,7 @@ impl Client {
         self.get(REPLICATION).await
     }
 
-    /// Takes the next step in removing a db node, and returns the progress. Call it again with the node's ID until the
+    /// Takes the next step in removing a machine or a db node, and returns the progress. Call it again with the node's ID until the
     /// state is [`Done`](dml_net_protocol::view::ChangeState::Done). Only administrators may.
     pub async fn remove_node(&self, request: &NewRemoval) -> Result<ChangeView, ClientError> {
         self.post(REMOVE_NODE, request).await

@@ -19,6 +19,7 @@ mod ledger;
 mod lineage;
 mod log_search;
 mod login;
+mod machines;
 #[doc(hidden)]
 pub mod outage;
 mod prediction_log;

@@ -22,6 +22,7 @@ mod isolation;
 mod ledger;
 mod level;
 mod log_search;
+mod machines;
 mod multipart;
 mod refresh;
 mod restore;
@@ -74,6 +75,7 @@ use dml_net_protocol::{
 };
 use dml_net_transport::{
     discovery::Discovery,
+    identity::RevocationList,
     peer::{Dialer, Peer},
     rpc::{JSON, OCTET_STREAM, RpcError, RpcRequest, call},
 };
@@ -118,6 +120,10 @@ struct LinkState {
     ledger: KnownStage,
     /// Set once the cluster is known to be isolated, which is permanent.
     is_isolated: AtomicBool,
+    /// The revoked names and the list of machines, which the dialer shares.
+    revoked: RevocationList,
+    /// Set once a db node has responded to a request for the list of machines.
+    has_machine_list: AtomicBool,
 }
 
 /// Total time for which a request is retried while no db node responds.
@@ -138,7 +144,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 impl Link {
     /// Creates a link to a fixed set of db nodes.
     pub fn new(peers: impl IntoIterator<Item = Peer>) -> Self {
-        let link = Self::empty(None);
+        let link = Self::empty(None, RevocationList::default());
         let now = Instant::now();
         for (rank, peer) in (0..).zip(peers) {
             link.lock().insert(None, peer, rank, now);
@@ -151,12 +157,15 @@ impl Link {
     /// Returns immediately, and keeps looking for nodes until the last clone is dropped. Must be called
     /// within a tokio runtime.
     pub fn discover(discovery: Discovery, dial: Dialer) -> Self {
-        let link = Self::empty(Some(discovery.clone()));
+        let link = Self::empty(Some(discovery.clone()), dial.revoked().cloned().unwrap_or_default());
+        if dial.revoked().is_some() {
+            tokio::spawn(machines::follow(Arc::downgrade(&link.shared)));
+        }
         tokio::spawn(refresh::run(Arc::downgrade(&link.shared), discovery, dial));
         link
     }
 
-    fn empty(discovery: Option<Discovery>) -> Self {
+    fn empty(discovery: Option<Discovery>, revoked: RevocationList) -> Self {
         let arrival = Notify::new();
         let departure = Arc::default();
         Self {
@@ -169,6 +178,8 @@ impl Link {
                 storage: StorageState::default(),
                 ledger: KnownStage::default(),
                 is_isolated: AtomicBool::new(false),
+                revoked,
+                has_machine_list: AtomicBool::new(false),
             }),
             is_balanced: false,
         }

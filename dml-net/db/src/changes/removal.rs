@@ -1,4 +1,4 @@
-//! The coordination of a removal: an active node is drained, and a dead one is forgotten.
+//! The coordination of a removal: an active node is drained, a dead one is forgotten, and a machine is expelled.
 
 use std::{collections::BTreeMap, net::SocketAddr};
 
@@ -20,7 +20,7 @@ use super::{
     local::{Command, stopped},
     survey::{Survey, list, send},
 };
-use crate::{Db, authorization::authorize_change};
+use crate::{Db, authorization::authorize_change, machines::Expulsion};
 
 pub(super) async fn remove(
     State(db): State<Db>,
@@ -28,27 +28,96 @@ pub(super) async fn remove(
     Json(request): Json<NewRemoval>,
 ) -> Result<Json<ChangeView>, Problem> {
     authorize_change(&db, &headers, REMOVE_NODE).await?;
-    let (id, is_removed) = resolve(&db, &request.node).await?;
-    let survey = Survey::run_on_upgraded(&db, Command::Report).await?;
-    let is_active = survey.own.active.iter().any(|member| member.id == id);
-    let view = match (request.cancel, is_removed) {
-        (true, true) => {
-            return Err(refused(format!("{id} has already been removed, which cannot be undone")));
+    let found = Expulsion::find(&db, &request.node).await?;
+    let (node, expulsion, view) = match found {
+        Some(expulsion) if !expulsion.machine.is_member() => {
+            let view = remove_without_data(&expulsion, &request).await?;
+            (expulsion.machine.node.clone(), Some(expulsion), view)
         }
-        (true, false) => {
-            if is_active {
-                send(&db, id, Command::CancelDrain).await?;
-            }
-            ChangeView::new(ChangeState::Cancelled)
+        member => {
+            let text = member.as_ref().map_or(&request.node, |member| &member.machine.node);
+            let (id, is_removed) = resolve(&db, text).await?;
+            let expulsion = Expulsion::of_db_node(&db, id);
+            let view = remove_db_node(&db, id, is_removed, expulsion.as_ref(), &request).await?;
+            (id.to_string(), expulsion, view)
         }
-        (false, true) => forget(&db, id).await?,
-        (false, false) if is_active => drain(&db, id).await?,
-        (false, false) => match hold_back(&db, id, request.force).await? {
-            Some(reason) => ChangeView::waiting(reason),
-            None => forget(&db, id).await?,
-        },
     };
-    Ok(Json(literal!(ChangeView { node: Some(id.to_string()), ..view })))
+    let machine = expulsion.map(|expulsion| expulsion.machine.name().to_string());
+    Ok(Json(literal!(ChangeView { node: Some(node), machine, ..view })))
+}
+
+/// Removes a worker or a client, which takes one step.
+async fn remove_without_data(expulsion: &Expulsion, request: &NewRemoval) -> Result<ChangeView, Problem> {
+    match (request.cancel, expulsion.machine.is_removed()) {
+        (true, true) => Err(cannot_undo(&expulsion.machine.node)),
+        (true, false) => Ok(ChangeView::new(ChangeState::Cancelled)),
+        (false, _) => {
+            let warnings = expulsion.run(request.force).await?;
+            Ok(literal!(ChangeView { warnings, ..ChangeView::new(ChangeState::Done) }))
+        }
+    }
+}
+
+/// Takes the next step in removing a db node, and its machine if it is a member.
+async fn remove_db_node(
+    db: &Db,
+    id: NodeId,
+    is_removed: bool,
+    expulsion: Option<&Expulsion>,
+    request: &NewRemoval,
+) -> Result<ChangeView, Problem> {
+    let survey = Survey::run_on_upgraded(db, Command::Report).await?;
+    let is_active = !is_removed && survey.own.active.iter().any(|member| member.id == id);
+    let is_expelled = expulsion.is_some_and(|expulsion| expulsion.machine.is_removed());
+    if request.cancel {
+        if is_removed || is_expelled {
+            return Err(cannot_undo(id));
+        }
+        if is_active {
+            send(db, id, Command::CancelDrain).await?;
+        }
+        return Ok(ChangeView::new(ChangeState::Cancelled));
+    }
+    let may_shrink = expulsion.is_some() && others_are_majority(db, id);
+    let pending = if is_active {
+        // A stolen member cannot be trusted to drain itself.
+        let is_dispensable = may_shrink && id != db.state.me.id && survey.require_repaired().is_ok();
+        if !(is_expelled || request.force && is_dispensable) {
+            return drain(db, id).await;
+        }
+        Some(format!("{id} has been expelled, and the other db nodes are disconnecting from it"))
+    } else if is_removed {
+        if let Some(expulsion) = expulsion
+            && expulsion.has_active_worker().await?
+        {
+            return Ok(ChangeView::waiting(format!("{id} has left, and its worker is stopping")));
+        }
+        None
+    } else {
+        let survey = Survey::run_on_upgraded(db, Command::CheckForget(id)).await?;
+        // Even `force` must not cut off a node that others can still reach.
+        if let Err(reason) = survey.require_agreement() {
+            return Ok(ChangeView::waiting(reason));
+        }
+        if request.force { None } else { hold_back(db, id, &survey, may_shrink).await? }
+    };
+    // Nothing refuses the removal any more. A lost machine must not keep its access while its data is replicated again.
+    let warnings = match expulsion {
+        Some(expulsion) => expulsion.run(request.force).await?,
+        None => Vec::new(),
+    };
+    let view = match pending {
+        Some(reason) => ChangeView::waiting(reason),
+        None => forget(db, id).await?,
+    };
+    Ok(literal!(ChangeView { warnings, ..view }))
+}
+
+/// Returns `true` if the active db nodes other than `id` are a majority of all, so that no other side of a partition is.
+fn others_are_majority(db: &Db, id: NodeId) -> bool {
+    let neighbors = db.neighbors();
+    let active = neighbors.iter().filter(|node| node.health.is_active() && node.member.id != id);
+    2 * (active.count() + 1) > neighbors.len() + 1
 }
 
 /// Returns the ID of the node with this ID or address, and `true` if it has already been removed.
@@ -70,12 +139,16 @@ async fn resolve(db: &Db, text: &str) -> Result<(NodeId, bool), Problem> {
     let known: BTreeMap<NodeId, SocketAddr> = known.map(|member| (member.id, member.address)).collect();
     let address = text.split_once("://").map_or(text, |(_, address)| address).parse().ok();
     let matches = known.into_iter().filter(|(other, at)| Some(*other) == id || Some(*at) == address);
+    let is_listed = db.state.machines.list.get().machines.values().any(|machine| machine.node == text);
     match matches.map(|(id, _)| id).collect::<Vec<_>>()[..] {
         [id] => Ok((id, false)),
+        // A member may have received its credentials, and never started.
+        [] if let Some(id) = id.filter(|_| is_listed) => Ok((id, false)),
         [] => {
             let shown: String = text.chars().take(64).collect();
-            let detail =
-                format!("there is no db node '{shown}': give an ID or an address that `dml cluster` lists");
+            let detail = format!(
+                "there is no db node '{shown}', and no such machine: give a name, an ID or an address that `dml cluster` lists"
+            );
             Err(Problem::of(ErrorCode::UnknownNode, detail))
         }
         ref several => {
@@ -112,21 +185,20 @@ async fn drain(db: &Db, id: NodeId) -> Result<ChangeView, Problem> {
 }
 
 /// Returns the reason to wait before an inactive node is forgotten, or an error if forgetting it is unsafe.
-async fn hold_back(db: &Db, id: NodeId, force: bool) -> Result<Option<String>, Problem> {
-    let survey = Survey::run_on_upgraded(db, Command::CheckForget(id)).await?;
-    // Even `force` must not cut off a node that others can still reach.
-    if let Err(reason) = survey.require_agreement() {
-        return Ok(Some(reason));
-    }
-    if force {
-        return Ok(None);
-    }
+async fn hold_back(
+    db: &Db,
+    id: NodeId,
+    survey: &Survey,
+    may_shrink: bool,
+) -> Result<Option<String>, Problem> {
     let objections = || survey.reports.values().filter_map(|report| report.objection.as_ref());
     // One node that knows what the dead node held is enough.
     let is_decisive = |objection: &&RemovalError| {
         !matches!(objection, RemovalError::UnknownReplicas(_)) || objections().count() == survey.reports.len()
     };
-    if let Some(objection) = objections().find(is_decisive) {
+    let is_waived =
+        |objection: &RemovalError| may_shrink && matches!(objection, RemovalError::TooFewNodes { .. });
+    if let Some(objection) = objections().filter(|objection| !is_waived(objection)).find(is_decisive) {
         return Err(refused(format!(
             "cannot remove {id}: {objection}; restart or replace it first, or use --force if its disk is lost for good"
         )));
@@ -147,6 +219,10 @@ async fn forget(db: &Db, id: NodeId) -> Result<ChangeView, Problem> {
         return Ok(ChangeView::waiting(format!("the ledger is removing {id} from its members")));
     }
     Ok(ChangeView::new(ChangeState::Done))
+}
+
+fn cannot_undo(id: impl std::fmt::Display) -> Problem {
+    refused(format!("{id} has already been removed, which cannot be undone"))
 }
 
 fn refused(detail: String) -> Problem {

@@ -22,14 +22,15 @@ pub struct ReplicationView {
     pub replicas_left: u64,
 }
 
-/// A request to remove a db node. Repeat it until the state is `done`.
+/// A request to remove a machine or a db node. Repeat it until the state is `done`.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct NewRemoval {
-    /// The node's ID, or its address if no other known node has that.
+    /// A machine's host name or any of its IDs; or a db node's ID, or its address if no other known node has that.
     pub node: String,
-    /// Forget a dead node even if that may lose data or leaves too few nodes. It has no effect on an active node.
+    /// Forget a dead node even if that may lose data or leaves too few nodes. An active machine is expelled
+    /// without a drain if the other members have all its data.
     #[serde(default)]
     pub force: bool,
     /// Stop draining the node instead, so that it stays a member.
@@ -68,12 +69,26 @@ pub struct ChangeView {
     pub replicas_left: u64,
     /// The approximate size of those replicas.
     pub bytes_left: u64,
+    /// The name of the machine that is being removed. Absent for other changes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub machine: Option<String>,
+    /// The access that outlasts a removed machine, for the administrator to review. Absent if there is none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 impl ChangeView {
     #[doc(hidden)]
     pub fn new(state: ChangeState) -> Self {
-        Self { state, node: None, waiting_for: None, replicas_left: 0, bytes_left: 0 }
+        Self {
+            state,
+            node: None,
+            waiting_for: None,
+            replicas_left: 0,
+            bytes_left: 0,
+            machine: None,
+            warnings: Vec::new(),
+        }
     }
 
     #[doc(hidden)]

@@ -1,10 +1,51 @@
-//! The roles in which an invitation admits a machine.
+//! The machines of a shared cluster, and their roles.
 
 use dml_core::{Digest, Scope, Token};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::secret::Secret;
+use crate::{Literal, format::ago, secret::Secret};
+
+/// The machines that have shared or joined a cluster.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct MachinesView {
+    /// The machines, ordered by name.
+    pub items: Vec<MachineView>,
+    /// The ID of the cluster. Null without certificates.
+    pub cluster: Option<String>,
+    /// The removals that are incomplete, each with its remedy.
+    pub warnings: Vec<String>,
+}
+
+/// A machine of a cluster.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
+#[non_exhaustive]
+pub struct MachineView {
+    /// The ID of a member's db node, or else the label of the machine's token.
+    pub id: String,
+    /// The host name, or the ID if the machine has not reported one. It need not be unique.
+    pub name: String,
+    /// The role.
+    pub role: MachineRole,
+    /// The last addresses of its worker and its db node.
+    pub addresses: Vec<String>,
+    /// The IDs of its nodes.
+    pub nodes: Vec<String>,
+    /// True if a member's db node or a worker responds. False for a client.
+    pub active: bool,
+    /// The time of the last contact, to within some minutes, in milliseconds since the Unix epoch. Null if unknown.
+    pub last_seen_ms: Option<u64>,
+    /// The name of the machine that created its invitation. Null if unknown.
+    pub invited_by: Option<String>,
+}
+
+impl MachineView {
+    #[doc(hidden)]
+    pub fn last_seen(&self) -> String {
+        if self.active { "online".into() } else { self.last_seen_ms.map_or_else(|| "unknown".into(), ago) }
+    }
+}
 
 /// The part that an invited machine plays in a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -27,6 +68,14 @@ impl MachineRole {
             Self::Worker => "worker",
             Self::Client => "client",
         }
+    }
+
+    /// Returns the role of the machine whose token has this label, if the label has the form of one.
+    #[doc(hidden)]
+    pub fn of_token_label(label: &str) -> Option<Self> {
+        let (role, digits) = label.split_once('-')?;
+        let is_id = digits.len() == 12 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
+        [Self::Worker, Self::Client].into_iter().find(|known| is_id && known.name() == role)
     }
 
     /// Returns the scope of this role's invitations, which makes them single-use.

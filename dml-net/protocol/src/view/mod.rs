@@ -114,7 +114,7 @@ pub use like::{RepeatedRequest, TrainingOverrides};
 #[cfg(feature = "compute")]
 pub use lineage::{LineageQuery, LineageView, RunLineage, StepLineage};
 pub use login::{LoginView, NewSession, SessionView, UserView};
-pub use machine::MachineRole;
+pub use machine::{MachineRole, MachineView, MachinesView};
 pub use max_failed::MaxFailed;
 #[cfg(feature = "compute")]
 pub use model::{FeatureView, ModelDetails, ModelView};

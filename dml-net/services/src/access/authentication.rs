@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use dml_core::{Body, Digest, ErrorCode, Record, Revocation, Scope, Token};
 use dml_net_protocol::{clock::now, problem::Problem, secret::Secret};
-use dml_net_transport::identity::Principal;
+use dml_net_transport::identity::{Principal, machines::CertificateId};
 
 use super::requester::Rights;
 use crate::{
-    Requester, Services,
+    Context, Requester, Services,
     lookup::{fetch_family, is_disconnected},
 };
 
@@ -66,9 +66,12 @@ impl Services {
         let Some(token) = token.filter(|token| token.accepts(key, now().as_millis() as u64)) else {
             return Ok(None);
         };
+        let label = record.names.latest().unwrap_or("token");
+        if self.context_for_credentials()?.worker.link.has_token_ended(&id, label) {
+            return Ok(None);
+        }
         let metadata = record.names.metadata();
-        let mut user =
-            Requester::new(metadata.owner(), record.names.latest().unwrap_or("token"), token.scope);
+        let mut user = Requester::new(metadata.owner(), label, token.scope);
         user.credential = Some(format!("token:{}", id.short()));
         // The secret decides, and not the record, so that a replica that lacks the list allows nothing.
         if deployment_key.is_some() {
@@ -84,13 +87,22 @@ impl Services {
         Ok(record.is_some_and(|record| matches!(record.body, Some(Body::Revocation(_)))))
     }
 
+    /// Fails unless the list of machines admits a certificate.
+    pub async fn check_certificate(&self, certificate: &CertificateId) -> Result<(), Problem> {
+        self.context_for_credentials()?.worker.link.check_certificate(certificate).await
+    }
+
+    fn context_for_credentials(&self) -> Result<Context, Problem> {
+        self.authorize(&Requester::anonymous(Scope::Read), Scope::Read)
+    }
+
     /// Returns the record of a token or a revocation.
     async fn credential_record(
         &self,
         id: Digest,
         freshness: Freshness,
     ) -> Result<Option<Arc<Record>>, Problem> {
-        let cx = &self.authorize(&Requester::anonymous(Scope::Read), Scope::Read)?;
+        let cx = &self.context_for_credentials()?;
         let fetch = async {
             match fetch_family(cx, id).await {
                 Ok(entries) => Ok(entries.into_iter().next().map(|entry| Arc::new(entry.record))),

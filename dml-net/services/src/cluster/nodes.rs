@@ -14,7 +14,7 @@ use dml_core::{
 use dml_net_protocol::{
     compile_once, literal,
     problem::Problem,
-    view::{HolderView, LeaseView, NodeDetails, NodeView, Page, RoutingDetails, RoutingView},
+    view::{HolderView, LeaseView, MachinesView, NodeDetails, NodeView, Page, RoutingDetails, RoutingView},
 };
 
 use super::Cluster;
@@ -36,6 +36,12 @@ impl Cluster<'_> {
             Err(_) => known_db_nodes(&cx).into_iter().map(NodeDetails::from).collect(),
         };
         Ok(Page { items, next_cursor: None })
+    }
+
+    /// Lists the machines that have shared or joined the cluster.
+    pub async fn machines(&self, user: &Requester) -> Result<MachinesView, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        Ok(cx.worker.link.machines().await?)
     }
 
     /// Returns a resource's replicas, owner and leases.

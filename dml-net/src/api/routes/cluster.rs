@@ -6,10 +6,10 @@ use dml_net_protocol::{
     literal,
     permission::Permission::{Admin, DbNode, Public, Read},
     problem::Problem,
-    routes::{LOG_SEARCH, METRICS, NODE_LOG_SEARCH},
+    routes::{LOG_SEARCH, MACHINES, METRICS, NODE_LOG_SEARCH},
     view::{
-        BacklogQuery, BacklogView, HealthView, JobTiming, NodeDetails, NodeUsage, Page, RoutingDetails,
-        Timeline,
+        BacklogQuery, BacklogView, HealthView, JobTiming, MachinesView, NodeDetails, NodeUsage, Page,
+        RoutingDetails, Timeline,
     },
 };
 use dml_net_transport::{
@@ -43,6 +43,8 @@ const MAX_QUERY_BYTES: usize = 512 << 10;
 pub(super) fn declare(api: &mut Operations) {
     api.get("/v1/nodes", Read, nodes, "Lists all known nodes, including those that failed or left")
         .json::<Page<NodeDetails>>("200", "The nodes.");
+    api.get(MACHINES, Read, machines, "Lists the machines that have shared or joined the cluster")
+        .json::<MachinesView>("200", "The machines.");
     api.get("/v1/health", Read, health, "Shows what needs attention in the cluster")
         .description("Only an administrator gets the alerts on other owners and their workflows.")
         .json::<HealthView>("200", "The alerts and the main figures.");
@@ -112,6 +114,10 @@ pub(super) fn declare(api: &mut Operations) {
 
 async fn nodes(Call(services, user): Call) -> JsonResult<Page<NodeDetails>> {
     services.cluster().nodes(&user).await.map(Json)
+}
+
+async fn machines(Call(services, user): Call) -> JsonResult<MachinesView> {
+    services.cluster().machines(&user).await.map(Json)
 }
 
 async fn health(Call(services, user): Call) -> JsonResult<HealthView> {

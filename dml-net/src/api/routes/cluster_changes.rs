@@ -20,7 +20,7 @@ pub(super) fn declare(api: &mut Operations) {
         .json::<ReplicationView>("200", "The state of replication, including the ledger's.");
     api.get(CLUSTER_LEVEL, Read, level, "Shows the feature level")
         .json::<LevelView>("200", "The level, and the nodes that hold it back.");
-    api.post(REMOVE_NODE, Admin, remove_node, "Drains and removes an active db node, or forgets a dead one")
+    api.post(REMOVE_NODE, Admin, remove_node, "Expels a machine, or removes a db node after moving its data")
         .body_limit(MAX_REQUEST_BYTES)
         .description(
             "Repeat the request with the `node` of the response until `state` is `done`. A removal cannot \

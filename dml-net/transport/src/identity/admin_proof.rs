@@ -19,7 +19,7 @@ use hyper::{
 };
 use tokio_rustls::rustls::{SignatureScheme, pki_types::CertificateDer};
 
-use super::{Identity, Principal, principal_of, verify};
+use super::{Identity, Principal, machines::CertificateId, principal_of, verify};
 
 /// The token or proof that a user presented, which a worker forwards to the db nodes.
 pub type Credential = HeaderValue;
@@ -65,6 +65,12 @@ impl Identity {
     /// Returns the signer of `proof` if it is an administrator of this cluster, and the proof is recent and
     /// for `path`.
     pub fn verify_admin_proof(&self, proof: &str, path: &str, now: Duration) -> Option<Principal> {
+        Principal::from_name(&self.admin_proof_signer(proof, path, now)?.name).ok()
+    }
+
+    /// Like [`Self::verify_admin_proof`], with the signer's key.
+    #[doc(hidden)]
+    pub fn admin_proof_signer(&self, proof: &str, path: &str, now: Duration) -> Option<CertificateId> {
         let (at, signed) = proof.split_once('.')?;
         let (certificate, signature) = signed.split_once('.')?;
         let at = at.parse().ok()?;
@@ -78,7 +84,8 @@ impl Identity {
         holder
             .verify_signature(webpki::ring::ECDSA_P256_SHA256, &signed_message(path, at), &signature)
             .ok()?;
-        principal_of(&certificate).filter(|principal| matches!(principal, Principal::Admin(_)))
+        matches!(principal_of(&certificate), Some(Principal::Admin(_)))
+            .then(|| CertificateId::of(&certificate))
     }
 }
 

@@ -5,7 +5,7 @@
 
 use std::{net::SocketAddr, str::FromStr, time::Duration};
 
-use dml_core::{Digest, ErrorCode};
+use dml_core::{Digest, ErrorCode, NodeId};
 use dml_net_protocol::{
     clock::now,
     format::utc_time,
@@ -15,13 +15,13 @@ use dml_net_protocol::{
     view::{MachineRole, Role},
 };
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use rcgen::KeyPair;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{
-    Identity, IdentityError, JoinError, Trust,
-    join::{post, public_key_digits, with_key},
+    JoinError, Trust,
+    join::post,
+    machines::{MachineKey, MachineList, host_name},
 };
 use crate::{
     handshake::ClusterId,
@@ -62,8 +62,20 @@ pub struct Application {
     pub time_ms: u64,
     /// The addresses at which the cluster must be able to reach the machine.
     pub listeners: Vec<SocketAddr>,
-    /// The public key for a worker's certificate. Without one, the invitation is only checked.
+    /// The machine's public key. Without one, the invitation is only checked.
     pub key: Option<String>,
+    /// Comes with the key, except from release 0.4.0.
+    pub applicant: Option<Applicant>,
+}
+
+/// The details that the list of machines needs.
+#[derive(Serialize, Deserialize)]
+pub struct Applicant {
+    pub host: String,
+    /// The ID in the machine's data directory, which a member's db node gets.
+    pub db: NodeId,
+    /// The proof that the machine has the private key.
+    pub signature: String,
 }
 
 /// The response to an [`Application`].
@@ -81,6 +93,9 @@ pub struct Admission {
     pub certificates: Option<String>,
     /// For a worker or a client: the label and the secret of the token for its commands.
     pub token: Option<(String, Secret)>,
+    /// The cluster's machines.
+    #[serde(default)]
+    pub machines: MachineList,
 }
 
 /// An invitation that a db node has found valid.
@@ -138,6 +153,7 @@ impl Invitation {
                 time_ms: now().as_millis() as u64,
                 listeners: listeners.to_vec(),
                 key: None,
+                applicant: None,
             };
             let Ok(response) = timeout_at(deadline, post(&peer, ADMIT, &application)).await else {
                 return Err(failure);
@@ -166,13 +182,12 @@ impl Invitation {
 }
 
 impl CheckedInvitation {
-    /// Consumes the invitation. A worker also gets its identity, whose private key never leaves this machine.
-    pub async fn accept(mut self) -> Result<(Admission, Option<Identity>), JoinError> {
-        let key = KeyPair::generate().map_err(IdentityError::from)?;
-        self.application.key = Some(public_key_digits(&key));
-        let admission: Admission = post(&self.peer, ADMIT, &self.application).await?;
-        let identity = admission.certificates.as_deref().map(|pem| with_key(pem, key.serialize_der().into()));
-        Ok((admission, identity.transpose()?))
+    /// Consumes the invitation, and has the cluster list this machine's key.
+    pub async fn accept(mut self, key: &MachineKey, db: NodeId) -> Result<Admission, JoinError> {
+        let (public_key, signature) = key.sign(&self.application.secret)?;
+        self.application.key = Some(public_key);
+        self.application.applicant = Some(Applicant { host: host_name(), db, signature });
+        post(&self.peer, ADMIT, &self.application).await
     }
 }
 

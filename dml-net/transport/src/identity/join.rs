@@ -162,7 +162,7 @@ pub enum JoinError {
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Maximum size of the response, in bytes.
-const MAX_RESPONSE_BYTES: usize = 64 << 10;
+const MAX_RESPONSE_BYTES: usize = super::machines::MAX_LIST_BYTES;
 
 /// Requests a ten-year certificate from the db node at address `at`, which must have the cluster key. This consumes
 /// the token.

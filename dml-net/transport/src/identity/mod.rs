@@ -16,6 +16,8 @@ pub mod invitation;
 #[doc(hidden)]
 pub mod join;
 mod key;
+#[doc(hidden)]
+pub mod machines;
 mod principal;
 mod revocation;
 mod slot;

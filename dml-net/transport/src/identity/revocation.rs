@@ -9,13 +9,19 @@ use axum::response::{IntoResponse, Response};
 use dml_core::ErrorCode;
 use dml_net_protocol::problem::Problem;
 
-use super::Principal;
+use super::{Principal, machines::SharedMachines};
 
 /// The names of the principals whose certificates this process knows to be revoked. The list only grows.
 #[derive(Clone, Default)]
-pub struct RevocationList(Arc<RwLock<BTreeSet<String>>>);
+pub struct RevocationList(Arc<RwLock<BTreeSet<String>>>, SharedMachines);
 
 impl RevocationList {
+    /// Returns the list of machines, which refuses certificates by their keys.
+    #[doc(hidden)]
+    pub fn machines(&self) -> &SharedMachines {
+        &self.1
+    }
+
     /// Adds names to the list, and returns those that are new.
     #[doc(hidden)]
     pub fn extend(&self, names: impl IntoIterator<Item = String>) -> Vec<String> {

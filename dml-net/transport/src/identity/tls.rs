@@ -25,7 +25,7 @@ use tokio_rustls::{
 };
 use tower::{BoxError, Service};
 
-use super::{RevocationList, Trust, name, principal_of, server_name};
+use super::{RevocationList, Trust, machines::CertificateId, name, server_name};
 use crate::discovery::dns::Resolver;
 
 /// A connector for the nodes of one role in a cluster, or for the host that a user named.
@@ -76,8 +76,7 @@ impl Service<Uri> for NodeTlsConnector {
                 handshake.map_err(|_| "the TLS handshake timed out: is it a node without --identity?")?;
             let stream = handshake.map_err(|error| explain(error, has_system_roots))?;
             let server =
-                stream.get_ref().1.peer_certificates().and_then(|chain| principal_of(chain.first()?));
-            let server = server.map(|principal| principal.name());
+                stream.get_ref().1.peer_certificates().and_then(|chain| chain.first()).map(CertificateId::of);
             let stream = NodeTlsStream { stream, server, revoked };
             stream.check_not_revoked()?;
             Ok(TokioIo::new(stream))
@@ -130,16 +129,17 @@ fn explain(error: io::Error, has_system_roots: bool) -> BoxError {
 /// A TLS connection that fails once the server's certificate is revoked.
 pub(crate) struct NodeTlsStream {
     stream: TlsStream<TcpStream>,
-    /// Principal name of the server.
-    server: Option<String>,
+    server: Option<CertificateId>,
     revoked: RevocationList,
 }
 
 impl NodeTlsStream {
     fn check_not_revoked(&self) -> io::Result<()> {
-        let refused = || io::Error::other("its certificate was revoked");
-        let trusted = self.server.as_ref().is_none_or(|server| !self.revoked.has(server));
-        trusted.then_some(()).ok_or_else(refused)
+        let Some(server) = &self.server else { return Ok(()) };
+        if self.revoked.has(&server.name) {
+            return Err(io::Error::other("its certificate was revoked"));
+        }
+        self.revoked.machines().check(server).map_err(|problem| io::Error::other(problem.detail))
     }
 }
 

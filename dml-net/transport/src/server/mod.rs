@@ -54,7 +54,7 @@ use self::{
     stream::TimedStream,
 };
 use crate::{
-    identity::Caller,
+    identity::{Caller, machines::CertificateId},
     telemetry::{metrics, trace::Trace},
 };
 
@@ -282,8 +282,13 @@ impl ProxiedServer {
         }
         match timeout_at(deadline, TlsAcceptor::from(tls).accept(stream)).await {
             Ok(Ok(stream)) => {
-                let caller = Caller::of(stream.get_ref().1);
-                self.http(stream, from, to, router.layer(Extension(caller)), shutdown).await;
+                let connection = stream.get_ref().1;
+                let caller = Extension(Caller::of(connection));
+                let router = match connection.peer_certificates().and_then(|chain| chain.first()) {
+                    Some(certificate) => router.layer((caller, Extension(CertificateId::of(certificate)))),
+                    None => router.layer(caller),
+                };
+                self.http(stream, from, to, router, shutdown).await;
             }
             Ok(Err(error)) => tracing::debug!(%error, "TLS handshake failed"),
             Err(_) => tracing::debug!("TLS handshake timed out"),

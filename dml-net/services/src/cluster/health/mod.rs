@@ -6,7 +6,12 @@ pub(super) mod models;
 
 use dml_core::Scope;
 use dml_net_protocol::{
-    clock::cluster_time, compile_once, health::fraction, literal, problem::Problem, view::HealthView,
+    clock::cluster_time,
+    compile_once,
+    health::fraction,
+    literal,
+    problem::Problem,
+    view::{Alert, HealthView},
 };
 use dml_net_transport::telemetry::activity::ActivityQuery;
 use tokio::time::Instant;
@@ -54,6 +59,15 @@ impl Cluster<'_> {
                 expiries.push(certificate.expires_ms);
             }
         }
+        for alert in &mut alerts {
+            if let Some(node) = &alert.subject
+                && let Some(host) = link.host_of(node)
+            {
+                alert.message = alert.message.replacen(node, &format!("{node} on {host}"), 1);
+            }
+        }
+        let removals = link.incomplete_removals().await.into_iter();
+        alerts.extend(removals.map(|message| Alert::critical("DmlRemovalIncomplete", None, message)));
         alerts.extend(alerts::of_snapshot(report.last_snapshot_ms, now_ms));
         alerts.extend(alerts::of_workflows(&report, &user.actor));
         alerts.extend(ModelAlerts::read(self.0, &ledger, &report, deadline).await.into_alerts());

@@ -1,0 +1,275 @@
+//! Removing machines: a copy of a removed machine's directory gives no access, and the others keep theirs.
+
+use std::fs;
+
+use axum::body::Body;
+use dml_net::{
+    Peer,
+    transport::{
+        identity::{Credentials, Principal, Trust, machines::host_name},
+        peer,
+    },
+    view::Role,
+};
+use hyper::{Request, header};
+use serde_json::Value;
+
+use crate::support::{
+    checks::until,
+    cluster::{Process, WORKER},
+    machine::{LIMIT, Machine},
+};
+
+fn members<const N: usize>() -> [Machine<'static>; N] {
+    let mut members = [(); N].map(|()| Machine::local());
+    let (first, others) = members.split_first_mut().unwrap();
+    first.serve("up --share");
+    first.ok("dataset add --example penguins");
+    for other in others {
+        other.serve(&first.ok("invite"));
+    }
+    first.ok(&format!("cluster wait --nodes {N} --timeout 5m"));
+    members.iter().for_each(|member| member.wait_for_addresses(N));
+    members
+}
+
+fn stop(machine: &mut Machine) {
+    machine.process.as_ref().unwrap().terminate();
+    machine.wait_for_exit();
+}
+
+fn url(machine: &Machine) -> String {
+    format!("https://{}", machine.saved()["listen"][0].as_str().unwrap())
+}
+
+/// Returns a machine with a copy of another's credentials.
+pub(crate) fn copy_of(machine: &Machine) -> Machine<'static> {
+    let copy = Machine::local();
+    fs::create_dir_all(copy.path(".dml/machine")).unwrap();
+    for name in ["ca.pem", "cluster.pem", "admin.pem", "worker.pem", "key.pem", "machine.json"] {
+        let file = format!(".dml/machine/{name}");
+        if machine.path(&file).exists() {
+            fs::copy(machine.path(&file), copy.path(&file)).unwrap();
+        }
+    }
+    copy
+}
+
+/// Returns the statuses with which a member's nodes respond to new certificates from the cluster key of `copy`: an
+/// administrator's, a worker's, and one with the name of that member's own db node.
+pub(crate) fn statuses_with_key(copy: &Machine, member: &Machine) -> [u16; 3] {
+    let key = fs::read(copy.path(".dml/machine/cluster.pem")).unwrap();
+    let key = Credentials::from_pem(&key).unwrap().into_key().unwrap();
+    let db = Principal::from_name(&member.id()).unwrap();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let attempts =
+        [(Principal::admin(), Role::Worker, 0), (Principal::worker(), Role::Db, 1), (db, Role::Db, 1)];
+    attempts.map(|(principal, role, listener)| {
+        let trust = Trust::identified(&key.certify(principal, &[]).unwrap()).unwrap();
+        let address = member.saved()["listen"][listener].as_str().unwrap().parse().unwrap();
+        let request = Request::get("/v1/nodes").body(Body::empty()).unwrap();
+        let response =
+            async { peer::https(&trust, role).of(key.cluster()).peer(address).call(request).await };
+        runtime.block_on(response).unwrap().status().as_u16()
+    })
+}
+
+pub(crate) fn wait_until_key_is_refused(copy: &Machine, member: &Machine) {
+    until(LIMIT, "the cluster key admits nobody", || {
+        let statuses = statuses_with_key(copy, member);
+        (statuses == [403; 3]).then_some(()).ok_or(format!("{statuses:?}"))
+    });
+}
+
+fn listed(machine: &Machine) -> Vec<Value> {
+    machine.json("cluster")["machines"].as_array().unwrap().clone()
+}
+
+#[test]
+fn a_lost_member_loses_everything_and_the_others_lose_nothing() {
+    let [mut first, second, mut lost] = members();
+    let (mut worker, client) = (Machine::local(), Machine::local());
+    worker.serve(&lost.ok("invite --worker"));
+    client.ok(&lost.ok("invite --client"));
+    let unused = lost.ok("invite --client");
+    let token = lost.ok("token add billing --scope read");
+    lost.ok("cert certify admin --key .dml/machine/cluster.pem --out spare.pem");
+    let as_spare = format!("--cluster {} --identity spare.pem dataset ls", url(&second));
+    lost.ok(&as_spare);
+    assert_eq!(statuses_with_key(&lost, &second), [200; 3]);
+    lost.process = None;
+
+    first.refuses(&format!("cluster remove {}", host_name()), "several machines have the name");
+    let warnings = first.json(&format!("cluster remove {}", lost.id()))["warnings"].to_string();
+    for created in ["billing".into(), worker.id(), client.id()] {
+        assert!(warnings.contains(&created), "{created}: {warnings}");
+    }
+    lost.wait_until_refused("dataset ls", "revoked");
+    lost.wait_until_refused(&as_spare, "the certificate of admin-");
+    Machine::local().refuses(&unused, "withdrawn");
+    assert_eq!(statuses_with_key(&lost, &second), [403; 3]);
+    lost.refuses(&first.ok("invite"), "join with an empty directory");
+
+    for machine in [&first, &second, &worker, &client] {
+        assert_eq!(machine.json("dataset show penguins")["rows"], 344);
+    }
+    client.ok(&format!(
+        "--cluster {} --ca .dml/machine/ca.pem --token {} dataset ls",
+        url(&worker),
+        token.trim()
+    ));
+    second.ok("cert certify admin --key .dml/machine/cluster.pem --out new.pem");
+    second.ok(&format!("--cluster {} --identity new.pem token add new", url(&second)));
+    let mut new = Machine::local();
+    new.serve(&second.ok("invite"));
+    new.wait_for_nodes(3, 4);
+    assert_eq!(listed(&new).len(), 5);
+    assert_eq!(statuses_with_key(&lost, &new), [403; 3]);
+
+    // A member that restarts alone has the removal from its own store.
+    first.process = None;
+    drop((second, worker, new));
+    fs::remove_file(first.path(".dml/machine/machines.json")).unwrap();
+    first.serve("up");
+    assert_eq!(statuses_with_key(&lost, &first), [403; 3]);
+}
+
+#[test]
+fn what_a_member_creates_beyond_a_partition_ends_when_that_heals() {
+    let [mut first, mut unaware, mut stolen] = members();
+    stop(&mut unaware);
+    stop(&mut stolen);
+    let remove = format!("cluster remove {}", stolen.id());
+    first.refuses(&remove, "--force");
+    let warnings = first.json(&format!("{remove} --force"))["warnings"].to_string();
+    assert!(warnings.contains("are away") && warnings.contains(&unaware.id()), "{warnings}");
+    stop(&mut first);
+
+    // These two find each other through a new invitation, because their ports have changed.
+    unaware.serve("up");
+    stolen.serve(&unaware.ok("invite"));
+    unaware.ok("cluster wait --nodes 2 --timeout 5m");
+    let token = stolen.ok("token add late --scope admin");
+    let as_late =
+        format!("--cluster {} --ca .dml/machine/ca.pem --token {} whoami", url(&unaware), token.trim());
+    stolen.ok(&as_late);
+    let (accomplice, colleague) = (Machine::local(), Machine::local());
+    accomplice.ok(&stolen.ok("invite --client"));
+    colleague.ok(&unaware.ok("invite --client"));
+    stop(&mut stolen);
+
+    first.serve(&unaware.ok("invite"));
+    wait_until_key_is_refused(&stolen, &unaware);
+    stolen.wait_until_refused(&as_late, "revoked");
+    accomplice.wait_until_refused("dataset ls", "revoked");
+    assert_eq!(colleague.json("dataset show penguins")["rows"], 344);
+}
+
+#[test]
+fn running_members_stop_when_they_are_expelled_or_leave() {
+    let [first, mut leaving, mut stolen] = members();
+    let copies = [&leaving, &stolen].map(copy_of);
+    first.ok(&format!("cluster remove {} --force", stolen.id()));
+    stolen.wait_for_exit();
+    stolen.refuses("up", "has been removed");
+    assert!(stolen.ok("leave").contains("had been removed"));
+    leaving.ok("leave");
+    leaving.wait_for_exit();
+    for copy in &copies {
+        copy.wait_until_refused("dataset ls", "revoked");
+        assert_eq!(statuses_with_key(copy, &first), [403; 3]);
+    }
+    assert_eq!(first.json("dataset show penguins")["rows"], 344);
+}
+
+#[test]
+fn workers_and_clients_lose_their_tokens_and_can_join_again() {
+    let [first] = members();
+    let (mut worker, client) = (Machine::local(), Machine::local());
+    for end in ["cluster remove", "cert revoke", "leave"] {
+        worker.serve(&first.ok("invite --worker"));
+        client.ok(&first.ok("invite --client"));
+        let copies = [&worker, &client].map(copy_of);
+        // Joining again changes the token, and not the machine.
+        client.ok(&first.ok("invite --client"));
+        assert_eq!((listed(&client).len(), client.id()), (3, copies[1].id()));
+        if end == "leave" {
+            worker.ok(end);
+            client.ok(end);
+        } else {
+            first.ok(&format!("{end} {}", worker.id()));
+            first.ok(&format!("cluster remove {}", client.id()));
+        }
+        worker.wait_for_exit();
+        copies.iter().for_each(|copy| copy.wait_until_refused("dataset ls", "revoked"));
+        assert_eq!(listed(&first).len(), 1);
+    }
+    for command in ["cluster --wide", "status --wide"] {
+        assert!(first.ok(command).contains(&host_name()), "{command}");
+    }
+    // The name now belongs to one machine.
+    first.refuses(&format!("cluster remove {}", host_name()), "can hold only 0");
+}
+
+#[test]
+fn a_restore_keeps_a_removal_or_says_that_it_does_not() {
+    let [first] = members();
+    let client = Machine::local();
+    client.ok(&first.ok("invite --client"));
+    first.ok("snapshot backup");
+    first.ok(&format!("cluster remove {}", client.id()));
+    first.refuses("restore backup", "this cluster has revoked it since");
+    client.wait_until_refused("dataset ls", "revoked");
+
+    let [other] = members();
+    let output = other.command(&format!("restore {}", first.path("backup").display())).output().unwrap();
+    let notes = String::from_utf8_lossy(&output.stderr);
+    assert!(notes.contains("does not hold here") && notes.contains(&client.id()), "{notes}");
+}
+
+#[test]
+fn a_program_that_depends_on_the_cluster_key_keeps_it_valid_with_a_warning() {
+    let [first, mut second] = members();
+    let key = first.path(".dml/machine/cluster.pem");
+    let seed = first.saved()["listen"][1].take();
+    let arguments =
+        ["--identity", key.to_str().unwrap(), "--listen", "127.0.0.1:0", "--join", seed.as_str().unwrap()];
+    let _worker = Process::serve(WORKER, &arguments, &first.path("worker.log"));
+    first.wait_for_nodes(2, 3);
+    let remove = format!("cluster remove {}", second.id());
+    assert!(first.json(&remove)["warnings"].to_string().contains("still gives full access"));
+    second.wait_for_exit();
+    first.wait_for_nodes(1, 2);
+    let has_alert = || first.json("status").to_string().contains("DmlRemovalIncomplete");
+    until(LIMIT, "the alert appears", || has_alert().then_some(()).ok_or("no alert".into()));
+
+    first.ok(&format!("{remove} --force"));
+    assert_eq!(statuses_with_key(&second, &first), [403; 3]);
+    assert!(!has_alert());
+}
+
+#[test]
+fn the_console_lists_invites_and_removes() {
+    let [first] = members();
+    let bearer = format!("Bearer {}", first.ok("token add browser --scope admin").trim());
+    let trust = Trust::cluster(&fs::read(first.path(".dml/machine/ca.pem")).unwrap()).unwrap();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let page = |method: &str, path: &str, form: String| {
+        let request = Request::builder().method(method).uri(path).header(header::AUTHORIZATION, &bearer);
+        let request = request.header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
+        runtime.block_on(async {
+            let response =
+                Peer::https(&url(&first), &trust).unwrap().call(request.body(form.into()).unwrap()).await;
+            let body = axum::body::to_bytes(response.unwrap().into_body(), usize::MAX).await.unwrap();
+            String::from_utf8_lossy(&body).into_owned()
+        })
+    };
+    let invitation = page("POST", "/cluster/invite", "role=client".into());
+    let client = Machine::local();
+    client
+        .ok(&format!("join {}", invitation.split('\'').find(|part| part.starts_with("dmlinvite")).unwrap()));
+    let cluster = page("GET", "/cluster", String::new());
+    assert!(cluster.contains(&format!("{} ({})", host_name(), client.id())), "{cluster}");
+    assert!(page("POST", "/cluster/remove", format!("node={}", client.id())).contains("has been removed"));
+    client.wait_until_refused("dataset ls", "revoked");
+}

@@ -1,0 +1,258 @@
+//! Ends all credentials of a machine, and reports what the administrator should review.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Weak,
+    time::Duration,
+};
+
+use dml_core::{
+    Body, Digest, ErrorCode, Node, NodeId, Revocation,
+    node::{Request, Response},
+};
+use dml_net_protocol::{
+    problem::Problem,
+    view::{MachineRole, Role},
+};
+use dml_net_transport::identity::{
+    Principal,
+    machines::{CONSOLE_TOKEN, MachineRecord},
+};
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
+
+use super::{
+    inventory::{Inventory, TokenEntry, keyless_id},
+    publish,
+};
+use crate::{Db, DbState, dispatch::dispatch};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The time that the worker of a drained member gets to store its last results and logs.
+const SHUTDOWN_TIME: Duration = Duration::from_secs(10);
+
+/// The number of items that one warning names.
+const MAX_NAMED: usize = 50;
+
+/// A machine that is to be expelled, or has been.
+pub(crate) struct Expulsion {
+    db: Db,
+    id: Digest,
+    pub(crate) machine: MachineRecord,
+}
+
+impl Expulsion {
+    /// Selects a listed machine.
+    pub(super) fn of(db: &Db, id: Digest) -> Self {
+        Self { db: db.clone(), id, machine: db.state.machines.list.get().machines[&id].clone() }
+    }
+
+    /// Selects the machine of a db node, unless the cluster has its own PEM files.
+    pub(crate) fn of_db_node(db: &Db, node: NodeId) -> Option<Self> {
+        let list = db.state.machines.list.get();
+        let node = node.to_string();
+        let listed = list.machines.iter().filter(|(_, machine)| machine.node == node);
+        if let Some((id, _)) = listed.min_by_key(|(_, machine)| machine.is_removed()) {
+            return Some(Self::of(db, *id));
+        }
+        let id = keyless_id(&node);
+        let machine = MachineRecord::new(MachineRole::Member, node, None);
+        list.has_members().then(|| Self { db: db.clone(), id, machine })
+    }
+
+    /// Selects a machine by its host name or any of its IDs.
+    pub(crate) async fn find(db: &Db, text: &str) -> Result<Option<Self>, Problem> {
+        if db.state.identity.is_none() || text.parse::<NodeId>().is_ok() {
+            return Ok(None);
+        }
+        // A machine chooses its own host name, which must not stand for the ID of another.
+        let is_id = Principal::from_name(text).is_ok() || MachineRole::of_token_label(text).is_some();
+        let is_match = |machine: &MachineRecord| {
+            let issued = machine.certificates.iter().map(|certificate| &certificate.name);
+            let mut ids = machine.nodes().chain(issued.filter(|name| name.starts_with("admin-")));
+            if is_id { ids.any(|id| id == text) } else { machine.name().eq_ignore_ascii_case(text) }
+        };
+        let mut matches = Vec::from_iter(Inventory::take(db).await?.machines());
+        matches.retain(|(_, machine)| is_match(machine));
+        if matches.iter().any(|(_, machine)| !machine.is_removed()) {
+            matches.retain(|(_, machine)| !machine.is_removed());
+        }
+        if matches.len() > 1 && !is_id {
+            let ids = named(matches.iter().map(|(_, machine)| machine.node.clone())).unwrap_or_default();
+            let detail = format!("several machines have the name {text}: choose one of {ids}");
+            return Err(Problem::of(ErrorCode::AmbiguousId, detail));
+        }
+        Ok(matches.pop().map(|(id, machine)| Self { db: db.clone(), id, machine }))
+    }
+
+    /// Returns `true` while the worker of a member that still has its credentials is running.
+    pub(crate) async fn has_active_worker(&self) -> Result<bool, Problem> {
+        let nodes = Inventory::take(&self.db).await?.nodes;
+        let is_active =
+            nodes.iter().any(|node| node.active && self.machine.profile.workers.contains(&node.id));
+        Ok(is_active && !self.machine.is_removed())
+    }
+
+    /// Expels the machine, and returns warnings. It can be repeated. With `force`, unlisted workers do not keep the
+    /// list open.
+    pub(crate) async fn run(&self, force: bool) -> Result<Vec<String>, Problem> {
+        let db = &self.db;
+        let shared = &db.state.machines.list;
+        // A removal spares only what it has observed, so first learn what the others know.
+        let _ = publish(db).await;
+        let mut inventory = Inventory::take(db).await?;
+        let running = BTreeSet::from_iter(inventory.nodes_in_use().map(|node| node.id.clone()));
+        if !inventory.list.is_removed(&self.id) {
+            tracing::info!(name = self.machine.name(), id = self.machine.node, "removing a machine");
+        }
+        let is_harmless = |role, id: &str| id == self.machine.node || force && role == Role::Worker;
+        let can_close = inventory.unlisted_nodes().all(|node| is_harmless(node.role, &node.id));
+        shared.update(|list| {
+            list.machines.entry(self.id).or_insert_with(|| self.machine.clone());
+            list.remove(&self.id, &running);
+            if self.machine.is_member() && can_close {
+                list.close();
+            }
+        });
+        let unconfirmed = publish(db).await?;
+        inventory.list = shared.get();
+        let machine = &inventory.list.machines[&self.id];
+
+        let mut warnings = Vec::from_iter(inventory.open_list_warning());
+        if !revoke_records(db, &inventory, machine).await {
+            let id = &machine.node;
+            warnings.push(format!(
+                "some tokens or certificates could not be revoked: run `dml cluster remove {id}` again"
+            ));
+        }
+        warnings.extend(unaware_members(&inventory, &unconfirmed));
+        warnings.extend(review(&inventory, machine));
+        Ok(warnings)
+    }
+}
+
+/// Revokes a removed machine's credentials in the records too, which snapshots and the nodes of earlier releases go by.
+/// Returns `false` if that is incomplete.
+async fn revoke_records(db: &Db, inventory: &Inventory, machine: &MachineRecord) -> bool {
+    let issued = machine.certificates.iter().filter(|certificate| machine.has_ended(&certificate.key));
+    let names = machine.nodes().take(2).chain(issued.map(|certificate| &certificate.name));
+    let names = names.filter(|name| Principal::from_name(name).is_ok() && !db.is_revoked(name));
+    let mut requests = Vec::from_iter(names.map(|name| {
+        let body = Body::Revocation(Revocation { holder: name.clone() });
+        Request::Create { body, name: Some(name.clone()) }
+    }));
+    let ended = inventory.tokens.iter().flatten().filter(|entry| inventory.list.has_token_ended(&entry.id));
+    // Release 0.4.0 did not record who created these.
+    let may_be_own = |entry: &&TokenEntry| {
+        machine.is_uninvited_member() && (entry.token.scope.is_join() || entry.label == CONSOLE_TOKEN)
+    };
+    let tokens = ended.chain(inventory.tokens_without_machine().filter(may_be_own));
+    requests.extend(tokens.map(|entry| Request::Delete { id: entry.id, name: None }));
+    let outcomes: Vec<Result<Response, _>> =
+        join_all(requests.into_iter().map(|request| dispatch(db, request))).await;
+    inventory.tokens.is_some() && outcomes.iter().all(Result::is_ok)
+}
+
+fn unaware_members(inventory: &Inventory, unconfirmed: &[NodeId]) -> Option<String> {
+    let is_aware = |id: &str| {
+        let is_active = inventory.nodes.iter().any(|node| node.id == id && node.active);
+        is_active && unconfirmed.iter().all(|node| node.to_string() != id)
+    };
+    let members = inventory.machines().into_values().filter(|other| other.is_member() && !other.is_removed());
+    let names = named(members.filter(|member| !is_aware(&member.node)).map(|member| describe(&member)))?;
+    Some(format!(
+        "these members are away, and accept the removed machine until they reach another member: {names}"
+    ))
+}
+
+/// Lists what a removed member has created, or may have.
+fn review(inventory: &Inventory, machine: &MachineRecord) -> Vec<String> {
+    if !machine.is_member() {
+        return Vec::new();
+    }
+    let label =
+        |entry: &TokenEntry| format!("{} ({}, {})", entry.label, entry.token.scope.name(), entry.id.short());
+    let is_spared = |id: &Digest| machine.tokens.contains_key(id) && !machine.has_ended(id);
+    let created = inventory.tokens.iter().flatten().filter(|entry| is_spared(&entry.id));
+    let unknown = inventory.tokens_without_machine();
+    let unknown = unknown.filter(|entry| !entry.token.scope.is_join() && entry.label != CONSOLE_TOKEN);
+    let others = || inventory.list.current().map(|(_, other)| other);
+    let invited = others().filter(|other| other.invitation.as_ref().is_some_and(is_spared)).map(describe);
+    let certified = machine.certificates.iter().filter(|certificate| !machine.has_ended(&certificate.key));
+    let admitted = invited.chain(certified.map(|certificate| certificate.name.clone()));
+    // The first member alone is no news.
+    let has_uninvited =
+        inventory.list.machines.values().filter(|other| other.invitation.is_none()).count() > 1;
+    let uninvited = others().filter(|other| has_uninvited && other.invitation.is_none());
+
+    let token_remedy = "`dml token rm` ends any that you do not know";
+    let machine_remedy = "`dml cluster remove` expels any that you do not know";
+    let groups = [
+        ("the tokens that it created stay valid", named(created.map(label)), token_remedy),
+        ("it may have created these tokens", named(unknown.map(label)), token_remedy),
+        ("the machines that it admitted stay", named(admitted), machine_remedy),
+        ("it may have admitted these machines", named(uninvited.map(describe)), machine_remedy),
+    ];
+    groups
+        .into_iter()
+        .filter_map(|(what, names, remedy)| Some(format!("{what}: {}; {remedy}", names?)))
+        .collect()
+}
+
+fn describe(machine: &MachineRecord) -> String {
+    if machine.name() == machine.node {
+        machine.node.clone()
+    } else {
+        format!("{} ({})", machine.name(), machine.node)
+    }
+}
+
+/// Joins names for a message, unless there are none.
+fn named(names: impl Iterator<Item = String>) -> Option<String> {
+    let mut names = Vec::from_iter(names);
+    if names.len() > MAX_NAMED {
+        let rest = names.split_off(MAX_NAMED);
+        names.push(format!("and {} more", rest.len()));
+    }
+    (!names.is_empty()).then(|| names.join(", "))
+}
+
+/// Expels the machines whose node has been revoked, or has finished a drain that no command follows.
+pub(crate) async fn follow_removals(state: Weak<DbState>) {
+    let mut left_at = BTreeMap::new();
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let Some(db) = state.upgrade().map(|state| Db { state }) else { return };
+        let list = db.state.machines.list.get();
+        if list.machines.is_empty() {
+            continue;
+        }
+        let Some(removed) = db.state.inbox.inspect(|node: &Node| node.removed().clone()).await else {
+            return;
+        };
+        left_at.retain(|id, _| !list.is_removed(id));
+        let others = Vec::from_iter(list.current().filter(|(_, machine)| machine.node != db.id()));
+        for (id, machine) in others {
+            let has_left = machine.node.parse().is_ok_and(|node: NodeId| removed.contains(&node));
+            let is_due =
+                has_left && left_at.entry(*id).or_insert_with(Instant::now).elapsed() >= SHUTDOWN_TIME;
+            if (is_due || db.is_revoked(&machine.node)) && is_up_to_date(&db, machine).await {
+                for warning in Expulsion::of(&db, *id).run(false).await.unwrap_or_default() {
+                    tracing::info!(name = machine.name(), warning, "removed a machine");
+                }
+            }
+        }
+    }
+}
+
+/// Returns `true` after an exchange with a majority of the remaining members. A member that has been asleep would
+/// otherwise fail to spare the machines that have joined meanwhile.
+async fn is_up_to_date(db: &Db, machine: &MachineRecord) -> bool {
+    let mut others = db.neighbors();
+    others.retain(|other| other.member.id.to_string() != machine.node);
+    let Ok(unconfirmed) = publish(db).await else { return false };
+    let reached =
+        others.iter().filter(|other| other.health.is_active() && !unconfirmed.contains(&other.member.id));
+    2 * (reached.count() + 1) > others.len() + 1
+}

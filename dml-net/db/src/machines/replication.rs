@@ -1,0 +1,132 @@
+//! Stores the list of machines, and exchanges it with the other db nodes whenever it changes or one of them appears.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use axum::{Extension, extract::State, http::StatusCode};
+use dml_core::{Digest, Member, NodeId};
+use dml_net_protocol::{json::Json, problem::Problem, routes::MACHINE_EXCHANGE};
+use dml_net_transport::{
+    identity::{
+        Caller, Identity, Principal,
+        machines::{Exchange, MachineList, SharedMachines},
+    },
+    rpc::{JSON, RpcRequest, call},
+};
+use dml_store::Store;
+use futures_util::future::join_all;
+use tokio::{sync::Mutex, task::spawn_blocking, time::timeout};
+
+use crate::{Db, DbError, DbState, dispatch::store_problem, unwrap_join};
+
+const SETTING: &str = "machines";
+
+/// The interval at which a node looks for peers that may lack its list.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A db node's replica of the list.
+#[derive(Default)]
+pub(crate) struct Replica {
+    pub(crate) list: SharedMachines,
+    /// The list on the disk. The lock orders the writes.
+    saved: Arc<Mutex<Arc<MachineList>>>,
+}
+
+impl Replica {
+    /// Adds the stored list to that of the node's identity, before the node makes or accepts a connection.
+    pub(crate) fn load(store: &dyn Store, identity: Option<&Identity>) -> Result<Self, DbError> {
+        let Some(identity) = identity else { return Ok(Self::default()) };
+        let bytes = store.setting(SETTING)?.unwrap_or_default();
+        let saved = MachineList::from_stored(&bytes, identity.cluster()).map_err(DbError::Machines)?;
+        let list = identity.revoked().machines().clone();
+        list.merge(&saved);
+        Ok(Self { list, saved: Arc::new(Mutex::new(Arc::new(saved))) })
+    }
+}
+
+async fn save(db: &Db) -> Result<(), Problem> {
+    let Some(cluster) = db.state.identity.as_ref().map(Identity::cluster) else { return Ok(()) };
+    let mut saved = db.state.machines.saved.clone().lock_owned().await;
+    let list = db.state.machines.list.get();
+    if *saved == list {
+        return Ok(());
+    }
+    let store = db.store();
+    // The write keeps the lock even if the request is cancelled, so that it cannot overtake a later one.
+    let write = move || store.set_setting(SETTING, &list.to_stored(cluster)).map(|()| *saved = list);
+    unwrap_join(spawn_blocking(write).await).await.map_err(store_problem)
+}
+
+/// Exchanges the list with every active db node, and saves it. Returns the nodes that have not confirmed that.
+pub(crate) async fn publish(db: &Db) -> Result<Vec<NodeId>, Problem> {
+    let list = db.state.machines.list.get();
+    let peers = active_peers(db);
+    let outcomes = join_all(peers.iter().map(|peer| exchange_with(db, peer, &list))).await;
+    save(db).await?;
+    Ok(peers.iter().zip(outcomes).filter(|(_, is_done)| !is_done).map(|(peer, _)| peer.id).collect())
+}
+
+/// Keeps the list saved and replicated until the node is dropped.
+pub(crate) async fn replicate(state: Weak<DbState>) {
+    let Some(mut changes) = state.upgrade().map(|state| state.machines.list.subscribe()) else { return };
+    // The list that each active incarnation of a peer is known to have.
+    let mut sent: BTreeMap<NodeId, (Member, Arc<MachineList>)> = BTreeMap::new();
+    while let Some(db) = state.upgrade().map(|state| Db { state }) {
+        let list = changes.borrow_and_update().clone();
+        if !list.machines.is_empty() {
+            let mut peers = active_peers(&db);
+            sent.retain(|_, (peer, known)| peers.contains(peer) && *known == list);
+            peers.retain(|peer| !sent.contains_key(&peer.id));
+            let outcomes = join_all(peers.iter().map(|peer| exchange_with(&db, peer, &list))).await;
+            let reached = peers.into_iter().zip(outcomes).filter(|(_, is_done)| *is_done);
+            sent.extend(reached.map(|(peer, _)| (peer.id, (peer, list.clone()))));
+            if let Err(problem) = save(&db).await {
+                tracing::debug!(%problem, "cannot save the list of machines");
+            }
+        }
+        drop(db);
+        let _ = timeout(INTERVAL, changes.changed()).await;
+    }
+}
+
+fn active_peers(db: &Db) -> Vec<Member> {
+    db.neighbors().into_iter().filter(|node| node.health.is_active()).map(|node| node.member).collect()
+}
+
+/// Returns `false` if the exchange should be repeated.
+async fn exchange_with(db: &Db, peer: &Member, list: &MachineList) -> bool {
+    let Some(sender) = &db.state.message_sender else { return false };
+    let request = Exchange { digest: Digest::of_value(list), list: Some(list.clone()) };
+    let body = serde_json::to_vec(&request).expect("digests are strings");
+    let rpc = RpcRequest::post(MACHINE_EXCHANGE, JSON, body.into());
+    match call(&sender.dialer().peer(peer.address), &rpc, EXCHANGE_TIMEOUT).await {
+        Ok((StatusCode::OK, bytes)) => {
+            if let Ok(Some(theirs)) = serde_json::from_slice(&bytes) {
+                db.state.machines.list.merge(&theirs);
+            }
+            true
+        }
+        // An earlier release has no list until it restarts.
+        Ok((status, _)) => status == StatusCode::NOT_FOUND,
+        Err(_) => false,
+    }
+}
+
+pub(super) async fn exchange(
+    State(db): State<Db>,
+    caller: Option<Extension<Caller>>,
+    Json(request): Json<Exchange>,
+) -> Result<Json<Option<MachineList>>, Problem> {
+    // A worker may only read.
+    if let (Some(Extension(Caller(Some(Principal::Db(_))))), Some(theirs)) = (caller, &request.list) {
+        db.state.machines.list.merge(theirs);
+        save(&db).await?;
+    }
+    let list = db.state.machines.list.get();
+    Ok(Json((Digest::of_value(&*list) != request.digest).then(|| MachineList::clone(&list))))
+}
