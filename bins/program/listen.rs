@@ -84,32 +84,36 @@ pub async fn advertised_address(
     if !listen_addr.ip().is_unspecified() {
         return Ok(listen_addr);
     }
-    let with_port = |ip| SocketAddr::new(ip, listen_addr.port());
+    // On a network without a router, the machine's address will do, unless it has several.
+    let only_ip = || <[IpAddr; 1]>::try_from(interface_ips(listen_addr)).ok().map(|[ip]| ip);
+    let ip = routed_ip(listen_addr, peers).await.or_else(only_ip);
+    ip.map(|ip| SocketAddr::new(ip, listen_addr.port())).ok_or(ListenError::NoRoutableAddress(listen_addr))
+}
+
+/// Returns the local IP that routes to `peers`, or else that of the default route.
+pub async fn routed_ip(listen_addr: SocketAddr, peers: &[SeedAddress]) -> Option<IpAddr> {
     for peer in peers {
         let addresses = peer.source().addresses().await;
         if let Some(ip) = addresses.into_iter().find_map(|address| local_ip_for(address, listen_addr)) {
-            return Ok(with_port(ip));
+            return Some(ip);
         }
     }
     // Fall back to the default route, looked up with documentation addresses (RFC 5737, RFC 3849). Nothing is
     // sent to them.
     let external: [IpAddr; 2] = [[192, 0, 2, 1].into(), [0x2001, 0xdb8, 0, 0, 0, 0, 0, 1].into()];
-    let local_ip =
-        external.into_iter().find_map(|external| local_ip_for(SocketAddr::new(external, 9), listen_addr));
-    let local_ip = local_ip.or_else(|| only_interface_ip(listen_addr));
-    local_ip.map(with_port).ok_or(ListenError::NoRoutableAddress(listen_addr))
+    external.into_iter().find_map(|external| local_ip_for(SocketAddr::new(external, 9), listen_addr))
 }
 
-/// Returns this machine's address on a network without a router, unless it has several.
-fn only_interface_ip(listen_addr: SocketAddr) -> Option<IpAddr> {
-    let networks = sysinfo::Networks::new_with_refreshed_list().ok()?;
+/// Returns this machine's addresses in the family of `listen_addr` that others could connect to.
+pub fn interface_ips(listen_addr: SocketAddr) -> Vec<IpAddr> {
+    let Ok(networks) = sysinfo::Networks::new_with_refreshed_list() else { return Vec::new() };
     let all = networks.values().flat_map(|network| network.ip_networks()).map(|network| network.addr);
-    let mut usable = all.filter(|ip| {
+    let usable = all.filter(|ip| {
         !ip.is_loopback()
             && ip.is_ipv4() == listen_addr.is_ipv4()
             && is_valid_node_address(SocketAddr::new(*ip, 1))
     });
-    usable.next().filter(|_| usable.next().is_none())
+    usable.collect()
 }
 
 /// Returns the local IP that routes to `peer`, if it is usable with `listen_addr`. Connecting a UDP socket

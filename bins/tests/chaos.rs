@@ -6,9 +6,12 @@
 
 mod cluster;
 mod machines;
+mod moves;
 mod network;
+mod office;
 mod stall;
 mod users;
+mod year;
 
 use std::{
     collections::BTreeSet,

@@ -1,5 +1,7 @@
 //! Sharing a directory, and joining and leaving its cluster. `chaos::machines` does so across a network.
 
+mod alone;
+
 use std::{fs, os::unix::fs::PermissionsExt, process::Command, time::Duration};
 
 use axum::body::Body;
@@ -67,9 +69,12 @@ fn members_join_restart_elsewhere_and_leave_until_one_has_everything() {
     }
     assert_eq!(third.ok("predict species@1 penguins"), expected);
     third.ok("registry register m other");
-    third.refuses("leave", "can hold only 0");
+    third.refuses(&format!("cluster remove {}", before["name"].as_str().unwrap()), "can hold only 0");
     third.process = None;
     third.refuses("dataset ls", "run `dml up` here");
+    assert!(third.ok("leave").contains("local again"));
+    assert_eq!(third.ok("predict other@1 penguins"), expected);
+    third.ok("registry register m local");
 }
 
 #[test]

@@ -19,7 +19,7 @@ pub(crate) fn eprint_uncaptured(line: &str) {
 }
 
 /// Removes the caller's `DML_*`, `AWS_*`, proxy and width settings from a command's environment, and keeps the command
-/// away from the caller's AWS profiles, the instance metadata service and Amazon's endpoints.
+/// away from the caller's AWS profiles, the instance metadata service, Amazon's endpoints and the local network.
 pub(crate) fn clean(command: &mut Command) -> &mut Command {
     for (name, _) in std::env::vars_os() {
         let upper = name.to_string_lossy().to_ascii_uppercase();
@@ -32,6 +32,7 @@ pub(crate) fn clean(command: &mut Command) -> &mut Command {
         }
     }
     command.envs([
+        ("DML_NO_DISCOVERY", "true"),
         ("AWS_EC2_METADATA_DISABLED", "true"),
         ("AWS_EC2_METADATA_SERVICE_ENDPOINT", "http://127.0.0.1:1"),
         ("AWS_ENDPOINT_URL", "http://127.0.0.1:1"),

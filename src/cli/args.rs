@@ -100,6 +100,9 @@ pub(crate) struct Args {
     /// Read defaults from a TOML file; flags and DML_* variables override it
     #[arg(long, global = true, value_name = "FILE", env = "DML_CONFIG", hide_env_values = true, help_heading = GLOBAL)]
     pub(crate) config: Option<PathBuf>,
+    // The commands of a client search too, but only `up` and `join` list the option.
+    #[arg(long, global = true, env = "DML_NO_DISCOVERY", hide = true)]
+    pub(crate) no_discovery: bool,
     #[command(flatten)]
     pub(crate) steps: StepArgs,
     #[command(subcommand)]
@@ -364,7 +367,8 @@ With --json, the rows are printed under the `results` key, unless -o writes them
     Join(Box<JoinArgs>),
     /// Take this machine out of its cluster
     ///
-    /// A member first moves its data to the others, so its `dml up` must be running.
+    /// A member first moves its data to the others, so its `dml up` must be running. The last member keeps the data,
+    /// and its directory becomes local again.
     #[command(after_help = "Example:\n  dml leave")]
     Leave,
     /// Back up the whole cluster to a directory or a bucket
@@ -550,6 +554,7 @@ pub(crate) struct TopArgs {
 }
 
 #[derive(Debug, clap::Args)]
+#[command(arg = machines::no_discovery())]
 pub(crate) struct UpArgs {
     /// Number of db nodes; with three or more, any two can fail
     #[arg(long, value_name = "N", env = "DML_DBS", hide_env_values = true, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=16))]

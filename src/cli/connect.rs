@@ -43,6 +43,8 @@ pub(crate) struct ConnectOptions {
     pub(crate) token: Option<Result<Secret, ParseSecretError>>,
     /// Data directory of the embedded cluster.
     pub(crate) data: PathBuf,
+    /// Set if a shared directory must use only the addresses that it has been told.
+    pub(crate) no_discovery: bool,
     /// Connections and programs for the steps that the embedded cluster runs.
     pub(crate) steps: StepArgs,
     /// Algorithms and custom steps of this program.
@@ -100,7 +102,7 @@ impl ConnectOptions {
                 CliError::usage(message).hint("pass a worker's address with --cluster https://HOST:PORT")
             );
         }
-        if let Some((client, addresses)) = saved_cluster::client(&self.data)? {
+        if let Some((client, addresses)) = saved_cluster::client(&self.data, !self.no_discovery).await? {
             if !console.json {
                 console.eprint(&format!("note: using the cluster at {addresses}"));
             }

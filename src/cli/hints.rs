@@ -2,10 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
+use dml_net::view::MachineRole;
+
 use crate::cli::{
+    attach,
     connect::{ConnectOptions, quote},
     error::CliError,
-    saved_cluster,
+    saved_cluster::{self, Machine},
 };
 
 /// The suggested commands that do not act on the cluster.
@@ -14,10 +17,26 @@ const WITHOUT_CLUSTER: [&str; 4] = ["up", "cluster init", "cluster certify", "sn
 /// Says where a missing resource was looked for, and makes the suggested commands use the same cluster.
 pub(crate) fn adapt(error: CliError, connection: &ConnectOptions) -> CliError {
     let error = match connection.cluster.is_none() && !connection.is_local() && error.is_unanswered() {
-        true => error.hint("run `dml up` here, or on another machine of the cluster"),
+        true => error.hint(unanswered(connection)),
         false => error,
     };
     error.in_context(|hint| with_global_options(hint, connection), || searched_place(connection))
+}
+
+/// Returns the remedy for a shared directory whose workers do not respond.
+fn unanswered(connection: &ConnectOptions) -> String {
+    let data = &connection.data;
+    if matches!(Machine::load(data), Ok(Some(machine)) if machine.role == MachineRole::Client) {
+        return "check that `dml up` runs on a member; if the members have moved, run `dml join` here with a new invitation".into();
+    }
+    if attach::is_held(data) {
+        return "`dml up` is running here: see its warnings, resume it if it is suspended, and check this machine's clock".into();
+    }
+    let option = match data == Path::new("./.dml") {
+        true => String::new(),
+        false => format!(" --data {}", quote(&data.to_string_lossy())),
+    };
+    format!("run `dml up{option}` here, or on another machine of the cluster")
 }
 
 /// Adds options such as `--cluster` or `--data` to each `` `dml …` `` in a hint, so that it runs as printed.

@@ -53,7 +53,11 @@ pub(crate) fn describe(ledger: &LedgerView) -> String {
     if ledger.state == LedgerState::Conflict {
         lines.push("Files and registered models cannot be changed until `dml cluster recover --keep LEDGER` discards one.".into());
     } else if ledger.state == LedgerState::NoQuorum {
-        lines.push("Files and the registry need a majority of the voters. If those are lost for good, run `dml cluster recover`.".into());
+        lines.push("Files and the registry need a majority of the voters: restart or reconnect them.".into());
+        lines.push(
+            "A machine that has moved returns with `dml up`, or with `dml join` and a new invitation.".into(),
+        );
+        lines.push("Only if they are lost for good, run `dml cluster recover`.".into());
     }
     lines.join("\n")
 }

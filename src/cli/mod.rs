@@ -125,8 +125,9 @@ async fn run(
     console: &Console,
     logs: Arc<LogBuffer>,
 ) -> Result<(), CliError> {
-    let Args { cluster, ca, identity, token, data, steps, command, .. } = args;
-    let connection = connect::ConnectOptions { cluster, ca, identity, token, data, steps, additions, logs };
+    let Args { cluster, ca, identity, token, data, no_discovery, steps, command, .. } = args;
+    let connection =
+        connect::ConnectOptions { cluster, ca, identity, token, data, no_discovery, steps, additions, logs };
     let registry = &connection.additions.registry;
     let command = match command {
         None => return welcome::run(console, &connection).await,

@@ -96,6 +96,31 @@ impl Network {
         command
     }
 
+    /// Takes the test's own host off the network, so that no packet can leave it.
+    pub(crate) fn disconnect_test(&self) {
+        run("ip", &["link", "delete", &self.host_interface()]).unwrap();
+    }
+
+    /// Gives a machine another address and a default route, or neither. [`Self::address`] no longer applies to it.
+    pub(crate) fn set_address(&self, machine: usize, address: Option<&str>) {
+        self.ip(machine, "-4 address flush dev eth0");
+        let Some(address) = address else { return };
+        let (subnet, _) = address.rsplit_once('.').unwrap();
+        self.ip(machine, &format!("address add {address}/24 dev eth0"));
+        // No router responds there.
+        self.ip(machine, &format!("route add default via {subnet}.253"));
+    }
+
+    /// Gives a machine an address that no other can reach, as Docker does.
+    pub(crate) fn add_private_bridge(&self, machine: usize) {
+        self.ip(machine, "link add private up type bridge");
+        self.ip(machine, "address add 172.17.0.1/16 dev private");
+    }
+
+    fn ip(&self, machine: usize, line: &str) {
+        inside(&self.machine(machine), "ip", &Vec::from_iter(line.split(' '))).unwrap();
+    }
+
     /// Drops all packets from the machines in `from` to those in `to`.
     pub(crate) fn cut_one_way(&self, from: &[usize], to: &[usize]) {
         let sources: Vec<String> = from.iter().map(|machine| self.address(*machine).to_string()).collect();

@@ -82,6 +82,21 @@ impl<'a> Machine<'a> {
         text
     }
 
+    /// Stops the running command with a signal.
+    pub(crate) fn stop(&mut self) {
+        self.process.as_ref().unwrap().terminate();
+        self.wait_for_exit();
+    }
+
+    /// Returns what the running command has printed to stderr.
+    pub(crate) fn log(&self) -> String {
+        fs::read_to_string(self.path("log")).unwrap()
+    }
+
+    pub(crate) fn wait_for_log(&self, text: &str) {
+        until(LIMIT, text, || self.log().contains(text).then_some(()).ok_or_else(|| self.log()));
+    }
+
     /// Asserts that the running command ends by itself, and succeeds.
     pub(crate) fn wait_for_exit(&mut self) {
         let mut process = self.process.take().unwrap();

@@ -27,6 +27,12 @@ def saved_connection(data: str) -> tuple[list[str], dict[str, Any]]:
     }
 
 
+def own_worker(data: str) -> list[str]:
+    """Returns the address of a shared directory's own worker that needs no network, if it has one."""
+    machine = json.loads(pathlib.Path(data, "machine", "machine.json").read_bytes())
+    return [f"https://{machine['loopback']}"] if "loopback" in machine else []
+
+
 def foreign_permissions(data: str, pid: int) -> dict[str, str] | None:
     """Returns what the holder's steps may use, as flags by name, or None if the process `pid` is the holder.
 

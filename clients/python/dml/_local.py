@@ -160,7 +160,7 @@ class _SavedCluster(LocalCluster):
         self._data = data
         addresses, credentials = _holder.saved_connection(data)
         self.url = addresses[0]
-        Cluster.__init__(self, addresses, **credentials)
+        Cluster.__init__(self, [*_holder.own_worker(data), *addresses], **credentials)
 
     def close(self) -> None:
         """Does nothing, because `dml up` runs the cluster."""

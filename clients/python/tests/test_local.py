@@ -117,6 +117,18 @@ def test_a_shared_directory_leads_to_its_cluster(tmp_path: pathlib.Path) -> None
             server.kill()
 
 
+def test_a_shared_directory_needs_no_network(tmp_path: pathlib.Path) -> None:
+    # Nothing responds at the advertised address, as on a machine that has lost its network.
+    options = ["--listen=127.0.0.1:0", "--advertise=127.0.0.1:1", f"--data={tmp_path / 'member'}"]
+    share = [dml._program.find(), "up", "--share", *options]
+    with subprocess.Popen(share, stdout=subprocess.PIPE, env=dml._program.environment()) as server:
+        try:
+            assert server.stdout.readline()
+            assert len(dml.local(tmp_path / "member").upload(ROWS, name="rows")) == 20
+        finally:
+            server.kill()
+
+
 def test_a_cluster_that_died_is_replaced():
     cluster = dml.local()
     os.kill(cluster.pid, signal.SIGKILL)

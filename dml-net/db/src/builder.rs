@@ -1,6 +1,6 @@
 //! The configuration of a db node before it starts.
 
-use std::sync::Arc;
+use std::{net::SocketAddr, sync::Arc};
 
 use dml_net_transport::{Storage, oidc::IdentityProvider, telemetry::logs::LogBuffer};
 use dml_store::Store;
@@ -13,6 +13,7 @@ pub struct DbBuilder {
     store: Arc<dyn Store>,
     options: Options,
     ledger: LedgerOptions,
+    own_worker: Option<(SocketAddr, SocketAddr)>,
     storage: Option<Storage>,
     logs: Option<Arc<LogBuffer>>,
     identity_provider: Option<IdentityProvider>,
@@ -25,6 +26,7 @@ impl Db {
             store,
             options: Options::default(),
             ledger: LedgerOptions::default(),
+            own_worker: None,
             storage: None,
             logs: None,
             identity_provider: None,
@@ -41,6 +43,12 @@ impl DbBuilder {
     /// Sets the options of the ledger.
     pub fn ledger(self, ledger: LedgerOptions) -> Self {
         Self { ledger, ..self }
+    }
+
+    /// Reaches the worker on the same machine through `loopback`, which needs no network.
+    #[doc(hidden)]
+    pub fn own_worker(self, advertised: SocketAddr, loopback: SocketAddr) -> Self {
+        Self { own_worker: Some((advertised, loopback)), ..self }
     }
 
     /// Keeps the chunks of new tables and files in a bucket.
@@ -60,7 +68,7 @@ impl DbBuilder {
 
     /// Starts the node. Call it within a tokio runtime.
     pub fn start(self) -> Result<Db, DbError> {
-        let db = Db::spawn(self.store, self.options, self.ledger)?;
+        let db = Db::spawn(self.store, self.options, self.ledger, self.own_worker)?;
         if let Some(storage) = self.storage {
             db.attach_storage(storage)?;
         }

@@ -46,6 +46,8 @@ mod routes;
 mod runtime;
 mod scrub;
 mod space;
+#[doc(hidden)]
+pub mod standalone;
 mod standby;
 mod startup;
 mod storage;
@@ -267,16 +269,24 @@ impl Db {
         Self::builder(store).options(options).start()
     }
 
-    fn spawn(store: Arc<dyn Store>, options: Options, mut ledger: LedgerOptions) -> Result<Self, DbError> {
+    fn spawn(
+        store: Arc<dyn Store>,
+        options: Options,
+        mut ledger: LedgerOptions,
+        own_worker: Option<(SocketAddr, SocketAddr)>,
+    ) -> Result<Self, DbError> {
         let Options { mut settings, network, keep_free, scrub, identity, key } = options;
         settings.expects_others |= network.as_ref().is_some_and(|network| !network.sources.is_empty());
         ledger.has_seeds = settings.expects_others;
         let expects_peers = ledger.expect.map_or(ledger.has_seeds, |nodes| nodes > 1);
         let id = node_id(&*store)?;
-        let worker_dialer = match &identity {
+        let mut worker_dialer = match &identity {
             Some(identity) => identity.dial(Role::Worker)?,
             None => peer::http(),
         };
+        if let Some((advertised, loopback)) = own_worker {
+            worker_dialer = worker_dialer.redirect(advertised, loopback);
+        }
         let address = network.as_ref().map_or(STANDALONE_ADDRESS, |network| network.address);
         let me = Member { id, address, generation: next_generation(&*store)? };
         let (records, replica) = read_records(&*store)?;
@@ -445,7 +455,7 @@ fn start_membership(
     metrics: &Arc<DbMetrics>,
 ) -> Result<(Membership, MessageSender, mpsc::UnboundedReceiver<Change>), DbError> {
     let Network { sources, dial, swim, thread, .. } = network;
-    let saved = store.setting(ADDRESSES_KEY)?;
+    let saved = store.setting(ADDRESSES_KEY)?.filter(|bytes| !bytes.is_empty());
     let cache_store = store.clone();
     let save =
         move |bytes: &[u8]| cache_store.set_setting(ADDRESSES_KEY, bytes).map_err(std::io::Error::other);

@@ -102,7 +102,8 @@ pub fn level_too_low(detail: impl Into<String>) -> Problem {
 pub fn no_quorum(why: impl std::fmt::Display) -> Problem {
     let detail = format!(
         "files, the model registry, workflows and changes to deployments need a majority of the db nodes, but {why}: \
-         see `dml cluster`, and restart or reconnect the missing nodes; if they are lost for good, run `dml cluster recover`"
+         see `dml cluster`, and restart or reconnect the missing nodes (a machine that has moved returns with `dml up`, \
+         or with `dml join` and a new invitation); only if they are lost for good, run `dml cluster recover`"
     );
     Problem::of(ErrorCode::NoQuorum, detail)
 }

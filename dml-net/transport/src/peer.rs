@@ -200,6 +200,17 @@ impl Dialer {
         Self { cluster, ..self }
     }
 
+    /// Reaches the node that is known as `advertised` by connecting to `actual`.
+    #[doc(hidden)]
+    pub fn redirect(self, advertised: SocketAddr, actual: SocketAddr) -> Self {
+        let connect = self.connect.clone();
+        let redirected = move |address: SocketAddr| match address == advertised {
+            true => Peer { address: connect(advertised).address, ..connect(actual) },
+            false => connect(address),
+        };
+        Self { connect: Arc::new(redirected), ..self }
+    }
+
     /// Returns the cluster ID that is sent to peers.
     pub fn cluster(&self) -> ClusterId {
         self.cluster

@@ -7,6 +7,16 @@ use program::{advertise::Advertise, node::ServerArgs, resources::ResourceArgs};
 
 pub(crate) const INVITATION_LIFETIME: &str = "1h";
 
+/// Declares the global option `--no-discovery` again, so that a command's help lists it.
+pub(super) fn no_discovery() -> clap::Arg {
+    clap::Arg::new("no_discovery")
+        .long("no-discovery")
+        .env("DML_NO_DISCOVERY")
+        .hide_env_values(true)
+        .action(clap::ArgAction::SetTrue)
+        .help("When shared: do not use multicast DNS or host names to find machines that have moved")
+}
+
 /// Print the command that adds another machine
 ///
 /// The invitation works once. By default it is for a full member, which stores data, computes, and is trusted like
@@ -41,6 +51,7 @@ impl InviteArgs {
 /// data directory need no address or credentials.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  dml join dmlinvite1_member_…\n  dml join - < invitation.txt")]
+#[command(arg = no_discovery())]
 pub(crate) struct JoinArgs {
     /// The invitation from `dml invite`, or - to read it from stdin
     pub(crate) invitation: String,

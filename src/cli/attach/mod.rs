@@ -13,11 +13,20 @@ mod profile;
 mod remote;
 mod socket;
 
-use std::{path::Path, sync::Arc, time::Duration};
+use std::{
+    fs::{File, TryLockError},
+    path::Path,
+    sync::Arc,
+    time::Duration,
+};
 
 use dml_net::telemetry::logs::{DEFAULT_LOG_BYTES, LogBuffer, LogDirectory};
 
-use self::acquire::Access;
+use self::{
+    acquire::Access,
+    holder::Busy,
+    remote::{Liveness, Remote},
+};
 pub(crate) use self::{
     attachment::Attachment,
     holder::Holder,
@@ -36,6 +45,37 @@ pub(crate) async fn take(data: &Path, console: &Console) -> Result<Holder, CliEr
         Access::Holder(holder) => Ok(holder),
         Access::Attached(_) => unreachable!("an exclusive server never attaches"),
     }
+}
+
+/// Like [`take`], but asks a running server to stop, through `route` of its socket. Returns `None` if it stays.
+pub(crate) async fn take_if_granted(
+    data: &Path,
+    route: &str,
+    console: &Console,
+) -> Result<Option<Holder>, CliError> {
+    if let Ok(remote) = Remote::of(data)
+        && remote.liveness().await != Liveness::Gone
+    {
+        if remote.control(route).await != Liveness::Running {
+            return Ok(None);
+        }
+        remote.closed().await;
+    } else if matches!(Holder::try_lock(data), Err(Busy::Store)) {
+        // The process that has the store open has no socket.
+        return Ok(None);
+    }
+    take(data, console).await.map(Some)
+}
+
+/// Returns `true` if the directory's holder is starting or stopping its nodes.
+pub(crate) fn is_in_transition(data: &Path) -> bool {
+    Profile::read(data).is_err() && is_held(data)
+}
+
+/// Returns `true` if the directory has a holder.
+pub(crate) fn is_held(data: &Path) -> bool {
+    let is_locked = |directory: File| matches!(directory.try_lock_shared(), Err(TryLockError::WouldBlock));
+    File::open(data).is_ok_and(is_locked)
 }
 
 /// Writes this process's log to the data directory, as soon as an earlier holder has closed the files. Call it once,

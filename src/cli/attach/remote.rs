@@ -61,7 +61,7 @@ impl Remote {
         }
     }
 
-    async fn control(&self, path: &str) -> Liveness {
+    pub(super) async fn control(&self, path: &str) -> Liveness {
         let exchange = async {
             let request = Request::post(path).body(Body::empty()).ok()?;
             self.connect().await.ok()?.send(request).await.ok()

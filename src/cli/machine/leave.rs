@@ -19,6 +19,9 @@ pub(crate) async fn run(session: &Session<'_>) -> Result<(), CliError> {
     }
     let not_shared = || CliError::usage(format!("{} is not part of a cluster of machines", data.display()));
     let machine = Machine::load(data)?.ok_or_else(not_shared)?;
+    if machine.role == MachineRole::Member && super::last_member::leave(session, &machine).await? {
+        return Ok(());
+    }
     if machine.role == MachineRole::Member {
         cluster_changes::remove_node(session, NewRemoval::new(&machine.name)).await?;
     }

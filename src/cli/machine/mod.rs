@@ -1,10 +1,14 @@
 //! A data directory as one machine of a cluster: `dml up --share`, `dml invite`, `dml join` and `dml leave`.
 
+mod contact;
 mod greeting;
 mod invite;
+mod isolation;
 mod join;
+mod last_member;
 mod leave;
 mod listeners;
+mod location;
 mod nodes;
 mod share;
 mod sign_in;

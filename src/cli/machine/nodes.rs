@@ -1,13 +1,20 @@
 //! Runs a machine's worker and, on a member, its db node, as the programs `worker` and `db` would.
+//!
+//! A node's address is fixed while it runs. When the machine moves, the nodes therefore restart within the process.
 
-use std::{net::SocketAddr, path::Path, sync::Arc, time::Duration};
+use std::{
+    net::{IpAddr, SocketAddr},
+    path::Path,
+    sync::Arc,
+    time::Duration,
+};
 
 use axum::Router;
 use dml_compute::Engine;
 use dml_net::{
     Db, Worker,
     db::{self, DbError, LedgerOptions},
-    discovery::{Discover, Discovery, SeedAddress, StaticAddresses},
+    discovery::{Discover, Discovery, SeedAddress, SharedAddresses},
     link::Link,
     telemetry::logs::Level,
     transport::{
@@ -18,15 +25,27 @@ use dml_net::{
     worker::{self, Resources},
 };
 use dml_store::DiskStore;
+use futures_util::{
+    FutureExt,
+    future::{LocalBoxFuture, join},
+};
 use program::{
     identity::{self, renewal},
     node::ServerArgs,
 };
-use tokio::sync::oneshot;
+use tokio::{
+    runtime::Runtime,
+    sync::{Notify, oneshot},
+    time::{sleep, timeout},
+};
 
 use super::{
+    contact::{Contact, Reported},
     greeting::Greeting,
+    last_member,
     listeners::{Listener, Listeners},
+    location::Locator,
+    share::open_store,
     sign_in,
 };
 use crate::cli::{
@@ -39,6 +58,12 @@ use crate::cli::{
 
 /// The time that running work units get at a shutdown, before they are released to other workers.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
+
+/// The time that the nodes get to stop after a move. The connections of the old address would only time out.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The time that a stopped db node gets to finish its writes.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The options that `dml up` and `dml join` have in common.
 pub(super) struct NodeOptions {
@@ -74,68 +99,172 @@ pub(super) async fn run(
     options: NodeOptions,
     greeting: Greeting,
 ) -> Result<(), CliError> {
-    let Prepared { mut holder, store, mut machine, listeners } = prepared;
+    let Prepared { holder, mut store, mut machine, mut listeners } = prepared;
     let data = &connection.data;
-    let signaled = program::signal::shutdown();
+    let signaled = program::signal::shutdown().boxed_local();
     if machine.role == MachineRole::Member && options.resources.workflows.programs.names().next().is_some() {
         console.eprint(
             "warning: the programs of --allow-exec can read the cluster key on this machine, and every invited \
              worker and client can run them; prefer a machine from `dml invite --worker`",
         );
     }
-    listeners.record_in(&mut machine);
-    machine.save(data)?;
     attach::write_logs(connection.logs.clone(), data);
-
-    let db =
-        listeners.db.as_ref().map(|db| start_db(connection, &machine, &options, store.clone(), db.address));
-    let db = db.transpose()?;
-    let address = listeners.worker.address;
-    let (identity, link) = connect_worker(data, &machine, &options.server, db.as_ref(), address)?;
-    let worker = start_worker(connection, &options, &identity, &link, address);
-    if let Some((db, _)) = &db {
-        worker.expose_metrics_of(db);
-        // Commands that were attached before the directory was shared finish through this endpoint.
-        holder.publish(worker.router(), &connection.steps);
-    } else {
-        // This only tells a second `dml up` that the first is running.
-        holder.publish(Router::new(), &connection.steps);
+    let mut process = Process {
+        console,
+        connection,
+        options,
+        holder,
+        signaled,
+        greeting: Some(greeting),
+        reported: Vec::new(),
+    };
+    loop {
+        listeners.record_in(&mut machine);
+        machine.save(data)?;
+        let mut locator = listeners.locator.clone();
+        let outcome = on_own_runtime(process.serve(&machine, &store, listeners, &mut locator));
+        let Ok(Some(ip)) = outcome else {
+            process.holder.close().await;
+            return outcome.map(drop);
+        };
+        process.holder.unpublish().await;
+        store = reopen(store, data).await?;
+        let Some(saved) = Machine::load(data)? else { return Ok(()) };
+        machine = saved;
+        listeners = Listeners::move_to(ip, &machine, locator).await?;
     }
-    let proxy = options.server.proxy();
-    let url = format!("https://{address}{}", proxy.path_prefix);
-    connection.logs.keep(Level::Info, "dml", format!("serving {url}"));
+}
 
-    let client = machine.client(data)?;
-    let mut outcome = Ok(());
-    let end = async {
-        let greet = async {
-            greeting.print(console, data, &machine, &client, &url).await?;
-            saved_cluster::follow_addresses(data, &client, &link, address).await;
-            Ok(())
-        };
-        outcome = tokio::select! {
-            () = signaled => Ok(()),
-            left = greet => left,
-            failure = db_failure(console, db.as_ref()) => failure,
-        };
-        holder.unpublish().await;
-        worker.stop(SHUTDOWN_GRACE).await;
+/// Runs `nodes`, and then ends every task that they have spawned.
+fn on_own_runtime<T>(nodes: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {
+    tokio::task::block_in_place(|| {
+        let runtime = Runtime::new()
+            .map_err(|error| CliError::failed(format!("cannot start the async runtime: {error}")))?;
+        let outcome = runtime.block_on(nodes);
+        runtime.shutdown_background();
+        outcome
+    })
+}
+
+/// Opens the store again, once no thread of the stopped db node can write to it.
+async fn reopen(mut store: Arc<DiskStore>, data: &Path) -> Result<Arc<DiskStore>, CliError> {
+    let closed = async move {
+        while let Err(shared) = Arc::try_unwrap(store) {
+            store = shared;
+            sleep(Duration::from_millis(10)).await;
+        }
     };
-    let server =
-        Server { origins: options.server.allow_origin, tls: Some(identity.accept()?), ..Default::default() };
-    let server = server.behind(proxy).on_refusal(worker.refusal_observer());
-    let router = sign_in::accept_links(worker.router(), identity.cluster());
-    // The db node outlasts the worker, which stores its last results and logs there.
-    let (stopped, worker_has_stopped) = oneshot::channel::<()>();
-    let serve_worker = async {
-        server.serve(listeners.worker.socket, router, end).await;
-        worker.flush().await;
-        drop(stopped);
-    };
-    let ((), served) =
-        tokio::join!(serve_worker, serve_db(db.as_ref().zip(listeners.db), worker_has_stopped));
-    holder.close().await;
-    outcome.and(served)
+    timeout(CLOSE_TIMEOUT, closed).await.map_err(|_| {
+        CliError::failed("this machine's address has changed, but its db node does not stop")
+            .hint(format!("check the disk of {}, and start `dml up` again", data.display()))
+    })?;
+    open_store(data)
+}
+
+/// The state that outlasts a move.
+struct Process<'a> {
+    console: &'a Console,
+    connection: &'a ConnectOptions,
+    options: NodeOptions,
+    holder: Holder,
+    signaled: LocalBoxFuture<'static, ()>,
+    /// Taken at the first start.
+    greeting: Option<Greeting>,
+    reported: Reported,
+}
+
+impl Process<'_> {
+    /// Runs the nodes at one address. Returns the next one, if they have stopped because the machine has moved.
+    async fn serve(
+        &mut self,
+        machine: &Machine,
+        store: &Arc<DiskStore>,
+        listeners: Listeners,
+        locator: &mut Locator,
+    ) -> Result<Option<IpAddr>, CliError> {
+        let Self { console, connection, options, holder, signaled, greeting, reported } = self;
+        let data = &connection.data;
+        let candidates = SharedAddresses::default().with_fixed(machine.dbs.clone());
+        let is_newcomer = last_member::is_newcomer(&**store, machine)
+            .map_err(|error| CliError::failed(error.to_string()))?;
+        let db = start_db(connection, machine, options, store.clone(), &listeners, &candidates, is_newcomer)?;
+        let address = listeners.worker.address;
+        let (identity, link) =
+            connect_worker(data, machine, &options.server, db.as_ref(), &listeners, &candidates)?;
+        let worker = start_worker(connection, options, &identity, &link, address);
+        let last_member_leaves = Arc::new(Notify::new());
+        if let Some((db, _)) = &db {
+            worker.expose_metrics_of(db);
+            let leave = last_member::route(db.clone(), machine.clone(), last_member_leaves.clone());
+            // Commands that were attached before the directory was shared finish through this endpoint.
+            holder.publish(leave.fallback_service(worker.router()), &connection.steps);
+        } else {
+            // This only tells a second `dml up` that the first is running.
+            holder.publish(Router::new(), &connection.steps);
+        }
+        let url = format!("https://{address}{}", options.server.proxy().path_prefix);
+        connection.logs.keep(Level::Info, "dml", format!("serving {url}"));
+
+        let client = machine.client(data)?;
+        let known_as = db.as_ref().map_or(&identity, |(_, identity)| identity);
+        let contact = Contact {
+            connection,
+            identity: known_as,
+            dialer: known_as.dial(Role::Db)?,
+            db: db.as_ref().map(|(db, _)| db),
+            ip: listeners.ip(),
+            candidates,
+            is_newcomer: is_newcomer.into(),
+            failures: 0.into(),
+        };
+        let moved = Notify::new();
+        let mut outcome = Ok(None);
+        let end = async {
+            let greet = async {
+                match greeting.take() {
+                    Some(greeting) => greeting.print(console, data, machine, &client, &url).await?,
+                    None => console
+                        .eprint(&format!("note: this machine's address has changed; now serving {url}")),
+                }
+                tokio::select! {
+                    () = saved_cluster::follow_addresses(data, &client, &link, address) => Ok(None),
+                    ip = contact.keep(console, locator, reported) => Ok(Some(ip)),
+                }
+            };
+            outcome = tokio::select! {
+                () = signaled => Ok(None),
+                () = last_member_leaves.notified() => Ok(None),
+                next = greet => next,
+                failure = db_failure(console, db.as_ref()) => failure.map(|()| None),
+            };
+            let mut grace = SHUTDOWN_GRACE;
+            if matches!(outcome, Ok(Some(_))) {
+                moved.notify_one();
+                grace = Duration::ZERO;
+            }
+            holder.unpublish().await;
+            worker.stop(grace).await;
+        };
+        let server = Server {
+            origins: options.server.allow_origin.clone(),
+            tls: Some(identity.accept()?),
+            ..Default::default()
+        };
+        let server = || server.clone().behind(options.server.proxy()).on_refusal(worker.refusal_observer());
+        let router = sign_in::accept_links(worker.router(), identity.cluster());
+        // The db node outlasts the worker, which stores its last results and logs there.
+        let (stopped, worker_has_stopped) = oneshot::channel::<()>();
+        let serve_worker = async {
+            listeners.worker.serve(server, router, end).await;
+            worker.flush().await;
+            drop(stopped);
+        };
+        let served = tokio::select! {
+            ((), served) = join(serve_worker, serve_db(db.as_ref().zip(listeners.db), worker_has_stopped)) => served,
+            () = moved.notified().then(|()| sleep(MOVE_TIMEOUT)) => Ok(()),
+        };
+        served.and(outcome)
+    }
 }
 
 fn start_db(
@@ -143,8 +272,11 @@ fn start_db(
     machine: &Machine,
     options: &NodeOptions,
     store: Arc<DiskStore>,
-    address: SocketAddr,
-) -> Result<(Db, Identity), CliError> {
+    listeners: &Listeners,
+    candidates: &SharedAddresses,
+    is_newcomer: bool,
+) -> Result<Option<(Db, Identity)>, CliError> {
+    let Some(Listener { address, .. }) = listeners.db else { return Ok(None) };
     let failed = |error: DbError| CliError::failed(error.to_string());
     let file = saved_cluster::directory(&connection.data).join(CLUSTER_KEY);
     let credentials = identity::read(&file)?;
@@ -154,24 +286,24 @@ fn start_db(
     renewal::spawn(identity.clone(), file, key.clone(), Vec::new(), None);
 
     let has_others = !machine.dbs.is_empty();
-    let seeds = has_others.then(|| Box::new(StaticAddresses(machine.dbs.clone())) as Box<dyn Discover>);
+    let seeds = has_others.then(|| Box::new(candidates.clone()) as Box<dyn Discover>);
     let network = db::Network::new(identity::dials(Some(&identity), "")?, address, Vec::from_iter(seeds));
     let mut ledger = LedgerOptions::default();
     // A node that has not met its cluster yet must not create a ledger. Later, it needs a majority of those that it knows.
-    let is_newcomer = has_others && db::is_unused(&*store).map_err(failed)?;
     ledger.expect = Some(if is_newcomer { 2 } else { 1 });
     let settings =
         db::Options { network: Some(network), identity: Some(identity.clone()), key, ..Default::default() };
     let db = Db::builder(store)
         .options(settings)
         .ledger(ledger)
+        .own_worker(listeners.worker.address, listeners.worker.loopback)
         .storage(options.resources.storage.clone())
         .identity_provider(options.resources.identity_provider.clone())
         .logs(connection.logs.clone())
         .start()
         .map_err(failed)?;
     db.set_full_member();
-    Ok((db, identity))
+    Ok(Some((db, identity)))
 }
 
 /// Returns the worker's identity, and its link to the db nodes.
@@ -180,8 +312,10 @@ fn connect_worker(
     machine: &Machine,
     server: &ServerArgs,
     db: Option<&(Db, Identity)>,
-    address: SocketAddr,
+    listeners: &Listeners,
+    candidates: &SharedAddresses,
 ) -> Result<(Identity, Link), CliError> {
+    let address = listeners.worker.address;
     let file = saved_cluster::directory(data).join(if machine.role == MachineRole::Member {
         CLUSTER_KEY
     } else {
@@ -191,7 +325,11 @@ fn connect_worker(
     let identity = identity::for_node(&credentials, Principal::worker(), address, server.certificate())?;
     let dbs = Vec::from_iter(db.map(|(db, _)| db.address()).into_iter().chain(machine.dbs.iter().copied()));
     let seeds = dbs.iter().copied().map(SeedAddress::Address).collect();
-    let link = Link::discover(Discovery::new(vec![Box::new(StaticAddresses(dbs))]), identity.dial(Role::Db)?);
+    let mut dialer = identity.dial(Role::Db)?;
+    if let Some(own) = &listeners.db {
+        dialer = dialer.redirect(own.address, own.loopback);
+    }
+    let link = Link::discover(Discovery::new(vec![Box::new(candidates.with_fixed(dbs))]), dialer);
     renewal::spawn(identity.clone(), file, credentials.into_key().map(Arc::new), seeds, Some(link.clone()));
     Ok((identity, link))
 }
@@ -243,10 +381,7 @@ async fn serve_db(
         let _ = end.await;
         db.leave().await;
     };
-    server
-        .behind(Default::default())
-        .on_refusal(db.refusal_observer())
-        .serve(listener.socket, db.router(), end)
-        .await;
+    let server = || server.clone().behind(Default::default()).on_refusal(db.refusal_observer());
+    listener.serve(server, db.router(), end).await;
     Ok(())
 }

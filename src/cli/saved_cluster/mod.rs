@@ -1,6 +1,8 @@
 //! The saved credentials and node addresses of a shared data directory, in its subdirectory `machine`.
 
 mod addresses;
+mod connect;
+mod search;
 
 use std::{
     fs,
@@ -21,7 +23,10 @@ use dml_net::{
 use program::identity;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::addresses::{follow_addresses, refresh_addresses};
+pub(crate) use self::{
+    addresses::{follow_addresses, refresh_addresses},
+    connect::client,
+};
 use crate::cli::error::CliError;
 
 const VERSION: u32 = 1;
@@ -50,17 +55,17 @@ pub(crate) struct Machine {
     pub(crate) dbs: Vec<SocketAddr>,
     /// The workers that commands try, in order.
     pub(crate) workers: Vec<SocketAddr>,
+    /// The address of this machine's worker that needs no network. Commands try it before the others.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) loopback: Option<SocketAddr>,
+    /// The db nodes of the other members, as `HOST:PORT`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) hosts: Vec<String>,
 }
 
 /// Returns `true` if the directory is part of a cluster of several machines.
 pub(crate) fn is_shared(data: &Path) -> bool {
     file(data).exists()
-}
-
-/// Returns a client for the directory's cluster and the first of its addresses, if the directory is shared.
-pub(crate) fn client(data: &Path) -> Result<Option<(Client, String)>, CliError> {
-    let Some(machine) = Machine::load(data)? else { return Ok(None) };
-    Ok(Some((machine.client(data)?, machine.url())))
 }
 
 /// Returns the address that the commands of a shared directory try first.
@@ -84,7 +89,17 @@ pub(crate) fn file(data: &Path) -> PathBuf {
 impl Machine {
     pub(crate) fn new(role: MachineRole, name: String) -> Self {
         let (listen, dbs, workers) = Default::default();
-        Self { version: VERSION, role, name, token: None, listen, dbs, workers }
+        Self {
+            version: VERSION,
+            role,
+            name,
+            token: None,
+            listen,
+            dbs,
+            workers,
+            loopback: None,
+            hosts: Vec::new(),
+        }
     }
 
     pub(crate) fn load(data: &Path) -> Result<Option<Self>, CliError> {
@@ -124,7 +139,8 @@ impl Machine {
             },
             false => Trust::cluster(&read(data, CA)?)?,
         };
-        let addresses = Vec::from_iter(self.workers.iter().map(|worker| format!("https://{worker}")));
+        let workers = self.loopback.iter().chain(&self.workers);
+        let addresses = Vec::from_iter(workers.map(|worker| format!("https://{worker}")));
         Ok(Client::https(&addresses.join(","), &trust, self.token.as_ref())?)
     }
 }

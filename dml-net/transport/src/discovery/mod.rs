@@ -6,6 +6,8 @@
 pub mod address_cache;
 #[doc(hidden)]
 pub mod dns;
+#[doc(hidden)]
+pub mod multicast;
 
 use std::{
     collections::BTreeMap,
@@ -50,6 +52,42 @@ impl Discover for StaticAddresses {
 
     fn fixed(&self) -> &[SocketAddr] {
         &self.0
+    }
+}
+
+/// A fixed list of addresses, and further ones that any clone can replace.
+#[derive(Clone, Default)]
+#[doc(hidden)]
+pub struct SharedAddresses {
+    fixed: Vec<SocketAddr>,
+    further: Arc<Mutex<Vec<SocketAddr>>>,
+}
+
+impl SharedAddresses {
+    /// Returns a clone with other fixed addresses.
+    pub fn with_fixed(&self, fixed: Vec<SocketAddr>) -> Self {
+        Self { fixed, further: self.further.clone() }
+    }
+
+    /// Returns the further addresses.
+    pub fn get(&self) -> Vec<SocketAddr> {
+        self.further.lock().expect("lock poisoned").clone()
+    }
+
+    /// Replaces the further addresses.
+    pub fn set(&self, addresses: Vec<SocketAddr>) {
+        *self.further.lock().expect("lock poisoned") = addresses;
+    }
+}
+
+#[async_trait]
+impl Discover for SharedAddresses {
+    async fn addresses(&self) -> Vec<SocketAddr> {
+        [self.fixed.clone(), self.get()].concat()
+    }
+
+    fn fixed(&self) -> &[SocketAddr] {
+        &self.fixed
     }
 }
 
