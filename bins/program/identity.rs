@@ -40,7 +40,9 @@ impl std::error::Error for IdentityFileError {}
 
 impl std::fmt::Display for IdentityFileError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("cannot use the --identity file: ")?;
+        if !matches!(self, Self::Invalid(IdentityError::NameNotPermitted { .. })) {
+            f.write_str("cannot use the --identity file: ")?;
+        }
         match self {
             Self::Unreadable(error) => error.fmt(f),
             Self::Invalid(error) => error.fmt(f),

@@ -8,14 +8,15 @@ use std::{
 use dml_net_protocol::{random::random, view::Role};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
-    KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SanType, SignatureAlgorithm,
+    KeyPair, KeyUsagePurpose, NameConstraints, PKCS_ECDSA_P256_SHA256, PublicKeyData, SanType,
+    SignatureAlgorithm,
 };
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, pem::PemObject};
 
 use super::{
     Identity, IdentityError, Principal,
     certificate::{BACKDATE, CertificateFields, CertificateOptions, SubjectName, YEAR},
-    check_principal, name, principal_of, verify,
+    check_principal, name, name_constraints, principal_of, verify,
 };
 use crate::handshake::ClusterId;
 
@@ -28,11 +29,28 @@ pub struct ClusterKey {
 }
 
 impl ClusterKey {
-    /// Generates the key and the CA certificate of a new cluster.
+    /// Generates the key and the CA certificate of a new cluster. It can vouch for any name.
     pub fn generate() -> Result<Self, IdentityError> {
         let key = KeyPair::generate()?;
-        let ca = params(CA_LIFETIME).self_signed(&key)?.der().clone();
-        Ok(Self { ca, key })
+        Ok(Self { ca: root(&key, None)?, key })
+    }
+
+    /// Generates a CA that can vouch only for IP addresses, private domains, and `names` with their subdomains.
+    #[doc(hidden)]
+    pub fn generate_constrained(names: &[SubjectName]) -> Result<Self, IdentityError> {
+        let key = KeyPair::generate()?;
+        Ok(Self { ca: root(&key, Some(name_constraints::permitting(names)))?, key })
+    }
+
+    /// Returns a CA certificate for the same key without name constraints, if the cluster's has any.
+    ///
+    /// Under any name constraint, Go 1.26 rejects a certificate with a URI that has no host, as a principal's does.
+    #[doc(hidden)]
+    pub fn unconstrained_certificate_pem(&self) -> Result<Option<String>, IdentityError> {
+        if name_constraints::permitted_domains(&self.ca).is_none() {
+            return Ok(None);
+        }
+        Ok(Some(pem_section("CERTIFICATE", &root(&self.key, None)?)))
     }
 
     pub(super) fn new(
@@ -140,8 +158,6 @@ impl ClusterKey {
         added.check()?;
         names.extend(added.names);
         let mut params = params(options.lifetime.unwrap_or_else(|| default_lifetime(role)));
-        // The default derives from the public key, and Firefox rejects a second certificate with the same serial number.
-        params.serial_number = Some([random(), random()].map(u64::to_be_bytes).concat().into());
         params.is_ca = IsCa::ExplicitNoCa;
         params.distinguished_name = common_name(&principal.to_string());
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -149,6 +165,7 @@ impl ClusterKey {
         params.subject_alt_names = vec![SanType::URI(principal.to_string().try_into()?)];
         params.use_authority_key_identifier_extension = true;
         if let Some(role) = role {
+            name_constraints::check(&self.ca, &names)?;
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
             params.subject_alt_names.push(SanType::DnsName(name(role).try_into()?));
             for name in names {
@@ -192,10 +209,26 @@ impl PublicKeyData for RawPublicKey<'_> {
     }
 }
 
+/// Returns a self-signed CA certificate that is good only for TLS.
+fn root(
+    key: &KeyPair,
+    constraints: Option<NameConstraints>,
+) -> Result<CertificateDer<'static>, IdentityError> {
+    let mut params = params(CA_LIFETIME);
+    // It identifies the cluster and cannot be replaced, so it must survive the correction of a clock that is far ahead.
+    params.not_before = params.not_before.min(rcgen::date_time_ymd(2000, 1, 1));
+    params.extended_key_usages =
+        vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+    params.name_constraints = constraints;
+    Ok(params.self_signed(key)?.der().clone())
+}
+
 /// Returns the parameters of a CA certificate that is valid for `lifetime`.
 fn params(lifetime: Duration) -> CertificateParams {
     let now = SystemTime::now();
     let mut params = CertificateParams::default();
+    // The default derives from the public key, and Firefox rejects a second certificate with the same serial number.
+    params.serial_number = Some([random(), random()].map(u64::to_be_bytes).concat().into());
     params.not_before = (now - BACKDATE).into();
     params.not_after = (now + lifetime).into();
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));

@@ -16,6 +16,7 @@ pub mod invitation;
 #[doc(hidden)]
 pub mod join;
 mod key;
+mod name_constraints;
 mod principal;
 mod revocation;
 mod slot;
@@ -44,7 +45,7 @@ use tokio_rustls::rustls::{
     },
     server::{ClientCertVerifierBuilder, VerifierBuilderError, WebPkiClientVerifier},
     sign::CertifiedKey,
-    version::TLS13,
+    version::{TLS12, TLS13},
 };
 
 use self::{
@@ -120,6 +121,19 @@ pub enum IdentityError {
     /// The system's certificate authorities could not be loaded.
     #[error("cannot verify the server ({0}): specify its CA certificate with --ca FILE")]
     SystemRoots(std::io::Error),
+    /// The name constraints of the CA certificate exclude a name.
+    #[error(
+        "this cluster's CA cannot vouch for '{name}', but only for IP addresses and for names in these domains: {}. \
+         Use such a name, or a proxy with its own certificate; --tls-name adds domains only at the first `dml up --share`",
+        domains.join(", ")
+    )]
+    #[non_exhaustive]
+    NameNotPermitted {
+        /// The requested name.
+        name: SubjectName,
+        /// The permitted domains.
+        domains: Vec<String>,
+    },
 }
 
 /// A principal's certificate and private key. Clones share the certificate, which can be [replaced](Self::replace).
@@ -283,9 +297,15 @@ impl Identity {
 
     /// Returns the TLS server configuration. A client certificate must be issued by this cluster, and clients
     /// without one are anonymous.
+    ///
+    /// A worker also accepts TLS 1.2, the newest that Windows 10 has. Nodes always negotiate TLS 1.3 with each other.
     pub fn accept(&self) -> Result<Arc<ServerConfig>, IdentityError> {
+        let mut versions = vec![&TLS13];
+        if matches!(self.principal(), Principal::Worker(_)) {
+            versions.push(&TLS12);
+        }
         let config = ServerConfig::builder_with_provider(provider())
-            .with_protocol_versions(&[&TLS13])?
+            .with_protocol_versions(&versions)?
             .with_client_cert_verifier(client_verifier(&self.0.ca)?.allow_unauthenticated().build()?)
             .with_cert_resolver(self.0.slot.clone());
         Ok(Arc::new(config))
@@ -372,7 +392,7 @@ fn roots(ca: &CertificateDer<'static>) -> Result<RootCertStore, IdentityError> {
     Ok(roots)
 }
 
-/// Starts a client's configuration. It allows TLS 1.2 for proxies; nodes accept only TLS 1.3.
+/// Starts a client's configuration. It allows TLS 1.2 for proxies.
 fn client_config(
     verifier: ClusterVerifier,
 ) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, IdentityError> {
