@@ -46,7 +46,21 @@ impl IdentityProvider {
         let settings = Settings::parse(&text, file.parent().unwrap_or(Path::new(""))).map_err(invalid)?;
         let remote = Remote::start(settings.issuer.clone(), settings.network().map_err(invalid)?);
         crypto::install();
-        Ok(Self { settings: Arc::new(settings), remote })
+        let provider = Self { settings: Arc::new(settings), remote };
+        if let Some(warning) = provider.warning() {
+            tracing::warn!("{warning}");
+        }
+        Ok(provider)
+    }
+
+    /// Returns a warning if the settings may admit more applications than intended.
+    #[doc(hidden)]
+    pub fn warning(&self) -> Option<String> {
+        let audience = self.settings.open_audiences().next()?;
+        Some(format!(
+            "any application that gets a token for the audience '{audience}' can act as its users here: list the \
+             applications to accept in `clients` of the --oidc file"
+        ))
     }
 
     /// Returns `true` if the members of some group act for this owner.

@@ -18,6 +18,9 @@ use crate::{
 
 const MAX_SESSION_LIFETIME: Duration = Duration::from_secs(30 * 24 * 3600);
 
+/// The audiences that Keycloak and Okta give to the tokens of all applications.
+const SHARED_AUDIENCES: [&str; 2] = ["account", "api://default"];
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Settings {
@@ -70,6 +73,13 @@ impl Settings {
         if settings.client_id.is_empty() {
             return Err("client_id is empty: register the cluster as a client of the provider".into());
         }
+        if let Some(audience) = settings.open_audiences().find(|audience| SHARED_AUDIENCES.contains(audience))
+        {
+            return Err(format!(
+                "every application of the provider gets the audience '{audience}', and could act as its users here: \
+                 list the applications to accept in `clients`"
+            ));
+        }
         if settings.groups.is_empty() {
             return Err("nobody could sign in: add [[groups]] with a name, an owner and a scope".into());
         }
@@ -83,6 +93,12 @@ impl Settings {
             *path = directory.join(path.as_path());
         }
         Ok(settings)
+    }
+
+    /// Returns the audiences with which the token of any application is accepted.
+    pub(super) fn open_audiences(&self) -> impl Iterator<Item = &str> {
+        let audiences = self.audiences.iter().map(String::as_str);
+        audiences.filter(|audience| self.clients.is_empty() && *audience != self.client_id)
     }
 
     /// Reads the client secret. Doing that for each sign-in lets it be rotated, and be absent on db nodes.

@@ -70,7 +70,7 @@ impl IdentityProvider {
     /// Fails unless a token was obtained for use with the cluster. The client ID in its audience does not show that,
     /// because Keycloak lists there every client in which the user has a role.
     fn check_bearer(&self, claims: &Value) -> Result<(), Problem> {
-        let Settings { client_id, audiences, clients, .. } = &*self.settings;
+        let Settings { client_id, clients, .. } = &*self.settings;
         // Some providers copy the nonce into their access tokens, which then have a type or scopes.
         let is_access = claims["typ"] == "Bearer" || !claims["scp"].is_null() || !claims["scope"].is_null();
         let is_id_token =
@@ -79,11 +79,10 @@ impl IdentityProvider {
             return Err(invalid("it is the ID token of a sign-in, and not an access token"));
         }
         let client = CLIENT_CLAIMS.iter().find_map(|name| claims[*name].as_str());
-        let is_listed =
-            |audience: &Value| audiences.iter().any(|listed| audience == listed && listed != client_id);
+        let is_open = |audience: &Value| self.settings.open_audiences().any(|open| audience == open);
         match client {
             Some(client) if client == client_id || clients.iter().any(|listed| listed == client) => Ok(()),
-            Some(_) if clients.is_empty() && as_list(&claims["aud"]).iter().any(is_listed) => Ok(()),
+            Some(_) if as_list(&claims["aud"]).iter().any(is_open) => Ok(()),
             Some(client) => Err(invalid(&format!(
                 "it was issued to the application '{}', which the setting `clients` does not list",
                 printable(client)
@@ -154,7 +153,7 @@ impl IdentityProvider {
             ErrorKind::ExpiredSignature => invalid("it has expired"),
             ErrorKind::ImmatureSignature => invalid("it is not valid yet; check the clocks"),
             ErrorKind::InvalidIssuer => {
-                let issuer = stated_issuer(jwt).unwrap_or_default();
+                let issuer = stated_claim(jwt, "iss").unwrap_or_default();
                 let remedy = match issuer.starts_with("https://sts.windows.net/") {
                     true => "; in the application's manifest, set requestedAccessTokenVersion to 2",
                     false => "",
@@ -162,7 +161,12 @@ impl IdentityProvider {
                 invalid(&format!("its issuer is '{issuer}', not {}{remedy}", self.settings.issuer))
             }
             ErrorKind::InvalidAudience => {
-                invalid(&format!("its audience is not '{}'", self.settings.client_id))
+                let audience = stated_claim(jwt, "aud").unwrap_or_default();
+                invalid(&format!(
+                    "its audience is '{audience}', not '{}'; have the provider add that one (in Keycloak, with an \
+                     Audience mapper), or set both `audiences` and `clients`",
+                    self.settings.client_id
+                ))
             }
             _ => invalid(&error.to_string()),
         }
@@ -250,9 +254,12 @@ fn as_list(claim: &Value) -> &[Value] {
     claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice)
 }
 
-fn stated_issuer(jwt: &str) -> Option<String> {
+/// Returns the values of a claim for a message.
+fn stated_claim(jwt: &str, name: &str) -> Option<String> {
     let payload = BASE64_URL_SAFE_NO_PAD.decode(jwt.split('.').nth(1)?).ok()?;
-    serde_json::from_slice::<Value>(&payload).ok()?["iss"].as_str().map(printable)
+    let claims: Value = serde_json::from_slice(&payload).ok()?;
+    let values = Vec::from_iter(as_list(&claims[name]).iter().filter_map(Value::as_str));
+    Some(printable(&values.join(", ")))
 }
 
 /// Reads a time, which may have a fraction. A missing one is long past.
