@@ -166,8 +166,9 @@ fn a_wrong_clock_is_named() {
 
 #[test]
 fn only_the_printed_link_signs_in() {
-    let (first, printed) = shared();
-    let (url, query) = line(&printed, "https://").split_once("/sign-in").unwrap();
+    let mut first = Machine::local();
+    let printed: serde_json::Value = serde_json::from_str(&first.serve("up --share --json")).unwrap();
+    let (url, query) = printed["console"].as_str().unwrap().split_once("/sign-in").unwrap();
     let trust = Trust::cluster(&fs::read(first.path(".dml/machine/ca.pem")).unwrap()).unwrap();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let get = |path: &str, cookie: &str| {

@@ -582,6 +582,15 @@ pub(crate) struct UpArgs {
     /// Allow listening on a non-loopback address without --identity
     #[arg(long, env = "DML_INSECURE", hide_env_values = true)]
     pub(crate) insecure: bool,
+    /// Users of this machine to admit without authentication; owner works on Linux
+    #[arg(long, value_name = "WHO", env = "DML_LOCAL_USERS", hide_env_values = true, default_value = "all")]
+    pub(crate) local_users: LocalUsers,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum LocalUsers {
+    All,
+    Owner,
 }
 
 impl UpArgs {

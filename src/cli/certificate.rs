@@ -46,7 +46,7 @@ pub(crate) fn init(console: &Console, out: &Path) -> Result<(), CliError> {
         format!(
             "{cluster} is the cluster key: copy it only to machines that run nodes
 {admin} is the certificate and key of the administrator {name}: protect it like a password
-{ca} is the cluster's CA certificate: it is safe to share
+{ca} is the cluster's CA certificate: it is safe to share, but never install it in a browser or a system
 
 Start each node with the cluster key:
   db --identity {cluster} --listen 0.0.0.0:7301

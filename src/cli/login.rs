@@ -2,13 +2,22 @@
 
 use std::io::{self, IsTerminal, Read};
 
-use dml_net::view::{NewSession, UserView};
+use dml_net::{
+    view::{MachineRole, NewSession, UserView},
+    worker::Resources,
+};
 use serde_json::json;
 
-use crate::cli::{connect::Session, console::until, error::CliError, saved_sessions};
+use crate::cli::{
+    connect::Session,
+    console::{Console, until},
+    error::CliError,
+    saved_cluster::{self, Machine},
+    saved_sessions,
+};
 
 pub(crate) async fn login(session: &Session<'_>, owner: Option<String>) -> Result<(), CliError> {
-    let addresses = addresses(session)?;
+    let key = session_key(session)?;
     let console = session.console;
     let started = session.client.start_login().await?;
     console.eprint(&format!(
@@ -18,8 +27,9 @@ pub(crate) async fn login(session: &Session<'_>, owner: Option<String>) -> Resul
     let mut new = NewSession::new(started.verifier, read_code().await?);
     new.owner = owner;
     let finished = session.client.finish_login(&new).await?;
-    saved_sessions::set(addresses, Some(&finished.token))?;
-    if session.connection.token.is_some() || session.connection.identity.is_some() {
+    saved_sessions::set(&key, Some(&finished.token))?;
+    let connection = session.connection;
+    if connection.cluster.is_some() && (connection.token.is_some() || connection.identity.is_some()) {
         console
             .eprint("warning: a token or a certificate takes precedence; unset DML_TOKEN and DML_IDENTITY");
     }
@@ -33,8 +43,9 @@ pub(crate) async fn login(session: &Session<'_>, owner: Option<String>) -> Resul
 }
 
 pub(crate) fn logout(session: &Session<'_>) -> Result<(), CliError> {
-    let addresses = addresses(session)?;
-    if !saved_sessions::set(addresses, None)? {
+    let key = session_key(session)?;
+    let addresses = session.connection.addresses().unwrap_or_default();
+    if !saved_sessions::set(&key, None)? {
         return Err(CliError::not_found(format!("this machine has no session for {addresses}")));
     }
     session.console.show(&json!({ "signed_out": addresses }), || format!("signed out of {addresses}"))
@@ -45,11 +56,34 @@ pub(crate) async fn whoami(session: &Session<'_>) -> Result<(), CliError> {
     session.console.show(&user, || describe(&user))
 }
 
-fn addresses<'a>(session: &Session<'a>) -> Result<&'a str, CliError> {
+/// Prints the warning about a server's identity provider, because `dml` does not show its log by default.
+pub(crate) fn warn_of_settings(console: &Console, resources: &Resources) {
+    if let Some(warning) = resources.identity_provider.as_ref().and_then(|provider| provider.warning()) {
+        console.eprint(&format!("warning: {warning}"));
+    }
+}
+
+/// Returns the key under which the session is saved.
+fn session_key(session: &Session<'_>) -> Result<String, CliError> {
+    let data = &session.connection.data;
+    if session.connection.cluster.is_none()
+        && let Some(machine) = Machine::load(data)?
+    {
+        if machine.role != MachineRole::Member {
+            return saved_cluster::session_key(data);
+        }
+        let ca = saved_cluster::directory(data).join(saved_cluster::CA);
+        let hint = format!(
+            "to act as yourself, add --cluster {} --ca {} to each command",
+            machine.url(),
+            ca.display()
+        );
+        return Err(CliError::usage("commands on a member act as its administrator").hint(hint));
+    }
     let is_tls =
         |addresses: &&str| addresses.split(',').all(|address| address.trim().starts_with("https://"));
     let addresses = session.connection.cluster.as_deref().filter(is_tls);
-    addresses.ok_or_else(|| {
+    addresses.map(String::from).ok_or_else(|| {
         CliError::usage("sessions need a remote cluster with TLS: pass --cluster https://HOST:PORT")
     })
 }

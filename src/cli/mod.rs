@@ -34,6 +34,7 @@ mod ledger;
 mod lineage;
 mod listing;
 mod local_prediction;
+mod local_users;
 mod login;
 mod logs;
 mod machine;

@@ -17,7 +17,7 @@ const VERSION: u32 = 1;
 #[derive(Serialize, Deserialize)]
 struct SessionFile {
     version: u32,
-    /// Tokens by the address of a worker.
+    /// Tokens by the address of a worker, or by the CA of a shared directory.
     sessions: BTreeMap<String, String>,
 }
 

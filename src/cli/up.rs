@@ -15,11 +15,13 @@ use program::{
 use serde_json::json;
 
 use crate::cli::{
-    args::UpArgs,
+    args::{LocalUsers, UpArgs},
     attach::{self, Attachment, Profile},
     connect::{ConnectOptions, quote},
     console::{Console, counted},
     error::CliError,
+    local_users::OwnerOnly,
+    login,
 };
 
 /// Time allowed for shutting down after standard input has ended.
@@ -72,6 +74,7 @@ pub(crate) async fn run(
     let mut resources = connection.resources(&options.resources)?;
     resources.identity_provider = options.server.identity_provider(tls.is_some()).map_err(CliError::usage)?;
     resources.identity = served_as;
+    login::warn_of_settings(console, &resources);
     let data = (!options.in_memory).then(|| connection.data.clone());
     let proxy = options.server.proxy();
     let url = format!("{}://{address}{}", if tls.is_some() { "https" } else { "http" }, proxy.path_prefix);
@@ -113,6 +116,16 @@ pub(crate) async fn run(
     let signaled = program::signal::shutdown();
     let mut document =
         json!({ "url": url, "data": data, "dbs": options.dbs, "workers": workers, "slots": slots });
+    let mut owner_only = None;
+    if options.local_users == LocalUsers::Owner && !guarded {
+        match OwnerOnly::probe(local_addr).await {
+            Ok(restriction) => owner_only = Some(restriction),
+            Err(error) => {
+                console.eprint(&format!("warning: every user of this machine is admitted: {error}"))
+            }
+        }
+        document["local_users"] = if owner_only.is_some() { "owner" } else { "all" }.into();
+    }
     if let Some(holder) = &holder {
         document["attached_to"] = holder.pid.into();
         if !holder.has_permissions_of(&profile) {
@@ -151,6 +164,10 @@ pub(crate) async fn run(
     let (server, router) = match attachment.worker().await {
         Some(worker) => (server.behind(proxy).on_refusal(worker.refusal_observer()), worker.router()),
         None => (server.behind(proxy), attachment.router()),
+    };
+    let router = match owner_only {
+        Some(restriction) => restriction.guard(router),
+        None => router,
     };
     let result = tokio::select! {
         () = server.serve(listener, router, shutdown) => Ok(()),

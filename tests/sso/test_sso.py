@@ -14,6 +14,7 @@ from pathlib import Path
 import dml
 import pandas as pd
 import pytest
+from conftest import PROGRAM
 from jwcrypto import jwk
 from selenium import webdriver
 from selenium.webdriver.common.by import By
@@ -65,7 +66,7 @@ def test_invalid_tokens_are_refused_with_the_reason(site):
     for token, reason in [
         (sign(exp=int(time.time()) - 600), "expired"),
         (sign(nbf=int(time.time()) + 3000), "not valid yet"),
-        (sign(aud="another"), "audience"),
+        (sign(aud="another"), "its audience is 'another', not 'dml'"),
         (sign(iss=site.provider.issuer + "/other"), "issuer"),
         *((sign(**{claim: None}), f"claim: {claim}") for claim in ("iss", "aud", "sub", "exp")),
         (sign(key=jwk.JWK.generate(kty="oct", size=256), algorithm="HS256"), "not a JWT"),
@@ -98,6 +99,7 @@ def test_the_setting_clients_admits_only_its_applications_and_the_cluster(site):
     for client, audience, statuses in [
         ("dml", "dml", [200, 200]),
         ("billing", "dml", [401, 200]),
+        ("billing", ["dml", "account"], [401, 200]),
         ("billing", "another", [401, 401]),
         ("wiki", "dml-api", [200, 401]),
     ]:
@@ -242,6 +244,43 @@ def test_the_command_line_signs_in_for_python_too(site):
     with pytest.raises(dml.Problem, match="no-token"):
         dml.Cluster([site.url, site.other_url], ca=site.ca).whoami()
     assert [site.dml(command).returncode for command in ("logout", "whoami")] == [0, 1]
+
+
+@pytest.mark.parametrize(
+    ("audience", "settings", "status", "message"),
+    [
+        ("account", "oidc.toml", 2, "every application of the provider"),
+        ("api://default", "oidc.toml", 2, "every application of the provider"),
+        ("dml-api", "oidc.toml", 0, "warning: any application"),
+        ("dml", "oidc.toml", 0, ""),
+        ("account", "clients.toml", 0, ""),
+    ],
+)
+def test_audiences_need_clients(site, tmp_path, audience, settings, status, message):
+    file = tmp_path / "oidc.toml"
+    file.write_text((site.directory / settings).read_text().replace("dml-api", audience))
+    up = [PROGRAM, "up", "--in-memory", "--exit-with-stdin", "--listen=127.0.0.1:0", "--oidc", file]
+    identity = ["--identity", site.directory / "cluster.pem"]
+    result = subprocess.run([*up, *identity], input="", capture_output=True, text=True, timeout=120)
+    assert result.returncode == status and message in result.stderr, result.stderr
+    assert ("`clients`" in result.stderr) == bool(message)
+
+
+def test_an_invited_client_acts_as_the_user_who_signed_in(site, tmp_path):
+    def run(*arguments):
+        return subprocess.check_output([PROGRAM, "--data", tmp_path, *arguments], text=True, timeout=120)
+
+    invited = site.dml("--identity", site.directory / "admin.pem", "invite", "--client", "--json")
+    run("join", json.loads(invited.stdout)["invitation"])
+    machine = run("whoami")
+    pipes = dict(stdin=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+    with subprocess.Popen([PROGRAM, "--data", tmp_path, "login"], **pipes) as login:
+        url = next(line.strip() for line in login.stderr if line.startswith("http"))
+        login.communicate(shown_code(site, url, "analyst") + "\n", timeout=120)
+    assert run("whoami").startswith("analyst (owner hr")
+    assert dml.local(tmp_path).whoami()["name"] == "analyst"
+    run("logout")
+    assert run("whoami") == machine
 
 
 def test_an_administrator_signs_in_from_python_and_issues_a_deployment_token(site, monkeypatch, capsys):

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 import pathlib
 from typing import Any
 
 from ._launcher import PREFIX
+from ._login import saved_session
 
 
 def is_shared(data: str) -> bool:
@@ -18,9 +20,11 @@ def saved_connection(data: str) -> tuple[list[str], dict[str, Any]]:
     """Returns the addresses of a shared directory's cluster, and its credentials for `Cluster`."""
     directory = pathlib.Path(data, "machine")
     machine = json.loads((directory / "machine.json").read_bytes())
-    credentials = (
-        {"token": machine["token"]} if machine["token"] else {"identity": str(directory / "admin.pem")}
-    )
+    if machine["token"]:
+        session_key = "ca:" + hashlib.sha256((directory / "ca.pem").read_bytes()).hexdigest()
+        credentials = {"token": saved_session([session_key]) or machine["token"]}
+    else:
+        credentials = {"identity": str(directory / "admin.pem")}
     return [f"https://{worker}" for worker in machine["workers"]], {
         "ca": str(directory / "ca.pem"),
         **credentials,

@@ -1,6 +1,6 @@
 """Lets an embedded cluster run this interpreter's function steps, and no other code.
 
-Every user of the machine can reach an embedded cluster, so allowing it to run Python would give them this
+Other users of the machine may reach an embedded cluster, so allowing it to run Python would give them this
 account. Its `python3` is therefore a launcher that accepts only the scripts in a private directory.
 """
 

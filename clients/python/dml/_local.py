@@ -10,10 +10,11 @@ import atexit
 import json
 import os
 import subprocess
+import sys
 import tempfile
 import threading
 from collections.abc import Callable, Iterable, Sequence
-from typing import IO
+from typing import IO, Any
 
 from . import _address, _holder, _notes, _program
 from ._cluster import Cluster
@@ -64,8 +65,10 @@ class LocalCluster(Cluster):
                 self._process = _spawn(command, errors)
                 _running.append(self)
             try:
-                self.url = self._read_url(errors)
+                greeting = self._read_greeting(errors)
+                self.url: str = greeting["url"]
                 super().__init__(self.url)
+                _warn_of_other_users(greeting, options)
                 self._warn_of_foreign_permissions(options)
             except BaseException:
                 self.close()
@@ -138,15 +141,17 @@ class LocalCluster(Cluster):
             if pipe is not None:
                 pipe.close()
 
-    def _read_url(self, errors: IO[bytes]) -> str:
+    def _read_greeting(self, errors: IO[bytes]) -> dict[str, Any]:
         """Waits for the JSON document that the program prints once it listens."""
         output = b""
         while self._process.stdout and (chunk := self._process.stdout.read(4096)):
             output += chunk
             try:
-                return json.loads(output)["url"]
-            except (ValueError, KeyError):
+                greeting = json.loads(output)
+            except ValueError:
                 continue
+            if "url" in greeting:
+                return greeting
         status = self._process.wait()
         errors.seek(0)
         reason = _program.error_message(errors.read() or output) or f"it exited with status {status}"
@@ -188,7 +193,8 @@ def local(
     """Starts a cluster on this machine, or returns the running one that has the same arguments.
 
     The cluster keeps its data in the directory ``data``, or else in memory. It listens on the loopback
-    interface, on ``port`` or a free one. ``options`` are further options of ``dml up``.
+    interface, on ``port`` or a free one. ``options`` are further options of ``dml up``. On Linux, it refuses
+    the machine's other users, unless ``options`` has ``--local-users=all``.
 
     If another process has ``data`` open, the cluster attaches to it, and takes over when that ends. If
     ``data`` belongs to a cluster of several machines, this connects to that with the machine's credentials.
@@ -244,6 +250,17 @@ def find(address: str | Sequence[str] | None, **options: Scalar) -> Cluster | No
     return None
 
 
+def _warn_of_other_users(greeting: dict[str, Any], options: Sequence[str]) -> None:
+    is_open = greeting["url"].startswith("http://") and greeting.get("local_users") != "owner"
+    is_intended = "--local-users=all" in "=".join(options) or "--insecure" in options
+    if is_open and not is_intended and sys.platform == "linux":
+        message = (
+            "every user of this machine can use the cluster, because this kernel or this version of the dml "
+            "program cannot tell them apart: on a machine with other users, run `dml up --share` instead"
+        )
+        _notes.warn([{"warning": True, "code": "open-to-local-users", "message": message}])
+
+
 def _data_directory(options: Sequence[str]) -> str | None:
     return next((option.removeprefix("--data=") for option in options if option.startswith("--data=")), None)
 
@@ -264,7 +281,8 @@ def _spawn(command: list[str], errors: IO[bytes]) -> subprocess.Popen[bytes]:
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=errors,
-            env=_program.environment(),
+            # Unlike a flag, this yields to the options, and an older program ignores it.
+            env=_program.environment() | {"DML_LOCAL_USERS": "owner"},
             # Terminals and notebooks send Ctrl-C to a whole process group, and the cluster must survive it.
             start_new_session=True,
             creationflags=getattr(subprocess, "CREATE_NEW_PROCESS_GROUP", 0),

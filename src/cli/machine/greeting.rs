@@ -7,13 +7,13 @@ use serde_json::json;
 
 use super::{
     invite::{self, MEMBER_WARNING},
-    sign_in,
+    local_console, sign_in,
 };
 use crate::cli::{
     args::INVITATION_LIFETIME,
     console::Console,
     error::CliError,
-    saved_cluster::{self, CA, Machine},
+    saved_cluster::{self, Machine},
 };
 
 /// The way in which a machine has started.
@@ -27,6 +27,7 @@ pub(super) enum Greeting {
 }
 
 impl Greeting {
+    /// Also starts the console on localhost, so call it once per process.
     pub(super) async fn print(
         self,
         console: &Console,
@@ -36,7 +37,9 @@ impl Greeting {
         url: &str,
     ) -> Result<(), CliError> {
         let role = machine.role;
-        let mut document = json!({ "url": url, "data": data, "role": role });
+        saved_cluster::ignore_in_git(data);
+        let link = local_console::start(data, 0).await?;
+        let mut document = json!({ "url": url, "data": data, "role": role, "local_console": link });
         let mut text = format!("serving {url} as a {} of the cluster; press Ctrl-C to stop", role.name());
         match self {
             Self::Shared => {
@@ -44,17 +47,16 @@ impl Greeting {
                 let invitation =
                     invite::create(client, cluster, Some(machine), MachineRole::Member, INVITATION_LIFETIME)
                         .await?;
-                let link = sign_in::link(client, url).await?;
                 text += &format!(
                     "\n\nTo add a machine, run this on it within {INVITATION_LIFETIME}. `dml invite` prints another.\n\
-                     {MEMBER_WARNING}\n\n  {}\n\n\
-                     This link signs in to the console for {}. Your browser warns until it trusts\n{}.\n\n  {link}",
+                     {MEMBER_WARNING}\n\n  {}",
                     invite::command(&invitation),
-                    sign_in::LIFETIME,
-                    saved_cluster::directory(data).join(CA).display(),
                 );
                 document["invitation"] = invitation.reveal().into();
-                document["console"] = link.into();
+                // This link is for scripts, because a browser would need the CA.
+                if console.json {
+                    document["console"] = sign_in::link(client, url).await?.into();
+                }
             }
             Self::Joined { members } => {
                 text += "\nAfter a restart, `dml up` returns this machine to the cluster.";
@@ -65,6 +67,10 @@ impl Greeting {
             }
             Self::Restarted => {}
         }
-        console.show(&document, || text)
+        console.show(&document, || format!("{text}\n\n{}", describe_link(&link)))
     }
+}
+
+pub(super) fn describe_link(link: &str) -> String {
+    format!("This link opens the console on this machine, with its rights. Keep it to yourself.\n\n  {link}")
 }

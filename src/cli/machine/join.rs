@@ -83,7 +83,10 @@ pub(crate) async fn run(
     holder.close().await;
     let url = machine.url();
     console.show(&json!({ "role": machine.role, "url": url, "data": data }), || {
-        format!("Joined {url} as a client. Commands that use {} now run there.", data.display())
+        format!(
+            "Joined {url} as a client. Commands that use {} now run there.\n`dml up` serves its console.",
+            data.display()
+        )
     })
 }
 

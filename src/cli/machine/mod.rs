@@ -1,10 +1,12 @@
 //! A data directory as one machine of a cluster: `dml up --share`, `dml invite`, `dml join` and `dml leave`.
 
+mod client;
 mod greeting;
 mod invite;
 mod join;
 mod leave;
 mod listeners;
+mod local_console;
 mod nodes;
 mod share;
 mod sign_in;

@@ -77,6 +77,7 @@ pub(super) async fn run(
     let Prepared { mut holder, store, mut machine, listeners } = prepared;
     let data = &connection.data;
     let signaled = program::signal::shutdown();
+    crate::cli::login::warn_of_settings(console, &options.resources);
     if machine.role == MachineRole::Member && options.resources.workflows.programs.names().next().is_some() {
         console.eprint(
             "warning: the programs of --allow-exec can read the cluster key on this machine, and every invited \

@@ -26,13 +26,16 @@ pub(crate) async fn run(
 ) -> Result<(), CliError> {
     let data = &connection.data;
     check_options(connection, &args)?;
+    let names = args.server.certificate().names;
     let options = NodeOptions::new(connection.resources(&args.resources)?, args.server, args.slots)?;
     if let Some(machine) = Machine::load(data)?
         && (machine.role == MachineRole::Client || args.share && machine.role != MachineRole::Member)
     {
-        let action = if args.share { "share" } else { "run" };
+        if !args.share {
+            return super::client::run(console, data, &machine, args.listen).await;
+        }
         let message =
-            format!("this machine is a {} of a cluster, and has nothing to {action}", machine.role.name());
+            format!("this machine is a {} of a cluster, and has nothing to share", machine.role.name());
         return Err(
             CliError::usage(message).hint("run `dml leave` first, or choose another directory with --data")
         );
@@ -48,7 +51,7 @@ pub(crate) async fn run(
     let listeners = Listeners::bind(console, &machine, args.listen, args.advertise).await?;
     if is_new {
         saved_cluster::create_directory(data)?;
-        saved_cluster::write_member_credentials(data, &ClusterKey::generate()?)?;
+        saved_cluster::write_member_credentials(data, &ClusterKey::generate_constrained(&names)?)?;
     }
     let greeting = if args.share { Greeting::Shared } else { Greeting::Restarted };
     let prepared = nodes::Prepared { holder, store, machine, listeners };

@@ -1,4 +1,4 @@
-//! The link that signs a browser in to the console. It carries a token, which the browser then keeps as a cookie.
+//! The link that signs in at a worker's own address. It carries a token, which the client then keeps as a cookie.
 
 use axum::{
     Router,
@@ -16,18 +16,21 @@ use dml_net::{
 
 use crate::cli::error::CliError;
 
-const PATH: &str = "/sign-in";
+pub(super) const PATH: &str = "/sign-in";
 
-pub(super) const LIFETIME: &str = "12h";
+const LIFETIME: &str = "12h";
 
 /// Creates an administrator's token, and returns the link for the console at `url`.
 pub(super) async fn link(client: &Client, url: &str) -> Result<String, CliError> {
+    Ok(format!("{url}{PATH}?token={}", create_token(client, LIFETIME).await?.reveal()))
+}
+
+/// Creates an administrator's token for the console.
+pub(super) async fn create_token(client: &Client, lifetime: &str) -> Result<Secret, CliError> {
     let mut request = TokenRequest::new("console-link", Scope::Admin);
-    request.expires_in = Some(LIFETIME.into());
+    request.expires_in = Some(lifetime.into());
     let token = client.issue_token(&request).await?;
-    let secret =
-        token.secret.as_ref().ok_or_else(|| CliError::failed("the cluster did not return a secret"))?;
-    Ok(format!("{url}{PATH}?token={}", secret.reveal()))
+    token.secret.clone().ok_or_else(|| CliError::failed("the cluster did not return a secret"))
 }
 
 /// Makes a worker's routes accept the link and its cookie. They still authenticate every request themselves.
@@ -47,19 +50,24 @@ async fn with_cookie(State(prefix): State<String>, mut request: Request, next: N
         let headers = [(header::SET_COOKIE, cookie), (header::CACHE_CONTROL, "no-store".into())];
         return (headers, Redirect::to("./")).into_response();
     }
+    let bearer = cookies(request.headers(), &prefix).next().and_then(bearer);
     if !request.headers().contains_key(header::AUTHORIZATION)
-        && let Some(bearer) = bearer(request.headers(), &prefix)
+        && let Some(bearer) = bearer
     {
         request.headers_mut().insert(header::AUTHORIZATION, bearer);
     }
     next.run(request).await
 }
 
-fn bearer(headers: &HeaderMap, prefix: &str) -> Option<HeaderValue> {
+/// Returns the values of the cookies that start with `prefix`, which is `NAME=`.
+pub(super) fn cookies<'a>(headers: &'a HeaderMap, prefix: &'a str) -> impl Iterator<Item = &'a str> {
     // The cookies of other applications on the host need not be ASCII.
     let lines = headers.get_all(header::COOKIE).into_iter();
-    let mut pairs = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
-    let token = pairs.find_map(|pair| std::str::from_utf8(pair).ok()?.trim().strip_prefix(prefix))?;
+    let pairs = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+    pairs.filter_map(move |pair| std::str::from_utf8(pair).ok()?.trim().strip_prefix(prefix))
+}
+
+pub(super) fn bearer(token: &str) -> Option<HeaderValue> {
     let mut bearer = HeaderValue::try_from(format!("Bearer {token}")).ok()?;
     bearer.set_sensitive(true);
     Some(bearer)

@@ -1,6 +1,7 @@
 //! The saved credentials and node addresses of a shared data directory, in its subdirectory `machine`.
 
 mod addresses;
+mod session;
 
 use std::{
     fs,
@@ -22,6 +23,7 @@ use program::identity;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::addresses::{follow_addresses, refresh_addresses};
+pub(crate) use self::session::session_key;
 use crate::cli::error::CliError;
 
 const VERSION: u32 = 1;
@@ -60,6 +62,8 @@ pub(crate) fn is_shared(data: &Path) -> bool {
 /// Returns a client for the directory's cluster and the first of its addresses, if the directory is shared.
 pub(crate) fn client(data: &Path) -> Result<Option<(Client, String)>, CliError> {
     let Some(machine) = Machine::load(data)? else { return Ok(None) };
+    ignore_in_git(data);
+    let machine = machine.signed_in(data)?;
     Ok(Some((machine.client(data)?, machine.url())))
 }
 
@@ -141,7 +145,15 @@ pub(crate) fn create_directory(data: &Path) -> Result<(), CliError> {
     let mut builder = fs::DirBuilder::new();
     #[cfg(unix)]
     std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    builder.recursive(true).create(&path).map_err(|error| CliError::file(&path, &error))
+    builder.recursive(true).create(&path).map_err(|error| CliError::file(&path, &error))?;
+    ignore_in_git(data);
+    Ok(())
+}
+
+/// Hides the credentials from Git, even if the data directory has the user's own `.gitignore`.
+pub(crate) fn ignore_in_git(data: &Path) {
+    // The file may exist already, and the directory may be read-only.
+    let _ = write(data, ".gitignore", "*\n");
 }
 
 pub(crate) fn write(data: &Path, name: &str, text: &str) -> Result<(), CliError> {
@@ -157,6 +169,9 @@ pub(crate) fn write(data: &Path, name: &str, text: &str) -> Result<(), CliError>
 /// Stores the credentials of a full member, with an administrator of its own.
 pub(crate) fn write_member_credentials(data: &Path, key: &ClusterKey) -> Result<(), CliError> {
     write(data, CA, &key.certificate_pem())?;
+    if let Some(pem) = key.unconstrained_certificate_pem()? {
+        write(data, "ca-unconstrained.pem", &pem)?;
+    }
     write(data, CLUSTER_KEY, &key.to_pem())?;
     write(data, ADMINISTRATOR, &key.certify(Principal::admin(), &[])?.to_pem())
 }

@@ -25,6 +25,7 @@ mod prediction_log;
 mod predictions;
 mod prune;
 mod registry;
+mod relay;
 mod request;
 mod scheduling;
 mod sources;

@@ -265,7 +265,7 @@ impl Client {
 const MAX_STREAM_FAILURES: u32 = 30;
 
 /// Timeout for a health probe.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout for a health probe after another worker has responded with 404.
 const NOT_FOUND_PROBE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -60,10 +60,11 @@ impl fmt::Display for PathPrefix {
 impl PathPrefix {
     /// Removes the prefix from a request's path if the proxy has not done so, and records the public path.
     pub(super) fn apply(&self, request: &mut Parts) {
+        // Any client can send these headers, so they affect only links and never the choice of the route.
+        let from_header = |name: &str| request.headers.get(name)?.to_str().ok()?.parse::<Self>().ok();
+        let mounted = from_header(MountPath::HEADER);
         if self.0.is_empty() {
-            // Any client can send this header, so it affects only links and never the choice of the route.
-            let forwarded = request.headers.get(FORWARDED_PREFIX).and_then(|value| value.to_str().ok());
-            if let Some(prefix) = forwarded.and_then(|text| text.parse::<Self>().ok()) {
+            if let Some(prefix) = mounted.or_else(|| from_header(FORWARDED_PREFIX)) {
                 prefix.record_public_path(request);
             }
             return;
@@ -71,7 +72,7 @@ impl PathPrefix {
         if let Some(uri) = self.strip(&request.uri) {
             request.uri = uri;
         }
-        self.record_public_path(request);
+        mounted.as_ref().unwrap_or(self).record_public_path(request);
     }
 
     fn strip(&self, uri: &Uri) -> Option<Uri> {
@@ -96,6 +97,9 @@ impl PathPrefix {
 pub struct MountPath(pub String);
 
 impl MountPath {
+    /// The header in which a machine's console on localhost names its path. It overrides the server's own prefix.
+    pub const HEADER: &str = "dml-mount-path";
+
     pub fn of(uri: &Uri, extensions: &Extensions) -> Self {
         let public = extensions.get::<OriginalUri>().map_or(uri.path(), |OriginalUri(public)| public.path());
         // A nested router sees `/` for both `/dml` and `/dml/`.

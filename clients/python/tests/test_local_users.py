@@ -1,0 +1,53 @@
+"""Which users of the machine an embedded cluster admits."""
+
+import os
+import pathlib
+import subprocess
+
+import dml
+import pytest
+
+OWNER = 60001
+OTHER = 60002
+
+needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as another user")
+
+
+def status(cluster: dml.LocalCluster, user: int) -> int:
+    command = ["curl", "-qs", "-o/dev/null", "-w%{http_code}", f"{cluster.url}/v1/datasets"]
+    return int(subprocess.check_output(command, user=user, cwd="/", env={"PATH": os.defpath}))
+
+
+def start_through(prefix: str, directory: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    wrapper = directory / "dml"
+    wrapper.write_text(f'#!/bin/sh\nexec {prefix} "{dml._program.find()}" "$@"\n')
+    wrapper.chmod(0o755)
+    monkeypatch.setenv("DML_PROGRAM", str(wrapper))
+
+
+@needs_root
+@pytest.mark.filterwarnings("error::dml.DMLWarning")
+def test_only_the_owner_and_root_are_admitted(
+    tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # The capability lets that user read the program and the launcher.
+    as_owner = f"setpriv --reuid={OWNER} --inh-caps=+dac_override --ambient-caps=+dac_override"
+    start_through(as_owner, tmp_path, monkeypatch)
+    with dml.local() as cluster:
+        assert [status(cluster, user) for user in (OWNER, 0, OTHER)] == [200, 200, 403]
+    with dml.local(options=["--local-users", "all"]) as cluster:
+        assert status(cluster, OTHER) == 200
+
+
+@needs_root
+def test_an_attached_cluster_refuses_other_users_too(tmp_path: pathlib.Path) -> None:
+    with dml.local(tmp_path, workers=2), dml.local(tmp_path) as attached:
+        assert [status(attached, user) for user in (0, OTHER)] == [200, 403]
+
+
+def test_a_program_that_admits_everyone_is_reported(
+    tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    start_through("env -u DML_LOCAL_USERS", tmp_path, monkeypatch)
+    with pytest.warns(dml.DMLWarning, match="every user of this machine"):
+        dml.local().close()
