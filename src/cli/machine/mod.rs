@@ -1,5 +1,6 @@
 //! A data directory as one machine of a cluster: `dml up --share`, `dml invite`, `dml join` and `dml leave`.
 
+mod client;
 mod contact;
 mod greeting;
 mod invite;
@@ -8,6 +9,7 @@ mod join;
 mod last_member;
 mod leave;
 mod listeners;
+mod local_console;
 mod location;
 mod nodes;
 mod share;

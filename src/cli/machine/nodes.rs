@@ -102,6 +102,7 @@ pub(super) async fn run(
     let Prepared { holder, mut store, mut machine, mut listeners } = prepared;
     let data = &connection.data;
     let signaled = program::signal::shutdown().boxed_local();
+    crate::cli::login::warn_of_settings(console, &options.resources);
     if machine.role == MachineRole::Member && options.resources.workflows.programs.names().next().is_some() {
         console.eprint(
             "warning: the programs of --allow-exec can read the cluster key on this machine, and every invited \

@@ -5,7 +5,7 @@ use std::{path::Path, time::Duration};
 use dml_net::{Client, view::MachineRole};
 use tokio::time::{sleep, timeout};
 
-use super::{Machine, is_shared};
+use super::{Machine, ignore_in_git, is_shared};
 use crate::cli::{attach, error::CliError};
 
 /// The time that this machine's `dml up` may take to listen again after a move.
@@ -18,7 +18,9 @@ const SEARCH_DELAY: Duration = Duration::from_secs(1);
 /// Returns a client for the directory's cluster and the first of its addresses, if the directory is shared.
 pub(crate) async fn client(data: &Path, may_search: bool) -> Result<Option<(Client, String)>, CliError> {
     let _ = timeout(RESTART_TIMEOUT, wait_for_own_worker(data)).await;
-    let Some(mut machine) = Machine::load(data)? else { return Ok(None) };
+    let Some(machine) = Machine::load(data)? else { return Ok(None) };
+    ignore_in_git(data);
+    let mut machine = machine.signed_in(data)?;
     let mut client = machine.client(data)?;
     let is_networked = machine.workers.iter().any(|worker| !worker.ip().is_loopback());
     // Any worker could respond to a search, and must not get an administrator's requests. A member's `dml up` searches.

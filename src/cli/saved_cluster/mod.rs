@@ -3,6 +3,7 @@
 mod addresses;
 mod connect;
 mod search;
+mod session;
 
 use std::{
     fs,
@@ -26,6 +27,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::{
     addresses::{follow_addresses, refresh_addresses},
     connect::client,
+    session::session_key,
 };
 use crate::cli::error::CliError;
 
@@ -157,7 +159,15 @@ pub(crate) fn create_directory(data: &Path) -> Result<(), CliError> {
     let mut builder = fs::DirBuilder::new();
     #[cfg(unix)]
     std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    builder.recursive(true).create(&path).map_err(|error| CliError::file(&path, &error))
+    builder.recursive(true).create(&path).map_err(|error| CliError::file(&path, &error))?;
+    ignore_in_git(data);
+    Ok(())
+}
+
+/// Hides the credentials from Git, even if the data directory has the user's own `.gitignore`.
+pub(crate) fn ignore_in_git(data: &Path) {
+    // The file may exist already, and the directory may be read-only.
+    let _ = write(data, ".gitignore", "*\n");
 }
 
 pub(crate) fn write(data: &Path, name: &str, text: &str) -> Result<(), CliError> {
@@ -173,6 +183,9 @@ pub(crate) fn write(data: &Path, name: &str, text: &str) -> Result<(), CliError>
 /// Stores the credentials of a full member, with an administrator of its own.
 pub(crate) fn write_member_credentials(data: &Path, key: &ClusterKey) -> Result<(), CliError> {
     write(data, CA, &key.certificate_pem())?;
+    if let Some(pem) = key.unconstrained_certificate_pem()? {
+        write(data, "ca-unconstrained.pem", &pem)?;
+    }
     write(data, CLUSTER_KEY, &key.to_pem())?;
     write(data, ADMINISTRATOR, &key.certify(Principal::admin(), &[])?.to_pem())
 }
