@@ -131,6 +131,11 @@ impl CliError {
         self.hint.as_deref() == Some(NO_ANSWER_HINT)
     }
 
+    /// Returns `true` if the cluster has responded with this code.
+    pub(crate) fn has_code(&self, code: dml_core::ErrorCode) -> bool {
+        self.problem.as_ref().is_some_and(|problem| problem.is(code))
+    }
+
     /// Returns `true` if the user pressed Ctrl-C.
     pub(crate) fn is_interrupted(&self) -> bool {
         self.code == INTERRUPTED

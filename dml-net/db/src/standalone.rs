@@ -48,7 +48,7 @@ pub async fn delete_tokens(store: Arc<dyn Store>) -> Result<(), Problem> {
 
 /// Discards the list of machines and the addresses of other nodes.
 pub fn forget_machines(store: &dyn Store) -> Result<(), DbError> {
-    for key in ["machines", ADDRESSES_KEY] {
+    for key in [crate::machines::SETTING, ADDRESSES_KEY] {
         store.set_setting(key, &[])?;
     }
     Ok(())

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::{
     invite::{self, MEMBER_WARNING},
-    local_console, sign_in,
+    sign_in,
 };
 use crate::cli::{
     args::INVITATION_LIFETIME,
@@ -27,7 +27,6 @@ pub(super) enum Greeting {
 }
 
 impl Greeting {
-    /// Also starts the console on localhost, so call it once per process.
     pub(super) async fn print(
         self,
         console: &Console,
@@ -35,10 +34,10 @@ impl Greeting {
         machine: &Machine,
         client: &Client,
         url: &str,
+        link: &str,
     ) -> Result<(), CliError> {
         let role = machine.role;
         saved_cluster::ignore_in_git(data);
-        let link = local_console::start(data, 0).await?;
         let mut document = json!({ "url": url, "data": data, "role": role, "local_console": link });
         let mut text = format!("serving {url} as a {} of the cluster; press Ctrl-C to stop", role.name());
         match self {
@@ -67,7 +66,7 @@ impl Greeting {
             }
             Self::Restarted => {}
         }
-        console.show(&document, || format!("{text}\n\n{}", describe_link(&link)))
+        console.show(&document, || format!("{text}\n\n{}", describe_link(link)))
     }
 }
 

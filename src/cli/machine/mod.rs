@@ -12,7 +12,11 @@ mod listeners;
 mod local_console;
 mod location;
 mod nodes;
+mod registration;
 mod share;
 mod sign_in;
+mod table;
 
-pub(crate) use self::{invite::run as invite, join::run as join, leave::run as leave, share::run};
+pub(crate) use self::{
+    invite::run as invite, join::run as join, leave::run as leave, share::run, table::table,
+};

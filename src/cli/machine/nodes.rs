@@ -44,7 +44,9 @@ use super::{
     greeting::Greeting,
     last_member,
     listeners::{Listener, Listeners},
+    local_console,
     location::Locator,
+    registration::Registration,
     share::open_store,
     sign_in,
 };
@@ -53,7 +55,7 @@ use crate::cli::{
     connect::ConnectOptions,
     console::Console,
     error::CliError,
-    saved_cluster::{self, CLUSTER_KEY, Machine, WORKER},
+    saved_cluster::{self, Machine},
 };
 
 /// The time that running work units get at a shutdown, before they are released to other workers.
@@ -110,13 +112,15 @@ pub(super) async fn run(
         );
     }
     attach::write_logs(connection.logs.clone(), data);
+    // It runs on this runtime, so that its link outlasts a move.
+    let console_link = local_console::start(data, 0).await?;
     let mut process = Process {
         console,
         connection,
         options,
         holder,
         signaled,
-        greeting: Some(greeting),
+        greeting: Some((greeting, console_link)),
         reported: Vec::new(),
     };
     loop {
@@ -169,8 +173,8 @@ struct Process<'a> {
     options: NodeOptions,
     holder: Holder,
     signaled: LocalBoxFuture<'static, ()>,
-    /// Taken at the first start.
-    greeting: Option<Greeting>,
+    /// The greeting and the link to the console, which are taken at the first start.
+    greeting: Option<(Greeting, String)>,
     reported: Reported,
 }
 
@@ -185,13 +189,22 @@ impl Process<'_> {
     ) -> Result<Option<IpAddr>, CliError> {
         let Self { console, connection, options, holder, signaled, greeting, reported } = self;
         let data = &connection.data;
+        let registration = Registration::load(data, machine, &listeners)?;
         let candidates = SharedAddresses::default().with_fixed(machine.dbs.clone());
         let is_newcomer = last_member::is_newcomer(&**store, machine)
             .map_err(|error| CliError::failed(error.to_string()))?;
-        let db = start_db(connection, machine, options, store.clone(), &listeners, &candidates, is_newcomer)?;
+        let db = start_db(
+            connection,
+            &registration,
+            options,
+            store.clone(),
+            &listeners,
+            &candidates,
+            is_newcomer,
+        )?;
         let address = listeners.worker.address;
         let (identity, link) =
-            connect_worker(data, machine, &options.server, db.as_ref(), &listeners, &candidates)?;
+            connect_worker(&registration, &options.server, db.as_ref(), &listeners, &candidates)?;
         let worker = start_worker(connection, options, &identity, &link, address);
         let last_member_leaves = Arc::new(Notify::new());
         if let Some((db, _)) = &db {
@@ -223,7 +236,9 @@ impl Process<'_> {
         let end = async {
             let greet = async {
                 match greeting.take() {
-                    Some(greeting) => greeting.print(console, data, machine, &client, &url).await?,
+                    Some((greeting, link)) => {
+                        greeting.print(console, data, machine, &client, &url, &link).await?
+                    }
                     None => console
                         .eprint(&format!("note: this machine's address has changed; now serving {url}")),
                 }
@@ -236,6 +251,10 @@ impl Process<'_> {
                 () = signaled => Ok(None),
                 () = last_member_leaves.notified() => Ok(None),
                 next = greet => next,
+                () = registration.keep(&identity, db.as_ref().map(|(_, identity)| identity)) => {
+                    console.eprint("stopping, because this machine has been removed from the cluster");
+                    Ok(None)
+                }
                 failure = db_failure(console, db.as_ref()) => failure.map(|()| None),
             };
             let mut grace = SHUTDOWN_GRACE;
@@ -270,7 +289,7 @@ impl Process<'_> {
 
 fn start_db(
     connection: &ConnectOptions,
-    machine: &Machine,
+    registration: &Registration<'_>,
     options: &NodeOptions,
     store: Arc<DiskStore>,
     listeners: &Listeners,
@@ -279,14 +298,12 @@ fn start_db(
 ) -> Result<Option<(Db, Identity)>, CliError> {
     let Some(Listener { address, .. }) = listeners.db else { return Ok(None) };
     let failed = |error: DbError| CliError::failed(error.to_string());
-    let file = saved_cluster::directory(&connection.data).join(CLUSTER_KEY);
-    let credentials = identity::read(&file)?;
     let principal = Principal::Db(db::node_id(&*store).map_err(failed)?);
-    let identity = identity::for_node(&credentials, principal, address, options.server.certificate())?;
-    let key = credentials.into_key().map(Arc::new);
-    renewal::spawn(identity.clone(), file, key.clone(), Vec::new(), None);
+    let identity = registration.identity(principal, options.server.certificate())?;
+    let key = registration.cluster_key.clone();
+    renewal::spawn(identity.clone(), registration.file.clone(), key.clone(), Vec::new(), None);
 
-    let has_others = !machine.dbs.is_empty();
+    let has_others = !registration.machine.dbs.is_empty();
     let seeds = has_others.then(|| Box::new(candidates.clone()) as Box<dyn Discover>);
     let network = db::Network::new(identity::dials(Some(&identity), "")?, address, Vec::from_iter(seeds));
     let mut ledger = LedgerOptions::default();
@@ -309,21 +326,14 @@ fn start_db(
 
 /// Returns the worker's identity, and its link to the db nodes.
 fn connect_worker(
-    data: &Path,
-    machine: &Machine,
+    registration: &Registration<'_>,
     server: &ServerArgs,
     db: Option<&(Db, Identity)>,
     listeners: &Listeners,
     candidates: &SharedAddresses,
 ) -> Result<(Identity, Link), CliError> {
-    let address = listeners.worker.address;
-    let file = saved_cluster::directory(data).join(if machine.role == MachineRole::Member {
-        CLUSTER_KEY
-    } else {
-        WORKER
-    });
-    let credentials = identity::read(&file)?;
-    let identity = identity::for_node(&credentials, Principal::worker(), address, server.certificate())?;
+    let Registration { machine, file, cluster_key, .. } = registration;
+    let identity = registration.identity(registration.worker, server.certificate())?;
     let dbs = Vec::from_iter(db.map(|(db, _)| db.address()).into_iter().chain(machine.dbs.iter().copied()));
     let seeds = dbs.iter().copied().map(SeedAddress::Address).collect();
     let mut dialer = identity.dial(Role::Db)?;
@@ -331,7 +341,7 @@ fn connect_worker(
         dialer = dialer.redirect(own.address, own.loopback);
     }
     let link = Link::discover(Discovery::new(vec![Box::new(candidates.with_fixed(dbs))]), dialer);
-    renewal::spawn(identity.clone(), file, credentials.into_key().map(Arc::new), seeds, Some(link.clone()));
+    renewal::spawn(identity.clone(), file.clone(), cluster_key.clone(), seeds, Some(link.clone()));
     Ok((identity, link))
 }
 

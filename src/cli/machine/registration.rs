@@ -47,7 +47,11 @@ pub(super) struct Registration<'a> {
 }
 
 impl<'a> Registration<'a> {
-    pub(super) fn load(data: &'a Path, machine: &'a Machine, listeners: &Listeners) -> Result<Self, CliError> {
+    pub(super) fn load(
+        data: &'a Path,
+        machine: &'a Machine,
+        listeners: &Listeners,
+    ) -> Result<Self, CliError> {
         let key = machine.key(data)?;
         if keys::machines(data)?.is_removed(&key.id()) {
             return Err(CliError::failed("this machine has been removed from the cluster")
@@ -61,7 +65,11 @@ impl<'a> Registration<'a> {
     }
 
     /// Returns a node's identity, with the saved list, so that it never trusts a machine that is known to be removed.
-    pub(super) fn identity(&self, principal: Principal, mut options: CertificateOptions) -> Result<Identity, CliError> {
+    pub(super) fn identity(
+        &self,
+        principal: Principal,
+        mut options: CertificateOptions,
+    ) -> Result<Identity, CliError> {
         let address = self.addresses[0];
         let identity = match &self.cluster_key {
             Some(cluster_key) => {

@@ -84,6 +84,6 @@ pub(super) fn open_store(data: &Path) -> Result<Arc<DiskStore>, CliError> {
     DiskStore::open(data).map(Arc::new).map_err(|error| CliError::failed(error.to_string()))
 }
 
-pub(super) fn node_name(store: &DiskStore) -> Result<String, CliError> {
+fn node_name(store: &DiskStore) -> Result<String, CliError> {
     db::node_id(store).map(|id| id.to_string()).map_err(|error| CliError::failed(error.to_string()))
 }

@@ -10,7 +10,10 @@ use axum::{
 use dml_core::Scope;
 use dml_net::{
     Client,
-    transport::{handshake::ClusterId, identity::Secret},
+    transport::{
+        handshake::ClusterId,
+        identity::{Secret, machines::CONSOLE_TOKEN},
+    },
     view::TokenRequest,
 };
 
@@ -27,7 +30,7 @@ pub(super) async fn link(client: &Client, url: &str) -> Result<String, CliError>
 
 /// Creates an administrator's token for the console.
 pub(super) async fn create_token(client: &Client, lifetime: &str) -> Result<Secret, CliError> {
-    let mut request = TokenRequest::new("console-link", Scope::Admin);
+    let mut request = TokenRequest::new(CONSOLE_TOKEN, Scope::Admin);
     request.expires_in = Some(lifetime.into());
     let token = client.issue_token(&request).await?;
     token.secret.clone().ok_or_else(|| CliError::failed("the cluster did not return a secret"))

@@ -9,12 +9,15 @@ use dml_net::{
 };
 use tokio::time::{sleep, timeout};
 
-use super::{Machine, is_shared};
+use super::{Machine, is_shared, keys};
 
 /// The number of saved addresses of each type of node.
 const MAX_ADDRESSES: usize = 8;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The time that a client's report may add to a command.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The interval at which a running machine looks for a change among the db nodes.
 const TICK: Duration = Duration::from_secs(1);
@@ -92,7 +95,16 @@ async fn refresh(data: &Path, client: &Client, own: Option<SocketAddr>) {
     };
     let mut machine = saved.clone();
     machine.set_addresses(own, &addresses(Role::Db), &addresses(Role::Worker));
-    if machine != saved {
+    if machine.role == MachineRole::Client
+        && let Ok(report) = machine.report(data, Vec::new())
+    {
+        let _ = machine.send(data, &report, REPORT_TIMEOUT).await;
+    }
+    if let Ok(list) = keys::machines(data) {
+        machine.set_hosts(&list);
+    }
+    // `dml join` may have replaced the token meanwhile.
+    if machine != saved && Machine::load(data).is_ok_and(|current| current == Some(saved)) {
         let _ = machine.save(data);
     }
 }

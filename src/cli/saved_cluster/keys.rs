@@ -58,7 +58,8 @@ impl Machine {
     pub(crate) fn set_hosts(&mut self, list: &MachineList) {
         let others = list.current().filter(|(_, other)| other.is_member() && other.node != self.name);
         let profiles = others.map(|(_, other)| &other.profile).filter(|profile| !profile.host.is_empty());
-        let hosts = profiles.filter_map(|profile| Some(format!("{}:{}", profile.host, profile.addresses.last()?.port())));
+        let hosts = profiles
+            .filter_map(|profile| Some(format!("{}:{}", profile.host, profile.addresses.last()?.port())));
         self.hosts = hosts.collect();
     }
 }
@@ -83,7 +84,8 @@ pub(crate) fn save_machines(data: &Path, list: &MachineList) -> Result<(), CliEr
         return Ok(());
     }
     let path = directory(data).join(LIST);
-    address_cache::replace(&path, &merged.to_stored(cluster_id(data)?)).map_err(|error| CliError::file(&path, &error))
+    address_cache::replace(&path, &merged.to_stored(cluster_id(data)?))
+        .map_err(|error| CliError::file(&path, &error))
 }
 
 /// Makes a certificate one of a member's, if `key_file` is in that member's directory. Returns the data directory then.

@@ -2,6 +2,7 @@
 
 mod addresses;
 mod connect;
+pub(crate) mod keys;
 mod search;
 mod session;
 
@@ -141,6 +142,7 @@ impl Machine {
             },
             false => Trust::cluster(&read(data, CA)?)?,
         };
+        trust.revoked().machines().merge(&keys::machines(data)?);
         let workers = self.loopback.iter().chain(&self.workers);
         let addresses = Vec::from_iter(workers.map(|worker| format!("https://{worker}")));
         Ok(Client::https(&addresses.join(","), &trust, self.token.as_ref())?)
@@ -166,16 +168,33 @@ pub(crate) fn create_directory(data: &Path) -> Result<(), CliError> {
 
 /// Hides the credentials from Git, even if the data directory has the user's own `.gitignore`.
 pub(crate) fn ignore_in_git(data: &Path) {
-    // The file may exist already, and the directory may be read-only.
-    let _ = write(data, ".gitignore", "*\n");
+    if !directory(data).join(".gitignore").exists() {
+        // The directory may be read-only.
+        let _ = write(data, ".gitignore", "*\n");
+    }
 }
 
+/// Deletes the machine's credentials. A running worker then stops.
+pub(crate) fn remove_directory(data: &Path) -> Result<(), CliError> {
+    // After the rename, a running `dml up` cannot add a file to it.
+    let path = directory(data);
+    let old = path.with_extension("old");
+    let _ = fs::remove_dir_all(&old);
+    fs::rename(&path, &old)
+        .and_then(|()| fs::remove_dir_all(&old))
+        .map_err(|error| CliError::file(&path, &error))
+}
+
+/// Creates or replaces a file that only its owner can read.
 pub(crate) fn write(data: &Path, name: &str, text: &str) -> Result<(), CliError> {
     let path = directory(data).join(name);
+    let temporary = path.with_added_extension(format!("{}.part", std::process::id()));
+    let _ = fs::remove_file(&temporary);
     let write = || {
-        let mut file = identity::create_private(&path)?;
+        let mut file = identity::create_private(&temporary)?;
         file.write_all(text.as_bytes())?;
-        file.sync_all()
+        file.sync_all()?;
+        fs::rename(&temporary, &path)
     };
     write().map_err(|error| CliError::file(&path, &error))
 }

@@ -15,7 +15,7 @@ use dml_net_transport::identity::machines::MAX_LIST_BYTES;
 pub(crate) use self::{
     enrollment::{attribute_token, check_capacity},
     expulsion::{Expulsion, follow_removals},
-    replication::{Replica, publish, replicate},
+    replication::{Replica, SETTING, publish, replicate},
 };
 use crate::Db;
 

@@ -22,7 +22,7 @@ use tokio::{sync::Mutex, task::spawn_blocking, time::timeout};
 
 use crate::{Db, DbError, DbState, dispatch::store_problem, unwrap_join};
 
-const SETTING: &str = "machines";
+pub(crate) const SETTING: &str = "machines";
 
 /// The interval at which a node looks for peers that may lack its list.
 const INTERVAL: Duration = Duration::from_secs(1);
