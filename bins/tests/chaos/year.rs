@@ -162,10 +162,10 @@ fn an_office_keeps_every_write_for_a_year() {
         // The members' workers renew their certificates as these expire. The worker that is off cannot.
         worker.stop();
         (0..6).for_each(|number| office.set_clock(number, "+400d"));
+        workload.continues_after("13 months passed");
         worker.serve("up");
         worker.wait_for_log("its certificate expired");
         assert!(worker.log().contains("`dml invite --worker`"));
-        workload.continues_after("13 months passed");
     });
     desktop.wait_for_nodes(3, 3);
     desktop.ok("cluster wait --nodes 3 --timeout 2m");

@@ -79,5 +79,5 @@ fn a_worker_says_why_it_reaches_no_member_and_when_it_is_back() {
     member.serve(&format!("up --listen {address}"));
     worker.wait_for_log("back in contact");
     member.ok(&format!("cert revoke {}", worker.saved()["name"].as_str().unwrap()));
-    worker.wait_for_log("refuses its certificate");
+    worker.wait_for_log("a certificate was refused");
 }

@@ -169,6 +169,10 @@ impl Contact<'_> {
 
     /// Succeeds if another member accepts this machine, or if there is none. Tries the last `responsive` one first.
     async fn check(&self, responsive: &mut Option<SocketAddr>) -> Result<(), Cause> {
+        // A connection that was opened earlier would hide this. A member renews its certificates itself.
+        if self.db.is_none() && self.identity.expires() < SystemTime::now() {
+            return Err(Cause::Expired(renewal::expiry(self.identity)));
+        }
         let neighbors = self.db.map(Db::neighbors).unwrap_or_default();
         let is_only_member = self.db.is_some() && neighbors.is_empty() && !self.is_newcomer.get();
         if is_only_member || neighbors.iter().any(|node| node.health.is_active()) {
@@ -213,9 +217,6 @@ impl Contact<'_> {
     }
 
     fn local_cause(&self, is_pinned: bool) -> Option<Cause> {
-        if self.identity.expires() < SystemTime::now() {
-            return Some(Cause::Expired(renewal::expiry(self.identity)));
-        }
         if !is_pinned {
             return (!self.ip.is_some_and(exists)).then_some(Cause::NoNetwork);
         }

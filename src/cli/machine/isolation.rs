@@ -78,7 +78,9 @@ impl Cause {
                 ),
                 format!("correct the wrong clock; this one shows {time}"),
             ),
-            Self::Rejected(at, why) => (format!("{at} refuses its certificate ({why})"), join),
+            Self::Rejected(at, why) => {
+                (format!("a certificate was refused in the handshake with {at} ({why})"), join)
+            }
             Self::PortClosed(at) => (format!("{at} refused the connection"), start),
             Self::Stranger(at) => (format!("{at} is no longer a member of this cluster"), start),
             Self::Silent(at, why) => (format!("{at} does not respond ({why})"), start),
