@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! FORMAT          "dml-data 3": identifies a DML data directory and its format version
+//! .gitignore      hides these entries from Git
 //! lock            held by the process that uses the directory
 //! records.redb    records and settings
 //! records.log     write-ahead log of recent changes to them
@@ -22,7 +23,7 @@ use std::{
 use dml_core::Digest;
 
 use crate::{
-    BlobInfo, Disk, DiskSpace, LocalDisk, Store, StoreError, WriteBatch, blobs::BlobStore,
+    BlobInfo, Disk, DiskSpace, LocalDisk, Store, StoreError, WriteBatch, blobs::BlobStore, gitignore,
     records::RecordStore, sync_health::SyncHealth,
 };
 
@@ -47,13 +48,17 @@ pub struct DiskStore {
 }
 
 impl DiskStore {
-    /// Opens the data directory at `path`, and initializes it if it is missing or empty.
+    /// Opens the data directory at `path`, and initializes it if it is missing or empty. Adds a `.gitignore` if it has none.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StoreError> {
         let path = path.as_ref();
         if path.exists() && !path.is_dir() {
             return Err(StoreError::NotOurs { path: path.to_owned() });
         }
-        Self::open_on(LocalDisk::open(path).map_err(|error| StoreError::io(path.to_owned(), error))?)
+        let disk = LocalDisk::open(path).map_err(|error| StoreError::io(path.to_owned(), error))?;
+        let store = Self::open_on(disk)?;
+        // The store must open on a full disk too. The next start tries again.
+        let _ = gitignore::ensure(path);
+        Ok(store)
     }
 
     /// Opens the store on `disk`, and initializes it if the disk is empty.
@@ -162,7 +167,8 @@ fn ensure_reserve(disk: &dyn Disk) {
 
 /// Returns the directory's format version, or `None` if it is uninitialized.
 ///
-/// A directory without a marker must be empty, except for `lost+found` and the leftovers of an interrupted first startup.
+/// A directory without a marker must be empty, except for `lost+found`, the `.gitignore` that `rm -r *` leaves, and the
+/// leftovers of an interrupted first startup.
 fn detect_format(disk: &dyn Disk) -> Result<Option<u32>, StoreError> {
     let path = disk.place("");
     match disk.read(MARKER) {
@@ -173,7 +179,7 @@ fn detect_format(disk: &dyn Disk) -> Result<Option<u32>, StoreError> {
         },
         Err(error) if error.kind() == ErrorKind::NotFound => {
             let entries = disk.list("").map_err(|error| StoreError::io(path.clone(), error))?;
-            let is_foreign = |name: &str| ![LOCK, NEW_MARKER, "lost+found"].contains(&name);
+            let is_foreign = |name: &str| ![LOCK, NEW_MARKER, gitignore::FILE, "lost+found"].contains(&name);
             if entries.iter().any(|entry| is_foreign(&entry.name)) {
                 Err(StoreError::NotOurs { path })
             } else {

@@ -30,6 +30,7 @@ pub mod conformance;
 mod disk;
 mod disk_store;
 mod error;
+mod gitignore;
 mod local_disk;
 mod memory_store;
 mod record_table;

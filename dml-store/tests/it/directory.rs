@@ -27,11 +27,49 @@ fn layout_is_stable() {
     assert!(path.join("blobs/af").join(hex).is_file());
     assert_eq!(
         file_names(&path),
-        ["FORMAT", "blobs", "lock", "quarantine", "records.log", "records.redb", "reserve", "tmp"]
+        [
+            ".gitignore",
+            "FORMAT",
+            "blobs",
+            "lock",
+            "quarantine",
+            "records.log",
+            "records.redb",
+            "reserve",
+            "tmp"
+        ]
     );
     let buckets: Vec<String> = (0..256).map(|n| format!("{n:02x}")).collect();
     assert_eq!(file_names(&path.join("blobs")), buckets);
     assert_eq!(file_names(&path.join("tmp")), [""; 0]);
+}
+
+#[test]
+fn an_existing_directory_ignores_only_its_own_entries() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join(".gitignore");
+    DiskStore::open(dir.path()).unwrap();
+    fs::remove_file(&file).unwrap();
+    fs::write(dir.path().join("records.csv"), "").unwrap();
+    DiskStore::open(dir.path()).unwrap();
+    let patterns = fs::read_to_string(file).unwrap();
+    let mut visible = file_names(dir.path());
+    for pattern in patterns.lines().map(|line| line.trim_matches('/')) {
+        match pattern.strip_suffix('*') {
+            Some(prefix) => visible.retain(|name| !name.starts_with(prefix)),
+            None => visible.retain(|name| name != pattern),
+        }
+    }
+    assert_eq!(visible, ["records.csv"]);
+}
+
+#[test]
+fn a_gitignore_is_neither_foreign_nor_overwritten() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join(".gitignore");
+    fs::write(&file, "mine").unwrap();
+    DiskStore::open(dir.path()).unwrap();
+    assert_eq!(fs::read_to_string(file).unwrap(), "mine");
 }
 
 fn file_names(dir: &Path) -> Vec<String> {
