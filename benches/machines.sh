@@ -12,8 +12,8 @@ shift 2
 unset "${!DML_@}"
 work=$(mktemp -d)
 trap 'jobs -p | xargs -r kill -9; wait 2>/dev/null; rm -rf "$work"' EXIT
-mkdir -p /run/netns
-mount -t tmpfs none /run/netns
+# This also hides the resolvers' Unix sockets, which all networks share.
+mount -t tmpfs none /run
 ip link add lan up type bridge
 
 # shellcheck disable=SC2016
@@ -65,7 +65,7 @@ expel() {
     is_admitted_by 1
     is_admitted_by 2
     start=$(date +%s%N)
-    on pc1 cluster remove --force pc3 >/dev/null
+    on pc1 cluster remove pc3 >/dev/null
     while is_admitted_by 1 || is_admitted_by 2; do sleep 0.1; done
     echo "expel: refused by every member after $(since "$start")"
 }

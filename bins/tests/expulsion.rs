@@ -33,11 +33,6 @@ fn members<const N: usize>() -> [Machine<'static>; N] {
     members
 }
 
-fn stop(machine: &mut Machine) {
-    machine.process.as_ref().unwrap().terminate();
-    machine.wait_for_exit();
-}
-
 fn url(machine: &Machine) -> String {
     format!("https://{}", machine.saved()["listen"][0].as_str().unwrap())
 }
@@ -119,7 +114,7 @@ fn a_lost_member_loses_everything_and_the_others_lose_nothing() {
         token.trim()
     ));
     second.ok("cert certify admin --key .dml/machine/cluster.pem --out new.pem");
-    second.ok(&format!("--cluster {} --identity new.pem token add new", url(&second)));
+    second.ok(&format!("--cluster {} --identity new.pem token add new --scope read", url(&second)));
     let mut new = Machine::local();
     new.serve(&second.ok("invite"));
     new.wait_for_nodes(3, 4);
@@ -137,18 +132,19 @@ fn a_lost_member_loses_everything_and_the_others_lose_nothing() {
 #[test]
 fn what_a_member_creates_beyond_a_partition_ends_when_that_heals() {
     let [mut first, mut unaware, mut stolen] = members();
-    stop(&mut unaware);
-    stop(&mut stolen);
+    unaware.stop();
+    stolen.stop();
     let remove = format!("cluster remove {}", stolen.id());
     first.refuses(&remove, "--force");
     let warnings = first.json(&format!("{remove} --force"))["warnings"].to_string();
     assert!(warnings.contains("are away") && warnings.contains(&unaware.id()), "{warnings}");
-    stop(&mut first);
+    first.stop();
 
     // These two find each other through a new invitation, because their ports have changed.
     unaware.serve("up");
     stolen.serve(&unaware.ok("invite"));
-    unaware.ok("cluster wait --nodes 2 --timeout 5m");
+    unaware.wait_for_nodes(2, 2);
+    stolen.wait_for_nodes(2, 2);
     let token = stolen.ok("token add late --scope admin");
     let as_late =
         format!("--cluster {} --ca .dml/machine/ca.pem --token {} whoami", url(&unaware), token.trim());
@@ -156,7 +152,7 @@ fn what_a_member_creates_beyond_a_partition_ends_when_that_heals() {
     let (accomplice, colleague) = (Machine::local(), Machine::local());
     accomplice.ok(&stolen.ok("invite --client"));
     colleague.ok(&unaware.ok("invite --client"));
-    stop(&mut stolen);
+    stolen.stop();
 
     first.serve(&unaware.ok("invite"));
     wait_until_key_is_refused(&stolen, &unaware);
@@ -166,14 +162,37 @@ fn what_a_member_creates_beyond_a_partition_ends_when_that_heals() {
 }
 
 #[test]
+fn a_sleeper_accepts_a_member_that_joined_meanwhile() {
+    let [mut first, mut sleeper, mut lost] = members();
+    lost.stop();
+    first.wait_for_nodes(2, 2);
+    lost.refuses("leave", "cannot move its data");
+    first.ok(&format!("cluster remove {}", lost.id()));
+    sleeper.stop();
+    let mut new = Machine::local();
+    new.serve(&first.ok("invite"));
+    new.wait_for_nodes(2, 2);
+    first.stop();
+
+    // On a network, discovery would supply this address.
+    let mut saved = sleeper.saved();
+    saved["dbs"][0] = new.saved()["listen"][1].take();
+    fs::write(sleeper.path(".dml/machine/machine.json"), saved.to_string()).unwrap();
+    sleeper.serve("up");
+    sleeper.wait_for_nodes(2, 2);
+    assert_eq!(statuses_with_key(&lost, &sleeper), [403; 3]);
+}
+
+#[test]
 fn running_members_stop_when_they_are_expelled_or_leave() {
     let [first, mut leaving, mut stolen] = members();
     let copies = [&leaving, &stolen].map(copy_of);
     first.ok(&format!("cluster remove {} --force", stolen.id()));
     stolen.wait_for_exit();
     stolen.refuses("up", "has been removed");
-    assert!(stolen.ok("leave").contains("had been removed"));
-    leaving.ok("leave");
+    assert!(stolen.ok("leave").contains("has not handed over its data"));
+    assert_eq!(stolen.json("dataset show penguins")["rows"], 344);
+    assert!(leaving.ok("leave").contains("you can delete"));
     leaving.wait_for_exit();
     for copy in &copies {
         copy.wait_until_refused("dataset ls", "revoked");

@@ -64,11 +64,11 @@ pub(crate) async fn remove_node(session: &Session<'_>, request: NewRemoval) -> R
         let mut request = request.clone();
         // The address no longer names the node once it has left.
         request.node = view.node.clone().unwrap_or(request.node);
-        let is_own = view.node.is_some() && view.node == own;
+        let has_drained_itself = view.node.is_some() && view.node == own && view.replicas_left == 0;
         match session.client.remove_node(&request).await {
             Ok(next) => view = next,
             // A member that removes itself loses its credentials at the end.
-            Err(ClientError::Problem(problem)) if is_own && problem.is(ErrorCode::Revoked) => {
+            Err(ClientError::Problem(problem)) if has_drained_itself && problem.is(ErrorCode::Revoked) => {
                 view = literal!(ChangeView { state: ChangeState::Done, waiting_for: None, ..view });
             }
             Err(error) => return Err(error),

@@ -82,7 +82,7 @@ fn members_meet_by_host_name_unless_discovery_is_off() {
 
 #[test]
 #[ignore = "needs root, ip, iptables and libfaketime"]
-fn the_last_member_leaves_without_a_network_or_a_valid_certificate() {
+fn a_member_recovers_from_a_clock_that_was_ahead_and_leaves_without_a_network() {
     let office = Office::new(1);
     let mut laptop = office.machine(0);
     laptop.ok("dataset add --example penguins");
@@ -92,7 +92,7 @@ fn the_last_member_leaves_without_a_network_or_a_valid_certificate() {
     office.set_clock(0, "+0");
     office.network.set_address(0, None);
     laptop.serve("up");
-    laptop.refuses("dataset ls", "clock");
+    assert_eq!(laptop.json("dataset show penguins")["rows"], 344);
     assert!(laptop.ok("leave").contains("local again"));
     laptop.wait_for_exit();
     assert_eq!(laptop.json("dataset show penguins")["rows"], 344);

@@ -14,8 +14,9 @@ use crate::support::{
     machine::{LIMIT, Machine},
 };
 
-/// Takes a host name, a hosts file and a command.
-const BOOT: &str = r#"hostname "$0" && mount --bind "$1" /etc/hosts && shift && exec "$@""#;
+/// Takes a host name, a hosts file and a command. Lookups must not reach a resolver's Unix socket, which all networks share.
+const BOOT: &str =
+    r#"hostname "$0" && mount --bind "$1" /etc/hosts && mount -t tmpfs none /run && shift && exec "$@""#;
 
 pub(super) struct Office {
     pub(super) network: Network,

@@ -79,5 +79,6 @@ fn a_worker_says_why_it_reaches_no_member_and_when_it_is_back() {
     member.serve(&format!("up --listen {address}"));
     worker.wait_for_log("back in contact");
     member.ok(&format!("cert revoke {}", worker.saved()["name"].as_str().unwrap()));
-    worker.wait_for_log("a certificate was refused");
+    worker.wait_for_log("has been removed");
+    worker.wait_for_exit();
 }

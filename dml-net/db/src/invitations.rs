@@ -25,7 +25,7 @@ use dml_net_transport::{
         CertificateOptions, Principal,
         invitation::{Admission, Application},
         join::parse_public_key,
-        machines::{MachineList, MachineRecord, MachineToken, verify_signature},
+        machines::{Introduction, MachineList, MachineRecord, MachineToken, verify_signature},
     },
 };
 use futures_util::future::try_join_all;
@@ -152,6 +152,8 @@ async fn grant(
         addition.machines.insert(Digest::of(&public_key), machine);
         db.state.machines.list.merge(&addition);
         machines::publish(db).await?;
+        let signer = db.state.identity.as_ref().filter(|_| application.role == MachineRole::Member);
+        admission.introduction = signer.and_then(|signer| Introduction::sign(signer, &addition));
         admission.machines = MachineList::clone(&db.state.machines.list.get());
     }
     tracing::info!(name, token = %id.short(), "machine joined with an invitation");

@@ -23,6 +23,11 @@ pub fn is_only_member(store: &dyn Store) -> Result<bool, DbError> {
     Ok(!removed.contains(&own) && others.all(|id| removed.contains(&id)))
 }
 
+/// Returns `true` if the node in `store` has handed over all its records.
+pub fn is_drained(store: &dyn Store) -> Result<bool, DbError> {
+    Ok(store.records()?.iter().all(|(id, _)| is_ledger_key(id)))
+}
+
 /// Deletes all tokens, which include the invitations. No node may be running on `store`.
 pub async fn delete_tokens(store: Arc<dyn Store>) -> Result<(), Problem> {
     let failed = |error: DbError| Problem::internal(error.to_string());
@@ -46,9 +51,9 @@ pub async fn delete_tokens(store: Arc<dyn Store>) -> Result<(), Problem> {
     Ok(())
 }
 
-/// Discards the list of machines and the addresses of other nodes.
+/// Discards what is known of other machines. Without the cluster key, none of them can return.
 pub fn forget_machines(store: &dyn Store) -> Result<(), DbError> {
-    for key in [crate::machines::SETTING, ADDRESSES_KEY] {
+    for key in [crate::machines::SETTING, ADDRESSES_KEY, MEMBERS_KEY, REMOVED_KEY] {
         store.set_setting(key, &[])?;
     }
     Ok(())

@@ -109,6 +109,9 @@ pub const MACHINE_EXCHANGE: &str = "/v1/machines/exchange";
 /// Accepts the report of an invited worker or client.
 pub const MACHINE_REPORT: &str = "/v1/machines/report";
 
+/// Returns the proof that a member was admitted, to anyone.
+pub const INTRODUCTION: &str = "/v1/machines/introduction";
+
 /// Extends the certificate of the calling node.
 pub const RENEW: &str = "/v1/renew";
 

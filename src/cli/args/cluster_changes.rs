@@ -19,7 +19,8 @@ pub(crate) enum ChangeCommand {
     Remove {
         /// A machine's name or ID, or a db node's ID or address, as shown by `dml cluster`
         node: String,
-        /// Forget a dead node even if that may lose data or leaves too few nodes; expel a running member at once
+        /// Forget a dead node even if that may lose data or leaves too few nodes; skip a member's drain if the others
+        /// can do without it
         #[arg(long)]
         force: bool,
         /// Stop draining the node, so that it stays a member

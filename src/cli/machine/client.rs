@@ -19,6 +19,7 @@ pub(super) async fn run(
     data: &Path,
     machine: &Machine,
     listen: Option<SocketAddr>,
+    may_search: bool,
 ) -> Result<(), CliError> {
     if listen.is_some_and(|address| !address.ip().is_loopback()) {
         let error = CliError::usage("a client serves the console only to its own machine");
@@ -39,17 +40,16 @@ pub(super) async fn run(
     )?;
     tokio::select! {
         () = signaled => Ok(()),
-        left = follow_addresses(data) => left,
+        () = follow_addresses(data, may_search) => Ok(()),
     }
 }
 
-async fn follow_addresses(data: &Path) -> Result<(), CliError> {
-    while let Some(machine) = Machine::load(data)? {
+async fn follow_addresses(data: &Path, may_search: bool) {
+    while saved_cluster::is_shared(data) {
         // The credentials are missing for a moment while another command replaces or removes them.
-        if let Ok(client) = machine.client(data) {
+        if let Ok(Some((client, _))) = saved_cluster::client(data, may_search).await {
             saved_cluster::refresh_addresses(data, &client).await;
         }
         tokio::time::sleep(REFRESH_INTERVAL).await;
     }
-    Ok(())
 }

@@ -14,7 +14,7 @@ use dml_net::{
     discovery::{SharedAddresses, multicast},
     transport::{
         handshake::{HandshakeOutcome, greet},
-        identity::Identity,
+        identity::{Identity, machines::Introduction},
         peer::Dialer,
     },
 };
@@ -204,6 +204,12 @@ impl Contact<'_> {
     }
 
     async fn greet(&self, address: SocketAddr) -> Result<SocketAddr, Cause> {
+        let machines = self.identity.revoked().machines().clone();
+        if self.failures.get() > 0
+            && let Some(member) = Introduction::fetch(address, &machines.get(), self.identity.cluster()).await
+        {
+            machines.merge(&member);
+        }
         let outcome = greet(&self.dialer.peer(address), self.identity.cluster(), None).await;
         let HandshakeOutcome::Member(member) = outcome.map_err(|error| Cause::of(address, &error))? else {
             return Err(Cause::Stranger(address));

@@ -96,6 +96,9 @@ pub(crate) async fn run(
         save_credentials(data, &mut machine, &admission, &key)?;
     }
     keys::save_machines(data, &admission.machines)?;
+    if let Some(introduction) = &admission.introduction {
+        saved_cluster::write(data, keys::INTRODUCTION, &json!(introduction).to_string())?;
+    }
     machine.set_hosts(&admission.machines);
 
     if let Some(listeners) = listeners {

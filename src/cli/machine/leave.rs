@@ -1,14 +1,17 @@
 //! `dml leave`: takes this machine out of its cluster.
 
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
 use dml_core::ErrorCode;
 use dml_net::{
+    db,
     transport::identity::machines::Report,
-    view::{MachineRole, NewRemoval},
+    view::{MachineRole, NewRemoval, Role},
 };
 use serde_json::json;
+use tokio::time::{Instant, sleep};
 
+use super::share::open_store;
 use crate::cli::{
     cluster_changes,
     connect::Session,
@@ -17,6 +20,7 @@ use crate::cli::{
 };
 
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) async fn run(session: &Session<'_>) -> Result<(), CliError> {
     let data = &session.connection.data;
@@ -32,7 +36,6 @@ pub(crate) async fn run(session: &Session<'_>) -> Result<(), CliError> {
         true => leave_as_member(session, &machine).await?,
         false => give_up_credentials(session, &machine).await?,
     };
-    saved_cluster::remove_directory(data)?;
     session.console.show(&json!({ "left": machine.name, "role": machine.role }), || {
         format!("This machine has left the cluster. {outcome}")
     })
@@ -41,18 +44,48 @@ pub(crate) async fn run(session: &Session<'_>) -> Result<(), CliError> {
 /// Moves a member's data to the others, which then expel it. Returns a sentence on the outcome.
 async fn leave_as_member(session: &Session<'_>, machine: &Machine) -> Result<String, CliError> {
     let data = &session.connection.data;
-    let removed = format!("It had been removed already, so what only it has is still in {}.", data.display());
-    if keys::machines(data)?.is_removed(&machine.key(data)?.id()) {
-        return Ok(removed);
+    if !keys::machines(data)?.is_removed(&machine.key(data)?.id()) {
+        hand_over(session, machine).await.map_err(|error| match error.has_code(ErrorCode::Revoked) {
+            // It may be only the administrator that has been revoked. The nodes find out.
+            true => error.hint(
+                "if this machine has been removed, run `dml up` until it says so, and then `dml leave`",
+            ),
+            false => error,
+        })?;
     }
-    match cluster_changes::remove_node(session, NewRemoval::new(&machine.name)).await {
-        Ok(_) => Ok(format!("The other members have its data, so you can delete {}.", data.display())),
-        // This code also means that only its administrator has been revoked, so the directory stays as it is.
-        Err(error) if error.has_code(ErrorCode::Revoked) => Err(error.hint(format!(
-            "run `dml cluster remove {}` on another member, unless that has been done",
-            machine.name
-        ))),
-        Err(error) => Err(error),
+    saved_cluster::remove_directory(data)?;
+    let shown = data.display();
+    Ok(match is_drained(data).await {
+        true => format!("The other members have its data, so you can delete {shown}."),
+        false => format!(
+            "It has not handed over its data, so {shown} may have datasets and trainings that the others lack. \
+             Commands now read them there."
+        ),
+    })
+}
+
+async fn hand_over(session: &Session<'_>, machine: &Machine) -> Result<(), CliError> {
+    let mut dbs = session.client.nodes().await?;
+    dbs.retain(|node| node.role == Role::Db);
+    let is_stopped = dbs.iter().any(|db| db.id == machine.name && !db.active);
+    if is_stopped && dbs.iter().filter(|db| db.active).count() < db::Settings::default().replication as usize
+    {
+        return Err(CliError::failed("this member is not running, so it cannot move its data to the others")
+            .hint("start `dml up` here first"));
+    }
+    cluster_changes::remove_node(session, NewRemoval::new(&machine.name)).await.map(drop)
+}
+
+/// Waits for the db node to stop, and returns `true` if its disk has no data left. The others cannot know what it has
+/// stored while it was alone.
+async fn is_drained(data: &Path) -> bool {
+    let deadline = Instant::now() + STOP_TIMEOUT;
+    loop {
+        match open_store(data) {
+            Ok(store) => return db::standalone::is_drained(&*store).unwrap_or(false),
+            Err(_) if Instant::now() < deadline => sleep(Duration::from_millis(100)).await,
+            Err(_) => return false,
+        }
     }
 }
 
@@ -60,7 +93,9 @@ async fn leave_as_member(session: &Session<'_>, machine: &Machine) -> Result<Str
 async fn give_up_credentials(session: &Session<'_>, machine: &Machine) -> Result<String, CliError> {
     let data = &session.connection.data;
     let report = Report { is_leaving: true, ..machine.report(data, Vec::new())? };
-    let Err(error) = machine.send(data, &report, LEAVE_TIMEOUT).await else {
+    let sent = machine.send(data, &report, LEAVE_TIMEOUT).await;
+    saved_cluster::remove_directory(data)?;
+    let Err(error) = sent else {
         return Ok("Its credentials no longer work.".into());
     };
     let why = error.message();

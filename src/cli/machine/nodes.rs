@@ -46,7 +46,7 @@ use super::{
     listeners::{Listener, Listeners},
     local_console,
     location::Locator,
-    registration::Registration,
+    registration::{REMOVED_MEMBER, Registration},
     share::open_store,
     sign_in,
 };
@@ -259,6 +259,9 @@ impl Process<'_> {
             };
             let mut grace = SHUTDOWN_GRACE;
             if matches!(outcome, Ok(Some(_))) {
+                if timeout(MOVE_TIMEOUT, worker.flush()).await.is_err() {
+                    console.eprint("warning: this machine has moved, and may lose the latest rows of prediction logs and of the audit trail");
+                }
                 moved.notify_one();
                 grace = Duration::ZERO;
             }
@@ -280,7 +283,7 @@ impl Process<'_> {
             drop(stopped);
         };
         let served = tokio::select! {
-            ((), served) = join(serve_worker, serve_db(db.as_ref().zip(listeners.db), worker_has_stopped)) => served,
+            ((), served) = join(serve_worker, serve_db(&registration, db.as_ref().zip(listeners.db), worker_has_stopped)) => served,
             () = moved.notified().then(|()| sleep(MOVE_TIMEOUT)) => Ok(()),
         };
         served.and(outcome)
@@ -376,13 +379,12 @@ async fn db_failure(console: &Console, db: Option<&(Db, Identity)>) -> Result<()
     if !matches!(*error, DbError::Removed) {
         return Err(CliError::failed(error.to_string()));
     }
-    console.eprint(
-        "stopping, because this machine is no longer a member; it can join again with an empty directory",
-    );
+    console.eprint(&format!("stopping, because this machine is no longer a member; {REMOVED_MEMBER}"));
     Ok(())
 }
 
 async fn serve_db(
+    registration: &Registration<'_>,
     db: Option<(&(Db, Identity), Listener)>,
     end: oneshot::Receiver<()>,
 ) -> Result<(), CliError> {
@@ -393,6 +395,6 @@ async fn serve_db(
         db.leave().await;
     };
     let server = || server.clone().behind(Default::default()).on_refusal(db.refusal_observer());
-    listener.serve(server, db.router(), end).await;
+    listener.serve(server, registration.with_introduction(db.router()), end).await;
     Ok(())
 }

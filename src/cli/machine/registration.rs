@@ -7,8 +7,9 @@ use std::{
     time::Duration,
 };
 
+use axum::{Router, body::Bytes, routing::post};
 use dml_net::{
-    protocol::clock::cluster_time,
+    protocol::{clock::cluster_time, routes::INTRODUCTION},
     transport::identity::{
         CertificateOptions, ClusterKey, Credentials, Identity, Principal,
         machines::{CertificateId, MachineKey, MachineList, MachineRecord, host_name},
@@ -23,6 +24,9 @@ use crate::cli::{
     error::CliError,
     saved_cluster::{self, ADMINISTRATOR, CLUSTER_KEY, Machine, WORKER, keys},
 };
+
+/// The next steps on a member that has been removed.
+pub(super) const REMOVED_MEMBER: &str = "after `dml leave`, commands read the data that is left in its directory; it can join again with an empty one";
 
 const TICK: Duration = Duration::from_secs(1);
 
@@ -54,8 +58,13 @@ impl<'a> Registration<'a> {
     ) -> Result<Self, CliError> {
         let key = machine.key(data)?;
         if keys::machines(data)?.is_removed(&key.id()) {
-            return Err(CliError::failed("this machine has been removed from the cluster")
-                .hint("to add it again, run `dml join` with a new invitation"));
+            return Err(CliError::failed("this machine has been removed from the cluster").hint(
+                if machine.role == MachineRole::Member {
+                    REMOVED_MEMBER
+                } else {
+                    "to add it again, run `dml join` with a new invitation"
+                },
+            ));
         }
         let name = if machine.role == MachineRole::Member { CLUSTER_KEY } else { WORKER };
         let file = saved_cluster::directory(data).join(name);
@@ -81,6 +90,14 @@ impl<'a> Registration<'a> {
         identity.revoked().machines().merge(&keys::machines(self.data)?);
         self.describe_member(&identity);
         Ok(identity)
+    }
+
+    /// Adds the route with this member's introduction to those of its db node.
+    pub(super) fn with_introduction(&self, db: Router) -> Router {
+        match std::fs::read(saved_cluster::directory(self.data).join(keys::INTRODUCTION)).map(Bytes::from) {
+            Ok(json) => db.route(INTRODUCTION, post(move || async move { json })),
+            Err(_) => db,
+        }
     }
 
     /// Keeps the record and the saved list current. Completes when the machine has been removed.

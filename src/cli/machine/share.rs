@@ -32,7 +32,7 @@ pub(crate) async fn run(
         && (machine.role == MachineRole::Client || args.share && machine.role != MachineRole::Member)
     {
         if !args.share {
-            return super::client::run(console, data, &machine, args.listen).await;
+            return super::client::run(console, data, &machine, args.listen, !connection.no_discovery).await;
         }
         let message =
             format!("this machine is a {} of a cluster, and has nothing to share", machine.role.name());

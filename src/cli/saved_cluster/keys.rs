@@ -12,7 +12,7 @@ use dml_net::{
     protocol::clock::cluster_time,
     transport::identity::{
         Identity, Trust,
-        machines::{CertificateId, MachineKey, MachineList, Report, host_name},
+        machines::{CertificateId, Introduction, MachineKey, MachineList, Report, host_name},
     },
     view::MachineRole,
 };
@@ -23,6 +23,9 @@ use crate::cli::error::CliError;
 
 /// The key of a member or a client. A worker's is in [`WORKER`].
 pub(crate) const KEY: &str = "key.pem";
+
+/// A member's proof of its admission.
+pub(crate) const INTRODUCTION: &str = "introduction.json";
 
 const LIST: &str = "machines.json";
 
@@ -86,6 +89,14 @@ pub(crate) fn save_machines(data: &Path, list: &MachineList) -> Result<(), CliEr
     let path = directory(data).join(LIST);
     address_cache::replace(&path, &merged.to_stored(cluster_id(data)?))
         .map_err(|error| CliError::file(&path, &error))
+}
+
+/// Adds the member at `db` to the saved list, if it has joined since and can prove that.
+pub(super) async fn accept_introduction(data: &Path, db: SocketAddr) -> Result<(), CliError> {
+    match Introduction::fetch(db, &machines(data)?, cluster_id(data)?).await {
+        Some(member) => save_machines(data, &member),
+        None => Ok(()),
+    }
 }
 
 /// Makes a certificate one of a member's, if `key_file` is in that member's directory. Returns the data directory then.

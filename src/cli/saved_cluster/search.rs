@@ -14,7 +14,7 @@ use dml_net::{
 use futures_util::{FutureExt, Stream, StreamExt, stream::FuturesUnordered};
 use program::listen;
 
-use super::{Machine, cluster_id};
+use super::{Machine, cluster_id, keys};
 
 impl Machine {
     /// Searches from this machine's address `own`. Yields addresses of db nodes as each source responds.
@@ -37,6 +37,7 @@ impl Machine {
         let mut search = self.search(cluster_id(data).ok()?, own);
         while let Some(dbs) = search.next().await {
             let probe = async |db: SocketAddr| {
+                keys::accept_introduction(data, db).await.ok()?;
                 let worker = SocketAddr::new(db.ip(), db.port() - 1);
                 let candidate = Self { workers: vec![worker], loopback: None, ..self.clone() };
                 candidate.client(data).ok()?.alive().await.ok().map(|()| worker)

@@ -170,13 +170,10 @@ fn it_expels_the_machines_that_joined_under_the_release() {
     let unused = lost.ok("invite --client");
     first.ok("cluster wait --nodes 3 --timeout 5m");
     let copies = [&*lost, &*worker, &*client].map(copy_of);
-    for machine in [&mut *lost, &mut *asleep] {
-        machine.process.as_ref().unwrap().terminate();
-        machine.wait_for_exit();
-    }
+    lost.stop();
+    asleep.stop();
     let upgrade = |machine: &mut Machine, index: usize| {
-        machine.process.as_ref().unwrap().terminate();
-        machine.wait_for_exit();
+        machine.stop();
         installations[index].upgrade();
         machine.serve("up");
         machine.wait_for_nodes(2, 3);
@@ -203,4 +200,39 @@ fn it_expels_the_machines_that_joined_under_the_release() {
     asleep.serve("up");
     first.wait_for_nodes(2, 3);
     assert_eq!(asleep.json("dataset show penguins")["rows"], 344);
+}
+
+#[test]
+#[ignore = "needs the programs of the release: run tests/upgrade/run.sh"]
+fn it_reports_the_key_of_a_member_that_the_release_removed() {
+    let installations = [(); 2].map(|()| Installation::of_release());
+    let [mut first, mut former] = installations.each_ref().map(Installation::machine);
+    first.serve("up --share");
+    former.serve(&first.ok("invite"));
+    first.ok("cluster wait --nodes 2 --timeout 5m");
+    let remove = format!("cluster remove {}", former.id());
+    first.ok(&remove);
+    former.wait_for_exit();
+    first.stop();
+    installations[0].upgrade();
+    first.serve("up");
+    until(LIMIT, "an alert names the remedy", || {
+        let status = first.json("status").to_string();
+        status.contains(&remove).then_some(()).ok_or(status)
+    });
+    first.ok(&remove);
+    assert_eq!(statuses_with_key(&former, &first), [403; 3]);
+}
+
+#[test]
+#[ignore = "needs the programs of the release: run tests/upgrade/run.sh"]
+fn a_machine_of_the_release_joins_under_a_constrained_root() {
+    let mut first = Machine::local();
+    first.serve("up --share");
+    first.ok("dataset add --example penguins");
+    let installation = Installation::of_release();
+    let mut outdated = installation.machine();
+    outdated.serve(&first.ok("invite"));
+    outdated.ok("cluster wait --nodes 2 --timeout 5m");
+    assert_eq!(outdated.json("dataset show penguins")["rows"], 344);
 }

@@ -83,7 +83,12 @@ async fn remove_db_node(
         // A stolen member cannot be trusted to drain itself.
         let is_dispensable = may_shrink && id != db.state.me.id && survey.require_repaired().is_ok();
         if !(is_expelled || request.force && is_dispensable) {
-            return drain(db, id).await;
+            return drain(db, id).await.map_err(|mut problem| {
+                if expulsion.is_some() && id != db.state.me.id {
+                    problem.detail += &format!("; it keeps its access, so if it is stolen, run `dml cert revoke {id}` and then add --force");
+                }
+                problem
+            });
         }
         Some(format!("{id} has been expelled, and the other db nodes are disconnecting from it"))
     } else if is_removed {

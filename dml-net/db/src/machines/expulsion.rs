@@ -127,6 +127,7 @@ impl Expulsion {
             ));
         }
         warnings.extend(unaware_members(&inventory, &unconfirmed));
+        warnings.extend(shut_out(&inventory).filter(|_| machine.is_member()));
         warnings.extend(review(&inventory, machine));
         Ok(warnings)
     }
@@ -164,6 +165,19 @@ fn unaware_members(inventory: &Inventory, unconfirmed: &[NodeId]) -> Option<Stri
     Some(format!(
         "these members are away, and accept the removed machine until they reach another member: {names}"
     ))
+}
+
+/// Names what a closed list refuses besides the removed machines.
+fn shut_out(inventory: &Inventory) -> Option<String> {
+    let unlisted =
+        inventory.machines().into_iter().filter(|(id, _)| !inventory.list.machines.contains_key(id));
+    let workers = unlisted.filter(|(_, machine)| machine.role == MachineRole::Worker);
+    let workers = named(workers.map(|(_, worker)| worker.node));
+    let workers =
+        workers.map(|names| format!("; these workers are refused until they are upgraded: {names}"));
+    let warning =
+        "any certificates from a copy of cluster.pem, or from `dml cert` before version 0.5, no longer work";
+    inventory.list.is_closed().then(|| format!("{warning}{}", workers.unwrap_or_default()))
 }
 
 /// Lists what a removed member has created, or may have.
@@ -231,6 +245,7 @@ pub(crate) async fn follow_removals(state: Weak<DbState>) {
         let Some(removed) = db.state.inbox.inspect(|node: &Node| node.removed().clone()).await else {
             return;
         };
+        list_earlier_removals(&db, &removed);
         left_at.retain(|id, _| !list.is_removed(id));
         let others = Vec::from_iter(list.current().filter(|(_, machine)| machine.node != db.id()));
         for (id, machine) in others {
@@ -243,6 +258,23 @@ pub(crate) async fn follow_removals(state: Weak<DbState>) {
                 }
             }
         }
+    }
+}
+
+/// Lists the members that release 0.4.0 has removed, so that an alert says that their cluster key is still valid.
+fn list_earlier_removals(db: &Db, removed: &BTreeSet<NodeId>) {
+    let shared = &db.state.machines.list;
+    let list = shared.get();
+    if list.is_closed() || !list.has_members() {
+        return;
+    }
+    let is_unlisted = |node: &String| list.machines.values().all(|machine| machine.node != *node);
+    for node in removed.iter().map(NodeId::to_string).filter(is_unlisted) {
+        let id = keyless_id(&node);
+        shared.update(|list| {
+            list.machines.insert(id, MachineRecord::new(MachineRole::Member, node, None));
+            list.remove(&id, &BTreeSet::new());
+        });
     }
 }
 

@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::{
     JoinError, Trust,
     join::post,
-    machines::{MachineKey, MachineList, host_name},
+    machines::{Introduction, MachineKey, MachineList, host_name},
 };
 use crate::{
     handshake::ClusterId,
@@ -96,6 +96,8 @@ pub struct Admission {
     /// The cluster's machines.
     #[serde(default)]
     pub machines: MachineList,
+    /// For a member: the proof of its admission.
+    pub introduction: Option<Introduction>,
 }
 
 /// An invitation that a db node has found valid.

@@ -55,9 +55,13 @@ impl MachineKey {
 
 /// Returns `true` if the holder of this public key has signed an invitation.
 pub fn verify_signature(public_key: &[u8], invitation: &Secret, signature: &str) -> bool {
+    is_signed(public_key, &signed_message(invitation), signature)
+}
+
+pub(super) fn is_signed(public_key: &[u8], message: &[u8], signature: &str) -> bool {
     let key = UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, public_key);
     let signature = BASE64_STANDARD.decode(signature).unwrap_or_default();
-    key.verify(&signed_message(invitation), &signature).is_ok()
+    key.verify(message, &signature).is_ok()
 }
 
 /// The wording is part of the protocol.

@@ -6,12 +6,14 @@
 //!
 //! Db nodes store the list and exchange it among themselves. Workers and clients keep a copy.
 
+mod introduction;
 mod key;
 mod list;
 mod report;
 mod shared;
 
 pub use self::{
+    introduction::Introduction,
     key::{MachineKey, verify_signature},
     list::{CertificateId, MachineList, MachineRecord, MachineToken, Profile, Standing},
     report::{Report, host_name},

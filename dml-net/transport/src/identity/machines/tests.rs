@@ -4,7 +4,10 @@ use dml_core::{Digest, ErrorCode};
 use dml_net_protocol::view::MachineRole::{self, Client, Member, Worker};
 
 use super::*;
-use crate::{handshake::ClusterId, identity::Secret};
+use crate::{
+    handshake::ClusterId,
+    identity::{ClusterKey, Principal, Secret},
+};
 
 const FOR_OTHERS: MachineToken = MachineToken { ends_with_machine: false, expires_ms: None };
 
@@ -157,4 +160,24 @@ fn a_signature_is_valid_for_one_key_and_one_invitation() {
     assert!(verify_signature(key.public(), &secret, &signature));
     assert!(!verify_signature(other_key.public(), &secret, &signature));
     assert!(!verify_signature(key.public(), &other_secret, &signature));
+}
+
+#[test]
+fn only_a_current_member_can_introduce_another() {
+    let signer = ClusterKey::generate().unwrap().certify(Principal::db(), &[]).unwrap();
+    let CertificateId { name, key } = signer.certificate_id();
+    let excerpt = office().excerpt(&id("db-b"));
+    let signed = serde_json::to_string(&Introduction::sign(&signer, &excerpt).unwrap()).unwrap();
+    let verify = |text: &str, known: &MachineList| {
+        serde_json::from_str::<Introduction>(text).unwrap().verify(known, signer.cluster())
+    };
+    let mut known = MachineList::default();
+    assert_eq!(verify(&signed, &known), None);
+    known.machines.insert(key, MachineRecord::new(Worker, name.clone(), None));
+    assert_eq!(verify(&signed, &known), None);
+    known.machines.insert(key, MachineRecord::new(Member, name, None));
+    assert_eq!(verify(&signed, &known), Some(excerpt));
+    assert_eq!(verify(&signed.replace("db-b", "db-x"), &known), None);
+    known.remove(&key, &BTreeSet::new());
+    assert_eq!(verify(&signed, &known), None);
 }
