@@ -6,6 +6,7 @@ source tests/platforms/toolchain.sh
 full_simulation() {
     DML_SEEDS=5000 run_tests --test it cluster::
     DML_SEEDS=2000 run_tests --test it changes::
+    DML_SEEDS=2000 run_tests --test it machines::clusters_survive_moving_machines
 }
 
 full_injected-bugs() {

@@ -152,6 +152,7 @@ gate_simulation() {
     export DML_FIRST=$((16#${commit:0:12})) DML_SEEDS=100
     echo "seeds $DML_FIRST to $((DML_FIRST + DML_SEEDS - 1))"
     run_tests --test it cluster::clusters_survive_everything
+    run_tests --test it machines::clusters_survive_moving_machines
 }
 
 gate_fuzz() {

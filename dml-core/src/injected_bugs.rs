@@ -141,3 +141,34 @@ impl AckBug {
         false
     }
 }
+
+/// A bug that shows when a machine returns. [`crate::sim::run_with_machines`] must detect each.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[repr(u8)]
+#[non_exhaustive]
+pub enum MachineBug {
+    /// A resource that outlives a prune loses its names.
+    PruneTakesNames = 224,
+    /// A prune counts every use before the latest one that it knows as observed.
+    OrdersUsesByTime,
+    /// A shared cluster presumes a member lost when a new node has its address. This bug is in the runtime.
+    TrustsAddresses,
+    /// Tombstones are collected without a member that is only presumed lost.
+    CollectsWithoutRemoval,
+}
+
+impl MachineBug {
+    /// Like [`inject`], for this bug.
+    #[cfg(feature = "planted")]
+    pub fn inject(self) {
+        INJECTED.store(self as u8, core::sync::atomic::Ordering::SeqCst);
+    }
+
+    /// Returns `true` if this bug is currently injected.
+    pub(crate) fn is_injected(self) -> bool {
+        #[cfg(feature = "planted")]
+        return INJECTED.load(core::sync::atomic::Ordering::Relaxed) == self as u8;
+        #[cfg(not(feature = "planted"))]
+        false
+    }
+}

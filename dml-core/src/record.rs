@@ -24,6 +24,7 @@ use crate::{
     token::Token,
     training::Training,
 };
+pub(crate) use creations::USED;
 pub use names::Names;
 
 /// The type of a record, as presented to users.

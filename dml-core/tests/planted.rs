@@ -16,7 +16,7 @@ use std::{
 };
 
 use dml_core::{
-    injected_bugs::{self, AckBug, BUGS, Bug, HandoffBug},
+    injected_bugs::{self, AckBug, BUGS, Bug, HandoffBug, MachineBug},
     sim::{self, Invariant, Setup},
 };
 
@@ -122,5 +122,29 @@ fn every_injected_acknowledgement_bug_is_detected() {
         let violation = violation.unwrap_or_else(|| panic!("no seed detected {bug:?}"));
         eprintln!("{bug:?}: detected by seed {}: {}", violation.seed, violation.what);
         assert!(sim::run(violation.seed, &setup).is_ok(), "the seed also fails without {bug:?}");
+    }
+}
+
+#[test]
+fn every_injected_machine_bug_is_detected() {
+    let _exclusive = INJECTION.lock();
+    let setup = Setup::default();
+    for (bug, evidence) in [
+        (MachineBug::PruneTakesNames, "did not observe its use"),
+        (MachineBug::OrdersUsesByTime, "did not observe its use"),
+        (MachineBug::TrustsAddresses, "although it has its disk"),
+        (MachineBug::CollectsWithoutRemoval, "is back"),
+    ] {
+        bug.inject();
+        let mut violations =
+            (0..5 * BATCH_SIZE).filter_map(|seed| sim::run_with_machines(seed, &setup).err());
+        let violation = violations.find(|violation| violation.what.contains(evidence));
+        injected_bugs::inject(None);
+        let violation = violation.unwrap_or_else(|| panic!("no seed detected {bug:?}"));
+        eprintln!("{bug:?}: detected by seed {}: {}", violation.seed, violation.what);
+        assert!(
+            sim::run_with_machines(violation.seed, &setup).is_ok(),
+            "the seed also fails without {bug:?}"
+        );
     }
 }

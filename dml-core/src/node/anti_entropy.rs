@@ -99,6 +99,7 @@ impl Node {
         if self.anti_entropy_deadline().is_none_or(|next| next > self.now) {
             return;
         }
+        self.note_replacements();
         self.collect_deleted_segments();
         self.propose_tombstone_gc();
         if self.is_alone() {

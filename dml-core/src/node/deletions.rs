@@ -6,7 +6,7 @@ use crate::{
     injected_bugs::AckBug,
     member::NodeId,
     record::{Names, Record},
-    retention::Marks,
+    retention::{Marks, Uses},
 };
 
 impl Node {
@@ -21,6 +21,10 @@ impl Node {
         let is_new = old.is_none_or(|old| old.body.is_none());
         if let Some(tombstone) = old.filter(|_| is_new) {
             record.names.add_deletions(&tombstone.names);
+            // A replica may learn of this generation without having seen the tombstone.
+            if let Some(removed) = Marks::removed(&tombstone.names) {
+                removed.store_as_removed(&mut record.names);
+            }
         }
         self.creations += 1;
         record.names.add_creation(self.me.id, self.creations, is_new);
@@ -30,7 +34,9 @@ impl Node {
     pub(super) fn delete_record(&mut self, id: Digest) {
         self.catalog.update(id, |record| {
             if record.is_users_data() && !AckBug::DeletesUnobserved.is_injected() {
+                let uses = Uses::of(&record.names);
                 record.delete_observed();
+                uses.store_as_deleted(record);
             } else {
                 record.delete();
             }
@@ -40,12 +46,17 @@ impl Node {
     /// Moves the local replica past a deletion that has not observed all of it, and returns `true` if it did so. `later` is
     /// the tombstone, or a generation after it.
     ///
-    /// Two nodes can both act as a resource's owner, as in a partition. This is what keeps an upload that one of them has
+    /// Two nodes can both act as a resource's owner, as in a partition. This is what keeps an upload or a use that one of them has
     /// acknowledged from being lost to a deletion or a cleanup on the other.
     pub(super) fn outlive_deletion(&mut self, from: NodeId, root: Digest, later: &Record) -> bool {
         let Some(local) = self.catalog.get(&root).filter(|local| local.is_users_data()) else { return false };
         let removed = Marks::removed(&later.names);
-        let is_marked = removed.as_ref().is_some_and(|removed| !removed.includes(&Marks::of(&local.names)));
+        let observed = Uses::removed(later);
+        let misses = |uses: Uses| observed.as_ref().is_some_and(|observed| !observed.includes(&uses));
+        // Unlike the uses, the removed marks say nothing about the generations before theirs.
+        let are_comparable = observed.is_none() || later.life <= local.life + 2;
+        let has_new_mark = |removed: &Marks| are_comparable && !removed.includes(&Marks::of(&local.names));
+        let is_marked = misses(Uses::of(&local.names)) || removed.as_ref().is_some_and(has_new_mark);
         let is_created = local.has_creation_unknown_to(later);
         if !is_marked && !is_created {
             return false;
@@ -54,8 +65,13 @@ impl Node {
         record.outlive(later);
         if let Some(removed) = removed {
             removed.store_as_removed(&mut record.names);
+            // An earlier node's removal lists the current names as deleted.
+            if observed.is_none() {
+                record.names.renew_deleted_names();
+            }
         }
-        if !is_created {
+        // Another deletion may have observed the creations, but not the use.
+        if !is_created || misses(Uses::counted(&record.names)) {
             self.count_creation(&root, &mut record);
         }
         self.catalog.put(root, record);

@@ -101,6 +101,9 @@ pub struct Extension {
     /// [`Effect::Remember`](super::Effect::Remember): the same, to be persisted before the members.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub removed: Vec<NodeId>,
+    /// With a routing row: the members that the sender presumes lost, and would remove.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) removable: Vec<NodeId>,
     /// With a routing row: the names of the resources in it. With [`Effect::Remember`](super::Effect::Remember): the names
     /// to persist for [`Node::restore_names`](super::Node::restore_names).
     #[serde(skip_serializing_if = "Vec::is_empty")]

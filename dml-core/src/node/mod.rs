@@ -33,6 +33,7 @@ mod placement;
 mod protocol;
 mod rebalance;
 mod removal;
+mod replacement;
 mod replica_report;
 mod replication;
 mod restore;
@@ -97,6 +98,7 @@ use name_index::NameIndex;
 use ownership::PendingHandover;
 use peers::PeerState;
 use removal::Removal;
+use replacement::AddressReuse;
 use replication::Deltas;
 use rpc::RpcState;
 use tombstone_gc::TombstoneGc;
@@ -112,6 +114,7 @@ pub struct Node {
     me: Member,
     /// Set if an earlier incarnation of this node had a different address.
     address_changed: bool,
+    address_reuse: AddressReuse,
     /// The time of the current event.
     now: Duration,
     /// The effects that the next call to [`Self::act`] returns.
@@ -131,7 +134,7 @@ pub struct Node {
     first_version: u64,
     /// The sequence number of the last change, incremented with each write.
     change_seq: u64,
-    /// The number of the last creation. It exceeds those of earlier incarnations.
+    /// The number of the last creation or use. It exceeds those of earlier incarnations.
     creations: u64,
     claims: ClaimQueue,
     watches: BTreeMap<Ticket, PendingWatch>,
@@ -214,6 +217,7 @@ impl Node {
             leases: Leases::new(settings.lease, first),
             settings,
             address_changed: false,
+            address_reuse: AddressReuse::Remove,
             now: Duration::ZERO,
             effects: Vec::new(),
             catalog: Catalog::default(),

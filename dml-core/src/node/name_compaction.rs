@@ -23,7 +23,7 @@ impl Node {
             |peer: &PeerState| peer.unsynchronized.as_ref().is_some_and(|roots| !roots.contains(root));
         self.owned.contains(root)
             && self.changed_peers.is_none()
-            && self.missing_members().next().is_none()
+            && self.inactive_peers().next().is_none()
             && self.peers.values().filter(|peer| peer.active).all(was_equal)
     }
 }

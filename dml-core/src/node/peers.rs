@@ -28,6 +28,10 @@ pub(super) struct PeerState {
     pub(super) active: bool,
     /// Set if the peer has ever changed its address.
     pub(super) address_changed: bool,
+    /// The time at which a new node was first seen at the inactive peer's address.
+    pub(super) replaced_at: Option<Duration>,
+    /// The members to whose removal the peer consents. See `replacement.rs`.
+    pub(super) removable: Vec<NodeId>,
     /// Set if tombstones were collected while the peer was inactive. Its delayed batches may predate those
     /// deletions, so they are dropped until it is active again.
     pub(super) missed_tombstone_gc: bool,
@@ -76,6 +80,8 @@ impl PeerState {
             member,
             active: false,
             address_changed: false,
+            replaced_at: None,
+            removable: Vec::new(),
             missed_tombstone_gc: false,
             disk: DiskState::default(),
             level: None,
@@ -178,6 +184,11 @@ impl Node {
         self.peers.iter().filter(|(_, peer)| peer.active).map(|(id, _)| *id).collect()
     }
 
+    /// Returns the IDs of the inactive peers, including those that are presumed lost.
+    pub(super) fn inactive_peers(&self) -> impl Iterator<Item = NodeId> {
+        self.peers.iter().filter(|(_, peer)| !peer.active).map(|(id, _)| *id)
+    }
+
     pub(super) fn is_alone(&self) -> bool {
         !self.peers.values().any(|peer| peer.active)
     }
@@ -237,7 +248,8 @@ impl Node {
         let is_new_address = member.address != peer.member.address;
         let has_moved = peer.address_changed || is_new_address;
         // A restarted peer has lost its in-memory state, so reset everything that was tracked for it.
-        if member.generation > peer.member.generation {
+        let has_restarted = member.generation > peer.member.generation;
+        if has_restarted {
             self.on_contact_lost(member.id);
             self.peers.insert(member.id, PeerState::new(member));
         }
@@ -249,7 +261,10 @@ impl Node {
         peer.offers.clear();
         peer.offers_sent.clear();
         peer.missed_tombstone_gc = false;
-        if is_new_address {
+        peer.replaced_at = None;
+        peer.removable.clear();
+        // The stored incarnation is what rejects an outdated copy of the peer's directory after this node restarts.
+        if is_new_address || has_restarted {
             self.persist_members();
         }
         self.changed_peers.get_or_insert_default().insert(member.id);
@@ -375,6 +390,7 @@ impl Node {
             Message::Row { version, since, changes, full } => {
                 peer.level = Some(extension.level.unwrap_or(FeatureLevel::UNSTATED));
                 if Some(version) >= self.routing.version(from) {
+                    peer.removable = extension.removable;
                     self.on_peer_disk(from, full, extension.is_slow);
                 }
                 self.apply_peer_row(from, version, since, &changes, extension.names);
@@ -499,6 +515,7 @@ impl Node {
         let extension = Extension {
             names: self.names_of(&changes),
             level: Some(FeatureLevel::CURRENT),
+            removable: self.removable_members(),
             is_slow: self.disk.is_slow,
             ..Extension::default()
         };

@@ -27,6 +27,8 @@ pub(super) struct Removal {
     is_confirmed: bool,
     /// Set if this node's drain may leave fewer nodes than the replication factor.
     may_shrink: bool,
+    /// Set if this node serves its replicas although it has been removed.
+    is_salvaging: bool,
 }
 
 /// The reason why a node cannot be removed now.
@@ -86,7 +88,13 @@ impl Node {
     }
 
     pub(super) fn has_left(&self) -> bool {
-        self.removal.removed.contains(&self.me.id)
+        self.removal.removed.contains(&self.me.id) && !self.removal.is_salvaging
+    }
+
+    /// Lets a removed node serve the replicas that it still has. It must have no network.
+    #[doc(hidden)]
+    pub fn salvage(&mut self) {
+        self.removal.is_salvaging = true;
     }
 
     /// Returns `true` if this node wants no new replicas and no ownership.

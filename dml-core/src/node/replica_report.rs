@@ -22,7 +22,7 @@ use crate::{
 pub struct ReplicaReport {
     /// The active nodes, including this one, in the order of their IDs.
     pub active: Vec<Member>,
-    /// The inactive members, except those whose address a new node has taken.
+    /// The inactive members, except those that are presumed lost because a new node has their address.
     pub missing: Vec<NodeId>,
     /// The node's replication factor.
     pub factor: u32,

@@ -7,10 +7,11 @@ use serde::Deserialize;
 use super::{Extended, Extension, Node, Refusal, Request, Response, Ticket};
 use crate::{
     id::Digest,
+    injected_bugs::MachineBug,
     member::NodeId,
     parent::Parent,
-    record::{Metadata, Names, Record},
-    retention::{Mark, Marks, RecordChange, Summary},
+    record::{Metadata, Names, Record, RecordKind},
+    retention::{Mark, Marks, RecordChange, Summary, Uses},
     routing::ReplicaState,
 };
 
@@ -40,8 +41,7 @@ impl Node {
     /// Returns the other nodes whose summaries a plan needs. Fails with the inactive ones if they could hide a resource.
     #[doc(hidden)]
     pub fn peers_to_summarize(&self) -> Result<Vec<NodeId>, Vec<NodeId>> {
-        let absent = self.peers.values().filter(|peer| !peer.active && !self.is_replaced(peer));
-        let absent: Vec<NodeId> = absent.map(|peer| peer.member.id).collect();
+        let absent: Vec<NodeId> = self.missing_members().collect();
         if absent.len() < self.settings.replication.max(1) as usize {
             Ok(self.active_peers())
         } else {
@@ -62,15 +62,13 @@ impl Node {
         self.catalog.get(id).filter(|_| is_removable)
     }
 
-    fn summarize(&self, id: Digest) -> Option<Summary> {
+    pub(crate) fn summarize(&self, id: Digest) -> Option<Summary> {
         let record = self.removable(&id)?;
         let body = record.body.as_ref()?;
         let metadata = record.names.metadata();
         let mut names = record.names.owner_only();
         let plain = record.names.0.iter().filter(|(name, _)| !Metadata::is_annotation(name));
         names.0.extend(plain.map(|(name, at)| (name.clone(), *at)));
-        let dataset =
-            Parent::of(body).map(Parent::dataset).or(body.as_job().map(|job| job.spec.work.dataset()));
         let has_tombstone =
             |(holder, held): &(NodeId, ReplicaState)| *held == ReplicaState::Dead && self.is_active(*holder);
         Some(Summary {
@@ -78,8 +76,9 @@ impl Node {
             kind: body.kind(),
             names,
             marks: Marks::of(&record.names),
+            uses: Uses::of(&record.names),
             bytes: body.as_dataset().map(|dataset| dataset.bytes()),
-            inputs: dataset.into_iter().chain(metadata.inputs::<PredictionInputs>().model_id).collect(),
+            inputs: inputs_of(record).collect(),
             models: self.catalog.finished_models(id).into_iter().collect(),
             is_shared: metadata.readers().next().is_some(),
             is_unsettled: self.is_unfinished(id) || self.routing.holders(&id).iter().any(has_tombstone),
@@ -97,10 +96,6 @@ impl Node {
         time_ms: u64,
     ) -> u64 {
         let is_new = self.catalog.body(&id).is_none();
-        // A replica may learn of this generation without having seen the tombstone.
-        if is_new && let Some(removed) = self.catalog.get(&id).and_then(|old| Marks::removed(&old.names)) {
-            removed.store_as_removed(names);
-        }
         let marks = if let Some(RecordChange::Mark(marks)) = self.request_extension(ticket).retention {
             marks
         } else if is_marked(names) && !name.is_some_and(Metadata::is_annotation) {
@@ -119,8 +114,33 @@ impl Node {
     fn add_marks(&mut self, root: Digest, marks: &Marks, time_ms: u64) {
         if self.removable(&root).is_some() {
             self.catalog.update(root, |record| marks.add_to(&mut record.names, time_ms));
-            self.record_change(root, None);
+            self.count_use(root, time_ms);
         }
+    }
+
+    /// Counts a use of a resource, and of those that a plan would keep for its sake.
+    fn count_use(&mut self, root: Digest, time_ms: u64) {
+        self.creations += 1;
+        if !MachineBug::OrdersUsesByTime.is_injected() {
+            self.catalog.update(root, |record| Uses::add(&mut record.names, self.me.id, self.creations));
+        }
+        self.record_change(root, None);
+        for id in self.dependencies(root) {
+            self.route_notice(RecordChange::Mark(Marks::default()).request(id), time_ms);
+        }
+    }
+
+    /// Returns the inputs of a resource and, for a study, its local trainings.
+    fn dependencies(&self, root: Digest) -> Vec<Digest> {
+        let Some(record) = self.catalog.get(&root) else { return Vec::new() };
+        let mut needed: Vec<Digest> = inputs_of(record).collect();
+        if record.body.as_ref().is_some_and(|body| body.kind() == RecordKind::Study) {
+            let mark = Mark::Study(root).name();
+            let is_result =
+                |id: &Digest| self.catalog.get(id).is_some_and(|it| it.names.0.contains_key(&mark));
+            needed.extend(self.catalog.listed(RecordKind::Training).filter(is_result));
+        }
+        needed
     }
 
     /// Handles a [request](RecordChange::request).
@@ -131,15 +151,28 @@ impl Node {
             return self.respond(ticket, Response::Refused(refusal));
         };
         let is_applied = match change {
-            RecordChange::Mark(marks) => {
-                // A run marks a resource once, however often it reads it.
-                if marks.time(&Mark::Used).is_some() || !own.includes(&marks) {
-                    self.add_marks(root, &marks, time_ms);
+            RecordChange::Mark(marks) if marks == Marks::default() => {
+                // Nothing depends on a prediction or a study. Ignoring them rules out a cycle of these requests.
+                if self.catalog.get(&root).is_some_and(|it| it.dataset().is_some() || it.training().is_some())
+                {
+                    self.count_use(root, time_ms);
                 }
-                // The mark takes effect here, and against any other node's tombstone. Reads need not wait for a disk.
                 return self.respond(ticket, Response::Done);
             }
-            RecordChange::Remove(observed) => observed.includes(&own) && self.remove_unused(root, &observed),
+            RecordChange::Mark(marks) => {
+                let is_by_user = marks.time(&Mark::Used).is_some();
+                // A run marks a resource once, however often it reads it.
+                if is_by_user || !own.includes(&marks) {
+                    self.add_marks(root, &marks, time_ms);
+                }
+                // The mark takes effect at once, and a later plan sees what has come to depend on the resource. Only a plan
+                // on the other side of a partition does not, so only then must the mark survive a crash.
+                if !is_by_user || self.disk.is_full || self.missing_members().next().is_none() {
+                    return self.respond(ticket, Response::Done);
+                }
+                true
+            }
+            RecordChange::Remove(observed) => observed.includes(&own) && self.remove_unused(root, observed),
             RecordChange::RemoveName(name, at) => {
                 let names = self.catalog.get(&root).map(|record| &record.names);
                 names.and_then(|names| names.assigned_at(&name)) == Some(at)
@@ -154,18 +187,37 @@ impl Node {
         }
     }
 
-    fn remove_unused(&mut self, root: Digest, observed: &Marks) -> bool {
-        if self.is_unfinished(root) || self.find_dependent(root, &[root], None).is_some() {
+    fn remove_unused(&mut self, root: Digest, mut observed: Marks) -> bool {
+        let uses = self.catalog.get(&root).map(|record| Uses::of(&record.names)).unwrap_or_default();
+        let is_used =
+            Uses::take_from_condition(&mut observed).is_some_and(|planned| !planned.includes(&uses));
+        if is_used || self.is_unfinished(root) || self.find_dependent(root, &[root], None).is_some() {
             return false;
         }
         self.drop_children(root);
         self.close_job(root);
-        self.delete_record(root);
-        self.catalog.update(root, |tombstone| observed.store_as_removed(&mut tombstone.names));
+        self.catalog.update(root, |record| {
+            // A use that this removal has missed would have stopped it, so the resource must then return under its names.
+            if MachineBug::PruneTakesNames.is_injected() {
+                record.delete_observed();
+            } else {
+                record.delete_sparing_names();
+            }
+            observed.store_as_removed(&mut record.names);
+            uses.store_as_removed(record);
+        });
         self.record_change(root, None);
         self.collect_tombstone_soon(root);
         true
     }
+}
+
+/// Returns the dataset and the model that a resource was computed from.
+fn inputs_of(record: &Record) -> impl Iterator<Item = Digest> + use<> {
+    let of_parent = record.body.as_ref().and_then(Parent::of).map(Parent::dataset);
+    let dataset = of_parent.or(record.job().map(|job| job.spec.work.dataset()));
+    let model = record.job().and_then(|_| record.names.metadata().inputs::<PredictionInputs>().model_id);
+    dataset.into_iter().chain(model)
 }
 
 fn is_marked(names: &Names) -> bool {

@@ -228,6 +228,14 @@ impl Node {
         }
     }
 
+    /// Routes a request of this node's own, whose response is ignored.
+    pub(super) fn route_notice(&mut self, request: Extended<Request>, time_ms: u64) {
+        self.rpc.last_ticket += 1;
+        let ticket = self.rpc.last_ticket;
+        self.set_request_extension(ticket, request.extension);
+        self.route_request(ticket, request.value, time_ms);
+    }
+
     /// Returns the ID of the resource that a record belongs to, if this node knows it.
     fn root_of(&self, id: &Digest) -> Option<Digest> {
         if self.catalog.get(id).is_some() {
@@ -495,7 +503,7 @@ impl Node {
                 }
                 self.send_extended(node, Message::Answer { ticket: peer_ticket, response }, extension);
             }
-            // An internal ticket with no requester belongs to a peer that withdrew or was lost.
+            // An internal ticket with no requester belongs to a notice, or to a peer that withdrew or was lost.
             None if ticket >= FIRST_INTERNAL_TICKET => {}
             None => self.effects.push(Extended::new(super::Effect::Reply(ticket, response), extension)),
         }

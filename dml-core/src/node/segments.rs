@@ -65,10 +65,10 @@ impl Node {
 
     /// Returns `true` if a missing member may hold a segment that this node has had since before its absence.
     pub(super) fn predates_absence(&self, id: &Digest) -> bool {
-        self.tombstone_gc.segments.before_absence.contains(id) && self.missing_members().next().is_some()
+        self.tombstone_gc.segments.before_absence.contains(id) && self.inactive_peers().next().is_some()
     }
 
     fn may_be_on_missing_member(&self, id: &Digest) -> bool {
-        self.predates_absence(id) || self.missing_members().any(|member| self.routes_to(member, id))
+        self.predates_absence(id) || self.inactive_peers().any(|member| self.routes_to(member, id))
     }
 }

@@ -1,5 +1,6 @@
 //! Fixtures for the state machine tests, and the invariants that must hold between events.
 
+mod addresses;
 mod bucket;
 mod changes;
 mod classes;

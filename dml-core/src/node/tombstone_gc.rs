@@ -7,10 +7,10 @@ use alloc::{
 };
 use core::time::Duration;
 
-use super::{Message, Node, peers::PeerState, segments::DeletedSegments};
+use super::{Message, Node, segments::DeletedSegments};
 use crate::{
     id::Digest,
-    injected_bugs::{self, Bug},
+    injected_bugs::{self, Bug, MachineBug},
     member::NodeId,
 };
 
@@ -67,7 +67,7 @@ impl Node {
         // Age alone does not make collection safe. An absent node may hold a live replica for any length of
         // time, and would restore it if no tombstone were left.
         if self.tombstone_gc.proposal.as_ref().is_some_and(|proposal| proposal.deadline > self.now)
-            || !self.all_members_present() && !injected_bugs::is_injected(Bug::BuriesUnasked)
+            || !self.expects_no_member() && !injected_bugs::is_injected(Bug::BuriesUnasked)
         {
             return;
         }
@@ -97,6 +97,10 @@ impl Node {
         if old.is_empty() {
             return;
         }
+        if !self.all_members_present() && !injected_bugs::is_injected(Bug::BuriesUnasked) {
+            // The vote follows later, and passes only once every node knows of the removal.
+            return self.remove_replaced_members();
+        }
         let pending_voters: BTreeSet<NodeId> = self.active_peers().into_iter().collect();
         if pending_voters.is_empty() || injected_bugs::is_injected(Bug::BuriesUnasked) {
             return self.collect_tombstones(old.into_iter().collect());
@@ -108,26 +112,18 @@ impl Node {
         self.tombstone_gc.proposal = Some(GcProposal { dead: old, pending_voters, deadline });
     }
 
-    /// Returns `true` if every member that has not been removed is active or has been replaced.
+    /// Returns `true` if every member that has not been removed is active.
     fn all_members_present(&self) -> bool {
+        self.expects_no_member()
+            && (self.inactive_peers().next().is_none() || MachineBug::CollectsWithoutRemoval.is_injected())
+    }
+
+    /// Returns `true` if every member that has not been removed is active or has been [replaced](super::replacement).
+    fn expects_no_member(&self) -> bool {
         // Nodes that lost their disks also lost their member lists. Among as many nodes as the replication
         // factor, at least one still has its disk and has announced the missing members.
         let has_enough_nodes = self.active_peers().len() + 1 >= self.settings.replication as usize;
-        (has_enough_nodes || !self.settings.expects_others)
-            && self.peers.values().all(|peer| peer.active || self.is_replaced(peer))
-    }
-
-    /// Returns `true` if a new node has the address of an inactive one, which implies that the inactive node
-    /// lost its disk.
-    ///
-    /// A node that previously had another address does not count. It may have this one by chance, because
-    /// containers reuse the addresses of stopped ones.
-    pub(super) fn is_replaced(&self, lost: &PeerState) -> bool {
-        let at = lost.member.address;
-        let is_replacement =
-            |peer: &PeerState| peer.active && !peer.address_changed && peer.member.address == at;
-        let replaced_by_me = !self.address_changed && self.me.address == at;
-        !lost.active && (replaced_by_me || self.peers.values().any(is_replacement))
+        (has_enough_nodes || !self.settings.expects_others) && self.missing_members().next().is_none()
     }
 
     /// Votes on a proposal by returning the tombstones that this node agrees to collect.

@@ -20,11 +20,11 @@ impl Node {
     /// Returns `true` if a list may lack a resource: one that is known to be unreachable, or one that the inactive nodes
     /// have created with all its replicas.
     pub(super) fn may_list_incompletely(&self) -> bool {
-        self.absent_nodes().len() >= self.write_copies().max(1) as usize || self.may_lack_resources()
+        self.missing_members().count() >= self.write_copies().max(1) as usize || self.may_lack_resources()
     }
 
     fn may_lack(&self, replicas: u32, is_relevant: impl Fn(&Digest) -> bool) -> bool {
-        let absent = self.absent_nodes();
+        let absent: BTreeSet<NodeId> = self.missing_members().collect();
         let is_unreachable = |root: &Digest| {
             let holders = self.routing.holders(root);
             holders.iter().all(|(holder, held)| !self.is_active(*holder) && *held == ReplicaState::Alive)
@@ -33,13 +33,5 @@ impl Node {
         };
         let without_row = absent.iter().filter(|id| self.routing.version(**id).is_none()).count();
         !absent.is_empty() && (without_row >= replicas as usize || self.routing.roots().any(is_unreachable))
-    }
-
-    /// Returns the members at whose addresses no node is active.
-    fn absent_nodes(&self) -> BTreeSet<NodeId> {
-        let active = self.peers.values().filter(|peer| peer.active).map(|peer| peer.member.address);
-        let addresses: BTreeSet<_> = active.chain([self.me.address]).collect();
-        let absent = self.peers.values().filter(|peer| !addresses.contains(&peer.member.address));
-        absent.map(|peer| peer.member.id).collect()
     }
 }

@@ -17,6 +17,9 @@ use crate::{id::Digest, ledger::Stamp, member::NodeId};
 /// The start of the names that hold the counters of the creations.
 const CREATED: &str = "!@created=";
 
+/// The start of the names that hold the counters of the uses, to which only a removal by retention yields.
+pub(crate) const USED: &str = "!@used=";
+
 /// The start of the names that hold the counters that deletions have observed.
 const DELETED: &str = "!@deleted=";
 
@@ -54,19 +57,29 @@ impl Names {
 
     /// Records a creation at `node`. `count` must exceed that of all its earlier ones.
     pub(crate) fn add_creation(&mut self, node: NodeId, count: u64, is_new: bool) {
-        // Without its own entry, the creation time would be derived from the counters.
-        self.0.insert(String::new(), self.created_ms());
+        self.pin_creation_time();
         if !is_new {
             for (key, count) in self.creations() {
                 self.assign(format!("{CREATED}{key}"), count);
             }
         }
-        // A node that has given up its replica has not seen its own earlier creations, so it starts another counter.
+        self.raise_counter([CREATED, DELETED], node, count);
+    }
+
+    /// Gives the creation time its own entry, without which it would be derived from the counters.
+    fn pin_creation_time(&mut self) {
+        self.0.insert(String::new(), self.created_ms());
+    }
+
+    /// Sets a node's counter among the names that start with `live`. Deletions keep those counters under `deleted`.
+    pub(crate) fn raise_counter(&mut self, [live, deleted]: [&'static str; 2], node: NodeId, count: u64) {
+        self.pin_creation_time();
+        // A node that has given up its replica has not seen its own earlier counts, so it starts another counter.
         let own = format!("{node}.");
         let find_own = |prefix| self.metadata().with_prefix(prefix).find(|(key, _)| key.starts_with(&own));
-        let name = match find_own(CREATED).or_else(|| find_own(DELETED)) {
-            Some((key, _)) => format!("{CREATED}{key}"),
-            None => format!("{CREATED}{own}{count:x}"),
+        let name = match find_own(live).or_else(|| find_own(deleted)) {
+            Some((key, _)) => format!("{live}{key}"),
+            None => format!("{live}{own}{count:x}"),
         };
         self.assign(name, count);
     }
@@ -80,10 +93,10 @@ impl Names {
         }
     }
 
-    /// Removes the record of creations and deletions, which has a meaning in only one cluster.
+    /// Removes the record of creations, uses and deletions, which has a meaning in only one cluster.
     #[doc(hidden)]
     pub fn clear_creations(&mut self) {
-        let prefixes = [CREATED, DELETED, DELETED_NAMES, REVIVED];
+        let prefixes = [CREATED, USED, DELETED, DELETED_NAMES, REVIVED];
         self.0.retain(|name, _| !prefixes.iter().any(|prefix| name.starts_with(prefix)));
     }
 
@@ -133,6 +146,15 @@ impl Record {
         }
     }
 
+    /// Like [`Self::delete_observed`], but a replica that outlives the deletion keeps the current names.
+    pub(crate) fn delete_sparing_names(&mut self) {
+        self.names.pin_creation_time();
+        for name in Vec::from_iter(self.names.all().map(String::from)) {
+            self.names.0.remove(&name);
+        }
+        self.delete_observed();
+    }
+
     /// Ends the creations so far, so that the next generation replaces the replicas that have no other.
     pub(crate) fn observe_creations(&mut self) {
         self.note_blind_deletions();
@@ -160,7 +182,7 @@ impl Record {
     /// Moves this replica to the first live generation from `later` on.
     pub(crate) fn outlive(&mut self, later: &Self) {
         self.life = later.life | 1;
-        self.names.0.insert(String::new(), self.names.created_ms());
+        self.names.pin_creation_time();
         for (key, count) in self.names.creations() {
             self.names.assign(format!("{CREATED}{key}"), count);
         }

@@ -8,7 +8,7 @@ use alloc::{
 
 use serde::{Deserialize, Serialize};
 
-use super::{Mark, Marks, Protection, Removal, references::References};
+use super::{Mark, Marks, Protection, RecordChange, Removal, Uses, references::References};
 use crate::{
     id::Digest,
     ledger::Key,
@@ -25,6 +25,8 @@ pub struct Summary {
     /// The names, with no other metadata than the owner.
     pub(crate) names: Names,
     pub(crate) marks: Marks,
+    #[serde(default)]
+    pub(crate) uses: Uses,
     /// The size of a dataset.
     pub(crate) bytes: Option<u64>,
     /// The dataset and the model that it was computed from.
@@ -41,10 +43,16 @@ impl Summary {
     pub fn combine(&mut self, other: Self) {
         self.names.merge(other.names);
         self.marks.extend(other.marks);
+        self.uses.extend(other.uses);
         self.inputs.extend(other.inputs);
         self.models.extend(other.models);
         self.is_shared |= other.is_shared;
         self.is_unsettled |= other.is_unsettled;
+    }
+
+    /// Returns the change that removes the resource, unless it has been marked or used since.
+    pub(crate) fn removal(&self) -> RecordChange {
+        RecordChange::Remove(self.uses.add_to_condition(self.marks.clone()))
     }
 
     pub(super) fn owner(&self) -> Option<&str> {

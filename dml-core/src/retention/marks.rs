@@ -70,6 +70,11 @@ impl Mark {
         serde_json::to_string(self).expect("a mark is plain data")
     }
 
+    /// Returns the hidden name that stores the mark.
+    pub(crate) fn name(&self) -> String {
+        format!("{MARKS}{}", self.key())
+    }
+
     pub(crate) fn workflow(&self) -> Option<&Key> {
         if let Self::Temporary(key) | Self::Run(key) = self { Some(key) } else { None }
     }
@@ -78,7 +83,7 @@ impl Mark {
 /// A grow-only set of marks, each with its latest time.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Marks(BTreeMap<String, u64>);
+pub struct Marks(pub(super) BTreeMap<String, u64>);
 
 impl Marks {
     /// Returns the marks for a resource that `actor` creates.
@@ -258,7 +263,7 @@ impl From<Mark> for Marks {
 }
 
 fn store(names: &mut Names, mark: &Mark, at: u64) {
-    names.assign(format!("{MARKS}{}", mark.key()), at);
+    names.assign(mark.name(), at);
 }
 
 /// A change that retention makes to a resource.
@@ -266,9 +271,9 @@ fn store(names: &mut Names, mark: &Mark, at: u64) {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum RecordChange {
-    /// Add these marks.
+    /// Add these marks. Without any, count a use that leaves the resource's age as it is.
     Mark(Marks),
-    /// Delete the resource, unless it has other marks than these.
+    /// Delete the resource, unless it has other marks or uses than these.
     Remove(Marks),
     /// Remove a temporary name, unless it has been assigned again since this time.
     RemoveName(String, u64),

@@ -11,11 +11,13 @@ mod marks;
 mod plan;
 mod protection;
 mod references;
+mod uses;
 
 pub(crate) use self::{
     inputs::{LedgerItem, RunHistory},
     marks::Mark,
     references::References,
+    uses::Uses,
 };
 pub use self::{
     inputs::{LedgerState, Summary},

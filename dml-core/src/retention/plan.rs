@@ -112,11 +112,7 @@ impl Plan {
         reasons.extend(graph.protect(&mut candidates));
         for summary in summaries.values() {
             if candidates.contains(&summary.id) {
-                removals.push(removal(
-                    summary,
-                    RecordChange::Remove(summary.marks.clone()),
-                    graph.stage(summary),
-                ));
+                removals.push(removal(summary, summary.removal(), graph.stage(summary)));
             } else if matches!(policy, Policy::Cleanup) {
                 let names = expired_names(summary, ledger).into_iter();
                 for (at, name) in names.filter(|&(_, name)| !graph.protects_name(summary, name)) {

@@ -67,6 +67,7 @@ impl World<'_> {
                 Ok(()) => {
                     self.check_acknowledged();
                     self.check_copies();
+                    self.check_prunes();
                     self.choose_final_resources();
                     self.enter_phase(Phase::Finishing, FINISH_TIMEOUT);
                 }
@@ -182,8 +183,7 @@ impl World<'_> {
     /// Checks that every node knows the holders and the owner of a resource.
     fn check_routes(&mut self, root: Digest, hosts: &[usize]) -> Result<(), String> {
         let mut holders: Vec<NodeId> = hosts.iter().map(|n| self.hosts[*n].me.id).collect();
-        // Hosts are sorted by address, so the first holder is the owner.
-        let owner = holders[0];
+        let owner = hosts.iter().map(|n| self.hosts[*n].me).min_by_key(|me| me.address).map(|me| me.id);
         holders.sort_unstable();
         for host in 0..self.hosts.len() {
             let Some(Response::Route(route)) = self.query(host, Request::Route { id: root }) else {
@@ -193,7 +193,7 @@ impl World<'_> {
                 route.holders.iter().filter(|holder| holder.held == ReplicaState::Alive && holder.active);
             let mut known: Vec<NodeId> = alive.map(|holder| holder.node).collect();
             known.sort_unstable();
-            if known != holders || route.owner != Some(owner) {
+            if known != holders || route.owner != owner {
                 return Err(format!("host {host} routes {root:?} to {route:?}, but it is on {hosts:?}"));
             }
         }

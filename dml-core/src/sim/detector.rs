@@ -89,8 +89,8 @@ impl World<'_> {
             self.hosts[at].paused_since.is_some_and(|since| since + Duration::from_millis(1_200) < self.now);
         let is_active = reachable && !is_paused && self.hosts[at].node.is_some();
         let other = self.hosts[at].me;
-        let known: Vec<Member> = self.hosts[host].view.values().copied().collect();
-        for member in known.into_iter().filter(|member| member.address.ip() == other.address.ip()) {
+        let known = self.hosts[host].view.values().filter(|member| self.ids[&member.id] == at);
+        for member in Vec::from_iter(known.copied()) {
             if !is_active || member.id != other.id {
                 self.set_peer_active(host, member, false);
             }

@@ -81,7 +81,7 @@ impl World<'_> {
         self.rng.below(self.hosts.len())
     }
 
-    fn random_running_host(&mut self) -> Option<usize> {
+    pub(super) fn random_running_host(&mut self) -> Option<usize> {
         let up: Vec<usize> = (0..self.hosts.len()).filter(|host| self.hosts[*host].is_up()).collect();
         self.rng.choose(&up)
     }
@@ -226,6 +226,7 @@ impl World<'_> {
         let downtime = self.rng.millis_between(SECOND / 2, 30 * SECOND);
         self.crash(host, 0, downtime);
         let disk = self.hosts[host].replace_disk(&mut self.rng);
+        self.machines.tables.iter_mut().for_each(|table| table.on_disk_lost(&disk));
         self.history.record_lost_disk(self.now, disk);
         let id = self.hosts[host].me.id;
         self.ids.insert(id, host);

@@ -33,6 +33,11 @@ impl Clock {
         self.started + Duration::from_micros(elapsed as u64)
     }
 
+    /// Leaves a period that has just ended out of the monotonic time.
+    pub(super) fn skip(&mut self, period: Duration) {
+        self.started += period;
+    }
+
     /// Returns the node's wall clock time in milliseconds since the Unix epoch.
     pub(super) fn wall(&self, now: Duration) -> u64 {
         1_800_000_000_000_u64.saturating_add_signed(now.as_millis() as i64 + self.wall_offset_ms)
@@ -112,17 +117,22 @@ impl Host {
         self.clock.ppm = ppm;
     }
 
+    /// Creates the node `me` from the durable state.
+    pub(super) fn load(&self, me: Member, settings: &crate::node::Settings) -> Node {
+        let records = self.disk.keys().iter().map(|(id, record)| (*id, record.clone()));
+        let mut node = Node::new(settings.clone(), me, records);
+        node.restore_removed(self.removed.iter().copied());
+        node.restore_members(self.known_members.iter().copied());
+        node.restore_names(self.names.clone());
+        node
+    }
+
     /// Starts the node from its durable state.
     pub(super) fn start(&mut self, now: Duration, settings: &crate::node::Settings) {
         self.me.generation += 1;
         self.incarnation += 1;
         self.clock.started = now;
-        let records = self.disk.keys().iter().map(|(id, record)| (*id, record.clone()));
-        let mut node = Node::new(settings.clone(), self.me, records);
-        node.restore_removed(self.removed.iter().copied());
-        node.restore_members(self.known_members.iter().copied());
-        node.restore_names(self.names.clone());
-        self.node = Some(node);
+        self.node = Some(self.load(self.me, settings));
         self.tick_at = None;
         self.paused_since = None;
         self.crash_on_write = None;

@@ -241,6 +241,7 @@ impl World<'_> {
     fn check_update(&mut self, host: usize, key: Digest, record: &Record, recreated: bool) {
         let id = id_of(key, record);
         self.observe_assignment(host, id);
+        self.machines.tables.iter_mut().for_each(|table| table.on_write(id, record));
         if record.body.is_none() {
             self.history.deletions.insert(id, self.now);
         }
@@ -377,6 +378,7 @@ impl World<'_> {
 
     /// Checks a node's response against the state of the cluster.
     pub(super) fn check_response(&mut self, host: usize, ticket: Ticket, response: &Response) {
+        self.machines.tables.iter_mut().for_each(|table| table.on_response(ticket, response));
         self.check_read(host, ticket, response);
         if !self.hosts[host].is_relaying {
             self.check_change((host, self.hosts[host].incarnation, None, ticket), response);

@@ -34,8 +34,10 @@ mod fault_injection;
 mod host;
 mod invariants;
 mod leases;
+mod machines;
 mod network;
 mod observers;
+mod prunes;
 mod reads;
 mod reference;
 mod requests;
@@ -50,6 +52,7 @@ use core::{fmt, time::Duration};
 pub use changes::ChangeCounts;
 pub use coverage::{COVERAGE_POINTS, CoveragePoint};
 pub use fault::{FAULTS, Fault};
+pub use machines::MachineCounts;
 
 use crate::node::Settings;
 use world::World;
@@ -200,7 +203,7 @@ impl core::error::Error for Violation {}
 /// Returns a [`Violation`] if an invariant does not hold. The run is then replayed with tracing enabled, to capture the
 /// events that led to it.
 pub fn run(seed: u64, setup: &Setup) -> Result<Report, Violation> {
-    simulate(seed, setup, false).map(|(report, _)| report)
+    simulate(seed, setup, |_| {}).map(|world| world.report(seed))
 }
 
 /// Like [`run`], while an operator drains, removes, replaces and rebalances nodes during the faults. Failures are always
@@ -212,19 +215,36 @@ pub fn run(seed: u64, setup: &Setup) -> Result<Report, Violation> {
 /// # Errors
 /// As for [`run`].
 pub fn run_with_changes(seed: u64, setup: &Setup) -> Result<(Report, ChangeCounts), Violation> {
-    simulate(seed, &Setup { swim_once_in: 0, ..setup.clone() }, true)
+    let setup = Setup { swim_once_in: 0, ..setup.clone() };
+    let world = simulate(seed, &setup, |world| world.start_operator())?;
+    let counts = world.operator.counts;
+    Ok((world.report(seed), counts))
 }
 
-fn simulate(seed: u64, setup: &Setup, has_changes: bool) -> Result<(Report, ChangeCounts), Violation> {
+/// Like [`run`], while machines change, swap and reuse addresses, sleep for minutes and are cloned. One new node may join.
+///
+/// It also prunes tables while they are used elsewhere, and checks that a prune yields to every use that it has not
+/// observed, and to nothing else.
+///
+/// # Errors
+/// As for [`run`].
+pub fn run_with_machines(seed: u64, setup: &Setup) -> Result<(Report, MachineCounts), Violation> {
+    let world = simulate(seed, setup, |world| world.start_machine_faults())?;
+    let counts = world.machines.counts;
+    Ok((world.report(seed), counts))
+}
+
+fn simulate<'a>(seed: u64, setup: &'a Setup, prepare: fn(&mut World<'_>)) -> Result<World<'a>, Violation> {
     let mut world = World::new(seed, setup, false);
-    world.run(has_changes);
+    prepare(&mut world);
+    world.run();
     if world.violation.is_none() {
-        let counts = world.operator.counts;
-        return Ok((world.report(seed), counts));
+        return Ok(world);
     }
     let silent = Setup { trace: None, ..setup.clone() };
     let mut replay = World::new(seed, &silent, true);
-    replay.run(has_changes);
+    prepare(&mut replay);
+    replay.run();
     let trail = replay.recent_trace();
     let broken = replay.violation.or(world.violation).expect("the first run had a violation");
     Err(Violation { invariant: broken.invariant, what: broken.detail, seed, time: world.now, trail })

@@ -48,6 +48,7 @@ pub(super) struct SimNetwork {
     /// Number of partitions so far, which identifies the current one.
     partition: u32,
     pub(super) slow: BTreeSet<Endpoint>,
+    pub(super) asleep: BTreeSet<Endpoint>,
 }
 
 impl SimNetwork {
@@ -58,7 +59,8 @@ impl SimNetwork {
 
     /// Returns `true` if the link from `from` to `to` is up.
     pub(super) fn can_send(&self, from: Endpoint, to: Endpoint) -> bool {
-        !self.cut.contains(&(from, to)) && self.side(from) == self.side(to)
+        let is_asleep = self.asleep.contains(&from) || self.asleep.contains(&to);
+        !is_asleep && !self.cut.contains(&(from, to)) && self.side(from) == self.side(to)
     }
 
     /// Returns `true` if the link is up in both directions.
@@ -105,7 +107,7 @@ impl SimNetwork {
 
     /// Returns `true` if there is no cut link and no partition.
     pub(super) fn is_fully_connected(&self) -> bool {
-        self.cut.is_empty() && self.sides.is_empty()
+        self.cut.is_empty() && self.sides.is_empty() && self.asleep.is_empty()
     }
 
     /// Ends all network faults.
@@ -113,6 +115,7 @@ impl SimNetwork {
         self.cut.clear();
         self.sides.clear();
         self.slow.clear();
+        self.asleep.clear();
         self.rates = FaultRates::default();
     }
 

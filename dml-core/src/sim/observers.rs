@@ -98,8 +98,11 @@ impl World<'_> {
         let holds = |host: usize, root: &Digest| {
             self.hosts[host].is_up() && self.hosts[host].disk.durable().contains_key(root)
         };
-        // Hosts are sorted by address, so the first holder is the owner.
-        let owner = |root: &Digest| (0..self.hosts.len()).find(|host| holds(*host, root));
+        let owner = |root: &Digest| {
+            (0..self.hosts.len())
+                .filter(|host| holds(*host, root))
+                .min_by_key(|host| self.hosts[*host].me.address)
+        };
         let mut outstanding = self.history.all_leases.values().filter(|(_, until)| *until > self.now);
         if self.hosts.len() > 1 && outstanding.any(|(root, _)| owner(root) == Some(host)) {
             self.cover(CoveragePoint::OwnerDiedWithLeases);

@@ -119,10 +119,11 @@ impl World<'_> {
 
     /// Delivers a request to its node.
     pub(super) fn on_request(&mut self, ticket: Ticket) {
+        let is_shut_out = self.requests.get(&ticket).is_some_and(|pending| self.is_shut_out(pending.host));
         let Some(pending) = self.requests.get_mut(&ticket) else { return };
         let host = pending.host;
         let from = pending.from;
-        if self.hosts[host].node.is_none() {
+        if self.hosts[host].node.is_none() || is_shut_out {
             // The host refuses the connection.
             if self.network.can_send(Endpoint::Host(host), from) {
                 self.schedule_in(

@@ -32,6 +32,7 @@ impl World<'_> {
         }
         let now = self.now;
         self.hosts[host].start(now, &self.settings);
+        self.configure_machine(host);
         self.trace(|| alloc::format!("host {host} starts"));
         self.history.mark_unstable(now);
         self.observe_stale_replicas(host);
@@ -409,7 +410,7 @@ impl World<'_> {
         self.deliver(host, incarnation, Box::new(event.into()), None, true);
     }
 
-    fn send(&mut self, host: usize, to: NodeId, envelope: Extended<Envelope>) {
+    pub(super) fn send(&mut self, host: usize, to: NodeId, envelope: Extended<Envelope>) {
         let Some(at) = self.ids.get(&to).copied() else {
             return self.violate(Invariant::Watchdog, || {
                 alloc::format!("host {host} sends to the unknown node {to}")

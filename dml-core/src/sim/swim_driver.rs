@@ -54,7 +54,6 @@ impl World<'_> {
         let me = self.hosts[host].me;
         let incarnation = self.hosts[host].incarnation;
         let known = self.hosts[host].known_members.iter().map(|known| known.member);
-        let known: Vec<Member> = known.filter(|member| member.id != me.id).collect();
         let swim = Swim::new(me, settings, self.rng.next_u64(), known);
         self.detector.swim_nodes.insert(host, SwimNode { swim, incarnation, tick_at: None });
         self.resolve(host, incarnation);

@@ -20,6 +20,7 @@ use super::{
     fault_injection::{self, Recovery},
     host::Host,
     invariants::{BrokenInvariant, ClusterHistory},
+    machines::{MachineEvent, Machines},
     network::SimNetwork,
     requests::{InFlightRequest, RequestResult},
     worker::{SimWorker, WorkerStep},
@@ -49,7 +50,7 @@ pub(super) enum SimEvent {
     },
     /// A request arrives.
     Request(Ticket),
-    /// A read of an acknowledged change arrives.
+    /// A request arrives without crossing the network, such as the read of an acknowledged change.
     Read { host: usize, incarnation: u64, event: Box<Extended<Event>> },
     /// A runtime measures whether its disk is slow.
     MeasureDisk(usize),
@@ -81,6 +82,8 @@ pub(super) enum SimEvent {
     LongOutage,
     /// A step in changing the cluster.
     Change(ChangeEvent),
+    /// A step in the faults of machines.
+    Machine(MachineEvent),
     /// A fault ends.
     Recover(Recovery),
     /// The progress of the current phase is checked.
@@ -133,13 +136,14 @@ pub(super) struct World<'a> {
     pub(super) coverage: BTreeMap<CoveragePoint, u64>,
     pub(super) history: ClusterHistory,
     pub(super) operator: Operator,
+    pub(super) machines: Machines,
     pub(super) violation: Option<BrokenInvariant>,
     /// The latest trace lines, newest first, if tracing is enabled.
     trail: Option<VecDeque<String>>,
 }
 
 /// The port on which db nodes listen.
-const PORT: u16 = 7301;
+pub(super) const PORT: u16 = 7301;
 
 /// An event limit that no healthy run reaches.
 const MAX_EVENTS: u64 = 2_000_000;
@@ -191,6 +195,7 @@ impl<'a> World<'a> {
             coverage: BTreeMap::new(),
             history: ClusterHistory::default(),
             operator: Operator::default(),
+            machines: Machines::default(),
             violation: None,
             trail: traced.then(VecDeque::new),
             rng,
@@ -292,12 +297,8 @@ impl<'a> World<'a> {
         self.trail.iter().flatten().rev().cloned().collect()
     }
 
-    /// Runs until the last phase ends or an invariant is violated. If `has_changes` is set, an operator changes the
-    /// cluster during the faults.
-    pub(super) fn run(&mut self, has_changes: bool) {
-        if has_changes {
-            self.start_operator();
-        }
+    /// Runs until the last phase ends or an invariant is violated.
+    pub(super) fn run(&mut self) {
         while self.violation.is_none() && self.phase != Phase::Done {
             let Some(((time, _), event)) = self.queue.pop_first() else {
                 return self.violate(super::Invariant::Liveness, || "the event queue is empty".into());
@@ -343,6 +344,7 @@ impl<'a> World<'a> {
             SimEvent::Fault => {}
             SimEvent::LongOutage => self.start_long_outage(),
             SimEvent::Change(event) => self.on_change_event(event),
+            SimEvent::Machine(event) => self.on_machine_event(event),
             SimEvent::Recover(recovery) => self.recover(recovery),
             SimEvent::CheckProgress => self.check_progress(),
         }

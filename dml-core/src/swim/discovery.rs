@@ -1,7 +1,7 @@
 //! Peer discovery: decides when to contact discovered addresses and previously known members, and which addresses are
 //! next.
 
-use crate::seeded_rng::SeededRng;
+use crate::{member::Member, seeded_rng::SeededRng};
 use alloc::vec::Vec;
 use core::{net::SocketAddr, time::Duration};
 
@@ -15,6 +15,9 @@ const FAST_RETRY_WINDOW: Duration = Duration::from_secs(60);
 pub(super) struct PeerDiscovery {
     me: SocketAddr,
     addresses: Vec<SocketAddr>,
+    /// If this node has moved: the earlier addresses of all members, including its own. They may have been dealt out anew, so
+    /// it greets them in turn while it is alone.
+    former: Vec<SocketAddr>,
     /// Index of the address at which the next round of handshakes starts.
     cursor: usize,
     last_round: Option<Duration>,
@@ -24,9 +27,12 @@ pub(super) struct PeerDiscovery {
 }
 
 impl PeerDiscovery {
-    pub(super) fn new(me: SocketAddr) -> Self {
+    pub(super) fn new(me: Member, known: &[Member]) -> Self {
+        let has_moved = known.iter().any(|member| member.id == me.id && member.address != me.address);
+        let former = known.iter().map(|member| member.address);
         Self {
-            me,
+            me: me.address,
+            former: former.filter(|address| has_moved && *address != me.address).collect(),
             addresses: Vec::new(),
             cursor: 0,
             last_round: None,
@@ -84,9 +90,13 @@ impl PeerDiscovery {
         let after = self.addresses.iter().skip(self.cursor);
         let before = self.addresses.iter().take(self.cursor);
         let unknown = after.chain(before).filter(|address| active_addresses.binary_search(address).is_err());
-        let batch: Vec<_> = unknown.copied().take(settings.greet_to).collect();
+        let mut batch: Vec<_> = unknown.copied().take(settings.greet_to).collect();
         if let Some(next) = batch.last().and_then(|last| self.addresses.binary_search(last).ok()) {
             self.cursor = next + 1;
+        }
+        if let Some(former) = self.former.first().copied().filter(|_| !self.joined) {
+            self.former.rotate_left(1);
+            batch.extend((!batch.contains(&former)).then_some(former));
         }
         batch
     }

@@ -139,6 +139,8 @@ impl Swim {
     /// from. `seed` drives the random choices and should differ between nodes.
     pub fn new(me: Member, settings: Settings, seed: u64, known: impl IntoIterator<Item = Member>) -> Self {
         let settings = settings.clamped();
+        let known: Vec<Member> = known.into_iter().collect();
+        let discovery = PeerDiscovery::new(me, &known);
         Self {
             me,
             settings,
@@ -146,7 +148,7 @@ impl Swim {
             outbox: FocaOutput::default(),
             timers: TimerQueue::default(),
             table: MemberTable::new(known.into_iter().filter(|member| member.id != me.id)),
-            discovery: PeerDiscovery::new(me.address),
+            discovery,
             rng: SeededRng::new(!seed),
             refusals: BTreeMap::new(),
             suspect_responses: BTreeMap::new(),

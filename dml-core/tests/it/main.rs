@@ -2,6 +2,7 @@
 
 mod changes;
 mod cluster;
+mod machines;
 mod membership;
 mod serving;
 mod simulation;

@@ -140,7 +140,7 @@ fn edits_and_metadata_are_compacted_once_all_nodes_can() {
     for day in 0..=40_usize {
         net.now += Duration::from_millis(1);
         let edit = format!(r#"{{"sequence":{day},"change":{{"tags":{{"day":"{day}"}}}}}}"#);
-        let marks = if day == 0 { 0 } else { 2 };
+        let marks = if day == 0 { 0 } else { 3 };
         assert_eq!(names(&net, 2).0.len(), 3 + marks + 2 * day);
         for name in [Metadata::edit_name(&edit), Metadata::notes_name(&[day])] {
             let peer = net.nodes.get_mut(&1).unwrap().peers.get_mut(&NodeId::new(2)).unwrap();
@@ -151,8 +151,8 @@ fn edits_and_metadata_are_compacted_once_all_nodes_can() {
     let names = names(&net, 2);
     assert_eq!(
         names.0.len(),
-        8,
-        "the creation with its time, the name, an edit with its two marks, the notes and the marker"
+        9,
+        "the creation with its time, the name, an edit with its two marks and its counter, the notes and the marker"
     );
     assert_eq!(names.metadata().notes::<Vec<u32>>(), [40]);
     net.assert_converged(2);

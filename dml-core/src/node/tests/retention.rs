@@ -180,3 +180,199 @@ fn marks_are_golden_and_their_tombstones_last_only_a_minute() {
         assert_eq!((net.holders(id).len(), net.holders(deleted).len()), (0, usize::from(nodes)));
     }
 }
+
+const PRUNE_ALL: Policy = Policy::Prune { until_ms: u64::MAX, owner: None };
+
+fn prune(net: &mut TestCluster) {
+    let removals = plan(net, &PRUNE_ALL);
+    assert!(!removals.is_empty() && removals.into_iter().all(|removal| apply(net, removal)));
+}
+
+fn heal(net: &mut TestCluster) {
+    net.partition(&[]);
+    net.advance(20);
+    net.assert_converged(3);
+}
+
+/// Returns `true` if a name resolves to a resource on every node.
+fn resolves(net: &mut TestCluster, name: &str, body: &Body) -> bool {
+    let find = Request::Find { kind: body.kind(), text: name.into() };
+    (1..=3).all(|at| net.request(at, find.clone()) == Response::Found(body.id()))
+}
+
+/// Marks a resource, as a training, a study, a prediction, a task or a registration does with its inputs.
+fn mark_used(net: &mut TestCluster, at: u8, body: Body) {
+    let request = RecordChange::Mark(Marks::used_by(&user("hr"))).request(body.id());
+    let ticket = net.send_extended(at, request.value, request.extension);
+    assert_eq!(net.replies[&ticket], Response::Done);
+}
+
+fn edit(net: &mut TestCluster, at: u8, body: Body) {
+    let name = Some(Metadata::edit_name(&format!("tag {at}")));
+    assert_eq!(net.request(at, Request::Create { body, name }), Response::Done);
+}
+
+fn add_name(net: &mut TestCluster, at: u8, body: Body) {
+    create(net, at, body, &format!("name {at}"), Some(&user("hr")));
+}
+
+/// Returns a cluster with the table `sales`, and with node 3 cut off.
+fn partitioned_table() -> TestCluster {
+    let mut net = TestCluster::new(3);
+    create(&mut net, 1, table(0), "sales", Some(&user("hr")));
+    net.partition(&[3]);
+    net.advance(1);
+    net
+}
+
+#[test]
+fn a_use_on_the_other_side_of_a_partition_keeps_a_pruned_table_and_its_name() {
+    for (kind, use_at) in [mark_used, edit, add_name].into_iter().enumerate() {
+        for has_later_use in [false, true] {
+            let mut net = partitioned_table();
+            use_at(&mut net, 3, table(0));
+            net.advance(1);
+            if has_later_use {
+                use_at(&mut net, 1, table(0));
+            }
+            prune(&mut net);
+            net.advance(60);
+            heal(&mut net);
+            assert!(resolves(&mut net, "sales", &table(0)), "use {kind}, later use: {has_later_use}");
+            prune(&mut net);
+            net.advance(60);
+            assert!(net.holders(table(0).id()).is_empty(), "a prune that has observed the use is final");
+        }
+    }
+}
+
+#[test]
+fn an_earlier_use_that_arrives_after_the_plan_stops_the_removal() {
+    let mut net = partitioned_table();
+    mark_used(&mut net, 3, table(0));
+    net.advance(1);
+    mark_used(&mut net, 1, table(0));
+    let outdated = plan(&net, &PRUNE_ALL).remove(0);
+    heal(&mut net);
+    assert!(!apply(&mut net, outdated));
+}
+
+#[test]
+fn a_use_is_durable_before_it_is_acknowledged_in_a_partition() {
+    let mut node = partitioned_table().nodes.remove(&3).unwrap();
+    let request = RecordChange::Mark(Marks::used_by(&user("hr"))).request(table(0).id());
+    let event = Event::Request { ticket: 9, request: request.value, time_ms: 0 };
+    node.ingest_extended(node.now, Extended::new(event, request.extension));
+    let done = Effect::Reply(9, Response::Done);
+    assert!(!node.act().contains(&done));
+    assert!(node.handle(node.now, Event::Persisted(node.write_seq)).contains(&done));
+}
+
+#[test]
+fn a_resource_that_outlives_a_prune_keeps_what_it_depends_on() {
+    for (edited, expected) in
+        [(1, [true, true, false, false]), (2, [true, true, true, false]), (3, [true, true, false, true])]
+    {
+        let mut net = TestCluster::new(3);
+        let (dataset, training) = dataset_and_training();
+        let spec = StudySpec {
+            training: TrainingSpec { models: Vec::new(), ..training.as_training().unwrap().spec.clone() },
+            spaces: Vec::new(),
+            strategy: study::Strategy::Random,
+            trials: 1,
+            reduction: 1,
+            metric: "rmse".into(),
+            keep: 1,
+            search: Plan::sequential(1),
+        };
+        let study = Body::Study(Study { spec, priority: 0, stops: 0 });
+        let bodies = [dataset, training, study, prediction(Digest::of(b"model"), 1)];
+        let ids = bodies.clone().map(|body| create(&mut net, 1, body, "x", Some(&user("hr"))));
+        net.run_workers(&[1]);
+        assert!(apply(&mut net, (ids[1], RecordChange::Mark(retention::Mark::Study(ids[2]).into()))));
+        let model = net.nodes[&1].catalog.finished_models(ids[1])[0];
+        let inputs = Metadata::inputs_name(&BTreeMap::from([("model_id", model)]));
+        create(&mut net, 1, bodies[3].clone(), &inputs, None);
+
+        net.partition(&[3]);
+        edit(&mut net, 3, bodies[edited].clone());
+        prune(&mut net);
+        heal(&mut net);
+        assert_eq!(bodies.map(|body| resolves(&mut net, "x", &body)), expected);
+    }
+}
+
+#[test]
+fn an_unused_replica_does_not_undo_the_prune_of_a_later_generation() {
+    for is_pruned_twice in [false, true] {
+        let mut net = TestCluster::new(3);
+        let id = create(&mut net, 1, table(0), "sales", Some(&user("hr")));
+        edit(&mut net, 1, table(0));
+        net.partition(&[3]);
+        if is_pruned_twice {
+            prune(&mut net);
+        } else {
+            net.request(1, Request::Delete { id, name: None });
+        }
+        net.advance(1);
+        add_name(&mut net, 1, table(0));
+        prune(&mut net);
+        heal(&mut net);
+        assert!(net.nodes.values().all(|node| node.catalog.body(&id).is_none()));
+    }
+}
+
+#[test]
+fn a_use_does_not_undo_an_explicit_deletion() {
+    let mut net = partitioned_table();
+    edit(&mut net, 3, table(0));
+    net.request(1, Request::Delete { id: table(0).id(), name: None });
+    heal(&mut net);
+    assert!(net.nodes.values().all(|node| node.catalog.body(&table(0).id()).is_none()));
+}
+
+#[test]
+fn the_prune_of_an_earlier_node_yields_only_to_a_use() {
+    for is_used in [false, true] {
+        let mut net = TestCluster::new(3);
+        let id = create(&mut net, 1, table(0), "sales", Some(&user("hr")));
+        edit(&mut net, 1, table(0));
+        net.partition(&[3]);
+        if is_used {
+            edit(&mut net, 3, table(0));
+        }
+        for node in net.nodes.values_mut().take(2) {
+            node.catalog.update(id, |record| {
+                let observed = Marks::of(&record.names);
+                record.delete_observed();
+                observed.store_as_removed(&mut record.names);
+            });
+            node.record_change(id, None);
+        }
+        heal(&mut net);
+        assert_eq!(resolves(&mut net, "sales", &table(0)), is_used);
+    }
+}
+
+#[test]
+fn a_prune_yields_to_a_use_at_an_earlier_node() {
+    let mut net = partitioned_table();
+    let mark = |record: &mut Record| Marks::used_by(&user("hr")).add_to(&mut record.names, 2000);
+    net.nodes.get_mut(&3).unwrap().catalog.update(table(0).id(), mark);
+    prune(&mut net);
+    heal(&mut net);
+    assert!(resolves(&mut net, "sales", &table(0)));
+}
+
+#[test]
+fn the_counters_of_uses_are_golden() {
+    let mut net = TestCluster::new(1);
+    let id = create(&mut net, 1, table(0), "sales", None);
+    let entry = |net: &TestCluster, name: &str| net.nodes[&1].record(&id).unwrap().names.0[name];
+    edit(&mut net, 1, table(0));
+    edit(&mut net, 1, table(0));
+    assert_eq!(entry(&net, "!@used=db-000000000001.100000002"), 0x1_0000_0003);
+    prune(&mut net);
+    let names = ["!@deleted=use.db-000000000001.100000002", "!@deleted=use.changed", "!@deleted=uses"];
+    assert_eq!(names.map(|name| entry(&net, name)), [0x1_0000_0003, 1001, 2]);
+}
