@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use dml_core::{
-    Digest,
+    Digest, NodeId,
     ledger::Stamp,
     node::{Node, Request},
 };
@@ -45,6 +45,10 @@ impl ContentHost for Inbox {
 
     async fn is_isolated(&self) -> bool {
         self.inspect(Node::is_isolated).await.unwrap_or(false)
+    }
+
+    async fn replaced_members(&self) -> Vec<NodeId> {
+        self.inspect(Node::replaced_members).await.unwrap_or_default()
     }
 
     async fn owned_contents(&self) -> Vec<(Digest, Stamp)> {

@@ -13,6 +13,8 @@
 //! | Shut down | [`Db::leave`] |
 
 mod activity;
+#[cfg(test)]
+mod address_tests;
 mod admission;
 mod allgather;
 mod attachments;
@@ -125,7 +127,8 @@ pub enum DbError {
     /// The node has been removed from its cluster.
     #[error(
         "this db node has been removed from the cluster: to add its machine again, start with an empty data \
-         directory, and with a new certificate if it has its own"
+         directory, and with a new certificate if it has its own; keep the old directory if it may have the only \
+         replica of something, which `dml --data DIRECTORY` can read"
     )]
     Removed,
     /// The node's certificate or key cannot be used.
@@ -283,7 +286,14 @@ impl Db {
         let mut node = Node::from_stored(settings, me, records);
         node.restore_removed(saved_list::<NodeId>(&*store, REMOVED_KEY)?);
         if node.removed().contains(&id) {
-            return Err(DbError::Removed);
+            // Without a network, its replicas cannot undo a deletion, and they may be the last ones.
+            if network.is_some() || node.replica_count() == 0 {
+                return Err(DbError::Removed);
+            }
+            tracing::warn!(
+                "this directory is that of a removed db node, and may have data that its cluster has deleted"
+            );
+            node.salvage();
         }
         let known: Vec<KnownMember> = saved_list(&*store, MEMBERS_KEY)?;
         node.restore_members(known.iter().copied());
@@ -395,7 +405,11 @@ impl Db {
 
     /// Returns all other db nodes that this one has ever seen, except those that have been removed.
     pub fn neighbors(&self) -> Vec<Neighbor> {
-        self.state.membership.as_ref().map(Membership::nodes).unwrap_or_default()
+        let mut nodes = self.state.membership.as_ref().map(Membership::nodes).unwrap_or_default();
+        if self.is_full_member() {
+            nodes::mark_displaced(&mut nodes, self.address());
+        }
+        nodes
     }
 
     /// Announces to the other db nodes that this one is leaving, so that they need not detect a failure.

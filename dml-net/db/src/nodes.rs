@@ -1,7 +1,7 @@
 //! A db node's `GET /v1/nodes` handler. It lists all nodes as this node sees them or, on request, as each db
 //! node reports itself.
 
-use std::time::Duration;
+use std::{net::SocketAddr, time::Duration};
 
 use axum::extract::{Query, State};
 use dml_core::{node::Request, swim::Health};
@@ -17,7 +17,10 @@ use dml_net_transport::{
 use futures_util::future::join_all;
 use serde::Deserialize;
 
-use crate::{Db, membership::Membership};
+use crate::{
+    Db,
+    membership::{Membership, Neighbor},
+};
 
 /// Timeout for another db node to report its status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -43,7 +46,7 @@ pub(super) async fn list(
     let stopped = || Problem::unavailable("this db node has stopped");
     let mut items = vec![NodeDetails::from(local_status(&db).await.ok_or_else(stopped)?)];
     if !query.here {
-        let others = db.neighbors();
+        let others = other_members(&db).await.ok_or_else(stopped)?;
         let ids: Vec<_> = others.iter().map(|other| other.member.id).collect();
         let loads =
             db.state.inbox.inspect(move |node| ids.iter().map(|id| node.load(*id)).collect::<Vec<_>>());
@@ -54,7 +57,9 @@ pub(super) async fn list(
             let view = NodeView::db(&id.to_string(), address, other.health, load, other.age);
             let peer = db.state.message_sender.as_ref().filter(|_| query.each && view.active);
             match peer.and_then(|message_sender| message_sender.peer(id)) {
-                Some(peer) => NodeView { age_ms: view.age_ms, ..remote_status(&peer).await.unwrap_or(view) },
+                Some(peer) => {
+                    NodeView { age_ms: view.age_ms, ..remote_status(&peer, &view.id).await.unwrap_or(view) }
+                }
                 None => view,
             }
         });
@@ -77,10 +82,37 @@ pub(super) async fn list(
     Ok(Json(NodeList { page: Page { items, next_cursor: None }, has_removals }))
 }
 
-/// Fetches the status that another node reports for itself.
-async fn remote_status(peer: &Peer) -> Option<NodeView> {
+/// Returns the other db nodes. In a shared cluster, those include the members that have been away since before this one joined.
+async fn other_members(db: &Db) -> Option<Vec<Neighbor>> {
+    let Some(membership) = db.state.membership.as_ref().filter(|_| db.is_full_member()) else {
+        return Some(db.neighbors());
+    };
+    let members = db.state.inbox.inspect(|node| Vec::from_iter(node.members())).await?;
+    let mut others = db.neighbors();
+    for (member, is_active) in members {
+        if !is_active && others.iter().all(|other| other.member.id != member.id) {
+            others.push(Neighbor { member, health: Health::Failed, age: membership.uptime() });
+        }
+    }
+    others.sort_by_key(|other| other.member.id);
+    Some(others)
+}
+
+/// Counts a stopped member as failed once another has its address. It is not just restarting, so it needs an alert.
+pub(super) fn mark_displaced(nodes: &mut [Neighbor], own: SocketAddr) {
+    let active = nodes.iter().filter(|node| node.health.is_active());
+    let taken: Vec<SocketAddr> = active.map(|node| node.member.address).chain([own]).collect();
+    for node in nodes {
+        if node.health == Health::Left && taken.contains(&node.member.address) {
+            node.health = Health::Failed;
+        }
+    }
+}
+
+/// Fetches the status that another node reports for itself, unless a third one has taken its address.
+async fn remote_status(peer: &Peer, id: &str) -> Option<NodeView> {
     let (_, bytes) = call(peer, &RpcRequest::get("/v1/nodes?here=true"), STATUS_TIMEOUT).await.ok()?;
-    serde_json::from_slice::<Page<NodeView>>(&bytes).ok()?.items.pop()
+    serde_json::from_slice::<Page<NodeView>>(&bytes).ok()?.items.pop().filter(|view| view.id == id)
 }
 
 /// Returns this node's status, or `None` if it has stopped.

@@ -150,6 +150,11 @@ impl Inbox {
         }
     }
 
+    /// Changes a setting of the state machine, without waiting for that.
+    pub(super) fn configure(&self, change: fn(&mut Node)) {
+        send_soon(&self.sender, InboxMessage::Command(Box::new(change)));
+    }
+
     /// Like [`Self::inspect`], for a function that changes the state machine. The loop then performs the effects.
     pub(super) async fn command<T: Send + 'static>(
         &self,
@@ -175,12 +180,17 @@ impl Drop for CancelOnDrop {
         // From here on, the loop sees that a response is undeliverable. It may have sent one already.
         self.response.close();
         let canceled = InboxMessage::Canceled(ticket, assignments(self.response.try_recv().ok()));
-        if let Err(mpsc::error::TrySendError::Full(canceled)) = self.sender.try_send(canceled)
-            && let Ok(runtime) = tokio::runtime::Handle::try_current()
-        {
-            let sender = self.sender.clone();
-            runtime.spawn(async move { drop(sender.send(canceled).await) });
-        }
+        send_soon(&self.sender, canceled);
+    }
+}
+
+/// Queues a message without waiting, even if the inbox is full.
+fn send_soon(sender: &mpsc::Sender<InboxMessage>, message: InboxMessage) {
+    if let Err(mpsc::error::TrySendError::Full(message)) = sender.try_send(message)
+        && let Ok(runtime) = tokio::runtime::Handle::try_current()
+    {
+        let sender = sender.clone();
+        runtime.spawn(async move { drop(sender.send(message).await) });
     }
 }
 
@@ -486,6 +496,9 @@ impl EventLoop {
     /// Persists the members, the removed nodes and the names. After a failure, other nodes supply them at the next start.
     fn persist_members(&mut self, members: Vec<KnownMember>, extension: Extension) {
         if let Some(membership) = &self.membership {
+            for id in extension.removed.iter().filter(|id| !membership.is_removed(**id)) {
+                tracing::info!(%id, "a db node is no longer a member");
+            }
             membership.add_removed(extension.removed.iter().copied());
         }
         let store = self.store.clone();

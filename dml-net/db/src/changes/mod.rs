@@ -28,10 +28,15 @@ impl Db {
     }
 
     /// Marks this node as that of a full member. It then gives the cluster key to invited members, and may leave a
-    /// cluster of any size.
+    /// cluster of any size. It concludes nothing from the reuse of an address.
     #[doc(hidden)]
     pub fn set_full_member(&self) {
         self.state.changes.is_full_member.store(true, Ordering::Relaxed);
+        self.state.inbox.configure(dml_core::Node::ignore_address_reuse);
+    }
+
+    pub(crate) fn is_full_member(&self) -> bool {
+        self.state.changes.is_full_member.load(Ordering::Relaxed)
     }
 }
 

@@ -4,7 +4,7 @@
 //! only once, so the node with the lowest address decides between concurrent proposals, and at most one ledger gets
 //! the pledges of a majority.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use dml_core::{NodeId, ledger::LedgerId};
 use dml_net_protocol::{
@@ -39,7 +39,7 @@ impl Context {
             return Err(no_quorum("this db node has not joined the others yet"));
         }
         survey.require_complete()?;
-        self.require_founders(survey.0.len())?;
+        self.require_founders(survey.0.len()).await?;
         // After a pledge, a ledger may be running on unreachable nodes, so even a read must complete the bootstrap.
         if !creates && survey.statuses().all(|(_, status)| status.identity.pledge.is_none()) {
             return Ok(None);
@@ -53,9 +53,9 @@ impl Context {
     }
 
     /// Fails unless this many nodes are enough to rule out a ledger on the others.
-    fn require_founders(&self, count: usize) -> Result<(), Problem> {
-        // A node that has taken over an address replaces the earlier one.
-        let known = self.peers.known().iter().map(|member| member.address).collect::<BTreeSet<_>>().len();
+    async fn require_founders(&self, count: usize) -> Result<(), Problem> {
+        let replaced = self.host.replaced_members().await;
+        let known = self.peers.known().iter().filter(|member| !replaced.contains(&member.id)).count();
         let expect = self.options.expect.unwrap_or(if self.options.has_seeds { 2 } else { 1 });
         if count < expect {
             return Err(no_quorum(format_args!(
@@ -109,7 +109,7 @@ impl Context {
             .max_by_key(|pledge| (pledges().filter(|other| other == pledge).count(), *pledge))
             .cloned();
         let founders = self.founders(survey);
-        self.require_founders(founders.len())?;
+        self.require_founders(founders.len()).await?;
         let mut count = 0;
         for node in founders {
             let proposal = match &chosen {
@@ -123,7 +123,7 @@ impl Context {
             let held = held.ok_or_else(|| no_quorum("this db node has not joined the others yet"))?;
             count += usize::from(*chosen.get_or_insert_with(|| held.clone()) == held);
         }
-        self.require_founders(count)?;
+        self.require_founders(count).await?;
         Ok(chosen.expect("at least this node has pledged"))
     }
 

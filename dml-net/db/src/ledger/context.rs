@@ -70,6 +70,9 @@ pub(crate) trait ContentHost: Send + Sync + 'static {
     /// Returns `true` if this node knows that its cluster isolates owners.
     async fn is_isolated(&self) -> bool;
 
+    /// Returns the db nodes that are presumed to have lost their disks. A shared cluster has none.
+    async fn replaced_members(&self) -> Vec<NodeId>;
+
     /// Returns the content records that this node owns.
     async fn owned_contents(&self) -> Vec<(Digest, Stamp)>;
 

@@ -1,6 +1,6 @@
 //! Requests to the other db nodes, including openraft's network.
 
-use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use axum::{body::Bytes, http::StatusCode};
 use dml_core::{Member, NodeId, ledger::LedgerId};
@@ -68,10 +68,6 @@ impl Peers {
     /// Returns `true` if a node has been removed from the cluster.
     pub(super) fn is_removed(&self, node: NodeId) -> bool {
         self.network.as_ref().is_some_and(|(membership, _)| membership.is_removed(node))
-    }
-
-    pub(super) fn address(&self, node: NodeId) -> Option<SocketAddr> {
-        self.known().into_iter().find(|member| member.id == node).map(|member| member.address)
     }
 
     /// Sends a request to an active node, and decodes its response.

@@ -137,6 +137,7 @@ async fn change_members(
     survey: &Survey,
     absent_since: &mut BTreeMap<ReplicaId, Instant>,
 ) -> bool {
+    let replaced = context.host.replaced_members().await;
     let members = replica.members();
     let present = survey.statuses().filter(|(_, status)| {
         status.replica.as_ref().is_some_and(|other| other.lineage.id == replica.lineage.id)
@@ -148,7 +149,6 @@ async fn change_members(
     let progress = replica.raft.metrics().borrow().replication.clone().unwrap_or_default();
     let applied =
         survey.0.get(&context.peers.me.id).and_then(|own| Some(own.as_ref().ok()?.replica.as_ref()?.applied));
-    let addresses: BTreeSet<_> = present.values().filter_map(|node| context.peers.address(*node)).collect();
     let voters = members.voters.last().cloned().unwrap_or_default();
     let count_present =
         |voters: &BTreeSet<ReplicaId>| voters.iter().filter(|id| present.contains_key(id)).count();
@@ -169,9 +169,8 @@ async fn change_members(
             let matched = progress.get(id).copied().flatten().map(|matched| matched.index);
             if matched.is_some() && matched >= applied { Presence::Ready } else { Presence::Unready }
         } else {
-            // Another replica on the same node or address means that this one's disk is gone.
-            let is_replaced =
-                context.peers.address(*host).is_some_and(|address| addresses.contains(&address));
+            // Another replica on the same node means that this one's disk is gone.
+            let is_replaced = present.values().any(|node| node == host) || replaced.contains(host);
             let absence = absent_since.entry(*id).or_insert_with(Instant::now).elapsed();
             if is_replaced || absence > replace_after { Presence::Lost } else { Presence::Unready }
         };

@@ -216,6 +216,10 @@ impl Membership {
         self.removed.lock().expect("lock poisoned").contains(&id)
     }
 
+    pub(super) fn uptime(&self) -> Duration {
+        self.start.elapsed()
+    }
+
     pub(super) fn has_removals(&self) -> bool {
         !self.removed.lock().expect("lock poisoned").is_empty()
     }

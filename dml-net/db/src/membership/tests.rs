@@ -397,3 +397,20 @@ async fn a_stalled_runtime_does_not_cause_false_failures() {
     }
     elsewhere.shutdown_background();
 }
+
+#[tokio::test(start_paused = true)]
+async fn two_nodes_that_have_swapped_addresses_meet_once_the_network_is_up() {
+    let network = InProcess::default();
+    let nodes = [(1, 2), (2, 1)].map(|(n, other)| {
+        let me = Member { address: at(other), ..member(n, 2) };
+        let known = vec![member(1, 1), member(2, 1)];
+        let (membership, changes, run) =
+            Membership::new(me, known, seeds(&[at(other)]), network.dial(), Settings::default());
+        Node { membership, changes, running: tokio::spawn(run) }
+    });
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    for node in &nodes {
+        network.insert(node.membership.me().address, node.membership.router());
+    }
+    until("they meet", || nodes.iter().all(|node| node.active().len() == 1)).await;
+}

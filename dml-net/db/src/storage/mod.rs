@@ -40,6 +40,8 @@ impl Db {
         if self.state.storage.get().is_none() {
             let directories = Arc::new(Directories::open(storage, &self.store())?);
             if self.state.storage.set(directories.clone()).is_ok() {
+                // A removal lets the collector delete the objects that only the removed node refers to.
+                self.state.inbox.configure(dml_core::Node::keep_replaced_members);
                 tokio::spawn(maintain(Arc::downgrade(&self.state), directories));
             }
         }
