@@ -70,8 +70,7 @@ impl Node {
                 record.names.renew_deleted_names();
             }
         }
-        // Another deletion may have observed the creations, but not the use.
-        if !is_created || misses(Uses::counted(&record.names)) {
+        if !is_created {
             self.count_creation(&root, &mut record);
         }
         self.catalog.put(root, record);

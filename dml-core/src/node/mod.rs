@@ -115,6 +115,8 @@ pub struct Node {
     /// Set if an earlier incarnation of this node had a different address.
     address_changed: bool,
     address_reuse: AddressReuse,
+    /// Set while the ledger lacks a majority, which a replaced member could restore.
+    is_ledger_stopped: bool,
     /// The time of the current event.
     now: Duration,
     /// The effects that the next call to [`Self::act`] returns.
@@ -218,6 +220,7 @@ impl Node {
             settings,
             address_changed: false,
             address_reuse: AddressReuse::Remove,
+            is_ledger_stopped: false,
             now: Duration::ZERO,
             effects: Vec::new(),
             catalog: Catalog::default(),

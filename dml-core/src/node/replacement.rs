@@ -52,15 +52,21 @@ impl Node {
 
     /// Returns the members to whose removal this node consents.
     pub(super) fn removable_members(&self) -> Vec<NodeId> {
-        if self.address_reuse == AddressReuse::Remove { self.replaced_members() } else { Vec::new() }
+        let consents = self.address_reuse == AddressReuse::Remove && !self.is_ledger_stopped;
+        if consents { self.replaced_members() } else { Vec::new() }
     }
 
-    /// Starts the timers of the members that have just been replaced.
+    /// Keeps replaced members for as long as the ledger may need them.
+    #[doc(hidden)]
+    pub fn set_ledger_stopped(&mut self, is_stopped: bool) {
+        self.is_ledger_stopped = is_stopped;
+    }
+
+    /// Starts the timers of the members that have just been replaced, and resets those of the others.
     pub(super) fn note_replacements(&mut self) {
-        for id in self.removable_members() {
-            if let Some(peer) = self.peers.get_mut(&id) {
-                peer.replaced_at.get_or_insert(self.now);
-            }
+        let removable = self.removable_members();
+        for (id, peer) in &mut self.peers {
+            peer.replaced_at = removable.contains(id).then(|| peer.replaced_at.unwrap_or(self.now));
         }
     }
 

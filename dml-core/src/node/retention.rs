@@ -170,7 +170,7 @@ impl Node {
                 if !is_by_user || self.disk.is_full || self.missing_members().next().is_none() {
                     return self.respond(ticket, Response::Done);
                 }
-                true
+                return self.respond_when_stored(ticket, Response::Done, root);
             }
             RecordChange::Remove(observed) => observed.includes(&own) && self.remove_unused(root, observed),
             RecordChange::RemoveName(name, at) => {

@@ -30,6 +30,8 @@ pub(super) struct PendingWrite {
     /// The time until which it also waits for the holders beyond its quorum, any of which may serve the next read.
     all_holders_until: Duration,
     deadline: Duration,
+    /// Set if the local replica is enough.
+    is_local: bool,
 }
 
 impl PendingWrite {
@@ -48,6 +50,12 @@ impl Node {
     /// The record is sent to the holders even if nothing changed, because only they know whether it is on their disks.
     pub(super) fn respond_when_replicated(&mut self, ticket: Ticket, response: Response, id: Digest) {
         self.respond_when_all_replicated(ticket, response, self.catalog.root(id), [id].into());
+    }
+
+    /// Responds once a write is on this node's disk. A quorum may have to wait for the repair of a large resource.
+    pub(super) fn respond_when_stored(&mut self, ticket: Ticket, response: Response, id: Digest) {
+        self.respond_when_replicated(ticket, response, id);
+        self.pending_writes.last_mut().expect("the write has just been added").is_local = true;
     }
 
     /// Like [`Self::respond_when_replicated`], for several records of one resource.
@@ -70,6 +78,7 @@ impl Node {
             durable_on: BTreeSet::new(),
             all_holders_until: if prefers_latency { self.now } else { self.now + self.settings.patience },
             deadline: self.now + self.replication_timeout(self.catalog.bytes(&root)),
+            is_local: false,
         };
         let pending = self.request_acks(pending);
         self.pending_writes.push(pending);
@@ -154,7 +163,7 @@ impl Node {
             let unconfirmed = || self.writable_peers(root).filter(|id| !pending.durable_on.contains(id));
             let awaits_holder =
                 || pending.all_holders_until > self.now && unconfirmed().any(|id| self.routes_to(id, &root));
-            if copies >= wanted && !awaits_holder() {
+            if pending.is_local || copies >= wanted && !awaits_holder() {
                 let mut response = pending.response;
                 if let Response::Created { replicas, .. } = &mut response {
                     *replicas = copies as u32;

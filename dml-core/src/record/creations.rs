@@ -12,7 +12,7 @@ use alloc::{
 };
 
 use super::{Names, Record};
-use crate::{id::Digest, ledger::Stamp, member::NodeId};
+use crate::{id::Digest, ledger::Stamp, member::NodeId, retention::Uses};
 
 /// The start of the names that hold the counters of the creations.
 const CREATED: &str = "!@created=";
@@ -214,7 +214,10 @@ impl Record {
         // The replica that outlived one deletion may not have known of another.
         let names = &record.names;
         let is_revived = names.0.get(REVIVED) == Some(&record.life);
-        if is_revived && names.creations().iter().all(|creation| names.has_deleted(creation)) {
+        if is_revived
+            && names.creations().iter().all(|creation| names.has_deleted(creation))
+            && !Uses::outlast_deletions(names)
+        {
             record.delete_observed();
         }
         (record != *self).then_some(record)

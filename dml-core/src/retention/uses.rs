@@ -37,7 +37,7 @@ impl Uses {
     }
 
     /// Like [`Self::of`], without the changes of marks, which creations cause too.
-    pub(crate) fn counted(names: &Names) -> Self {
+    fn counted(names: &Names) -> Self {
         Self::load(names, USED)
     }
 
@@ -45,6 +45,11 @@ impl Uses {
     pub(crate) fn removed(record: &Record) -> Option<Self> {
         let is_counted = record.names.0.get(COUNTED_REMOVAL) == Some(&(record.life & !1));
         is_counted.then(|| Self::load(&record.names, OBSERVED))
+    }
+
+    /// Returns `true` if a record has outlived a removal by retention, and has a use that no deletion has observed.
+    pub(crate) fn outlast_deletions(names: &Names) -> bool {
+        names.0.contains_key(COUNTED_REMOVAL) && !Self::load(names, OBSERVED).includes(&Self::counted(names))
     }
 
     fn load(names: &Names, prefix: &'static str) -> Self {

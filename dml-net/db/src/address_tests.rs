@@ -178,3 +178,19 @@ async fn a_reused_address_does_not_make_a_majority_for_a_second_ledger() {
         assert_eq!(commits(&first).await, !is_shared);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn servers_that_the_ledger_needs_are_not_removed() {
+    let office = Office::new(false);
+    let [first, second, third] = office.add([1, 2, 3]).await;
+    assert!(commits(&first).await);
+    let deleted = upload(&first, 0).await;
+    let stores = [office.stop(second).await, office.stop(third).await];
+    let _empty = office.add([2, 3]).await;
+    first.ask(Request::Delete { id: deleted, name: None }).await.unwrap();
+    sleep(4 * TOMBSTONE_LIFETIME).await;
+
+    let back = Vec::from_iter(stores.into_iter().zip(52..).map(|(store, host)| office.start(store, host, 1)));
+    sleep(TIMEOUT).await;
+    assert!(commits(&back[0]).await);
+}

@@ -391,6 +391,7 @@ impl Db {
         // Background tasks hold weak references, so they end when the last `Db` is dropped.
         if let Some(changes) = changes {
             tokio::spawn(forward_membership_changes(Arc::downgrade(&db.state), changes));
+            tokio::spawn(changes::replacement::watch_ledger(Arc::downgrade(&db.state)));
         }
         tokio::spawn(probe::run(Arc::downgrade(&db.state), worker_dialer));
         tokio::spawn(collect_garbage_periodically(Arc::downgrade(&db.state)));

@@ -97,3 +97,16 @@ fn an_outdated_copy_of_a_member_is_ignored_after_a_restart() {
     node.handle(SECOND, Event::Active(member(2, 2)));
     assert!(node.is_alone());
 }
+
+#[test]
+fn an_interruption_restarts_the_time_until_a_replaced_member_is_removed() {
+    let (mut net, ..) = reused_address(|node| node.settings.bury_after = 100 * SECOND);
+    net.advance(30);
+    for (is_stopped, seconds) in [(true, 120), (false, 60)] {
+        net.nodes.values_mut().for_each(|node| node.set_ledger_stopped(is_stopped));
+        net.advance(seconds);
+        assert!(net.nodes[&1].removed().is_empty());
+    }
+    net.advance(120);
+    assert!(net.nodes[&1].removed().contains(&AWAY));
+}

@@ -376,3 +376,26 @@ fn the_counters_of_uses_are_golden() {
     let names = ["!@deleted=use.db-000000000001.100000002", "!@deleted=use.changed", "!@deleted=uses"];
     assert_eq!(names.map(|name| entry(&net, name)), [0x1_0000_0003, 1001, 2]);
 }
+
+#[test]
+fn a_use_does_not_wait_for_other_replicas() {
+    let mut net = partitioned_table();
+    net.loses = |_| true;
+    mark_used(&mut net, 1, table(0));
+}
+
+#[test]
+fn a_deletion_that_has_observed_a_use_outlasts_the_prune_that_has_not() {
+    let mut net = TestCluster::new(3);
+    let id = create(&mut net, 1, table(0), "sales", Some(&user("hr")));
+    net.partition(&[2, 3]);
+    add_name(&mut net, 2, table(0));
+    edit(&mut net, 2, table(0));
+    prune(&mut net);
+    net.partition(&[2]);
+    net.advance(20);
+    assert!(net.nodes[&1].catalog.body(&id).is_some());
+    assert_eq!(net.request(2, Request::Delete { id, name: None }), Response::Done);
+    heal(&mut net);
+    assert!(net.nodes.values().all(|node| node.catalog.body(&id).is_none()));
+}

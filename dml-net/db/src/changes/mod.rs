@@ -7,6 +7,7 @@ mod check;
 mod local;
 mod rebalance;
 mod removal;
+pub(super) mod replacement;
 mod survey;
 pub(super) mod tracker;
 
