@@ -41,7 +41,7 @@ full_disks() {
 full_faults() { DML_FAULT_ROUNDS=${DML_FAULT_ROUNDS:-5} gate_faults; }
 
 full_chaos() {
-    packages faketime iproute2 iptables
+    packages curl faketime iproute2 iptables
     run_tests --test programs chaos:: -- --ignored
 }
 

@@ -135,7 +135,7 @@ fn what_a_member_creates_beyond_a_partition_ends_when_that_heals() {
     unaware.stop();
     stolen.stop();
     let remove = format!("cluster remove {}", stolen.id());
-    first.refuses(&remove, "--force");
+    first.refuses(&remove, "keeps its access: if it is lost or stolen, add --force");
     let warnings = first.json(&format!("{remove} --force"))["warnings"].to_string();
     assert!(warnings.contains("are away") && warnings.contains(&unaware.id()), "{warnings}");
     first.stop();

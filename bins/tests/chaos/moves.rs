@@ -3,6 +3,7 @@
 use std::fs;
 
 use super::office::{Office, wait_for_nodes_at};
+use crate::support::{checks::until, machine::LIMIT};
 
 #[test]
 #[ignore = "needs root, ip, iptables and libfaketime"]
@@ -96,4 +97,23 @@ fn a_member_recovers_from_a_clock_that_was_ahead_and_leaves_without_a_network() 
     assert!(laptop.ok("leave").contains("local again"));
     laptop.wait_for_exit();
     assert_eq!(laptop.json("dataset show penguins")["rows"], 344);
+}
+
+#[test]
+#[ignore = "needs root, ip, iptables, libfaketime and curl"]
+fn applications_verify_a_worker_at_its_new_address_until_it_is_removed_by_name() {
+    let office = Office::new(2);
+    let [mut member, mut worker] = [0, 1].map(|number| office.machine(number));
+    member.serve("up --share");
+    worker.serve(&member.ok("invite --worker"));
+    office.network.set_address(1, Some("10.1.0.51"));
+    until(LIMIT, "curl accepts the certificate", || {
+        let mut curl = office.network.command(0, "curl");
+        curl.args(["-sSf", "-m5", "--noproxy", "*", "https://10.1.0.51:7300/healthz", "--cacert"]);
+        let output = curl.arg(member.path(".dml/machine/ca.pem")).output().unwrap();
+        output.status.success().then_some(()).ok_or(String::from_utf8_lossy(&output.stderr).into())
+    });
+    member.ok("cluster remove PC-1");
+    worker.wait_for_exit();
+    worker.wait_until_refused("dataset ls", "its machine has been removed");
 }

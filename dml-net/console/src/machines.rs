@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     format,
+    health::message,
     layout::{Layout, PageResult},
 };
 
@@ -40,7 +41,7 @@ pub(super) fn section(machines: &MachinesView, is_admin: bool) -> Markup {
     html! {
         h2 { "Machines" }
         div #machines data-live {
-            @for warning in &machines.warnings { p.alert role="alert" { (warning) } }
+            @for warning in &machines.warnings { p.alert role="alert" { (message(warning)) } }
             div.wide tabindex="0" { table.nodes.full {
                 thead { tr { th { "Machine" } th { "Role" } th { "Address" } th { "Last seen" } th { "Invited by" } } }
                 tbody { @for machine in &machines.items { (row(machine)) } }
@@ -82,8 +83,9 @@ fn forms(machines: &[MachineView]) -> Markup {
                 p { "The machine loses all access. This cannot be undone." }
                 div.fields { label { "Machine" select name="node" required {
                     option value="" { "Choose…" }
-                    @for machine in machines { option value=(machine.id) { (machine.name) " (" (machine.id) ")" } }
+                    @for machine in machines { option value=(machine.id) { (machine.name) " (" (machine.id) "), " (machine.last_seen()) } }
                 } } }
+                p { label { input type="checkbox" name="force" value="true"; " It is lost for good: give up any data that only it has" } }
                 button.danger { "Remove" }
             }
         }
@@ -137,7 +139,10 @@ pub(super) async fn remove(
     let main = html! {
         @if view.state == ChangeState::Done {
             h1 { (name) " has been removed" }
-            @for warning in &view.warnings { p.alert role="alert" { (warning) } }
+            @if !view.warnings.is_empty() {
+                p { "To review:" }
+                ul { @for warning in &view.warnings { li { (message(warning)) } } }
+            }
             p { a.button href="cluster" { "Back to the cluster" } }
         } @else {
             h1 { "The removal of " (name) " is not finished" }
@@ -147,6 +152,7 @@ pub(super) async fn remove(
             }
             form method="post" action="cluster/remove" {
                 input type="hidden" name="node" value=(request.node);
+                input type="hidden" name="force" value=(request.force);
                 button { "Continue" }
             }
         }

@@ -1,11 +1,11 @@
 //! The handlers that issue certificates. `POST /v1/join` exchanges a single-use token for one; the token's deletion
 //! reaches a write quorum before the certificate is returned. `POST /v1/renew` extends the caller's own.
 
-use std::time::Duration;
+use std::{net::SocketAddr, time::Duration};
 
 use axum::{
     Extension,
-    extract::{Query, State},
+    extract::{ConnectInfo, Query, State},
     http::StatusCode,
     response::Response as HttpResponse,
 };
@@ -100,6 +100,7 @@ async fn list_node(db: &Db, principal: Principal, key: Digest, token: Digest) ->
 pub(super) async fn renew(
     State(db): State<Db>,
     caller: Option<Extension<Caller>>,
+    source: Option<Extension<ConnectInfo<SocketAddr>>>,
     Json(request): Json<RenewRequest>,
 ) -> Result<HttpResponse, Problem> {
     let key = cluster_key(&db)?;
@@ -107,8 +108,13 @@ pub(super) async fn renew(
     let Some(Extension(Caller(Some(principal)))) = caller else {
         return Err(Problem::of(ErrorCode::NotANode, "only a node can renew its certificate"));
     };
+    // An invited worker gets the address that it has reported, if it also connects from there.
+    let list = db.state.machines.list.get();
+    let machine = list.current().find(|(_, machine)| machine.node == principal.name());
+    let reported = machine.and_then(|(_, machine)| machine.profile.addresses.first()).map(SocketAddr::ip);
+    let source = source.map(|Extension(ConnectInfo(source))| source.ip().to_canonical());
     let result = key
-        .extend(principal, &request.certificate)
+        .extend(principal, &request.certificate, reported.filter(|_| reported == source))
         .map_err(|error| Problem::of(ErrorCode::BadCertificate, error.to_string()));
     let credential = format!("certificate:{}", principal.name());
     if result.is_ok() {

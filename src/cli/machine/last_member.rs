@@ -48,7 +48,7 @@ pub(super) async fn leave(session: &Session<'_>, machine: &Machine) -> Result<bo
     session.console.show(&json!({ "left": machine.name, "role": machine.role, "local": true }), || {
         format!(
             "This machine was the last member, so {} is local again, with all its data.\n\
-             The cluster's tokens, invitations and certificates no longer work.",
+             The cluster's tokens, invitations and certificates no longer work. Run `dml leave` on its workers and clients.",
             data.display()
         )
     })?;

@@ -122,6 +122,7 @@ pub(super) async fn run(
         signaled,
         greeting: Some((greeting, console_link)),
         reported: Vec::new(),
+        worker: Principal::worker(),
     };
     loop {
         listeners.record_in(&mut machine);
@@ -176,6 +177,8 @@ struct Process<'a> {
     /// The greeting and the link to the console, which are taken at the first start.
     greeting: Option<(Greeting, String)>,
     reported: Reported,
+    /// The name of a member's worker.
+    worker: Principal,
 }
 
 impl Process<'_> {
@@ -187,9 +190,9 @@ impl Process<'_> {
         listeners: Listeners,
         locator: &mut Locator,
     ) -> Result<Option<IpAddr>, CliError> {
-        let Self { console, connection, options, holder, signaled, greeting, reported } = self;
+        let Self { console, connection, options, holder, signaled, greeting, reported, worker } = self;
         let data = &connection.data;
-        let registration = Registration::load(data, machine, &listeners)?;
+        let registration = Registration::load(data, machine, &listeners, *worker)?;
         let candidates = SharedAddresses::default().with_fixed(machine.dbs.clone());
         let is_newcomer = last_member::is_newcomer(&**store, machine)
             .map_err(|error| CliError::failed(error.to_string()))?;

@@ -13,9 +13,11 @@ use dml_net::{
     transport::identity::{
         CertificateOptions, ClusterKey, Credentials, Identity, Principal,
         machines::{CertificateId, MachineKey, MachineList, MachineRecord, host_name},
+        request_renewal,
     },
     view::MachineRole,
 };
+use futures_util::{StreamExt, stream::FuturesUnordered};
 use program::identity;
 use tokio::time::sleep;
 
@@ -55,6 +57,7 @@ impl<'a> Registration<'a> {
         data: &'a Path,
         machine: &'a Machine,
         listeners: &Listeners,
+        worker: Principal,
     ) -> Result<Self, CliError> {
         let key = machine.key(data)?;
         if keys::machines(data)?.is_removed(&key.id()) {
@@ -70,7 +73,7 @@ impl<'a> Registration<'a> {
         let file = saved_cluster::directory(data).join(name);
         let cluster_key = identity::read(&file)?.into_key().map(Arc::new);
         let addresses = listeners.iter().map(|listener| listener.address).collect();
-        Ok(Self { data, machine, key, cluster_key, file, worker: Principal::worker(), addresses })
+        Ok(Self { data, machine, key, cluster_key, file, worker, addresses })
     }
 
     /// Returns a node's identity, with the saved list, so that it never trusts a machine that is known to be removed.
@@ -138,6 +141,24 @@ impl<'a> Registration<'a> {
         let report = machine.report(self.data, self.addresses.clone())?;
         machine.send(self.data, &report, REPORT_TIMEOUT).await?;
         worker.revoked().machines().merge(&keys::machines(self.data)?);
+        self.certify_address(worker, &machine.dbs).await
+    }
+
+    /// Renews a worker's certificate if that lacks its address, which applications verify.
+    async fn certify_address(&self, worker: &Identity, dbs: &[SocketAddr]) -> Result<(), CliError> {
+        let address = self.addresses[0].ip();
+        let has_address = |identity: &Identity| identity.options().names.contains(&address.into());
+        if has_address(worker) || address.is_loopback() {
+            return Ok(());
+        }
+        // Only the db node that has accepted the report is sure to know the address.
+        let mut renewals = FuturesUnordered::from_iter(dbs.iter().map(|db| request_renewal(worker, *db)));
+        while let Some(outcome) = renewals.next().await {
+            if let Some(renewed) = outcome.ok().filter(has_address) {
+                identity::save(&self.file, &renewed).map_err(|error| CliError::file(&self.file, &error))?;
+                return Ok(worker.replace(&renewed)?);
+            }
+        }
         Ok(())
     }
 

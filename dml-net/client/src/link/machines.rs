@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use dml_core::Digest;
+use dml_core::{Digest, ErrorCode};
 use dml_net_protocol::{
     compile_once,
     problem::Problem,
@@ -92,12 +92,21 @@ impl Link {
         machines.check(certificate)
     }
 
-    /// Returns `true` if a token has ended with its machine, or with the certificate of the worker that it is named after.
+    /// Fails if a token has ended with its machine.
     #[doc(hidden)]
-    pub fn has_token_ended(&self, id: &Digest, label: &str) -> bool {
-        let revoked = &self.shared.revoked;
-        let is_of_worker = MachineRole::of_token_label(label) == Some(MachineRole::Worker);
-        revoked.machines().get().has_token_ended(id) || is_of_worker && revoked.has(label)
+    pub fn check_token(&self, id: &Digest) -> Result<(), Problem> {
+        if !self.shared.revoked.machines().get().has_token_ended(id) {
+            return Ok(());
+        }
+        let detail = "this token was revoked, because its machine has been removed from the cluster: to add that again, \
+                      run `dml join` with a new invitation";
+        Err(Problem::of(ErrorCode::UnknownToken, detail))
+    }
+
+    /// Returns `true` if a token's label is the name of a revoked worker, whose machine need not be listed.
+    #[doc(hidden)]
+    pub fn is_revoked_worker(&self, label: &str) -> bool {
+        MachineRole::of_token_label(label) == Some(MachineRole::Worker) && self.shared.revoked.has(label)
     }
 
     /// Returns the host name of the machine that runs a node.

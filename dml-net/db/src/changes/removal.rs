@@ -83,12 +83,8 @@ async fn remove_db_node(
         // A stolen member cannot be trusted to drain itself.
         let is_dispensable = may_shrink && id != db.state.me.id && survey.require_repaired().is_ok();
         if !(is_expelled || request.force && is_dispensable) {
-            return drain(db, id).await.map_err(|mut problem| {
-                if expulsion.is_some() && id != db.state.me.id {
-                    problem.detail += &format!("; it keeps its access, so if it is stolen, run `dml cert revoke {id}` and then add --force");
-                }
-                problem
-            });
+            let remedy = format!("if it is stolen, run `dml cert revoke {id}` and then add --force");
+            return drain(db, id).await.map_err(|problem| explain_refusal(db, problem, expulsion, &remedy));
         }
         Some(format!("{id} has been expelled, and the other db nodes are disconnecting from it"))
     } else if is_removed {
@@ -104,10 +100,12 @@ async fn remove_db_node(
         if let Err(reason) = survey.require_agreement() {
             return Ok(ChangeView::waiting(reason));
         }
-        if request.force { None } else { hold_back(db, id, &survey, may_shrink).await? }
+        let explain =
+            |problem| explain_refusal(db, problem, expulsion, "if it is lost or stolen, add --force");
+        if request.force { None } else { hold_back(db, id, &survey, may_shrink).await.map_err(explain)? }
     };
     // Nothing refuses the removal any more. A lost machine must not keep its access while its data is replicated again.
-    let warnings = match expulsion {
+    let mut warnings = match expulsion {
         Some(expulsion) => expulsion.run(request.force).await?,
         None => Vec::new(),
     };
@@ -115,7 +113,28 @@ async fn remove_db_node(
         Some(reason) => ChangeView::waiting(reason),
         None => forget(db, id).await?,
     };
+    if expulsion.is_some() && request.force && db.state.ledger.view().await.state == LedgerState::NoQuorum {
+        let warning = "the registry, deployments and workflows cannot change without a majority: start the other \
+                       members or, if there are none, run `dml cluster recover`";
+        warnings.push(warning.into());
+    }
     Ok(literal!(ChangeView { warnings, ..view }))
+}
+
+/// Adds to a refusal that the member keeps its access, and names the others that are away.
+fn explain_refusal(db: &Db, mut problem: Problem, expulsion: Option<&Expulsion>, remedy: &str) -> Problem {
+    let Some(Expulsion { machine, .. }) = expulsion else { return problem };
+    let neighbors = db.neighbors();
+    let away = neighbors.iter().filter(|node| !node.health.is_active());
+    let away = away.filter_map(|node| Expulsion::of_db_node(db, node.member.id)).map(|other| other.machine);
+    let away = list(away.filter(|other| other.node != machine.node).map(|other| other.name().to_string()));
+    if !away.is_empty() {
+        problem.detail += &format!(". Start `dml up` on {away}");
+    }
+    if !neighbors.is_empty() && !machine.is_removed() {
+        problem.detail += &format!(". {} keeps its access: {remedy}", machine.name());
+    }
+    problem
 }
 
 /// Returns `true` if the active db nodes other than `id` are a majority of all, so that no other side of a partition is.

@@ -6,10 +6,7 @@ use std::{
     time::Duration,
 };
 
-use dml_core::{
-    Body, Digest, ErrorCode, Node, NodeId, Revocation,
-    node::{Request, Response},
-};
+use dml_core::{Body, Digest, ErrorCode, Node, NodeId, Revocation, Scope, node::Request};
 use dml_net_protocol::{
     problem::Problem,
     view::{MachineRole, Role},
@@ -150,8 +147,7 @@ async fn revoke_records(db: &Db, inventory: &Inventory, machine: &MachineRecord)
     };
     let tokens = ended.chain(inventory.tokens_without_machine().filter(may_be_own));
     requests.extend(tokens.map(|entry| Request::Delete { id: entry.id, name: None }));
-    let outcomes: Vec<Result<Response, _>> =
-        join_all(requests.into_iter().map(|request| dispatch(db, request))).await;
+    let outcomes = join_all(requests.into_iter().map(|request| dispatch(db, request))).await;
     inventory.tokens.is_some() && outcomes.iter().all(Result::is_ok)
 }
 
@@ -185,8 +181,10 @@ fn review(inventory: &Inventory, machine: &MachineRecord) -> Vec<String> {
     if !machine.is_member() {
         return Vec::new();
     }
-    let label =
-        |entry: &TokenEntry| format!("{} ({}, {})", entry.label, entry.token.scope.name(), entry.id.short());
+    let label = |entry: &TokenEntry| {
+        let scope = if entry.token.scope == Scope::Admin { "admin, " } else { "" };
+        format!("{} ({scope}{})", entry.label, entry.id.short())
+    };
     let is_spared = |id: &Digest| machine.tokens.contains_key(id) && !machine.has_ended(id);
     let created = inventory.tokens.iter().flatten().filter(|entry| is_spared(&entry.id));
     let unknown = inventory.tokens_without_machine();

@@ -61,13 +61,15 @@ impl Services {
         let deployment_key = secret.deployment_key();
         let key = deployment_key.as_deref().unwrap_or(secret.reveal());
         let id = Token::id_of(key);
+        let link = self.context_for_credentials()?.worker.link.clone();
+        link.check_token(&id)?;
         let Some(record) = self.credential_record(id, freshness).await? else { return Ok(None) };
         let token = record.body.as_ref().and_then(Body::as_token);
         let Some(token) = token.filter(|token| token.accepts(key, now().as_millis() as u64)) else {
             return Ok(None);
         };
         let label = record.names.latest().unwrap_or("token");
-        if self.context_for_credentials()?.worker.link.has_token_ended(&id, label) {
+        if link.is_revoked_worker(label) {
             return Ok(None);
         }
         let metadata = record.names.metadata();

@@ -107,16 +107,26 @@ impl ClusterKey {
     }
 
     /// Issues a certificate like `certificate`, which must be a valid one of `principal`, with a later expiry. Returns
-    /// it with the CA certificate in PEM format.
+    /// it with the CA certificate in PEM format. `moved_to` replaces its IP addresses.
     #[doc(hidden)]
-    pub fn extend(&self, principal: Principal, certificate: &str) -> Result<String, IdentityError> {
+    pub fn extend(
+        &self,
+        principal: Principal,
+        certificate: &str,
+        moved_to: Option<IpAddr>,
+    ) -> Result<String, IdentityError> {
         let certificate = CertificateDer::from_pem_slice(certificate.as_bytes())?;
         let fields = CertificateFields::parse(&certificate).ok_or(IdentityError::Nobody)?;
         self.check_issued(&certificate, &fields)?;
         // A node could otherwise regain the names of any certificate that it has ever had.
         verify(&self.ca, &certificate, SystemTime::now())?;
         check_principal(principal_of(&certificate).ok_or(IdentityError::Nobody)?, principal)?;
-        self.certify_key(principal, &fields.public_key, &fields.options())
+        let mut options = fields.options();
+        if let Some(address) = moved_to {
+            options.names.retain(|name| name.address().is_none());
+            options.names.push(address.into());
+        }
+        self.certify_key(principal, &fields.public_key, &options)
     }
 
     /// Checks that this key has signed a certificate, whether or not that is still valid.

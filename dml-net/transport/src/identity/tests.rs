@@ -179,10 +179,10 @@ fn certificates_are_valid_for_the_service_name() {
 fn only_a_genuine_certificate_of_the_caller_is_extended() {
     let ours = key();
     let worker = certified(&ours, Principal::worker());
-    assert!(ours.extend(worker.principal(), &worker.to_pem()).is_ok());
-    let of_another = ours.extend(Principal::worker(), &worker.to_pem());
+    assert!(ours.extend(worker.principal(), &worker.to_pem(), None).is_ok());
+    let of_another = ours.extend(Principal::worker(), &worker.to_pem(), None);
     assert!(matches!(of_another, Err(IdentityError::OtherPrincipal { .. })));
-    let forged = ours.extend(worker.principal(), &certified(&key(), worker.principal()).to_pem());
+    let forged = ours.extend(worker.principal(), &certified(&key(), worker.principal()).to_pem(), None);
     assert!(matches!(forged, Err(IdentityError::OtherCluster)));
 }
 

@@ -15,6 +15,8 @@ const TOKEN_RETENTION_MS: u64 = 30 * 24 * 3600 * 1000;
 /// The number of names of a member's worker that are kept. After a crash, the previous one stays active for a while.
 const MAX_WORKER_NAMES: usize = 4;
 
+const CLIENT_SEEN_INTERVAL_MS: u64 = 60 * 1000;
+
 const MAX_HOST_CHARS: usize = 253;
 
 /// A machine listens for a worker and a db node at most.
@@ -272,7 +274,9 @@ impl Profile {
         let host = host.chars().filter(|c| c.is_alphanumeric() || "-_.".contains(*c));
         let host = String::from_iter(host.take(MAX_HOST_CHARS));
         let addresses = &addresses[..addresses.len().min(MAX_ADDRESSES)];
-        let is_recent = self.seen_ms.is_some_and(|seen| seen.abs_diff(now_ms) < Self::SEEN_INTERVAL_MS);
+        // A client has no node whose age would be more precise.
+        let interval = if addresses.is_empty() { CLIENT_SEEN_INTERVAL_MS } else { Self::SEEN_INTERVAL_MS };
+        let is_recent = self.seen_ms.is_some_and(|seen| seen.abs_diff(now_ms) < interval);
         if is_recent && self.host == host && self.addresses == addresses {
             return;
         }
