@@ -188,10 +188,13 @@ impl Node {
     }
 
     fn remove_unused(&mut self, root: Digest, mut observed: Marks) -> bool {
-        let uses = self.catalog.get(&root).map(|record| Uses::of(&record.names)).unwrap_or_default();
-        let is_used =
-            Uses::take_from_condition(&mut observed).is_some_and(|planned| !planned.includes(&uses));
-        if is_used || self.is_unfinished(root) || self.find_dependent(root, &[root], None).is_some() {
+        let own = self.catalog.get(&root).map(|record| Uses::of(&record.names)).unwrap_or_default();
+        // The plan may have observed uses that have not reached this replica yet.
+        let uses = Uses::take_from_condition(&mut observed).unwrap_or_else(|| own.clone());
+        if !uses.includes(&own)
+            || self.is_unfinished(root)
+            || self.find_dependent(root, &[root], None).is_some()
+        {
             return false;
         }
         self.drop_children(root);

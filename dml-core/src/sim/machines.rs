@@ -7,6 +7,7 @@ use super::{
     Invariant,
     fault::Fault,
     host::Host,
+    invariants::MAX_RESPONSE_DELAY,
     network::Endpoint,
     prunes::PrunableTable,
     world::{PORT, SimEvent, World},
@@ -204,6 +205,15 @@ impl World<'_> {
         self.schedule_probes(host);
         if self.rng.one_in(3) {
             self.move_host(host);
+        }
+    }
+
+    /// Keeps counting the disks that were lost while a node slept. It may be about to act on their acknowledgements.
+    pub(super) fn note_delayed_responses(&mut self, asleep_since: Duration) {
+        for (lost_at, _) in &mut self.history.lost_disks {
+            if self.machines.is_enabled && *lost_at + MAX_RESPONSE_DELAY > asleep_since {
+                *lost_at = self.now;
+            }
         }
     }
 

@@ -59,9 +59,8 @@ impl World<'_> {
 
     /// Resumes a paused node and delivers its queued events.
     pub(super) fn resume(&mut self, host: usize) {
-        if self.hosts[host].paused_since.take().is_none() {
-            return;
-        }
+        let Some(since) = self.hosts[host].paused_since.take() else { return };
+        self.note_delayed_responses(since);
         let incarnation = self.hosts[host].incarnation;
         let inbox = core::mem::take(&mut self.hosts[host].inbox);
         if inbox.iter().any(|deferred| matches!(deferred.event.value, Event::Letter(_))) {

@@ -258,6 +258,16 @@ fn an_earlier_use_that_arrives_after_the_plan_stops_the_removal() {
 }
 
 #[test]
+fn a_use_that_the_plan_has_observed_does_not_undo_the_removal() {
+    let mut net = partitioned_table();
+    edit(&mut net, 3, table(0));
+    let summary = net.nodes[&3].summarize(table(0).id()).unwrap();
+    assert!(apply(&mut net, (summary.id, summary.removal())));
+    heal(&mut net);
+    assert!(net.nodes.values().all(|node| node.catalog.body(&summary.id).is_none()));
+}
+
+#[test]
 fn a_use_is_durable_before_it_is_acknowledged_in_a_partition() {
     let mut node = partitioned_table().nodes.remove(&3).unwrap();
     let request = RecordChange::Mark(Marks::used_by(&user("hr"))).request(table(0).id());
