@@ -108,6 +108,7 @@ fn merge_workers(parts: Vec<Response>) -> Response {
                     if seen.age_ms < known.age_ms {
                         known.age_ms = seen.age_ms;
                         known.health = seen.health;
+                        known.address = seen.address.or(known.address);
                     }
                     known.address = known.address.or(seen.address);
                 }

@@ -110,3 +110,17 @@ fn an_interruption_restarts_the_time_until_a_replaced_member_is_removed() {
     net.advance(120);
     assert!(net.nodes[&1].removed().contains(&AWAY));
 }
+
+#[test]
+fn a_worker_that_has_moved_is_listed_at_its_latest_address() {
+    let mut net = TestCluster::new(2);
+    for node in [1, 2] {
+        let Request::Claim(claim) = claim("w", 1, 0) else { unreachable!() };
+        net.request(node, Request::Claim(Claim { address: Some(member(50 + node, 1).address), ..claim }));
+        net.advance(1);
+    }
+    for node in [1, 2] {
+        let Response::Workers(workers) = net.request(node, Request::Workers) else { unreachable!() };
+        assert_eq!(workers[0].address, Some(member(52, 1).address));
+    }
+}
