@@ -141,6 +141,13 @@ groups:
         annotations:
           summary: 'Workers cannot use the bucket of the cluster'
           description: 'Uploads are refused and jobs wait. `dml status` gives the reason.'
+      - alert: DmlRemovalIncomplete
+        expr: max by (job) (dml_removal_incomplete) == 1
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: 'The cluster key on a removed member still gives access'
+          description: '`dml status` gives the remedy.'
       - alert: DmlClockSkew
         expr: dml_clock_skew_seconds > 0
         labels: { severity: warning }

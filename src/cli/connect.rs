@@ -28,7 +28,7 @@ use crate::cli::{
     attach::{Attachment, Profile},
     console::Console,
     error::CliError,
-    saved_cluster, saved_sessions,
+    saved_cluster, saved_sessions, shared_connection,
 };
 
 /// The global options that select a cluster and the credentials for it.
@@ -102,7 +102,7 @@ impl ConnectOptions {
                 CliError::usage(message).hint("pass a worker's address with --cluster https://HOST:PORT")
             );
         }
-        if let Some((client, addresses)) = saved_cluster::client(&self.data, !self.no_discovery).await? {
+        if let Some((client, addresses)) = shared_connection::client(&self.data, !self.no_discovery).await? {
             if !console.json {
                 console.eprint(&format!("note: using the cluster at {addresses}"));
             }

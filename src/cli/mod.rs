@@ -56,6 +56,7 @@ mod remedies;
 mod s3;
 mod saved_cluster;
 mod saved_sessions;
+mod shared_connection;
 mod shell;
 mod snapshot;
 mod space_spec;

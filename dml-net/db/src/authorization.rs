@@ -7,7 +7,7 @@
 use axum::http::{HeaderMap, header};
 use dml_core::{
     Body, Digest, ErrorCode, RecordKind, Scope, Token,
-    node::{Claim, Extended, Request, Response},
+    node::{Claim, Extended, Request},
 };
 use dml_net_protocol::{
     backup::RECORDS,
@@ -18,7 +18,7 @@ use dml_net_protocol::{
 };
 use dml_net_transport::identity::{Caller, Principal, admin_proof};
 
-use crate::{Db, dispatch::dispatch, machines::attribute_token};
+use crate::{Db, machines::attribute_token, tokens::valid_token};
 
 /// An administrator whose credential has been verified.
 struct Administrator {
@@ -169,20 +169,4 @@ fn authorization_header(headers: &HeaderMap) -> &str {
 
 fn secret(headers: &HeaderMap) -> Option<Secret> {
     Secret::from_authorization(authorization_header(headers))
-}
-
-/// Returns the token with this secret, if it is currently valid.
-pub(super) async fn valid_token(db: &Db, secret: &Secret) -> Result<Option<Token>, Problem> {
-    let token = find_token(db, Token::id_of(secret.reveal())).await?;
-    Ok(token.filter(|token| token.accepts(secret.reveal(), now().as_millis() as u64)))
-}
-
-/// Returns a stored token, which may have expired.
-pub(super) async fn find_token(db: &Db, id: Digest) -> Result<Option<Token>, Problem> {
-    if db.state.machines.list.get().has_token_ended(&id) {
-        return Ok(None);
-    }
-    let found = dispatch(db, Request::Watch { id, seen: 0, wait_ms: 0 }).await?;
-    let found = if let Response::Family { entries, .. } = found { entries.into_iter().next() } else { None };
-    Ok(found.and_then(|entry| entry.record.body?.into_token()))
 }

@@ -31,7 +31,7 @@ use dml_net_transport::{
 use futures_util::future::try_join_all;
 use tokio::{net::TcpStream, time::timeout};
 
-use crate::{Db, audit, authorization::find_token, dispatch::dispatch, join::cluster_key, machines};
+use crate::{Db, audit, dispatch::dispatch, join::cluster_key, machines, tokens::find_token};
 
 /// The largest difference between two clocks. It is a little less than an administrator's proof tolerates.
 const MAX_SKEW: Duration = Duration::from_secs(4 * 60);

@@ -25,7 +25,7 @@ use dml_net_transport::identity::{
     standard_names,
 };
 
-use crate::{Db, audit, authorization, dispatch::dispatch, machines};
+use crate::{Db, audit, dispatch::dispatch, machines, tokens};
 
 pub(super) async fn join(
     State(db): State<Db>,
@@ -56,7 +56,7 @@ async fn redeem(
     })?;
     let id = Token::id_of(request.secret.reveal());
     // Check the scope and the names first, so that a request that is refused does not consume the token.
-    let is_valid = match authorization::valid_token(db, &request.secret).await? {
+    let is_valid = match tokens::valid_token(db, &request.secret).await? {
         Some(token) => {
             check_scope(token.scope, request.role)?;
             check_names(db, &request.names)?;

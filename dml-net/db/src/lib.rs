@@ -55,6 +55,7 @@ pub mod standalone;
 mod standby;
 mod startup;
 mod storage;
+mod tokens;
 mod worker_lag;
 
 use std::{

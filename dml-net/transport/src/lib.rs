@@ -23,6 +23,8 @@ pub mod handshake;
 pub mod identity;
 #[doc(hidden)]
 pub mod memory;
+#[doc(hidden)]
+pub mod multicast;
 pub mod oidc;
 pub mod peer;
 #[doc(hidden)]

@@ -9,6 +9,7 @@ use crate::cli::{
     console::Console,
     error::CliError,
     saved_cluster::{self, Machine},
+    shared_connection,
 };
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
@@ -47,7 +48,7 @@ pub(super) async fn run(
 async fn follow_addresses(data: &Path, may_search: bool) {
     while saved_cluster::is_shared(data) {
         // The credentials are missing for a moment while another command replaces or removes them.
-        if let Ok(Some((client, _))) = saved_cluster::client(data, may_search).await {
+        if let Ok(Some((client, _))) = shared_connection::client(data, may_search).await {
             saved_cluster::refresh_addresses(data, &client).await;
         }
         tokio::time::sleep(REFRESH_INTERVAL).await;

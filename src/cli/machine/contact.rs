@@ -11,10 +11,11 @@ use std::{
 
 use dml_net::{
     Db,
-    discovery::{SharedAddresses, multicast},
+    discovery::SharedAddresses,
     transport::{
         handshake::{HandshakeOutcome, greet},
         identity::{Identity, machines::Introduction},
+        multicast,
         peer::Dialer,
     },
 };

@@ -1,7 +1,6 @@
 //! The saved credentials and node addresses of a shared data directory, in its subdirectory `machine`.
 
 mod addresses;
-mod connect;
 pub(crate) mod keys;
 mod search;
 mod session;
@@ -27,7 +26,6 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::{
     addresses::{follow_addresses, refresh_addresses},
-    connect::client,
     session::session_key,
 };
 use crate::cli::error::CliError;

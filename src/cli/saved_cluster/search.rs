@@ -8,8 +8,8 @@ use std::{
 };
 
 use dml_net::{
-    discovery::{SeedAddress, address_cache::is_valid_node_address, dns, multicast},
-    transport::handshake::ClusterId,
+    discovery::{SeedAddress, address_cache::is_valid_node_address, dns},
+    transport::{handshake::ClusterId, multicast},
 };
 use futures_util::{FutureExt, Stream, StreamExt, stream::FuturesUnordered};
 use program::listen;
@@ -29,7 +29,7 @@ impl Machine {
     }
 
     /// Returns the address of a member's worker that has passed the handshake.
-    pub(super) async fn find_worker(&self, data: &Path) -> Option<SocketAddr> {
+    pub(crate) async fn find_worker(&self, data: &Path) -> Option<SocketAddr> {
         let seeds = Vec::from_iter(self.dbs.iter().copied().map(SeedAddress::Address));
         let own = listen::advertised_address(None, (Ipv4Addr::UNSPECIFIED, 0).into(), &seeds).await;
         // Host names also work on a network without IPv4.

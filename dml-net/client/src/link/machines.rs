@@ -63,10 +63,16 @@ impl Link {
         }
     }
 
-    /// Returns warnings if a removed member can still use the cluster key.
+    /// Returns `true` if a removed member can still use the cluster key.
+    #[doc(hidden)]
+    pub fn has_incomplete_removal(&self) -> bool {
+        self.shared.revoked.machines().get().removed_key_holder().is_some()
+    }
+
+    /// Describes the removals that are incomplete, with their remedies.
     #[doc(hidden)]
     pub async fn incomplete_removals(&self) -> Vec<String> {
-        if self.shared.revoked.machines().get().removed_key_holder().is_none() {
+        if !self.has_incomplete_removal() {
             return Vec::new();
         }
         self.machines().await.unwrap_or_default().warnings

@@ -10,7 +10,7 @@ use super::{
     inventory::{Inventory, TokenEntry},
     publish,
 };
-use crate::{Db, authorization::valid_token, unwrap_join};
+use crate::{Db, tokens::valid_token, unwrap_join};
 
 /// The maximum number of machines, including the removed ones.
 const MAX_MACHINES: usize = 4096;

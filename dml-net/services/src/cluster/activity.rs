@@ -120,6 +120,11 @@ impl Cluster<'_> {
             "1 if this worker cannot use the cluster's bucket, otherwise 0",
             bucket.is_some().into(),
         );
+        page.gauge(
+            "dml_removal_incomplete",
+            "1 if the cluster key on a removed member still gives access, otherwise 0",
+            link.has_incomplete_removal().into(),
+        );
         if let Some(add_db_metrics) = ledger.cx.worker.embedded_db_metrics.get() {
             add_db_metrics(&mut page).await;
         }

@@ -6,8 +6,6 @@
 pub mod address_cache;
 #[doc(hidden)]
 pub mod dns;
-#[doc(hidden)]
-pub mod multicast;
 
 use std::{
     collections::BTreeMap,

@@ -141,7 +141,6 @@ fn a_host_name_stays_plain_text() {
 #[test]
 fn the_first_stored_version_is_read() {
     let cluster = ClusterId::named("ours");
-    std::fs::write("/tmp/machines-1.json", after_removal().to_stored(cluster)).unwrap();
     let fixture = include_str!("machines-1.json");
     assert_eq!(MachineList::from_stored(fixture.as_bytes(), cluster).unwrap(), after_removal());
     assert_eq!(after_removal().to_stored(cluster), fixture.trim_end().as_bytes());

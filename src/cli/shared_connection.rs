@@ -5,8 +5,11 @@ use std::{path::Path, time::Duration};
 use dml_net::{Client, view::MachineRole};
 use tokio::time::{sleep, timeout};
 
-use super::{Machine, ignore_in_git, is_shared};
-use crate::cli::{attach, error::CliError};
+use crate::cli::{
+    attach,
+    error::CliError,
+    saved_cluster::{Machine, ignore_in_git, is_shared},
+};
 
 /// The time that this machine's `dml up` may take to listen again after a move.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(10);
