@@ -113,6 +113,12 @@ fn a_lost_member_loses_everything_and_the_others_lose_nothing() {
         url(&worker),
         token.trim()
     ));
+    until(LIMIT, "the client forgets the lost member", || {
+        client.ok("dataset ls");
+        let workers = client.saved()["workers"].take();
+        let has_lost = workers.as_array().unwrap().contains(&lost.saved()["listen"][0]);
+        (!has_lost).then_some(()).ok_or(workers.to_string())
+    });
     second.ok("cert certify admin --key .dml/machine/cluster.pem --out new.pem");
     second.ok(&format!("--cluster {} --identity new.pem token add new --scope read", url(&second)));
     let mut new = Machine::local();

@@ -94,7 +94,8 @@ async fn refresh(data: &Path, client: &Client, own: Option<SocketAddr>) {
         Vec::from_iter(active.filter_map(|node| node.address.as_deref()?.parse::<SocketAddr>().ok()))
     };
     let mut machine = saved.clone();
-    machine.set_addresses(own, &addresses(Role::Db), &addresses(Role::Worker));
+    let workers = addresses(Role::Worker);
+    machine.set_addresses(own, &addresses(Role::Db), &workers);
     if machine.role == MachineRole::Client
         && let Ok(report) = machine.report(data, Vec::new())
     {
@@ -102,9 +103,18 @@ async fn refresh(data: &Path, client: &Client, own: Option<SocketAddr>) {
     }
     if let Ok(list) = keys::machines(data) {
         machine.set_hosts(&list);
+        // The Python client verifies only the CA, so it must not try a removed machine. Another may have its address.
+        let removed = list.machines.values().filter(|other| other.is_removed());
+        let stale = BTreeSet::from_iter(removed.flat_map(|other| &other.profile.addresses));
+        machine
+            .workers
+            .retain(|worker| !stale.contains(worker) || own == Some(*worker) || workers.contains(worker));
     }
     // `dml join` may have replaced the token meanwhile.
-    if machine != saved && Machine::load(data).is_ok_and(|current| current == Some(saved)) {
+    if machine != saved
+        && !machine.workers.is_empty()
+        && Machine::load(data).is_ok_and(|current| current == Some(saved))
+    {
         let _ = machine.save(data);
     }
 }

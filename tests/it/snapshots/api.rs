@@ -32,6 +32,7 @@ const NOT_STATE: &[&str] = &[
     "/metrics",
     "/v2/health",
     "/v1/nodes",
+    "/v1/machines",
     "/v1/cluster/",
     "/v1/ledger",
     "/v1/backup/",
