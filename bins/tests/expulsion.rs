@@ -120,7 +120,11 @@ fn a_lost_member_loses_everything_and_the_others_lose_nothing() {
         (!has_lost).then_some(()).ok_or(workers.to_string())
     });
     second.ok("cert certify admin --key .dml/machine/cluster.pem --out new.pem");
-    second.ok(&format!("--cluster {} --identity new.pem token add new --scope read", url(&second)));
+    let as_new = format!("--cluster {} --identity new.pem token add new --scope read", url(&first));
+    until(LIMIT, "the other member learns of the certificate", || {
+        let output = second.command(&as_new).output().unwrap();
+        output.status.success().then_some(()).ok_or(format!("{output:?}"))
+    });
     let mut new = Machine::local();
     new.serve(&second.ok("invite"));
     new.wait_for_nodes(3, 4);

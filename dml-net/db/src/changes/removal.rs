@@ -81,10 +81,17 @@ async fn remove_db_node(
     let may_shrink = expulsion.is_some() && others_are_majority(db, id);
     let pending = if is_active {
         // A stolen member cannot be trusted to drain itself.
-        let is_dispensable = may_shrink && id != db.state.me.id && survey.require_repaired().is_ok();
-        if !(is_expelled || request.force && is_dispensable) {
+        let skips_drain = request.force && may_shrink;
+        if !is_expelled && !skips_drain {
             let remedy = format!("if it is stolen, run `dml cert revoke {id}` and then add --force");
             return drain(db, id).await.map_err(|problem| explain_refusal(db, problem, expulsion, &remedy));
+        }
+        if id == db.state.me.id {
+            // The worker then asks the next db node.
+            return Err(Problem::unavailable("a member cannot expel itself without a drain"));
+        }
+        if !is_expelled && let Err(reason) = survey.require_repaired() {
+            return Ok(ChangeView::waiting(format!("{id} keeps its access while {reason}")));
         }
         Some(format!("{id} has been expelled, and the other db nodes are disconnecting from it"))
     } else if is_removed {
@@ -141,7 +148,7 @@ fn explain_refusal(db: &Db, mut problem: Problem, expulsion: Option<&Expulsion>,
 fn others_are_majority(db: &Db, id: NodeId) -> bool {
     let neighbors = db.neighbors();
     let active = neighbors.iter().filter(|node| node.health.is_active() && node.member.id != id);
-    2 * (active.count() + 1) > neighbors.len() + 1
+    2 * (active.count() + usize::from(id != db.state.me.id)) > neighbors.len() + 1
 }
 
 /// Returns the ID of the node with this ID or address, and `true` if it has already been removed.
