@@ -1,4 +1,4 @@
-//! What a shared directory's CA can vouch for, and how other programs see it.
+//! The names that a shared directory's CA can vouch for, and how other programs see it.
 
 use std::{fs, process::Command};
 

@@ -21,6 +21,7 @@ mod attachments;
 mod audit;
 mod authorization;
 mod backlog;
+mod blob_gc;
 mod blobs;
 mod builder;
 mod changes;
@@ -395,7 +396,7 @@ impl Db {
             tokio::spawn(changes::replacement::watch_ledger(Arc::downgrade(&db.state)));
         }
         tokio::spawn(probe::run(Arc::downgrade(&db.state), worker_dialer));
-        tokio::spawn(collect_garbage_periodically(Arc::downgrade(&db.state)));
+        tokio::spawn(blob_gc::run(Arc::downgrade(&db.state)));
         tokio::spawn(clocks::run(Arc::downgrade(&db.state)));
         tokio::spawn(standby::run(Arc::downgrade(&db.state)));
         tokio::spawn(scrub::run(Arc::downgrade(&db.state), scrub));
@@ -579,28 +580,5 @@ async fn unwrap_join<T>(outcome: Result<T, JoinError>) -> T {
         Ok(output) => output,
         Err(Ok(panic)) => std::panic::resume_unwind(panic),
         Err(Err(_)) => std::future::pending().await,
-    }
-}
-
-/// Minimum age of a blob for garbage collection. A record may be about to reference a younger one.
-const GC_MIN_AGE: Duration = Duration::from_secs(24 * 3600);
-
-/// Interval between garbage collections.
-const GC_INTERVAL: Duration = Duration::from_secs(3600);
-
-/// Periodically removes blobs that no record references, such as interrupted uploads and results orphaned by
-/// a crash.
-async fn collect_garbage_periodically(state: Weak<DbState>) {
-    loop {
-        let Some(state) = state.upgrade() else { return };
-        let inbox = &state.inbox;
-        let unreferenced = |blobs: Vec<Digest>| async move {
-            inbox.inspect(move |node| blobs.into_iter().filter(|blob| !node.refers_to(blob)).collect()).await
-        };
-        if let Err(error) = state.blobs.collect_garbage(GC_MIN_AGE, unreferenced).await {
-            tracing::warn!(%error, "failed to remove unreferenced blobs");
-        }
-        drop(state);
-        tokio::time::sleep(GC_INTERVAL).await;
     }
 }
