@@ -25,7 +25,7 @@ impl FeatureLevel {
     pub const UNSTATED: Self = Self(2);
 
     /// The level of this program.
-    pub const CURRENT: Self = Self(4);
+    pub const CURRENT: Self = Self(5);
 
     /// Creates a level from its number.
     pub const fn new(number: u32) -> Self {
@@ -113,6 +113,8 @@ pub enum Feature {
     Recipe4,
     /// Forecasts, and their model files.
     Forecasts,
+    /// Trainings and studies with recipe 5.
+    Recipe5,
 }
 
 impl Feature {
@@ -144,6 +146,7 @@ impl Feature {
             Self::OutcomeTimes | Self::DecisionRules | Self::Retraining | Self::Recipe4 | Self::Forecasts => {
                 FeatureLevel(4)
             }
+            Self::Recipe5 => FeatureLevel(5),
         }
     }
 }
@@ -154,6 +157,7 @@ impl fmt::Display for Feature {
             Self::Recipe2 => "recipe 2 and its options",
             Self::Recipe3 => "recipe 3 and its options",
             Self::Recipe4 => "recipe 4 and its options",
+            Self::Recipe5 => "recipe 5 and its options",
             Self::Forecasts => "forecasts",
             Self::ObjectStorage => "tables in an object store",
             Self::Annotations => "descriptions and tags",

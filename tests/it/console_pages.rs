@@ -288,8 +288,8 @@ async fn the_form_shows_why_it_fell_back_to_recipe_1() {
     db.ask(&Request::Leave { worker: "old".into(), dead: false }).await.unwrap();
     assert_shows(
         &browser.post("/train", fields).await,
-        &["already submitted with recipe 1", "train again with recipe 4"],
+        &["already submitted with recipe 1", "train again with recipe 5"],
     );
-    let current = create(&browser, "/train", &format!("{fields}&recipe=4")).await;
-    assert_eq!(parts.client.get_training(&current).await.unwrap().recipe, 4);
+    let current = create(&browser, "/train", &format!("{fields}&recipe=5")).await;
+    assert_eq!(parts.client.get_training(&current).await.unwrap().recipe, 5);
 }

@@ -130,7 +130,7 @@ async fn an_outdated_worker_gets_no_work_of_a_forecast_and_prevents_a_new_one() 
     let problem: Value = serde_json::from_slice(refused.body()).unwrap();
     assert_eq!(problem["code"], "upgrade-incomplete", "{problem}");
     assert!(problem["detail"].as_str().unwrap().contains("worker level-3"), "{problem}");
-    assert_eq!(claim(&cluster, 4, 60_000).await, 1, "only the level keeps the work from the other worker");
+    assert_eq!(claim(&cluster, 5, 60_000).await, 1, "only the level keeps the work from the other worker");
 
     cluster.work();
     let state = until("the training has ended", async || {

@@ -50,7 +50,7 @@ fn the_default_effort_selects_and_refits_a_model() {
     let here = directory.path();
     let trained = run(here, "train houses.csv -t price --features lotsize,bathrooms --holdout 0.3");
     let training = run(here, "training show houses-price --json").json();
-    assert_eq!((&training["recipe"], &training["effort"]), (&json!(4), &json!("default")));
+    assert_eq!((&training["recipe"], &training["effort"]), (&json!(5), &json!("default")));
     for model in training["models"].as_array().unwrap() {
         line(&trained.err, &format!("{}: rmse ", model["name"].as_str().unwrap()));
     }
@@ -181,7 +181,7 @@ fn options_reach_the_training_and_mistakes_are_explained() {
         ("--threshold rmse", 4, "f1"),
         ("--positive ugly", 4, "'bad'"),
         ("--weight amuont", 4, "amount"),
-        ("--recipe 5", 4, "1 to 4"),
+        ("--recipe 6", 4, "1 to 5"),
         ("--budget nan", 2, "0.01"),
         ("--recipe 1 --effort best", 4, "effort"),
     ] {
@@ -234,7 +234,7 @@ fn snapshots_restore_both_recipes_with_the_same_ids() {
     for (kind, name, _) in resources {
         let [before, after] = [".dml", "other"]
             .map(|data| run(here, &format!("--data {data} {kind} show {name} --json")).json());
-        assert_eq!(before["recipe"], if name.starts_with("first") { 1 } else { 4 }, "{name}");
+        assert_eq!(before["recipe"], if name.starts_with("first") { 1 } else { 5 }, "{name}");
         for field in ["id", "recipe", "best", "selection", "training", "test_score"] {
             assert_eq!(before[field], after[field], "{field} of {name}");
         }

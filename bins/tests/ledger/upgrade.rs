@@ -347,11 +347,15 @@ fn upgrade(version: &str, check: impl Fn(&MixedCluster, usize)) {
         let (status, body) = request_retraining(new_api);
         if status < 300 { Ok(()) } else { Err(body) }
     });
+    until(TIMEOUT, "the cluster has level 5", || {
+        let view: Value = http::get(new_api, "/v1/cluster/level").map_err(|error| error.to_string())?;
+        if view["level"] == 5 { Ok(()) } else { Err(view.to_string()) }
+    });
     assert_eq!(request_effort(new_api), 202);
     let selected: Value =
         serde_json::from_slice(&request(new_api, "GET", "/v1/trainings/selected?wait=80s", b"").unwrap())
             .unwrap();
-    assert_eq!((&selected["state"], &selected["recipe"]), (&json!("succeeded"), &json!(4)));
+    assert_eq!((&selected["state"], &selected["recipe"]), (&json!("succeeded"), &json!(5)));
     acknowledged.verify(new_api);
     (0..done.into_inner()).for_each(|number| read_back(new_api, number).unwrap());
     let _: Value = http::post(new_api, "/v1/registry/class/versions", br#"{"model": "m0"}"#).unwrap();
@@ -405,6 +409,12 @@ fn nodes_of_0_3_0_that_return_after_the_level_has_risen_do_no_harm() {
     return_after_the_barrier("0.3.0", 3);
 }
 
+#[test]
+#[ignore = "needs the programs of the release: run tests/upgrade/run.sh"]
+fn nodes_of_0_4_0_that_return_after_the_level_has_risen_do_no_harm() {
+    return_after_the_barrier("0.4.0", 4);
+}
+
 fn return_after_the_barrier(version: &str, old_level: u32) {
     let release = format!("{}/{version}", std::env::var("DML_RELEASES").unwrap());
     let old_db = format!("{release}/db");
@@ -418,7 +428,7 @@ fn return_after_the_barrier(version: &str, old_level: u32) {
     until(TIMEOUT, "the ledger accepts writes", || acknowledged.put(api, "before".into()).map(drop));
     use_cluster(api, 0);
     let expect_level = |api, level: u32, held_back_by: Value| {
-        let expected = json!({"level": level, "latest": 4, "ledger": level, "held_back_by": held_back_by});
+        let expected = json!({"level": level, "latest": 5, "ledger": level, "held_back_by": held_back_by});
         until(Duration::from_secs(400), "the level is as expected", || {
             let view: Value = http::get(api, "/v1/cluster/level").map_err(|error| error.to_string())?;
             if view == expected { Ok(()) } else { Err(view.to_string()) }
@@ -429,7 +439,7 @@ fn return_after_the_barrier(version: &str, old_level: u32) {
     let before_barrier: LedgerView = http::get(api, "/v1/ledger").unwrap();
     expect_level(api, old_level, json!([{"node": old_id, "level": null}]));
     // The level rises once the ledger has dropped the absent member.
-    expect_level(api, 4, json!([]));
+    expect_level(api, 5, json!([]));
     acknowledged.put(api, "after".into()).unwrap();
     send(api, "POST", "/v1/registry/m/versions", &json!({"model": "m0"}));
     let id = http::get::<TrainingView>(api, "/v1/trainings/m0").unwrap().id;

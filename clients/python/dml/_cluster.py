@@ -208,7 +208,7 @@ class Cluster:
         ``"precision=0.9"``, ``"recall=0.8"``, or ``"cost=1:20"`` for a false positive and a false negative. With
         ``ensemble`` (averaging, voting, stacking or bagging), the models also predict together: see :meth:`Training.predict`.
         With ``monotone={"debt": "up"}``, the prediction, or the probability of the positive class, never falls as that column
-        rises; with ``"down"``, it never rises. ``recipe`` 1, 2 or 3 selects the procedure of release 0.1.0, 0.2.0 or 0.3.0.
+        rises; with ``"down"``, it never rises. ``recipe`` 1 to 4 selects the procedure of release 0.1.0 to 0.4.0.
 
         Each value of the column ``fold_column`` is one fold, and a row without a value is always a training row. With the table
         ``validate_on``, models are validated on its rows, and the best is refitted on both tables unless the effort is fast.

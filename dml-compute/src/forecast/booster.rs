@@ -22,6 +22,9 @@ use crate::{
 
 const ALGORITHM: &str = "gradient_boosting";
 
+/// The recipe whose boosting rules apply. It is the same for the forecasts of every recipe, and so are their values.
+const RECIPE: u32 = 4;
+
 /// The number of sampled origins, and of sampled steps for each.
 const ORIGINS: usize = 8000;
 const STEPS_PER_ORIGIN: u64 = 5;
@@ -58,8 +61,9 @@ impl Booster {
             ("min_samples_leaf", Value::Int(40)),
             ("colsample_bytree", Value::Float(0.7)),
         ];
-        let params = Recipe::current(Effort::Fast)
-            .apply(&Params(params.map(|(name, value)| (name.into(), value)).into()));
+        let mut recipe = Recipe::new(Effort::Fast);
+        recipe.version = RECIPE;
+        let params = recipe.apply(&Params(params.map(|(name, value)| (name.into(), value)).into()));
         let shape = Shape { rows: rows.block.y.len() as u64, columns: rows.width(), chunks: 1, classes: 0 };
         let registry = Registry::default();
         let params = registry.complete(ALGORITHM, Task::Regression, &params, &shape).map_err(internal)?;

@@ -17,7 +17,7 @@ const RECIPE_VERSION: u16 = 4;
 const FORMATS_VERSION: u16 = 5;
 /// The version of a model or ensemble with recipe 3 or optional sections.
 const SECTIONS_VERSION: u16 = 6;
-/// The version of a model or ensemble with recipe 4.
+/// The version of a model or ensemble with recipe 4 or 5.
 const LATEST_VERSION: u16 = 7;
 /// The algorithms whose models can have compact trees.
 const COMPACT_ALGORITHMS: [&str; 3] = ["decision_tree", "extra_trees", "random_forest"];

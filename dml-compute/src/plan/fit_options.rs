@@ -75,10 +75,10 @@ dml_core::with_exhaustive_fields! {
         /// applies to the probability of the positive one. Only gradient boosting is then trained.
         #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
         pub monotone: BTreeMap<String, Monotone>,
-        /// The version of the training procedure. Defaults to 4. Version 1 is that of release 0.1.0, and has none of the
+        /// The version of the training procedure. Defaults to 5. Version 1 is that of release 0.1.0, and has none of the
         /// options `effort`, `weight`, `time`, `threshold` and `positive`.
         #[serde(skip_serializing_if = "Option::is_none", default)]
-        #[cfg_attr(feature = "schema", schemars(range(min = 1, max = 4)))]
+        #[cfg_attr(feature = "schema", schemars(range(min = 1, max = 5)))]
         pub recipe: Option<u32>,
         /// The formats of the training file, as its upload reports them. The models read their input in these formats.
         /// Defaults to those of the dataset's latest upload. Recipe 1 stores none.
@@ -322,7 +322,7 @@ macro_rules! with_recipe_fields {
             positive: Option<String>,
             /// The numeric features with which the prediction must never fall (`up`) or never rise (`down`).
             monotone: Option<std::collections::BTreeMap<String, dml_core::Monotone>>,
-            /// The version of the training procedure. Defaults to 4.
+            /// The version of the training procedure. Defaults to 5.
             recipe: Option<u32>,
             /// The formats of the training file. Defaults to those of the dataset's latest upload.
             formats: Option<$crate::table::InputFormats>,

@@ -55,6 +55,7 @@ impl TrainingRequest {
         self.options.formats.get_or_insert_default();
         self.forecast.clone_from(&recipe.forecast);
         let mut only_race = Recipe::current(recipe.effort);
+        only_race.version = recipe.version;
         only_race.race = recipe.race;
         self.models.retain(|model| model.kind != ENSEMBLE || recipe.race.is_some());
         for model in &mut self.models {

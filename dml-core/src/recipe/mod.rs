@@ -31,7 +31,7 @@ use crate::Metric;
 pub use crate::stored::{PREFIX, UnknownRecipe};
 
 /// The recipe version of new trainings.
-pub const VERSION: u32 = 4;
+pub const VERSION: u32 = 5;
 
 /// The algorithm name of the weighted ensemble, which is the last model of a training that [has one](Recipe::has_ensemble).
 pub const ENSEMBLE: &str = "ensemble";

@@ -138,7 +138,7 @@ impl Stage {
         let stage = Self::from_params(params);
         match params.0.get(VERSION_KEY) {
             None => Ok(stage),
-            Some(Value::Int(2..=4)) if stage.is_some() || !params.0.contains_key(STAGE_KEY) => Ok(stage),
+            Some(Value::Int(2..=5)) if stage.is_some() || !params.0.contains_key(STAGE_KEY) => Ok(stage),
             Some(_) => Err(UnknownRecipe),
         }
     }
@@ -166,6 +166,7 @@ impl Params {
                 Feature::Forecasts.level()
             }
             Some(Value::Int(4)) if Stage::decode(self).is_ok() => Feature::Recipe4.level(),
+            Some(Value::Int(5)) if Stage::decode(self).is_ok() => Feature::Recipe5.level(),
             Some(_) => FeatureLevel::new(FeatureLevel::CURRENT.number() + 1),
         }
     }

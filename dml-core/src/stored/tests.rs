@@ -61,13 +61,14 @@ fn a_recipe_and_a_stage_keep_their_encoding() {
 
 #[test]
 fn only_known_recipes_and_stages_are_decoded() {
-    let later_survey = r#"{"dml.recipe":5,"dml.stage":"\"survey\""}"#;
+    let later_survey = r#"{"dml.recipe":6,"dml.stage":"\"survey\""}"#;
     for (stored, expected) in [
         ("{}", Ok(JobKind::Fit)),
         (r#"{"dml.recipe":2}"#, Ok(JobKind::Fit)),
         (r#"{"dml.recipe":3}"#, Ok(JobKind::Fit)),
         (r#"{"dml.recipe":4}"#, Ok(JobKind::Fit)),
-        (r#"{"dml.recipe":5}"#, Err(UnknownRecipe)),
+        (r#"{"dml.recipe":5}"#, Ok(JobKind::Fit)),
+        (r#"{"dml.recipe":6}"#, Err(UnknownRecipe)),
         (r#"{"dml.recipe":2,"dml.stage":"\"distill\""}"#, Err(UnknownRecipe)),
         (r#"{"dml.recipe":2,"dml.stage":1}"#, Err(UnknownRecipe)),
         (later_survey, Err(UnknownRecipe)),

@@ -94,9 +94,9 @@ pub(crate) struct FitArgs {
     /// The class that precision, recall and the threshold refer to [default: 1, true, yes, or the rarer class]
     #[arg(long, value_name = "CLASS", allow_negative_numbers = true, help_heading = TWO_CLASSES)]
     positive: Option<String>,
-    /// Use this version of the training procedure [default: 4]
+    /// Use this version of the training procedure [default: 5]
     ///
-    /// Versions 1, 2 and 3 reproduce the results of DML 0.1.0, 0.2.0 and 0.3.0.
+    /// Versions 1 to 4 reproduce the results of DML 0.1.0 to 0.4.0.
     #[arg(long, value_name = "N")]
     recipe: Option<u32>,
     /// Set the random seed [default: 0]

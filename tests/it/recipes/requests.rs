@@ -15,12 +15,12 @@ async fn defaults_depend_on_the_rest_of_the_request() {
     for (request, expected) in [
         (
             json!({}),
-            json!({"recipe": 4, "effort": "default", "metric": "log_loss", "validation": {"folds": 5}}),
+            json!({"recipe": 5, "effort": "default", "metric": "log_loss", "validation": {"folds": 5}}),
         ),
         (json!({"effort": "fast"}), json!({"metric": "log_loss", "validation": holdout})),
         (
             json!({"models": named}),
-            json!({"recipe": 4, "effort": "fast", "metric": null, "validation": holdout}),
+            json!({"recipe": 5, "effort": "fast", "metric": null, "validation": holdout}),
         ),
         (json!({"models": named, "effort": "default"}), json!({"metric": "log_loss"})),
         (json!({"models": named, "threshold": "f1"}), json!({"metric": "log_loss", "threshold": "f1"})),
@@ -62,10 +62,10 @@ async fn invalid_options_are_rejected_with_a_reason() {
         (json!({"wieght": "amount"}), "bad-field", "`weight`"),
         (json!({"weight": "amount", "holdout": 0.2}), "bad-field", "unknown field `holdout`"),
         (json!({"threshold": [0.5]}), "bad-field", "a probability or the name of a metric"),
-        (json!({"recipe": 5}), "bad-recipe", "1 to 4"),
+        (json!({"recipe": 6}), "bad-recipe", "1 to 5"),
         (json!({"recipe": 1, "weight": "amount"}), "bad-recipe", "no option weight"),
         (json!({"models": logistic(json!({"dml.weight": "amount"}))}), "bad-recipe", "'dml.weight'"),
-        (json!({"models": logistic(json!({"dml.recipe": 5}))}), "bad-recipe", "'dml.recipe'"),
+        (json!({"models": logistic(json!({"dml.recipe": 6}))}), "bad-recipe", "'dml.recipe'"),
         (
             json!({"models": logistic(json!({"dml.recipe": 2, "dml.stage": "\"survey\""}))}),
             "bad-recipe",
@@ -161,7 +161,7 @@ async fn time_is_suggested_only_where_it_can_be_used() {
 async fn a_study_reserves_rows_unless_there_are_too_few() {
     let cluster = with_loans(0).await;
     let study = submit(&cluster.api, "studies", json!({})).await;
-    let expected = [json!(4), json!(true), json!("log_loss"), json!({"folds": 3})];
+    let expected = [json!(5), json!(true), json!("log_loss"), json!({"folds": 3})];
     assert_eq!(["recipe", "nested", "metric", "validation"].map(|field| study[field].clone()), expected);
     for request in [json!({"group": "amount"}), json!({"recipe": 1})] {
         assert_eq!(submit(&cluster.api, "studies", request).await["nested"], false);

@@ -70,21 +70,19 @@ async fn a_request_that_names_its_models_finds_its_resource_of_recipe_1() {
         let old = submit(json!({"models": named, "recipe": 1})).await;
         let repeated = submit(json!({"models": named})).await;
         assert_eq!((&repeated["id"], note_codes(&repeated)), (&old["id"], vec!["recipe-1-reused"]));
-        let new = submit(json!({"models": named, "recipe": 2})).await;
-        assert_ne!(new["id"], old["id"]);
-        let repeated = submit(json!({"models": named})).await;
-        assert_eq!(repeated["id"], new["id"]);
-        assert!(note_codes(&repeated).contains(&"recipe-2-reused"));
-        let third = submit(json!({"models": named, "recipe": 3})).await;
-        let repeated = submit(json!({"models": named})).await;
-        assert_eq!(repeated["id"], third["id"]);
-        assert!(note_codes(&repeated).contains(&"recipe-3-reused"));
-        let latest = submit(json!({"models": named, "recipe": 4})).await;
+        for version in 2..=4 {
+            let new = submit(json!({"models": named, "recipe": version})).await;
+            assert_ne!(new["id"], old["id"]);
+            let repeated = submit(json!({"models": named})).await;
+            assert_eq!(repeated["id"], new["id"]);
+            assert!(note_codes(&repeated).contains(&format!("recipe-{version}-reused").as_str()));
+        }
+        let latest = submit(json!({"models": named, "recipe": 5})).await;
         assert_eq!(submit(json!({"models": named})).await["id"], latest["id"]);
 
         // Without models, a request asks for whatever is best now.
         submit(json!({"recipe": 1})).await;
-        assert_eq!(submit(json!({})).await["recipe"], 4);
+        assert_eq!(submit(json!({})).await["recipe"], 5);
     }
 }
 

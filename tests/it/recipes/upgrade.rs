@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use axum::{Router, http::StatusCode, routing::get};
+use axum::{Json, Router, http::StatusCode, routing::get};
 use dml::{
     Peer, Registry, Worker,
     compute::Engine,
@@ -59,6 +59,21 @@ async fn a_db_node_of_level_2_forces_recipe_2() {
 }
 
 #[tokio::test]
+async fn a_db_node_of_level_4_forces_recipe_4_with_all_its_options() {
+    let cluster = with_loans(0).await;
+    let earlier = Router::new().route("/v1/level", get(async || Json(4)));
+    let api = worker_beside(&cluster, earlier.fallback_service(cluster.db.router()));
+    for resources in ["trainings", "studies"] {
+        for request in [json!({}), json!({"fold_column": "region"}), json!({"monotone": {"risk": "up"}})] {
+            let created = submit(&api, resources, request).await;
+            assert_eq!(created["recipe"], 4);
+            assert!(note_codes(&created).contains(&"recipe-4-fallback"), "{created}");
+        }
+        assert_eq!(post(&api, resources, json!({"recipe": 5})).await.1["code"], "upgrade-incomplete");
+    }
+}
+
+#[tokio::test]
 async fn an_outdated_worker_forces_recipe_1_until_it_leaves() {
     let cluster = with_loans(0).await;
     let link = Link::new([Peer::router(cluster.db.router())]);
@@ -67,7 +82,7 @@ async fn an_outdated_worker_forces_recipe_1_until_it_leaves() {
     link.ask(&Request::Claim(claim)).await.unwrap();
     assert_falls_back(&cluster.api, "worker old").await;
     link.ask(&Request::Leave { worker: "old".into(), dead: false }).await.unwrap();
-    assert_eq!(submit(&cluster.api, "trainings", json!({})).await["recipe"], 4);
+    assert_eq!(submit(&cluster.api, "trainings", json!({})).await["recipe"], 5);
 }
 
 #[tokio::test]
@@ -76,6 +91,6 @@ async fn a_silent_or_failing_db_node_does_not_change_the_recipe() {
     let silent = Router::new().fallback(std::future::pending::<()>);
     let failing = Router::new().fallback(async || StatusCode::SERVICE_UNAVAILABLE);
     for other in [silent, failing] {
-        assert_eq!(submit(&worker_beside(&cluster, other), "trainings", json!({})).await["recipe"], 4);
+        assert_eq!(submit(&worker_beside(&cluster, other), "trainings", json!({})).await["recipe"], 5);
     }
 }

@@ -76,7 +76,7 @@ async fn cluster_of_level_4() -> Api {
 /// Returns the items as release 0.3.0 saves them. Panics where it fails.
 async fn saved_by_0_3_0(api: &Api) -> Value {
     let mut export = api.get(LEDGER).await;
-    assert_eq!((&export["level"], &export["cluster_level"]), (&json!(3), &json!(4)));
+    assert_eq!((&export["level"], &export["cluster_level"]), (&json!(3), &json!(5)));
     for item in export["items"].as_array_mut().unwrap() {
         if let Some(cause) = item.pointer("/state/run/request/cause") {
             assert!(CAUSES.contains(&cause.as_str().unwrap()), "{cause}");

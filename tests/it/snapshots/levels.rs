@@ -69,7 +69,7 @@ async fn a_snapshot_has_the_level_of_its_cluster_and_of_what_it_keeps() {
     let mut api = Api::start(1, None).await;
     api.upload("t", 30).await;
     // Without a ledger, the nodes alone decide the level.
-    for (is_mixed, level) in [(true, 3), (false, 4), (true, 4)] {
+    for (is_mixed, level) in [(true, 3), (false, 5), (true, 5)] {
         api = if is_mixed { beside_level_3(api) } else { api.with_idle_worker() };
         save(&snapshot, &api).await;
         assert_eq!(saved_level(directory.path()), level);
@@ -103,7 +103,7 @@ async fn a_restore_needs_the_level_of_its_snapshot() {
     let released = mixed.client_with(Router::new().route("/v1/cluster/level", released));
     for client in [&mixed.client, &released] {
         let error = newer.restore(client, RestoreOptions::default()).await.unwrap_err();
-        assert!(error.to_string().contains("needs feature level 4"), "{error}");
+        assert!(error.to_string().contains("needs feature level 5"), "{error}");
     }
     assert!(mixed.keys("/v1/datasets").await.is_empty());
 

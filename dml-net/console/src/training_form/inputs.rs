@@ -217,6 +217,7 @@ impl TrainingForm<'_> {
             ("1", "1, as in DML 0.1.0"),
             ("2", "2, as in DML 0.2.0"),
             ("3", "3, as in DML 0.3.0"),
+            ("4", "4, as in DML 0.4.0"),
             (current.as_str(), current.as_str()),
         ];
         let methods = [Method::Averaging, Method::Voting, Method::Stacking, Method::Bagging];

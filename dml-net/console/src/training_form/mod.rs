@@ -37,13 +37,15 @@ use crate::{
 };
 
 /// The codes of the notes that only the response to a creation has.
-const FALLBACK_NOTES: [&str; 6] = [
+const FALLBACK_NOTES: [&str; 8] = [
     "recipe-1-fallback",
     "recipe-1-reused",
     "recipe-2-fallback",
     "recipe-2-reused",
     "recipe-3-fallback",
     "recipe-3-reused",
+    "recipe-4-fallback",
+    "recipe-4-reused",
 ];
 
 /// The type of resource that the form creates.

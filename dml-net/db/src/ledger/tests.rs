@@ -25,6 +25,7 @@ use super::{
 const VERSION_1: &str = include_str!("../../tests/fixtures/ledger-1.txt");
 const VERSION_2: &str = include_str!("../../tests/fixtures/ledger-2.txt");
 const VERSION_3: &str = include_str!("../../tests/fixtures/ledger-3.txt");
+const VERSION_5: &str = include_str!("../../tests/fixtures/ledger-5.txt");
 
 fn records(fixture: &str) -> Vec<(Digest, Vec<u8>)> {
     let records = fixture.lines().map(|line| line.split_once(' ').unwrap());
@@ -324,6 +325,23 @@ async fn version_4_is_written_identically_and_replayed() {
 }
 
 #[tokio::test]
+async fn version_5_is_written_identically_and_marks_the_barrier_and_the_snapshot() {
+    let sample = || {
+        let mut barrier = Batch::new(0, u64::MAX, Vec::new());
+        barrier.barrier = Some(FeatureLevel::new(5));
+        let mut sample = sample_with_retraining();
+        sample.snapshot.as_mut().unwrap().ledger.apply(&barrier);
+        let position = LogPosition { term: 4, leader: 11, index: 9 };
+        sample.entries.insert(9, LogEntry { position, payload: Payload::Batch(barrier) });
+        sample
+    };
+    let written = written(sample()).await;
+    assert!(written == VERSION_5, "the format has changed to:\n{written}");
+    assert_eq!(StoredReplica::decode(&records(VERSION_5)).unwrap(), sample());
+    assert_eq!(written.matches(r#""ledger_format":5"#).count(), 2);
+}
+
+#[tokio::test]
 async fn version_2_is_written_identically() {
     let written = written(sample_with_serving()).await;
     assert!(written == VERSION_2, "the format has changed to:\n{written}");
@@ -348,8 +366,8 @@ fn version_1_is_read_and_replayed() {
 fn a_newer_version_of_any_record_is_refused() {
     for n in 0..records(VERSION_1).len() {
         let mut records = records(VERSION_1);
-        records[n].1 = br#"{"v":255,"ledger_format":5,"other":[]}"#.into();
-        assert!(matches!(StoredReplica::decode(&records), Err(DiskError::Version(5))), "record {n}");
+        records[n].1 = br#"{"v":255,"ledger_format":6,"other":[]}"#.into();
+        assert!(matches!(StoredReplica::decode(&records), Err(DiskError::Version(6))), "record {n}");
     }
 }
 

@@ -57,7 +57,8 @@ impl Choice {
             1 if runs_on_earlier_nodes(cx, &self.body) => return None,
             1 | 2 => Feature::Recipe2,
             3 => Feature::Recipe3,
-            _ => Feature::Recipe4,
+            4 => Feature::Recipe4,
+            _ => Feature::Recipe5,
         };
         cx.worker.link.node_without(feature).await
     }
@@ -104,7 +105,8 @@ async fn choose_version(
             let code = match version {
                 1 => "recipe-1-reused",
                 2 => "recipe-2-reused",
-                _ => "recipe-3-reused",
+                3 => "recipe-3-reused",
+                _ => "recipe-4-reused",
             };
             let note = Note::info(code, format!("this request was already submitted with recipe {version}"));
             return Ok(Choice {
@@ -123,7 +125,8 @@ async fn choose_version(
         let code = match version {
             1 => "recipe-1-fallback",
             2 => "recipe-2-fallback",
-            _ => "recipe-3-fallback",
+            3 => "recipe-3-fallback",
+            _ => "recipe-4-fallback",
         };
         let message = format!(
             "recipe {version} is used because {node} runs an earlier version; upgrade every node to use recipe {VERSION}"
