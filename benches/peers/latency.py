@@ -1,8 +1,7 @@
-"""A delay between processes on one machine, by netem in a new network namespace or else by relays."""
+"""A slow network between processes on one machine, made of a relay in front of each."""
 
 import queue
 import socket
-import subprocess
 import threading
 import time
 from collections.abc import Callable
@@ -10,21 +9,8 @@ from contextlib import suppress
 
 HOST = "127.0.0.1"
 CONNECT_ATTEMPTS = 1000
-
-
-def in_namespace(netem_ms: float | None) -> list[str]:
-    """Returns a command prefix for a new network namespace, with this round-trip time if one is given."""
-    steps = ["ip link set lo up"]
-    if netem_ms is not None:
-        steps.append(f"tc qdisc add dev lo root netem delay {netem_ms / 2}ms limit 100000")
-    return ["unshare", "--map-root-user", "--net", "sh", "-c", " && ".join([*steps, 'exec "$@"']), "sh"]
-
-
-def is_supported(prefix: list[str]) -> bool:
-    try:
-        return subprocess.run([*prefix, "true"], capture_output=True).returncode == 0
-    except FileNotFoundError:
-        return False
+# The time for which a sender may be ahead of its link.
+BUFFER_SECONDS = 0.005
 
 
 def free_port() -> int:
@@ -36,15 +22,29 @@ def spawn(function: Callable[..., None], *arguments: object) -> None:
     threading.Thread(target=function, args=arguments, daemon=True).start()
 
 
-class Relay:
-    """Forwards its `port` to `target` until the process ends. TCP is delayed, and UDP (gossip) is not."""
+class Wire:
+    """One direction of a machine's link, which all of its connections share."""
 
-    def __init__(self, target: int, round_trip_ms: float) -> None:
+    def __init__(self, delay_seconds: float, bytes_per_second: float) -> None:
+        self.delay_seconds = delay_seconds
+        self.bytes_per_second = bytes_per_second
+        self.free_at = 0.0
+        self.lock = threading.Lock()
+
+    def send(self, size: int) -> float:
+        """Waits until `size` bytes have left, and returns the time at which they arrive."""
+        with self.lock:
+            sent_at = self.free_at = max(self.free_at, time.perf_counter()) + size / self.bytes_per_second
+        time.sleep(max(0, sent_at - time.perf_counter() - BUFFER_SECONDS))
+        return sent_at + self.delay_seconds
+
+
+class Relay:
+    """Forwards its `port` to `target` until the process ends. TCP is slowed, and UDP (gossip) is not."""
+
+    def __init__(self, target: int, delay_ms: float, megabits: float) -> None:
         self.target = (HOST, target)
-        self.delay = round_trip_ms / 2000
-        self.bytes = 0
-        # The number of times that a client sent data after it had received some.
-        self.round_trips = 0
+        self.inward, self.outward = (Wire(delay_ms / 1000, megabits * 1e6 / 8) for _ in range(2))
         listener = socket.create_server((HOST, 0))
         self.port: int = listener.getsockname()[1]
         datagrams = socket.socket(type=socket.SOCK_DGRAM)
@@ -78,27 +78,19 @@ class Relay:
             except ConnectionRefusedError:
                 time.sleep(0.02)
                 continue
-            has_response = threading.Event()
-            spawn(self.receive, server, client, has_response, False)
-            self.receive(client, server, has_response, True)
+            spawn(forward, server, client, self.outward)
+            forward(client, server, self.inward)
             return
 
-    def receive(
-        self, source: socket.socket, sink: socket.socket, has_response: threading.Event, is_client: bool
-    ) -> None:
-        """Reads without waiting for earlier data to be delivered, so the delay does not limit bandwidth."""
-        pending: queue.SimpleQueue[tuple[float, bytes] | None] = queue.SimpleQueue()
-        spawn(deliver, pending, sink)
-        with suppress(OSError):
-            while data := source.recv(1 << 20):
-                self.bytes += len(data)
-                if not is_client:
-                    has_response.set()
-                elif has_response.is_set():
-                    has_response.clear()
-                    self.round_trips += 1
-                pending.put((time.perf_counter() + self.delay, data))
-        pending.put(None)
+
+def forward(source: socket.socket, sink: socket.socket, wire: Wire) -> None:
+    """Reads without waiting for earlier data to be delivered, so the delay does not limit bandwidth."""
+    pending: queue.SimpleQueue[tuple[float, bytes] | None] = queue.SimpleQueue()
+    spawn(deliver, pending, sink)
+    with suppress(OSError):
+        while data := source.recv(1 << 16):
+            pending.put((wire.send(len(data)), data))
+    pending.put(None)
 
 
 def deliver(pending: queue.SimpleQueue[tuple[float, bytes] | None], sink: socket.socket) -> None:
