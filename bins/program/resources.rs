@@ -19,6 +19,10 @@ pub struct ResourceArgs {
     /// Use at most this much memory, such as 4GiB [default: the limit of the container or machine]
     #[arg(long, value_name = "SIZE", env = "DML_MEMORY", hide_env_values = true, value_parser = parse_limit)]
     memory: Option<u64>,
+    /// Cache at most this much of large tables in $TMPDIR, or 0 for nothing [default: a quarter of the free space]
+    #[arg(long, value_name = "SIZE", env = "DML_DISK_CACHE", hide_env_values = true, value_parser = parse_disk_cache)]
+    disk_cache: Option<u64>,
+
     /// Advertise a label that jobs can require, such as gpu or zone=eu-1 (repeatable)
     #[arg(long, value_name = "LABEL", env = "DML_LABEL", hide_env_values = true, value_delimiter = ',', value_parser = parse_label)]
     label: Vec<String>,
@@ -43,6 +47,7 @@ impl ResourceArgs {
         let mut resources = Resources::default();
         resources.labels = self.label.iter().cloned().collect();
         resources.memory = self.memory;
+        resources.disk_cache = self.disk_cache;
         resources.audit_retention = self.audit_retention;
         resources.onnx = self.onnx.options(self.memory);
         resources.workflows = self.steps.options()?;
@@ -72,6 +77,10 @@ fn parse_limit(text: &str) -> Result<u64, String> {
         }
         bytes => Ok(bytes),
     }
+}
+
+fn parse_disk_cache(text: &str) -> Result<u64, String> {
+    if text == "0" { Ok(0) } else { parse_spool_limit(text) }
 }
 
 fn parse_spool_limit(text: &str) -> Result<u64, String> {

@@ -74,6 +74,8 @@ pub use dml_compute_learners::{
 };
 #[doc(inline)]
 pub use dml_compute_table as table;
+#[doc(hidden)]
+pub use {dml_compute_base::kernels::speed, dml_compute_learners::interface::host};
 
 pub use {arrow_array, arrow_schema, ndarray};
 

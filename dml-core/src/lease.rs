@@ -27,6 +27,7 @@
 
 mod active;
 mod affinity;
+mod backup;
 mod overload;
 mod selection;
 
@@ -45,7 +46,9 @@ use crate::{
     injected_bugs::{self, Bug},
 };
 use active::{ActiveLease, ActiveLeases};
-use affinity::Affinity;
+use affinity::{Affinity, ChunkHomes};
+pub(crate) use backup::HolderPace;
+use backup::{BackupLease, JobPace};
 use selection::SearchCursor;
 
 /// The smallest amount of work that a worker leases: one unit of a round, or the round's reduce step.
@@ -101,6 +104,9 @@ pub struct Leases {
     lost: BTreeMap<Slot, u32>,
     /// The released slots that may not be leased again before a deadline.
     paused: DeadlineMap<Slot, ()>,
+    /// The second lease of some slots.
+    backups: DeadlineMap<Slot, BackupLease>,
+    paces: BTreeMap<Digest, JobPace>,
     /// The number of leases granted.
     pub(crate) total_granted: u64,
     /// The number of leases that expired or whose worker was found dead.
@@ -110,6 +116,7 @@ pub struct Leases {
     /// The last time at which this node or a peer was congested.
     congested_at: Option<Duration>,
     affinity: BTreeMap<Digest, Affinity>,
+    homes: ChunkHomes,
     cursors: BTreeMap<Digest, SearchCursor>,
 }
 
@@ -127,11 +134,14 @@ impl Leases {
             held: ActiveLeases::default(),
             lost: BTreeMap::new(),
             paused: DeadlineMap::default(),
+            backups: DeadlineMap::default(),
+            paces: BTreeMap::new(),
             total_granted: 0,
             total_lost: 0,
             total_orphaned: 0,
             congested_at: None,
             affinity: BTreeMap::new(),
+            homes: ChunkHomes::default(),
             cursors: BTreeMap::new(),
         }
     }
@@ -171,7 +181,7 @@ impl Leases {
                 self.held.renew(&slot, now, now + self.duration);
                 true
             }
-            _ => false,
+            _ => self.renew_backup(now, lease),
         }
     }
 
@@ -235,6 +245,13 @@ impl Leases {
         Some((slot, held.worker.as_str()))
     }
 
+    /// Returns the slot and worker of a lease on a sequential job, even if the worker has gone on to a later round.
+    pub(crate) fn held_round(&self, lease: &Lease) -> Option<(Slot, &str)> {
+        let slot =
+            self.held.find_epoch(lease.slot.job, lease.epoch).filter(|slot| slot.piece == WorkUnit::Fold)?;
+        Some((slot, self.held.get(&slot)?.worker.as_str()))
+    }
+
     /// Moves the job's unit leases to `round`, after its workers have reached that round together. Each
     /// worker keeps its unit.
     pub fn advance_round(&mut self, job: Digest, round: u32) {
@@ -261,7 +278,9 @@ impl Leases {
 
     /// Ends any lease on an unfinished slot, so that the next search finds the slot.
     pub(crate) fn vacate(&mut self, slot: &Slot) {
-        self.held.remove(slot);
+        if self.held.remove(slot).is_some() {
+            self.promote_backup(slot);
+        }
         if let WorkUnit::Unit(unit) = slot.piece
             && let Some(cursor) = self.cursors.get_mut(&slot.job)
         {
@@ -292,6 +311,8 @@ impl Leases {
     /// Removes all state for a job.
     pub fn close(&mut self, job: Digest) {
         self.forget(job, ..);
+        Vec::from_iter(self.backups_of(job)).iter().for_each(|slot| _ = self.backups.remove(slot));
+        self.paces.remove(&job);
         self.affinity.remove(&job);
         self.cursors.remove(&job);
     }
@@ -299,12 +320,16 @@ impl Leases {
     /// Removes all state for a finished work unit.
     pub fn complete(&mut self, slot: &Slot) {
         self.held.remove(slot);
+        if slot.piece != WorkUnit::Fold {
+            self.backups.remove(slot);
+        }
         self.lost.remove(slot);
         self.paused.remove(slot);
     }
 
     /// Ends the leases and pauses that have expired by `now`. Returns the slots that became free.
     pub fn expire(&mut self, now: Duration) -> Vec<Slot> {
+        self.backups.due(now).iter().for_each(|slot| _ = self.backups.remove(slot));
         let mut freed = self.held.by_slot().due(now);
         for slot in &freed {
             self.vacate(slot);
@@ -332,6 +357,9 @@ impl Leases {
             affinity.remove_worker(worker);
             self.cursors.remove(job);
         }
+        self.homes.remove_worker(worker);
+        let backups = self.backups.keys_where(|backup| backup.worker == worker);
+        backups.iter().for_each(|slot| _ = self.backups.remove(slot));
         let freed = self.held.by_slot().keys_where(|held| held.worker == worker);
         for slot in &freed {
             self.vacate(slot);
@@ -363,7 +391,11 @@ impl Leases {
         let held = self.held.by_slot().range(..).map(|(slot, ..)| slot.job);
         let paused = self.paused.range(..).map(|(slot, ..)| slot.job);
         let lost = self.lost.keys().map(|slot| slot.job);
-        held.chain(paused).chain(lost).chain(self.affinity.keys().chain(self.cursors.keys()).copied())
+        let backups = self.backups.range(..).map(|(slot, ..)| slot.job).chain(self.paces.keys().copied());
+        held.chain(paused)
+            .chain(lost)
+            .chain(backups)
+            .chain(self.affinity.keys().chain(self.cursors.keys()).copied())
     }
 
     /// Returns the number of leases that `worker` holds.

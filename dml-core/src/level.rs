@@ -115,6 +115,8 @@ pub enum Feature {
     Forecasts,
     /// Trainings and studies with recipe 5.
     Recipe5,
+    /// Workers that assist with each other's fits, and fits that keep their rows on disk.
+    Assistance,
 }
 
 impl Feature {
@@ -146,7 +148,7 @@ impl Feature {
             Self::OutcomeTimes | Self::DecisionRules | Self::Retraining | Self::Recipe4 | Self::Forecasts => {
                 FeatureLevel(4)
             }
-            Self::Recipe5 => FeatureLevel(5),
+            Self::Recipe5 | Self::Assistance => FeatureLevel(5),
         }
     }
 }
@@ -157,6 +159,7 @@ impl fmt::Display for Feature {
             Self::Recipe2 => "recipe 2 and its options",
             Self::Recipe3 => "recipe 3 and its options",
             Self::Recipe4 => "recipe 4 and its options",
+            Self::Assistance => "fits on several workers or on disk",
             Self::Recipe5 => "recipe 5 and its options",
             Self::Forecasts => "forecasts",
             Self::ObjectStorage => "tables in an object store",

@@ -62,12 +62,15 @@ pub struct Requirements {
     /// The feature level that the worker must have, if release 0.2.0 cannot run the job.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub level: Option<FeatureLevel>,
+    /// The disk cache that the worker must have, in bytes, if a work unit keeps its rows there.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk: Option<u64>,
 }
 
 impl Default for Requirements {
     /// Returns the default class, which any worker can run.
     fn default() -> Self {
-        Self { labels: BTreeSet::new(), slots: 1, memory: 0, level: None }
+        Self { labels: BTreeSet::new(), slots: 1, memory: 0, level: None, disk: None }
     }
 }
 
@@ -135,6 +138,9 @@ pub struct JobRequirements {
     /// The plans of the jobs that fit a worker only in shards, with keys like those of `estimates`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     sharded: BTreeMap<String, Plan>,
+    /// The disk space of the jobs that fit a worker only with their rows on disk, with keys like those of `estimates`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    spilled: BTreeMap<String, u64>,
 }
 
 impl JobRequirements {
@@ -179,6 +185,28 @@ impl JobRequirements {
         !self.sharded.is_empty()
     }
 
+    /// Gives the jobs that need more than `memory` their estimates from `spilling`, where those are lower. What they would
+    /// have had in memory becomes their disk space. Returns the most that any job needs of it.
+    ///
+    /// Such a job asks for over half of the memory, because it runs the faster the more rows stay there.
+    #[doc(hidden)]
+    pub fn spill_beyond(&mut self, memory: u64, spilling: &Self) -> u64 {
+        for (role, estimate) in self.estimates.iter_mut().filter(|(_, estimate)| **estimate > memory) {
+            let lower = spilling.estimates.get(role).copied().unwrap_or(0);
+            if lower < *estimate {
+                self.spilled.insert(role.clone(), *estimate);
+                *estimate = lower.max(round_memory(memory / 2 + 1));
+            }
+        }
+        self.spilled.values().copied().max().unwrap_or(0)
+    }
+
+    /// Returns `true` if any job has a sharded plan or keeps its rows on disk, because it would exceed a worker's memory.
+    #[doc(hidden)]
+    pub fn is_adapted_to_memory(&self) -> bool {
+        self.has_sharded_plans() || !self.spilled.is_empty()
+    }
+
     /// Returns the most memory that any job needs.
     pub fn peak_memory(&self) -> u64 {
         match self.declared.memory {
@@ -193,7 +221,12 @@ impl JobRequirements {
             0 => by_role(&self.estimates, role).unwrap_or(0),
             declared => declared,
         };
-        Requirements { slots: self.declared.slots.max(1), memory, ..self.declared.clone() }
+        Requirements {
+            slots: self.declared.slots.max(1),
+            memory,
+            disk: by_role(&self.spilled, role),
+            ..self.declared.clone()
+        }
     }
 }
 
@@ -227,6 +260,12 @@ pub struct WorkerResources {
     /// Its feature level, if it states one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub level: Option<FeatureLevel>,
+    /// The capacity of its disk cache, in bytes, if it has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk: Option<u64>,
+    /// Its recent speed on all threads, in millions of operations of a fixed benchmark per second, if it measures that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub speed: Option<u32>,
 }
 
 impl WorkerResources {
@@ -236,6 +275,7 @@ impl WorkerResources {
             && class.slots <= self.slots
             && class.memory <= self.memory
             && class.level <= self.level
+            && class.disk <= self.disk
     }
 }
 
@@ -268,6 +308,7 @@ mod tests {
             labels: ["a=b".into()].into(),
             slots: 2,
             memory: 0,
+            disk: None,
             level: None,
         });
         for (at, requirements) in (1..).zip([&labeled, &JobRequirements::default(), &labeled]) {

@@ -211,7 +211,8 @@ impl TrainingSpec {
     fn jobs_by_phase(&self, training: Digest, model: usize) -> [Vec<Digest>; 3] {
         let splits = 0..self.splits().len();
         let prepare = splits.clone().map(|split| training.child(&Self::prepare_role(split)));
-        let prepare = self.survey_id(training).into_iter().chain(prepare).collect();
+        let prepare =
+            self.survey_id(training).into_iter().chain(prepare).chain(self.sample_ids(training)).collect();
         let selection = self.shortlist_id(training).into_iter().chain(self.selection_id(training));
         if self.ensemble_index() == Some(model) {
             return [prepare, alloc::vec![self.model_id(training, model)], selection.collect()];

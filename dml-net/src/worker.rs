@@ -1,5 +1,5 @@
-//! A worker claims work units from the db nodes, computes them and reports the results. It has no durable state and
-//! does not know about other workers. [`Worker::router`] adds the REST API and the web console.
+//! A worker claims work units from the db nodes, computes them and reports the results. It has no durable state.
+//! [`Worker::router`] adds the REST API and the web console.
 
 use std::{
     sync::{Arc, OnceLock},

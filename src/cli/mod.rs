@@ -38,6 +38,7 @@ mod local_users;
 mod login;
 mod logs;
 mod machine;
+mod machine_use;
 mod man_pages;
 mod model;
 mod model_comparison;

@@ -12,7 +12,10 @@ use dml_net::{
 };
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use crate::cli::console::{Console, sanitize};
+use crate::cli::{
+    console::{Console, sanitize},
+    machine_use::MachineUse,
+};
 
 /// Returns a bar that counts uploaded bytes. Without a length, it shows only the amount and the rate.
 pub(crate) fn upload(console: &Console, name: &str) -> ProgressBar {
@@ -94,7 +97,7 @@ pub(crate) fn runs(console: &Console, runs: usize) -> ProgressBar {
 
 /// Returns a bar that counts a study's trials.
 pub(crate) fn study(console: &Console) -> ProgressBar {
-    bar(console, "{pos} of {len} trials {bar:24} {eta} left  {msg}")
+    bar(console, "{pos} of {len} trials {bar:24} {eta} left{prefix}  {msg}")
 }
 
 fn bar(console: &Console, template: &str) -> ProgressBar {
@@ -138,7 +141,8 @@ impl<'a> TrainingProgress<'a> {
     }
 
     /// Updates the display to the training's current state.
-    pub(crate) fn show(&mut self, training: &TrainingDetails) {
+    pub(crate) fn show(&mut self, training: &TrainingDetails, machines: &MachineUse) {
+        machines.update(training.id, training.progress, &self.total);
         if self.console.show_progress {
             self.update_total(training);
             let width = training.models.iter().map(|model| model.name.chars().count()).max().unwrap_or(0);
@@ -165,11 +169,11 @@ impl<'a> TrainingProgress<'a> {
     fn update_total(&self, training: &TrainingDetails) {
         if fits_once(training) {
             let counts: Vec<(u64, u64)> = training.models.iter().map(unit_counts).collect();
-            self.total.set_style(style("{pos} of {len} units, {per_sec}, {eta} left"));
+            self.total.set_style(style("{pos} of {len} units, {per_sec}, {eta} left{prefix}"));
             self.total.set_length(counts.iter().map(|(_, total)| total).sum());
             self.total.set_position(counts.iter().map(|(done, _)| done).sum());
         } else {
-            self.total.set_style(style("{msg}: {percent}%, {elapsed} elapsed, {eta} left"));
+            self.total.set_style(style("{msg}: {percent}%, {elapsed} elapsed, {eta} left{prefix}"));
             self.total.set_message(phase(training));
             self.total.set_length(1000);
             self.total.set_position((training.progress * 1000.0) as u64);

@@ -17,6 +17,7 @@ use crate::cli::{
     console::{Console, ago, counted, name_or_id, number, right_aligned},
     error::CliError,
     features, isolation, leaderboard, listing,
+    machine_use::MachineUse,
     moved_name::{NameHolder, default_name},
     progress,
     space_spec::ParamSpec,
@@ -216,9 +217,10 @@ async fn watch(
     session: &Session<'_>,
     name: &str,
 ) -> Result<(StudyDetails, Option<TrainingDetails>), CliError> {
-    let study = watch_trials(session, name).await?;
+    let machines = MachineUse::new(session);
+    let study = watch_trials(session, name, &machines).await?;
     let final_training = match study.training.filter(|_| study.state == State::Succeeded) {
-        Some(training) => Some(training::watch(session, &training.to_string()).await?),
+        Some(training) => Some(training::watch_with(session, &training.to_string(), &machines).await?),
         None => None,
     };
     // The study's result comes from the final training, so it is known only now.
@@ -227,10 +229,15 @@ async fn watch(
 }
 
 /// Shows the progress of a study's trials until they finish or the user presses Ctrl-C.
-async fn watch_trials(session: &Session<'_>, name: &str) -> Result<StudyView, CliError> {
+async fn watch_trials(
+    session: &Session<'_>,
+    name: &str,
+    machines: &MachineUse<'_>,
+) -> Result<StudyView, CliError> {
     let bar = progress::study(session.console);
     let mut reported_tenths = 0;
     let show = |study: &StudyView| {
+        machines.update(study.id, study.progress, &bar);
         bar.set_length(study.trials.into());
         bar.set_position(study.done.into());
         let best = study.leaders.first().and_then(|trial| trial.score);
@@ -245,6 +252,7 @@ async fn watch_trials(session: &Session<'_>, name: &str) -> Result<StudyView, Cl
     };
     let ended = tokio::select! {
         ended = session.client.watch_study(name, show) => Some(ended.map_err(CliError::from)),
+        never = machines.show() => match never {},
         () = program::signal::interrupted() => None,
     };
     bar.finish_and_clear();

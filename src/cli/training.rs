@@ -14,6 +14,7 @@ use crate::cli::{
     console::{ago, name_or_id, right_aligned},
     error::CliError,
     isolation, leaderboard, listing,
+    machine_use::MachineUse,
     output::TableFile,
     prediction_output::deliver,
     progress::TrainingProgress,
@@ -111,14 +112,28 @@ fn state(training: &TrainingView) -> String {
 
 /// Shows a training's progress until it finishes or the user presses Ctrl-C.
 pub(crate) async fn watch(session: &Session<'_>, name: &str) -> Result<TrainingDetails, CliError> {
+    watch_with(session, name, &MachineUse::new(session)).await
+}
+
+/// Like [`watch`], for a training that ends the work that `machines` has followed.
+pub(crate) async fn watch_with(
+    session: &Session<'_>,
+    name: &str,
+    machines: &MachineUse<'_>,
+) -> Result<TrainingDetails, CliError> {
     let mut progress = TrainingProgress::new(session.console);
     let ended = tokio::select! {
-        ended = session.client.watch_training(name, |training| progress.show(training)) => Some(ended),
+        ended = session.client.watch_training(name, |training| progress.show(training, machines)) => Some(ended),
+        never = machines.show() => match never {},
         () = program::signal::interrupted() => None,
     };
     progress.clear();
     match ended {
-        Some(ended) => Ok(ended?),
+        Some(ended) => {
+            let training = ended?;
+            machines.summarize().await;
+            Ok(training)
+        }
         None => {
             let watch_command =
                 format!("{} training watch {}", session.connection.command_prefix(), quote(name));
@@ -139,21 +154,25 @@ pub(crate) async fn train_within(
     limit: Duration,
 ) -> Result<TrainingDetails, CliError> {
     let mut progress = TrainingProgress::new(session.console);
+    let machines = MachineUse::new(session);
     let mut running: Option<TrainingDetails> = None;
     let show = |training: &TrainingDetails| {
         let is_new = running.as_ref().is_none_or(|created| created.id != training.id);
         if is_new && running.replace(training.clone()).is_some() {
             std::mem::replace(&mut progress, TrainingProgress::new(session.console)).clear();
         }
-        progress.show(training);
+        progress.show(training, &machines);
     };
     let ended = tokio::select! {
         ended = session.client.train_within(request, limit, show) => Some(ended),
+        never = machines.show() => match never {},
         () = program::signal::interrupted() => None,
     };
     progress.clear();
     if let Some(ended) = ended {
-        return Ok(ended?.training);
+        let training = ended?.training;
+        machines.summarize().await;
+        return Ok(training);
     }
     // This also ends the time limit. It fails only if the cluster is unreachable.
     if let Some(created) = running {

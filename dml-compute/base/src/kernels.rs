@@ -3,6 +3,7 @@
 mod quadrature;
 pub mod quickscorer;
 pub mod shap;
+pub mod speed;
 
 /// Converts log-odds to a probability.
 #[inline]

@@ -62,6 +62,7 @@ const TRIAL_BYTES: f64 = 4096.0;
 const MAX_LOADED_RATIO: f64 = 8.0;
 
 /// Estimates the peak memory, in bytes, of any one work unit or reduce step of the jobs on a dataset.
+#[derive(Clone, Copy)]
 pub struct MemoryEstimator<'a> {
     engine: &'a Engine,
     dataset: &'a Dataset,
@@ -69,6 +70,8 @@ pub struct MemoryEstimator<'a> {
     /// The rows and bytes of the largest chunk.
     chunk_rows: u64,
     chunk_bytes: u64,
+    /// True if boosting keeps its rows on disk.
+    spills: bool,
 }
 
 /// The sizes of one fit, in bytes.
@@ -91,6 +94,7 @@ impl Engine {
             threads: threads.max(1),
             chunk_rows: dataset.chunks.iter().map(|chunk| chunk.rows).max().unwrap_or(0),
             chunk_bytes: dataset.chunks.iter().map(|chunk| chunk.bytes).max().unwrap_or(0),
+            spills: false,
         }
     }
 
@@ -266,8 +270,9 @@ impl MemoryEstimator<'_> {
         if let Some(bytes) = forecast::memory(self.dataset, training) {
             return bytes;
         }
-        let peak =
-            self.fit_estimate(&self.table(training), &model.kind, &model.params, model.plan).peak as u64;
+        let peak = self.fit_estimate(&self.table(training), &model.kind, &model.params, model.plan).peak
+            as u64
+            + 2 * self.sample_bytes(training);
         if training.has_final_stage() { peak } else { peak.max(self.calibrate(training, model)) }
     }
 
@@ -466,6 +471,7 @@ impl MemoryEstimator<'_> {
         let mut size = FitSize::new(table.shape, width, self.chunk_rows, plan, self.threads, table.leaves);
         let (texts, text_bytes) = if kind == TEXT_MODEL { table.derived.free_texts() } else { (0, 0.0) };
         size.text_bytes = text_bytes;
+        size.spills = self.spills;
         // The fitted model also has the scores of each text.
         let width = width + texts * table.shape.classes.max(1);
         let memory = self.learner_memory(learner, params, &size);

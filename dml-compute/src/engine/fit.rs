@@ -1,11 +1,12 @@
 //! Execution of a fit: sets up the learner with its training rows and preprocessing.
 
-use dml_core::{Digest, JobSpec, Recipe, Work};
+use dml_core::{Digest, JobSpec, Params, Recipe, Work};
 
 use super::{
     Engine, Inputs, RoundOutcome,
     rounds::reduce_fit,
     rows::{Preprocessing, TrainingRows},
+    trial_sample::TrialSample,
 };
 use crate::{
     algorithm::Encoding,
@@ -57,13 +58,31 @@ impl Engine {
         inputs: &dyn Inputs,
         step: impl FnOnce(&dyn AnyLearner, &Fit, &Preprocessing) -> Result<T, WorkError>,
     ) -> Result<T, WorkError> {
-        let Work::Fit { problem, split, prepared, kind, params, seed, bag } = &job.work else {
-            return Err(WorkError::Corrupt { what: "a job", why: "it is not a fit".into() });
-        };
+        let Work::Fit { problem, kind, seed, .. } = &job.work else { return Err(not_a_fit()) };
         inputs.check_interrupt()?;
         // Another worker may have the algorithm, so the job must not fail.
         let learner = self.registry.get(kind).map_err(|error| WorkError::Unavailable(error.to_string()))?;
-        let encoding = learner.kind().encoding;
+        let (rows, params) = self.training_rows(job, learner.kind().encoding, inputs)?;
+        let mut rows = rows.with_generated(kind, &params, *seed)?.with_ngrams(kind)?;
+        rows.hosting = self.hosting(job, &rows);
+        let classes = rows.prepared.classes.len();
+        let fit =
+            Fit { task: problem.task, classes, params: &params, seed: *seed, plan: job.plan, rows: &rows };
+        step(learner, &fit, &rows.prepared)
+    }
+
+    /// Returns the training rows of a fit job, and its hyperparameters as its model will store them.
+    pub(super) fn training_rows<'a>(
+        &'a self,
+        job: &'a JobSpec,
+        encoding: Encoding,
+        inputs: &'a dyn Inputs,
+    ) -> Result<(TrainingRows<'a>, Params), WorkError> {
+        let Work::Fit { problem, split, prepared, params, bag, .. } = &job.work else {
+            return Err(not_a_fit());
+        };
+        let sample =
+            params.trial_sample().map(|digest| TrialSample::parse(inputs.blob(digest)?)).transpose()?;
         let recipe = Recipe::from_params(params).unwrap_or_default();
         let trial_share = params.trial_share();
         let row_options = (trial_share, &recipe.weight, &recipe.time, &recipe.fold_column, recipe.is_nested);
@@ -83,21 +102,23 @@ impl Engine {
             dataset: inputs.dataset(problem.dataset)?,
             problem,
             rule,
-            time: recipe.time.as_deref(),
+            time: recipe.time,
             bag: *bag,
             trial_share,
-            prepared: prepared.clone(),
+            sample,
+            prepared,
             key,
             inputs,
             cache: &self.cache,
             recent_weights: Default::default(),
+            hosting: None,
         };
-        let rows = rows.with_generated(kind, &params, *seed)?.with_ngrams(kind)?;
-        let classes = prepared.classes.len();
-        let fit =
-            Fit { task: problem.task, classes, params: &params, seed: *seed, plan: job.plan, rows: &rows };
-        step(learner, &fit, &rows.prepared)
+        Ok((rows, params))
     }
+}
+
+fn not_a_fit() -> WorkError {
+    WorkError::Corrupt { what: "a job", why: "it is not a fit".into() }
 }
 
 fn encoding_name(encoding: Encoding) -> &'static str {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dml_core::{Chunk, Dataset, Digest, dataset::Column};
 
 use super::SparseFeatures;
-use crate::{error::WorkError, table};
+use crate::{error::WorkError, host::FitHost, table};
 
 /// A source of job inputs, such as a store or the network.
 pub trait Inputs: Sync {
@@ -27,6 +27,12 @@ pub trait Inputs: Sync {
     /// often, from any thread and without holding a lock. An implementation may block to suspend them.
     fn check_interrupt(&self) -> Result<(), WorkError> {
         Ok(())
+    }
+
+    /// Returns the worker that runs the job, if it offers its disk and other workers to a fit.
+    #[doc(hidden)]
+    fn host(&self) -> Option<&dyn FitHost> {
+        None
     }
 
     /// Returns the features of the only dataset, if its chunks lack them.

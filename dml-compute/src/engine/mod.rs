@@ -24,6 +24,7 @@ mod evaluation;
 mod feature_cache;
 mod fit;
 mod forecast;
+mod hosting;
 mod inputs;
 mod portfolio;
 mod prepare;
@@ -40,6 +41,7 @@ mod study;
 #[cfg(test)]
 mod tests;
 mod trailer;
+mod trial_sample;
 mod unit_rows;
 mod validation_predictions;
 mod watch;

@@ -13,6 +13,12 @@ pub(crate) fn listed_classes<'a>(dataset: &'a Dataset, problem: &LearningProblem
     }
 }
 
+/// Returns true if one of the listed classes is rare.
+pub(super) fn has_rare_class(dataset: &Dataset, problem: &LearningProblem) -> bool {
+    rare_classes(&Vec::from_iter(listed_classes(dataset, problem).iter().map(|count| count.rows as f64)))
+        .contains(&true)
+}
+
 /// Returns the rows of the smaller class, if the target has two classes and that one is rare.
 pub(crate) fn rare_class_rows(dataset: &Dataset, problem: &LearningProblem) -> Option<u64> {
     let [first, second] = listed_classes(dataset, problem) else { return None };

@@ -31,7 +31,7 @@ impl Engine {
                 let models = Vec::from_iter(models.iter().map(|(model, split)| (origin(*model), split)));
                 Digest::of_value(&(problem, models, job.plan))
             }
-            Stage::Trial | Stage::Advance { .. } | Stage::Finish { .. } => {
+            Stage::Trial | Stage::SampledTrial { .. } | Stage::Advance { .. } | Stage::Finish { .. } => {
                 let FitAction::Fit(fit) = FitAction::of(job, &stage, &recipe, inputs)? else {
                     return Ok(None);
                 };

@@ -21,11 +21,13 @@ use super::{
         row_split::{RowSplitter, Side, SplitRule},
         time_split::{TimeWindow, latest_from},
     },
+    trial_sample::TrialSample,
     weights::{NumberColumn, RecentWeights},
 };
 use crate::{
     algorithm::Encoding,
     error::WorkError,
+    host::Hosting,
     learner::{Block, CachedValue, PART_ROWS, PartIter, Rows},
     learners::{text::TEXT_MODEL, trees::StoppingSplit},
     model::class_index,
@@ -155,26 +157,31 @@ pub(super) struct TrainingRows<'a> {
     pub(super) problem: &'a LearningProblem,
     pub(super) rule: SplitRule,
     /// The time column.
-    pub(super) time: Option<&'a str>,
+    pub(super) time: Option<String>,
     /// The subset of the training rows to use, or `None` for all.
     pub(super) bag: Option<Bag>,
     /// The share of the training rows that a trial samples, or `None` for all.
     pub(super) trial_share: Option<f64>,
+    /// A copy of those rows.
+    pub(super) sample: Option<TrialSample>,
     pub(super) prepared: Arc<Preprocessing>,
     /// Digest of the inputs, other than the chunk, that determine an encoded block.
     pub(super) key: Digest,
     pub(super) inputs: &'a dyn Inputs,
     pub(super) cache: &'a Cache,
     pub(super) recent_weights: RecentWeights,
+    pub(super) hosting: Option<Hosting<'a>>,
 }
 
 /// A chunk with the indices and targets of its training rows.
-struct TrainingChunk {
-    batch: RecordBatch,
-    indices: Vec<usize>,
-    y: Vec<f64>,
+pub(super) struct TrainingChunk {
+    pub(super) batch: RecordBatch,
+    /// The index of each training row in `batch`, and in the dataset.
+    pub(super) indices: Vec<usize>,
+    pub(super) rows: Vec<u64>,
+    pub(super) y: Vec<f64>,
     /// See [`Block::together`].
-    together: Vec<u64>,
+    pub(super) together: Vec<u64>,
 }
 
 impl TrainingRows<'_> {
@@ -222,7 +229,10 @@ impl TrainingRows<'_> {
         Ok(Self { prepared, key, ..self })
     }
 
-    fn open(&self, chunk: usize) -> Result<TrainingChunk, WorkError> {
+    pub(super) fn open(&self, chunk: usize) -> Result<TrainingChunk, WorkError> {
+        if let Some(copy) = self.sample.as_ref().and_then(|sample| sample.chunk(chunk)) {
+            return copy;
+        }
         let problem = self.problem;
         let column = self.dataset.column(&problem.target);
         let r#type = column.map_or(self.prepared.profile.target_type, |column| column.r#type);
@@ -247,25 +257,22 @@ impl TrainingRows<'_> {
             true => indices.iter().map(|row| splitter.split_key(*row)).collect(),
             false => Vec::new(),
         };
-        Ok(TrainingChunk { batch, indices, y, together })
+        let rows = indices.iter().map(|row| first + *row as u64).collect();
+        Ok(TrainingChunk { batch, indices, rows, y, together })
     }
 
     fn read(&self, chunk: usize) -> Result<Block, WorkError> {
-        let TrainingChunk { batch, indices, y, together } = self.open(chunk)?;
-        self.encode(chunk, &batch, &indices, y, together, Order::RowMajor)
+        let chunk = self.open(chunk)?;
+        self.encode(&chunk, 0..chunk.y.len(), Order::RowMajor)
     }
 
-    fn encode(
-        &self,
-        chunk: usize,
-        batch: &RecordBatch,
-        indices: &[usize],
-        y: Vec<f64>,
-        together: Vec<u64>,
-        order: Order,
-    ) -> Result<Block, WorkError> {
-        let first = self.dataset.first_row(chunk);
-        let rows: Vec<u64> = indices.iter().map(|i| first + *i as u64).collect();
+    /// Encodes a range of a chunk's training rows.
+    fn encode(&self, chunk: &TrainingChunk, part: Range<usize>, order: Order) -> Result<Block, WorkError> {
+        let batch = &chunk.batch;
+        let indices = &chunk.indices[part.clone()];
+        let rows = chunk.rows[part.clone()].to_vec();
+        let y = chunk.y[part.clone()].to_vec();
+        let together = chunk.together.get(part).unwrap_or_default().to_vec();
         if self.inputs.sparse_features().is_some() {
             return Ok(Block { x: Array2::zeros((rows.len(), 0)), y: Array1::from_vec(y), rows, together });
         }
@@ -288,12 +295,10 @@ impl TrainingRows<'_> {
         if let Some(CacheItem::Block(block)) = self.cache.lookup(self.block_key(chunk)) {
             return Ok(Box::new(block.into_parts().map(|part| self.check_interrupt().map(|()| part))));
         }
-        let TrainingChunk { batch, indices, y, together } = self.open(chunk)?;
-        Ok(Box::new((0..y.len()).step_by(PART_ROWS).map(move |first| {
+        let chunk = self.open(chunk)?;
+        Ok(Box::new((0..chunk.y.len()).step_by(PART_ROWS).map(move |first| {
             self.check_interrupt()?;
-            let part = first..y.len().min(first + PART_ROWS);
-            let keys = together.get(part.clone()).unwrap_or_default().to_vec();
-            self.encode(chunk, &batch, &indices[part.clone()], y[part].to_vec(), keys, order)
+            self.encode(&chunk, first..chunk.y.len().min(first + PART_ROWS), order)
         })))
     }
 
@@ -421,7 +426,7 @@ impl Rows for TrainingRows<'_> {
 
     fn are_latest(&self, rows: &[u64], fraction: f64) -> Result<Option<Vec<bool>>, WorkError> {
         let from = latest_from(&self.prepared.structure.time_quantiles, fraction);
-        let Some((name, from)) = self.time.zip(from) else { return Ok(None) };
+        let Some((name, from)) = self.time.as_deref().zip(from) else { return Ok(None) };
         let recent = &RecentWeights::default();
         let column = NumberColumn {
             name,
@@ -465,6 +470,10 @@ impl Rows for TrainingRows<'_> {
 
     fn forget(&self, name: Digest) {
         self.cache.remove(self.learner_data_key(name));
+    }
+
+    fn hosting(&self) -> Option<Hosting<'_>> {
+        self.hosting
     }
 
     fn check_interrupt(&self) -> Result<(), WorkError> {

@@ -31,10 +31,13 @@ impl FitAction {
     ) -> Result<Self, WorkError> {
         let mut fit = Box::new(job.clone());
         let Work::Fit { kind, params, .. } = &mut fit.work else { return Ok(Self::Fit(fit)) };
-        if *stage == Stage::Trial {
+        if matches!(stage, Stage::Trial | Stage::SampledTrial { .. }) {
             *params = recipe.apply(params);
             shorten(kind, params);
             params.mark_trial();
+            if let Stage::SampledTrial { sample, .. } = stage {
+                params.set_trial_sample(*sample);
+            }
         } else if let Stage::Advance { index, trial, shortlist, .. } = stage {
             let is_complete = recipe.race.is_some_and(|race| is_trial_complete(kind, race));
             if is_complete || !is_finalist(*index, *shortlist, inputs)? {
@@ -71,7 +74,7 @@ impl StageRunner<'_> {
         let Self { engine, job, stage, recipe, inputs } = self;
         let dataset = inputs.dataset(job.work.dataset())?;
         match stage {
-            Stage::Finish { .. } | Stage::Trial | Stage::Advance { .. } => {
+            Stage::Finish { .. } | Stage::Trial | Stage::SampledTrial { .. } | Stage::Advance { .. } => {
                 match FitAction::of(job, &stage, &recipe, inputs)? {
                     FitAction::Fit(job) => engine.fit_unit(&job, round, index, state, inputs),
                     FitAction::Reuse(_) => Ok(Vec::new()),
@@ -79,6 +82,7 @@ impl StageRunner<'_> {
             }
             Stage::Survey => Scan::new(job, &dataset, inputs)?.survey_unit(index),
             Stage::Profile { survey } => Scan::new(job, &dataset, inputs)?.profile_unit(Some(survey), index),
+            Stage::Sample { profile, .. } => engine.sample_unit(job, (&recipe, profile), index, inputs),
             Stage::Select { .. } => {
                 Selector::new(&engine.registry, job, &stage, recipe, &dataset, inputs)?.unit(index)
             }
@@ -102,7 +106,7 @@ impl StageRunner<'_> {
         let Self { engine, job, stage, recipe, inputs } = self;
         let dataset = || inputs.dataset(job.work.dataset());
         let result = match stage {
-            Stage::Finish { .. } | Stage::Trial | Stage::Advance { .. } => {
+            Stage::Finish { .. } | Stage::Trial | Stage::SampledTrial { .. } | Stage::Advance { .. } => {
                 match FitAction::of(job, &stage, &recipe, inputs)? {
                     FitAction::Fit(job) => return engine.fit_reduce(&job, round, state, partials, inputs),
                     FitAction::Reuse(models) => models.to_model(inputs),
@@ -112,6 +116,7 @@ impl StageRunner<'_> {
             Stage::Profile { survey } => {
                 Scan::new(job, &*dataset()?, inputs)?.profile_reduce(Some(survey), partials)
             }
+            Stage::Sample { .. } => Ok(partials.concat()),
             Stage::Select { .. } => {
                 Selector::new(&engine.registry, job, &stage, recipe, &*dataset()?, inputs)?.reduce(partials)
             }

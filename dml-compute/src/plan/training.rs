@@ -2,7 +2,7 @@
 
 use dml_core::{
     Dataset, Digest, Effort, EnsembleSpec, ErrorCode, Method, ModelSpec, Params, Plan, Recipe, TrainingSpec,
-    Validation,
+    Validation, Value,
     job::LearningProblem,
     recipe::{ENSEMBLE, Race, RecipeFields},
     training::MAX_MODELS,
@@ -78,6 +78,15 @@ impl TrainingRequest {
     }
 }
 
+/// Resets a valid `shards` to 1 if the recipe leaves sharding to the cluster. Returns the value that has no effect.
+pub(super) fn ignore_shards(recipe: Option<&Recipe>, kind: &str, params: &mut Params) -> Option<Value> {
+    let is_ignored =
+        kind == "gradient_boosting" && recipe.is_some_and(|recipe| recipe.rules().ignores_shards);
+    let shards =
+        params.0.get_mut("shards").filter(|shards| is_ignored && matches!(shards, Value::Int(2..=1024)))?;
+    Some(std::mem::replace(shards, Value::Int(1)))
+}
+
 /// Returns `true` if a request leaves nothing to a default, as one made by `TrainingView::to_request`.
 fn is_complete(engine: &Engine, new: &TrainingRequest) -> bool {
     let Some(task) = new.options.task else { return false };
@@ -138,7 +147,9 @@ fn build_spec(
     let recipe = recipe.as_ref();
     let is_bagging = new.ensemble.is_some_and(|ensemble| ensemble.method == Method::Bagging);
     let mut models: Vec<ModelSpec> = Vec::new();
+    let mut ignored_shards = Vec::new();
     for (kind, mut params) in requested {
+        let shards = ignore_shards(recipe, &kind, &mut params);
         if let Some(recipe) = recipe {
             constrain(recipe, planner.dataset, planner.target, &kind, &mut params, &[])?;
         }
@@ -152,8 +163,10 @@ fn build_spec(
         let plan = engine.plan_fit(&kind, &params, &shape)?;
         let model = ModelSpec { kind, params, plan };
         // Bagged members may be identical, because each trains on its own sample of the rows.
-        if is_bagging || !models.contains(&model) {
+        let is_listed = models.iter().zip(&ignored_shards).any(|listed| listed == (&model, &shards));
+        if is_bagging || !is_listed {
             models.push(model);
+            ignored_shards.push(shards);
         } else if !is_portfolio {
             let detail =
                 format!("{} is listed twice with the same hyperparameters: remove the duplicate", model.kind);

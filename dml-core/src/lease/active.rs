@@ -3,7 +3,7 @@
 use alloc::{collections::BTreeSet, string::String, vec::Vec};
 use core::time::Duration;
 
-use super::Slot;
+use super::{HolderPace, Slot};
 use crate::{deadline_map::DeadlineMap, id::Digest};
 
 pub(super) struct ActiveLease {
@@ -17,6 +17,8 @@ pub(super) struct ActiveLease {
     pub(super) is_confirmed: bool,
     /// The time by which congestion has extended the lease since `renewed_at`.
     pub(super) grace: Duration,
+    /// Set if the lease may get a backup.
+    pub(super) pace: Option<HolderPace>,
 }
 
 impl ActiveLease {
@@ -28,6 +30,7 @@ impl ActiveLease {
             renewed_at,
             is_confirmed: false,
             grace: Duration::ZERO,
+            pace: None,
         }
     }
 }
@@ -63,6 +66,12 @@ impl ActiveLeases {
         let lease = self.by_slot.remove(slot)?;
         self.by_epoch.remove(&(lease.epoch, *slot));
         Some(lease)
+    }
+
+    pub(super) fn set_pace(&mut self, slot: &Slot, pace: HolderPace) {
+        if let Some(lease) = self.by_slot.get_mut(slot) {
+            lease.pace = Some(pace);
+        }
     }
 
     pub(super) fn renew(&mut self, slot: &Slot, now: Duration, until: Duration) {

@@ -1,9 +1,16 @@
-//! The last worker of each unit of a sharded job, which may have cached data that the next round needs.
+//! The last worker of each unit of a job, which may have cached data that the next round or the next scan needs.
 
 use alloc::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     string::String,
 };
+
+use super::{Leases, Slot, WorkUnit};
+use crate::id::Digest;
+
+/// The number of resources whose first scan is remembered, and the most units that it or a later one may have.
+const MAX_SCANS: usize = 16;
+const MAX_SCAN_UNITS: u32 = 4096;
 
 /// The assignments of one job, in both directions.
 #[derive(Default)]
@@ -37,6 +44,52 @@ impl Affinity {
     pub(super) fn remove_worker(&mut self, worker: &str) {
         for unit in self.units.remove(worker).unwrap_or_default() {
             self.workers.remove(&unit);
+        }
+    }
+}
+
+/// The workers of the first scan of recent resources' tables, the latest last. Each is likely to have the chunks of its units.
+#[derive(Default)]
+pub(super) struct ChunkHomes(VecDeque<FirstScan>);
+
+struct FirstScan {
+    root: Digest,
+    units: u32,
+    workers: Affinity,
+}
+
+impl ChunkHomes {
+    pub(super) fn remove_worker(&mut self, worker: &str) {
+        self.0.iter_mut().for_each(|scan| scan.workers.remove_worker(worker));
+    }
+}
+
+impl Leases {
+    /// Records who got a unit of the first scan of a resource's table, which has `units` units.
+    pub(crate) fn record_first_scan(&mut self, root: Digest, units: u32, slot: Slot, worker: &str) {
+        let (WorkUnit::Unit(unit), 2..=MAX_SCAN_UNITS) = (slot.piece, units) else { return };
+        let scans = &mut self.homes.0;
+        let earlier = scans.iter().position(|scan| scan.root == root).and_then(|index| scans.remove(index));
+        let mut scan = earlier.unwrap_or(FirstScan { root, units, workers: Affinity::default() });
+        scan.workers.record(unit, worker);
+        scans.push_back(scan);
+        if scans.len() > MAX_SCANS {
+            scans.pop_front();
+        }
+    }
+
+    /// Makes each unit of a later scan prefer the worker that had the same part of the table, unless the job has begun.
+    pub(crate) fn inherit_affinity(&mut self, root: Digest, job: Digest, units: u32) {
+        if !(2..=MAX_SCAN_UNITS).contains(&units) || self.affinity.contains_key(&job) {
+            return;
+        }
+        let Some(scan) = self.homes.0.iter().find(|scan| scan.root == root) else { return };
+        let affinity = self.affinity.entry(job).or_default();
+        for unit in 0..units {
+            let same_middle = (2 * unit + 1) * scan.units / (2 * units);
+            if let Some(worker) = scan.workers.worker_of(same_middle) {
+                affinity.record(unit, worker);
+            }
         }
     }
 }

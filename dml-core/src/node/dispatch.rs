@@ -34,11 +34,20 @@ pub(super) struct PendingClaim {
     /// The peers that had no work for a preempting claim, of one owner or of any. Offers do not say which resources
     /// their jobs belong to, so these peers would otherwise be asked again and again.
     declined_by: Vec<(NodeId, Option<String>)>,
+    /// The peers that were asked for a backup, each with the number of its offers by then.
+    pub(super) asked_for_backup: alloc::collections::BTreeMap<NodeId, u64>,
 }
 
 impl PendingClaim {
     pub(super) fn new(claim: Claim, deadline: Duration) -> Self {
-        Self { claim, deadline, forwarded: false, forwarded_for: None, declined_by: Vec::new() }
+        Self {
+            claim,
+            deadline,
+            forwarded: false,
+            forwarded_for: None,
+            declined_by: Vec::new(),
+            asked_for_backup: Default::default(),
+        }
     }
 
     fn was_declined(&self, peer: NodeId, offer: &ClassOffer) -> bool {
@@ -84,7 +93,9 @@ impl Node {
     }
 
     fn may_have_work(&self) -> bool {
-        self.scheduler.ready().0 > 0 || self.peers.values().any(|peer| !peer.offers.is_empty())
+        self.scheduler.ready().0 > 0
+            || self.peers.values().any(|peer| !peer.offers.is_empty())
+            || self.may_have_backups()
     }
 
     fn serve_claim(&mut self, ticket: Ticket) {
@@ -100,6 +111,9 @@ impl Node {
                 extension.next_owner = self.next_owner(ticket, &claim, &extension);
             }
             let Some(source) = self.next_source(ticket, &claim, &extension) else {
+                if self.serve_backup(ticket, &claim, &extension) {
+                    return;
+                }
                 // A reservation can end without any new work, so a reserved worker's claim is not parked.
                 self.claims.set_parked(ticket, extension.reserved_for.is_none());
                 return self.end_claim_if(is_due, ticket);
@@ -140,7 +154,7 @@ impl Node {
     }
 
     /// Responds to a claim with work.
-    fn grant(&mut self, ticket: Ticket, work: Extended<Vec<Assignment>>) {
+    pub(super) fn grant(&mut self, ticket: Ticket, work: Extended<Vec<Assignment>>) {
         work.extension.classes.values().for_each(|class| self.reservations.on_assigned(&class.requirements));
         self.claims.remove(&ticket);
         self.respond_extended(ticket, Extended::new(Response::Work(work.value), work.extension));
@@ -279,6 +293,7 @@ impl Node {
                 filter.accepts(owner, class, priority)
             })
         {
+            self.prefer_cached_chunks(id);
             let job = self.catalog.job(&id);
             let free = job.and_then(|job| {
                 self.leases.free_slot(self.now, id, &job.spec.plan, &job.progress, &claim.worker)
@@ -296,7 +311,11 @@ impl Node {
             if job.spec.plan.has_shards() {
                 self.leases.record_affinity(slot, &claim.worker);
             }
+            if job.spec.is_first_scan() {
+                self.leases.record_first_scan(root, job.spec.plan.units, slot, &claim.worker);
+            }
             let lease = self.leases.grant(self.now, slot, root, &claim.worker);
+            self.watch_pace(&slot, extension.worker_speed(), self.now);
             self.scheduler.record_grant(&id);
             filter.take(self.scheduler.class_of(&id).expect("the job is open").0);
             work.extend(self.assignment(lease));
@@ -306,6 +325,16 @@ impl Node {
             }
         }
         work
+    }
+
+    /// Makes the units of a job prefer the workers that have read the same chunks for its resource.
+    fn prefer_cached_chunks(&mut self, id: Digest) {
+        if let Some(spec) = self.catalog.job(&id).map(|job| &job.spec)
+            && !spec.is_first_scan()
+            && !matches!(spec.work, crate::Work::Search { .. })
+        {
+            self.leases.inherit_affinity(self.catalog.root(id), id, spec.plan.units);
+        }
     }
 
     /// Returns the extension that tells a worker the classes of its assignments.

@@ -73,6 +73,15 @@ pub struct Extension {
     /// With a claim: set if the worker has no free slot, and would suspend a work unit to make one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub preemption: Option<Preemption>,
+    /// With a claim: set if the worker is idle, and would compute a backup of another worker's unit.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub takes_backups: bool,
+    /// With an assignment: set if it is a backup, to the speed that it needs. With an offer: the lowest such speed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup_speed: Option<u32>,
+    /// With the report of a round of a sequential job: set if the worker asks for the next round.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub continuation: Option<Continuation>,
     /// With a claim: the use of the worker by each [owner](JobClass::owner) that has any.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub loads: BTreeMap<String, OwnerLoad>,
@@ -160,6 +169,10 @@ impl Extension {
         *self == Self::default()
     }
 
+    pub(super) fn worker_speed(&self) -> Option<u32> {
+        self.resources.as_ref()?.speed
+    }
+
     /// Returns the blobs that a node must have, in addition to those of the request itself.
     pub(super) fn blobs(&self) -> impl Iterator<Item = Digest> {
         self.parts.iter().copied().chain(self.restored.iter().skip(1).flat_map(Record::blobs))
@@ -173,6 +186,15 @@ impl Extension {
             }
         }
     }
+}
+
+/// A worker's request to keep a sequential job, for which it has the rows in memory.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Continuation {
+    /// The worker's speed, or `None` if no backup could be faster, because other workers assist it.
+    pub speed: Option<u32>,
 }
 
 /// The jobs for which a busy worker would suspend a work unit.

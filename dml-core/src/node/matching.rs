@@ -138,6 +138,13 @@ impl Reservations {
         Some(oldest.clone())
     }
 
+    /// Returns `true` if a worker is reserved for a class.
+    pub(super) fn has_reserved(&self, now: Duration, worker: &str) -> bool {
+        self.waiting.values().any(|waiting| {
+            waiting.worker.as_ref().is_some_and(|(name, until)| name == worker && now < *until)
+        })
+    }
+
     /// Ends the wait of a class, because one of its work units was assigned.
     pub(super) fn on_assigned(&mut self, class: &Requirements) {
         self.waiting.remove(class);

@@ -8,6 +8,7 @@
 
 mod aggregate;
 mod anti_entropy;
+mod backups;
 mod blob_gc;
 mod bucket;
 mod bulletin;
@@ -59,7 +60,7 @@ use core::time::Duration;
 pub use bucket::PrefixRef;
 #[doc(hidden)]
 pub use bulletin::Bulletin;
-pub use extension::{Extended, Extension, JobClass, Preemption};
+pub use extension::{Continuation, Extended, Extension, JobClass, Preemption};
 pub use interface::{
     Assignment, Claim, Cursor, Effect, Event, Holder, LeaseInfo, RecordEntry, Refusal, Request, Response,
     Route, Settings, Ticket, WorkOutcome, WorkerInfo,
@@ -125,6 +126,7 @@ pub struct Node {
     leases: Leases,
     scheduler: Scheduler,
     reservations: Reservations,
+    backups: backups::BackupCandidates,
     workers: BTreeMap<String, KnownWorker>,
     /// A lower bound on the time at which each of `workers` was last seen.
     workers_seen_since: Duration,
@@ -226,6 +228,7 @@ impl Node {
             catalog: Catalog::default(),
             scheduler: Scheduler::default(),
             reservations: Reservations::default(),
+            backups: Default::default(),
             workers: BTreeMap::new(),
             workers_seen_since: Duration::ZERO,
             versions: DigestMap::default(),
@@ -357,6 +360,7 @@ impl Node {
         self.acknowledge_writes();
 
         // Serve the waiting claims first, so that the offer advertises only the remaining work.
+        self.review_backups();
         self.dispatch_work();
         self.offer_work();
         self.broadcast_row();
@@ -384,7 +388,12 @@ impl Node {
         let waits = waits.chain(self.rpc_deadline()).chain(self.replication_deadline());
         let waits = waits.chain(self.handovers_deadline()).chain(self.anti_entropy_deadline());
         let unchecked = (!self.placement_queue.is_empty()).then_some(now + Duration::from_millis(1));
-        waits.chain(self.names.save_at).chain(unchecked).min().map(|at| at.max(now))
+        waits
+            .chain(self.backups.next_review)
+            .chain(self.names.save_at)
+            .chain(unchecked)
+            .min()
+            .map(|at| at.max(now))
     }
 
     /// Returns the number of conflicts between replicas. Any conflict indicates corruption or a

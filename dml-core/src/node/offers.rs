@@ -57,9 +57,13 @@ impl Node {
     /// Sends an offer to each peer whose knowledge of this node's work is outdated.
     pub(super) fn offer_work(&mut self) {
         let offers = self.local_offers();
+        let backup_speed = self.backups.min_speed();
         let mut recipients = Vec::new();
         for (id, peer) in &mut self.peers {
-            if peer.active && is_outdated(&peer.offers_sent, &offers) {
+            if peer.active
+                && (is_outdated(&peer.offers_sent, &offers) || peer.backup_speed_sent != backup_speed)
+            {
+                peer.backup_speed_sent = backup_speed;
                 peer.offers_sent.clone_from(&offers);
                 recipients.push(*id);
             }
@@ -70,13 +74,14 @@ impl Node {
             .map(|offer| Offer { jobs: offer.jobs, priority: offer.class.priority })
             .unwrap_or_default();
         for id in recipients {
-            let extension = Extension { offers: offers.clone(), ..Extension::default() };
+            let extension = Extension { offers: offers.clone(), backup_speed, ..Extension::default() };
             self.send_extended(id, Message::Offer(summary), extension);
         }
     }
 
     /// Records a peer's offer of work.
-    pub(super) fn on_offer(&mut self, from: NodeId, summary: Offer, mut offers: Vec<ClassOffer>) {
+    pub(super) fn on_offer(&mut self, from: NodeId, summary: Offer, extension: Extension) {
+        let Extension { mut offers, backup_speed, .. } = extension;
         if offers.is_empty() && summary.jobs > 0 {
             let class = JobClass { priority: summary.priority, ..JobClass::default() };
             offers = vec![ClassOffer { class, jobs: summary.jobs, unserved: false }];
@@ -84,6 +89,7 @@ impl Node {
         offers.truncate(MAX_OFFERED_CLASSES);
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.offers = offers;
+            peer.backup_speed = backup_speed;
             peer.offers_received += 1;
             self.claims.start_pass();
         }

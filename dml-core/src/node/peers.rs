@@ -48,6 +48,9 @@ pub(super) struct PeerState {
     pub(super) offers_received: u64,
     /// The last offer sent to the peer.
     pub(super) offers_sent: Vec<ClassOffer>,
+    /// The lowest speed for which the peer has a backup, and that which was last sent to it.
+    pub(super) backup_speed: Option<u32>,
+    pub(super) backup_speed_sent: Option<u32>,
     /// The peer's pass value for stride scheduling. See `dispatch.rs`.
     pub(super) stride_pass: u64,
     pub(super) outbox: Outbox,
@@ -90,6 +93,8 @@ impl PeerState {
             offers: Vec::new(),
             offers_received: 0,
             offers_sent: Vec::new(),
+            backup_speed: None,
+            backup_speed_sent: None,
             stride_pass: 0,
             outbox: Outbox::default(),
             floor: 0,
@@ -260,6 +265,8 @@ impl Node {
         peer.last_in_sync = None;
         peer.offers.clear();
         peer.offers_sent.clear();
+        peer.backup_speed = None;
+        peer.backup_speed_sent = None;
         peer.missed_tombstone_gc = false;
         peer.replaced_at = None;
         peer.removable.clear();
@@ -344,6 +351,7 @@ impl Node {
         if let Some(peer) = self.peers.get_mut(&id) {
             peer.outbox.clear();
             peer.offers.clear();
+            peer.backup_speed = None;
         }
         // The peer's next incarnation reuses batch numbers, so a late acknowledgement could confirm the wrong
         // batch.
@@ -386,7 +394,7 @@ impl Node {
                 self.on_peer_response(from, ticket, Extended::new(response, extension))
             }
             Message::Withdraw { ticket } => self.on_request_withdrawn(from, ticket),
-            Message::Offer(offer) => self.on_offer(from, offer, extension.offers),
+            Message::Offer(offer) => self.on_offer(from, offer, extension),
             Message::Row { version, since, changes, full } => {
                 peer.level = Some(extension.level.unwrap_or(FeatureLevel::UNSTATED));
                 if Some(version) >= self.routing.version(from) {

@@ -8,7 +8,7 @@ use alloc::{
 };
 use core::time::Duration;
 
-use super::{Extension, Node, Refusal, Response, WorkOutcome, replication::MergeOutcome};
+use super::{Assignment, Extension, Node, Refusal, Response, WorkOutcome, replication::MergeOutcome};
 use crate::{
     id::Digest,
     job::{Job, Progress},
@@ -20,6 +20,7 @@ impl Node {
     /// Handles a worker's report. Results are deterministic, so one is accepted with or without the lease
     /// unless it is obsolete.
     pub(super) fn on_report(&mut self, lease: Lease, outcome: WorkOutcome, extension: Extension) -> Response {
+        let backup_worker = self.leases.end_backup(&lease);
         let unit = self.leases.held_unit(&lease).map(|(unit, _)| unit);
         if let WorkOutcome::Released { pause_ms } = outcome {
             // Cap the pause at the delay that a crashed worker would cause.
@@ -34,11 +35,33 @@ impl Node {
         let is_shared = slot.piece == WorkUnit::Fold && unit.is_some();
         // Check this first, because merging the result marks all jobs of the training as ready.
         let may_continue = is_shared && self.may_continue(slot.job);
+        let holder = self.sequential_holder(&lease);
+        if matches!(outcome, WorkOutcome::Partial(_) | WorkOutcome::State { .. }) {
+            // The reduce step of several units says nothing about the time that a unit should take.
+            let timed = holder.as_ref().map(|(slot, _)| *slot).or(unit);
+            timed.iter().for_each(|slot| self.leases.record_duration(self.now, slot));
+        }
+        let since =
+            holder.as_ref().and_then(|(slot, _)| self.leases.pace(slot)).map_or(self.now, |pace| pace.since);
         let is_replaced = |job: &Job| extension.variant.is_some() && job.spec.variant() != extension.variant;
         let response = match self.catalog.job(&slot.job).is_some_and(is_replaced) {
             true => Response::Refused(Refusal::StaleLease { slot }),
             false => self.apply_result(slot, outcome, extension.parts, is_shared),
         };
+        if backup_worker.is_some()
+            && slot.piece == WorkUnit::Fold
+            && response != Response::Done
+            && self.scheduler.is_open(&slot.job)
+        {
+            self.leases.record_lost_round(slot.job);
+        }
+        if let Some(continuation) = extension.continuation.filter(|_| response == Response::Done)
+            && let Some(worker) = holder.map(|(_, worker)| worker).or(backup_worker)
+            && let Some(next) = self.grant_next_round(&lease, &worker)
+        {
+            self.watch_pace(&next.lease.slot, continuation.speed, since);
+            return Response::Work(vec![next]);
+        }
         if may_continue && response == Response::Done {
             return self.continue_lease(&lease).unwrap_or(response);
         }
@@ -49,6 +72,30 @@ impl Node {
             self.scheduler.wake(&slot.job);
         }
         response
+    }
+
+    /// Returns the slot and the worker of a lease, if its job has one unit per round.
+    fn sequential_holder(&self, lease: &Lease) -> Option<(Slot, String)> {
+        self.catalog.job(&lease.slot.job).filter(|job| job.spec.plan.units == 1)?;
+        self.leases.held_round(lease).map(|(slot, worker)| (slot, worker.into()))
+    }
+
+    /// Leases the current round of a sequential job to the worker that has just finished the previous one.
+    ///
+    /// The worker itself gives the round back if other work waits for its slot. Only a job that waits for several slots or
+    /// for memory is unknown to it.
+    fn grant_next_round(&mut self, finished: &Lease, worker: &str) -> Option<Assignment> {
+        let id = finished.slot.job;
+        let job =
+            self.catalog.job(&id).filter(|job| job.spec.plan.units == 1 && self.scheduler.is_open(&id))?;
+        let slot = Slot { round: job.progress.round, ..finished.slot };
+        if !self.leases.is_free(self.now, &slot) || self.reservations.has_reserved(self.now, worker) {
+            return None;
+        }
+        self.scheduler.record_grant(&id);
+        self.scheduler.park(&id);
+        let lease = self.leases.grant(self.now, slot, finished.root, worker);
+        self.assignment(lease)
     }
 
     /// Returns `true` if no other job is waiting for workers.

@@ -1,6 +1,7 @@
 //! Fixtures for the state machine tests, and the invariants that must hold between events.
 
 mod addresses;
+mod backups;
 mod bucket;
 mod changes;
 mod classes;

@@ -117,6 +117,12 @@ impl Node {
         }
     }
 
+    /// Returns the highest speed that an active worker has stated.
+    pub(super) fn fastest_worker(&self) -> u32 {
+        let active = self.workers.values().filter(|seen| seen.health == Health::Active);
+        active.filter_map(|seen| seen.resources.as_ref()?.0.speed).max().unwrap_or(0)
+    }
+
     /// Forgets the workers that have been silent for too long.
     pub(super) fn forget_silent_workers(&mut self) {
         let is_recent = |at| self.now.saturating_sub(at) < self.settings.forget_worker;

@@ -22,6 +22,13 @@ use crate::{
 const SURVEY: &str = "survey";
 const SELECT: &str = "select";
 
+impl crate::JobSpec {
+    /// Returns `true` for the job that first reads the table of a training or study with a recipe.
+    pub(crate) fn is_first_scan(&self) -> bool {
+        self.role == SURVEY
+    }
+}
+
 impl TrainingSpec {
     /// Returns the training's recipe, or `None` for version 1.
     pub fn recipe(&self) -> Option<Recipe> {
@@ -178,9 +185,9 @@ impl<'a, F: Fn(&Digest) -> Option<&'a Job>> MissingJobs<F> {
     }
 
     fn select(&mut self, spec: &TrainingSpec, recipe: &Recipe, candidates: &[Candidate]) {
-        // For an ensemble, each unit computes the out-of-fold predictions of one candidate.
-        let units = if recipe.has_ensemble() { candidates.len() as u32 } else { 1 };
-        self.require(SELECT.into(), Plan { rounds: 1, units, fold: true }, || {
+        let plan =
+            if recipe.has_ensemble() { spec.prediction_plan(candidates.len()) } else { Plan::sequential(1) };
+        self.require(SELECT.into(), plan, || {
             let metric = spec.metric.clone();
             let stage =
                 Stage::Select { metric, splits: spec.validation_splits(), candidates: candidates.into() };

@@ -1,10 +1,10 @@
 //! The jobs that validate the models of a race.
 //!
 //! ```text
-//! prepare/SPLIT ─> fit/MODEL/trial-SPLIT ─> select/finalists ─> fit/MODEL/SPLIT ─> evaluate/MODEL
+//! prepare/SPLIT ─> sample/SPLIT ─> fit/MODEL/trial-SPLIT ─> select/finalists ─> fit/MODEL/SPLIT ─> evaluate/MODEL
 //! ```
 //!
-//! A db node cannot read the shortlist, so every model gets all jobs. The fits of an eliminated model return its trials.
+//! Only a large table has the sample. A db node cannot read the shortlist, so every model gets all jobs. The fits of an eliminated model return its trials.
 
 use alloc::{format, string::String, vec::Vec};
 
@@ -18,6 +18,12 @@ use crate::{
 
 /// Like the role of a trial, this extends the role whose memory estimate applies to it.
 pub(super) const SHORTLIST: &str = "select/finalists";
+
+/// The most ranges of chunks into which the prediction of one model's validation rows is divided.
+const MAX_RANGES: u32 = 16;
+
+/// The largest share of the rows that trials copy, in thousandths.
+const MAX_SAMPLED_PERMILLE: u32 = 250;
 
 /// The settings of a race, in which cheap trials decide which models are trained at full strength.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,6 +61,26 @@ impl TrainingSpec {
         format!("fit/{model}/trial-{split}")
     }
 
+    /// Returns the role of the job that copies the trials' rows of a split, if there is one.
+    fn sample_role(&self, split: usize) -> Option<String> {
+        let race = self.models.first()?.params.race().filter(|_| self.rules().divides_races)?;
+        (self.prepare.units > 1 && race.trial_permille <= MAX_SAMPLED_PERMILLE)
+            .then(|| format!("sample/{split}"))
+    }
+
+    /// Returns the IDs of the jobs that copy the trials' rows.
+    pub(crate) fn sample_ids(&self, training: Digest) -> impl Iterator<Item = Digest> {
+        let roles = (0..self.validation_splits().len()).filter_map(|split| self.sample_role(split));
+        roles.map(move |role| training.child(&role))
+    }
+
+    /// Returns the plan of a job that predicts the validation rows with each of `models`. Unit `n` has model `n % models`, and
+    /// range `n / models` of the chunks.
+    pub(super) fn prediction_plan(&self, models: usize) -> Plan {
+        let ranges = if self.rules().divides_races { self.prepare.units.clamp(1, MAX_RANGES) } else { 1 };
+        Plan { rounds: 1, units: models as u32 * ranges, fold: true }
+    }
+
     /// Returns the IDs of a model's trials. There are none unless the training is a race.
     pub(crate) fn trial_ids(&self, training: Digest, model: usize) -> Vec<Digest> {
         let splits = if self.is_race() { self.validation_splits().len() } else { 0 };
@@ -70,6 +96,7 @@ impl<'a, F: Fn(&Digest) -> Option<&'a Job>> MissingJobs<F> {
         let shortlist = self.result(SHORTLIST);
         for (s, &split) in splits.iter().enumerate() {
             let Some(prepared) = self.prepare(spec, Some(recipe), s, split) else { continue };
+            let Some(trial_stage) = self.trial_stage(spec, recipe, (s, split), prepared) else { continue };
             for (m, model) in candidates.iter().enumerate() {
                 let work = |stage: Stage| {
                     spec.fit(split, prepared, &model.kind, &stage.to_params(recipe, &model.params))
@@ -79,7 +106,7 @@ impl<'a, F: Fn(&Digest) -> Option<&'a Job>> MissingJobs<F> {
                     let stage = Stage::Advance { index: m as u32, trial, shortlist };
                     self.require(TrainingSpec::fit_role(m, s), model.plan, || work(stage));
                 }
-                self.require(role, model.plan, || work(Stage::Trial));
+                self.require(role, model.plan, || work(trial_stage.clone()));
             }
         }
         self.prepare(spec, Some(recipe), splits.len(), Split::All);
@@ -95,6 +122,20 @@ impl<'a, F: Fn(&Digest) -> Option<&'a Job>> MissingJobs<F> {
         self.final_stage(spec, recipe);
     }
 
+    /// Returns the stage of a split's trials. Requires their sample instead, if they wait for one.
+    fn trial_stage(
+        &mut self,
+        spec: &TrainingSpec,
+        recipe: &Recipe,
+        (index, split): (usize, Split),
+        profile: Digest,
+    ) -> Option<Stage> {
+        let Some(role) = spec.sample_role(index) else { return Some(Stage::Trial) };
+        let sample = self.result(&role);
+        self.require(role, spec.prepare, || spec.stage_work(recipe, &Stage::Sample { profile }, split));
+        Some(Stage::SampledTrial { sample: sample? })
+    }
+
     /// Requires the shortlist once each model has finished its trials or failed one.
     fn shortlist(&mut self, spec: &TrainingSpec, recipe: &Recipe, splits: Vec<Split>) {
         let mut trials = Vec::new();
@@ -107,7 +148,7 @@ impl<'a, F: Fn(&Digest) -> Option<&'a Job>> MissingJobs<F> {
             }
         }
         if !trials.is_empty() {
-            let plan = Plan { rounds: 1, units: trials.len() as u32, fold: true };
+            let plan = spec.prediction_plan(trials.len());
             let stage = Stage::Shortlist { metric: spec.metric.clone(), splits, trials };
             self.require(SHORTLIST.into(), plan, || spec.stage_work(recipe, &stage, Split::All));
         }

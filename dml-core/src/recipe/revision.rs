@@ -30,9 +30,12 @@ impl JobSpec {
     /// Returns the job's stage if it can have several revisions.
     pub(crate) fn revised_stage(&self) -> Option<Stage> {
         match Stage::of(&self.work)? {
-            Stage::Survey | Stage::Profile { .. } | Stage::Trial | Stage::Finish { selection: None, .. } => {
-                None
-            }
+            Stage::Survey
+            | Stage::Profile { .. }
+            | Stage::Sample { .. }
+            | Stage::Trial
+            | Stage::SampledTrial { .. }
+            | Stage::Finish { selection: None, .. } => None,
             stage @ (Stage::Select { .. }
             | Stage::Finish { .. }
             | Stage::Assemble { .. }
@@ -60,7 +63,9 @@ fn shortlist_of(job: &Job) -> Option<Digest> {
         Stage::Select { candidates, .. } => candidates.first()?.shortlist,
         Stage::Survey
         | Stage::Profile { .. }
+        | Stage::Sample { .. }
         | Stage::Trial
+        | Stage::SampledTrial { .. }
         | Stage::Shortlist { .. }
         | Stage::Finish { .. }
         | Stage::Assemble { .. } => None,
@@ -88,7 +93,14 @@ impl TrainingSpec {
             Some(Stage::Assemble { models, .. }) => {
                 after_shortlist(selected()) * self.models.len() + models.len()
             }
-            Some(Stage::Survey | Stage::Profile { .. } | Stage::Trial) | None => 0,
+            Some(
+                Stage::Survey
+                | Stage::Profile { .. }
+                | Stage::Sample { .. }
+                | Stage::Trial
+                | Stage::SampledTrial { .. },
+            )
+            | None => 0,
         };
         // Even generations are tombstones.
         2 * revision as u64 + 1

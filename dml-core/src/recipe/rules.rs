@@ -8,6 +8,12 @@
 pub struct RecipeRules {
     /// The portfolio follows a budget, and a [race](super::Race) may choose its finalists.
     pub races: bool,
+    /// On a large table, the trials share a copy of their rows, and the selections are divided by chunks as well as by models.
+    pub divides_races: bool,
+    /// The work of the portfolio grows with the rows of a large table.
+    pub scales_with_rows: bool,
+    /// The cluster shards boosting by itself, so the hyperparameter `shards` is always 1.
+    pub ignores_shards: bool,
     /// Algorithms and hyperparameters that release 0.2.0 would ignore are allowed.
     pub has_extended_algorithms: bool,
     /// Objectives, thresholds and class weights follow the requested metric.
@@ -77,6 +83,9 @@ impl RecipeRules {
         let since = |first: i64| version >= first;
         Self {
             races: since(3),
+            divides_races: since(5),
+            scales_with_rows: since(5),
+            ignores_shards: since(5),
             has_extended_algorithms: since(3),
             trains_for_metric: since(3),
             stratifies: since(3),

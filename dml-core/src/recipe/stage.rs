@@ -43,6 +43,18 @@ pub enum Stage {
     },
     /// Fits a cheap version of a model for a [`Race`](super::Race).
     Trial,
+    /// Copies the rows on which the trials of one split train.
+    #[non_exhaustive]
+    Sample {
+        /// The split's statistics.
+        profile: Digest,
+    },
+    /// A [`Self::Trial`] that reads its rows from a sample.
+    #[non_exhaustive]
+    SampledTrial {
+        /// The result of the split's [`Self::Sample`].
+        sample: Digest,
+    },
     /// Chooses the finalists of a race.
     #[non_exhaustive]
     Shortlist {
@@ -94,7 +106,14 @@ pub struct Candidate {
 impl Stage {
     /// Returns `true` if the result is a model.
     pub fn produces_model(&self) -> bool {
-        matches!(self, Self::Finish { .. } | Self::Assemble { .. } | Self::Trial | Self::Advance { .. })
+        matches!(
+            self,
+            Self::Finish { .. }
+                | Self::Assemble { .. }
+                | Self::Trial
+                | Self::SampledTrial { .. }
+                | Self::Advance { .. }
+        )
     }
 
     /// Returns the blobs that the stage reads. `prepared` is the field of its `Work::Fit`, which only a fit uses.
@@ -103,6 +122,8 @@ impl Stage {
             Self::Survey => Vec::new(),
             Self::Profile { survey } => alloc::vec![*survey],
             Self::Trial => alloc::vec![prepared],
+            Self::Sample { profile } => alloc::vec![*profile],
+            Self::SampledTrial { sample } => alloc::vec![*sample, prepared],
             Self::Shortlist { trials, .. } => trials.iter().flat_map(|(_, models)| models).copied().collect(),
             Self::Advance { trial, shortlist, .. } => alloc::vec![*trial, *shortlist, prepared],
             Self::Evaluate { models, .. } => models.iter().map(|(model, _)| *model).collect(),

@@ -80,6 +80,8 @@ pub(super) struct ClusterHistory {
     pub(super) lost_disks: Vec<(Duration, SimulatedDisk)>,
     /// Leases granted while the cluster was stable.
     pub(super) stable_leases: BTreeMap<Slot, ObservedLease>,
+    /// The leases that were granted as backups.
+    pub(super) backups: alloc::collections::BTreeSet<crate::lease::Lease>,
     /// All leases, with their resource and expiry time.
     pub(super) all_leases: BTreeMap<Slot, (Digest, Duration)>,
     /// Progress by job and by the generation of its root record.

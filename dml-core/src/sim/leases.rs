@@ -1,4 +1,4 @@
-//! Lease checks: while the cluster is stable, no work unit has two lease holders and no finished unit is assigned
+//! Lease checks: while the cluster is stable, no work unit has two lease holders, apart from a backup, and no finished unit is assigned
 //! again.
 
 use alloc::{collections::BTreeSet, format};
@@ -34,6 +34,14 @@ impl World<'_> {
         self.history.granted += 1;
         if self.hosts[host].node.as_ref().is_some_and(|node| node.record(&slot.job).is_none()) {
             self.cover(CoveragePoint::WorkFromElsewhere);
+        }
+        if self.history.backups.contains(&assignment.lease) {
+            if self.is_stable() && self.is_done(&root, &slot) {
+                self.violate(Invariant::BoundedRework, || {
+                    format!("{slot:?} gets a backup although it was already finished")
+                });
+            }
+            return;
         }
         // Underestimate the expiry to allow for clock drift and the latency of the response.
         let until = self.now + self.settings.lease * 9 / 10 - Duration::from_millis(500);
@@ -88,6 +96,9 @@ impl World<'_> {
         let since = request.received_at;
         let is_stable = self.is_stable();
         for lease in leases.into_iter().filter(|lease| !lost.contains(lease)) {
+            if self.history.backups.contains(&lease) {
+                continue;
+            }
             let until = since + self.settings.lease * 9 / 10 - Duration::from_millis(500);
             if let Some((_, known)) = self.history.all_leases.get_mut(&lease.slot) {
                 *known = until.max(*known);

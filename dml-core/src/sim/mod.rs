@@ -249,3 +249,14 @@ fn simulate<'a>(seed: u64, setup: &'a Setup, prepare: fn(&mut World<'_>)) -> Res
     let broken = replay.violation.or(world.violation).expect("the first run had a violation");
     Err(Violation { invariant: broken.invariant, what: broken.detail, seed, time: world.now, trail })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn simulated_workers_take_backups() {
+        let setup = Setup { storm: Duration::from_secs(60), ..Setup::default() };
+        assert!((0..20).any(|seed| !simulate(seed, &setup, |_| {}).unwrap().history.backups.is_empty()));
+    }
+}

@@ -6,6 +6,7 @@ use core::time::Duration;
 use super::{
     coverage::CoveragePoint,
     network::Endpoint,
+    worker::state_pace,
     world::{SimEvent, World},
 };
 use crate::{
@@ -138,7 +139,11 @@ impl World<'_> {
         pending.received_at = self.now;
         let time_ms = self.hosts[host].clock.wall(self.now);
         let incarnation = self.hosts[host].incarnation;
-        let Extended { value: request, extension } = Extended::from_this_version(request);
+        let requester = pending.requester;
+        let Extended { value: request, mut extension } = Extended::from_this_version(request);
+        if let Requester::Claim(_, worker) | Requester::Report(_, worker, _) = requester {
+            state_pace(worker, &request, &mut extension);
+        }
         let event = Extended::new(Event::Request { ticket, request, time_ms }, extension);
         self.deliver(host, incarnation, Box::new(event), None, false);
     }

@@ -333,7 +333,12 @@ impl World<'_> {
                 let incarnation = self.hosts[host].incarnation;
                 self.schedule_in(time, SimEvent::Durable { host, incarnation, write });
             }
-            Effect::Reply(ticket, response) => self.reply(host, ticket, RequestResult::Response(response)),
+            Effect::Reply(ticket, response) => {
+                if let (Response::Work(work), Some(_)) = (&response, extension.backup_speed) {
+                    self.history.backups.extend(work.iter().map(|assignment| assignment.lease));
+                }
+                self.reply(host, ticket, RequestResult::Response(response));
+            }
             Effect::Discard(blobs) => {
                 self.check_discard(host, &blobs);
                 let now = self.hosts[host].now(self.now);

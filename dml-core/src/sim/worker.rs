@@ -15,7 +15,9 @@ use super::{
 use crate::{
     id::Digest,
     lease::{Lease, WorkUnit::Fold},
-    node::{Assignment, Claim, Refusal, Request, Response, WorkOutcome},
+    level::FeatureLevel,
+    node::{Assignment, Claim, Continuation, Extension, Refusal, Request, Response, WorkOutcome},
+    resources::WorkerResources,
 };
 
 /// A worker's next action. The number is the ID of an [`AssignedUnit`].
@@ -64,6 +66,23 @@ const MAX_ATTEMPTS: u32 = 60;
 
 /// Response timeout, in addition to the time for which the request itself may wait.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// Lets two thirds of the workers state a speed, take backups and keep sequential jobs. The others are of an earlier release.
+pub(super) fn state_pace(incarnation: u64, request: &Request, extension: &mut Extension) {
+    let speed = [None, Some(100), Some(300)][(incarnation % 3) as usize];
+    if speed.is_none() {
+        return;
+    }
+    if let Request::Claim(claim) = request {
+        let level = Some(FeatureLevel::CURRENT);
+        let unlimited =
+            WorkerResources { memory: u64::MAX, free_memory: u64::MAX, ..WorkerResources::default() };
+        extension.resources = Some(WorkerResources { slots: claim.capacity, level, speed, ..unlimited });
+        extension.takes_backups = claim.slots == claim.capacity;
+    } else {
+        extension.continuation = Some(Continuation { speed });
+    }
+}
 
 impl World<'_> {
     /// Starts a worker, unless the configured number is already running.
@@ -261,8 +280,8 @@ impl World<'_> {
         let lease = unit.assignment.lease;
         let plan = unit.assignment.spec.plan;
         let epoch = lease.epoch;
-        let runs_ahead =
-            plan.has_shards() && plan.fold && epoch.is_multiple_of(3) && lease.slot.piece != Fold;
+        let can_run_ahead = if plan.has_shards() { lease.slot.piece != Fold } else { plan.units == 1 };
+        let runs_ahead = can_run_ahead && plan.fold && epoch.is_multiple_of(3);
         let (slot, outcome) = if runs_ahead {
             reference::run_ahead(&unit.assignment, (epoch / 3 % 3) as u32)
         } else {

@@ -17,6 +17,7 @@ const EFFORT_KEY: &str = "dml.effort";
 const FINALISTS_KEY: &str = "dml.finalists";
 const TRIAL_PERMILLE_KEY: &str = "dml.trial_permille";
 const TRIAL_KEY: &str = "dml.trial";
+const TRIAL_SAMPLE_KEY: &str = "dml.trial_sample";
 const WEIGHT_KEY: &str = "dml.weight";
 const TIME_KEY: &str = "dml.time";
 const FOLD_COLUMN_KEY: &str = "dml.fold_column";
@@ -210,6 +211,19 @@ impl Params {
     #[doc(hidden)]
     pub fn unmark_trial(&mut self) {
         self.0.remove(TRIAL_KEY);
+        self.0.remove(TRIAL_SAMPLE_KEY);
+    }
+
+    /// Names the copy of a trial's rows. Like the mark of a trial, this is never stored.
+    #[doc(hidden)]
+    pub fn set_trial_sample(&mut self, sample: crate::Digest) {
+        self.0.insert(TRIAL_SAMPLE_KEY.into(), Value::Text(alloc::string::ToString::to_string(&sample)));
+    }
+
+    /// Returns the value of [`Self::set_trial_sample`].
+    #[doc(hidden)]
+    pub fn trial_sample(&self) -> Option<crate::Digest> {
+        self.text(TRIAL_SAMPLE_KEY).parse().ok()
     }
 
     /// Returns the algorithm's own hyperparameters, without the [`Recipe`].

@@ -18,4 +18,6 @@ pub enum Permission {
     ByMethod,
     /// The certificate of a db node.
     DbNode,
+    /// The certificate of a worker.
+    Worker,
 }

@@ -124,6 +124,10 @@ pub const CLUSTER_LOG_SEARCH: &str = "/v1/logs/cluster";
 /// Searches the log of one db node or worker, for the coordinating db node.
 pub const NODE_LOG_SEARCH: &str = "/v1/logs/node";
 
+/// A worker's route on which other workers connect to it, so that it assists with a fit.
+#[doc(hidden)]
+pub const ASSISTANCE: &str = "/v1/assistance";
+
 /// A db node's check that holds a rollout while anything is under-replicated.
 pub const REPLICATED: &str = "/replicatedz";
 

@@ -13,7 +13,7 @@ use dml_core::{ErrorCode, Scope};
 use dml_net_protocol::{
     permission::Permission,
     problem::Problem,
-    routes::{LOG_SEARCH, NODE_LOG_SEARCH},
+    routes::{ASSISTANCE, LOG_SEARCH, NODE_LOG_SEARCH},
 };
 use dml_net_services::{Requester, Services, access::authentication::Freshness};
 use dml_net_transport::identity::{Caller, Principal, machines::CertificateId, revoked_response};
@@ -43,8 +43,8 @@ pub(super) async fn authorize(
     }
     let needed = match permission {
         Permission::Public => return Ok(Requester::anonymous(Scope::Read)),
-        Permission::DbNode => {
-            let rejection = reject_unless_db_node(services, caller).await;
+        Permission::DbNode | Permission::Worker => {
+            let rejection = reject_unless_node(services, permission, caller).await;
             return rejection.map_or_else(|| Ok(Requester::anonymous(Scope::Admin)), Err);
         }
         Permission::Read | Permission::Online => Scope::Read,
@@ -106,11 +106,24 @@ pub(super) fn attributed(user: Requester, mut response: Response) -> Response {
     response
 }
 
-/// Returns an error response unless the caller has a db node's certificate that is not revoked.
-async fn reject_unless_db_node(services: &Services, caller: Option<Extension<Caller>>) -> Option<Response> {
-    let Some(Extension(Caller(Some(principal @ Principal::Db(_))))) = caller else {
-        let detail = format!("only db nodes may access {NODE_LOG_SEARCH}: administrators use {LOG_SEARCH}");
-        return Some(Problem::of(ErrorCode::NotANode, detail).into_response());
+/// Returns an error response unless the caller has the node's certificate that `permission` asks for, and it is not revoked.
+async fn reject_unless_node(
+    services: &Services,
+    permission: Permission,
+    caller: Option<Extension<Caller>>,
+) -> Option<Response> {
+    let principal = match (permission, caller.and_then(|Extension(Caller(principal))| principal)) {
+        (Permission::DbNode, Some(principal @ Principal::Db(_)))
+        | (Permission::Worker, Some(principal @ Principal::Worker(_))) => principal,
+        _ => {
+            let detail = match permission == Permission::Worker {
+                true => format!("only workers may access {ASSISTANCE}"),
+                false => {
+                    format!("only db nodes may access {NODE_LOG_SEARCH}: administrators use {LOG_SEARCH}")
+                }
+            };
+            return Some(Problem::of(ErrorCode::NotANode, detail).into_response());
+        }
     };
     match services.is_revoked(principal, Freshness::Recent).await {
         Ok(false) => None,

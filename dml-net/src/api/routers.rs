@@ -7,10 +7,11 @@ use axum::{
     extract::{DefaultBodyLimit, Request, State},
     handler::Handler,
     middleware::{from_fn_with_state, map_request_with_state, map_response},
+    routing::post,
 };
 use dml_core::{ErrorCode, Scope, ledger::Actor};
 use dml_net_client::Client;
-use dml_net_protocol::{permission::Permission, problem::Problem};
+use dml_net_protocol::{permission::Permission, problem::Problem, routes::ASSISTANCE};
 use dml_net_services::{Requester, Services};
 use dml_net_transport::{server::BodyBudget, telemetry::metrics::instrument};
 use dml_net_worker::WorkerState;
@@ -59,6 +60,13 @@ impl Routers {
                 handler.route_layer(guard(route.permission)).route_layer(observe(subject)),
             );
         }
+        let assistant = worker.clone();
+        let assistance = post(async move |request: Request| assistant.accept_worker(request));
+        let subject = Subject::Operation { path: ASSISTANCE, is_change: false };
+        public = public.route(
+            ASSISTANCE,
+            assistance.route_layer(guard(Permission::Worker)).route_layer(observe(subject)),
+        );
         let internal = internal
             .route_layer(from_fn_with_state(gate.clone(), middleware::charge))
             .fallback(no_route)

@@ -24,6 +24,8 @@ pub mod identity;
 #[doc(hidden)]
 pub mod memory;
 #[doc(hidden)]
+pub mod messages;
+#[doc(hidden)]
 pub mod multicast;
 pub mod oidc;
 pub mod peer;

@@ -1,6 +1,6 @@
 //! Finds the largest worker for a resource, and shards the jobs that it cannot hold.
 
-use dml_core::{Body, JobRequirements, Requirements, Training, node::Request};
+use dml_core::{Body, Feature, JobRequirements, Requirements, Training, node::Request};
 use dml_net_client::link::LinkError;
 use dml_net_protocol::{compile_once, view::NodeDetails};
 
@@ -17,6 +17,8 @@ pub struct Capacity {
     pub memory: u64,
     /// The highest thread count of any of the workers.
     pub threads: u32,
+    /// The capacity of its disk cache, in bytes.
+    pub disk: u64,
 }
 
 impl Capacity {
@@ -28,8 +30,8 @@ impl Capacity {
             declared.labels.is_subset(&worker.labels) && declared.slots <= worker.slots
         });
         let threads = suitable.clone().map(|(_, worker)| worker.threads).max()?;
-        let (name, largest) = suitable.max_by_key(|(_, worker)| worker.memory)?;
-        Some(Self { worker: name.clone(), memory: largest.memory, threads })
+        let (name, largest) = suitable.max_by_key(|(_, worker)| (worker.memory, worker.disk))?;
+        Some(Self { worker: name.clone(), memory: largest.memory, threads, disk: largest.disk.unwrap_or(0) })
     }
 
     /// Makes a sharded job reserve over half of the memory, so that a worker runs one of its units at a time. Two would
@@ -49,8 +51,8 @@ impl WorkerState {
         Ok(workers.into_iter().filter(|worker| worker.active).collect())
     }
 
-    /// Returns the requirements of a resource's jobs. From recipe 3 on, they shard the fits and searches that exceed
-    /// `capacity`, where that is possible. Other jobs may still exceed it.
+    /// Returns the requirements of a resource's jobs. The fits and searches that exceed `capacity` keep their rows
+    /// on disk from recipe 5 on, or else are sharded from recipe 3 on, where that is possible. Other jobs may still exceed it.
     pub async fn estimate_within(
         &self,
         body: &Body,
@@ -60,6 +62,13 @@ impl WorkerState {
         let mut requirements = self.estimate(body, declared.clone(), capacity.threads).await?;
         if declared.memory > 0 || requirements.peak_memory() <= capacity.memory {
             return Ok(requirements);
+        }
+        if body.feature_level() >= Feature::Assistance.level() {
+            let spilling = self.estimate_with(body, declared.clone(), capacity.threads, true).await?;
+            let mut adapted = requirements.clone();
+            if (1..=capacity.disk).contains(&adapted.spill_beyond(capacity.memory, &spilling)) {
+                return Ok(adapted);
+            }
         }
         let threads = capacity.threads as usize;
         if let Body::Training(Training { spec, .. }) = body

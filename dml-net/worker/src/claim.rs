@@ -3,8 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use dml_core::{
-    lease::Slot,
-    node::{Assignment, Claim, Extended, Extension, JobClass, Request, Response},
+    lease::{Lease, Slot},
+    node::{Assignment, Claim, Extended, Extension, JobClass, Preemption, Request, Response},
 };
 
 use crate::{
@@ -26,6 +26,7 @@ pub(super) fn claim_request(
     }
     let (free_slots, mut extension) = shared.slots.claim_terms(finishing)?;
     extension.incarnation = Some(shared.incarnation);
+    extension.takes_backups &= !shared.assistance.is_assisting();
     // A preempting claim does not wait, so that new work goes to the waiting claim of an idle worker instead.
     let wait = if extension.preemption.is_some() { Duration::ZERO } else { wait };
     let claim = Claim {
@@ -37,6 +38,26 @@ pub(super) fn claim_request(
         wait_ms: wait.as_millis() as u64,
     };
     Some(Extended::new(Request::Claim(claim), extension))
+}
+
+/// Returns a claim for the work that should get the slot of a sequential job between two of its rounds: that of other
+/// resources, unless it is the same owner's and less urgent. Returns `None` if the worker has a free slot anyway.
+pub(super) fn yielding_claim(
+    shared: &WorkerState,
+    lease: Lease,
+    class: &JobClass,
+) -> Option<Extended<Request>> {
+    let resources = shared.slots.resources();
+    // A job that waits for memory needs this one's, whatever slots are free.
+    if resources.busy < resources.slots && class.requirements.memory == 0 {
+        return None;
+    }
+    let mut request = claim_request(shared, Some(lease.slot), Duration::ZERO)?;
+    let mut terms = Preemption::new(i32::MIN, vec![lease.root]);
+    terms.served_owners.insert(class.owner.clone(), Some(class.priority));
+    request.extension.preemption.get_or_insert(terms);
+    request.extension.takes_backups = false;
+    Some(request)
 }
 
 /// Returns the claim that describes the worker in a long poll. It has no slots if the worker can take no work.
@@ -59,6 +80,8 @@ pub(super) fn standby_claim(shared: &WorkerState, wait: Duration) -> Extended<Cl
 pub(super) struct Grant {
     pub(super) assignment: Assignment,
     class: JobClass,
+    /// Set for a backup, to the speed that it needs.
+    pub(super) backup_speed: Option<u32>,
 }
 
 impl Grant {
@@ -68,7 +91,7 @@ impl Grant {
         let grant = |assignment: Assignment| {
             let class =
                 response.extension.classes.get(&assignment.lease.slot.job).cloned().unwrap_or_default();
-            Self { assignment, class }
+            Self { assignment, class, backup_speed: response.extension.backup_speed }
         };
         work.into_iter().map(grant).collect()
     }
@@ -76,6 +99,7 @@ impl Grant {
     /// Reserves the work unit's slots and memory.
     pub(super) fn admit(&self, slots: &Arc<SlotTable>) -> Result<UnitPermit, NotAdmitted> {
         let ttl = Duration::from_millis(self.assignment.lease_ms.max(3));
-        slots.admit(self.assignment.lease, ttl, self.class.clone())
+        let admit = if self.backup_speed.is_some() { SlotTable::admit_backup } else { SlotTable::admit };
+        admit(slots, self.assignment.lease, ttl, self.class.clone())
     }
 }

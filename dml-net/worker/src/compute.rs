@@ -7,7 +7,7 @@ use dml_compute::{Engine, Inputs, WorkError, engine::RoundOutcome};
 use dml_core::{
     Digest, JobSpec, Work,
     lease::{MAX_LOST_LEASES, Slot, WorkUnit},
-    node::{Assignment, WorkOutcome},
+    node::{Assignment, Continuation, WorkOutcome},
 };
 use dml_net_client::link::LinkError;
 use dml_net_transport::telemetry::trace::propagate;
@@ -16,9 +16,11 @@ use tokio::runtime::Handle;
 
 use crate::{
     WorkerState,
+    assistance::{Invitation, Recruiter},
+    host::{Host, HostRole},
     inputs::BlockingInputs,
     report::{UnitReport, UnitResult, upload_result},
-    rounds::{GatherParticipant, UnitOutput},
+    rounds::{GatherParticipant, UnitOutput, run_sequential_rounds},
     slots::UnitPermit,
 };
 
@@ -56,14 +58,30 @@ impl From<WorkError> for UnitError {
     }
 }
 
-/// Computes a work unit and uploads its result to a db node.
+/// Computes a work unit and uploads its result to a db node. `host` is that of the job's previous round on this worker, if
+/// any, and receives that of this one.
 pub(super) async fn compute(
     shared: &Arc<WorkerState>,
     assignment: Assignment,
     permit: &UnitPermit,
+    host: &mut Option<Arc<Host>>,
 ) -> Result<UnitReport, UnitError> {
-    let _memory = permit.reserve_memory().await?;
     let Assignment { lease, spec, progress, lost, .. } = assignment;
+    let host = match host {
+        Some(host) => host,
+        None => {
+            let invitation =
+                || Invitation { job: spec.clone(), lease, requirements: permit.class().requirements };
+            let recruiter = is_sequential_fit(&spec).then(|| Recruiter::new(shared, invitation)).flatten();
+            let role = recruiter.map_or(HostRole::Alone, HostRole::Coordinator);
+            host.insert(Arc::new(Host::new(
+                shared.clone(),
+                spec.work.dataset(),
+                permit.reserve_memory().await?,
+                role,
+            )))
+        }
+    };
     let spec = Arc::new(spec);
     let state = match progress.state {
         Some(state) => Some(shared.blob(state).await?),
@@ -79,7 +97,8 @@ pub(super) async fn compute(
         }
     }
     let inputs = |is_suspendable| {
-        BlockingInputs::for_units(shared.clone(), spec.work.dataset(), spec.plan.units)
+        BlockingInputs::for_job(shared.clone(), &spec)
+            .with_host(host.clone())
             .with_interrupt(permit.interrupt.clone(), is_suspendable)
     };
     let task = UnitTask {
@@ -117,7 +136,10 @@ pub(super) async fn compute(
         None => WorkOutcome::Partial(stored.digest),
         Some(finished) => WorkOutcome::State { state: stored.digest, finished },
     };
+    let mut continuation = Continuation::default();
+    continuation.speed = shared.slots.resources().speed.filter(|_| !host.has_assistants());
     Ok(UnitReport {
+        continuation: (spec.plan.units == 1 && finished == Some(false)).then_some(continuation),
         slot,
         outcome,
         parts: stored.parts,
@@ -125,6 +147,10 @@ pub(super) async fn compute(
         variant: spec.variant(),
         result: Some(result),
     })
+}
+
+fn is_sequential_fit(spec: &JobSpec) -> bool {
+    matches!(spec.work, Work::Fit { .. }) && spec.plan.units == 1 && spec.plan.fold
 }
 
 /// Runs a task in a pool of `threads` threads.
@@ -198,6 +224,9 @@ impl UnitTask {
             if let Some(output) = output {
                 return Ok(output);
             }
+        }
+        if slot.piece == WorkUnit::Fold && partials.is_empty() && is_sequential_fit(&spec) {
+            return run_sequential_rounds(&shared, &spec, slot, state, &inputs);
         }
         let engine = &shared.engine;
         let state = state.as_deref();

@@ -23,6 +23,17 @@ impl WorkerState {
         declared: Requirements,
         threads: u32,
     ) -> Result<JobRequirements, LinkError> {
+        self.estimate_with(body, declared, threads, false).await
+    }
+
+    /// Like [`Self::estimate`]. If it `spills`, boosting keeps its rows on disk.
+    pub(super) async fn estimate_with(
+        &self,
+        body: &Body,
+        declared: Requirements,
+        threads: u32,
+        spills: bool,
+    ) -> Result<JobRequirements, LinkError> {
         let mut requirements = JobRequirements::new(declared);
         let dataset = match (Parent::of(body), body.as_job()) {
             (Some(parent), _) => self.dataset(parent.dataset()).await?,
@@ -30,6 +41,7 @@ impl WorkerState {
             (None, None) => return Ok(requirements),
         };
         let estimator = self.engine.memory_estimator(&dataset, threads as usize);
+        let estimator = if spills { estimator.spilling() } else { estimator };
         // Release 0.1.0 would compute the wrong rows for a slice of a chunk, so keep such jobs out of the default class.
         let floor = |plan: Plan| {
             if plan.units as usize > dataset.chunks.len().max(1) { NEGLIGIBLE_MEMORY + 1 } else { 0 }
@@ -39,6 +51,7 @@ impl WorkerState {
             requirements.set_estimate("prepare", estimator.prepare(spec));
             if let Some(recipe) = spec.recipe() {
                 requirements.set_estimate("survey", estimator.survey(spec, &recipe));
+                requirements.set_estimate("sample", estimator.sample(spec));
                 if recipe.effort != Effort::Fast {
                     requirements.set_estimate("select", estimator.select(spec));
                 }
@@ -152,8 +165,12 @@ impl WorkerState {
             let mut requirements = self.estimate(&child, declared.clone(), own.threads).await?;
             if requirements.peak_memory() > own.memory {
                 // The db nodes may not list this worker's resources yet after a failover.
-                let alone =
-                    Capacity { worker: self.options.name.clone(), memory: own.memory, threads: own.threads };
+                let alone = Capacity {
+                    worker: self.options.name.clone(),
+                    memory: own.memory,
+                    threads: own.threads,
+                    disk: own.disk.unwrap_or(0),
+                };
                 let capacity = Capacity::of(&self.active_workers().await?, &declared).unwrap_or(alone);
                 requirements = self.estimate_within(&child, declared.clone(), &capacity).await?;
             }

@@ -18,6 +18,7 @@ use crate::{
     claim::{Grant, claim_request},
     compute::{UnitError, compute},
     heartbeat::{self, CHECK_INTERVAL},
+    host::Host,
     report::{INITIAL_BACKOFF, MAX_BACKOFF, RELEASED, UnitReport, release, submit},
     slots::{NotAdmitted, UnitPermit},
 };
@@ -31,6 +32,9 @@ const BUSY_CLAIM_WAIT: Duration = Duration::from_millis(200);
 /// Delay before a work unit is reassigned after its inputs were unavailable.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
+/// The interval at which the datasets in the disk cache are checked for a deletion.
+const DELETION_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
 pub(super) async fn run(shared: Arc<WorkerState>) {
     // `Worker::stop` waits for this receiver, and thus for the last report.
     let _stop = shared.stop.subscribe();
@@ -43,6 +47,7 @@ pub(super) async fn run(shared: Arc<WorkerState>) {
         () = heartbeat::run(&shared, &should_claim) => {}
         () = shared.slots.rotate() => {}
         () = reporter.run() => {}
+        () = drop_deleted_datasets(&shared) => {}
     }
     reporter.flush().await;
 }
@@ -52,6 +57,7 @@ async fn claim_work(shared: &Arc<WorkerState>, should_claim: &Notify) {
     let mut stop = shared.stop.subscribe();
     let mut work: JoinSet<()> = JoinSet::new();
     let mut backoff = INITIAL_BACKOFF;
+    shared.measure_speed().await;
     loop {
         while work.try_join_next().is_some() {}
         let wait = if work.is_empty() { CLAIM_WAIT } else { BUSY_CLAIM_WAIT };
@@ -109,31 +115,49 @@ async fn claim_work(shared: &Arc<WorkerState>, should_claim: &Notify) {
 
 /// Runs a granted work unit, then each follow-up that arrives with the response to a report.
 async fn run_grants(shared: Arc<WorkerState>, mut grant: Grant, mut permit: Result<UnitPermit, NotAdmitted>) {
+    let mut host = None;
     loop {
         let lease = grant.assignment.lease;
         let admitted = match permit {
             Err(NotAdmitted::AlreadyRunning) => return,
             // A stopping worker starts no new work.
-            Ok(admitted) if !*shared.draining.borrow() => admitted,
-            Ok(_) | Err(NotAdmitted::NoMemory) => return release(&shared, lease).await,
+            Ok(admitted) if !*shared.draining.borrow() && is_worthwhile(&shared, &grant).await => admitted,
+            Ok(_) | Err(NotAdmitted::Busy) => return release(&shared, lease).await,
         };
         let Slot { job, round, .. } = lease.slot;
         let trace = Trace::new();
         let span = move || tracing::info_span!("piece", %trace, %job, round);
-        let Some(next) = trace.scope(span, run_unit(&shared, grant, admitted)).await else { return };
+        let spec = grant.assignment.spec.clone();
+        let Some(next) = trace.scope(span, run_unit(&shared, grant, admitted, &mut host)).await else {
+            return;
+        };
+        // The rows, the memory and the assistants of a fit stay only for its next round.
+        host = host.filter(|_| next.assignment.spec == spec);
         permit = next.admit(&shared.slots);
         grant = next;
     }
 }
 
+/// Returns false for a backup that was granted on the basis of a claim that no longer holds.
+async fn is_worthwhile(shared: &Arc<WorkerState>, grant: &Grant) -> bool {
+    let Some(needed) = grant.backup_speed else { return true };
+    !shared.assistance.is_assisting() && shared.measure_speed().await >= needed
+}
+
 /// Computes one work unit and reports the outcome. Returns the next grant, if any.
-async fn run_unit(shared: &Arc<WorkerState>, grant: Grant, permit: UnitPermit) -> Option<Grant> {
+async fn run_unit(
+    shared: &Arc<WorkerState>,
+    grant: Grant,
+    permit: UnitPermit,
+    host: &mut Option<Arc<Host>>,
+) -> Option<Grant> {
     let slot = grant.assignment.lease.slot;
     let metrics = &shared.metrics;
     let start = Instant::now();
     let dataset = grant.assignment.spec.work.dataset();
     let span = metrics.spans.start(grant.assignment.lease, grant.assignment.spec.role.clone());
-    let (done, counter) = match compute(shared, grant.assignment, &permit).await {
+    metrics.backups.inc_by(grant.backup_speed.is_some().into());
+    let (done, counter) = match compute(shared, grant.assignment, &permit, host).await {
         Ok(done) => (done, &metrics.done),
         Err(UnitError::Cancelled) => {
             tracing::info!("stopped a work unit that is no longer needed here");
@@ -160,7 +184,13 @@ async fn run_unit(shared: &Arc<WorkerState>, grant: Grant, permit: UnitPermit) -
         WorkOutcome::Failed(_) => UnitOutcome::Failed,
         WorkOutcome::Released { .. } => UnitOutcome::Interrupted,
     };
+    metrics.spans.set_bottleneck(span, host.as_deref().and_then(Host::bottleneck));
     metrics.spans.finish(span, outcome);
+    if done.continuation.is_none() {
+        *host = None;
+    }
+    // The next claim states the speed.
+    shared.measure_speed().await;
     let (reported, next) = submit(shared, &permit, done).await;
     metrics.took.observe(start.elapsed());
     counter.inc();
@@ -170,6 +200,20 @@ async fn run_unit(shared: &Arc<WorkerState>, grant: Grant, permit: UnitPermit) -
         release(shared, latest).await;
     }
     next
+}
+
+/// Removes datasets from the disk cache once they are deleted. Never completes.
+async fn drop_deleted_datasets(shared: &WorkerState) {
+    loop {
+        tokio::time::sleep(DELETION_CHECK_INTERVAL).await;
+        for id in shared.disk.live_datasets() {
+            // A tombstone may have been collected already.
+            let is_unknown = || async { matches!(shared.link.record(id).await, Ok(None)) };
+            if is_deleted(shared, id).await || is_unknown().await {
+                shared.disk.remove(id);
+            }
+        }
+    }
 }
 
 /// Returns true if every active holder of the resource has it marked as deleted.

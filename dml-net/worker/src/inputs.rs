@@ -7,12 +7,12 @@ use std::{
 
 use arrow_array::RecordBatch;
 use axum::body::Bytes;
-use dml_compute::{Inputs, WorkError, model::PredictError, table};
-use dml_core::{Body, Dataset, Digest, dataset::Chunk};
+use dml_compute::{Inputs, WorkError, host::FitHost, model::PredictError, table};
+use dml_core::{Body, Dataset, Digest, JobSpec, dataset::Chunk};
 use dml_net_client::link::{LinkError, pointer_target};
 use dml_net_protocol::{compile_once, problem::Problem, storage::is_damaged};
 
-use crate::{WorkerState, interrupt::Interrupt};
+use crate::{WorkerState, host::Host, interrupt::Interrupt};
 
 /// The resource that a chunk of rows belongs to, whose record says where the chunk is stored.
 #[derive(Debug, Clone, Copy)]
@@ -73,6 +73,13 @@ impl WorkerState {
         self.link.assemble(blob, self.slots.memory() / 2).await
     }
 
+    /// Returns the chunks of a dataset that are in memory or on disk.
+    pub(super) fn cached_chunks(&self, id: Digest) -> Vec<usize> {
+        let Some(dataset) = self.cache.dataset(&id) else { return Vec::new() };
+        let is_cached = |digest| self.cache.has_blob(&digest) || self.disk.has_chunk(id, digest);
+        (0..dataset.chunks.len()).filter(|&index| is_cached(dataset.chunks[index].digest)).collect()
+    }
+
     /// Returns a dataset's description from the cache, or fetches it from a db node.
     pub async fn dataset(&self, id: Digest) -> Result<Arc<Dataset>, LinkError> {
         if let Some(dataset) = self.cache.dataset(&id) {
@@ -96,6 +103,9 @@ pub struct BlockingInputs {
     /// Number of units among which a dataset's chunks are divided. Chunks are cached if one unit's share fits
     /// in the cache.
     units: u32,
+    /// Set if the chunks are likely to be read again, from another machine.
+    keeps_chunks: bool,
+    host: Option<Arc<Host>>,
     interrupt: Arc<Interrupt>,
     /// Set if the computation blocks while its work unit is suspended.
     is_suspendable: bool,
@@ -106,20 +116,27 @@ pub struct BlockingInputs {
 impl BlockingInputs {
     /// Creates the inputs. Call this on the async runtime, and use the result on a blocking thread.
     pub fn new(shared: Arc<WorkerState>, dataset: Digest) -> Self {
-        Self::for_units(shared, dataset, 1)
-    }
-
-    /// Like [`Self::new`], for a job with `units` units per round.
-    pub(super) fn for_units(shared: Arc<WorkerState>, dataset: Digest, units: u32) -> Self {
         Self {
             shared,
             runtime: tokio::runtime::Handle::current(),
             dataset,
-            units: units.max(1),
+            units: 1,
+            keeps_chunks: false,
+            host: None,
             interrupt: Arc::default(),
             is_suspendable: false,
             failure: Mutex::default(),
         }
+    }
+
+    /// Like [`Self::new`], for the work units of a job.
+    pub(super) fn for_job(shared: Arc<WorkerState>, job: &JobSpec) -> Self {
+        let keeps_chunks = job.parent.is_some() && shared.options.address.is_some();
+        Self { units: job.plan.units.max(1), keeps_chunks, ..Self::new(shared, job.work.dataset()) }
+    }
+
+    pub(super) fn with_host(self, host: Arc<Host>) -> Self {
+        Self { host: Some(host), ..self }
     }
 
     /// Lets `interrupt` suspend and cancel the computation that reads these inputs.
@@ -164,8 +181,21 @@ impl Inputs for BlockingInputs {
     }
 
     fn chunk(&self, digest: Digest, count: usize) -> Result<Bytes, WorkError> {
-        let count = count.div_ceil(self.units as usize);
-        self.fetch(self.shared.chunk(ChunkOwner::Dataset(self.dataset), digest, count))
+        let WorkerState { cache, disk, .. } = &*self.shared;
+        let unit_chunks = count.div_ceil(self.units as usize);
+        if let Some(bytes) = cache.blob(&digest).or_else(|| disk.chunk(self.dataset, digest).map(Bytes::from))
+        {
+            return Ok(bytes);
+        }
+        let bytes = self.fetch(self.shared.chunk(ChunkOwner::Dataset(self.dataset), digest, unit_chunks))?;
+        if self.keeps_chunks && bytes.len().saturating_mul(count) > cache.max_bytes {
+            disk.insert_chunk(self.dataset, digest, &bytes);
+        }
+        Ok(bytes)
+    }
+
+    fn host(&self) -> Option<&dyn FitHost> {
+        self.host.as_deref().map(|host| host as &dyn FitHost)
     }
 
     fn check_interrupt(&self) -> Result<(), WorkError> {
@@ -220,7 +250,8 @@ mod tests {
         let shared = worker();
         let chunk = shared.link.put_blob(vec![7; 1 << 20]).await.unwrap();
         for (units, is_cached) in [(2, false), (100, true)] {
-            let inputs = BlockingInputs::for_units(shared.clone(), Digest::of(b"table"), units);
+            let inputs =
+                BlockingInputs { units, ..BlockingInputs::new(shared.clone(), Digest::of(b"table")) };
             tokio::task::spawn_blocking(move || inputs.chunk(chunk, 1000)).await.unwrap().unwrap();
             assert_eq!(shared.cache.blob(&chunk).is_some(), is_cached, "{units} units");
         }

@@ -1,16 +1,18 @@
-//! A worker claims work units from the db nodes, computes them and reports the results. It has no durable state and
-//! does not know about other workers.
+//! A worker claims work units from the db nodes, computes them and reports the results. It has no durable state.
 
 mod activity;
+mod assistance;
 #[doc(hidden)]
 pub mod audit;
 mod capacity;
 mod claim;
 mod compute;
 mod create;
+mod disk_cache;
 mod drain;
 mod executor;
 mod heartbeat;
+mod host;
 mod inputs;
 mod interrupt;
 #[doc(hidden)]
@@ -22,6 +24,7 @@ mod reuse;
 mod rounds;
 pub mod serving;
 mod slots;
+mod speed;
 #[doc(hidden)]
 pub mod streams;
 mod threads;
@@ -106,6 +109,8 @@ pub struct WorkerState {
     incarnation: u64,
     pub engine: Arc<Engine>,
     pub cache: Arc<InputCache>,
+    disk: Arc<disk_cache::DiskCache>,
+    assistance: assistance::Assistance,
     results: reuse::RecentResults,
     pools: threads::UnitPools,
     pub memory: MemoryBudget,
@@ -151,7 +156,10 @@ impl WorkerState {
         let audit = Arc::new(AuditTrail::new(link.clone(), streams.clone(), retention, options.guarded));
         let onnx = resources.onnx.clone();
         let workflows = resources.workflows.clone();
-        let (cache_bytes, idle) = resources.divide(options.slots, options.cache_bytes);
+        let assistance = assistance::Assistance::new(&options, resources.identity.as_ref());
+        let disk = Arc::new(disk_cache::DiskCache::new(resources.disk_cache));
+        let (cache_bytes, mut idle) = resources.divide(options.slots, options.cache_bytes);
+        idle.disk = Some(disk.capacity()).filter(|bytes| *bytes > 0);
         let cache = Arc::new(InputCache::new(cache_bytes));
         let memory = MemoryBudget::new(resources::budget_capacity(&idle));
         memory.allow_overdraft(dml_net_transport::memory::unused_bytes);
@@ -184,6 +192,8 @@ impl WorkerState {
             link,
             engine,
             cache,
+            disk,
+            assistance,
             results: Default::default(),
             pools: Default::default(),
             memory,
@@ -218,6 +228,18 @@ impl WorkerState {
             };
             tokio::join!(executor::run(self.clone()), serving, steps, streams, retention::run(&self));
         })
+    }
+
+    /// Returns the worker's speed, after measuring it if that is due. One without an address shares its machine with the
+    /// rest of its cluster, and states none.
+    async fn measure_speed(self: &Arc<Self>) -> u32 {
+        if self.options.address.is_some() && self.slots.speedometer.is_due() {
+            let shared = self.clone();
+            let measure =
+                move || shared.pools.run(shared.slots.threads(), || shared.slots.speedometer.current()).ok();
+            let _ = tokio::task::spawn_blocking(measure).await;
+        }
+        self.slots.speedometer.latest()
     }
 
     /// Stores the rows of the requests that ended after [`Self::stop`].

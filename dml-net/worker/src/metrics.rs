@@ -26,6 +26,8 @@ pub struct WorkerMetrics {
     pub(super) returned: Counter,
     pub(super) cancelled: Counter,
     pub(super) reused: Counter,
+    pub(super) assisted: Counter,
+    pub(super) backups: Counter,
     /// Duration of work units, regardless of their outcome.
     pub(super) took: DurationHistogram,
     pub(super) spans: SpanRecorder,
@@ -53,6 +55,17 @@ pub fn page(worker: &WorkerState) -> MetricsPage {
         "Work units that finished their job with the result of an equal one",
         metrics.reused.get(),
     );
+    page.counter(
+        "dml_worker_backup_units_total",
+        "Work units that it started while a slower worker had them",
+        metrics.backups.get(),
+    );
+    page.counter(
+        "dml_worker_assisted_fits_total",
+        "Times that it joined another worker's fit",
+        metrics.assisted.get(),
+    );
+    page.gauge("dml_worker_disk_cache_bytes", "Size of the disk cache", worker.disk.used());
     let resources = worker.slots.resources();
     page.gauge("dml_worker_busy_slots", "Slots in use by work units", resources.busy.into());
     page.gauge(

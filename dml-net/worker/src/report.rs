@@ -6,14 +6,14 @@ use axum::body::Bytes;
 use dml_core::{
     Digest, ErrorCode,
     lease::{Lease, Slot},
-    node::{Extended, Extension, PrefixRef, Request, Response, WorkOutcome},
+    node::{Continuation, Extended, Extension, PrefixRef, Request, Response, WorkOutcome},
 };
 use dml_net_client::link::{LinkError, StoredResult};
 use dml_net_protocol::random::jitter;
 
 use crate::{
     WorkerState,
-    claim::{Grant, claim_request},
+    claim::{Grant, claim_request, yielding_claim},
     slots::UnitPermit,
 };
 
@@ -38,13 +38,23 @@ pub(super) struct UnitReport {
     pub(super) prefix: Option<PrefixRef>,
     /// The revision of the job that was computed, if it can have several.
     pub(super) variant: Option<Digest>,
+    /// Set if the unit was a round of a sequential job, whose next round this worker should get.
+    pub(super) continuation: Option<Continuation>,
     /// The result. It is kept until the report succeeds, because the db node that stored it may fail.
     pub(super) result: Option<UnitResult>,
 }
 
 impl UnitReport {
     pub(super) fn without_result(slot: Slot, outcome: WorkOutcome) -> Self {
-        Self { slot, outcome, parts: Vec::new(), prefix: None, variant: None, result: None }
+        Self {
+            slot,
+            outcome,
+            parts: Vec::new(),
+            prefix: None,
+            variant: None,
+            continuation: None,
+            result: None,
+        }
     }
 }
 
@@ -71,10 +81,15 @@ pub(super) async fn submit(
 ) -> (Lease, Option<Grant>) {
     let mut next = None;
     let mut lease = permit.lease();
-    // No claim is needed after several rounds: the response tells the worker to continue, unless another job is
+    // No claim is needed after an all-gather: the response tells the worker to continue, unless another job is
     // waiting. Several slots are best offered together, by the main loop.
-    let may_claim = done.slot == lease.slot && permit.slots() == 1;
-    if let Err(refused) = report(shared, lease, done, may_claim, &mut next).await {
+    let may_claim = done.slot.piece == lease.slot.piece && permit.slots() == 1;
+    let continued = done.continuation.map(|_| permit.class());
+    let claim = || match &continued {
+        Some(class) => yielding_claim(shared, lease, class),
+        None => may_claim.then(|| claim_request(shared, Some(lease.slot), Duration::ZERO)).flatten(),
+    };
+    if let Err(refused) = report(shared, lease, done, claim, &mut next).await {
         tracing::warn!(%refused, "result was rejected; releasing the work unit");
         lease = permit.lease();
         release(shared, lease).await;
@@ -88,21 +103,22 @@ async fn report(
     shared: &WorkerState,
     lease: Lease,
     done: UnitReport,
-    mut may_claim: bool,
+    claim: impl Fn() -> Option<Extended<Request>>,
     next: &mut Option<Grant>,
 ) -> Result<(), LinkError> {
-    let UnitReport { slot, outcome, parts, prefix, variant, result } = done;
+    let UnitReport { slot, outcome, parts, prefix, variant, continuation, result } = done;
     let mut extension = Extension::default();
     extension.parts = parts;
     extension.prefix = prefix;
     extension.variant = variant;
+    extension.continuation = continuation;
     let request = Extended::new(Request::Report { lease: Lease { slot, ..lease }, outcome }, extension);
     let mut backoff = INITIAL_BACKOFF;
     let mut reuploads = 0;
+    let mut may_claim = true;
     while !shared.is_stopping() || backoff < MAX_BACKOFF {
         let should_claim = may_claim && next.is_none() && !shared.is_stopping();
-        let claim = should_claim.then(|| claim_request(shared, Some(lease.slot), Duration::ZERO)).flatten();
-        let (response, work) = shared.work_link.report(&request, claim).await;
+        let (response, work) = shared.work_link.report(&request, should_claim.then(&claim).flatten()).await;
         *next = next.take().or_else(|| Grant::all(work?).pop());
         match response {
             Ok(Extended { value: Response::Refused(refusal), .. }) => {
@@ -110,7 +126,11 @@ async fn report(
                 return Ok(());
             }
             Ok(response) => {
-                *next = next.take().or_else(|| Grant::all(response).pop());
+                match (Grant::all(response).pop(), &next) {
+                    (Some(continued), Some(_)) => release(shared, continued.assignment.lease).await,
+                    (continued, None) => *next = continued,
+                    (None, Some(_)) => {}
+                }
                 return Ok(());
             }
             Err(LinkError::Problem(problem)) if problem.status < 500 => match &result {
@@ -282,6 +302,7 @@ mod tests {
         let done = UnitReport {
             slot,
             outcome: WorkOutcome::Partial(digest),
+            continuation: None,
             parts: Vec::new(),
             prefix: None,
             variant: None,

@@ -38,6 +38,9 @@ pub struct Resources {
     /// The memory that the worker may use in all, in bytes. The limit of the process applies if it is lower, or
     /// if this is `None`; see [`dml_compute::memory::process_limit`].
     pub memory: Option<u64>,
+    /// The most that the worker may keep among the temporary files, in bytes: the chunks of large datasets, and the rows of
+    /// fits that exceed its memory. The default is a quarter of the free space.
+    pub disk_cache: Option<u64>,
     /// The settings for imported ONNX models.
     pub onnx: OnnxOptions,
     /// The settings for the steps of workflows.

@@ -1,6 +1,6 @@
-//! The worker side of the all-gather: runs several rounds of a fit without a durable write between them.
+//! Runs several rounds of a fit without a durable write between them: alone, or through the all-gather of a sharded plan.
 //!
-//! Each worker computes its units, receives the other partial results through a db node, and reduces locally.
+//! In the all-gather, each worker computes its units, receives the other partial results through a db node, and reduces locally.
 //! After one second, all workers report the state that they have reached, which is identical. If the
 //! all-gather fails or is not worthwhile, work units are computed and reported individually.
 
@@ -58,6 +58,27 @@ impl ComputedUnits {
 /// The result of a work unit: its slot, its bytes, and `None` for a partial result or `Some(finished)` for a
 /// job state.
 pub(super) type UnitOutput = (Slot, Vec<u8>, Option<bool>);
+
+/// Runs the rounds of a fit that has one unit, from that of `slot` until the next checkpoint.
+pub(super) fn run_sequential_rounds(
+    shared: &WorkerState,
+    spec: &JobSpec,
+    mut slot: Slot,
+    mut state: Option<Bytes>,
+    inputs: &dyn Inputs,
+) -> Result<UnitOutput, WorkError> {
+    let checkpoint_at = Instant::now() + CHECKPOINT_INTERVAL;
+    loop {
+        let partial = shared.engine.unit(spec, slot.round, 0, state.as_deref(), inputs)?;
+        let outcome = shared.engine.reduce(spec, slot.round, state.as_deref(), &[partial], inputs)?;
+        let is_last = outcome.finished || slot.round + 1 >= spec.plan.rounds;
+        if is_last || Instant::now() >= checkpoint_at || *shared.draining.borrow() {
+            return Ok((slot, outcome.state, Some(outcome.finished)));
+        }
+        slot.round += 1;
+        state = Some(outcome.state.into());
+    }
+}
 
 /// One worker's participation in the all-gather of a fit.
 pub(super) struct GatherParticipant<'a> {

@@ -23,7 +23,7 @@ use dml_core::{
 use dml_net_transport::memory::{MemoryBudget, MemoryUse, Reservation};
 use tokio::{sync::watch, time::Instant};
 
-use crate::{compute::UnitError, interrupt::Interrupt};
+use crate::{compute::UnitError, interrupt::Interrupt, speed::Speedometer};
 
 /// The interval at which work units of equal priority take turns.
 const TIME_SLICE: Duration = Duration::from_millis(250);
@@ -55,6 +55,7 @@ pub struct SlotTable {
     state: Mutex<SlotState>,
     /// Set while there is any work unit.
     has_units: watch::Sender<bool>,
+    pub(super) speedometer: Speedometer,
 }
 
 struct SlotState {
@@ -65,6 +66,8 @@ struct SlotState {
     owner_service: BTreeMap<String, Duration>,
     /// The time up to which `service` is counted.
     charged_at: Instant,
+    /// The time since which there have been work units without a break.
+    busy_since: Option<Instant>,
 }
 
 struct ActiveUnit {
@@ -72,6 +75,8 @@ struct ActiveUnit {
     lease: Lease,
     ttl: Duration,
     class: JobClass,
+    /// Set if another worker computes the same unit. A backup does not count as work, and gives way to any other.
+    is_backup: bool,
     started: Instant,
     /// The time for which it has run, and the time since it last did.
     running_time: Duration,
@@ -85,8 +90,8 @@ pub(super) enum NotAdmitted {
     /// The worker is already computing the unit, under a lease that the db node has forgotten. That computation
     /// continues under the new lease.
     AlreadyRunning,
-    /// Concurrent claims offered the same free memory, and another one has taken it.
-    NoMemory,
+    /// Concurrent claims offered the same free memory or the same idle worker, and another one has taken it.
+    Busy,
 }
 
 /// A work unit's place in the table. Dropping it frees the place and cancels the computation.
@@ -105,8 +110,15 @@ impl SlotTable {
             service: BTreeMap::new(),
             owner_service: BTreeMap::new(),
             charged_at: Instant::now(),
+            busy_since: None,
         };
-        Self { idle, budget, state: Mutex::new(state), has_units: watch::Sender::new(false) }
+        Self {
+            idle,
+            budget,
+            state: Mutex::new(state),
+            has_units: watch::Sender::new(false),
+            speedometer: Speedometer::default(),
+        }
     }
 
     /// Returns the worker's resources and their current use.
@@ -119,12 +131,27 @@ impl SlotTable {
         self.idle.memory
     }
 
+    /// Returns the number of threads of the machine.
+    pub(super) fn threads(&self) -> usize {
+        self.idle.threads as usize
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.lock().units.is_empty()
+    }
+
+    /// Returns the time for which the worker has had work units.
+    pub(super) fn busy_time(&self) -> Duration {
+        self.lock().busy_since.map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
     fn resources_with<'a>(&self, units: impl Iterator<Item = &'a ActiveUnit>) -> WorkerResources {
         let mut resources = self.idle.clone();
         // Deployed models keep their memory. Requests and steps end, so a work unit waits here for theirs.
         resources.memory = resources.memory.min(self.budget.ceiling(MemoryUse::Work));
         resources.free_memory = resources.memory;
-        for unit in units {
+        resources.speed = Some(self.speedometer.latest()).filter(|speed| *speed > 0);
+        for unit in units.filter(|unit| !unit.is_backup) {
             let needs = &unit.class.requirements;
             resources.free_memory = resources.free_memory.saturating_sub(needs.memory);
             resources.busy = resources.busy.saturating_add(needs.slots).min(resources.slots);
@@ -139,16 +166,33 @@ impl SlotTable {
         let mut state = self.lock();
         state.charge();
         let units = state.units.iter().filter(|(slot, _)| Some(**slot) != finishing);
-        let units: Vec<&ActiveUnit> = units.map(|(_, unit)| unit).collect();
+        let is_idle = units.clone().next().is_none();
+        let units: Vec<&ActiveUnit> = units.map(|(_, unit)| unit).filter(|unit| !unit.is_backup).collect();
         let resources = self.resources_with(units.iter().copied());
         let free_slots = resources.slots - resources.busy;
         let mut extension = Extension::default();
+        extension.takes_backups = is_idle;
         extension.resources = Some(resources);
         extension.loads = state.loads(&units);
         if free_slots == 0 {
             extension.preemption = Some(preemption(units, self.idle.slots)?);
         }
         Some((free_slots.max(1), extension))
+    }
+
+    /// Like [`Self::admit`], for a backup.
+    pub(super) fn admit_backup(
+        self: &Arc<Self>,
+        lease: Lease,
+        ttl: Duration,
+        class: JobClass,
+    ) -> Result<UnitPermit, NotAdmitted> {
+        if !self.is_empty() {
+            return Err(NotAdmitted::Busy);
+        }
+        let permit = self.admit(lease, ttl, class)?;
+        self.lock().units.entry(lease.slot).and_modify(|unit| unit.is_backup = true);
+        Ok(permit)
     }
 
     /// Accepts an assigned work unit, and suspends others if it takes their slot.
@@ -161,11 +205,13 @@ impl SlotTable {
         let mut state = self.lock();
         if let Some(unit) = state.units.get_mut(&lease.slot) {
             unit.lease = lease;
+            unit.is_backup = false;
             return Err(NotAdmitted::AlreadyRunning);
         }
         if class.requirements.memory > self.resources_with(state.units.values()).free_memory {
-            return Err(NotAdmitted::NoMemory);
+            return Err(NotAdmitted::Busy);
         }
+        state.units.values().filter(|unit| unit.is_backup).for_each(|unit| unit.interrupt.cancel());
         let cores = self.idle.threads as usize;
         let running = (state.units.len() + 1).min(self.idle.slots as usize).max(1);
         // An equal share of the cores, but enough to use most machines whole once the other units have ended.
@@ -176,6 +222,7 @@ impl SlotTable {
             lease,
             ttl,
             class,
+            is_backup: false,
             started: Instant::now(),
             running_time: Duration::ZERO,
             waiting_time: Duration::ZERO,
@@ -189,6 +236,7 @@ impl SlotTable {
     fn on_changed(&self, state: &mut SlotState) {
         state.choose_running(self.idle.slots);
         let has_units = !state.units.is_empty();
+        state.busy_since = has_units.then(|| state.busy_since.unwrap_or_else(Instant::now));
         self.has_units.send_if_modified(|had_units| std::mem::replace(had_units, has_units) != has_units);
     }
 
@@ -395,6 +443,11 @@ impl UnitPermit {
         Some(unit.lease)
     }
 
+    /// Returns the class of the work unit's job.
+    pub(super) fn class(&self) -> JobClass {
+        self.table.lock().units[&self.slot].class.clone()
+    }
+
     /// Returns the number of slots that the work unit occupies.
     pub(super) fn slots(&self) -> u32 {
         self.table.lock().units[&self.slot].class.requirements.slots
@@ -409,192 +462,4 @@ impl Drop for UnitPermit {
 }
 
 #[cfg(test)]
-mod tests {
-    use dml_core::lease::WorkUnit;
-    use tokio::time::sleep;
-
-    use super::*;
-
-    fn table(slots: u32) -> Arc<SlotTable> {
-        let mut idle = WorkerResources::default();
-        idle.slots = slots;
-        idle.memory = 100;
-        idle.free_memory = 100;
-        let table = Arc::new(SlotTable::new(idle, MemoryBudget::new(100)));
-        let rotating = table.clone();
-        tokio::spawn(async move { rotating.rotate().await });
-        table
-    }
-
-    fn lease(root: &str, unit: u32) -> Lease {
-        let root = Digest::of(root.as_bytes());
-        Lease { slot: Slot { job: root, round: 0, piece: WorkUnit::Unit(unit) }, root, epoch: 1 }
-    }
-
-    fn admit(
-        table: &Arc<SlotTable>,
-        lease: Lease,
-        priority: i32,
-        memory: u64,
-    ) -> Result<UnitPermit, NotAdmitted> {
-        let mut class = JobClass::default();
-        class.priority = priority;
-        class.requirements.memory = memory;
-        table.admit(lease, Duration::from_secs(20), class)
-    }
-
-    fn start(table: &Arc<SlotTable>, root: &str, unit: u32, priority: i32) -> UnitPermit {
-        admit(table, lease(root, unit), priority, 0).unwrap()
-    }
-
-    fn preemption_terms(table: &SlotTable) -> Option<Preemption> {
-        table.claim_terms(None)?.1.preemption
-    }
-
-    /// Returns the number of the next 100 time slices in which each unit runs.
-    async fn shares<const N: usize>(units: [&UnitPermit; N]) -> [u32; N] {
-        let mut shares = [0; N];
-        for _ in 0..100 {
-            sleep(TIME_SLICE).await;
-            for (share, unit) in shares.iter_mut().zip(units) {
-                *share += u32::from(!unit.interrupt.is_suspended());
-            }
-        }
-        shares
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_new_job_runs_first_and_then_shares_equally() {
-        let table = table(1);
-        let old = start(&table, "old", 0, 0);
-        assert!(table.claim_terms(None).is_none(), "a short unit is not suspended");
-        sleep(Duration::from_secs(600)).await;
-        assert_eq!(preemption_terms(&table), Some(Preemption::new(0, vec![lease("old", 0).root])));
-        let new = start(&table, "new", 0, 0);
-        sleep(MAX_LAG - TIME_SLICE).await;
-        assert!(old.interrupt.is_suspended() && !new.interrupt.is_suspended());
-        assert_eq!((table.resources().busy, table.resources().suspended), (1, 1));
-        assert!(shares([&old, &new]).await.iter().all(|share| (48..=52).contains(share)));
-        drop(new);
-        assert!(!old.interrupt.is_suspended());
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_stream_of_short_units_gets_no_more_than_its_share() {
-        let table = table(1);
-        let long = start(&table, "long", 0, 0);
-        let mut turns = 0;
-        for unit in 0..200 {
-            let _short = start(&table, "short", unit, 0);
-            turns += u32::from(!long.interrupt.is_suspended());
-            sleep(TIME_SLICE / 2).await;
-        }
-        assert!((90..=110).contains(&turns), "{turns}");
-    }
-
-    fn start_as(table: &Arc<SlotTable>, owner: &str, root: &str, priority: i32) -> UnitPermit {
-        let mut class = JobClass::default();
-        class.owner = owner.into();
-        class.priority = priority;
-        table.admit(lease(root, 0), Duration::from_secs(20), class).unwrap()
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn an_owner_with_one_job_gets_as_much_time_as_one_with_many_urgent_ones() {
-        let table = table(1);
-        let _many = ["1", "2", "3", "4", "5"].map(|root| start_as(&table, "a", root, 9));
-        sleep(LONG_UNIT).await;
-        let terms = preemption_terms(&table).unwrap();
-        assert_eq!((terms.min_priority, terms.served_owners["a"]), (i32::MIN, None));
-        let single = start_as(&table, "b", "6", 0);
-        let [share] = shares([&single]).await;
-        assert!((48..=52).contains(&share), "{share}");
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn an_owner_can_take_busy_slots_up_to_its_share() {
-        let table = table(4);
-        let _first = ["1", "2", "3", "4"].map(|root| start_as(&table, "a", root, 9));
-        sleep(LONG_UNIT).await;
-        let is_served = || preemption_terms(&table).unwrap().served_owners.contains_key("b");
-        let one = start_as(&table, "b", "5", 0);
-        assert!(!is_served());
-        let two = start_as(&table, "b", "6", 0);
-        assert!(is_served());
-        assert_eq!(shares([&one, &two]).await, [100, 100]);
-        let loads = table.claim_terms(None).unwrap().1.loads;
-        assert!(loads["b"].slots == 2 && loads["b"].service < loads["a"].service);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_higher_priority_takes_every_slot() {
-        let table = table(2);
-        let low = [0, 1].map(|unit| start(&table, "low", unit, 0));
-        sleep(LONG_UNIT).await;
-        let first = start(&table, "high", 0, 1);
-        assert_eq!(preemption_terms(&table), Some(Preemption::new(0, vec![lease("low", 0).root])));
-        let second = start(&table, "high", 1, 1);
-        assert_eq!(preemption_terms(&table).map(|terms| terms.min_priority), Some(1));
-        assert_eq!(shares([&low[0], &low[1], &first, &second]).await, [0, 0, 100, 100]);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_unit_is_given_back_after_waiting_much_longer_than_it_ran() {
-        let table = table(1);
-        let low = start(&table, "low", 0, 0);
-        sleep(Duration::from_secs(10)).await;
-        let _high = start(&table, "high", 0, 1);
-        sleep(Duration::from_secs(99)).await;
-        assert!(low.interrupt.check_cancelled().is_ok());
-        sleep(Duration::from_secs(2)).await;
-        assert!(low.interrupt.check_cancelled().is_err());
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn the_number_of_suspended_units_is_limited() {
-        let table = table(1);
-        let _sharing = ["a", "b", "c", "d"].map(|root| start(&table, root, 0, 0));
-        sleep(LONG_UNIT).await;
-        assert_eq!(preemption_terms(&table).map(|terms| terms.min_priority), Some(1));
-        let _urgent = start(&table, "e", 0, 1);
-        assert!(table.claim_terms(None).is_none());
-    }
-
-    #[tokio::test]
-    async fn memory_is_reserved_until_the_unit_ends() {
-        let table = table(4);
-        let first = admit(&table, lease("a", 0), 0, 60).unwrap();
-        assert_eq!(admit(&table, lease("a", 1), 0, 60).err(), Some(NotAdmitted::NoMemory));
-        let free_memory = |finishing| table.claim_terms(finishing).unwrap().1.resources.unwrap().free_memory;
-        assert_eq!((free_memory(None), free_memory(Some(lease("a", 0).slot))), (40, 100));
-        drop(first);
-        assert!(admit(&table, lease("a", 1), 0, 100).is_ok());
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_unit_waits_for_requests_but_not_for_deployed_models() {
-        let table = table(1);
-        let [model, request] =
-            [MemoryUse::Model, MemoryUse::Request].map(|purpose| table.budget.reservation(purpose));
-        model.set(30);
-        request.set(30);
-        assert_eq!(admit(&table, lease("a", 0), 0, 71).err(), Some(NotAdmitted::NoMemory));
-        let unit = admit(&table, lease("a", 0), 0, 70).unwrap();
-        assert!(tokio::time::timeout(MAX_LAG, unit.reserve_memory()).await.is_err());
-        drop(request);
-        assert!(unit.reserve_memory().await.is_ok_and(|memory| memory.bytes() == 70));
-    }
-
-    #[tokio::test]
-    async fn only_the_loss_of_the_latest_lease_cancels_a_unit() {
-        let table = table(1);
-        let unit = start(&table, "a", 0, 0);
-        let renewed = Lease { epoch: 2, ..lease("a", 0) };
-        assert_eq!(admit(&table, renewed, 0, 0).err(), Some(NotAdmitted::AlreadyRunning));
-        table.cancel(&[lease("a", 0)]);
-        assert!(unit.interrupt.check_cancelled().is_ok());
-        table.cancel(&[renewed]);
-        assert!(unit.interrupt.check_cancelled().is_err());
-        assert_eq!(table.resources().busy, 1, "it is busy until it has stopped");
-    }
-}
+mod tests;

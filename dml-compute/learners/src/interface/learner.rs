@@ -22,6 +22,7 @@ use crate::{
     interface::{
         algorithm::{Algorithm, ParamError},
         explain::{ExplainError, Explainer},
+        host::Hosting,
         memory::{FitMemory, FitSize},
         onnx,
     },
@@ -212,6 +213,12 @@ pub trait Rows: Sync {
 
     /// Removes the value cached under `name`.
     fn forget(&self, _name: Digest) {}
+
+    /// Returns the worker that runs the fit, if it offers its disk and other workers.
+    #[doc(hidden)]
+    fn hosting(&self) -> Option<Hosting<'_>> {
+        None
+    }
 
     /// See [`Fit::check_interrupt`].
     fn check_interrupt(&self) -> Result<(), WorkError> {

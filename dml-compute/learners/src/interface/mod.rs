@@ -3,6 +3,8 @@
 pub mod algorithm;
 pub(crate) mod algorithm_error;
 pub mod explain;
+#[doc(hidden)]
+pub mod host;
 pub mod learner;
 pub mod memory;
 pub(crate) mod moments;

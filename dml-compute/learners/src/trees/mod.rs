@@ -6,20 +6,22 @@
 //! statistics are integers. Their sums are exact, so they do not depend on the order of the rows, the number
 //! of threads or how the rows are sharded.
 //!
-//! A fit passes through `binning`, `histograms` and `growth`, driven by `forests` or `boosting`. `sharding` grows the same
-//! trees when each work unit has one shard of the rows. The result is `stored`, and used in `prediction`. `footprint` bounds the
-//! memory of all of them.
+//! A fit passes through `binning`, `histograms` and `growth`, driven by `forests` or `boosting`. The same trees grow in `group`
+//! when one work unit spreads its rows over idle workers or `spill`s them to disk, and in `sharding` when each work unit has one
+//! shard. The result is `stored`, and used in `prediction`. `footprint` bounds the memory of all of them.
 
 mod binning;
 mod boosting;
 mod footprint;
 mod forests;
+mod group;
 mod growth;
 mod histograms;
 pub(crate) mod interrupt;
 mod intrinsics;
 mod prediction;
 mod sharding;
+mod spill;
 mod stored;
 #[cfg(test)]
 mod tests;
@@ -39,3 +41,5 @@ pub use self::{
     stored::tree::{self, Tree, TreeNode},
 };
 pub use crate::compat::trees::*;
+#[doc(hidden)]
+pub use group::{assist, can_shard};

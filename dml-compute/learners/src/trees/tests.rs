@@ -193,6 +193,7 @@ fn estimate(kind: &str, shape: Shape, shards: i64) -> FitMemory {
         &params,
         &FitSize {
             text_bytes: 0.0,
+            spills: false,
             shape,
             width: shape.columns,
             chunk_rows: 36_000,

@@ -11,6 +11,7 @@ use crate::{
             ensemble_selection::MAX_BYTES,
             select::{MAX_ROWS, MAX_SCORES},
         },
+        trial_sample::TrialSample,
     },
     memory::GROWTH,
 };
@@ -19,6 +20,19 @@ use crate::{
 const MEMBER_COPIES: f64 = 3.0;
 
 impl MemoryEstimator<'_> {
+    /// Returns the estimate for the jobs that copy the rows of the trials. Their reduce step holds all parts and the whole.
+    pub fn sample(&self, training: &TrainingSpec) -> u64 {
+        match self.sample_bytes(training) {
+            0 => 0,
+            bytes => self.prepare(training) + (1 + GROWTH as u64) * bytes,
+        }
+    }
+
+    pub(super) fn sample_bytes(&self, training: &TrainingSpec) -> u64 {
+        let recipe = training.recipe().filter(|_| training.prepare.units > 1);
+        recipe.and_then(|recipe| TrialSample::expected_bytes(self.dataset, &recipe)).unwrap_or(0.0) as u64
+    }
+
     /// Returns the estimate for the job that selects the winner or fits the weights of the ensemble.
     pub fn select(&self, training: &TrainingSpec) -> u64 {
         let candidates = &training.models[..training.candidate_count()];

@@ -1,13 +1,35 @@
-//! Chooses the number of row shards with which a fit or a search stays within a worker's memory.
+//! Keeps a fit or a search within a worker's memory: with rows on disk, or else with a plan of row shards.
 
-use dml_core::{ModelSpec, Plan, StudySpec, TrainingSpec, Value, resources::round_memory};
+use dml_core::{
+    ModelSpec, Params, Plan, Recipe, StudySpec, TrainingSpec, Value, job::LearningProblem,
+    resources::round_memory,
+};
 
-use super::MemoryEstimator;
+use super::{MemoryEstimator, TableBounds};
 
 /// The maximum number of shards of a search, which is that of the `shards` hyperparameter.
 const MAX_SHARDS: usize = 1024;
 
 impl MemoryEstimator<'_> {
+    /// Returns an estimator for workers on which boosting keeps as many rows on disk as it can.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn spilling(self) -> Self {
+        Self { spills: true, ..self }
+    }
+
+    /// Returns the estimate for one fit job.
+    pub(in crate::engine) fn fit_of(
+        &self,
+        problem: &LearningProblem,
+        kind: &str,
+        params: &Params,
+        plan: Plan,
+    ) -> u64 {
+        let table = TableBounds::new(self.dataset, problem, Recipe::from_params(params).is_some());
+        self.fit_estimate(&table, kind, params, plan).peak as u64
+    }
+
     /// Returns a plan with enough row shards that the fit needs at most `budget` bytes, or `None` if the
     /// algorithm cannot be sharded that far. The fitted model is bit-identical under either plan.
     ///

@@ -1,5 +1,7 @@
 //! A model's predictions for its validation rows, held in memory so that they can be combined with those of others.
 
+use std::ops::Range;
+
 use dml_core::{Params, Recipe, Task, rng};
 use ndarray::{Array1, Array2, Axis};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
@@ -86,14 +88,15 @@ struct PartBuffer {
 impl Evaluator<'_> {
     /// Predicts a seeded sample of at most `max_rows` test rows. The models must have a recipe.
     pub(crate) fn out_of_fold(&self, max_rows: usize) -> Result<OutOfFold, WorkError> {
-        self.out_of_fold_with(None, max_rows)
+        self.out_of_fold_with(None, max_rows, 0..self.dataset.chunks.len())
     }
 
-    /// Like [`Self::out_of_fold`], for the sample that a pilot has drawn, if there is one.
+    /// Like [`Self::out_of_fold`], for the rows of some chunks, and of the sample that a pilot has drawn if there is one.
     pub(crate) fn out_of_fold_with(
         &self,
         sample: Option<StratifiedSample>,
         max_rows: usize,
+        chunks: Range<usize>,
     ) -> Result<OutOfFold, WorkError> {
         let sample = if sample.is_some() { sample } else { self.stratified_sample(max_rows, false)? };
         let no_recipe = || WorkError::Input("out-of-fold predictions need models with a recipe".into());
@@ -106,7 +109,7 @@ impl Evaluator<'_> {
         let mut buffers = Vec::new();
         for model in &self.models {
             let mut parts = vec![PartBuffer::default(); assessor.parts_per_model()];
-            self.scan(model, 0..self.dataset.chunks.len(), |scorer| {
+            self.scan(model, chunks.clone(), |scorer| {
                 let repeats =
                     |row: usize| sample.as_ref()?.repeats.get(&(scorer.chunk.first_row + row as u64));
                 let mut sampled = scorer.sample(0..scorer.chunk.truth.len(), true, seed, fraction);
@@ -153,6 +156,13 @@ impl Evaluator<'_> {
         if self.dataset.rows <= max_rows as u64 {
             return Ok((1.0, None));
         }
+        if self.models.first().is_some_and(|(model, _)| model.params.rules().divides_races) {
+            // The expected number of test rows takes no pass over the table, which a unit has only a part of.
+            let missing = self.dataset.column(&self.problem.target).map_or(0, |target| target.nulls);
+            let test_rows = self.budget.test_rows * (1.0 - missing as f64 / self.dataset.rows as f64);
+            let fraction = Some(max_rows as f64 / test_rows).filter(|fraction| *fraction < 1.0);
+            return Ok((fraction.unwrap_or(1.0), fraction));
+        }
         let mut smallest: Vec<f64> = Vec::new();
         let mut test_rows = 0;
         for model in &self.models {
@@ -174,6 +184,22 @@ impl Evaluator<'_> {
 }
 
 impl OutOfFold {
+    /// Appends the predictions for the following chunks. Returns `None` if they are for other classes or parts.
+    pub(crate) fn append(&mut self, later: Self, task: Task) -> Option<()> {
+        if later.classes != self.classes || later.parts.len() != self.parts.len() {
+            return None;
+        }
+        for (part, later) in self.parts.iter_mut().zip(later.parts) {
+            let earlier = std::mem::replace(&mut part.scores, Scores::Values(Array1::zeros(0)));
+            part.scores = concat_scores(task, self.classes.len(), vec![earlier, later.scores]);
+            part.truth.extend(later.truth);
+            part.weights.iter_mut().zip(later.weights).for_each(|(weights, later)| weights.extend(later));
+            part.blocks.extend(later.blocks);
+            part.repeats.extend(later.repeats);
+        }
+        Some(())
+    }
+
     /// Computes the metrics and curves of the predictions, with the recipe and the objective in `params`. The result
     /// has no baseline, feature importance or learning curve.
     pub(crate) fn assess(&self, task: Task, params: &Params) -> Assessment {

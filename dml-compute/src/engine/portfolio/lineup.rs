@@ -63,6 +63,7 @@ impl Engine {
             shape,
             task: problem.task,
             has_time: recipe.time.is_some(),
+            growth: if recipe.rules().scales_with_rows { growth(shape.rows) } else { 1.0 },
             target: dataset.column(&problem.target).map(|column| &column.summary),
         };
         let is_usable = |kind: &str| {
@@ -97,6 +98,8 @@ struct Lineup<'a> {
     shape: Shape,
     task: Task,
     has_time: bool,
+    /// See [`growth`].
+    growth: f64,
     target: Option<&'a Summary>,
 }
 
@@ -195,6 +198,7 @@ impl Lineup<'_> {
         let leaves = given.int("max_leaves");
         let (rows, factor) = tuning::MORE_LEAVES;
         let wanted = leaves as f64 * if self.shape.rows >= rows { factor } else { 1.0 };
+        let wanted = wanted * self.growth.sqrt().min(tuning::MAX_LEAF_GROWTH);
         let affordable = self.total_leaves() * tuning::MAX_LEARNING_RATE / tuning::TOTAL_STEP;
         wanted.min(affordable.max(tuning::MIN_LEAVES)) as i64
     }
@@ -203,7 +207,8 @@ impl Lineup<'_> {
     fn schedule(&self, given: &Params) -> Params {
         let columns = self.shape.columns.max(1) as f64;
         let generated: i64 = GENERATED_COLUMNS.iter().map(|name| given.int(name)).sum();
-        let by_work = self.passes(self.level.fit_cells) * columns / (columns + generated as f64);
+        let by_work =
+            self.passes(self.level.fit_cells * self.growth) * columns / (columns + generated as f64);
         let by_size = self.total_leaves() / given.int("max_leaves") as f64;
         let iterations = self.scale_count(self.level.iterations).min(by_work).min(by_size);
         let iterations = iterations.clamp(tuning::ITERATIONS.0, tuning::ITERATIONS.1);
@@ -226,6 +231,11 @@ impl Lineup<'_> {
         }
         schedule
     }
+}
+
+/// Returns the factor by which a table's rows raise the work of a boosted model.
+fn growth(rows: u64) -> f64 {
+    (rows as f64 / tuning::GROWING_WORK_ROWS).max(1.0)
 }
 
 /// Rounds a hyperparameter to four decimals, to keep it readable.
@@ -256,6 +266,7 @@ mod tests {
             shape,
             task: Task::Regression,
             has_time: false,
+            growth: growth(rows),
             target: None,
         }
     }
@@ -271,6 +282,14 @@ mod tests {
                 assert!(checked.is_ok(), "{}: {checked:?}", entry.params);
             }
         }
+    }
+
+    #[test]
+    fn a_large_table_gets_more_leaves_and_no_fewer_trees() {
+        let [small, large] =
+            [1_000_000, 7_000_000].map(|rows| lineup(rows, 28, 1.0).model(&tuning::PORTFOLIO[2]).1);
+        assert!(large.int("n_estimators") >= small.int("n_estimators") && small.int("n_estimators") > 300);
+        assert!(large.int("max_leaves") > small.int("max_leaves"));
     }
 
     #[test]

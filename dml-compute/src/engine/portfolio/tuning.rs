@@ -190,6 +190,11 @@ pub(super) const SPARSE_LOGISTIC_C: f64 = 3.0;
 pub(super) const COARSE_BINS: (usize, i64) = (500, 63);
 /// The number of rows from which trees get more leaves, and the factor.
 pub(super) const MORE_LEAVES: (u64, f64) = (20_000, 2.0);
+/// The number of rows beyond which a boosted model loses no more iterations, so that its work grows with the table. Its leaves
+/// then grow with the square root of the rows, by at most this factor.
+pub(super) const GROWING_WORK_ROWS: f64 = 500_000.0;
+pub(super) const MAX_LEAF_GROWTH: f64 = 4.0;
+
 /// The number of leaves below which the size limit does not shrink a tree.
 pub(super) const MIN_LEAVES: f64 = 16.0;
 

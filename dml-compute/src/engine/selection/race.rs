@@ -12,6 +12,7 @@ use dml_core::{
 use serde::{Deserialize, Serialize};
 
 use super::{
+    division::Division,
     ensemble_selection::{Footprint, Library},
     finish::load_models,
     select::{MAX_ROWS, MAX_SCORES, pilot_sample},
@@ -112,7 +113,7 @@ struct TrialPredictions {
     predictions: OutOfFold,
 }
 
-/// Runs a [`Stage::Shortlist`]. Each work unit predicts the validation rows with the trials of one model.
+/// Runs a [`Stage::Shortlist`]. Each work unit predicts the validation rows of some chunks with the trials of one model.
 pub(crate) struct Shortlister<'a> {
     problem: &'a LearningProblem,
     race: Race,
@@ -121,6 +122,7 @@ pub(crate) struct Shortlister<'a> {
     trials: &'a [(u32, Vec<Digest>)],
     /// The trials that choose the validation rows, or empty. The log loss does well without.
     pilot: &'a [Digest],
+    division: Division,
     inputs: &'a dyn Inputs,
 }
 
@@ -140,20 +142,30 @@ impl<'a> Shortlister<'a> {
         let needs_pilot = recipe.rules().keeps_rare_classes && metric != Metric::LogLoss.name();
         // The last models of a race are the most flexible.
         let pilot = trials.last().filter(|_| needs_pilot).map_or(&[][..], |(_, models)| &models[..]);
-        Ok(Self { problem, race, metric, splits, trials, pilot, inputs })
+        Ok(Self {
+            problem,
+            race,
+            metric,
+            splits,
+            trials,
+            pilot,
+            division: Division::new(job, trials.len()),
+            inputs,
+        })
     }
 
     pub(crate) fn unit(&self, registry: &Registry, unit: u32) -> Result<Vec<u8>, WorkError> {
         let (index, digests) =
-            self.trials.get(unit as usize).ok_or_else(|| corrupt("it has too many units"))?;
+            self.trials.get(self.division.model(unit)).ok_or_else(|| corrupt("it has no models"))?;
         let dataset = self.inputs.dataset(self.problem.dataset)?;
+        let Some(chunks) = self.division.chunks(unit, &dataset, self.problem) else { return Ok(Vec::new()) };
         let sample = pilot_sample(registry, &dataset, self.problem, self.pilot, self.splits, self.inputs)?;
         let models = load_models(digests, self.inputs)?;
         let kind = models.first().map(|model| model.kind.clone()).unwrap_or_default();
         let models = models.into_iter().zip(self.splits.iter().copied()).collect();
         let max_rows = MAX_ROWS.min(MAX_SCORES / shape(&dataset, self.problem).classes.max(1));
         let evaluator = Evaluator::from_models(registry, &dataset, self.problem, models, self.inputs);
-        let mut predictions = match evaluator.out_of_fold_with(sample, max_rows) {
+        let mut predictions = match evaluator.out_of_fold_with(sample, max_rows, chunks) {
             // The model's own evaluation will report this. It must not fail the others.
             Err(WorkError::Input(_)) => return Ok(Vec::new()),
             result => result?,
@@ -162,10 +174,34 @@ impl<'a> Shortlister<'a> {
         postcard::to_allocvec(&TrialPredictions { index: *index, kind, predictions }).map_err(corrupt)
     }
 
+    /// Joins the predictions of the model at `position`. Returns `None` if it has failed on any of the chunks.
+    fn whole_trial(
+        &self,
+        position: usize,
+        partials: &[&[u8]],
+    ) -> Result<Option<TrialPredictions>, WorkError> {
+        let dataset = self.inputs.dataset(self.problem.dataset)?;
+        let has_failed = |unit: u32| {
+            self.division.model(unit) == position
+                && partials[unit as usize].is_empty()
+                && self.division.chunks(unit, &dataset, self.problem).is_some()
+        };
+        if (0..self.division.units()).any(has_failed) {
+            return Ok(None);
+        }
+        let parse = |bytes| postcard::from_bytes::<TrialPredictions>(bytes).map_err(corrupt);
+        let mut ranges = self.division.partials(position, partials).map(parse);
+        let Some(mut all) = ranges.next().transpose()? else { return Ok(None) };
+        for range in ranges {
+            let appended = all.predictions.append(range?.predictions, self.problem.task);
+            appended.ok_or_else(|| corrupt("its units have predicted different classes"))?;
+        }
+        Ok(Some(all))
+    }
+
     pub(crate) fn reduce(&self, partials: &[&[u8]]) -> Result<Vec<u8>, WorkError> {
-        let partials = partials.iter().filter(|bytes| !bytes.is_empty());
-        let trials = partials.map(|bytes| postcard::from_bytes(bytes).map_err(corrupt));
-        let trials = trials.collect::<Result<Vec<TrialPredictions>, _>>()?;
+        let trials = (0..self.trials.len()).map(|position| self.whole_trial(position, partials));
+        let trials = trials.filter_map(Result::transpose).collect::<Result<Vec<TrialPredictions>, _>>()?;
         // A metric such as the pinball loss depends on the objective, which all models then share.
         let first_model = self.trials.first().and_then(|(_, models)| models.get(..1)).unwrap_or_default();
         let params =

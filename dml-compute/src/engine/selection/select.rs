@@ -1,7 +1,7 @@
 //! The job that selects a training's winner, or the weights of its ensemble.
 //!
-//! The winner follows from the evaluation reports. For an ensemble, each work unit predicts the validation rows with
-//! one candidate, and the reduce step fits the weights.
+//! The winner follows from the evaluation reports. For an ensemble, each work unit predicts the validation rows of
+//! some chunks with one candidate, and the reduce step fits the weights.
 
 use dml_core::{
     Dataset, Digest, JobSpec, Method, Params, Recipe, Split, Task, Work,
@@ -13,6 +13,7 @@ use serde_json::{Map, Value as Json};
 
 use super::{
     calibrate::ValidationSample,
+    division::Division,
     ensemble_selection::{Footprint, Library},
     finish::load_models,
     race::contenders,
@@ -150,6 +151,7 @@ pub(crate) struct Selector<'a> {
     splits: &'a [Split],
     /// The candidates that may be selected. In a race, the units beyond them have no work.
     candidates: Vec<Candidate>,
+    division: Division,
     inputs: &'a dyn Inputs,
 }
 
@@ -167,12 +169,16 @@ impl<'a> Selector<'a> {
             return Err(unknown_stage());
         };
         let metric = metric.as_deref().unwrap_or(metrics::primary(problem.task));
+        let division = Division::new(job, candidates.len());
         let candidates = contenders(candidates, inputs)?;
-        Ok(Self { registry, dataset, problem, recipe, metric, splits, candidates, inputs })
+        Ok(Self { registry, dataset, problem, recipe, metric, splits, candidates, division, inputs })
     }
 
     pub(crate) fn unit(&self, index: u32) -> Result<Vec<u8>, WorkError> {
-        let Some(candidate) = self.candidates.get(index as usize).filter(|_| self.recipe.has_ensemble())
+        let candidate =
+            self.candidates.get(self.division.model(index)).filter(|_| self.recipe.has_ensemble());
+        let Some((candidate, chunks)) =
+            candidate.zip(self.division.chunks(index, self.dataset, self.problem))
         else {
             return Ok(Vec::new());
         };
@@ -189,7 +195,7 @@ impl<'a> Selector<'a> {
         let max_rows = MAX_ROWS.min(MAX_SCORES / shape(self.dataset, self.problem).classes.max(1));
         let predictions =
             Evaluator::from_models(self.registry, self.dataset, self.problem, models, self.inputs)
-                .out_of_fold_with(sample, max_rows)?;
+                .out_of_fold_with(sample, max_rows, chunks)?;
         let blocks = Vec::from_iter(predictions.parts.iter().map(|part| part.blocks.clone()));
         let repeats = Vec::from_iter(predictions.parts.iter().map(|part| part.repeats.clone()));
         let repeats = repeats.iter().any(|part| !part.is_empty()).then_some(repeats);
@@ -217,7 +223,7 @@ impl<'a> Selector<'a> {
 
     /// Runs the whole job, and returns the choices with which it scores the ensemble.
     pub(crate) fn cross_fit(&self) -> Result<CrossFit, WorkError> {
-        let partials = (0..self.candidates.len() as u32).map(|index| self.unit(index));
+        let partials = (0..self.division.units()).map(|index| self.unit(index));
         let partials = partials.collect::<Result<Vec<_>, _>>()?;
         let (_, assessment, _) = self.select(&Vec::from_iter(partials.iter().map(Vec::as_slice)))?;
         Ok(assessment.map(|assessment| assessment.cross_fit).unwrap_or_default())
@@ -234,9 +240,15 @@ impl<'a> Selector<'a> {
             return Ok((selection, None, EnsembleCalibration::default()));
         }
 
-        let partials =
-            partials.iter().take(self.candidates.len()).map(|bytes| CandidatePredictions::from_bytes(bytes));
-        let partials = partials.collect::<Result<Vec<CandidatePredictions>, _>>()?;
+        let partials = (0..self.candidates.len()).map(|position| {
+            let mut ranges = self.division.partials(position, partials).map(CandidatePredictions::from_bytes);
+            let mut all = ranges.next().ok_or_else(mismatch)??;
+            for range in ranges {
+                all.predictions.append(range?.predictions, self.problem.task).ok_or_else(mismatch)?;
+            }
+            Ok(all)
+        });
+        let partials = partials.collect::<Result<Vec<CandidatePredictions>, WorkError>>()?;
         // The models of an expanding window lack the latest rows, so they are refitted instead.
         let is_bagged = self.splits.len() > 1
             && self.recipe.race.is_none()

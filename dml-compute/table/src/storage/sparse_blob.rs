@@ -53,6 +53,25 @@ impl SparseBlob {
         size_of_val(&self.masks[..]) + size_of_val(&self.values[..]) + self.rest.len()
     }
 
+    /// Serializes it for a temporary file.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        let masks = std::iter::once(self.masks.len() as u64).chain(self.masks.iter().copied());
+        let mut bytes = Vec::from_iter(masks.flat_map(u64::to_ne_bytes));
+        bytes.extend_from_slice(self.values.as_flattened());
+        bytes.extend_from_slice(&self.rest);
+        bytes
+    }
+
+    /// Reverses [`Self::to_bytes`], or returns `None` if `bytes` are cut off.
+    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let (groups, words) = bytes.as_chunks::<8>().0.split_first()?;
+        let (masks, words) = words.split_at_checked(u64::from_ne_bytes(*groups) as usize)?;
+        let masks = Vec::from_iter(masks.iter().copied().map(u64::from_ne_bytes));
+        let values = words.get(..masks.iter().map(|mask| mask.count_ones() as usize).sum())?.to_vec();
+        let rest = bytes[8 * (1 + masks.len() + values.len())..].to_vec();
+        Some(Self { masks, values, rest })
+    }
+
     /// Returns the original bytes.
     pub fn expand(&self) -> Vec<u8> {
         let grouped_bytes = self.masks.len() * size_of::<[Word; GROUP_WORDS]>();
@@ -106,7 +125,9 @@ mod tests {
                 // The first word is the whole sample.
                 *at.get_mut(&mut bytes[8..]) = byte;
             }
-            prop_assert_eq!(SparseBlob::new(&bytes).unwrap().expand(), bytes);
+            let sparse = SparseBlob::new(&bytes).unwrap();
+            prop_assert_eq!(&sparse.expand(), &bytes);
+            prop_assert_eq!(SparseBlob::from_bytes(&sparse.to_bytes()).unwrap().expand(), bytes);
         }
     }
 

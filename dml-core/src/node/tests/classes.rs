@@ -11,7 +11,7 @@ use crate::{
 const GIB: u64 = 1 << 30;
 
 /// Runs `test` with a cluster whose node 1 owns all work, and the node to claim from.
-fn from_both_nodes(test: impl Fn(&mut TestCluster, u8)) {
+pub(super) fn from_both_nodes(test: impl Fn(&mut TestCluster, u8)) {
     for node in [1, 2] {
         let mut net = TestCluster::new(2);
         net.create(1, Body::Dataset(sample_dataset(0)));
@@ -20,7 +20,12 @@ fn from_both_nodes(test: impl Fn(&mut TestCluster, u8)) {
 }
 
 fn needs(labels: &[&str], slots: u32, memory: u64) -> Requirements {
-    Requirements { labels: labels.iter().map(|label| (*label).into()).collect(), slots, memory, level: None }
+    Requirements {
+        labels: labels.iter().map(|label| (*label).into()).collect(),
+        slots,
+        memory,
+        ..Requirements::default()
+    }
 }
 
 /// Creates a training whose first job has `units` work units.

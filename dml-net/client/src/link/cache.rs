@@ -87,6 +87,10 @@ impl InputCache {
         })
     }
 
+    pub fn has_blob(&self, digest: &Digest) -> bool {
+        self.lock().blobs.contains_key(digest)
+    }
+
     pub fn insert_blob(&self, digest: Digest, bytes: &Bytes) {
         self.insert(digest, CachedBlob::Plain(bytes.clone()));
     }

@@ -21,9 +21,10 @@ use crate::{
 };
 
 /// The stages with their colors. No job has two of the same color.
-const STAGES: [(&str, u8); 7] = [
+const STAGES: [(&str, u8); 8] = [
     ("survey", 4),
     ("prepare", 1),
+    ("sample", 5),
     ("search", 0),
     ("fit", 0),
     ("evaluate", 2),

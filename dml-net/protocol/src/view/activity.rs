@@ -109,7 +109,7 @@ pub struct UnitSpan {
     /// A small number that no concurrent span of the same worker has.
     pub lane: u32,
     /// The stage, followed by the indexes of the model and the split where they apply: `survey`, `prepare/0`,
-    /// `fit/2/0`, `evaluate/2`, `select`, `search` or `predict`.
+    /// `sample/0`, `fit/2/0`, `evaluate/2`, `select`, `search` or `predict`.
     pub role: String,
     /// The round of that stage.
     pub round: u32,
@@ -121,6 +121,20 @@ pub struct UnitSpan {
     pub duration_ms: u64,
     /// How it ended.
     pub outcome: UnitOutcome,
+    /// What slowed a boosted fit down. Absent if nothing did, or if the unit has not ended.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub bottleneck: Option<Bottleneck>,
+}
+
+/// A resource that slowed a fit down.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Bottleneck {
+    /// Idle workers could not be reached, or not fast enough to assist.
+    Network,
+    /// Some rows were kept on disk.
+    Memory,
 }
 
 /// How the execution of a work unit ended.

@@ -75,7 +75,9 @@ use serde_json::Value as Json;
 use crate::secret::Secret;
 
 pub use crate::compat::view::*;
-pub use activity::{DiskUsage, JobTiming, NodeUsage, Timeline, UnitOutcome, UnitSpan, UsageSample};
+pub use activity::{
+    Bottleneck, DiskUsage, JobTiming, NodeUsage, Timeline, UnitOutcome, UnitSpan, UsageSample,
+};
 #[cfg(feature = "compute")]
 pub use annotations::{Annotated, Annotations, Collection};
 pub use audit::{AuditEvent, AuditOutcome, AuditQuery};

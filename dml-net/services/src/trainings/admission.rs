@@ -151,7 +151,7 @@ async fn assess(cx: &Context, body: &mut Body, requested: &NewRequirements) -> R
         // The workers that return are probably as small as those for which the resource was sharded.
         let record = worker.link.record(body.id_for(cx.new_owner().await?)).await?;
         let stored = record.map(|record| record.names.metadata().requirements());
-        let sharded = stored.filter(|stored| stored.has_sharded_plans() && stored.declared == declared);
+        let sharded = stored.filter(|stored| stored.is_adapted_to_memory() && stored.declared == declared);
         return Ok(Admission::Admitted(sharded.unwrap_or(requirements)));
     };
     let mut requirements = worker.estimate_within(body, declared.clone(), &capacity).await?;

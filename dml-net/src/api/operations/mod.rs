@@ -125,7 +125,7 @@ impl Operations {
             Permission::Read | Permission::Online => Some("read"),
             Permission::Write => Some("write"),
             Permission::Admin => Some("admin"),
-            Permission::Public | Permission::ByMethod | Permission::DbNode => None,
+            Permission::Public | Permission::ByMethod | Permission::DbNode | Permission::Worker => None,
         };
         json!({
             "operationId": id,

@@ -329,7 +329,8 @@ impl ProxiedServer {
             .header_read_timeout(self.proxy.idle_timeout.unwrap_or(limits.head))
             .max_header_size(MAX_HEADER_BYTES)
             .max_buf_size(MAX_HEADER_BYTES)
-            .serve_connection(TokioIo::new(stream), service);
+            .serve_connection(TokioIo::new(stream), service)
+            .with_upgrades();
         let outcome = tokio::select! {
             outcome = &mut connection => outcome,
             _ = shutdown.changed() => {
@@ -337,7 +338,8 @@ impl ProxiedServer {
                 (&mut connection).await
             }
         };
-        let parts = connection.into_parts();
+        // After an upgrade, the handler has the stream.
+        let Some(parts) = connection.into_parts() else { return };
         let mut stream = parts.io.into_inner();
         let has_unread_input = match outcome {
             Ok(()) => unread.is_set(),

@@ -38,6 +38,9 @@ pub struct FitSize {
     /// The bytes of free text in a typical row.
     #[doc(hidden)]
     pub text_bytes: f64,
+    /// True if a learner that can keep its rows on disk has only one chunk in memory at a time.
+    #[doc(hidden)]
+    pub spills: bool,
 }
 
 impl FitSize {
@@ -50,7 +53,7 @@ impl FitSize {
         threads: usize,
         leaves: LeafBounds,
     ) -> Self {
-        Self { shape, width, chunk_rows, plan, threads, leaves, text_bytes: 0.0 }
+        Self { shape, width, chunk_rows, plan, threads, leaves, text_bytes: 0.0, spills: false }
     }
 
     /// Returns the size of the largest [`Block`](crate::Block), in bytes.

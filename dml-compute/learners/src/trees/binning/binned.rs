@@ -4,22 +4,19 @@
 //! L1 cache. Partitioning a node's rows, and histograms over few features, read single columns. Tables that
 //! are not large are stored in both layouts. The table of a sparse matrix is compressed, and has neither.
 
+pub(crate) mod chunks;
 mod compressed;
+mod spill;
 pub(crate) mod subset;
 
 use std::{ops::Range, sync::Arc};
 
 use dml_core::Digest;
 use ndarray::Array2;
-use rayon::prelude::*;
 
-use super::{
-    bins::{Bins, FeatureBinner},
-    column_cache::ColumnCache,
-    sparse_columns::SparseColumns,
-    sparse_rows::SparseRows,
-};
+use super::{bins::Bins, column_cache::ColumnCache, sparse_columns::SparseColumns, sparse_rows::SparseRows};
 use crate::{Block, Fit, Rows, WorkError, trees::interrupt::Interrupt};
+use chunks::{BinnedChunk, BinnedChunks};
 
 /// The number of features whose histograms are accumulated together.
 pub(crate) const FEATURE_GROUP: usize = 4;
@@ -54,16 +51,8 @@ pub(crate) struct BinnedTable {
     pub(crate) row_ids: Vec<u64>,
     /// See [`Block::together`].
     pub(crate) group_keys: Vec<u64>,
-}
-
-/// The binned rows of one chunk.
-#[derive(Default)]
-struct BinnedChunk {
-    groups: Vec<[u8; FEATURE_GROUP]>,
-    columns: Vec<Vec<u8>>,
-    y: Vec<f64>,
-    row_ids: Vec<u64>,
-    group_keys: Vec<u64>,
+    /// The index and the number of rows of each chunk that the table was read from, in order.
+    chunk_rows: Vec<(usize, usize)>,
 }
 
 /// Returns the number of rows to reserve space for, when reading `chunks` of the `all_chunks` that hold `rows`
@@ -76,7 +65,17 @@ pub(crate) fn reserved_rows(rows: u64, chunks: usize, all_chunks: usize) -> u64 
 impl BinnedTable {
     /// Returns the binned training rows of a fit from the cache, or reads and caches them.
     pub(crate) fn load(fit: &Fit, bins: &Bins) -> Result<Arc<Self>, WorkError> {
-        let table = Self::load_chunks(fit, bins, bins.digest(), 0..fit.rows.chunks())?;
+        Self::load_with(fit, bins, BinnedChunks::default())
+    }
+
+    /// Returns the table of [`Self::load`] if it is cached.
+    pub(crate) fn cached(fit: &Fit, bins: &Bins) -> Option<Arc<Self>> {
+        fit.rows.recall(cache_key(bins.digest(), &(0..fit.rows.chunks())))?.downcast().ok()
+    }
+
+    /// Like [`Self::load`], when some chunks are binned already.
+    pub(crate) fn load_with(fit: &Fit, bins: &Bins, ready: BinnedChunks) -> Result<Arc<Self>, WorkError> {
+        let table = Self::load_chunks(fit, bins, bins.digest(), 0..fit.rows.chunks(), ready)?;
         if table.rows() == 0 {
             return Err(WorkError::Input(
                 "there are no rows to train on; add rows, or hold out fewer".into(),
@@ -92,24 +91,35 @@ impl BinnedTable {
         bins: &Bins,
         bins_key: Digest,
         chunks: Range<usize>,
+        mut ready: BinnedChunks,
     ) -> Result<Arc<Self>, WorkError> {
-        let key = Digest::of_value(&("binned", bins_key, &chunks));
+        let key = cache_key(bins_key, &chunks);
         if let Some(table) = fit.rows.recall(key).and_then(|cached| cached.downcast().ok()) {
             return Ok(table);
         }
-        let rows = fit.rows.target().map_or_else(|| fit.rows.class_rows().iter().sum(), |all| all.count);
-        let capacity = reserved_rows(rows, chunks.len(), fit.rows.chunks());
-        let is_large = capacity.saturating_mul(bins.width() as u64) > LARGE_TABLE_VALUES;
-        let mut table = match fit.rows.sparse() {
+        let table = Arc::new(match fit.rows.sparse() {
             Some(matrix) => Self::read_compressed(fit.rows, &matrix, bins)?,
-            None => Self::read(fit.rows, bins, chunks, capacity as usize, is_large)?,
-        };
-        if is_large && !table.is_compressed() {
+            None => Self::read_chunks(fit.rows, bins, &Vec::from_iter(chunks), &mut ready)?,
+        });
+        fit.rows.keep(key, table.bytes(), table.clone());
+        Ok(table)
+    }
+
+    /// Returns the binned rows of `chunks`, which must be in ascending order. Takes those that it can from `ready`.
+    pub(crate) fn read_chunks(
+        rows: &dyn Rows,
+        bins: &Bins,
+        chunks: &[usize],
+        ready: &mut BinnedChunks,
+    ) -> Result<Self, WorkError> {
+        let all_rows = rows.target().map_or_else(|| rows.class_rows().iter().sum(), |all| all.count);
+        let capacity = reserved_rows(all_rows, chunks.len(), rows.chunks());
+        let is_large = capacity.saturating_mul(bins.width() as u64) > LARGE_TABLE_VALUES;
+        let mut table = Self::read(rows, bins, (chunks, ready), capacity as usize, is_large)?;
+        if is_large {
             table.split_columns =
                 ColumnCache::new(table.width, LARGE_TABLE_VALUES as usize / table.rows().max(1));
         }
-        let table = Arc::new(table);
-        fit.rows.keep(key, table.bytes(), table.clone());
         Ok(table)
     }
 
@@ -117,7 +127,7 @@ impl BinnedTable {
     fn read(
         rows: &dyn Rows,
         bins: &Bins,
-        chunks: Range<usize>,
+        (chunks, ready): (&[usize], &mut BinnedChunks),
         capacity: usize,
         is_large: bool,
     ) -> Result<Self, WorkError> {
@@ -126,28 +136,18 @@ impl BinnedTable {
             let why = format!("it has {} features, but the table has {width}", bins.width());
             return Err(WorkError::Corrupt { what: "the tree learner's state", why });
         }
-        let binners = (0..width).map(|feature| bins.binner(feature)).collect::<Vec<_>>();
+        let binners = bins.binners();
         let mut table = Self::empty(bins);
         if is_large {
             table.columns.clear();
         }
         // Read one chunk per thread at a time, so that few chunks are in memory as floats.
-        for first in chunks.clone().step_by(rayon::current_num_threads()) {
-            rows.check_interrupt()?;
-            let end = (first + rayon::current_num_threads()).min(chunks.end);
-            let bin_chunk = |chunk| {
-                let mut binned =
-                    BinnedChunk { columns: vec![Vec::new(); table.columns.len()], ..BinnedChunk::default() };
-                rows.columnar_parts(chunk, &mut |part| {
-                    binned.push(&binners, part);
-                    rows.check_interrupt()
-                })?;
-                Ok(binned)
-            };
-            let binned_chunks =
-                (first..end).into_par_iter().map(bin_chunk).collect::<Vec<Result<BinnedChunk, WorkError>>>();
-            for binned in binned_chunks {
-                table.push(binned?, capacity);
+        for window in chunks.chunks(rayon::current_num_threads()) {
+            ready.bin(rows, &binners, window, !is_large)?;
+            for &chunk in window {
+                let binned = ready.take(chunk);
+                table.chunk_rows.push((chunk, binned.y.len()));
+                table.push(binned, capacity);
             }
         }
         let count = table.rows();
@@ -175,8 +175,11 @@ impl BinnedTable {
             end += bins.missing_bin(feature) as u32 + 1;
             end
         });
-        let bin_offsets = std::iter::once(0).chain(ends.collect::<Vec<_>>()).collect();
-        let width = bins.width();
+        Self::with_offsets(std::iter::once(0).chain(ends).collect())
+    }
+
+    fn with_offsets(bin_offsets: Vec<u32>) -> Self {
+        let width = bin_offsets.len() - 1;
         Self {
             width,
             bin_offsets,
@@ -189,7 +192,21 @@ impl BinnedTable {
             y: Vec::new(),
             row_ids: Vec::new(),
             group_keys: Vec::new(),
+            chunk_rows: Vec::new(),
         }
+    }
+
+    /// Creates a table without rows, whose histograms have bins only for `features`.
+    pub(crate) fn empty_within(bins: &Bins, features: Range<usize>) -> Self {
+        let mut table = Self::empty(bins);
+        let [first, end] = [features.start, features.end].map(|feature| table.bin_offsets[feature]);
+        table.bin_offsets.iter_mut().for_each(|offset| *offset = (*offset).clamp(first, end) - first);
+        table
+    }
+
+    /// Returns the chunks that the table was read from.
+    pub(crate) fn chunks(&self) -> impl Iterator<Item = usize> {
+        self.chunk_rows.iter().map(|(chunk, _)| *chunk)
     }
 
     /// Appends the rows of one chunk. `capacity` is the expected maximum of the total number of rows.
@@ -205,8 +222,16 @@ impl BinnedTable {
             self.row_ids.reserve_exact(more);
             self.group_keys.reserve_exact(if binned.group_keys.is_empty() { 0 } else { more });
         }
+        let groups_per_row = self.groups_per_row();
+        for (feature, column) in self.columns.iter_mut().enumerate() {
+            match binned.columns.get(feature) {
+                Some(bins) => column.extend_from_slice(bins),
+                None => column.extend(
+                    binned.groups.chunks_exact(groups_per_row).map(|row| row.as_flattened()[feature]),
+                ),
+            }
+        }
         self.groups.extend(binned.groups);
-        self.columns.iter_mut().zip(&binned.columns).for_each(|(to, from)| to.extend_from_slice(from));
         self.y.extend(binned.y);
         self.row_ids.extend(binned.row_ids);
         self.group_keys.extend(binned.group_keys);
@@ -214,7 +239,7 @@ impl BinnedTable {
 
     /// Creates a table by binning a matrix.
     pub(crate) fn from_matrix(bins: &Bins, x: &Array2<f64>, y: Vec<f64>) -> Self {
-        let binners = (0..x.ncols()).map(|feature| bins.binner(feature)).collect::<Vec<_>>();
+        let binners = bins.binners();
         let rows = (0..y.len() as u64).collect();
         let mut binned = BinnedChunk { columns: vec![Vec::new(); x.ncols()], ..BinnedChunk::default() };
         binned.push(&binners, &Block { x: x.clone(), y: y.into(), rows, together: Vec::new() });
@@ -319,24 +344,8 @@ impl BinnedTable {
     }
 }
 
-impl BinnedChunk {
-    /// Appends a block of rows in row-major layout and, if the chunk has columns, in column-major layout.
-    fn push(&mut self, binners: &[FeatureBinner], block: &Block) {
-        let groups = binners.len().div_ceil(FEATURE_GROUP);
-        let first = self.groups.len();
-        self.groups.resize(first + block.y.len() * groups, [0; FEATURE_GROUP]);
-        for (feature, binner) in binners.iter().enumerate() {
-            let bins = binner.bins(block.x.column(feature));
-            let slots = self.groups[first..].iter_mut().skip(feature / FEATURE_GROUP).step_by(groups);
-            slots.zip(&bins).for_each(|(slot, &bin)| slot[feature % FEATURE_GROUP] = bin);
-            if let Some(column) = self.columns.get_mut(feature) {
-                column.extend(bins);
-            }
-        }
-        self.y.extend(&block.y);
-        self.row_ids.extend(&block.rows);
-        self.group_keys.extend(&block.together);
-    }
+fn cache_key(bins_key: Digest, chunks: &Range<usize>) -> Digest {
+    Digest::of_value(&("binned", bins_key, chunks))
 }
 
 #[cfg(test)]
@@ -352,7 +361,10 @@ mod tests {
         let block = block(3000, rings);
         let bins = Bins::of(&block.x, 255);
         let rows = TestTable::new(&block, 7, 3);
-        let read = |is_large| BinnedTable::read(&rows, &bins, 0..7, 1000, is_large).unwrap();
+        let read = |is_large| {
+            let chunks = (&[0, 1, 2, 3, 4, 5, 6][..], &mut BinnedChunks::default());
+            BinnedTable::read(&rows, &bins, chunks, 1000, is_large).unwrap()
+        };
         let both_layouts = read(false);
         let row_major = read(true);
         assert_eq!((both_layouts.columns.len(), row_major.columns.len()), (bins.width(), 0));

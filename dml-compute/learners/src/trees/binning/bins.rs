@@ -123,6 +123,11 @@ impl Bins {
         FeatureBinner::new(&self.0[feature], self.missing_bin(feature) as u8)
     }
 
+    /// Returns the binner of each feature.
+    pub(crate) fn binners(&self) -> Vec<FeatureBinner> {
+        (0..self.width()).map(|feature| self.binner(feature)).collect()
+    }
+
     /// Returns a digest that identifies the cut points in a cache.
     pub(crate) fn digest(&self) -> Digest {
         let mut digester = Digester::default();

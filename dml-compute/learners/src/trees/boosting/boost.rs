@@ -167,10 +167,7 @@ impl<'a> Booster<'a> {
             let period = first..iterations.end.min(first + plan.period);
             self.multiplicities =
                 sampler.draw(objective, table, &self.weights, &self.scores, &self.interrupt)?;
-            let is_held_out = self.validation.as_ref().map_or(&[][..], |set| &set.is_held_out);
-            let is_needed =
-                |row: usize| (self.multiplicities[row] > 0) | is_held_out.get(row).is_some_and(|is| *is);
-            let rows = filter_rows(table.rows(), is_needed);
+            let rows = needed_rows(&self.multiplicities, self.validation.as_ref());
             let is_small = rows.len() as f64 <= plan.max_copied_share * table.rows() as f64;
             let copy = if is_small { table.select(&rows, &self.interrupt)? } else { None };
             let before = self.trees.len();
@@ -199,21 +196,13 @@ impl<'a> Booster<'a> {
         is_stopped: StopCallback,
     ) -> Result<bool, WorkError> {
         let outputs = self.objective.outputs;
-        let mut scores = Vec::with_capacity(rows.len() * outputs);
-        match outputs {
-            1 => scores.extend(rows.iter().map(|&row| self.scores[row as usize])),
-            _ => {
-                rows.iter().for_each(|&row| scores.extend(&self.scores[row as usize * outputs..][..outputs]))
-            }
-        }
-        let held_out = |set: &ValidationSet| ValidationSet { is_held_out: gather(&set.is_held_out, &rows) };
         let before = self.trees.len();
         let mut inner = Booster {
             table,
             weights: gather(&self.weights, &rows),
             multiplicities: gather(&self.multiplicities, &rows),
-            scores,
-            validation: self.validation.as_ref().map(held_out),
+            scores: gather_scores(&self.scores, outputs, &rows),
+            validation: self.validation.as_ref().map(|set| set.select(&rows)),
             bounds: take(&mut self.bounds),
             losses: take(&mut self.losses),
             trees: take(&mut self.trees),
@@ -409,6 +398,24 @@ pub(crate) fn sample_rows(
     let is_held_out = |row: usize| validation.is_some_and(|set| set.is_held_out[row]);
     let is_drawn = |row: usize| fraction >= 1.0 || rng::uniform(seed, table.row_ids[row]) < fraction;
     filter_rows(table.rows(), |row| !is_held_out(row) & is_drawn(row) & (multiplicities.get(row) != Some(&0)))
+}
+
+/// Returns the rows that a period needs: those that are drawn, and the validation rows.
+pub(crate) fn needed_rows(multiplicities: &[u8], validation: Option<&ValidationSet>) -> Vec<u32> {
+    let is_held_out = validation.map_or(&[][..], |set| &set.is_held_out);
+    filter_rows(multiplicities.len(), |row| {
+        (multiplicities[row] > 0) | is_held_out.get(row).is_some_and(|is| *is)
+    })
+}
+
+/// Returns the raw scores of `rows`.
+pub(crate) fn gather_scores(scores: &[f64], outputs: usize, rows: &[u32]) -> Vec<f64> {
+    if outputs == 1 {
+        return gather(scores, rows);
+    }
+    let mut gathered = Vec::with_capacity(rows.len() * outputs);
+    rows.iter().for_each(|&row| gathered.extend(&scores[row as usize * outputs..][..outputs]));
+    gathered
 }
 
 /// Returns those of the first `len` rows for which `keep` is true.

@@ -80,6 +80,9 @@ pub(crate) trait BoostingStats: SplitStats + QuantizedDerivatives + Send + 'stat
     /// Sets the L2 penalty, the learning rate and the restrictions on the tree.
     fn configured(self, l2: f64, rate: f64, rules: SplitRules) -> Self;
 
+    /// See [`GradientStats::swap_words`].
+    fn swap_words(&mut self, words: Vec<i64>) -> Vec<i64>;
+
     /// See [`pack`].
     fn pack(cells: &[i64], into: &mut Vec<u8>);
 
@@ -95,6 +98,10 @@ where
 
     fn configured(self, l2: f64, rate: f64, rules: SplitRules) -> Self {
         self.regularized(l2, rate).with_rules(rules)
+    }
+
+    fn swap_words(&mut self, words: Vec<i64>) -> Vec<i64> {
+        Self::swap_words(self, words)
     }
 
     fn pack(cells: &[i64], into: &mut Vec<u8>) {

@@ -15,8 +15,11 @@ use super::{
 use crate::{
     Fit, Rows, WorkError,
     trees::{
-        binning::binned::BinnedTable, forests::cart::class_index, histograms::stats::quantization_scale,
-        interrupt::Interrupt, prediction::ensemble::Link,
+        binning::binned::{BinnedTable, subset::gather},
+        forests::cart::class_index,
+        histograms::stats::quantization_scale,
+        interrupt::Interrupt,
+        prediction::ensemble::Link,
     },
 };
 
@@ -82,6 +85,11 @@ impl ValidationSet {
     pub(crate) fn new(fit: &Fit, table: &BinnedTable) -> Result<Option<Self>, WorkError> {
         let Some(split) = StoppingSplit::new(fit.params, fit.seed) else { return Ok(None) };
         Ok(Some(Self { is_held_out: split.held_out(fit.rows, &table.row_ids, &table.group_keys)? }))
+    }
+
+    /// Returns the set for a table that has only `rows`.
+    pub(crate) fn select(&self, rows: &[u32]) -> Self {
+        Self { is_held_out: gather(&self.is_held_out, rows) }
     }
 
     /// Returns the validation loss for these raw scores. See [`BoostingObjective`].

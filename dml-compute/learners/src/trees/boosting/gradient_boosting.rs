@@ -5,9 +5,9 @@
 //! Classification minimizes the log loss, with one tree per class and iteration if there are more than two
 //! classes. Regression minimizes the loss that `objective` names.
 //!
-//! By default, a round is one work unit that runs several iterations. With the `shards` hyperparameter, each
-//! work unit has a shard of the rows, and a round collects histograms of the candidate nodes from all shards
-//! (see [`crate::trees`]). Histograms are integers, so both modes produce the same trees.
+//! By default, a round is one work unit that runs several iterations, with the help of idle workers and of its disk if
+//! it has a host. In a sharded plan, each work unit has a shard of the rows, and a round collects histograms of the
+//! candidate nodes from all shards (see [`crate::trees`]). Histograms are integers, so all modes produce the same trees.
 //!
 //! The job state holds the trees so far. The raw scores of the training rows are cached between rounds. On a
 //! cache miss they are recomputed in the same order, so a resumed fit is bit-identical to an uninterrupted
@@ -15,9 +15,11 @@
 
 mod hyperparameters;
 mod watched;
+pub(crate) mod whole_table;
 
 use std::{
     any::Any,
+    ops::Range,
     sync::{Arc, Mutex, PoisonError},
 };
 
@@ -25,12 +27,9 @@ use dml_core::{Digest, Params, Plan, Task};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    boost::{Booster, BoosterOutput, StopCallback},
     boosting_stats::BoostingStats,
     early_stopping::{best_iteration, keeps_best},
     objective::{BoostingObjective, GradientBounds, StatsLayout},
-    row_sampling::RowSampler,
-    score_update::recompute_scores,
 };
 pub use crate::compat::gradient_boosting::*;
 use crate::{
@@ -38,8 +37,9 @@ use crate::{
     WorkError,
     trees::{
         Bins, Tree, TreeEnsemble,
-        binning::binned::BinnedTable,
+        binning::binned::{BinnedTable, chunks::BinnedChunks},
         footprint::BoostingSize,
+        group,
         histograms::stats::GradientStats,
         interrupt::Interrupt,
         sharding::{
@@ -54,6 +54,7 @@ use crate::{
 pub use hyperparameters::{check_dataset, requires_regression};
 #[doc(hidden)]
 pub use watched::run_watched;
+use whole_table::WholeTable;
 
 const NAME: &str = "gradient_boosting";
 
@@ -71,18 +72,60 @@ pub struct GradientBoosting;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub struct BoostingState {
-    ensemble: TreeEnsemble,
+    pub(crate) ensemble: TreeEnsemble,
     /// With early stopping, the loss on the validation rows before the first iteration and after each.
-    losses: Vec<f64>,
+    pub(crate) losses: Vec<f64>,
     /// The derivative bounds for the next iteration.
     #[serde(rename = "reach")]
-    bounds: Vec<GradientBounds>,
+    pub(crate) bounds: Vec<GradientBounds>,
     /// The current iteration of a sharded fit, or `None` if the fit is not sharded.
     #[serde(with = "crate::trees::sharding::shard::stored")]
     iteration: Option<ShardedIteration>,
 }
 
+/// The inputs of whole iterations.
+#[derive(Clone, Copy)]
+pub(crate) struct BoostingContext<'a> {
+    pub(crate) fit: &'a Fit<'a>,
+    pub(crate) bins: &'a Bins,
+    pub(crate) objective: &'a BoostingObjective,
+}
+
+impl BoostingContext<'_> {
+    /// Returns the number of iterations that share one sample of the rows.
+    pub(crate) fn period(&self) -> u64 {
+        self.objective.sampling.map_or(1, |plan| plan.period)
+    }
+
+    /// Returns true if there are trees to grow, and the rows may be divided among workers or segments.
+    fn can_shard(&self) -> bool {
+        let has_trees = self.objective.trees_per_iteration() > 0 && self.bins.width() > 0;
+        has_trees && self.objective.rows > 0 && group::can_shard(self.fit.params)
+    }
+
+    /// Returns the iterations of an unsharded round. They are whole periods, so that no sample outlives the round.
+    fn iterations_of(&self, round: u32) -> Range<u64> {
+        let all = iterations(self.fit.params);
+        let [first, end] = [round, round + 1].map(|round| {
+            let share = u64::from(round) * all / u64::from(self.fit.plan.rounds.max(1));
+            share.next_multiple_of(self.period()).min(all)
+        });
+        first..end
+    }
+}
+
 impl BoostingState {
+    /// Returns the state after whole iterations.
+    pub(crate) fn with_iterations(self, boosted: BoostedTrees) -> Result<Self, WorkError> {
+        let BoostedTrees { trees, losses, bounds, .. } = boosted;
+        Ok(Self { ensemble: self.ensemble.with_trees(trees)?, losses, bounds, iteration: None })
+    }
+
+    /// Returns true if the raw scores differ before the first tree. The initial bounds hold only for a constant.
+    pub(crate) fn starts_from_trend(&self) -> bool {
+        self.ensemble.trend().is_some() && self.ensemble.trees().is_empty()
+    }
+
     fn into_model(self, params: &Params) -> TreeEnsemble {
         match best_iteration(&self.losses) {
             Some(best) if keeps_best(params) => self.ensemble.truncated(best),
@@ -107,13 +150,13 @@ pub enum BoostingPartial {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub struct BoostedTrees {
-    trees: Vec<Tree>,
+    pub(crate) trees: Vec<Tree>,
     /// All validation losses, including those of earlier rounds.
-    losses: Vec<f64>,
+    pub(crate) losses: Vec<f64>,
     #[serde(rename = "reach")]
-    bounds: Vec<GradientBounds>,
+    pub(crate) bounds: Vec<GradientBounds>,
     /// True if early stopping has triggered.
-    stopped: bool,
+    pub(crate) stopped: bool,
 }
 
 impl Learner for GradientBoosting {
@@ -210,7 +253,17 @@ impl Learner for GradientBoosting {
             return Err(WorkError::Corrupt { what: "the boosting state", why });
         }
         let Some(iteration) = &state.iteration else {
-            let boosted = run_iterations(fit, round, state, &bins, &objective, &mut |_| Ok(false))?;
+            let context = BoostingContext { fit, bins: &bins, objective: &objective };
+            let iterations = context.iterations_of(round);
+            let boosted = match fit.rows.hosting().filter(|_| context.can_shard()) {
+                Some(hosting) => group::run_round(context, hosting, state, iterations)?,
+                None => WholeTable::load(context, BinnedChunks::default())?.boost(
+                    context,
+                    state,
+                    iterations,
+                    &mut |_| Ok(false),
+                )?,
+            };
             return Ok(BoostingPartial::Growth(boosted));
         };
         let context = round_context(fit, &bins, &objective, state);
@@ -234,7 +287,7 @@ impl Learner for GradientBoosting {
             match partial {
                 BoostingPartial::Growth(boosted) if state.iteration.is_none() => {
                     let stopped = boosted.stopped;
-                    state = append_trees(state, boosted)?;
+                    state = state.with_iterations(boosted)?;
                     if stopped || round + 1 >= fit.plan.rounds {
                         return Ok(Reduced::Done(state.into_model(fit.params)));
                     }
@@ -266,7 +319,7 @@ impl Learner for GradientBoosting {
     }
 }
 
-fn iterations(params: &Params) -> u64 {
+pub(crate) fn iterations(params: &Params) -> u64 {
     params.int("n_estimators").max(1) as u64
 }
 
@@ -276,7 +329,7 @@ fn trees_per_iteration(shape: &Shape) -> usize {
 }
 
 /// Returns the bins of every feature. All workers get the same bins, because they share the row sample.
-fn bins(fit: &Fit) -> Result<Arc<Bins>, WorkError> {
+pub(crate) fn bins(fit: &Fit) -> Result<Arc<Bins>, WorkError> {
     let max_bins = fit.params.int("max_bins").max(2) as usize;
     let key = bins_key(fit);
     if let Some(bins) = fit.rows.recall(key).and_then(|cached| cached.downcast().ok()) {
@@ -303,71 +356,6 @@ fn bins_key(fit: &Fit) -> Digest {
     ))
 }
 
-/// Runs the whole iterations of one unsharded round. `is_stopped` gets the round's trees after each, and may end it.
-fn run_iterations(
-    fit: &Fit,
-    round: u32,
-    state: &BoostingState,
-    bins: &Bins,
-    objective: &BoostingObjective,
-    is_stopped: StopCallback,
-) -> Result<BoostedTrees, WorkError> {
-    let table = BinnedTable::load(fit, bins)?;
-    let key = scores_key(fit, &state.ensemble)?;
-    let scores = match take_cached::<Vec<f64>>(fit, key) {
-        Some(scores) if scores.len() == table.rows() * objective.outputs => scores,
-        _ => recompute_scores(&state.ensemble, bins, &table, fit.rows, 0..fit.rows.chunks())?,
-    };
-    // The initial bounds hold only for a constant raw score.
-    let starts_from_trend = state.ensemble.trend().is_some() && state.ensemble.trees().is_empty();
-    let bounds =
-        if starts_from_trend { objective.bounds_at(&table.y, &scores) } else { state.bounds.clone() };
-    let losses = state.losses.clone();
-    let mut booster = Booster::new(fit, bins, &table, objective, bounds, scores, losses)?;
-    // A round has whole periods, so that no sample outlives it.
-    let period = objective.sampling.map_or(1, |plan| plan.period);
-    let [first, end] = [round, round + 1].map(|round| {
-        let share = u64::from(round) * iterations(fit.params) / u64::from(fit.plan.rounds.max(1));
-        share.next_multiple_of(period).min(iterations(fit.params))
-    });
-    match RowSampler::new(fit, bins, objective, &state.ensemble)? {
-        Some(mut sampler) => {
-            sampler.add_trees(state.ensemble.trees(), bins, objective, &Interrupt::new(fit.rows))?;
-            booster.run_sampled(sampler, first..end, is_stopped)?
-        }
-        None => booster.run(first..end, is_stopped)?,
-    };
-    let stopped = booster.is_done();
-    let BoosterOutput { trees, losses, raw_scores: scores, bounds } = booster.finish();
-    // The scores left the cache above and return only now, so a cancelled round leaves none behind.
-    if !stopped && round + 1 < fit.plan.rounds {
-        let bytes = size_of_val(&scores[..]);
-        fit.rows.keep(extend_key(fit, key, &trees)?, bytes, Arc::new(Mutex::new(Some(scores))));
-    }
-    Ok(BoostedTrees { trees, losses, bounds, stopped })
-}
-
-/// Returns the state after an unsharded round.
-fn append_trees(state: BoostingState, boosted: BoostedTrees) -> Result<BoostingState, WorkError> {
-    let BoostedTrees { trees, losses, bounds, .. } = boosted;
-    Ok(BoostingState { ensemble: state.ensemble.with_trees(trees)?, losses, bounds, iteration: None })
-}
-
-/// Returns the cache key of the raw scores, which depend only on the ensemble and the binned rows.
-fn scores_key(fit: &Fit, ensemble: &TreeEnsemble) -> Result<Digest, WorkError> {
-    let without_trees = Digest::of_value(&("scores", bins_key(fit), ensemble.base(), ensemble.trend()));
-    extend_key(fit, without_trees, ensemble.trees())
-}
-
-/// Returns the cache key of the raw scores under `key` plus `trees`. Hashing one tree at a time avoids
-/// serializing the whole ensemble.
-fn extend_key(fit: &Fit, key: Digest, trees: &[Tree]) -> Result<Digest, WorkError> {
-    trees.iter().try_fold(key, |key, tree| {
-        fit.check_interrupt()?;
-        Ok(Digest::of(&postcard::to_extend(tree, key.as_bytes().to_vec()).expect("a tree is plain data")))
-    })
-}
-
 fn round_context<'a>(
     fit: &'a Fit,
     bins: &'a Bins,
@@ -386,7 +374,8 @@ fn run_shard_unit<S: BoostingStats>(
 ) -> Result<BoostingPartial, WorkError> {
     let fit = context.fit;
     let chunks = fit.plan.unit_range(index, fit.rows.chunks());
-    let table = BinnedTable::load_chunks(fit, context.bins, bins_key(fit), chunks.clone())?;
+    let table =
+        BinnedTable::load_chunks(fit, context.bins, bins_key(fit), chunks.clone(), BinnedChunks::default())?;
     // The key omits the round, because a shard's state from any round can be brought up to date.
     let key = Digest::of_value(&("shard", fit.params, fit.seed, fit.plan, index));
     let ((report, shortlists), shard) =
@@ -452,6 +441,6 @@ mod rare_tests;
 #[cfg(test)]
 mod sampling_tests;
 #[cfg(test)]
-mod shard_tests;
+pub(crate) mod shard_tests;
 #[cfg(test)]
 mod tests;

@@ -330,10 +330,10 @@ impl BoostingObjective {
         }
     }
 
-    /// Returns the derivative bounds of a regression at these raw scores.
-    pub(crate) fn bounds_at(&self, y: &[f64], scores: &[f64]) -> Vec<GradientBounds> {
+    /// Returns the largest derivatives of a regression at these raw scores.
+    pub(crate) fn max_derivatives(&self, y: &[f64], scores: &[f64]) -> GradientBounds {
         let rows = y.iter().zip(scores).map(|(&y, &score)| GradientBounds::of(self.derivatives(0, y, score)));
-        self.next_bounds(&[rows.fold(GradientBounds::default(), GradientBounds::max)], 0.0)
+        rows.fold(GradientBounds::default(), GradientBounds::max)
     }
 
     /// Returns the derivative bounds of each output after an iteration, given the bounds before it and the

@@ -47,7 +47,7 @@ pub(crate) fn recompute_scores(
     bins: &Bins,
     table: &BinnedTable,
     rows: &dyn Rows,
-    chunks: Range<usize>,
+    chunks: impl Iterator<Item = usize>,
 ) -> Result<Vec<f64>, WorkError> {
     let interrupt = Interrupt::new(rows);
     let base = ensemble.base();
@@ -91,6 +91,13 @@ pub(crate) fn add_stored_trees(
     trees: &[Tree],
     interrupt: &Interrupt,
 ) -> Result<(), WorkError> {
+    if let Some(columns) = &table.sparse_columns {
+        for (tree, output) in trees.iter().zip(first_output..) {
+            interrupt.check()?;
+            super::sparse_scores::add_by_partition(scores, (outputs, output % outputs), bins, columns, tree);
+        }
+        return Ok(());
+    }
     let max_nodes = trees.iter().map(|tree| tree.nodes().len()).max().unwrap_or(1);
     let per_pass = NODES_PER_PASS.div_ceil(max_nodes);
     for (pass, trees) in trees.chunks(per_pass).enumerate() {

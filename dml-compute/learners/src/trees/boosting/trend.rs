@@ -4,8 +4,6 @@
 //! Features are added by forward selection. A dense fit would spread the effect of a date over its calendar features,
 //! which wrap around.
 
-use std::ops::Range;
-
 use ndarray::{Array2, ArrayView1};
 use serde::{Deserialize, Serialize};
 
@@ -141,7 +139,7 @@ impl LinearTrend {
     pub(crate) fn add_to_scores(
         &self,
         rows: &dyn Rows,
-        chunks: Range<usize>,
+        chunks: impl Iterator<Item = usize>,
         scores: &mut [f64],
     ) -> Result<(), WorkError> {
         let mut scores = scores.iter_mut();

@@ -19,6 +19,7 @@ use crate::{
             score_update::NODES_PER_PASS,
             softmax::PROBABILITY_BLOCK_ROWS,
         },
+        group::{MAX_HISTOGRAM_CELLS, can_shard},
         sharding::shard::{MAX_CACHED_CELLS, ShardSchedule},
         stored::tree::plain_bytes,
     },
@@ -44,6 +45,7 @@ pub(crate) struct BoostingSize<'a> {
     /// The bytes of a row's sample weight.
     weight_bytes: f64,
     sampling: Option<SamplingPlan>,
+    spills: bool,
 }
 
 impl<'a> BoostingSize<'a> {
@@ -74,6 +76,7 @@ impl<'a> BoostingSize<'a> {
             },
             weight_bytes: if is_weighted(params) { 8.0 } else { 0.0 },
             sampling: SamplingPlan::new(params, size.shape.rows as f64, size.shape.classes),
+            spills: size.spills && can_shard(params),
         }
     }
 
@@ -84,7 +87,11 @@ impl<'a> BoostingSize<'a> {
         let trees = self.trees * tree;
         // Recomputing the raw scores converts a limited number of nodes at a time.
         let binned_trees = (NODES_PER_PASS as f64).min(2.0 * self.trees * self.leaves) * 32.0;
-        let unit = if self.size.plan.units > 1 { self.sharded() } else { self.unsharded() };
+        let unit = match self.size.plan.units {
+            2.. => self.sharded(),
+            _ if self.spills => self.spilled().min(self.unsharded()),
+            _ => self.unsharded(),
+        };
         let model = trees + prediction_layout(self.trees, self.trees * self.leaves, 1, width);
         let gains = 16.0 + 10.0 * self.leaves.min(width as f64);
         let file = self.trees * (plain_file_bytes(self.leaves, 1) + gains);
@@ -125,6 +132,20 @@ impl<'a> BoostingSize<'a> {
             working = working.max(rows * (self.row_bytes() + 4.0) + table + self.booster(copied));
         }
         with_table(size, rows, working)
+    }
+
+    /// Returns the memory of a member of a group that has one chunk in memory, and its serialized form.
+    fn spilled(&self) -> f64 {
+        let size = self.size;
+        let rows = size.chunk_rows as f64;
+        let growth = self.growth(rows, size.threads);
+        let histogram = growth.histogram();
+        // Those of a round, as messages too, and those of the open nodes.
+        let budget = ((MAX_HISTOGRAM_CELLS * size_of::<i64>()) as f64).max(2.0 * histogram);
+        let histograms =
+            3.0 * budget.min(2.0 * self.leaves * histogram) + growth.histogram_building(histogram);
+        let row = 2.0 * (size.width as f64 + 16.0 + self.row_bytes()) + 16.0 * self.outputs + 12.0;
+        with_table(size, rows, rows * row + self.probability_padding() + histograms)
     }
 
     /// Returns the bytes of a row's raw scores, validation flag, weight and multiplicity.

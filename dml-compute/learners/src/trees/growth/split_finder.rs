@@ -1,7 +1,10 @@
 //! The search for a node's best split across its candidate features.
 
+use std::{cmp::Ordering, ops::Range};
+
 use dml_core::rng;
 use rayon::prelude::*;
+use serde::{Deserialize, Serialize};
 
 use super::{
     feature_pruning::best_within_bounds,
@@ -36,6 +39,27 @@ pub(crate) struct SplitFinder<'a, 'g, S: SplitStats> {
     pub(crate) node: &'a OpenNode<S>,
     /// The node's rows.
     pub(crate) rows: &'a [u32],
+}
+
+/// The place of a split in the order in which [`SplitFinder::best_split`] prefers the splits of a node.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct SplitRank {
+    /// 0 for the features that are always searched, and higher for each that is drawn when those before it have no split.
+    draw: u32,
+    /// The gain, or the noisy score that replaces it.
+    score: f64,
+    /// The feature's position in the order of the search.
+    position: u32,
+}
+
+impl SplitRank {
+    /// Orders the preferred split first.
+    pub(crate) fn compare(&self, other: &Self) -> Ordering {
+        self.draw
+            .cmp(&other.draw)
+            .then(other.score.total_cmp(&self.score))
+            .then(self.position.cmp(&other.position))
+    }
 }
 
 /// Buffers that are reused from node to node.
@@ -96,11 +120,7 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
             None => (grower.stats, &self.node.total),
         };
         let order = &mut scratch.order;
-        order.clear();
-        match &stats.rules().features {
-            Some(features) => order.extend(features),
-            None => order.extend(0..grower.table.width),
-        }
+        self.list_features(order);
         let width = order.len();
         let features = grower.sampling.features.min(width);
         let min_leaf = grower.limits.min_leaf;
@@ -115,10 +135,7 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
         // a split, draw more, one at a time.
         while searched < width && (searched < features || best.is_none()) {
             let end = if searched < features { features } else { searched + 1 };
-            for i in searched..end {
-                let other = i + rng::below(self.node.path, i as u64, (width - i) as u64) as usize;
-                order.swap(i, other);
-            }
+            self.shuffle(order, searched..end);
             best = better(best, self.best_among(&search, &order[searched..end], words, &mut scratch.column));
             searched = end;
         }
@@ -133,6 +150,59 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
             );
         }
         best
+    }
+
+    /// Returns the best split on the features in `owned`, which are the only ones in the node's histogram. Over all ranges
+    /// of features, the split with the first rank is that of [`Self::best_split`] in a tree with a leaf limit.
+    pub(crate) fn best_split_within(
+        &self,
+        owned: &Range<usize>,
+        scratch: &mut Scratch,
+    ) -> Option<(SplitRank, BinSplit)> {
+        let TreeGrower { stats, limits, sampling, .. } = *self.grower;
+        let Scratch { column, order, .. } = scratch;
+        self.list_features(order);
+        let width = order.len();
+        let always_searched = sampling.features.min(width);
+        if always_searched < width {
+            self.shuffle(order, 0..width);
+        }
+
+        let search =
+            SplitSearch { stats, total: &self.node.total, min_leaf: limits.min_leaf, allow_zero_gain: false };
+        let (first, later) = order.split_at(always_searched);
+        let (draw, split) =
+            std::iter::once(first).chain(later.chunks(1)).enumerate().find_map(|(draw, drawn)| {
+                let features =
+                    Vec::from_iter(drawn.iter().copied().filter(|feature| owned.contains(feature)));
+                Some((draw, self.best_among(&search, &features, &[], column)?))
+            })?;
+
+        let mut score = split.gain;
+        if stats.rules().noise > 0.0 {
+            // The noise has chosen the feature by its best cut, and then another cut.
+            let best_cut = self.split_from_histogram(&search, self.node.sums.unpacked()?, split.feature)?;
+            score = self.noisy_feature_score(best_cut.gain, split.feature);
+        }
+        let position = order.iter().position(|&feature| feature == split.feature)?;
+        Some((SplitRank { draw: draw as u32, score, position: position as u32 }, split))
+    }
+
+    /// Writes the features that the tree may use.
+    fn list_features(&self, order: &mut Vec<usize>) {
+        order.clear();
+        match &self.grower.stats.rules().features {
+            Some(features) => order.extend(features),
+            None => order.extend(0..self.grower.table.width),
+        }
+    }
+
+    /// Draws the features at `positions` from those that have not been drawn.
+    fn shuffle(&self, order: &mut [usize], positions: Range<usize>) {
+        for i in positions {
+            let other = i + rng::below(self.node.path, i as u64, (order.len() - i) as u64) as usize;
+            order.swap(i, other);
+        }
     }
 
     /// Returns true if all rows of the node have the same target.

@@ -83,16 +83,15 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
         bounds: Option<Vec<f64>>,
         mut evaluate: impl FnMut(usize) -> Option<BinSplit>,
     ) -> Option<BinSplit> {
-        let seed = rng::draw(self.node.path, u64::MAX - 2);
         let mut bounds = bounds.unwrap_or_else(|| vec![f64::INFINITY; features.len()]);
         for (bound, &feature) in bounds.iter_mut().zip(features) {
-            *bound = self.noisy_score(*bound, seed, feature);
+            *bound = self.noisy_feature_score(*bound, feature);
         }
         let mut evaluated = Vec::new();
         let winner = best_within_bounds(features, &bounds, |feature| {
             let split = evaluate(feature)?;
             evaluated.push(split);
-            Some(BinSplit { gain: self.noisy_score(split.gain, seed, feature), ..split })
+            Some(BinSplit { gain: self.noisy_feature_score(split.gain, feature), ..split })
         })?;
         let split = evaluated.into_iter().find(|split| split.feature == winner.feature)?;
         if search.stats.rules().random_splits || search.stats.constraints().is_some() {
@@ -142,6 +141,11 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
         let next = occupied.clone().find(|&next| next > bin);
         let cut = next.map_or(missing - 1, |next| bin.midpoint(next - 1));
         search.split_at(best.feature, cells, occupied, missing, cut)
+    }
+
+    /// Returns the score by which a feature with this gain competes with the others.
+    pub(super) fn noisy_feature_score(&self, gain: f64, feature: usize) -> f64 {
+        self.noisy_score(gain, rng::draw(self.node.path, u64::MAX - 2), feature)
     }
 
     /// Returns the square root of `gain` plus the noise of one candidate. It never falls as the gain rises.

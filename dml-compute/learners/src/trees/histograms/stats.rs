@@ -299,6 +299,11 @@ impl GradientStats<3> {
 }
 
 impl<const C: usize, const WIDE: bool> GradientStats<C, WIDE> {
+    /// Replaces the rows' words with others of the same scale, and returns the old ones.
+    pub(crate) fn swap_words(&mut self, words: Vec<i64>) -> Vec<i64> {
+        std::mem::replace(&mut self.words, words)
+    }
+
     /// Sets the L2 penalty and the learning rate for leaf values.
     pub(crate) fn regularized(self, l2: f64, rate: f64) -> Self {
         Self { l2, rate, ..self }

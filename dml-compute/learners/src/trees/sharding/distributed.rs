@@ -28,18 +28,19 @@
 //! Speculation therefore affects the number of rounds and the traffic, but never the tree. Neither does the
 //! number or the speed of the workers.
 
-use std::{cmp::Reverse, collections::BinaryHeap, convert::Infallible};
+use std::{cmp::Reverse, collections::BinaryHeap, convert::Infallible, ops::Range};
 
 use dml_core::rng;
 use serde::{Deserialize, Serialize};
 
 use crate::trees::{
-    binning::bins::Bins,
+    binning::{binned::BinnedTable, bins::Bins},
     growth::{
         grow::{GrowingNode, OpenNode, TreeGrower, TreeLimits, build_tree},
         monotone::{Constraints, StepRange},
+        partition::partition_rows,
         split::BinSplit,
-        split_finder::Scratch,
+        split_finder::{Scratch, SplitFinder, SplitRank},
         split_queue::SplitPriority,
     },
     histograms::{
@@ -125,7 +126,7 @@ pub(crate) struct DistributedTree {
 
 impl CandidateNode {
     /// Returns true if the shards must report on this node in the next round.
-    pub(super) fn is_requested(&self) -> bool {
+    pub(crate) fn is_requested(&self) -> bool {
         matches!(self.state, NodeState::NeedsHistogram | NodeState::NeedsShortlist)
     }
 
@@ -162,10 +163,35 @@ impl NodeSplit {
         }
     }
 
+    /// Moves the rows that go left to the front, and returns their number.
+    pub(crate) fn partition(
+        &self,
+        rows: &mut [u32],
+        bins: &Bins,
+        table: &BinnedTable,
+        buffer: &mut [u32],
+    ) -> usize {
+        let feature = self.feature as usize;
+        let split = BinSplit {
+            feature,
+            bin: usize::from(self.bin),
+            missing_left: Some(self.missing_left),
+            gain: 0.0,
+        };
+        partition_rows(table, rows, &split, bins.missing_bin(feature), buffer, true)
+    }
+
     /// Returns true if the rows of `bin` go left. `missing` is the feature's bin for missing values.
     pub(crate) fn goes_left(&self, bin: usize, missing: usize) -> bool {
         if bin == missing { self.missing_left } else { bin <= usize::from(self.bin) }
     }
+}
+
+fn histogram_of<S: SplitStats>(open: OpenNode<S>) -> Histogram {
+    let NodeSums::Unpacked(histogram) = open.sums else {
+        unreachable!("the node was created with a histogram")
+    };
+    histogram
 }
 
 /// The order in which one machine would grow the tree, as far as the known gains determine it.
@@ -190,6 +216,15 @@ impl DistributedTree {
     /// Returns true if the tree has not had its first round.
     pub(crate) fn is_new(&self) -> bool {
         matches!(&self.nodes[..], [root] if root.is_requested() && root.total.is_empty())
+    }
+
+    /// Returns `(left child, parent)` for the expansions that created the nodes from index `first` on, in order.
+    pub(crate) fn expansions_from(&self, first: usize) -> Vec<(usize, usize)> {
+        let nodes = self.nodes.iter().enumerate();
+        let expansions = nodes.filter_map(|(index, node)| Some((node.left? as usize, index)));
+        let mut expansions = Vec::from_iter(expansions.filter(|(left, _)| *left >= first));
+        expansions.sort_unstable();
+        expansions
     }
 
     /// Returns the nodes whose shortlists are requested.
@@ -262,28 +297,58 @@ impl DistributedTree {
         histogram: Histogram,
         scratch: &mut Scratch,
     ) -> (Option<NodeSplit>, Histogram) {
-        let CandidateNode { path, depth, .. } = &self.nodes[index];
+        let open = self.open_node(grower, index, total, histogram);
+        let split = grower.find_split(&open, &[], scratch);
+        let histogram = histogram_of(open);
+        let with_totals = |split: BinSplit| {
+            NodeSplit::new::<S>(split, total, histogram.feature(grower.table, split.feature))
+        };
+        (split.map(with_totals), histogram)
+    }
+
+    /// Like [`Self::find_split`], on a histogram that has only the features in `owned`.
+    pub(crate) fn find_split_within<S: SplitStats>(
+        &self,
+        grower: &TreeGrower<S>,
+        index: usize,
+        histogram: Histogram,
+        owned: &Range<usize>,
+    ) -> (Option<(SplitRank, NodeSplit)>, Histogram) {
+        let total = &self.nodes[index].total;
+        let open = self.open_node(grower, index, total, histogram);
+        let finder = SplitFinder { grower, node: &open, rows: &[] };
+        let found = match grower.limits.allows_split(S::count(total), open.depth) {
+            true => finder.best_split_within(owned, &mut Scratch::new(grower.table, grower.stats)),
+            false => None,
+        };
+        let histogram = histogram_of(open);
+        let with_totals = |(rank, split): (SplitRank, BinSplit)| {
+            (rank, NodeSplit::new::<S>(split, total, histogram.feature(grower.table, split.feature)))
+        };
+        (found.map(with_totals), histogram)
+    }
+
+    fn open_node<S: SplitStats>(
+        &self,
+        grower: &TreeGrower<S>,
+        index: usize,
+        total: &[i64],
+        histogram: Histogram,
+    ) -> OpenNode<S> {
+        let CandidateNode { path, depth, .. } = self.nodes[index];
         let mut node_total = grower.stats.zero();
         node_total.as_mut().copy_from_slice(total);
         let range = grower
             .stats
             .constraints()
             .map_or(StepRange::ANY, |constraints| self.step_range(constraints, index));
-        let open = OpenNode {
-            path: *path,
-            depth: *depth as usize,
+        OpenNode {
+            path,
+            depth: depth as usize,
             range,
             total: node_total,
             sums: NodeSums::Unpacked(histogram),
-        };
-        let split = grower.find_split(&open, &[], scratch);
-        let NodeSums::Unpacked(histogram) = open.sums else {
-            unreachable!("the node was created with a histogram")
-        };
-        let with_totals = |split: BinSplit| {
-            NodeSplit::new::<S>(split, total, histogram.feature(grower.table, split.feature))
-        };
-        (split.map(with_totals), histogram)
+        }
     }
 
     /// Returns the steps that monotone constraints allow a node, which follow from its ancestors' splits.
@@ -299,7 +364,7 @@ impl DistributedTree {
     }
 
     /// Records the result of a node's split search.
-    pub(super) fn record_outcome(&mut self, index: usize, outcome: SplitOutcome) {
+    pub(crate) fn record_outcome(&mut self, index: usize, outcome: SplitOutcome) {
         let node = &mut self.nodes[index];
         (node.state, node.split) = match outcome {
             SplitOutcome::Resolved(split) => (NodeState::Resolved, split),

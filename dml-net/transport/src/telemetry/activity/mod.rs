@@ -13,7 +13,7 @@ mod wire;
 
 pub use self::{
     recorder::SpanRecorder,
-    sampler::{Sampler, temp_disk_space},
+    sampler::{Sampler, disk_space_of, temp_disk_space},
     store::ActivityStore,
     wire::{ActivityQuery, ActivityReport, ActivityResult, QUERY_PATH, QUERY_TIMEOUT, REPORT_PATH},
 };

@@ -12,7 +12,7 @@ use dml_core::{
 use dml_net_protocol::{
     literal,
     random::random,
-    view::{UnitOutcome, UnitSpan},
+    view::{Bottleneck, UnitOutcome, UnitSpan},
 };
 use tokio::time::Instant;
 
@@ -37,6 +37,7 @@ struct RecordedSpan {
     lane: u32,
     start: Instant,
     end: Option<(Instant, UnitOutcome)>,
+    bottleneck: Option<Bottleneck>,
 }
 
 impl Default for SpanRecorder {
@@ -59,8 +60,15 @@ impl SpanRecorder {
         let lane = (0..).find(|lane| !taken.contains(lane)).unwrap_or_default();
         let number = spans.next_number;
         spans.next_number += 1;
-        spans.running.insert(number, RecordedSpan { lease, role, lane, start: Instant::now(), end: None });
+        spans.running.insert(
+            number,
+            RecordedSpan { lease, role, lane, start: Instant::now(), end: None, bottleneck: None },
+        );
         number
+    }
+
+    pub fn set_bottleneck(&self, number: u64, bottleneck: Option<Bottleneck>) {
+        self.lock().running.entry(number).and_modify(|span| span.bottleneck = bottleneck);
     }
 
     pub fn finish(&self, number: u64, outcome: UnitOutcome) {
@@ -91,6 +99,7 @@ impl SpanRecorder {
                 age_ms: (now - span.start).as_millis() as u64,
                 duration_ms: (end - span.start).as_millis() as u64,
                 outcome,
+                bottleneck: span.bottleneck,
             });
             (span.lease.root, view)
         };

@@ -110,7 +110,12 @@ fn read_process(system: &mut System) -> Option<(u64, u64)> {
 
 /// Returns the space of the file system that holds temporary files.
 pub fn temp_disk_space() -> Option<DiskSpace> {
+    disk_space_of(&std::env::temp_dir())
+}
+
+/// Returns the space of the file system that has a directory.
+pub fn disk_space_of(directory: &std::path::Path) -> Option<DiskSpace> {
     // Opening a missing directory would create it.
-    let directory = Some(std::env::temp_dir()).filter(|directory| directory.is_dir())?;
+    let directory = Some(directory).filter(|directory| directory.is_dir())?;
     LocalDisk::open(directory).ok()?.room().ok()?
 }

@@ -53,6 +53,7 @@ impl BinnedTable {
             y: gather(&self.y, rows),
             row_ids: gather(&self.row_ids, rows),
             group_keys: Vec::new(),
+            chunk_rows: Vec::new(),
         }))
     }
 

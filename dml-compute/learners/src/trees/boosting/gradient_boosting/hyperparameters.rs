@@ -89,10 +89,8 @@ pub(super) fn all() -> Vec<Param> {
         ),
         int(
             "shards",
-            "Number of row shards, so that as many workers can train in parallel. The trees do not change. \
-             Workers exchange histograms through a db node several times per tree, so this pays off on \
-             large tables. With more than 1024 leaves or 16,000 columns, or with the absolute_error, \
-             absolute_percentage_error or quantile objective, one worker fits the model.",
+            "Number of row shards in recipes 1 to 4, whose workers exchange histograms through a db node. From \
+             recipe 5 on it has no effect, because a fit uses idle workers by itself. The trees never change.",
             1,
             1,
             1024,

@@ -7,7 +7,7 @@ use super::{
 use crate::{
     Predict,
     testing::{TestTable, block, noise, split_in_half, values},
-    trees::boosting::row_sampling::SamplingPlan,
+    trees::boosting::row_sampling::{RowSampler, SamplingPlan},
 };
 
 #[test]

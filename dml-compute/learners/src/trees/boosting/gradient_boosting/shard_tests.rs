@@ -64,7 +64,7 @@ impl Rows for WorkerRows<'_> {
 }
 
 /// Parses hyperparameters of the form `a=1,b=x`, and marks them with a recipe.
-pub(super) fn parse(recipe: i64, text: &str) -> Params {
+pub(crate) fn parse(recipe: i64, text: &str) -> Params {
     let pairs = text.split(',').filter_map(|pair| pair.split_once('='));
     let given = Params(pairs.map(|(name, value)| (name.into(), Value::parse(value).unwrap())).collect());
     let mut params = GradientBoosting.kind().check(&given).unwrap();
@@ -136,7 +136,7 @@ pub(super) fn run_weighted(
 }
 
 /// Returns a table whose first feature has missing values. Its target is numeric if there are no `classes`.
-pub(super) fn table(rows: usize, width: u64, classes: usize) -> Block {
+pub(crate) fn table(rows: usize, width: u64, classes: usize) -> Block {
     block(rows, |row| {
         let mut x: Vec<f64> = (0..width).map(|column| noise(row, column)).collect();
         let y = libm::exp(2.0 * x[0]) + 2.0 * x[1] + libm::sin(5.0 * x[2]) + noise(row, 999) + 4.0;

@@ -1,6 +1,9 @@
 //! A fit whose caller sees every iteration, and decides how many the model keeps.
 
-use super::{BoostingObjective, BoostingPartial, GradientBoosting, bins, iterations, run_iterations};
+use super::{
+    BinnedChunks, BoostingContext, BoostingObjective, BoostingPartial, GradientBoosting, WholeTable, bins,
+    iterations,
+};
 use crate::{
     Fit, Learner, WorkError,
     trees::{Tree, TreeEnsemble},
@@ -25,7 +28,9 @@ pub fn run_watched(fit: &Fit, watch: Watch<'_>) -> Result<(usize, Vec<u8>), Work
         kept = watch(&step, (seen / trees_per_iteration) as u64 == iterations(fit.params))?;
         Ok(kept.is_some())
     };
-    let mut boosted = run_iterations(fit, 0, &state, &*bins(fit)?, &objective, &mut is_stopped)?;
+    let context = BoostingContext { fit, bins: &*bins(fit)?, objective: &objective };
+    let mut table = WholeTable::load(context, BinnedChunks::default())?;
+    let mut boosted = table.boost(context, &state, context.iterations_of(0), &mut is_stopped)?;
     let kept = kept.unwrap_or(usize::MAX).min(seen / trees_per_iteration).max(1);
     boosted.trees.truncate(kept * trees_per_iteration);
     boosted.losses.truncate(kept + 1);

@@ -10,7 +10,6 @@ use super::{MAX_CACHED_CELLS, RoundContext, ShardedIteration, SplitGuess};
 use crate::{
     WorkError,
     trees::{
-        Bins,
         binning::binned::BinnedTable,
         boosting::{
             boost::{sample_rows, split_rules, tree_seed},
@@ -21,10 +20,10 @@ use crate::{
             score_update::{add_stored_trees, add_tree_scores, recompute_scores},
             softmax::class_probabilities,
         },
-        growth::{grow::GrownTree, partition::partition_rows, split::BinSplit},
+        growth::grow::GrownTree,
         histograms::histogram::Histogram,
         interrupt::Interrupt,
-        sharding::distributed::{DistributedTree, NodeSplit},
+        sharding::distributed::DistributedTree,
     },
 };
 
@@ -261,20 +260,11 @@ impl<S: BoostingStats> ShardTree<S> {
         if tree.is_new() {
             self.histograms.insert(0, self.build_histogram(0, table, interrupt)?);
         }
-        let mut expansions: Vec<(usize, usize)> = tree
-            .nodes
-            .iter()
-            .enumerate()
-            .filter_map(|(index, node)| node.left.map(|left| (left as usize, index)))
-            .filter(|(left, _)| *left >= self.ranges.len())
-            .collect();
-        // The children's ranges are appended, so splits must be applied in the order of the children.
-        expansions.sort_unstable();
-        for (left, index) in expansions {
+        for (left, index) in tree.expansions_from(self.ranges.len()) {
             interrupt.check()?;
             let Some(split) = &tree.nodes[index].split else { continue };
             let range = self.ranges[index].clone();
-            let middle = range.start + partition(&mut self.rows[range.clone()], split, bins, table, buffer);
+            let middle = range.start + split.partition(&mut self.rows[range.clone()], bins, table, buffer);
             self.ranges.extend([range.start..middle, middle..range.end]);
             let parent = self.histograms.remove(&index);
             if let (Some(parent), Some((guess, reported))) = (&parent, self.guessed.remove(&index))
@@ -317,7 +307,7 @@ impl<S: BoostingStats> ShardTree<S> {
     ) -> Result<Histogram, WorkError> {
         // The guess may be wrong, so the node's own rows keep their order.
         let mut rows = self.rows[self.ranges[guess.node].clone()].to_vec();
-        let middle = partition(&mut rows, &guess.split, context.bins, table, buffer);
+        let middle = guess.split.partition(&mut rows, context.bins, table, buffer);
         let side = if guess.side == 0 { &rows[..middle] } else { &rows[middle..] };
         let histogram = Histogram::build(table, &self.stats, side, true, &context.interrupt);
         context.interrupt.check().map(|()| histogram)
@@ -377,21 +367,4 @@ impl<S: BoostingStats> ShardTree<S> {
             None => self.build_histogram(index, table, interrupt).map(Cow::Owned),
         }
     }
-}
-
-/// Moves the rows that go left to the front, and returns their number.
-fn partition(
-    rows: &mut [u32],
-    split: &NodeSplit,
-    bins: &Bins,
-    table: &BinnedTable,
-    buffer: &mut [u32],
-) -> usize {
-    let bin_split = BinSplit {
-        feature: split.feature as usize,
-        bin: usize::from(split.bin),
-        missing_left: Some(split.missing_left),
-        gain: 0.0,
-    };
-    partition_rows(table, rows, &bin_split, bins.missing_bin(bin_split.feature), buffer, true)
 }

@@ -1,0 +1,150 @@
+//! Tests of the placement of work units: backups, sequential jobs and the chunks that workers have read.
+
+use super::{classes::from_both_nodes, net::TestCluster, *};
+use crate::{Recipe, level::FeatureLevel, resources::WorkerResources};
+
+/// Returns the claim extension of an idle worker.
+fn idle(speed: u32) -> Extension {
+    let level = Some(FeatureLevel::CURRENT);
+    let resources = WorkerResources { slots: 1, speed: Some(speed), level, ..Default::default() };
+    Extension { resources: Some(resources), takes_backups: true, ..Extension::default() }
+}
+
+/// Sends a claim that waits, and returns its ticket.
+fn wait_for_work(net: &mut TestCluster, node: u8, name: &str, speed: u32) -> Ticket {
+    net.send_extended(node, claim(name, 1, 20_000), idle(speed))
+}
+
+fn granted(net: &mut TestCluster, ticket: Ticket) -> Option<Lease> {
+    let Response::Work(work) = net.replies.remove(&ticket)? else { return None };
+    Some(work.first()?.lease)
+}
+
+fn take(net: &mut TestCluster, node: u8, name: &str, speed: u32) -> Lease {
+    let ticket = wait_for_work(net, node, name, speed);
+    granted(net, ticket).expect("there is work")
+}
+
+/// Reports a result and asks for the job's next round, which it returns.
+fn finish(net: &mut TestCluster, node: u8, lease: Lease, speed: Option<u32>) -> Option<Lease> {
+    let extension = Extension { continuation: Some(Continuation { speed }), ..Extension::default() };
+    let ticket = net.send_extended(node, success_report(lease), extension);
+    granted(net, ticket)
+}
+
+fn is_lost(net: &mut TestCluster, node: u8, name: &str, lease: Lease) -> bool {
+    net.request(node, Request::Renew { worker: name.into(), leases: vec![lease] })
+        == Response::Lost(vec![lease])
+}
+
+/// Creates a training whose first job has this plan.
+fn submit(net: &mut TestCluster, prepare: Plan) {
+    let mut training = training(&[SINGLE_UNIT], 0);
+    training.spec.prepare = prepare;
+    net.create(1, Body::Training(training));
+}
+
+#[test]
+fn an_overdue_unit_gets_one_backup_and_the_first_result_counts() {
+    from_both_nodes(|net, node| {
+        submit(net, Plan { rounds: 1, units: 2, fold: true });
+        let [quick, stalled] = ["a", "b"].map(|name| take(net, node, name, 100));
+        net.advance(2);
+        finish(net, node, quick, None);
+        let [first, second] = ["a", "c"].map(|name| wait_for_work(net, node, name, 100));
+        assert_eq!(granted(net, first), None, "the unit has taken no longer than the other");
+
+        net.advance(2);
+        let backup = granted(net, first).unwrap();
+        assert_eq!((backup.slot, granted(net, second)), (stalled.slot, None));
+        assert!(!is_lost(net, node, "a", backup) && !is_lost(net, node, "b", stalled));
+        finish(net, node, backup, None);
+        assert!(is_lost(net, node, "b", stalled));
+        assert_eq!(granted(net, second).unwrap().slot.piece, WorkUnit::Fold);
+    });
+}
+
+#[test]
+fn a_backup_takes_over_the_lease_of_a_dead_worker() {
+    from_both_nodes(|net, node| {
+        submit(net, Plan::sequential(1));
+        take(net, node, "slow", 100);
+        // The owner learns a worker's speed from its claims.
+        net.send_extended(1, claim("fast", 1, 0), idle(300));
+        let fast = wait_for_work(net, node, "fast", 300);
+        net.advance(1);
+        let backup = granted(net, fast).unwrap();
+        net.request(node, Request::Leave { worker: "slow".into(), dead: true });
+        let third = wait_for_work(net, node, "third", 100);
+        assert!(granted(net, third).is_none() && !is_lost(net, node, "fast", backup));
+    });
+}
+
+#[test]
+fn a_sequential_job_stays_on_its_worker_among_equal_ones() {
+    from_both_nodes(|net, node| {
+        submit(net, Plan::sequential(9));
+        let mut lease = take(net, node, "a", 100);
+        let other = wait_for_work(net, node, "b", 110);
+        for round in 1..9 {
+            net.advance(1);
+            lease = finish(net, node, lease, Some(100)).unwrap();
+            assert_eq!((lease.slot.round, granted(net, other)), (round, None));
+        }
+    });
+}
+
+#[test]
+fn a_sequential_job_moves_to_a_faster_worker_once_that_wins_a_round() {
+    from_both_nodes(|net, node| {
+        submit(net, Plan::sequential(9));
+        let slow = take(net, node, "slow", 100);
+        net.send_extended(1, claim("fast", 1, 0), idle(300));
+        let waiting = wait_for_work(net, node, "fast", 300);
+        net.advance(1);
+        let late = granted(net, waiting).unwrap();
+
+        // The backup spends the first round on loading the rows, and is not cancelled meanwhile.
+        let slow = finish(net, node, slow, Some(100)).unwrap();
+        assert!(!is_lost(net, node, "fast", late));
+        assert_eq!(finish(net, node, late, Some(300)), None);
+        let waiting = wait_for_work(net, node, "fast", 300);
+        net.advance(1);
+        let backup = granted(net, waiting).unwrap();
+        assert_eq!(finish(net, node, backup, Some(300)).unwrap().slot.round, 2);
+        assert!(is_lost(net, node, "slow", slow));
+    });
+}
+
+#[test]
+fn a_fit_with_assistants_gets_no_backup() {
+    from_both_nodes(|net, node| {
+        submit(net, Plan::sequential(9));
+        let first = take(net, node, "slow", 100);
+        finish(net, node, first, None).unwrap();
+        net.send_extended(1, claim("fast", 1, 0), idle(300));
+        let waiting = wait_for_work(net, node, "fast", 300);
+        net.advance(5);
+        assert_eq!(granted(net, waiting), None);
+    });
+}
+
+#[test]
+fn a_later_scan_gives_each_worker_the_chunks_that_it_has_surveyed() {
+    from_both_nodes(|net, node| {
+        let mut training = training(&[SINGLE_UNIT], 0);
+        training.spec.prepare.units = 3;
+        training.spec.models[0].params = Recipe::default().apply(&Params::default());
+        net.create(1, Body::Training(training));
+        for lease in ["a", "b", "c"].map(|name| take(net, node, name, 100)) {
+            finish(net, node, lease, None);
+        }
+        let reduce = take(net, node, "a", 100);
+        net.request(
+            node,
+            report(reduce, WorkOutcome::State { state: result_digest(&reduce.slot), finished: true }),
+        );
+        let units = ["c", "a", "b"].map(|name| take(net, node, name, 100).slot.piece);
+        assert_eq!(units, [2, 0, 1].map(WorkUnit::Unit));
+    });
+}
