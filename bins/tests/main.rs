@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod annotations;
+mod assistance;
 mod autoscale;
 mod chaos;
 mod cli;

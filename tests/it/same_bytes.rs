@@ -8,7 +8,7 @@ use crate::common::{
 };
 use dml::{
     core::{Params, Task, Value, rng, training::State},
-    view::{NewModel, NewTraining, NewValidation},
+    view::{NewModel, NewTraining, NewValidation, TrainingRequest},
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -57,6 +57,33 @@ fn wide() -> Vec<u8> {
     csv.into_bytes()
 }
 
+/// Chooses the last recipe in which `shards` has an effect.
+fn with_manual_shards(new: NewTraining) -> TrainingRequest {
+    let mut request = TrainingRequest::from(new);
+    request.options.recipe = Some(4);
+    request
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_model_file_does_not_depend_on_shards() {
+    let cluster = cluster(2, 1);
+    upload_whole(&cluster.client, "wide", wide()).await;
+    let mut digests = Vec::new();
+    for shards in [1, 3] {
+        let params = [("n_estimators", 2), ("shards", shards)]
+            .map(|(name, value)| (name.to_string(), Value::Int(value)));
+        let boosting = NewModel { kind: "gradient_boosting".into(), params: Params(params.into()) };
+        let view = cluster
+            .client
+            .train(&NewTraining { models: vec![boosting], ..training("wide", "y") })
+            .await
+            .unwrap();
+        let view = cluster.client.watch(&view.id.to_string(), |_| ()).await.unwrap();
+        digests.push(view.models[0].digest.unwrap());
+    }
+    assert_eq!(digests[0], digests[1]);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn sharded_boosting_is_reproducible() {
     let table = wide();
@@ -69,7 +96,7 @@ async fn sharded_boosting_is_reproducible() {
         let params = given.map(|(name, value)| (name.to_string(), Value::Int(value)));
         let boosting = NewModel { kind: "gradient_boosting".into(), params: Params(params.into()) };
         let new = NewTraining { models: vec![boosting], ..training("wide", "y") };
-        let view = cluster.client.train(&new).await.unwrap();
+        let view = cluster.client.create_training(&with_manual_shards(new)).await.unwrap();
         let view = cluster.client.watch(&view.id.to_string(), |_| ()).await.unwrap();
         assert_eq!(view.state, State::Succeeded, "{view:#?}");
         let spec = stored_spec(&cluster.store, view.id);
@@ -97,7 +124,7 @@ async fn a_stopping_worker_leaves_a_shared_fit() {
     let params = given.map(|(name, value)| (name.to_string(), Value::Int(value)));
     let boosting = NewModel { kind: "gradient_boosting".into(), params: Params(params.into()) };
     let new = NewTraining { models: vec![boosting], ..training("wide", "y") };
-    let id = cluster.client.train(&new).await.unwrap().id.to_string();
+    let id = cluster.client.create_training(&with_manual_shards(new)).await.unwrap().id.to_string();
     // Wait for the preparation, and then for each worker to report after a second of fitting.
     let long = Duration::from_secs(100);
     let begun = async {

@@ -25,8 +25,8 @@ use dml::{
     },
     store::MemoryStore,
     view::{
-        DownloadOptions, NewModel, NewPrediction, NewRequirements, NewStudy, NewTraining, NodeDetails,
-        StudyRequest, TrainingRequest, TrainingView,
+        Bottleneck, DownloadOptions, NewModel, NewPrediction, NewRequirements, NewStudy, NewTraining,
+        NodeDetails, StudyRequest, TrainingRequest, TrainingView, UnitSpan,
     },
 };
 use serde_json::json;
@@ -401,7 +401,7 @@ async fn a_prediction_in_slices_of_a_chunk_keeps_its_rows_aligned() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn boosting_shards_itself_on_small_workers_and_gives_the_same_model() {
+async fn boosting_uses_the_disk_of_a_small_worker_and_gives_the_same_model() {
     let table = noise(1_500_000, 2, None);
     let request = NewTraining {
         models: vec![model("gradient_boosting", &[("n_estimators", 2), ("max_leaves", 4)])],
@@ -411,10 +411,15 @@ async fn boosting_shards_itself_on_small_workers_and_gives_the_same_model() {
         let fixture = Fixture::new().await;
         fixture.add_worker("w", 1, &[], memory).await;
         upload_whole(&fixture.client, "long", table.clone()).await;
-        fixture.finish(&fixture.start(&request).await).await.models.remove(0)
+        let id = fixture.start(&request).await;
+        let model = fixture.finish(&id).await.models.remove(0);
+        let is_on_disk = |span: &UnitSpan| span.bottleneck == Some(Bottleneck::Memory);
+        if memory.is_some() {
+            until(async || fixture.client.timeline(&id).await.unwrap().spans.iter().any(is_on_disk)).await;
+        }
+        model
     };
     let whole = fit(None).await;
-    let sharded = fit(Some(230 * MIB)).await;
-    assert!(whole.units == 1 && sharded.units > 1, "{} shards", sharded.units);
-    assert_eq!((sharded.id, sharded.digest), (whole.id, whole.digest));
+    let spilled = fit(Some(230 * MIB)).await;
+    assert_eq!((spilled.id, spilled.digest), (whole.id, whole.digest));
 }

@@ -53,11 +53,17 @@ struct Fixture {
     db: Db,
     link: Link,
     client: Client,
+    /// The workers' disk cache. Without one, a fit that exceeds their memory needs a sharded plan.
+    disk: u64,
 }
 
 impl Fixture {
     /// Starts a db node with [`TABLE`], and workers that each have `memory` for work units.
     async fn new(workers: usize, memory: u64) -> Self {
+        Self::with_disk(workers, memory, 0).await
+    }
+
+    async fn with_disk(workers: usize, memory: u64, disk: u64) -> Self {
         let db = Db::in_memory().unwrap();
         let link = Link::new([Peer::router(db.router())]);
         let (inputs, dataset) = &*TABLE;
@@ -67,7 +73,7 @@ impl Fixture {
         let body = Body::Dataset(Dataset::clone(dataset));
         db.ask(Request::Create { body, name: Some("table".into()) }).await.unwrap();
         let api = Worker::new(link.clone(), Arc::new(Engine::new(Registry::default())), Options::default());
-        let fixture = Self { db, link, client: Client::new([Peer::router(api.router())]) };
+        let fixture = Self { db, link, client: Client::new([Peer::router(api.router())]), disk };
         fixture.add_workers(workers, memory).await;
         fixture
     }
@@ -77,6 +83,7 @@ impl Fixture {
             let mut resources = Resources::default();
             // A worker keeps 64 MiB and an eighth of its limit for itself, besides its cache.
             resources.memory = Some((memory + 72 * MIB) / 7 * 8);
+            resources.disk_cache = Some(self.disk);
             let options =
                 Options { name: format!("w{number}"), slots: 1, cache_bytes: 8 << 20, ..Options::default() };
             let link = Link::new([Peer::router(self.db.router())]);
@@ -147,6 +154,12 @@ async fn the_default_training_is_the_same_on_small_workers() {
     let whole = large.train(&request).await;
     let small = Fixture::new(2, large.too_little_for(whole.id).await).await;
     assert_only_sharding_differs(&whole, &small.train(&request).await);
+
+    let with_disk = Fixture::with_disk(1, large.too_little_for(whole.id).await, 1024 * MIB).await;
+    let spilled = with_disk.train(&request).await;
+    assert_eq!(digests_and_metrics(&spilled), digests_and_metrics(&whole));
+    let requirements = with_disk.requirements(whole.id).await;
+    assert!(requirements.is_adapted_to_memory() && !requirements.has_sharded_plans());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -186,8 +199,15 @@ async fn a_study_and_its_final_fit_are_the_same_on_small_workers() {
     let small = Fixture::new(2, large.too_little_for(whole.id).await).await;
     let (sharded, study) = tune(&small).await;
     assert!(small.requirements(study.id).await.has_sharded_plans());
-    assert_eq!((study.id, study.leaders), (whole_study.id, whole_study.leaders));
+    assert_eq!((study.id, &study.leaders), (whole_study.id, &whole_study.leaders));
     assert_only_sharding_differs(&whole, &sharded);
+
+    let (spilled, study) =
+        tune(&Fixture::with_disk(2, large.too_little_for(whole.id).await, 1024 * MIB).await).await;
+    assert_eq!(
+        (study.leaders, digests_and_metrics(&spilled)),
+        (whole_study.leaders, digests_and_metrics(&whole))
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

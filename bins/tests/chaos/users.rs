@@ -162,23 +162,29 @@ fn table(seed: u64, number: u64) -> String {
 pub(crate) struct Workload {
     pub(crate) rows: u64,
     pub(crate) models: &'static [&'static str],
+    pub(crate) options: &'static [&'static str],
 }
 
 /// A second or two of work, with both many-round and many-unit jobs.
 pub(crate) const SHORT: Workload = Workload {
     rows: 3000,
     models: &["gradient_boosting:n_estimators=500", "random_forest:n_estimators=20", "ridge"],
+    options: &[],
 };
 
 /// Several seconds of work.
 pub(crate) const LONG: Workload = Workload {
     rows: 6000,
     models: &["gradient_boosting:n_estimators=3000", "random_forest:n_estimators=100"],
+    options: &[],
 };
 
 /// Several seconds of a sharded fit whose rounds the workers run together.
-pub(crate) const SHARED: Workload =
-    Workload { rows: 450_000, models: &["gradient_boosting:n_estimators=240,shards=3"] };
+pub(crate) const SHARED: Workload = Workload {
+    rows: 450_000,
+    models: &["gradient_boosting:n_estimators=240,shards=3"],
+    options: &["--recipe", "4"],
+};
 
 impl Workload {
     /// Writes the table unless it exists, because another process may be reading it.
@@ -205,7 +211,7 @@ impl Workload {
     fn command(&self, place: [&str; 2], directory: &Path, name: &str, seed: u64) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_dml"));
         command.arg("--json").args(place).arg("train").arg(self.table(directory));
-        command.args(["--target", "y", "--name", name, "--seed", &seed.to_string()]);
+        command.args(["--target", "y", "--name", name, "--seed", &seed.to_string()]).args(self.options);
         self.models.iter().for_each(|model| {
             command.args(["--model", model]);
         });

@@ -272,8 +272,7 @@ mod tests {
         dataset.chunks[0].rows *= 500;
         dataset.chunks = vec![dataset.chunks.clone(); 100].concat();
         let plan = |params: Json| {
-            let request =
-                json!({"dataset": "table", "target": "y", "metric": "mae", "models": booster(params)});
+            let request = json!({"dataset": "table", "target": "y", "metric": "mae", "models": booster(params), "recipe": 4});
             let request: TrainingRequest = serde_json::from_value(request).unwrap();
             (request.plan(&engine, &dataset).unwrap(), request)
         };

@@ -13,6 +13,7 @@ use super::{
     monotone::constrain,
     options::{RecipeRequest, RequestedRecipe, reserved_name},
     planner::{BOOSTING, Planner, check_recipe_supports, check_size, needs_regression, resolve_task},
+    training::ignore_shards,
 };
 use crate::{
     Domain, Engine, Shape,
@@ -181,6 +182,7 @@ fn build_spec(
     let named = Vec::from_iter(requested_spaces.iter().flat_map(objectives));
     let defaults = MetricDefaults::resolve(planner, recipe.as_mut(), &named, true)?;
     for space in &mut requested_spaces {
+        ignore_shards(recipe.as_ref(), &space.kind, &mut space.params);
         let searched = Vec::from_iter(space.space.keys());
         if let Some(recipe) = &recipe {
             constrain(recipe, dataset, planner.target, &space.kind, &mut space.params, &searched)?;

@@ -10,6 +10,7 @@ use super::*;
 
 mod baseline;
 mod calibration;
+mod division;
 
 /// A finished training.
 struct Finished {

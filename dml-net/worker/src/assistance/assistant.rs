@@ -162,6 +162,7 @@ async fn assist(
         .with_host(host);
     let span = shared.metrics.spans.start(lease, job.role.clone());
     shared.metrics.assisted.inc();
+    tracing::info!(role = job.role, "assisting another worker with a fit");
     let worker = shared.clone();
     let run = move || {
         let assist =
