@@ -4,6 +4,7 @@ use alloc::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     string::String,
 };
+use core::time::Duration;
 
 use super::{Leases, Slot, WorkUnit};
 use crate::id::Digest;
@@ -12,11 +13,16 @@ use crate::id::Digest;
 const MAX_SCANS: usize = 16;
 const MAX_SCAN_UNITS: u32 = 4096;
 
+/// The time for which the units of a later scan wait for the workers that have their chunks (Zaharia et al. 2010, "Delay
+/// Scheduling").
+const RESERVATION: Duration = Duration::from_millis(250);
+
 /// The assignments of one job, in both directions.
 #[derive(Default)]
 pub(super) struct Affinity {
     workers: BTreeMap<u32, String>,
     units: BTreeMap<String, BTreeSet<u32>>,
+    reserved_until: Duration,
 }
 
 impl Affinity {
@@ -78,13 +84,19 @@ impl Leases {
         }
     }
 
+    /// Returns the time until which a job's units wait for the workers that they prefer, unless it has passed.
+    pub(crate) fn reserved_until(&self, now: Duration, job: Digest) -> Option<Duration> {
+        Some(self.affinity.get(&job)?.reserved_until).filter(|until| *until > now)
+    }
+
     /// Makes each unit of a later scan prefer the worker that had the same part of the table, unless the job has begun.
-    pub(crate) fn inherit_affinity(&mut self, root: Digest, job: Digest, units: u32) {
+    pub(crate) fn inherit_affinity(&mut self, now: Duration, root: Digest, job: Digest, units: u32) {
         if !(2..=MAX_SCAN_UNITS).contains(&units) || self.affinity.contains_key(&job) {
             return;
         }
         let Some(scan) = self.homes.0.iter().find(|scan| scan.root == root) else { return };
         let affinity = self.affinity.entry(job).or_default();
+        affinity.reserved_until = now + RESERVATION;
         for unit in 0..units {
             let same_middle = (2 * unit + 1) * scan.units / (2 * units);
             if let Some(worker) = scan.workers.worker_of(same_middle) {

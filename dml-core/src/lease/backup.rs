@@ -104,8 +104,12 @@ impl Leases {
 
         let allowed = if is_round { OVERDUE_ROUND_FACTOR } else { OVERDUE_FACTOR };
         let mean = job.and_then(|job| job.total_time.checked_div(job.finished));
-        let factor = if mean.is_some_and(|mean| age >= mean.mul_f64(allowed).max(MIN_OVERDUE_AGE)) {
-            OVERDUE_SPEED
+        let limit = mean.map(|mean| mean.mul_f64(allowed).max(MIN_OVERDUE_AGE));
+        let factor = if let Some(lateness) =
+            limit.and_then(|limit| (age.as_millis() / limit.as_millis()).checked_ilog2())
+        {
+            // The holder may have become slower than it has stated.
+            OVERDUE_SPEED / f64::from(1 << lateness.min(16))
         } else if now.saturating_sub(holder.since) >= LONG_RUN {
             LONG_RUN_SPEED
         } else {

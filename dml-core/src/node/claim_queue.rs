@@ -62,11 +62,20 @@ impl ClaimQueue {
     }
 
     pub(super) fn set_parked(&mut self, ticket: Ticket, is_parked: bool) {
+        if let Some(deadline) = self.claims.get(&ticket).map(|waiting| waiting.deadline) {
+            self.claims.set_deadline(&ticket, deadline);
+        }
         if is_parked {
             self.unparked.remove(&ticket);
         } else {
             self.unparked.insert(ticket);
         }
+    }
+
+    /// Parks a claim until `time`, whatever its deadline.
+    pub(super) fn defer(&mut self, ticket: Ticket, time: Duration) {
+        self.unparked.remove(&ticket);
+        self.claims.set_deadline(&ticket, time);
     }
 
     pub(super) fn start_pass(&mut self) {

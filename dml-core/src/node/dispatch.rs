@@ -126,7 +126,10 @@ impl Node {
                 continue;
             }
             // If this assigns nothing, it has parked every job that the claim accepts, so the loop ends.
-            let work = self.assign(&claim, &extension);
+            let work = match self.assign(&claim, &extension) {
+                Ok(work) => work,
+                Err(until) => return self.claims.defer(ticket, until),
+            };
             if !work.is_empty() {
                 if extension.next_owner.is_none() {
                     self.stride_pass += stride(&work, source.jobs);
@@ -284,8 +287,9 @@ impl Node {
         Vec::new()
     }
 
-    /// Leases the next work units that a worker can accept, in scheduling order.
-    fn assign(&mut self, claim: &Claim, extension: &Extension) -> Vec<Assignment> {
+    /// Leases the next work units that a worker can accept, in scheduling order. Fails with the time until which the first is
+    /// reserved for another worker.
+    fn assign(&mut self, claim: &Claim, extension: &Extension) -> Result<Vec<Assignment>, Duration> {
         let mut filter = ClaimFilter::new(claim, extension);
         let mut work = Vec::new();
         while let Some(id) =
@@ -307,6 +311,12 @@ impl Node {
             if has_other_worker && !work.is_empty() {
                 break;
             }
+            if has_other_worker
+                && extension.worker_speed().is_some()
+                && let Some(until) = self.leases.reserved_until(self.now, id)
+            {
+                return Err(until);
+            }
             let root = self.catalog.root(id);
             if job.spec.plan.has_shards() {
                 self.leases.record_affinity(slot, &claim.worker);
@@ -324,7 +334,7 @@ impl Node {
                 break;
             }
         }
-        work
+        Ok(work)
     }
 
     /// Makes the units of a job prefer the workers that have read the same chunks for its resource.
@@ -333,7 +343,7 @@ impl Node {
             && !spec.is_first_scan()
             && !matches!(spec.work, crate::Work::Search { .. })
         {
-            self.leases.inherit_affinity(self.catalog.root(id), id, spec.plan.units);
+            self.leases.inherit_affinity(self.now, self.catalog.root(id), id, spec.plan.units);
         }
     }
 

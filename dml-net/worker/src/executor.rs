@@ -35,6 +35,9 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The interval at which the datasets in the disk cache are checked for a deletion.
 const DELETION_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
+/// The duration of a work unit after which the worker may measure its speed.
+const MEASURED_UNIT: Duration = Duration::from_millis(500);
+
 pub(super) async fn run(shared: Arc<WorkerState>) {
     // `Worker::stop` waits for this receiver, and thus for the last report.
     let _stop = shared.stop.subscribe();
@@ -189,8 +192,10 @@ async fn run_unit(
     if done.continuation.is_none() {
         *host = None;
     }
-    // The next claim states the speed.
-    shared.measure_speed().await;
+    // The next claim states the speed. A short unit may be one that somebody is waiting for.
+    if start.elapsed() >= MEASURED_UNIT {
+        shared.measure_speed().await;
+    }
     let (reported, next) = submit(shared, &permit, done).await;
     metrics.took.observe(start.elapsed());
     counter.inc();

@@ -112,7 +112,11 @@ impl FitHost for Host {
     }
 
     fn speed(&self) -> u32 {
-        if self.shared.options.address.is_some() { self.shared.slots.speedometer.current() } else { 1 }
+        self.shared.slots.speedometer.latest().max(1)
+    }
+
+    fn measure_speed(&self) {
+        self.shared.slots.speedometer.measure();
     }
 
     fn cached_chunks(&self) -> Vec<usize> {

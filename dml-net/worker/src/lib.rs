@@ -236,7 +236,7 @@ impl WorkerState {
         if self.options.address.is_some() && self.slots.speedometer.is_due() {
             let shared = self.clone();
             let measure =
-                move || shared.pools.run(shared.slots.threads(), || shared.slots.speedometer.current()).ok();
+                move || shared.pools.run(shared.slots.threads(), || shared.slots.speedometer.measure()).ok();
             let _ = tokio::task::spawn_blocking(measure).await;
         }
         self.slots.speedometer.latest()

@@ -11,15 +11,20 @@ use std::{
 use dml_compute::speed::{PROBE_OPERATIONS, run_probe};
 use rayon::prelude::*;
 
-/// The probes per thread in a measurement. A few milliseconds exceed the burst that a CPU quota allows.
-const PROBES_PER_THREAD: usize = 8;
+/// The probes per thread between two looks at the clock, and the most such batches in a measurement. A CPU quota is enforced
+/// only every few milliseconds, so a shorter one could miss it.
+const BATCH_PROBES: usize = 4;
+const MAX_BATCHES: usize = 12;
+
+/// The time after which a measurement ends early.
+const MAX_DURATION: Duration = Duration::from_millis(200);
 
 /// The time between two measurements, as a multiple of the first one's duration, and at least.
 const INTERVAL_FACTOR: u32 = 150;
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A measurement within this factor of the previous speed is averaged with it. Any other replaces it.
-const NOISE_FACTOR: f64 = 2.0;
+const NOISE_FACTOR: f64 = 1.6;
 
 /// A worker's recent speed, in millions of operations per second.
 #[derive(Default)]
@@ -41,14 +46,15 @@ impl Speedometer {
             .is_none_or(|at| Instant::now() >= at)
     }
 
-    /// Returns the speed, after measuring it on the current thread pool if that is due.
-    pub(super) fn current(&self) -> u32 {
-        if !self.is_due() {
-            return self.latest();
-        }
-        let probes = PROBES_PER_THREAD * rayon::current_num_threads();
+    /// Measures the speed of the current thread pool.
+    pub(super) fn measure(&self) {
+        let batch = BATCH_PROBES * rayon::current_num_threads();
         let started = Instant::now();
-        (0..probes).into_par_iter().with_max_len(1).for_each(|_| run_probe());
+        let mut probes = 0;
+        while probes < MAX_BATCHES * batch && started.elapsed() < MAX_DURATION {
+            (0..batch).into_par_iter().with_max_len(1).for_each(|_| run_probe());
+            probes += batch;
+        }
         let elapsed = started.elapsed().max(Duration::from_micros(1));
         *self.next_measurement.lock().unwrap_or_else(PoisonError::into_inner) =
             Some(Instant::now() + MIN_INTERVAL.max(INTERVAL_FACTOR * elapsed));
@@ -58,6 +64,5 @@ impl Speedometer {
         let is_noise = (previous / NOISE_FACTOR..previous * NOISE_FACTOR).contains(&measured);
         let speed = (if is_noise { previous.midpoint(measured) } else { measured } as u32).max(1);
         self.speed.store(speed, Ordering::Relaxed);
-        speed
     }
 }

@@ -29,6 +29,9 @@ pub trait FitHost: Sync {
     /// Returns this worker's recent speed, in millions of additions to a histogram per second.
     fn speed(&self) -> u32;
 
+    /// Measures that speed again.
+    fn measure_speed(&self);
+
     /// Returns the chunks that this worker need not download, in ascending order.
     fn cached_chunks(&self) -> Vec<usize>;
 

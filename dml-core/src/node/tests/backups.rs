@@ -144,7 +144,11 @@ fn a_later_scan_gives_each_worker_the_chunks_that_it_has_surveyed() {
             node,
             report(reduce, WorkOutcome::State { state: result_digest(&reduce.slot), finished: true }),
         );
-        let units = ["c", "a", "b"].map(|name| take(net, node, name, 100).slot.piece);
-        assert_eq!(units, [2, 0, 1].map(WorkUnit::Unit));
+        let newcomer = wait_for_work(net, node, "d", 100);
+        let units = ["c", "a"].map(|name| take(net, node, name, 100).slot.piece);
+        assert_eq!(units, [2, 0].map(WorkUnit::Unit));
+        assert_eq!(granted(net, newcomer), None);
+        net.advance(1);
+        assert_eq!(granted(net, newcomer).unwrap().slot.piece, WorkUnit::Unit(1));
     });
 }

@@ -4,15 +4,19 @@ use std::time::Duration;
 
 use super::{
     booster::boost,
-    exchange::{Group, Membership, Ready, Step, StepReport, encode, receive, unexpected},
-    shard::Shard,
+    exchange::{Group, Membership, Ready, Step, StepReport, Welcome, decode, encode, receive, unexpected},
+    shard::{Shard, loose_chunks},
 };
 use crate::{
     Fit, WorkError,
     interface::host::{Connection, Hosting},
-    trees::boosting::{
-        gradient_boosting::{BoostingContext, BoostingState, bins},
-        objective::BoostingObjective,
+    trees::{
+        Bins,
+        binning::binned::chunks::BinnedChunks,
+        boosting::{
+            gradient_boosting::{BoostingContext, BoostingState},
+            objective::BoostingObjective,
+        },
     },
 };
 
@@ -32,26 +36,54 @@ pub fn assist(
     mut coordinator: Box<dyn Connection>,
 ) -> Result<std::convert::Infallible, WorkError> {
     let hosting = fit.rows.hosting().ok_or_else(unexpected)?;
-    let context = BoostingContext { fit, bins: &*bins(fit)?, objective: &BoostingObjective::new(fit)? };
+    let Welcome::<Bins> { bins, chunks } = receive(&mut *coordinator, STEP_TIMEOUT)?;
+    if bins.width() != fit.rows.width() {
+        return Err(unexpected());
+    }
+    let context = BoostingContext { fit, bins: &bins, objective: &BoostingObjective::new(fit)? };
     coordinator.send(&encode(&Ready { row_memory: hosting.row_memory }))?;
 
+    let (mut step, mut ready) = bin_until_first_step(context, hosting, chunks, &mut *coordinator)?;
     let mut state = None;
     let mut member = None;
     loop {
-        let step: Step = receive(&mut *coordinator, STEP_TIMEOUT)?;
         let before = step.state.or(state).ok_or_else(unexpected)?;
         if let Some(membership) = step.membership {
-            member = Some(join(context, hosting, &before, membership, member)?);
+            member = Some(join(context, hosting, &before, membership, member, std::mem::take(&mut ready))?);
         }
         let Member { rank, shard, others } = member.as_mut().ok_or_else(unexpected)?;
         let connections = std::iter::once(&mut coordinator).chain(others).collect();
         let group = Group::new(*rank, connections, step.timeouts);
         let (boosted, _) = boost(context, shard, group, &before, step.iterations)?;
+        if step.measures_speed {
+            hosting.host.measure_speed();
+        }
         let report =
             StepReport { speed: hosting.host.speed(), wants_to_leave: hosting.host.wants_to_leave() };
         coordinator.send(&encode(&report))?;
         state = Some(before.with_iterations(boosted)?);
+        step = receive(&mut *coordinator, STEP_TIMEOUT)?;
     }
+}
+
+/// Bins up to `count` of the chunks that the worker has cached, which it is likely to get, while the coordinator bins its own.
+fn bin_until_first_step(
+    context: BoostingContext,
+    hosting: Hosting,
+    count: usize,
+    coordinator: &mut dyn Connection,
+) -> Result<(Step, BinnedChunks), WorkError> {
+    let mut cached = hosting.host.cached_chunks();
+    cached.truncate(count.min(loose_chunks(context, hosting)));
+    let binners = context.bins.binners();
+    let mut ready = BinnedChunks::default();
+    for window in cached.chunks(rayon::current_num_threads()) {
+        if let Some(message) = coordinator.receive(Duration::ZERO)? {
+            return Ok((decode(&message)?, ready));
+        }
+        ready.bin(context.fit.rows, &binners, window, hosting.row_memory.is_none())?;
+    }
+    Ok((receive(coordinator, STEP_TIMEOUT)?, ready))
 }
 
 /// Takes a place in a new group, and keeps the rows that it can from the previous one.
@@ -61,6 +93,7 @@ fn join(
     state: &BoostingState,
     membership: Membership,
     previous: Option<Member>,
+    ready: BinnedChunks,
 ) -> Result<Member, WorkError> {
     let Membership { epoch, assistants, rank, chunks } = membership;
     if !(1..=assistants.len()).contains(&rank) || !chunks.is_sorted() {
@@ -71,7 +104,7 @@ fn join(
     let shard = match previous.map(|member| member.shard) {
         Some(shard) if shard.chunks == chunks => shard,
         previous => {
-            let ready = previous.map(|shard| shard.into_chunks(&chunks)).unwrap_or_default();
+            let ready = previous.map_or(ready, |shard| shard.into_chunks(&chunks));
             Shard::load(context, hosting, &state.ensemble, chunks, ready)?
         }
     };

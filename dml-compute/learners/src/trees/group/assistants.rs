@@ -3,10 +3,13 @@
 use std::time::{Duration, Instant};
 
 use super::{
-    exchange::{Ready, decode},
+    exchange::{Ready, Welcome, decode, encode},
     placement::Machine,
 };
-use crate::interface::host::{FitHost, Offer};
+use crate::{
+    interface::host::{FitHost, Offer},
+    trees::boosting::gradient_boosting::BoostingContext,
+};
 
 /// The interval between invitations.
 const INVITATION_INTERVAL: Duration = Duration::from_secs(2);
@@ -80,7 +83,12 @@ impl Assistants {
     }
 
     /// Invites workers if that is due, accepts the offers of those that are `promising`, and notes who has become ready.
-    pub(super) fn poll(&mut self, host: &dyn FitHost, is_promising: impl Fn(&Machine) -> bool) {
+    pub(super) fn poll(
+        &mut self,
+        context: BoostingContext,
+        host: &dyn FitHost,
+        is_promising: impl Fn(&Machine) -> bool,
+    ) {
         let now = Instant::now();
         if now >= self.next_invitation {
             host.invite();
@@ -90,11 +98,13 @@ impl Assistants {
         let (handover_time, factor) = HANDOVER;
         let awaits_handover = now < self.created_at + handover_time
             && self.offers.iter().any(|offer| f64::from(offer.speed) >= factor * f64::from(host.speed()));
-        if !awaits_handover {
+        if !awaits_handover && !self.offers.is_empty() {
+            let chunks = context.fit.rows.chunks().div_ceil(1 + self.expected());
+            let welcome = encode(&Welcome { bins: context.bins, chunks });
             for mut offer in std::mem::take(&mut self.offers) {
                 if !is_promising(&offered_machine(&offer)) {
                     self.pause(PAUSE_AFTER_DISMISSAL);
-                } else if offer.connection.send(&[]).is_ok() {
+                } else if offer.connection.send(&[]).and_then(|()| offer.connection.send(&welcome)).is_ok() {
                     let chunks = Vec::new();
                     self.starting.push(Assistant {
                         offer,

@@ -12,7 +12,7 @@ use super::{
     booster::boost,
     exchange::{Group, Membership, Step, StepReport, Timeouts, encode, receive},
     placement::{Machine, Placement, Prediction, Workload, equalize_speeds},
-    shard::{RowBytes, Shard, chunk_rows},
+    shard::{RowBytes, Shard, chunk_rows, loose_chunks},
 };
 use crate::{
     WorkError,
@@ -49,6 +49,10 @@ const TIMEOUT_FACTOR: f64 = 10.0;
 
 /// After repeated failures, the coordinator works alone for this many times as long as the last one took.
 const FAILURE_BACKOFF: u32 = 10;
+
+/// The time after which a group first measures its speeds, and the time between measurements as a multiple of one's duration.
+const FIRST_SPEED_CHECK: Duration = Duration::from_secs(10);
+const SPEED_CHECK_FACTOR: u32 = 100;
 
 /// The wait for an assistant between two checks for an interrupt.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -124,6 +128,7 @@ struct Session {
     epoch: u64,
     /// The number of steps that have failed in a row.
     failures: u32,
+    next_speed_check: Instant,
 }
 
 impl Session {
@@ -160,6 +165,7 @@ impl Session {
             is_placed: false,
             epoch: 0,
             failures: 0,
+            next_speed_check: Instant::now() + FIRST_SPEED_CHECK,
         }
     }
 }
@@ -243,7 +249,7 @@ impl Coordinator<'_> {
         let own = self.machines().swap_remove(0);
         let Session { assistants, workload, .. } = &mut *self.session;
         let alone = workload.iteration_work * workload.slowdown(&own, workload.chunks) / own.speed;
-        assistants.poll(self.hosting.host, |machine| {
+        assistants.poll(self.context, self.hosting.host, |machine| {
             let is_promising = workload.correction * workload.exchange_seconds(machine, 2) < alone;
             if !is_promising && workload.is_network_bound(machine) {
                 self.hosting.host.report_slow_network();
@@ -283,11 +289,7 @@ impl Coordinator<'_> {
     fn load_while_waiting(&mut self, first: u64) -> Result<(), WorkError> {
         let BoostingContext { fit, bins, .. } = self.context;
         let all = self.session.workload.chunks;
-        let bytes = RowBytes::new(self.context);
-        let capacity = self
-            .hosting
-            .row_memory
-            .map_or(all, |memory| bytes.segment_chunks(memory, chunk_rows(self.context)));
+        let capacity = loose_chunks(self.context, self.hosting);
         let cached = self.hosting.host.cached_chunks();
         let binners = bins.binners();
         let mut order = cached.iter().copied().chain((0..all).filter(|chunk| !cached.contains(chunk)));
@@ -366,7 +368,8 @@ impl Coordinator<'_> {
         let timeout = |seconds: f64| MIN_TIMEOUT + Duration::from_secs_f64(TIMEOUT_FACTOR * seconds);
         let exchange = timeout(self.session.workload.iteration_seconds(prediction));
         let timeouts = Timeouts { loading: exchange + timeout(prediction.loading), exchange };
-        self.start_assistants(&placement, &range, timeouts)?;
+        let measures_speed = placement.len() > 1 && Instant::now() >= self.session.next_speed_check;
+        self.start_assistants(&placement, &range, timeouts, measures_speed)?;
         self.load_own_rows(&placement)?;
         self.session.is_placed = true;
 
@@ -382,8 +385,11 @@ impl Coordinator<'_> {
             }
             OwnRows::Loose(_) => unreachable!("the rows were loaded"),
         };
-        // The assistants measure their speeds now, so doing the same costs no time.
-        self.hosting.host.speed();
+        if measures_speed {
+            let started = Instant::now();
+            self.hosting.host.measure_speed();
+            self.session.next_speed_check = Instant::now() + SPEED_CHECK_FACTOR * started.elapsed();
+        }
         let mut stays = Vec::new();
         for member in members {
             let report: StepReport = receive(&mut *member.offer.connection, exchange)?;
@@ -407,6 +413,7 @@ impl Coordinator<'_> {
         placement: &Placement,
         range: &Range<u64>,
         timeouts: Timeouts,
+        measures_speed: bool,
     ) -> Result<(), WorkError> {
         let session = &mut *self.session;
         let members = &placement[1..];
@@ -435,6 +442,7 @@ impl Coordinator<'_> {
                 state: (!assistant.has_state).then(|| self.state.clone()),
                 membership: (!is_unchanged).then(membership),
                 timeouts,
+                measures_speed,
             };
             assistant.offer.connection.send(&encode(&step))?;
             assistant.chunks.clone_from(chunks);

@@ -10,6 +10,15 @@ use crate::{
     trees::boosting::gradient_boosting::BoostingState,
 };
 
+/// The coordinator's first message.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Welcome<B> {
+    /// The fit's [`Bins`](crate::trees::Bins), which take longer to compute than to send.
+    pub(super) bins: B,
+    /// The number of chunks that the assistant will probably get.
+    pub(super) chunks: usize,
+}
+
 /// An assistant's first message, once it can read the fit's rows.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Ready {
@@ -26,6 +35,8 @@ pub(super) struct Step {
     /// The new group, if it has changed.
     pub(super) membership: Option<Membership>,
     pub(super) timeouts: Timeouts,
+    /// True if all members measure their speeds after it. At different times, each would hold up the others.
+    pub(super) measures_speed: bool,
 }
 
 /// An assistant's place in a group.

@@ -14,7 +14,8 @@ use dml_core::rng;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    exchange::{Group, encode, unexpected},
+    exchange::{Group, unexpected},
+    scatter::{Ownership, Scatter},
     shard::Segment,
 };
 use crate::{
@@ -33,7 +34,10 @@ use crate::{
             split_finder::SplitRank,
             split_noise::{self, SQUARE_LIMBS},
         },
-        histograms::{histogram::Histogram, stats::add_all},
+        histograms::{
+            histogram::{Histogram, node_total},
+            stats::add_all,
+        },
         interrupt::Interrupt,
         sharding::distributed::{DistributedTree, NodeSplit, NodeState, SplitOutcome},
         spill::Stored,
@@ -65,7 +69,7 @@ struct Request {
     sibling: Option<(usize, usize)>,
 }
 
-/// The sums over a member's rows that precede its histograms in the first round.
+/// The sums over a member's rows that follow its histograms in the first round.
 #[derive(Default, Serialize, Deserialize)]
 struct RootSums {
     total: [i64; 3],
@@ -74,10 +78,11 @@ struct RootSums {
 }
 
 impl RootSums {
-    fn add(&mut self, other: &Self) {
+    fn add(mut self, other: Self) -> Self {
         add_all(&mut self.total, &other.total, 1);
         add_all(&mut self.squares, &other.squares, 1);
         self.max_derivatives = self.max_derivatives.max(other.max_derivatives);
+        self
     }
 }
 
@@ -89,15 +94,6 @@ pub(super) struct GroupGrower<'a, 'g> {
     pub(super) derivatives: &'a mut [SegmentDerivatives],
     pub(super) iteration: u64,
     pub(super) output: usize,
-}
-
-/// The features that each member owns.
-struct Ownership {
-    /// The first feature of each rank, and then the number of features.
-    starts: Vec<usize>,
-    /// The layout of a histogram of all features, and of this member's.
-    all: BinnedTable,
-    own: BinnedTable,
 }
 
 impl GroupGrower<'_, '_> {
@@ -112,10 +108,11 @@ impl GroupGrower<'_, '_> {
         let output = self.output;
         let without_rows = || S::compute(objective, output, bounds, Targets::default(), &[]).0;
         let mut stats = configured(fit, objective, without_rows(), seed, 0.0);
-        let ownership = self.divide_features(&stats);
+        let ownership = Ownership::new(bins, &stats, self.group);
         let limits = limits(fit, objective);
         let sampling = split_sampling(fit, bins.width(), seed);
-        let max_nodes = (MAX_HISTOGRAM_CELLS / ownership.cells::<S>(0..bins.width()).len().max(1)).max(2);
+        let max_nodes =
+            (MAX_HISTOGRAM_CELLS / (ownership.all.bin_offsets[bins.width()] as usize * S::CHANNELS)).max(2);
 
         let mut tree = DistributedTree::new(seed, NodeState::NeedsHistogram);
         let mut partitions = self.root_partitions()?;
@@ -123,10 +120,10 @@ impl GroupGrower<'_, '_> {
         let mut max_derivatives = GradientBounds::default();
         loop {
             let requests = requests::<S>(&tree, &parents);
-            let (histograms, root) = self.build(&tree, &requests, &mut partitions, &mut stats, &ownership)?;
-            let (summed, root) = self.reduce_scatter::<S>(&histograms, root, &ownership)?;
-            drop(histograms);
-            if let Some(root) = root {
+            let mut scatter = Scatter::new(&ownership, requests.len());
+            let root = self.build(&tree, &requests, &mut partitions, &mut stats, &mut scatter)?;
+            let (summed, roots) = scatter.exchange::<S, _>(self.group, &root)?;
+            if let Some(root) = roots.into_iter().flatten().reduce(RootSums::add) {
                 let total = &root.total[..S::CHANNELS];
                 tree.set_root(total);
                 max_derivatives = root.max_derivatives;
@@ -155,25 +152,6 @@ impl GroupGrower<'_, '_> {
         split_noise::strength(self.context.fit.params, self.context.objective.rows, self.iteration)
     }
 
-    /// Divides the features that the tree may use into ranges with about equal numbers of bins.
-    fn divide_features<S: BoostingStats>(&self, stats: &S) -> Ownership {
-        let bins = self.context.bins;
-        let all = BinnedTable::empty(bins);
-        let features = stats.rules().features.clone().unwrap_or_else(|| (0..bins.width()).collect());
-        let total: usize = features.iter().map(|&feature| all.bin_count(feature)).sum();
-        let members = self.group.size();
-        let mut starts = vec![0];
-        let mut before = 0;
-        for feature in features {
-            let middle = before + all.bin_count(feature) / 2;
-            starts.resize(starts.len().max(middle * members / total + 1), feature);
-            before += all.bin_count(feature);
-        }
-        starts.resize(members + 1, bins.width());
-        let own = BinnedTable::empty_within(bins, starts[self.group.rank]..starts[self.group.rank + 1]);
-        Ownership { starts, all, own }
-    }
-
     fn root_partitions(&self) -> Result<Vec<Partition>, WorkError> {
         let partition = |derivatives: &SegmentDerivatives| {
             let rows = derivatives.rows.load()?.to_vec();
@@ -183,20 +161,20 @@ impl GroupGrower<'_, '_> {
         self.derivatives.iter().map(partition).collect()
     }
 
-    /// Partitions each segment by the new splits, and returns the requested histograms of this member's rows.
+    /// Partitions each segment by the new splits, and adds its rows to the requested nodes. Returns a new tree's sums.
     fn build<S: BoostingStats>(
         &mut self,
         tree: &DistributedTree,
         requests: &[Request],
         partitions: &mut [Partition],
         stats: &mut S,
-        ownership: &Ownership,
-    ) -> Result<(Vec<Histogram>, Option<RootSums>), WorkError> {
+        scatter: &mut Scatter,
+    ) -> Result<Option<RootSums>, WorkError> {
         let context = self.context;
         let interrupt = &Interrupt::new(context.fit.rows);
         let has_noise = self.noise_strength() > 0.0;
         let mut root = tree.is_new().then(RootSums::default);
-        let mut sums: Vec<Histogram> = Vec::new();
+        let is_all = self.segments.len() == 1;
         for ((segment, derivatives), partition) in
             self.segments.iter().zip(&mut *self.derivatives).zip(partitions)
         {
@@ -206,17 +184,14 @@ impl GroupGrower<'_, '_> {
             let mut add_segment = |stats: &S, rows: &mut Vec<u32>| {
                 partition_rows(tree, rows, ranges, context, table);
                 for (nth, request) in requests.iter().enumerate() {
-                    let histogram =
-                        Histogram::build(table, stats, &rows[ranges[request.node].clone()], true, interrupt);
-                    match sums.get_mut(nth) {
-                        Some(sum) => add_all(sum.cells_mut(), histogram.cells(), 1),
-                        None => sums.push(histogram),
-                    }
+                    scatter.add(nth, (table, stats), &rows[ranges[request.node].clone()], is_all, interrupt);
                 }
-                if let Some(root) = &mut root {
+                if let Some(sums) = root.take() {
                     let squares =
                         if has_noise { split_noise::sum_of_squares(stats, rows) } else { [0; SQUARE_LIMBS] };
-                    root.add(&RootSums { squares, max_derivatives: *max_derivatives, ..RootSums::default() });
+                    let mut own = RootSums { squares, max_derivatives: *max_derivatives, total: [0; 3] };
+                    add_all(&mut own.total, node_total(table, stats, rows, None).as_ref(), 1);
+                    root = Some(sums.add(own));
                 }
                 interrupt.check()
             };
@@ -226,51 +201,7 @@ impl GroupGrower<'_, '_> {
                 (stats.swap_words(Vec::new()), result)
             })??;
         }
-        // A member may have no rows in the sample.
-        sums.resize_with(requests.len(), || Histogram::empty(&ownership.all, S::CHANNELS));
-        if let Some(root) = &mut root {
-            add_all(&mut root.total, sums[0].total(&ownership.all, stats).as_ref(), 1);
-        }
-        Ok((sums, root))
-    }
-
-    /// Returns the sums of all members' histograms for this member's features, and the sums of their roots.
-    fn reduce_scatter<S: BoostingStats>(
-        &mut self,
-        histograms: &[Histogram],
-        mut root: Option<RootSums>,
-        ownership: &Ownership,
-    ) -> Result<(Vec<Histogram>, Option<RootSums>), WorkError> {
-        let header = root.as_ref().map(encode).unwrap_or_default();
-        let received = self.group.exchange(|rank| {
-            let cells = ownership.cells::<S>(ownership.features(rank));
-            let mut message = header.clone();
-            histograms.iter().for_each(|histogram| S::pack(&histogram.cells()[cells.clone()], &mut message));
-            message
-        })?;
-
-        let own_cells = ownership.cells::<S>(ownership.features(self.group.rank));
-        let own_part = |histogram: &Histogram| {
-            let mut part = Histogram::empty(&ownership.own, S::CHANNELS);
-            part.cells_mut().copy_from_slice(&histogram.cells()[own_cells.clone()]);
-            part
-        };
-        let mut summed = Vec::from_iter(histograms.iter().map(own_part));
-        for message in &received {
-            let mut rest = &message[..];
-            if let Some(root) = &mut root {
-                let theirs;
-                (theirs, rest) = postcard::take_from_bytes(rest).map_err(|_| unexpected())?;
-                root.add(&theirs);
-            }
-            for sum in &mut summed {
-                rest = S::unpack(rest, sum.cells_mut()).ok_or_else(unexpected)?;
-            }
-            if !rest.is_empty() {
-                return Err(unexpected());
-            }
-        }
-        Ok((summed, root))
+        Ok(root)
     }
 
     /// Searches this member's features of each node, and records the best split of any member.
@@ -282,7 +213,7 @@ impl GroupGrower<'_, '_> {
         ownership: &Ownership,
         parents: &mut BTreeMap<usize, Histogram>,
     ) -> Result<(), WorkError> {
-        let owned = ownership.features(self.group.rank);
+        let owned = ownership.owned();
         let mut indices = Vec::new();
         let mut own: Vec<Option<(SplitRank, NodeSplit)>> = Vec::new();
         for (index, histogram) in nodes {
@@ -304,18 +235,6 @@ impl GroupGrower<'_, '_> {
             tree.record_outcome(index, SplitOutcome::Resolved(best.map(|(_, split)| split)));
         }
         if tree.is_valid(self.context.bins, S::CHANNELS) { Ok(()) } else { Err(unexpected()) }
-    }
-}
-
-impl Ownership {
-    fn features(&self, rank: usize) -> Range<usize> {
-        self.starts[rank]..self.starts[rank + 1]
-    }
-
-    /// Returns the cells of `features` in a histogram of all features.
-    fn cells<S: BoostingStats>(&self, features: Range<usize>) -> Range<usize> {
-        let offset = |feature: usize| self.all.bin_offsets[feature] as usize * S::CHANNELS;
-        offset(features.start)..offset(features.end)
     }
 }
 

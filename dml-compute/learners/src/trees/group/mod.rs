@@ -10,7 +10,7 @@
 //! | module | job |
 //! |---|---|
 //! | `coordinator`, `assistants`, `placement` | Who takes part, with which chunks |
-//! | `assistant`, `exchange` | The other side, and the messages |
+//! | `assistant`, `exchange`, `scatter` | The other side, and the messages |
 //! | `booster`, `grower`, `shard` | One member's iterations, trees and rows |
 
 mod assistant;
@@ -20,6 +20,7 @@ mod coordinator;
 mod exchange;
 mod grower;
 mod placement;
+mod scatter;
 mod shard;
 #[cfg(test)]
 mod tests;

@@ -4,7 +4,7 @@
 //! measured. That of the exchanges is modeled, and corrected by a factor once a group has run.
 
 /// The work of building, encoding and adding up one bin of a node's histogram.
-const OPERATIONS_PER_BIN: f64 = 10.0;
+const OPERATIONS_PER_BIN: f64 = 6.0;
 
 /// The work that one worker has for each bin and leaf of a tree, however few rows there are.
 const OPERATIONS_PER_SEARCHED_BIN: f64 = 6.0;

@@ -74,7 +74,7 @@ impl RowBytes {
     }
 
     /// Returns the number of chunks of `chunk_rows` rows that a segment may have if the shard exceeds `memory`.
-    pub(super) fn segment_chunks(self, memory: u64, chunk_rows: f64) -> usize {
+    fn segment_chunks(self, memory: u64, chunk_rows: f64) -> usize {
         (((memory / SEGMENT_DIVISOR) as f64 / (chunk_rows * self.total())) as usize).max(1)
     }
 }
@@ -83,6 +83,13 @@ impl RowBytes {
 pub(super) fn chunk_rows(context: BoostingContext) -> f64 {
     let rows = context.fit.rows;
     context.objective.rows as f64 * rows.row_share() / rows.chunks().max(1) as f64
+}
+
+/// Returns the number of chunks that a worker may bin before it knows its shard.
+pub(super) fn loose_chunks(context: BoostingContext, hosting: Hosting) -> usize {
+    hosting
+        .row_memory
+        .map_or(usize::MAX, |memory| RowBytes::new(context).segment_chunks(memory, chunk_rows(context)))
 }
 
 /// The data of a segment that iterations do not change.

@@ -16,7 +16,7 @@ use dml_core::{Digest, Params, Plan, Task};
 
 use super::{
     assist,
-    exchange::{Group, Membership, Ready, Step, StepReport, Timeouts, encode, receive},
+    exchange::{Group, Membership, Ready, Step, StepReport, Timeouts, Welcome, encode, receive},
     shard::Shard,
 };
 use crate::{
@@ -178,8 +178,10 @@ impl FitHost for Worker<'_> {
         u32::MAX
     }
 
+    fn measure_speed(&self) {}
+
     fn cached_chunks(&self) -> Vec<usize> {
-        Vec::new()
+        vec![2, 3, 7]
     }
 
     fn invite(&self) {}
@@ -304,6 +306,11 @@ impl<'a> Job<'a> {
                     assist(&self.fit(worker), Box::new(Pipe { sent: worker.sent.clone(), ..theirs }))
                 });
                 connections.push(Box::new(Pipe { sent: workers[0].sent.clone(), ..own }));
+                connections
+                    .last_mut()
+                    .unwrap()
+                    .send(&encode(&Welcome { bins: context.bins, chunks: 2 }))
+                    .unwrap();
                 receive::<Ready>(&mut **connections.last_mut().unwrap(), PATIENCE).unwrap();
             }
 
@@ -326,7 +333,13 @@ impl<'a> Job<'a> {
                     let (state, membership) =
                         (is_first.then(|| state.clone()), is_first.then_some(membership));
                     connection
-                        .send(&encode(&Step { iterations: range.clone(), state, membership, timeouts }))
+                        .send(&encode(&Step {
+                            iterations: range.clone(),
+                            state,
+                            membership,
+                            timeouts,
+                            measures_speed: false,
+                        }))
                         .unwrap();
                 }
                 let group = Group::new(0, connections.iter_mut().collect(), timeouts);
