@@ -11,12 +11,15 @@ use std::{
 use dml_core::Note;
 
 use super::Error;
-use crate::plan::{LocalTable, LocalTraining, Runner, TrainingRequest};
+use crate::plan::{
+    LocalTable, LocalTraining, Runner, TrainingRequest,
+    internal::{budget_notes, keeps_smaller_budget, ranking_metric},
+};
 
 /// The interval at which the clock and the caller's flag are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Returns the last training that finishes within `limit`, with a note that states its budget.
+/// Returns the best training that finishes within `limit`, with a note that states its budget.
 pub(super) fn train_within(
     table: &LocalTable,
     request: &TrainingRequest,
@@ -36,21 +39,29 @@ pub(super) fn train_within(
                 }
             }
         });
-        climb(table, request, stop, runner)
+        // Either the budgets or the time run out first.
+        let elapsed = || started.elapsed().div_duration_f64(limit).min(1.0);
+        let on_progress = &mut |fraction: f64| (runner.on_progress)(fraction.max(elapsed()));
+        climb(table, request, &mut Runner { engine: runner.engine, cancelled: stop, on_progress })
     })
 }
 
-/// Trains with each budget in turn, until one fails or `stop` is set.
+/// Trains with each budget in turn, until one fails or the runner is cancelled.
 fn climb(
     table: &LocalTable,
     request: &TrainingRequest,
-    stop: &AtomicBool,
     runner: &mut Runner<'_>,
 ) -> Result<LocalTraining, Error> {
-    let ladder = request.budget_ladder()?;
+    let stop = runner.cancelled;
+    let mut ladder = request.budget_ladder()?;
+    let first = table.spec(ladder[0].clone(), runner.engine)?;
+    ladder.extend(request.larger_budgets(first.rules()));
+    let keeps = |best: &LocalTraining, larger: &LocalTraining| {
+        keeps_smaller_budget(first.rules(), ranking_metric(&first), &best.metrics, &larger.metrics)
+    };
     let budget_of = |request: &TrainingRequest| request.options.budget.unwrap_or(1.0);
     let total: f64 = ladder.iter().map(budget_of).sum();
-    let mut done = 0.0;
+    let (mut done, mut reached) = (0.0, 0.0);
     let mut best: Option<(LocalTraining, f64)> = None;
     for request in ladder {
         let budget = budget_of(&request);
@@ -58,6 +69,7 @@ fn climb(
         let result =
             table.train(request, &mut Runner { engine: runner.engine, cancelled: stop, on_progress });
         match (result, &mut best) {
+            (Ok(training), Some((best, _))) if keeps(best, &training) => {}
             (Ok(training), _) => best = Some((training, budget)),
             (Err(_), _) if stop.load(Ordering::Relaxed) => break,
             (Err(error), None) => return Err(error.into()),
@@ -68,12 +80,12 @@ fn climb(
             }
         }
         done += budget;
+        reached = budget;
     }
     let too_short =
         "even the smallest budget did not finish within the time limit: raise it, or use fewer rows";
     let (mut training, budget) = best.ok_or_else(|| Error::input(too_short))?;
-    let message = format!("to reproduce this result, replace the time limit with a budget of {budget}");
-    training.notes.push(Note::info("time-limit-budget", message));
+    training.notes.extend(budget_notes(budget, reached));
     Ok(training)
 }
 
@@ -93,7 +105,7 @@ mod tests {
         let on_progress = &mut |fraction: f64| stop.store(fraction > 0.26, Ordering::Relaxed);
         let engine = &Engine::new(Registry::default());
         let runner = &mut Runner { engine, cancelled: stop, on_progress };
-        let notes = climb(&table, &request, stop, runner).unwrap().notes;
+        let notes = climb(&table, &request, runner).unwrap().notes;
         assert!(notes.last().is_some_and(|note| note.message.ends_with("a budget of 0.01")), "{notes:?}");
     }
 }

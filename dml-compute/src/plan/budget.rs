@@ -1,8 +1,9 @@
 //! The budget of a training, and the sequence of budgets that meets a time limit.
 
-use dml_core::{Effort, ErrorCode, Recipe};
+use dml_core::{Effort, ErrorCode, Note, Recipe, recipe::RecipeRules};
 
 use super::{PlanError, TrainingRequest};
+use crate::metrics::{self, Report};
 
 const MIN_BUDGET: f64 = 0.01;
 const MAX_BUDGET: f64 = 100.0;
@@ -11,20 +12,47 @@ const MAX_BUDGET: f64 = 100.0;
 /// budget. The Python client has the same, for clusters that know no time limit.
 const LADDER: [f64; 4] = [0.0, 0.0625, 0.25, 1.0];
 
+/// The budgets that follow the ladder if the request states none.
+const LARGER_BUDGETS: [f64; 3] = [4.0, 16.0, MAX_BUDGET];
+
+/// Returns `true` if a time limit must keep the result with the metrics `best`, although a larger budget has finished. The
+/// validation splits do not depend on the budget, so both were scored on the same rows.
+pub fn keeps_smaller_budget(rules: RecipeRules, metric: &str, best: &Report, larger: &Report) -> bool {
+    rules.uses_whole_time_limit
+        && metrics::rank(metric, |name| best.get(name), |name| larger.get(name)).is_lt()
+}
+
+/// Returns the notes of a time limit whose result has `budget`, and whose last finished training has `reached`.
+pub fn budget_notes(budget: f64, reached: f64) -> Vec<Note> {
+    let surpassed =
+        format!("the time limit reached a budget of {reached}, but a smaller one validated better");
+    let repeat = format!("to reproduce this result, replace the time limit with a budget of {budget}");
+    let surpassed = (reached > budget).then(|| Note::info("larger-budget-worse", surpassed));
+    surpassed.into_iter().chain([Note::info("time-limit-budget", repeat)]).collect()
+}
+
 impl TrainingRequest {
     /// Returns requests with growing budgets, up to that of this one. To meet a time limit, run them in turn and keep the
-    /// last result. Each is an ordinary request, so it reproduces its result on any cluster.
+    /// best result. Each is an ordinary request, so it reproduces its result on any cluster.
     pub fn budget_ladder(&self) -> Result<Vec<Self>, PlanError> {
         let full = self.valid_budget()?;
         let mut budgets = Vec::from(LADDER.map(|fraction| (full * fraction).max(MIN_BUDGET)));
         budgets.dedup();
-        let with_budget = |budget| {
-            let mut request = self.clone();
-            request.options.budget = Some(budget);
-            request.time_limit = None;
-            request
-        };
-        Ok(budgets.into_iter().map(with_budget).collect())
+        Ok(budgets.into_iter().map(|budget| self.with_budget(budget)).collect())
+    }
+
+    /// Returns the requests with which a time limit goes on after the [ladder](Self::budget_ladder).
+    #[doc(hidden)]
+    pub fn larger_budgets(&self, rules: RecipeRules) -> Vec<Self> {
+        let is_open = rules.uses_whole_time_limit && self.options.budget.is_none();
+        LARGER_BUDGETS.into_iter().filter(|_| is_open).map(|budget| self.with_budget(budget)).collect()
+    }
+
+    fn with_budget(&self, budget: f64) -> Self {
+        let mut request = self.clone();
+        request.options.budget = Some(budget);
+        request.time_limit = None;
+        request
     }
 
     /// Returns the budget, or an error if one is given that would be ignored.

@@ -135,6 +135,11 @@ impl LocalTable {
         LocalTraining::run_on(runner, spec, &mut inputs)
     }
 
+    /// Returns the training that [`Self::train`] would run.
+    pub(crate) fn spec(&self, request: TrainingRequest, engine: &Engine) -> Result<TrainingSpec, PlanError> {
+        self.plan(request, engine, &self.store(|_, bytes| Digest::of(bytes)).1)
+    }
+
     /// Fits one model on all rows, as a cluster does for a request with 0 folds. Also returns the notes.
     pub fn fit(
         &self,

@@ -47,6 +47,7 @@ pub use training_request::{
 #[doc(hidden)]
 pub mod internal {
     pub use super::{
+        budget::{budget_notes, keeps_smaller_budget},
         leaderboard::{Leaderboard, StoredReport, default_metric, ranking_metric},
         local::LocalTable,
         monotone::unshared_constraint_note,

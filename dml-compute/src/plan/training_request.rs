@@ -28,8 +28,8 @@ pub struct TrainingRequest {
     /// The name. Derived from the dataset and the target by default.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub name: Option<String>,
-    /// With this, a cluster trains with growing budgets up to `budget`, and gives the name to each training that succeeds
-    /// in time. It is not part of a training's ID.
+    /// With this, a cluster trains with growing budgets, up to `budget` if there is one, and gives the name to the best
+    /// training that succeeds in time. It is not part of a training's ID.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub time_limit: Option<TimeLimit>,
     /// The options of a forecast, which trains a [forecaster](crate::forecast) instead of other models.

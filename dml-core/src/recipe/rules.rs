@@ -76,6 +76,8 @@ pub struct RecipeRules {
     pub keeps_rare_classes: bool,
     /// Finalists and ensemble weights follow ROC AUC or average precision where those matter, and exclude diverged models.
     pub selects_by_ranking: bool,
+    /// A time limit goes on beyond the default budget, and delivers the training that validated best instead of the last.
+    pub uses_whole_time_limit: bool,
 }
 
 impl RecipeRules {
@@ -117,6 +119,7 @@ impl RecipeRules {
             refines_sparse_bins: since(4),
             keeps_rare_classes: since(4),
             selects_by_ranking: since(4),
+            uses_whole_time_limit: since(5),
         }
     }
 }

@@ -30,8 +30,8 @@ pub(crate) struct TrainArgs {
     pub(crate) budget: Option<f64>,
     /// Stop after this time, such as 90s or 10m, and deliver the best model so far
     ///
-    /// Trains with growing budgets up to --budget, and keeps the last training that finishes. Fails if none does. A note
-    /// states the --budget that reproduces the result.
+    /// Trains with growing budgets, up to --budget if you give one, and keeps the training that validates best. Fails if
+    /// none finishes. A note states the --budget that reproduces the result.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, conflicts_with_all = ["models", "ensemble"], help_heading = MODEL)]
     pub(crate) time_limit: Option<Duration>,
     /// Train this algorithm, with optional hyperparameters (repeatable)

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use dml::{
     Table, Trainer,
-    core::training::State,
-    view::{NewValidation, Paging, TrainingRequest},
+    core::{Digest, rng, training::State},
+    view::{NewValidation, Paging, TimeLimit, TrainingRequest},
 };
 use serde_json::{Value, json};
 
-use super::{models, note_codes, out_of_fold::with_table, post, submit, train, with_loans};
+use super::{models, note_codes, out_of_fold::with_table, post, submit, train, wait, with_loans};
 use crate::{
-    common::{TestCluster, digests_and_metrics},
+    common::{TestCluster, cluster, digests_and_metrics, upload},
     console::{Browser, link},
     files::call,
 };
@@ -94,6 +94,53 @@ fn a_time_limit_applies_in_process() {
 }
 
 #[tokio::test]
+async fn a_time_limit_goes_on_to_larger_budgets_and_delivers_the_best() {
+    let row =
+        |row| format!("{:.3},{:.3}\n", rng::uniform(1, row), rng::uniform(1, row) + rng::uniform(2, row));
+    let csv = format!("x,y\n{}", String::from_iter((0..60).map(row)));
+    let cluster = cluster(1, 1);
+    let client = &cluster.client;
+    upload(client, "noisy", csv.clone().into_bytes()).await;
+    let mut request = TrainingRequest::new("noisy", "y");
+    request.options.validation = Some(NewValidation::Folds(2));
+    let limit = Duration::from_secs(86_400);
+
+    // Recipe 4 stops at the default budget.
+    let mut earlier = request.clone();
+    earlier.options.recipe = Some(4);
+    let earlier = client.train_within(&earlier, limit, |_| ()).await.unwrap();
+    assert_eq!(earlier.request.options.budget, Some(1.0));
+
+    let result = client.train_within(&request, limit, |_| ()).await.unwrap();
+    let mut errors = Vec::new();
+    for budget in [1.0, 4.0, 16.0, 100.0] {
+        let mut rung = request.clone();
+        rung.options.budget = Some(budget);
+        rung.name = Some("rung".into());
+        let training = client.create_training(&rung).await.unwrap();
+        assert_eq!(training.state, State::Succeeded, "the time limit has trained a budget of {budget}");
+        errors.push((training.models[0].metrics.as_ref().unwrap()["rmse"].as_f64().unwrap(), training.id));
+    }
+    let (_, best) = errors.iter().min_by(|a, b| a.0.total_cmp(&b.0)).unwrap();
+    assert_ne!(*best, errors[3].1, "on this table, the largest budget must overfit: {errors:?}");
+    assert_eq!(result.training.id, *best, "{errors:?}");
+    assert_eq!(client.get_training("noisy-y").await.unwrap().id, *best);
+    assert!(result.training.notes.iter().any(|note| note.code == "larger-budget-worse"));
+    let repeated = client.train_within(&request, limit, |_| panic!("a budget ran again")).await.unwrap();
+    assert_eq!(
+        (repeated.training.id, repeated.request.options.budget),
+        (*best, result.request.options.budget)
+    );
+
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("noisy.csv");
+    std::fs::write(&file, csv).unwrap();
+    request.time_limit = Some(TimeLimit::new(limit));
+    let local = Trainer::new(&request).train(Table::from_path(&file)).unwrap();
+    assert_eq!(Some(Digest::of(&local.model().to_bytes())), result.training.models[0].digest);
+}
+
+#[tokio::test]
 async fn a_time_limit_cancels_only_what_nobody_else_has_submitted() {
     let cluster = with_loans(0).await;
     let client = &cluster.client;
@@ -172,7 +219,11 @@ async fn larger_budgets_reuse_finished_work_and_give_the_same_models() {
 
     let limited = with_table(1).await;
     let result = limited.client.train_within(&request, limit, |_| ()).await.unwrap();
-    assert_eq!(digests_and_metrics(&result.training), digests_and_metrics(&expected));
+    let repeated = plain.client.create_training(&result.request).await.unwrap();
+    let repeated = wait(&plain.client, &repeated.id.to_string()).await;
+    assert_eq!(digests_and_metrics(&result.training), digests_and_metrics(&repeated));
+    let largest = limited.client.get_training(&expected.id.to_string()).await.unwrap();
+    assert_eq!(digests_and_metrics(&largest), digests_and_metrics(&expected));
     let rungs = limited.client.list_trainings(&Paging::default()).await.unwrap().items.len() as u64;
     // Each later rung shares the survey and three profiles, and the three fits and the evaluation of at least two models.
     let reused = reused_results(&limited).await;
@@ -188,7 +239,7 @@ const LIMITED_FORM: &str = "dataset=loans&target=bad&judge=0.2&name=limited";
 async fn the_console_delivers_the_last_result_within_its_time_limit() {
     let cluster = with_loans(1).await;
     let browser = Browser(cluster.api.clone());
-    let ample = browser.post("/train", &format!("{LIMITED_FORM}&time_limit=1d")).await;
+    let ample = browser.post("/train", &format!("{LIMITED_FORM}&budget=1&time_limit=1d")).await;
     assert!(ample.text.contains("a budget of 1<") && ample.text.ends_with("</html>"), "{}", ample.text);
     let result = cluster.client.get_training("limited").await.unwrap();
     assert_eq!(result.state, State::Succeeded);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use axum::body::Body;
+use dml_compute::plan::internal::budget_notes;
 use dml_core::{ErrorCode, RecordKind, training::State};
 use dml_net_protocol::{
     problem::Problem,
@@ -26,7 +27,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(45);
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct LimitedTraining {
-    /// The training with the largest budget that succeeded in time, or else the first one in its final state.
+    /// The best training that succeeded in time, or else the first one in its final state.
     pub training: TrainingDetails,
     /// The request that reproduces it without a time limit.
     pub request: TrainingRequest,
@@ -56,7 +57,8 @@ impl Updates {
 
 impl Client {
     /// Runs the [budget ladder](TrainingRequest::budget_ladder) of a request until `limit` has passed, and
-    /// [abandons](Self::abandon_training) the training that is then running. Calls `on_update` with every observed state.
+    /// [abandons](Self::abandon_training) the training that is then running. A request without a budget goes on to larger
+    /// ones. Calls `on_update` with every observed state.
     ///
     /// A worker enforces the limit, even if this future is dropped. If that worker fails, another one continues. Fails with
     /// `no-model-yet` if even the first training does not end in time.
@@ -174,7 +176,8 @@ impl Client {
             best = Some(LimitedTraining { training, request });
         }
         let mut best = best.ok_or_else(|| Problem::of(ErrorCode::NoModelYet, TimeLimitUpdate::TOO_SHORT))?;
-        best.training.notes.push(TimeLimitUpdate::budget_note(best.request.options.budget.unwrap_or(1.0)));
+        let budget = best.request.options.budget.unwrap_or(1.0);
+        best.training.notes.extend(budget_notes(budget, budget));
         Ok(best)
     }
 

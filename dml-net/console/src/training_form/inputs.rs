@@ -275,7 +275,7 @@ impl TrainingForm<'_> {
                 div.fields {
                     (field("Budget", "--budget", self.text("budget", "1"), "Scales the work of the portfolio, from 0.01 to 100."))
                     (field("Time limit", "--time-limit", self.text("time_limit", "None"),
-                        "A duration, such as 90s or 10m. Trains with growing budgets, and keeps the last training that finishes in time."))
+                        "A duration, such as 90s or 10m. Trains with growing budgets, and keeps the best training that finishes in time."))
                 }
             }
         }

@@ -25,7 +25,7 @@ use crate::{
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
 
 /// The codes of the notes that the training's own page does not have.
-const LIMIT_NOTES: [&str; 2] = ["larger-budget-failed", "time-limit-budget"];
+const LIMIT_NOTES: [&str; 3] = ["larger-budget-failed", "larger-budget-worse", "time-limit-budget"];
 
 /// The next part of the page, or the error that ends it.
 type Update = Result<Markup, Problem>;
@@ -51,7 +51,7 @@ pub(super) async fn start(
     let title = "Training within a time limit";
     let main = html! {
         h1 { (title) }
-        p { "Trainings with growing budgets run in turn, and the last one that finishes in time is the result. "
+        p { "Trainings with growing budgets run in turn, and the best one that finishes in time is the result. "
             "If you leave this page, they continue within the limit." }
         @if let Some(first) = first { (first) }
     };

@@ -29,12 +29,6 @@ impl TimeLimitUpdate {
     pub const TOO_SHORT: &str = "even the smallest budget did not finish within the time limit: repeat the request \
                                  to resume it, raise the limit, or use fewer rows";
 
-    /// Returns the note that states the budget of a result.
-    pub fn budget_note(budget: f64) -> Note {
-        let message = format!("to reproduce this result, replace the time limit with a budget of {budget}");
-        Note::info("time-limit-budget", message)
-    }
-
     /// Returns the warning that a training with a larger budget than the result's did not succeed.
     pub fn failure_note(training: &TrainingDetails) -> Note {
         let message = format!("the training {} with a larger budget did not succeed", training.id);

@@ -9,11 +9,12 @@
 
 use std::time::Duration;
 
-use dml_core::{Digest, ErrorCode, Scope, node::Request, training::State};
+use dml_compute::plan::internal::{budget_notes, keeps_smaller_budget};
+use dml_core::{Digest, ErrorCode, Scope, node::Request, recipe::RecipeRules, training::State};
 use dml_net_protocol::{
     compile_once,
     problem::Problem,
-    view::{Created, Note, TimeLimitUpdate, TrainingDetails, TrainingRequest},
+    view::{Created, Note, TimeLimitUpdate, TrainingDetails, TrainingRequest, report},
 };
 use dml_net_transport::telemetry::trace::propagate_async;
 use dml_net_worker::audit;
@@ -58,20 +59,23 @@ impl Trainings<'_> {
         // All trainings must use the same rows, even if the dataset's name moves.
         request.dataset = resolve_dataset(&cx, &request.dataset, None).await?.id.to_string();
         audit::note("dataset", &request.dataset);
+        let mut requests = request.budget_ladder()?;
+        let (_, first, _) = build(&cx, &mut requests[0].clone()).await?;
+        let rules = first.as_training().expect("a training was built").spec.rules();
+        requests.extend(request.larger_budgets(rules));
         let mut rungs = Vec::new();
-        for request in request.budget_ladder()? {
+        for request in requests {
             let temporary_name =
                 format!("{}{}", TimeLimitUpdate::TEMPORARY_PREFIX, key.command_id(&request).short());
             let id = match build(&cx, &mut request.clone()).await {
                 Ok((_, body, _)) => Some(body.id_for(cx.new_owner().await?)),
-                Err(problem) if rungs.is_empty() => return Err(problem),
                 // The smaller budgets can still give a result.
                 Err(_) => None,
             };
             rungs.push(Rung { request, id, temporary_name });
         }
         let (updates, receiver) = mpsc::unbounded_channel();
-        let mut ladder = Ladder { cx, deadline, updates, started: None };
+        let mut ladder = Ladder { cx, rules, deadline, updates, started: None, best: None };
         tokio::spawn(propagate_async(async move {
             let last = ladder.climb(&rungs).await.unwrap_or_else(TimeLimitUpdate::Problem);
             drop(ladder.updates.send(last));
@@ -86,7 +90,7 @@ struct Rung {
     request: TrainingRequest,
     /// The ID of its training, unless that cannot be planned.
     id: Option<Digest>,
-    /// The name of its training until that succeeds. A retry with the same idempotency key gets the same.
+    /// The name of its training unless that becomes the result. A retry with the same idempotency key gets the same.
     temporary_name: String,
 }
 
@@ -99,40 +103,53 @@ impl Rung {
 /// The task that runs the trainings of one request.
 struct Ladder {
     cx: Context,
+    rules: RecipeRules,
     deadline: Instant,
     /// Sending fails, harmlessly, once the client has gone.
     updates: mpsc::UnboundedSender<TimeLimitUpdate>,
     /// The last training that was reported as started.
     started: Option<Digest>,
+    /// The result so far, which has the request's name, and its budget.
+    best: Option<(Created<TrainingDetails>, f64)>,
+}
+
+/// The end of a rung's training.
+enum Ended {
+    Succeeded,
+    /// It has failed, or somebody has cancelled it.
+    Failed(Box<Created<TrainingDetails>>),
+    /// The time is up, or this worker stops.
+    Interrupted,
 }
 
 impl Ladder {
     /// Runs the rungs until the time is up or one fails, and returns the result.
     async fn climb(&mut self, rungs: &[Rung]) -> Result<TimeLimitUpdate, Problem> {
-        let mut best: Option<(Created<TrainingDetails>, f64)> = None;
         let mut remaining = rungs;
+        let mut reached = 0.0;
         let warning = loop {
             let Some(next) = remaining.first() else { break None };
-            let (at, ended) = match self.last_success(remaining).await {
-                Some(at) => (at, self.submit(&remaining[at].request).await.map(Some)),
+            let successes = self.successes(remaining).await;
+            let (at, ended) = match successes.last() {
+                Some((at, _)) => {
+                    (*at, self.keep_best_of(remaining, &successes).await.map(|()| Ended::Succeeded))
+                }
                 None => (0, self.run(next).await),
             };
             let budget = remaining[at].budget();
             match ended {
-                Ok(Some(training)) if training.view.state == State::Succeeded => {
-                    best = Some((training, budget))
+                Ok(Ended::Succeeded) => reached = budget,
+                Ok(Ended::Failed(training)) if self.best.is_none() => {
+                    return Ok(TimeLimitUpdate::Result { training: *training, budget });
                 }
-                Ok(Some(training)) if best.is_none() => {
-                    return Ok(TimeLimitUpdate::Result { training, budget });
-                }
-                Ok(Some(training)) => break Some(TimeLimitUpdate::failure_note(&training.view)),
-                Ok(None) if self.cx.worker.is_stopping() => return Err(stopping()),
-                Ok(None) => break None,
+                Ok(Ended::Failed(training)) => break Some(TimeLimitUpdate::failure_note(&training.view)),
+                Ok(Ended::Interrupted) if self.cx.worker.is_stopping() => return Err(stopping()),
+                Ok(Ended::Interrupted) => break None,
                 Err(problem) if is_outage(&problem) && self.may_retry() => {
                     tokio::time::sleep(RETRY_DELAY).await;
                     continue;
                 }
-                Err(problem) if best.is_none() || is_outage(&problem) => return Err(problem),
+                Err(problem) if self.best.is_none() || is_outage(&problem) => return Err(problem),
                 Err(problem) => {
                     let message = format!("the training with a budget of {budget} was refused: {problem}");
                     break Some(Note::warning("larger-budget-failed", message));
@@ -141,11 +158,53 @@ impl Ladder {
             remaining = &remaining[at + 1..];
         };
         let too_short = || Problem::of(ErrorCode::NoModelYet, TimeLimitUpdate::TOO_SHORT);
-        let (mut training, budget) = best.ok_or_else(too_short)?;
+        let (mut training, budget) = self.best.take().ok_or_else(too_short)?;
         let notes = &mut training.view.notes;
         notes.splice(..0, warning);
-        notes.push(TimeLimitUpdate::budget_note(budget));
+        notes.extend(budget_notes(budget, reached));
         Ok(TimeLimitUpdate::Result { training, budget })
+    }
+
+    /// Makes the best of these trainings the result, unless the result so far is better.
+    async fn keep_best_of(
+        &mut self,
+        rungs: &[Rung],
+        successes: &[(usize, TrainingSnapshot)],
+    ) -> Result<(), Problem> {
+        let mut best = self.best.as_ref().map(|(training, _)| training.view.clone());
+        let mut winner = None;
+        for (at, training) in successes {
+            let rung = &rungs[*at];
+            let training = training.view(&self.cx).await?;
+            if !best.as_ref().is_some_and(|best| self.is_better(best, &training)) {
+                winner = Some((rung, training.id));
+                best = Some(training);
+            }
+        }
+        match winner {
+            Some((rung, id)) => self.keep(rung, id).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Makes the training `id` the result so far, and gives it the request's name.
+    async fn keep(&mut self, rung: &Rung, id: Digest) -> Result<(), Problem> {
+        let named = self.submit(&rung.request).await?;
+        if named.view.id != id {
+            let detail = "a table or the cluster's version changed during the training: repeat the request";
+            return Err(Problem::of(ErrorCode::NoModelYet, detail));
+        }
+        self.best = Some((named, rung.budget()));
+        Ok(())
+    }
+
+    /// Returns `true` if `best` remains the result although a training with a larger budget has succeeded.
+    fn is_better(&self, best: &TrainingDetails, larger: &TrainingDetails) -> bool {
+        let metrics = |training: &TrainingDetails| {
+            let model = training.models.iter().find(|model| Some(model.id) == training.best);
+            model.and_then(|model| report(model.metrics.as_ref())).unwrap_or_default()
+        };
+        keeps_smaller_budget(self.rules, best.ranked_by(), &metrics(best), &metrics(larger))
     }
 
     /// Until a training has started, the client is still waiting and can try another worker. Afterwards the running
@@ -155,14 +214,14 @@ impl Ladder {
         self.started.is_some() && !self.cx.worker.is_stopping() && Instant::now() < self.deadline + GRACE
     }
 
-    /// Returns the index of the last rung whose training has succeeded. Budgets that plan the same models share one.
-    async fn last_success(&self, rungs: &[Rung]) -> Option<usize> {
-        for (at, rung) in rungs.iter().enumerate().rev() {
-            if self.find(rung).await.is_some_and(|training| training.state() == State::Succeeded) {
-                return Some(at);
-            }
+    /// Returns the trainings that have succeeded, each with the index of its rung. Budgets that plan the same models share one.
+    async fn successes(&self, rungs: &[Rung]) -> Vec<(usize, TrainingSnapshot)> {
+        let mut successes = Vec::new();
+        for (at, rung) in rungs.iter().enumerate() {
+            let training = self.find(rung).await.filter(|training| training.state() == State::Succeeded);
+            successes.extend(training.map(|training| (at, training)));
         }
-        None
+        successes
     }
 
     /// Returns a rung's training, if it exists. Errors are left to the attempt to create it.
@@ -174,9 +233,8 @@ impl Ladder {
         create(&self.cx, &IdempotencyKey::default(), request.clone()).await
     }
 
-    /// Returns a training in its final state, or `None` if the time is up or this worker stops. Only a success gets the
-    /// request's name.
-    async fn run(&mut self, rung: &Rung) -> Result<Option<Created<TrainingDetails>>, Problem> {
+    /// Runs a rung's training. It gets the request's name only if it becomes the result.
+    async fn run(&mut self, rung: &Rung) -> Result<Ended, Problem> {
         let name = Some(rung.temporary_name.clone());
         let is_retry = self.find(rung).await.is_some_and(|training| training.name == name);
         let mut temporary = rung.request.clone();
@@ -188,8 +246,8 @@ impl Ladder {
         let is_shared = created.view.notes.iter().any(is_joined);
         if !created.view.state.is_final() && self.started.replace(id) != Some(id) {
             let mut started = created.clone();
-            let message = "this is the training with the next budget: the requested name goes to each one that succeeds \
-                           within the time limit";
+            let message = "this is the training with the next budget: the requested name goes to the best one that \
+                           succeeds within the time limit";
             started.view.notes.push(Note::info("time-limit-running", message));
             drop(self.updates.send(TimeLimitUpdate::Started(started)));
         }
@@ -198,27 +256,25 @@ impl Ladder {
         let mut training: TrainingSnapshot = wait_for(cx, id, self.deadline).await?;
         if !training.is_over() {
             if is_shared || training.name != name {
-                return Ok(None);
+                return Ok(Ended::Interrupted);
             }
             match long_running::cancel::<TrainingSnapshot>(cx, &id.to_string()).await {
                 // It has finished in the meantime.
                 Err(problem) if problem.is(ErrorCode::NotCancellable) => {}
-                cancelled => return cancelled.map(|_| None),
+                cancelled => return cancelled.map(|_| Ended::Interrupted),
             }
             training = TrainingSnapshot::fetch(cx, id, 0, 0).await?;
         }
+        created.view = training.view(cx).await?;
         if training.state() != State::Succeeded {
-            created.view = training.view(cx).await?;
-            return Ok(Some(created));
+            return Ok(Ended::Failed(Box::new(created)));
         }
-        let named = self.submit(&rung.request).await?;
-        if named.view.id != id {
-            let detail = "a table or the cluster's version changed during the training: repeat the request";
-            return Err(Problem::of(ErrorCode::NoModelYet, detail));
+        if !self.best.as_ref().is_some_and(|(best, _)| self.is_better(&best.view, &created.view)) {
+            self.keep(rung, id).await?;
+            // The training now has another name, so this removes only the name. If it fails, the result still stands.
+            drop(db_request(&self.cx, Request::Delete { id, name }).await);
         }
-        // The training now has another name, so this removes only the name. If it fails, the result still stands.
-        drop(db_request(cx, Request::Delete { id, name }).await);
-        Ok(Some(named))
+        Ok(Ended::Succeeded)
     }
 }
 
