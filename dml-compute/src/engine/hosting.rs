@@ -21,9 +21,10 @@ impl Engine {
         let whole = estimator.fit_of(problem, kind, params, job.plan);
         let reserved = if whole > NEGLIGIBLE_MEMORY { host.reserve(whole) } else { whole };
         let without_rows = || estimator.spilling().fit_of(problem, kind, params, job.plan);
-        let spills = reserved < whole && host.can_spill();
+        let spills = reserved < whole && host.can_spill(whole - reserved);
         let row_memory = spills.then(|| reserved.saturating_sub(without_rows()));
-        Some(Hosting { host, row_memory, rows_key: rows.key })
+        let has_room = row_memory.map_or(reserved >= whole, |memory| memory > 0);
+        Some(Hosting { host, row_memory, has_room, rows_key: rows.key })
     }
 
     /// Takes part in another worker's fit, until that worker closes the connection or something fails. Returns that error.

@@ -46,6 +46,7 @@ pub(super) fn yielding_claim(
     shared: &WorkerState,
     lease: Lease,
     class: &JobClass,
+    keeps_turn: bool,
 ) -> Option<Extended<Request>> {
     let resources = shared.slots.resources();
     // A job that waits for memory needs this one's, whatever slots are free.
@@ -53,11 +54,19 @@ pub(super) fn yielding_claim(
         return None;
     }
     let mut request = claim_request(shared, Some(lease.slot), Duration::ZERO)?;
-    let mut terms = Preemption::new(i32::MIN, vec![lease.root]);
-    terms.served_owners.insert(class.owner.clone(), Some(class.priority));
-    request.extension.preemption.get_or_insert(terms);
+    request.extension.preemption.get_or_insert_with(|| yielding_terms(lease, class, keeps_turn));
     request.extension.takes_backups = false;
     Some(request)
+}
+
+fn yielding_terms(lease: Lease, class: &JobClass, keeps_turn: bool) -> Preemption {
+    let (others, own) = match keeps_turn {
+        true => (i32::MAX, class.priority.checked_add(1)),
+        false => (i32::MIN, Some(class.priority)),
+    };
+    let mut terms = Preemption::new(others, vec![lease.root]);
+    terms.served_owners.insert(class.owner.clone(), own);
+    terms
 }
 
 /// Returns the claim that describes the worker in a long poll. It has no slots if the worker can take no work.
@@ -101,5 +110,45 @@ impl Grant {
         let ttl = Duration::from_millis(self.assignment.lease_ms.max(3));
         let admit = if self.backup_speed.is_some() { SlotTable::admit_backup } else { SlotTable::admit };
         admit(slots, self.assignment.lease, ttl, self.class.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dml_compute::{Engine, Registry, host::FitHost};
+    use dml_core::{Digest, lease::WorkUnit};
+    use dml_net_client::link::Link;
+    use dml_net_transport::{memory::MemoryUse, peer::Peer};
+    use tokio::time::sleep;
+
+    use super::*;
+    use crate::{
+        Options, Resources,
+        host::{Host, HostRole},
+    };
+
+    #[tokio::test(start_paused = true)]
+    async fn a_fit_that_was_slow_to_load_onto_the_disk_gets_a_long_turn() {
+        let engine = Engine::new(Registry::default()).into();
+        let shared = WorkerState::new(
+            Link::new([Peer::router(axum::Router::new())]),
+            engine,
+            Options::default(),
+            Resources::default(),
+        );
+        let job = Digest::of(b"job");
+        let memory = shared.memory.reservation(MemoryUse::Work);
+        let host = Host::new(shared, job, memory, HostRole::Alone);
+        let lease = Lease { slot: Slot { job, round: 0, piece: WorkUnit::Fold }, root: job, epoch: 1 };
+        let lowest_priority =
+            || yielding_terms(lease, &JobClass::default(), host.keeps_turn()).served_owners[""];
+
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!(lowest_priority(), Some(0), "rows in memory are cached");
+        host.spill_store().unwrap();
+        sleep(Duration::from_secs(30)).await;
+        assert_eq!(lowest_priority(), Some(1));
+        sleep(Duration::from_secs(10)).await;
+        assert_eq!(lowest_priority(), Some(0));
     }
 }

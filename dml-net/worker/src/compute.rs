@@ -82,6 +82,7 @@ pub(super) async fn compute(
             )))
         }
     };
+    permit.track_memory(host.held_memory.clone());
     let spec = Arc::new(spec);
     let state = match progress.state {
         Some(state) => Some(shared.blob(state).await?),
@@ -140,6 +141,7 @@ pub(super) async fn compute(
     continuation.speed = shared.slots.resources().speed.filter(|_| !host.has_assistants());
     Ok(UnitReport {
         continuation: (spec.plan.units == 1 && finished == Some(false)).then_some(continuation),
+        keeps_turn: host.keeps_turn(),
         slot,
         outcome,
         parts: stored.parts,

@@ -4,7 +4,7 @@ use std::{
     any::Any,
     sync::{
         Arc, Mutex, OnceLock, PoisonError,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -16,15 +16,19 @@ use dml_compute::{
 use dml_core::Digest;
 use dml_net_protocol::view::Bottleneck;
 use dml_net_transport::memory::{MemoryUse, Reservation};
-use tokio::runtime::Handle;
+use tokio::{runtime::Handle, time::Instant};
 
 use crate::{
     WorkerState,
     assistance::{Assignment, Recruiter},
+    rounds::CHECKPOINT_INTERVAL,
 };
 
 /// An assistant leaves once it has had work units of its own for this long. Shorter ones cost less than a new group.
 const MAX_SHARED_TIME: Duration = Duration::from_secs(3);
+
+/// A fit that would lose its rows runs for this many times as long as it took to load them, before it gives way to equal work.
+const MIN_TURN_FACTOR: u32 = 10;
 
 pub(crate) enum HostRole {
     /// The worker has the lease, and no other workers.
@@ -43,7 +47,12 @@ pub(crate) struct Host {
     session: Mutex<Option<Box<dyn Any + Send>>>,
     spill_store: OnceLock<Option<Arc<dyn SpillStore>>>,
     memory: Reservation,
+    /// The size to which a fit has raised that reservation.
+    pub(crate) held_memory: Arc<AtomicU64>,
     is_network_slow: AtomicBool,
+    created_at: Instant,
+    /// The time until the first checkpoint.
+    first_unit: OnceLock<Duration>,
 }
 
 impl Host {
@@ -62,7 +71,10 @@ impl Host {
             session: Mutex::default(),
             spill_store: OnceLock::new(),
             memory,
+            held_memory: Arc::default(),
             is_network_slow: AtomicBool::new(false),
+            created_at: Instant::now(),
+            first_unit: OnceLock::new(),
         }
     }
 
@@ -70,9 +82,21 @@ impl Host {
         self.recruiter().is_some_and(Recruiter::has_assistants)
     }
 
+    /// Returns true if the fit's turn is still short compared to loading its rows again. Call it at every checkpoint.
+    pub(crate) fn keeps_turn(&self) -> bool {
+        let age = self.created_at.elapsed();
+        let loading = self.first_unit.get_or_init(|| age).saturating_sub(CHECKPOINT_INTERVAL);
+        // A whole table in memory stays in the engine's cache.
+        (self.has_spilled() || self.has_assistants()) && age < MIN_TURN_FACTOR * loading
+    }
+
+    fn has_spilled(&self) -> bool {
+        self.spill_store.get().is_some_and(Option::is_some)
+    }
+
     /// Returns what has slowed the fit down so far.
     pub(crate) fn bottleneck(&self) -> Option<Bottleneck> {
-        if self.spill_store.get().is_some_and(Option::is_some) {
+        if self.has_spilled() {
             return Some(Bottleneck::Memory);
         }
         let is_unreachable = self.recruiter().is_some_and(Recruiter::has_unreachable);
@@ -100,11 +124,12 @@ impl FitHost for Host {
             self.shared.slots.memory().min(budget.ceiling(MemoryUse::Work)).saturating_sub(others);
         // If that is refused, the fit makes do with what it has.
         let _ = self.memory.try_grow_to(bytes.min(available));
+        self.held_memory.store(self.memory.bytes(), Ordering::Relaxed);
         self.memory.bytes()
     }
 
-    fn can_spill(&self) -> bool {
-        self.shared.disk.spill_store().is_some()
+    fn can_spill(&self, bytes: u64) -> bool {
+        bytes <= self.shared.disk.capacity() && self.shared.disk.spill_store().is_some()
     }
 
     fn spill_store(&self) -> Option<Arc<dyn SpillStore>> {

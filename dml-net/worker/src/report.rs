@@ -40,6 +40,8 @@ pub(super) struct UnitReport {
     pub(super) variant: Option<Digest>,
     /// Set if the unit was a round of a sequential job, whose next round this worker should get.
     pub(super) continuation: Option<Continuation>,
+    /// Set if that job gives way only to a higher priority of its owner.
+    pub(super) keeps_turn: bool,
     /// The result. It is kept until the report succeeds, because the db node that stored it may fail.
     pub(super) result: Option<UnitResult>,
 }
@@ -53,6 +55,7 @@ impl UnitReport {
             prefix: None,
             variant: None,
             continuation: None,
+            keeps_turn: false,
             result: None,
         }
     }
@@ -85,8 +88,9 @@ pub(super) async fn submit(
     // waiting. Several slots are best offered together, by the main loop.
     let may_claim = done.slot.piece == lease.slot.piece && permit.slots() == 1;
     let continued = done.continuation.map(|_| permit.class());
+    let keeps_turn = done.keeps_turn;
     let claim = || match &continued {
-        Some(class) => yielding_claim(shared, lease, class),
+        Some(class) => yielding_claim(shared, lease, class, keeps_turn),
         None => may_claim.then(|| claim_request(shared, Some(lease.slot), Duration::ZERO)).flatten(),
     };
     if let Err(refused) = report(shared, lease, done, claim, &mut next).await {
@@ -106,7 +110,7 @@ async fn report(
     claim: impl Fn() -> Option<Extended<Request>>,
     next: &mut Option<Grant>,
 ) -> Result<(), LinkError> {
-    let UnitReport { slot, outcome, parts, prefix, variant, continuation, result } = done;
+    let UnitReport { slot, outcome, parts, prefix, variant, continuation, result, .. } = done;
     let mut extension = Extension::default();
     extension.parts = parts;
     extension.prefix = prefix;
@@ -303,6 +307,7 @@ mod tests {
             slot,
             outcome: WorkOutcome::Partial(digest),
             continuation: None,
+            keeps_turn: false,
             parts: Vec::new(),
             prefix: None,
             variant: None,

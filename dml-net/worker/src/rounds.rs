@@ -22,7 +22,7 @@ use tokio::{runtime::Handle, time::Instant};
 use crate::WorkerState;
 
 /// Time after which workers report their state. It bounds the work that is lost if all of them fail.
-const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A round is reported individually, with its own durable write, if a unit takes longer than this and there are fewer
 /// workers than units.

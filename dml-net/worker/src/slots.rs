@@ -10,7 +10,10 @@
 use std::{
     cmp::Reverse,
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{
+        Arc, Mutex, MutexGuard,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -75,6 +78,8 @@ struct ActiveUnit {
     lease: Lease,
     ttl: Duration,
     class: JobClass,
+    /// The memory that it has reserved. A fit takes more than its class states if that keeps rows off the disk.
+    held_memory: Arc<AtomicU64>,
     /// Set if another worker computes the same unit. A backup does not count as work, and gives way to any other.
     is_backup: bool,
     started: Instant,
@@ -153,7 +158,8 @@ impl SlotTable {
         resources.speed = Some(self.speedometer.latest()).filter(|speed| *speed > 0);
         for unit in units.filter(|unit| !unit.is_backup) {
             let needs = &unit.class.requirements;
-            resources.free_memory = resources.free_memory.saturating_sub(needs.memory);
+            let memory = needs.memory.max(unit.held_memory.load(Ordering::Relaxed));
+            resources.free_memory = resources.free_memory.saturating_sub(memory);
             resources.busy = resources.busy.saturating_add(needs.slots).min(resources.slots);
             resources.suspended += u32::from(unit.interrupt.is_suspended());
         }
@@ -222,6 +228,7 @@ impl SlotTable {
             lease,
             ttl,
             class,
+            held_memory: Arc::default(),
             is_backup: false,
             started: Instant::now(),
             running_time: Duration::ZERO,
@@ -421,6 +428,11 @@ impl UnitPermit {
             () = cancelled => return Err(UnitError::Cancelled),
         }
         Ok(memory)
+    }
+
+    /// Withholds this memory from other work units, if it exceeds that of the unit's class.
+    pub(super) fn track_memory(&self, held: Arc<AtomicU64>) {
+        self.table.lock().units.entry(self.slot).and_modify(|unit| unit.held_memory = held);
     }
 
     /// Returns the latest lease on the work unit.

@@ -20,8 +20,8 @@ pub trait FitHost: Sync {
     /// Reserves up to `bytes` of memory for the whole work unit, and returns how much it now has.
     fn reserve(&self, bytes: u64) -> u64;
 
-    /// Returns true if there is a place for data that does not fit in memory.
-    fn can_spill(&self) -> bool;
+    /// Returns true if there is a place for this many bytes that do not fit in memory.
+    fn can_spill(&self, bytes: u64) -> bool;
 
     /// Returns that place, to a fit that is about to use it.
     fn spill_store(&self) -> Option<Arc<dyn SpillStore>>;
@@ -61,6 +61,8 @@ pub struct Hosting<'a> {
     pub host: &'a dyn FitHost,
     /// The bytes for all data that grows with the rows, or `None` if the whole table fits.
     pub row_memory: Option<u64>,
+    /// False if the fit may exceed the worker's memory even so. A coordinator was admitted, and runs anyway.
+    pub has_room: bool,
     /// Identifies the fit's rows and their encoding.
     pub rows_key: Digest,
 }

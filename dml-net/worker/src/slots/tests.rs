@@ -200,3 +200,13 @@ async fn a_backup_needs_an_idle_worker_and_gives_way_to_any_work() {
     let _unit = start(&table, "b", 0, 0);
     assert!(backup.interrupt.check_cancelled().is_err());
 }
+
+#[tokio::test(start_paused = true)]
+async fn memory_that_a_fit_takes_beyond_its_class_is_not_offered() {
+    let table = table(2);
+    let fit = admit(&table, lease("fit", 0), 0, 55).unwrap();
+    fit.track_memory(Arc::new(90.into()));
+    let free_memory = |finishing| table.claim_terms(finishing).unwrap().1.resources.unwrap().free_memory;
+    assert_eq!((free_memory(None), free_memory(Some(lease("fit", 0).slot))), (10, 100));
+    assert_eq!(admit(&table, lease("other", 0), 0, 40).err(), Some(NotAdmitted::Busy));
+}

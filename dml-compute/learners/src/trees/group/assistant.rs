@@ -36,6 +36,9 @@ pub fn assist(
     mut coordinator: Box<dyn Connection>,
 ) -> Result<std::convert::Infallible, WorkError> {
     let hosting = fit.rows.hosting().ok_or_else(unexpected)?;
+    if !hosting.has_room {
+        return Err(WorkError::Unavailable("the fit exceeds this worker's memory and disk cache".into()));
+    }
     let Welcome::<Bins> { bins, chunks } = receive(&mut *coordinator, STEP_TIMEOUT)?;
     if bins.width() != fit.rows.width() {
         return Err(unexpected());

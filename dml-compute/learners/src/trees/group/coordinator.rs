@@ -40,8 +40,9 @@ const STEP_SECONDS: f64 = 1.0;
 /// The time for which the first rows are boosted alone, to measure the work of an iteration.
 const MEASURING_TIME: Duration = Duration::from_millis(60);
 
-/// A high guess at the work of an iteration per value of the table, until it is measured.
+/// High guesses at the work of an iteration and of binning, per value of the table, until they are measured.
 const GUESSED_WORK_PER_VALUE: f64 = 5.0;
+const GUESSED_BINNING_PER_VALUE: f64 = 50.0;
 
 /// The shortest timeout of an exchange, and the factor by which one may take longer than predicted.
 const MIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -144,7 +145,8 @@ impl Session {
         let workload = Workload {
             chunks,
             chunk_bytes: chunk_rows(context) * RowBytes::new(context).total(),
-            chunk_work: 0.0,
+            stored_chunk_bytes: chunk_values * size_of::<f64>() as f64,
+            chunk_work: GUESSED_BINNING_PER_VALUE * chunk_values,
             iteration_work: GUESSED_WORK_PER_VALUE * trees * chunk_values * chunks as f64,
             trees,
             leaves: if by_depth > 1.0 { leaves.min(by_depth) } else { leaves },

@@ -37,6 +37,8 @@ pub(super) struct Workload {
     pub(super) chunks: usize,
     /// The memory for one chunk's rows.
     pub(super) chunk_bytes: f64,
+    /// The bytes that a machine downloads for a chunk that is not on its disk.
+    pub(super) stored_chunk_bytes: f64,
     /// The work of reading and binning one chunk.
     pub(super) chunk_work: f64,
     /// The work of one iteration on all rows in memory.
@@ -135,10 +137,13 @@ impl Workload {
         let mut prediction = Prediction { loading: 0.0, rows: 0.0, exchanges: 0.0 };
         for (index, chunks) in placement {
             let machine = &machines[*index];
-            let missing = chunks.iter().filter(|chunk| machine.binned.binary_search(chunk).is_err()).count();
+            let missing = chunks.iter().filter(|chunk| machine.binned.binary_search(chunk).is_err());
+            let remote = missing.clone().filter(|chunk| machine.cached.binary_search(chunk).is_err());
+            let loading = missing.count() as f64 * self.chunk_work / machine.speed
+                + remote.count() as f64 * self.stored_chunk_bytes * machine.byte_time;
             let share = chunks.len() as f64 / self.chunks as f64;
             let rows = share * self.iteration_work * self.slowdown(machine, chunks.len()) / machine.speed;
-            prediction.loading = prediction.loading.max(missing as f64 * self.chunk_work / machine.speed);
+            prediction.loading = prediction.loading.max(loading);
             prediction.rows = prediction.rows.max(rows);
             prediction.exchanges = prediction.exchanges.max(self.exchange_seconds(machine, placement.len()));
         }
@@ -222,6 +227,7 @@ mod tests {
         Workload {
             chunks: 64,
             chunk_bytes: 1e7,
+            stored_chunk_bytes: 8e6,
             chunk_work: 1e8,
             iteration_work: seconds * 1e9,
             trees: 1.0,
@@ -244,6 +250,17 @@ mod tests {
         assert_eq!(members(0.1, &machines(0.0002, 1e9)), 8);
         assert_eq!(members(0.1, &machines(0.01, 12.5e6)), 1);
         assert_eq!(members(5.0, &machines(0.01, 12.5e6)), 8);
+    }
+
+    #[test]
+    fn downloads_count_against_a_group() {
+        let mut machines = machines(0.0002, 12.5e6);
+        machines[0].binned = (0..64).collect();
+        let alone = vec![(0, machines[0].binned.clone())];
+        let members = |machines: &[Machine]| workload(1.0).choose(machines, 5.0, Some(alone.clone())).len();
+        assert_eq!(members(&machines), 1);
+        machines.iter_mut().for_each(|machine| machine.cached = (0..64).collect());
+        assert_eq!(members(&machines), 8);
     }
 
     #[test]

@@ -148,7 +148,8 @@ impl Rows for Worker<'_> {
     }
 
     fn hosting(&self) -> Option<Hosting<'_>> {
-        Some(Hosting { host: self, row_memory: self.row_memory, rows_key: Digest::of(b"rows") })
+        let has_room = self.row_memory != Some(0);
+        Some(Hosting { host: self, row_memory: self.row_memory, has_room, rows_key: Digest::of(b"rows") })
     }
 }
 
@@ -165,7 +166,7 @@ impl FitHost for Worker<'_> {
         bytes
     }
 
-    fn can_spill(&self) -> bool {
+    fn can_spill(&self, _: u64) -> bool {
         true
     }
 
@@ -417,6 +418,18 @@ fn rows_on_disk_give_the_trees_of_rows_in_memory() {
         let workers = [job.worker(0, None), job.worker(1, Some(1))];
         trains_alone && job.state_of_group(&workers, &deal(2)) == job.state_of_one_machine()
     });
+}
+
+#[test]
+fn a_worker_without_room_for_rows_does_not_assist() {
+    let table = table(900, 6, 0);
+    let job = Job::new(&table, 0, "n_estimators=3");
+    let worker = job.worker(1, Some(0));
+    let fit = job.fit(&worker);
+    let [mut own, theirs] = pipes();
+    own.send(&encode(&Welcome { bins: &bins(&fit).unwrap(), chunks: 0 })).unwrap();
+    assert!(assist(&fit, Box::new(theirs)).is_err_and(|error| error.to_string().contains("memory")));
+    assert!(receive::<Ready>(&mut own, Duration::ZERO).is_err());
 }
 
 #[test]
