@@ -112,7 +112,7 @@ fn is_write(route: &Route) -> bool {
 }
 
 fn is_for_nodes(route: &Route) -> bool {
-    route.path == "/v1/logs/node"
+    route.path == "/v1/logs/node" || route.path.starts_with("/v1/assistance")
 }
 
 fn is_online(route: &Route) -> bool {

@@ -15,7 +15,7 @@ pub(crate) fn expected_scope(method: &str, path: &str) -> Option<Scope> {
     match (method, &segments[..]) {
         (_, ["healthz" | "readyz"] | ["v2", "health", _] | ["kserve", ""] | ["v1", "login", ..]) => None,
         (_, ["login", ..] | ["logout"]) => None,
-        (_, ["v1", "tokens" | "revocations" | "logs", ..] | ["logs"]) => Some(Scope::Admin),
+        (_, ["v1", "tokens" | "revocations" | "logs" | "assistance", ..] | ["logs"]) => Some(Scope::Admin),
         (_, ["audit"] | ["usage", "quota"] | ["cluster", "invite" | "remove"]) => Some(Scope::Admin),
         (_, ["v1", "audit"]) => Some(Scope::Admin),
         ("GET", _) => Some(Scope::Read),

@@ -124,7 +124,7 @@ mod tests {
     use super::*;
     use crate::{
         Options, Resources,
-        host::{Host, HostRole},
+        assistance::{Host, HostRole},
     };
 
     #[tokio::test(start_paused = true)]

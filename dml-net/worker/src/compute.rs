@@ -16,8 +16,7 @@ use tokio::runtime::Handle;
 
 use crate::{
     WorkerState,
-    assistance::{Invitation, Recruiter},
-    host::{Host, HostRole},
+    assistance::{Host, HostRole, Invitation, Recruiter},
     inputs::BlockingInputs,
     report::{UnitReport, UnitResult, upload_result},
     rounds::{GatherParticipant, UnitOutput, run_sequential_rounds},

@@ -15,10 +15,10 @@ use tokio::{sync::Notify, task::JoinSet, time::Instant};
 use crate::{
     WorkerState,
     activity::ActivityReporter,
+    assistance::Host,
     claim::{Grant, claim_request},
     compute::{UnitError, compute},
     heartbeat::{self, CHECK_INTERVAL},
-    host::Host,
     report::{INITIAL_BACKOFF, MAX_BACKOFF, RELEASED, UnitReport, release, submit},
     slots::{NotAdmitted, UnitPermit},
 };

@@ -12,7 +12,7 @@ use dml_core::{Body, Dataset, Digest, JobSpec, dataset::Chunk};
 use dml_net_client::link::{LinkError, pointer_target};
 use dml_net_protocol::{compile_once, problem::Problem, storage::is_damaged};
 
-use crate::{WorkerState, host::Host, interrupt::Interrupt};
+use crate::{WorkerState, interrupt::Interrupt};
 
 /// The resource that a chunk of rows belongs to, whose record says where the chunk is stored.
 #[derive(Debug, Clone, Copy)]
@@ -105,7 +105,7 @@ pub struct BlockingInputs {
     units: u32,
     /// Set if the chunks are likely to be read again, from another machine.
     keeps_chunks: bool,
-    host: Option<Arc<Host>>,
+    host: Option<Arc<dyn FitHost + Send>>,
     interrupt: Arc<Interrupt>,
     /// Set if the computation blocks while its work unit is suspended.
     is_suspendable: bool,
@@ -135,7 +135,7 @@ impl BlockingInputs {
         Self { units: job.plan.units.max(1), keeps_chunks, ..Self::new(shared, job.work.dataset()) }
     }
 
-    pub(super) fn with_host(self, host: Arc<Host>) -> Self {
+    pub(super) fn with_host(self, host: Arc<dyn FitHost + Send>) -> Self {
         Self { host: Some(host), ..self }
     }
 

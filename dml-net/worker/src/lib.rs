@@ -12,7 +12,6 @@ mod disk_cache;
 mod drain;
 mod executor;
 mod heartbeat;
-mod host;
 mod inputs;
 mod interrupt;
 #[doc(hidden)]

@@ -17,14 +17,10 @@ use dml_net_transport::memory::MemoryUse;
 use tokio::{sync::Notify, time::timeout};
 
 use super::{
-    Availability, Hello, Invitation, PeerConnection, Purpose, RESPONSE_TIMEOUT, lost, recruiter::can_assist,
+    Availability, Hello, Host, HostRole, Invitation, PeerConnection, Purpose, RESPONSE_TIMEOUT, lost,
+    recruiter::can_assist,
 };
-use crate::{
-    WorkerState,
-    host::{Host, HostRole},
-    inputs::BlockingInputs,
-    interrupt::Interrupt,
-};
+use crate::{WorkerState, inputs::BlockingInputs, interrupt::Interrupt};
 
 /// The interval at which an invited worker checks whether it is idle. Two checks in a row skip the gap between work units.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_millis(20);

@@ -12,6 +12,7 @@
 //! This is only a shortcut. An assistant holds no lease and goes on claiming work, and a worker that cannot be reached is left out.
 
 mod assistant;
+mod host;
 mod recruiter;
 
 use std::{
@@ -41,6 +42,7 @@ use tokio::runtime::Handle;
 
 use crate::WorkerState;
 pub(crate) use assistant::Assignment;
+pub(crate) use host::{Host, HostRole};
 pub(crate) use recruiter::Recruiter;
 
 /// The longest wait for a message that needs no work.

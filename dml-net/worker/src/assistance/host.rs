@@ -18,11 +18,8 @@ use dml_net_protocol::view::Bottleneck;
 use dml_net_transport::memory::{MemoryUse, Reservation};
 use tokio::{runtime::Handle, time::Instant};
 
-use crate::{
-    WorkerState,
-    assistance::{Assignment, Recruiter},
-    rounds::CHECKPOINT_INTERVAL,
-};
+use super::{Assignment, Recruiter};
+use crate::{WorkerState, rounds::CHECKPOINT_INTERVAL};
 
 /// An assistant leaves once it has had work units of its own for this long. Shorter ones cost less than a new group.
 const MAX_SHARED_TIME: Duration = Duration::from_secs(3);
