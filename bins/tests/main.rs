@@ -24,6 +24,7 @@ mod identity;
 mod kill;
 mod ledger;
 mod local_console;
+mod local_users;
 mod logs;
 mod machines;
 mod model_kinds;

@@ -587,7 +587,7 @@ pub(crate) struct UpArgs {
     /// Allow listening on a non-loopback address without --identity
     #[arg(long, env = "DML_INSECURE", hide_env_values = true)]
     pub(crate) insecure: bool,
-    /// Users of this machine to admit without authentication; owner works on Linux
+    /// Users of this machine to admit without authentication; except on Linux, owner adds a secret to the URL
     #[arg(long, value_name = "WHO", env = "DML_LOCAL_USERS", hide_env_values = true, default_value = "all")]
     pub(crate) local_users: LocalUsers,
 }
@@ -596,6 +596,9 @@ pub(crate) struct UpArgs {
 pub(crate) enum LocalUsers {
     All,
     Owner,
+    // What `Owner` becomes where the system cannot identify users. With it, tests cover that on Linux.
+    #[value(hide = true)]
+    SecretUrl,
 }
 
 impl UpArgs {

@@ -72,6 +72,7 @@ mod training;
 mod training_notes;
 mod transfer;
 mod up;
+mod url_secret;
 mod usage;
 mod welcome;
 mod workflow;

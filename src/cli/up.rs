@@ -77,8 +77,18 @@ pub(crate) async fn run(
     login::warn_of_settings(console, &resources);
     let data = (!options.in_memory).then(|| connection.data.clone());
     let proxy = options.server.proxy();
-    let url = format!("{}://{address}{}", if tls.is_some() { "https" } else { "http" }, proxy.path_prefix);
     let guarded = tls.is_some();
+    let is_restricted = options.local_users != LocalUsers::All && !guarded;
+    let mut owner_only = None;
+    if is_restricted && local_addr.ip().is_loopback() {
+        owner_only = Some(OwnerOnly::new(local_addr, options.local_users).await?);
+    } else if is_restricted {
+        console.eprint(&format!(
+            "warning: every user of this machine is admitted: {local_addr} is not a loopback address"
+        ));
+    }
+    let public_url = format!("{}://{address}{}", if guarded { "https" } else { "http" }, proxy.path_prefix);
+    let url = format!("{public_url}{}", owner_only.as_ref().map_or("", OwnerOnly::path));
     let is_private = local_addr.ip().is_loopback()
         && options.server.allow_origin.is_empty()
         && proxy.path_prefix == Default::default();
@@ -111,19 +121,12 @@ pub(crate) async fn run(
     let attachment =
         Attachment::open(connection.logs.clone(), console, data.clone(), profile.clone(), start).await?;
     let holder = attachment.holder().await;
-    connection.logs.keep(Level::Info, "dml", format!("serving {url}"));
+    connection.logs.keep(Level::Info, "dml", format!("serving {public_url}"));
     let server = Server { origins: options.server.allow_origin, tls, ..Default::default() };
     let signaled = program::signal::shutdown();
     let mut document =
         json!({ "url": url, "data": data, "dbs": options.dbs, "workers": workers, "slots": slots });
-    let mut owner_only = None;
-    if options.local_users == LocalUsers::Owner && !guarded {
-        match OwnerOnly::probe(local_addr).await {
-            Ok(restriction) => owner_only = Some(restriction),
-            Err(error) => {
-                console.eprint(&format!("warning: every user of this machine is admitted: {error}"))
-            }
-        }
+    if is_restricted {
         document["local_users"] = if owner_only.is_some() { "owner" } else { "all" }.into();
     }
     if let Some(holder) = &holder {

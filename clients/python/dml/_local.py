@@ -51,15 +51,9 @@ class LocalCluster(Cluster):
         self._owner = os.getpid()
         self._users = 1
         self._launcher = Launcher()
-        # A later --allow-exec of the same name replaces the launcher.
-        command = [
-            program,
-            "up",
-            "--json",
-            "--exit-with-stdin",
-            f"--allow-exec={self._launcher.path}",
-            *options,
-        ]
+        # Windows refuses the option. Elsewhere, a later --allow-exec of the same name replaces the launcher.
+        launcher = [] if sys.platform == "win32" else [f"--allow-exec={self._launcher.path}"]
+        command = [program, "up", "--json", "--exit-with-stdin", *launcher, *options]
         with tempfile.TemporaryFile() as errors:
             with _lock:
                 self._process = _spawn(command, errors)
@@ -193,8 +187,9 @@ def local(
     """Starts a cluster on this machine, or returns the running one that has the same arguments.
 
     The cluster keeps its data in the directory ``data``, or else in memory. It listens on the loopback
-    interface, on ``port`` or a free one. ``options`` are further options of ``dml up``. On Linux, it refuses
-    the machine's other users, unless ``options`` has ``--local-users=all``.
+    interface, on ``port`` or a free one. ``options`` are further options of ``dml up``. It refuses the
+    machine's other users, unless ``options`` has ``--local-users=all``. Except on Linux, it does so with a
+    secret in its ``url``.
 
     If another process has ``data`` open, the cluster attaches to it, and takes over when that ends. If
     ``data`` belongs to a cluster of several machines, this connects to that with the machine's credentials.
@@ -253,10 +248,10 @@ def find(address: str | Sequence[str] | None, **options: Scalar) -> Cluster | No
 def _warn_of_other_users(greeting: dict[str, Any], options: Sequence[str]) -> None:
     is_open = greeting["url"].startswith("http://") and greeting.get("local_users") != "owner"
     is_intended = "--local-users=all" in "=".join(options) or "--insecure" in options
-    if is_open and not is_intended and sys.platform == "linux":
+    if is_open and not is_intended:
         message = (
-            "every user of this machine can use the cluster, because this kernel or this version of the dml "
-            "program cannot tell them apart: on a machine with other users, run `dml up --share` instead"
+            "every user of this machine can use the cluster, because this version of the dml program cannot "
+            "tell them apart: upgrade it"
         )
         _notes.warn([{"warning": True, "code": "open-to-local-users", "message": message}])
 

@@ -2,7 +2,9 @@
 
 import os
 import pathlib
+import pickle
 import subprocess
+import urllib.request
 
 import dml
 import pytest
@@ -45,9 +47,34 @@ def test_an_attached_cluster_refuses_other_users_too(tmp_path: pathlib.Path) -> 
         assert [status(attached, user) for user in (0, OTHER)] == [200, 403]
 
 
+@pytest.mark.parametrize("platform", ["linux", "darwin"])
 def test_a_program_that_admits_everyone_is_reported(
-    tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
+    platform: str, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     start_through("env -u DML_LOCAL_USERS", tmp_path, monkeypatch)
+    monkeypatch.setattr("sys.platform", platform)
     with pytest.warns(dml.DMLWarning, match="every user of this machine"):
         dml.local().close()
+
+
+@pytest.mark.filterwarnings("error::dml.DMLWarning")
+def test_a_secret_url_admits_any_client_that_has_it(tmp_path: pathlib.Path) -> None:
+    table = tmp_path / "table.csv"
+    table.write_text("x,y\n" + "".join(f"{x},{2 * x}\n" for x in range(50)))
+    with dml.local(options=["--local-users=secret-url"]) as cluster:
+        assert cluster.train(table, "y", "decision_tree").wait(120).best is not None
+        assert pickle.loads(pickle.dumps(cluster)).nodes()
+        with urllib.request.urlopen(f"{cluster.url}/v1/datasets") as response:
+            assert b'"rows":50' in response.read()
+        with pytest.raises(dml.Problem, match="only the user who started it"):
+            dml.Cluster(cluster.url.rpartition("/")[0]).nodes()
+
+
+def test_a_cluster_starts_where_programs_cannot_be_allowed(
+    tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    like_windows = """sh -c 'case "$*" in *--allow-exec*) exit 2;; esac; exec "$@"' sh"""
+    start_through(like_windows, tmp_path, monkeypatch)
+    monkeypatch.setattr("sys.platform", "win32")
+    with dml.local() as cluster:
+        assert cluster.nodes()

@@ -17,6 +17,7 @@ use dml_net::{
     transport::{
         identity::{Caller, Principal},
         peer::PeerError,
+        server::PathPrefix,
     },
 };
 use hyper::{
@@ -173,5 +174,7 @@ async fn respond(
     }
     let _upload = head.headers.contains_key(UNREPEATABLE).then(|| shared.uploads.subscribe());
     head.extensions.insert(shared.caller);
+    // A relaying `dml up` names the path of its URL in a header.
+    PathPrefix::default().apply(&mut head);
     shared.worker.call(Request::from_parts(head, Body::new(body))).await
 }

@@ -1,9 +1,11 @@
 //! `dml up --local-users owner`: keeps the machine's other users out of a server without authentication.
 //!
-//! The system knows who owns the other end of a loopback connection, so the owner's programs need no credential.
+//! Linux reports who owns the other end of a loopback connection. Where the system does not, the server's URL gets a secret.
+//! In both cases, the owner's programs need nothing but the URL.
 
 #[cfg(target_os = "linux")]
 mod linux;
+mod secret_path;
 
 use std::{io, net::SocketAddr};
 
@@ -19,30 +21,47 @@ use tokio::net::TcpStream;
 
 #[cfg(target_os = "linux")]
 use self::linux::socket_owner;
+use self::secret_path::SecretPath;
+use crate::cli::{args::LocalUsers, error::CliError};
 
 /// Root can read the data anyway, and runs the port forwarding of containers and virtual machines.
 const ROOT: u32 = 0;
 
 /// The restriction of a server to the user who runs it.
-#[derive(Clone, Copy)]
-pub(crate) struct OwnerOnly {
-    server: SocketAddr,
-    owner: u32,
+#[derive(Clone)]
+pub(crate) enum OwnerOnly {
+    User { server: SocketAddr, owner: u32 },
+    Url(SecretPath),
 }
 
 impl OwnerOnly {
-    /// Connects to this process's listener at `server`, and fails if the system cannot tell who has connected.
-    pub(crate) async fn probe(server: SocketAddr) -> io::Result<Self> {
-        if !server.ip().is_loopback() {
-            return Err(io::Error::other(format!("{server} is not a loopback address")));
+    /// Restricts this process's listener at the loopback address `server`.
+    pub(crate) async fn new(server: SocketAddr, users: LocalUsers) -> Result<Self, CliError> {
+        if users == LocalUsers::Owner
+            && let Ok(owner) = probe(server).await
+        {
+            return Ok(Self::User { server, owner });
         }
-        let connection = TcpStream::connect(server).await?;
-        Ok(Self { server, owner: socket_owner(connection.local_addr()?, server)? })
+        SecretPath::new().map(Self::Url)
+    }
+
+    /// Returns the path to append to the server's URL.
+    pub(crate) fn path(&self) -> &str {
+        match self {
+            Self::User { .. } => "",
+            Self::Url(secret) => secret.reveal(),
+        }
     }
 
     pub(crate) fn guard(self, router: Router) -> Router {
         Router::new().fallback_service(router).layer(middleware::from_fn_with_state(self, check))
     }
+}
+
+/// Connects to `server`, and returns the user that the system reports for that connection.
+async fn probe(server: SocketAddr) -> io::Result<u32> {
+    let connection = TcpStream::connect(server).await?;
+    socket_owner(connection.local_addr()?, server)
 }
 
 async fn check(
@@ -51,19 +70,25 @@ async fn check(
     request: Request,
     next: Next,
 ) -> Response {
-    let who = match socket_owner(client, only.server) {
-        Ok(user) if user == only.owner || user == ROOT => return next.run(request).await,
-        Ok(user) => format!("user {user}"),
-        Err(error) => format!("an unknown user ({error})"),
+    let reason = match only {
+        OwnerOnly::User { server, owner } => match socket_owner(client, server) {
+            Ok(user) if user == owner || user == ROOT => return next.run(request).await,
+            Ok(user) => format!("and not user {user}"),
+            Err(error) => format!("and not an unknown user ({error})"),
+        },
+        OwnerOnly::Url(secret) => match secret.admit(request) {
+            Some(request) => return next.run(request).await,
+            None => "at the full URL from `dml up` or Python's `cluster.url`, whose path is a secret".into(),
+        },
     };
     let detail = format!(
-        "this cluster serves only the user who started it, and not {who}: to admit every user of the machine, start it \
-         with --local-users=all"
+        "this cluster serves only the user who started it, {reason}: to admit every user of the machine, start it with \
+         --local-users=all"
     );
     Problem::of(ErrorCode::OutOfScope, detail).into_response()
 }
 
 #[cfg(not(target_os = "linux"))]
 fn socket_owner(_: SocketAddr, _: SocketAddr) -> io::Result<u32> {
-    Err(io::Error::new(io::ErrorKind::Unsupported, "DML identifies local users only on Linux"))
+    Err(io::ErrorKind::Unsupported.into())
 }

@@ -59,7 +59,8 @@ impl fmt::Display for PathPrefix {
 
 impl PathPrefix {
     /// Removes the prefix from a request's path if the proxy has not done so, and records the public path.
-    pub(super) fn apply(&self, request: &mut Parts) {
+    #[doc(hidden)]
+    pub fn apply(&self, request: &mut Parts) {
         // Any client can send these headers, so they affect only links and never the choice of the route.
         let from_header = |name: &str| request.headers.get(name)?.to_str().ok()?.parse::<Self>().ok();
         let mounted = from_header(MountPath::HEADER);

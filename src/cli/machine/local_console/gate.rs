@@ -9,10 +9,12 @@ use axum::{
     http::{StatusCode, Uri, header},
     response::{IntoResponse, Redirect, Response},
 };
-use dml_core::Digest;
-use dml_net::transport::identity::Secret;
 
-use crate::cli::{error::CliError, machine::sign_in};
+use crate::cli::{
+    error::CliError,
+    machine::sign_in,
+    url_secret::{is_same, random_digits},
+};
 
 const COOKIE: &str = "dml-console=";
 
@@ -55,17 +57,4 @@ impl Gate {
         let headers = [(header::SET_COOKIE, cookie), (header::CACHE_CONTROL, "no-store".into())];
         (headers, Redirect::to(&home)).into_response()
     }
-}
-
-/// Returns 128 random bits in hexadecimal.
-fn random_digits() -> Result<String, CliError> {
-    let secret = Secret::random()
-        .map_err(|_| CliError::failed("the system's random number generator is unavailable"))?;
-    let text = secret.reveal();
-    Ok(text[text.len() - 32..].into())
-}
-
-/// Compares digests, so that the time taken reveals nothing about the secret.
-fn is_same(given: &str, secret: &str) -> bool {
-    Digest::of(given.as_bytes()) == Digest::of(secret.as_bytes())
 }
