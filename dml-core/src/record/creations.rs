@@ -218,7 +218,14 @@ impl Record {
             && names.creations().iter().all(|creation| names.has_deleted(creation))
             && !Uses::outlast_deletions(names)
         {
-            record.delete_observed();
+            // If retention took part, the tombstone yields to a use that arrives later, as this replica just would have.
+            if Uses::has_removal(names) {
+                let uses = Uses::of(names);
+                record.delete_sparing_names();
+                uses.store_as_removed(&mut record);
+            } else {
+                record.delete_observed();
+            }
         }
         (record != *self).then_some(record)
     }

@@ -47,9 +47,14 @@ impl Uses {
         is_counted.then(|| Self::load(&record.names, OBSERVED))
     }
 
-    /// Returns `true` if a record has outlived a removal by retention, and has a use that no deletion has observed.
+    /// Returns `true` if a record has outlived a removal by retention.
+    pub(crate) fn has_removal(names: &Names) -> bool {
+        names.0.contains_key(COUNTED_REMOVAL)
+    }
+
+    /// Returns `true` if such a record has a use that no deletion has observed.
     pub(crate) fn outlast_deletions(names: &Names) -> bool {
-        names.0.contains_key(COUNTED_REMOVAL) && !Self::load(names, OBSERVED).includes(&Self::counted(names))
+        Self::has_removal(names) && !Self::load(names, OBSERVED).includes(&Self::counted(names))
     }
 
     fn load(names: &Names, prefix: &'static str) -> Self {

@@ -409,3 +409,30 @@ fn a_deletion_that_has_observed_a_use_outlasts_the_prune_that_has_not() {
     heal(&mut net);
     assert!(net.nodes.values().all(|node| node.catalog.body(&id).is_none()));
 }
+
+#[test]
+fn two_prunes_that_meet_yield_to_a_use_that_neither_has_observed() {
+    for is_used in [true, false] {
+        let mut net = TestCluster::new(3);
+        let id = create(&mut net, 1, table(0), "sales", Some(&user("hr")));
+        net.partition(&[2, 3]);
+        add_name(&mut net, 2, table(0));
+        prune(&mut net);
+        // The upload outlives the first prune, while node 2 prunes it too.
+        net.partition(&[2]);
+        net.advance(20);
+        assert!(net.nodes[&1].catalog.body(&id).is_some());
+        let request = net.nodes[&2].summarize(id).unwrap().removal().request(id);
+        let ticket = net.send_extended(2, request.value, request.extension);
+        assert_eq!(net.replies[&ticket], Response::Done);
+
+        net.partition(&[3]);
+        if is_used {
+            edit(&mut net, 3, table(0));
+        }
+        net.advance(20);
+        assert!(net.nodes[&1].catalog.body(&id).is_none());
+        heal(&mut net);
+        assert_eq!(resolves(&mut net, "sales", &table(0)), is_used);
+    }
+}
