@@ -50,10 +50,20 @@ impl Node {
             && (replaced_by_me || self.peers.values().any(is_replacement))
     }
 
-    /// Returns the members to whose removal this node consents.
+    /// Returns the replaced members that this node has no reason to keep.
+    fn dispensable_members(&self) -> Vec<NodeId> {
+        let may_remove = self.address_reuse == AddressReuse::Remove && !self.is_ledger_stopped;
+        if may_remove { self.replaced_members() } else { Vec::new() }
+    }
+
+    /// Returns the members to whose removal this node consents. Each node waits for itself, because after a restart it
+    /// does not know yet whether the ledger needs them.
     pub(super) fn removable_members(&self) -> Vec<NodeId> {
-        let consents = self.address_reuse == AddressReuse::Remove && !self.is_ledger_stopped;
-        if consents { self.replaced_members() } else { Vec::new() }
+        let mut members = self.dispensable_members();
+        members.retain(|id| {
+            self.peers[id].replaced_at.is_some_and(|at| at + self.settings.bury_after <= self.now)
+        });
+        members
     }
 
     /// Keeps replaced members for as long as the ledger may need them.
@@ -64,21 +74,17 @@ impl Node {
 
     /// Starts the timers of the members that have just been replaced, and resets those of the others.
     pub(super) fn note_replacements(&mut self) {
-        let removable = self.removable_members();
+        let dispensable = self.dispensable_members();
         for (id, peer) in &mut self.peers {
-            peer.replaced_at = removable.contains(id).then(|| peer.replaced_at.unwrap_or(self.now));
+            peer.replaced_at = dispensable.contains(id).then(|| peer.replaced_at.unwrap_or(self.now));
         }
     }
 
     /// Removes the members that were replaced a tombstone's lifetime ago, if all active nodes consent.
     pub(super) fn remove_replaced_members(&mut self) {
         let mut lost = self.removable_members();
-        lost.retain(|id| {
-            let is_due =
-                self.peers[id].replaced_at.is_some_and(|at| at + self.settings.bury_after <= self.now);
-            // Another node may reach the member at an address that this one does not know.
-            is_due && self.peers.values().all(|peer| !peer.active || peer.removable.contains(id))
-        });
+        // Another node may reach the member at an address that this one does not know.
+        lost.retain(|id| self.peers.values().all(|peer| !peer.active || peer.removable.contains(id)));
         self.forget(lost);
     }
 }

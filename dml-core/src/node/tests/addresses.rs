@@ -112,6 +112,18 @@ fn an_interruption_restarts_the_time_until_a_replaced_member_is_removed() {
 }
 
 #[test]
+fn an_interruption_on_one_node_restarts_that_time_too() {
+    let (mut net, ..) = reused_address(|node| node.settings.bury_after = 100 * SECOND);
+    for (is_stopped, seconds) in [(true, 150), (false, 60)] {
+        net.nodes.get_mut(&2).unwrap().set_ledger_stopped(is_stopped);
+        net.advance(seconds);
+        assert!(net.nodes[&1].removed().is_empty());
+    }
+    net.advance(120);
+    assert!(net.nodes[&1].removed().contains(&AWAY));
+}
+
+#[test]
 fn a_worker_that_has_moved_is_listed_at_its_latest_address() {
     let mut net = TestCluster::new(2);
     for node in [1, 2] {
