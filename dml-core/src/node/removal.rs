@@ -176,6 +176,16 @@ impl Node {
         Ok(())
     }
 
+    /// Returns `true` if an active node may hold a resource that no other active node has.
+    #[doc(hidden)]
+    pub fn may_hold_last_replica(&self, id: NodeId) -> bool {
+        let is_last_replica = |root: &Digest| {
+            self.routing.replica_state(id, root) == Some(ReplicaState::Alive)
+                && self.active_holders(root) == [id]
+        };
+        !self.has_all_rows() || self.routing.roots().any(is_last_replica)
+    }
+
     fn check_removal_limit(&self) -> Result<(), RemovalError> {
         if self.removal.removed.len() < MAX_REMOVED { Ok(()) } else { Err(RemovalError::TooManyRemoved) }
     }

@@ -314,3 +314,24 @@ fn a_last_replica_is_not_forgotten_because_another_node_has_its_address() {
     net.handle(1, Event::Active(Member { id: id(3), ..member(2, 1) }));
     assert_eq!(net.nodes[&1].check_forget(id(2)), Err(RemovalError::LastReplicas(1)));
 }
+
+#[test]
+fn a_node_is_needed_for_its_last_replicas_and_not_for_those_that_it_lacks() {
+    let mut net = TestCluster::new(3);
+    net.handle(3, Event::Full(true));
+    net.deliver_all();
+    net.create(1, Body::Dataset(sample_dataset(0)));
+    net.advance(11);
+    assert_eq!(net.nodes[&1].replica_report().under_replicated, 1);
+    assert!(!net.nodes[&1].may_hold_last_replica(id(3)));
+
+    net.partition(&[2]);
+    net.create(2, Body::Dataset(sample_dataset(1)));
+    net.handle(1, Event::Full(true));
+    net.partition(&[]);
+    net.advance(11);
+    assert!(net.nodes[&1].may_hold_last_replica(id(2)));
+    net.handle(1, Event::Full(false));
+    net.advance(11);
+    assert!(!net.nodes[&1].may_hold_last_replica(id(2)));
+}

@@ -90,8 +90,12 @@ async fn remove_db_node(
             // The worker then asks the next db node.
             return Err(Problem::unavailable("a member cannot expel itself without a drain"));
         }
-        if !is_expelled && let Err(reason) = survey.require_repaired() {
-            return Ok(ChangeView::waiting(format!("{id} keeps its access while {reason}")));
+        // A complete repair may never come, as when that member's disk is full, and its own report cannot be trusted.
+        let is_needed = move |node: &Node| node.may_hold_last_replica(id);
+        if !is_expelled && db.state.inbox.inspect(is_needed).await.ok_or_else(stopped)? {
+            return Ok(ChangeView::waiting(format!(
+                "{id} keeps its access until the others have copied what only it holds; `dml cert revoke {id}` cuts it off now"
+            )));
         }
         Some(format!("{id} has been expelled, and the other db nodes are disconnecting from it"))
     } else if is_removed {
