@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, net::SocketAddr, path::Path, time::Duration};
 use dml_net::{
     Client,
     link::Link,
+    transport::identity::machines::MachineList,
     view::{MachineRole, Role},
 };
 use tokio::time::{sleep, timeout};
@@ -103,9 +104,8 @@ async fn refresh(data: &Path, client: &Client, own: Option<SocketAddr>) {
     }
     if let Ok(list) = keys::machines(data) {
         machine.set_hosts(&list);
-        // The Python client verifies only the CA, so it must not try a removed machine. Another may have its address.
-        let removed = list.machines.values().filter(|other| other.is_removed());
-        let stale = BTreeSet::from_iter(removed.flat_map(|other| &other.profile.addresses));
+        // The Python client verifies only the CA, so it must not try a removed machine.
+        let stale = removed_addresses(&list);
         machine
             .workers
             .retain(|worker| !stale.contains(worker) || own == Some(*worker) || workers.contains(worker));
@@ -119,9 +119,34 @@ async fn refresh(data: &Path, client: &Client, own: Option<SocketAddr>) {
     }
 }
 
+/// Returns the addresses of removed machines, except those of current ones, such as a machine that has joined again.
+fn removed_addresses(list: &MachineList) -> BTreeSet<SocketAddr> {
+    let current = BTreeSet::from_iter(list.current().flat_map(|(_, machine)| &machine.profile.addresses));
+    let all = list.machines.values().flat_map(|machine| &machine.profile.addresses);
+    all.filter(|address| !current.contains(address)).copied().collect()
+}
+
 #[cfg(test)]
 mod tests {
+    use dml_core::Digest;
+    use dml_net::transport::identity::machines::MachineRecord;
+
     use super::*;
+
+    #[test]
+    fn a_machine_that_has_joined_again_keeps_its_address() {
+        let at = |host: u8| SocketAddr::from(([10, 0, 0, host], 7300));
+        let mut list = MachineList::default();
+        for (name, host) in [("lost", 1), ("before", 2), ("after", 2)] {
+            let mut machine = MachineRecord::new(MachineRole::Worker, name.into(), None);
+            machine.profile.report(name, &[at(host)], 0);
+            list.machines.insert(Digest::of(name.as_bytes()), machine);
+        }
+        for name in ["lost", "before"] {
+            list.remove(&Digest::of(name.as_bytes()), &BTreeSet::new());
+        }
+        assert_eq!(removed_addresses(&list), BTreeSet::from([at(1)]));
+    }
 
     #[test]
     fn a_member_avoids_plain_workers_and_remembers_machines_that_are_off() {

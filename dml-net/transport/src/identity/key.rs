@@ -107,7 +107,7 @@ impl ClusterKey {
     }
 
     /// Issues a certificate like `certificate`, which must be a valid one of `principal`, with a later expiry. Returns
-    /// it with the CA certificate in PEM format. `moved_to` replaces its IP addresses.
+    /// it with the CA certificate in PEM format. `moved_to` replaces its IP addresses, unless it is one of them.
     #[doc(hidden)]
     pub fn extend(
         &self,
@@ -122,7 +122,7 @@ impl ClusterKey {
         verify(&self.ca, &certificate, SystemTime::now())?;
         check_principal(principal_of(&certificate).ok_or(IdentityError::Nobody)?, principal)?;
         let mut options = fields.options();
-        if let Some(address) = moved_to {
+        if let Some(address) = moved_to.filter(|address| !options.names.contains(&(*address).into())) {
             options.names.retain(|name| name.address().is_none());
             options.names.push(address.into());
         }

@@ -187,6 +187,22 @@ fn only_a_genuine_certificate_of_the_caller_is_extended() {
 }
 
 #[test]
+fn an_extension_changes_the_addresses_only_after_a_move() {
+    let ours = key();
+    let [own, public, new] = [1, 2, 3].map(|host| std::net::IpAddr::from([192, 0, 2, host]));
+    let machine = machines::MachineKey::generate().unwrap();
+    let worker = Principal::worker();
+    let certified =
+        ours.certify_key(worker, machine.public(), &CertificateOptions::long_lived(&[own, public]));
+    let certificate = machine.identity(&certified.unwrap()).unwrap().to_pem();
+    for (address, expected) in [(own, [true, true, false]), (new, [false, false, true])] {
+        let extended = ours.extend(worker, &certificate, Some(address)).unwrap();
+        let names = machine.identity(&extended).unwrap().options().names;
+        assert_eq!([own, public, new].map(|address| names.contains(&address.into())), expected);
+    }
+}
+
+#[test]
 fn an_expired_certificate_can_be_renewed_but_not_installed() {
     let key = key();
     let current = certified(&key, Principal::db());
