@@ -194,6 +194,27 @@ fn a_sleeper_accepts_a_member_that_joined_meanwhile() {
 }
 
 #[test]
+fn sleepers_that_wake_together_accept_a_member_that_joined_meanwhile() {
+    let [mut first, mut early, mut late, mut lost] = members();
+    lost.stop();
+    first.wait_for_nodes(3, 3);
+    first.ok(&format!("cluster remove {}", lost.id()));
+    early.stop();
+    late.stop();
+    let mut new = Machine::local();
+    new.serve(&first.ok("invite"));
+    new.wait_for_nodes(2, 2);
+    first.stop();
+
+    early.serve("up");
+    let mut saved = late.saved();
+    saved["dbs"] = Vec::from([&early, &new].map(|other| other.saved()["listen"][1].take())).into();
+    fs::write(late.path(".dml/machine/machine.json"), saved.to_string()).unwrap();
+    late.serve("up");
+    early.wait_for_nodes(3, 3);
+}
+
+#[test]
 fn running_members_stop_when_they_are_expelled_or_leave() {
     let [first, mut leaving, mut stolen] = members();
     let copies = [&leaving, &stolen].map(copy_of);
@@ -209,6 +230,15 @@ fn running_members_stop_when_they_are_expelled_or_leave() {
         assert_eq!(statuses_with_key(copy, &first), [403; 3]);
     }
     assert_eq!(first.json("dataset show penguins")["rows"], 344);
+}
+
+#[test]
+fn a_member_that_another_has_drained_can_leave() {
+    let [first, mut drained] = members();
+    first.ok(&format!("cluster remove {}", drained.id()));
+    drained.wait_for_exit();
+    assert!(drained.ok("leave").contains("you can delete"));
+    assert!(!drained.path(".dml/machine").exists());
 }
 
 #[test]

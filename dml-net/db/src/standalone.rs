@@ -23,6 +23,11 @@ pub fn is_only_member(store: &dyn Store) -> Result<bool, DbError> {
     Ok(!removed.contains(&own) && others.all(|id| removed.contains(&id)))
 }
 
+/// Returns `true` if the node in `store` knows that it has been removed.
+pub fn is_removed(store: &dyn Store) -> Result<bool, DbError> {
+    Ok(saved_list::<NodeId>(store, REMOVED_KEY)?.contains(&node_id(store)?))
+}
+
 /// Returns `true` if the node in `store` has handed over all its records.
 pub fn is_drained(store: &dyn Store) -> Result<bool, DbError> {
     Ok(store.records()?.iter().all(|(id, _)| is_ledger_key(id)))

@@ -19,7 +19,7 @@ use dml_net::{
         peer::Dialer,
     },
 };
-use futures_util::{StreamExt, stream::FuturesUnordered};
+use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use program::identity::renewal;
 use tokio::time::sleep;
 
@@ -71,7 +71,12 @@ impl Contact<'_> {
     ) -> IpAddr {
         let is_pinned = locator.is_pinned;
         let background = async {
-            tokio::join!(self.report(console, reported, is_pinned), self.search(), self.respond());
+            tokio::join!(
+                self.report(console, reported, is_pinned),
+                self.search(),
+                self.respond(),
+                self.accept_introductions()
+            );
             pending().await
         };
         let moved = async {
@@ -90,6 +95,23 @@ impl Contact<'_> {
 
     fn is_isolated(&self) -> bool {
         self.failures.get() >= FAILURES_BEFORE_WARNING
+    }
+
+    fn misses_members(&self) -> bool {
+        self.failures.get() > 0
+            || self.db.into_iter().flat_map(Db::neighbors).any(|node| !node.health.is_active())
+    }
+
+    /// Returns the addresses at which a member may be that this machine's db node has no contact with.
+    fn possible_members(&self) -> BTreeSet<SocketAddr> {
+        let neighbors = self.db.map(Db::neighbors).unwrap_or_default();
+        let mut addresses = BTreeSet::from_iter(neighbors.iter().map(|node| node.member.address));
+        addresses.extend(self.saved_members());
+        addresses.extend(self.candidates.get());
+        for active in neighbors.iter().filter(|node| node.health.is_active()) {
+            addresses.remove(&active.member.address);
+        }
+        addresses
     }
 
     fn saved(&self) -> Option<Machine> {
@@ -122,8 +144,7 @@ impl Contact<'_> {
             sleep(TICK).await;
             waited += TICK;
             let has_contact = self.failures.get() == 0;
-            if has_contact && self.db.into_iter().flat_map(Db::neighbors).all(|node| node.health.is_active())
-            {
+            if !self.misses_members() {
                 backoff = Duration::ZERO;
                 continue;
             }
@@ -142,6 +163,22 @@ impl Contact<'_> {
             self.candidates.set(found);
             backoff = (2 * backoff).clamp(TICK, MAX_PAUSE);
             waited = Duration::ZERO;
+        }
+    }
+
+    /// Lists the members that a missing one has admitted. Those that are in contact may all have slept through that.
+    async fn accept_introductions(&self) {
+        let machines = self.identity.revoked().machines().clone();
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            let known = machines.get();
+            if !known.is_closed() || !self.misses_members() {
+                continue;
+            }
+            let fetch = |address| Introduction::fetch(address, &known, self.identity.cluster());
+            for member in join_all(self.possible_members().into_iter().map(fetch)).await.iter().flatten() {
+                machines.merge(member);
+            }
         }
     }
 
@@ -186,9 +223,7 @@ impl Contact<'_> {
             *responsive = Some(address);
             return Ok(());
         }
-        let mut addresses = BTreeSet::from_iter(neighbors.iter().map(|node| node.member.address));
-        addresses.extend(self.saved_members());
-        addresses.extend(self.candidates.get());
+        let addresses = self.possible_members();
         let mut handshakes =
             FuturesUnordered::from_iter(addresses.into_iter().map(|address| self.greet(address)));
         let mut best = Cause::NoAddress;
@@ -205,12 +240,6 @@ impl Contact<'_> {
     }
 
     async fn greet(&self, address: SocketAddr) -> Result<SocketAddr, Cause> {
-        let machines = self.identity.revoked().machines().clone();
-        if self.failures.get() > 0
-            && let Some(member) = Introduction::fetch(address, &machines.get(), self.identity.cluster()).await
-        {
-            machines.merge(&member);
-        }
         let outcome = greet(&self.dialer.peer(address), self.identity.cluster(), None).await;
         let HandshakeOutcome::Member(member) = outcome.map_err(|error| Cause::of(address, &error))? else {
             return Err(Cause::Stranger(address));

@@ -44,7 +44,9 @@ pub(crate) async fn run(session: &Session<'_>) -> Result<(), CliError> {
 /// Moves a member's data to the others, which then expel it. Returns a sentence on the outcome.
 async fn leave_as_member(session: &Session<'_>, machine: &Machine) -> Result<String, CliError> {
     let data = &session.connection.data;
-    if !keys::machines(data)?.is_removed(&machine.key(data)?.id()) {
+    // A drained member stops before the others expel it, so its list never shows that.
+    let has_left = open_store(data).is_ok_and(|store| db::standalone::is_removed(&*store).unwrap_or(false));
+    if !has_left && !keys::machines(data)?.is_removed(&machine.key(data)?.id()) {
         hand_over(session, machine).await.map_err(|error| match error.has_code(ErrorCode::Revoked) {
             // It may be only the administrator that has been revoked. The nodes find out.
             true => error.hint(

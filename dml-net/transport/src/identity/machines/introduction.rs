@@ -1,7 +1,7 @@
 //! A member's signed statement that it has admitted another.
 //!
 //! A machine with a closed list refuses a member that joined while it slept, and so cannot get a newer list from that one.
-//! If no other member is running, it fetches that member's introduction instead.
+//! If no running member has that list, it fetches that member's introduction instead.
 
 use std::{net::SocketAddr, time::Duration};
 
