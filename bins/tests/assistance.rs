@@ -51,7 +51,7 @@ fn alone(iterations: u32) -> (Machine<'static>, String) {
     (machine, expected)
 }
 
-fn start_worker(dbs: &DbCluster<1>, options: &[&str]) -> (Process, SocketAddr) {
+pub(crate) fn start_worker(dbs: &DbCluster<1>, options: &[&str]) -> (Process, SocketAddr) {
     let join = dbs.dbs[0].to_string();
     let arguments = [&["--listen", "127.0.0.1:0", "--slots", "1", "--join", &join], options].concat();
     let (process, address) = Process::serve(WORKER, &arguments, &dbs.path("worker.log"));
@@ -59,7 +59,7 @@ fn start_worker(dbs: &DbCluster<1>, options: &[&str]) -> (Process, SocketAddr) {
     (process, address)
 }
 
-fn metric(worker: SocketAddr, name: &str) -> u64 {
+pub(crate) fn metric(worker: SocketAddr, name: &str) -> u64 {
     let (_, page) = http::send(worker, "GET", "/metrics", "text/plain", &[], LIMIT).unwrap();
     line(&String::from_utf8(page).unwrap(), &format!("{name} ")).rsplit(' ').next().unwrap().parse().unwrap()
 }

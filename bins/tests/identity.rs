@@ -548,6 +548,27 @@ fn revoked_certificates_are_rejected_everywhere() {
 }
 
 #[test]
+fn only_workers_delegate_chunks() {
+    let cluster = SecuredCluster::start();
+    let admin = cluster.token(&["admin", "--scope", "admin"]);
+    let anonymous = Trust::cluster(&fs::read(cluster.path("secrets/ca.pem")).unwrap()).unwrap();
+    let worker = Trust::identified(&cluster.certify(Principal::worker())).unwrap();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let status = |trust: &Trust, release: &str| {
+        let dialer = peer::https(trust, Role::Worker).of(key(&cluster.path("secrets/cluster.pem")).cluster());
+        let peer = dialer
+            .peer(cluster.worker)
+            .with_header("authorization", format!("Bearer {admin}").parse().unwrap());
+        runtime.block_on(request_status(&peer, "POST", &format!("/v1/assistance/{release}/check"))).unwrap()
+    };
+    let release = env!("CARGO_PKG_VERSION");
+    assert_eq!(status(&anonymous, release), 403);
+    // A worker gets as far as its empty task, unless it is of another release.
+    assert_eq!(status(&worker, release), 400);
+    assert_eq!(status(&worker, "0.0.1"), 204);
+}
+
+#[test]
 fn only_administrators_search_the_logs() {
     let cluster = SecuredCluster::start();
     let [read, write, admin] =

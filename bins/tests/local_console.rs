@@ -11,14 +11,14 @@ use serde_json::{Value, json};
 use crate::support::machine::{Machine, line};
 
 /// A browser that has opened a sign-in link.
-struct Browser {
+pub(crate) struct Browser {
     origin: String,
     home: String,
     cookie: String,
 }
 
 impl Browser {
-    async fn sign_in(printed: &str) -> Self {
+    pub(crate) async fn sign_in(printed: &str) -> Self {
         let (origin, path) = line(printed, "http://localhost:").rsplit_once('/').unwrap();
         let mut browser = Self { origin: origin.into(), home: String::new(), cookie: String::new() };
         let response = browser.send(Request::get(format!("/{path}")), "").await;
@@ -42,7 +42,7 @@ impl Browser {
         Peer::http(&self.origin).unwrap().call(request).await.unwrap()
     }
 
-    async fn ok(&self, method: &str, route: &str, body: &str) -> String {
+    pub(crate) async fn ok(&self, method: &str, route: &str, body: &str) -> String {
         let response =
             self.send(self.request(method, route).header(header::ORIGIN, &self.origin), body).await;
         let status = response.status();

@@ -12,6 +12,7 @@ mod chaos;
 mod cli;
 mod cluster_changes;
 mod compat;
+mod delegation;
 mod deployments;
 mod docs;
 mod duckdb;

@@ -107,10 +107,21 @@ fn spelling_key(text: &str) -> String {
 pub struct CategoryReport {
     counts: BTreeMap<String, [ValueCounts; 3]>,
     pub(super) ranges: RangeReport,
+    /// Set in the report of one chunk, which counts all its values. Lists them in the order of their first rows.
+    #[serde(skip)]
+    first_seen: Option<Vec<(String, Treatment, String)>>,
+}
+
+/// The findings in one chunk. Only a table's first values are counted, so an exact merge needs them all, in order.
+#[derive(Serialize, Deserialize)]
+pub(super) struct ChunkCounts {
+    /// The column, the treatment, the displayed value and its number of rows.
+    values: Vec<(String, Treatment, String, u64)>,
+    ranges: RangeReport,
 }
 
 /// The outcome of matching a value. The discriminant is its index in [`CategoryReport::counts`].
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 enum Treatment {
     Unseen,
     Respelled,
@@ -135,7 +146,39 @@ impl CategoryReport {
         };
         let counts = &mut self.counts.entry(column.into()).or_default()[treatment as usize];
         counts.rows += 1;
-        counts.count(shown, 1);
+        match &mut self.first_seen {
+            Some(first_seen) => {
+                if !counts.values.contains_key(&shown) {
+                    first_seen.push((column.into(), treatment, shown.clone()));
+                }
+                *counts.values.entry(shown).or_default() += 1;
+            }
+            None => counts.count(shown, 1),
+        }
+    }
+
+    /// Returns an empty report for [`Self::into_chunk_counts`].
+    pub(super) fn of_chunk() -> Self {
+        Self { first_seen: Some(Vec::new()), ..Self::default() }
+    }
+
+    pub(super) fn into_chunk_counts(self) -> ChunkCounts {
+        let Self { counts, ranges, first_seen } = self;
+        let values = first_seen.into_iter().flatten().map(|(column, treatment, shown)| {
+            let rows = counts[&column][treatment as usize].values[&shown];
+            (column, treatment, shown, rows)
+        });
+        ChunkCounts { values: values.collect(), ranges }
+    }
+
+    /// Adds the next chunk, with the same result as checking its rows.
+    pub(super) fn add_chunk(&mut self, chunk: ChunkCounts) {
+        self.ranges.merge(chunk.ranges);
+        for (column, treatment, shown, rows) in chunk.values {
+            let counts = &mut self.counts.entry(column).or_default()[treatment as usize];
+            counts.rows += rows;
+            counts.count(shown, rows);
+        }
     }
 
     /// Adds the counts of later rows.

@@ -23,6 +23,7 @@ pub(crate) mod batches;
 #[doc(hidden)]
 pub mod boosting;
 mod categories;
+mod chunk_check;
 mod coefficients;
 #[doc(hidden)]
 pub mod comparison;

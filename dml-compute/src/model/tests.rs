@@ -38,6 +38,46 @@ fn numbers(batch: &RecordBatch, name: &str) -> Vec<f64> {
 }
 
 #[test]
+fn checks_of_chunks_merge_to_the_notes_and_metrics_of_one_scan() {
+    let mut model = model();
+    let mut recipe = Recipe::default();
+    recipe.weight = Some("w".into());
+    model.params = recipe.apply(&model.params);
+    let predictor = Predictor::new(&model, &crate::Registry::default()).unwrap();
+    // Each chunk has more unseen categories than are counted, and the frequent ones come after those.
+    let chunk = |chunk: usize| {
+        let rows = 0..1500;
+        let colour = |row: usize| match row {
+            0..1200 => format!("c{}", 2000 * chunk + 1200 - row),
+            _ => ["c1200", "c1", "RED", "red"][row % 4].into(),
+        };
+        let numbers = |number: &dyn Fn(f64) -> f64| -> ArrayRef {
+            Arc::new(Float64Array::from_iter_values(rows.clone().map(|row| number((row + chunk) as f64))))
+        };
+        batch(vec![
+            ("w", numbers(&|row| 0.1 + row % 7.0)),
+            ("x", numbers(&|row| row / 7.0)),
+            ("colour", Arc::new(StringArray::from_iter_values(rows.clone().map(colour))) as ArrayRef),
+            ("y", numbers(&|row| row / 3.0)),
+        ])
+    };
+    let chunks = [chunk(0), chunk(1).slice(0, 0), chunk(1), chunk(2)];
+    let mut scanned = CategoryReport::default();
+    chunks.iter().for_each(|chunk| predictor.check_categories(chunk, &mut scanned).unwrap());
+    assert_eq!(scanned.notes().len(), 3, "{:?}", scanned.notes());
+
+    let mut merged = CategoryReport::default();
+    let mut scored = chunks.iter().map(|chunk| {
+        let check = predictor.check_chunk(chunk, true)?;
+        Ok(model.merge_check(&check, &mut merged)?.unwrap())
+    });
+    let report = model.evaluate_scored(&mut scored).unwrap();
+    assert!(report.effective_rows().is_some());
+    assert_eq!(report, predictor.evaluate(chunks.iter().cloned().map(Ok)).unwrap());
+    assert_eq!(serde_json::to_value(&merged).unwrap(), serde_json::to_value(&scanned).unwrap());
+}
+
+#[test]
 fn the_format_is_golden() {
     let bytes = model().to_bytes();
     let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();

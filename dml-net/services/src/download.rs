@@ -1,5 +1,7 @@
 //! Encodes stored rows for a download.
 
+pub(crate) mod delegated;
+
 use std::{
     collections::BTreeMap,
     future::ready,
@@ -22,7 +24,7 @@ use futures_util::{
     Stream, StreamExt, TryStreamExt,
     stream::{self, BoxStream},
 };
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::{Context, datasets::dataset_record::fetch, lookup::internal_error};
 
@@ -53,7 +55,7 @@ pub(crate) fn encode_chunks(
 }
 
 /// A chunk of a download.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct StoredChunk {
     pub(crate) rows: Digest,
     /// The dataset chunks from which columns are copied, with the rows of each. Empty if there are no such columns.
@@ -67,6 +69,19 @@ pub enum Coding {
     Identity,
     /// Only for text formats, which have no footer index.
     Gzip,
+}
+
+impl Coding {
+    /// Applies the coding to the part at `index`.
+    async fn apply(self, bytes: Bytes, index: usize) -> io::Result<Part> {
+        match self {
+            Self::Identity => Ok(Part { bytes, checksum: Checksum::default() }),
+            Self::Gzip => {
+                let compress = move || parts::compress(&bytes, index == 0);
+                tokio::task::spawn_blocking(compress).await.map_err(io::Error::other)
+            }
+        }
+    }
 }
 
 /// The encoded length and checksum of a part, with which a resumed download skips it.
@@ -233,20 +248,38 @@ impl StoredTable {
         if table.format.has_footer_index() {
             return slice_stream(encode_file(worker, table), within).left_stream();
         }
-        let parts = stream::iter(skipped.len()..=table.chunks.len()).map(move |index| {
-            let worker = worker.clone();
-            let table = table.clone();
-            async move { table.coded_part(&worker, index, coding).await }
-        });
+        let parts = stream::once(table.coded_parts(worker, skipped.len(), coding)).flatten();
         // `None` stands for the gzip trailer, which covers the skipped parts too.
         let trailer = stream::iter((coding == Coding::Gzip).then_some(Ok(None)));
         let mut checksum = skipped.iter().fold(Checksum::default(), |sum, part| sum.then(part.checksum));
-        let body = parts.buffered(ENCODE_CONCURRENCY).map_ok(Some).chain(trailer).map_ok(move |part| {
+        let body = parts.map_ok(Some).chain(trailer).map_ok(move |part| {
             let Some(part) = part else { return checksum.trailer() };
             checksum = checksum.then(part.checksum);
             part.bytes
         });
         slice_stream(body, within).right_stream()
+    }
+
+    /// Streams the parts from `first` on, which other workers may help to encode.
+    async fn coded_parts(
+        self: Arc<Self>,
+        worker: Arc<WorkerState>,
+        first: usize,
+        coding: Coding,
+    ) -> BoxStream<'static, io::Result<Part>> {
+        let indices = stream::iter(first..=self.chunks.len());
+        if let Some(encoded) = delegated::parts(self.clone(), worker.clone(), first).await {
+            let parts = encoded
+                .zip(indices)
+                .map(move |(bytes, index)| async move { coding.apply(bytes?, index).await });
+            return parts.buffered(ENCODE_CONCURRENCY).boxed();
+        }
+        let parts = indices.map(move |index| {
+            let worker = worker.clone();
+            let table = self.clone();
+            async move { table.coded_part(&worker, index, coding).await }
+        });
+        parts.buffered(ENCODE_CONCURRENCY).boxed()
     }
 
     /// Summarizes each part of [`Self::stream`]. Summaries are cached, because computing them encodes all rows.
@@ -281,45 +314,53 @@ impl StoredTable {
 
     /// Encodes a part and applies the content coding.
     async fn coded_part(&self, worker: &WorkerState, index: usize, coding: Coding) -> io::Result<Part> {
-        let bytes = self.encode_part(worker, index).await?;
-        match coding {
-            Coding::Identity => Ok(Part { bytes, checksum: Checksum::default() }),
-            Coding::Gzip => {
-                let compress = move || parts::compress(&bytes, index == 0);
-                tokio::task::spawn_blocking(compress).await.map_err(io::Error::other)
-            }
-        }
+        coding.apply(self.encode_part(worker, index).await?, index).await
+    }
+
+    fn part_writer(&self, index: usize) -> TableWriter {
+        if index == 0 { TableWriter::new(self.format) } else { TableWriter::resuming(self.format) }
     }
 
     /// Encodes a chunk or, after the last chunk, the format's trailer.
     async fn encode_part(&self, worker: &WorkerState, index: usize) -> io::Result<Bytes> {
-        let mut writer =
-            if index == 0 { TableWriter::new(self.format) } else { TableWriter::resuming(self.format) };
-        let Some(chunk) = self.chunks.get(index) else {
-            return writer.finish().map(Bytes::from).map_err(io::Error::other);
-        };
+        match self.chunks.get(index) {
+            Some(chunk) => self.encode_chunk(worker, chunk, index, self.chunks.len()).await,
+            None => self.part_writer(index).finish().map(Bytes::from).map_err(io::Error::other),
+        }
+    }
+
+    /// Encodes the chunk at `index` in a table of `count` chunks.
+    async fn encode_chunk(
+        &self,
+        worker: &WorkerState,
+        chunk: &StoredChunk,
+        index: usize,
+        count: usize,
+    ) -> io::Result<Bytes> {
+        let mut writer = self.part_writer(index);
         if self.format == OutputFormat::Arrow && index > 0 && self.has_stored_rows() {
             // A stored chunk is an Arrow stream already.
-            let bytes = self.fetch(worker, self.owner, chunk.rows).await?;
+            let bytes = fetch_chunk(worker, self.owner, chunk.rows, count).await?;
             return Ok(bytes.slice_ref(table::stream_part(&bytes, false).map_err(io::Error::other)?));
         }
-        let load = self.load(worker, chunk).await?;
+        let load = self.load(worker, chunk, count).await?;
         // Encoding is slow, so keep it off the async threads.
         let write = move || writer.write(&load()?).map(Bytes::from).map_err(io::Error::other);
         tokio::task::spawn_blocking(write).await.map_err(io::Error::other)?
     }
 
-    /// Fetches a chunk's blobs, and returns a function that decodes them.
+    /// Fetches the blobs of one of `count` chunks, and returns a function that decodes them.
     async fn load(
         &self,
         worker: &WorkerState,
         chunk: &StoredChunk,
+        count: usize,
     ) -> io::Result<impl FnOnce() -> io::Result<RecordBatch> + use<>> {
-        let rows = self.fetch(worker, self.owner, chunk.rows).await?;
+        let rows = fetch_chunk(worker, self.owner, chunk.rows, count).await?;
         let mut inputs = Vec::new();
         for (digest, within) in &chunk.inputs {
             inputs.push((
-                self.fetch(worker, ChunkOwner::Dataset(self.dataset), *digest).await?,
+                fetch_chunk(worker, ChunkOwner::Dataset(self.dataset), *digest, count).await?,
                 within.clone(),
             ));
         }
@@ -339,13 +380,15 @@ impl StoredTable {
             Ok(text_columns.apply(&rows))
         })
     }
+}
 
-    async fn fetch(&self, worker: &WorkerState, owner: ChunkOwner, digest: Digest) -> io::Result<Bytes> {
-        worker
-            .chunk(owner, digest, self.chunks.len())
-            .await
-            .map_err(|error| io::Error::other(Problem::from(error)))
-    }
+async fn fetch_chunk(
+    worker: &WorkerState,
+    owner: ChunkOwner,
+    digest: Digest,
+    count: usize,
+) -> io::Result<Bytes> {
+    worker.chunk(owner, digest, count).await.map_err(|error| io::Error::other(Problem::from(error)))
 }
 
 /// Restricts a byte stream to the range `within`. The first error ends the stream.
@@ -375,7 +418,7 @@ fn encode_file(worker: Arc<WorkerState>, table: Arc<StoredTable>) -> impl Stream
             let Some(chunk) = table.chunks.get(index) else {
                 return Ok(Some((writer.finish().map_err(io::Error::other)?.into(), None)));
             };
-            let load = table.load(&worker, chunk).await?;
+            let load = table.load(&worker, chunk, table.chunks.len()).await?;
             let write = move || {
                 let group = writer.write(&load()?).map_err(io::Error::other)?;
                 Ok(Some((group.into(), Some((index + 1, writer)))))

@@ -9,6 +9,7 @@ mod audit;
 mod backup;
 pub mod byte_stream;
 mod cache;
+mod chunk_tasks;
 mod cluster;
 pub mod content;
 mod context;

@@ -5,6 +5,7 @@ mod access;
 pub(crate) mod audit;
 mod browser_login;
 mod call;
+mod chunk_tasks;
 mod extract;
 mod middleware;
 mod negotiation;

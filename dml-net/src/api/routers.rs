@@ -20,7 +20,7 @@ use futures_util::FutureExt;
 use super::{
     audit::{self, Origin, Subject},
     browser_login::{self, BrowserLogin},
-    call,
+    call, chunk_tasks,
     middleware::{self, Gate},
     operations::Operations,
     routes,
@@ -62,11 +62,11 @@ impl Routers {
         }
         let assistant = worker.clone();
         let assistance = post(async move |request: Request| assistant.accept_worker(request));
-        let subject = Subject::Operation { path: ASSISTANCE, is_change: false };
-        public = public.route(
-            ASSISTANCE,
-            assistance.route_layer(guard(Permission::Worker)).route_layer(observe(subject)),
-        );
+        for (path, handler) in [(ASSISTANCE, assistance), (chunk_tasks::PATH, post(chunk_tasks::run))] {
+            let subject = Subject::Operation { path, is_change: false };
+            public = public
+                .route(path, handler.route_layer(guard(Permission::Worker)).route_layer(observe(subject)));
+        }
         let internal = internal
             .route_layer(from_fn_with_state(gate.clone(), middleware::charge))
             .fallback(no_route)

@@ -55,6 +55,8 @@ use self::{audit::AuditTrail, metrics::WorkerMetrics, slots::SlotTable, streams:
 use crate::serving::{Serving, ServingResources};
 
 #[doc(hidden)]
+pub use assistance::{ChunkTask, Delegates};
+#[doc(hidden)]
 pub use capacity::Capacity;
 #[doc(hidden)]
 pub use inputs::{BlockingInputs, ChunkOwner};

@@ -28,6 +28,7 @@ pub struct WorkerMetrics {
     pub(super) reused: Counter,
     pub(super) assisted: Counter,
     pub(super) backups: Counter,
+    pub(super) delegated: Counter,
     /// Duration of work units, regardless of their outcome.
     pub(super) took: DurationHistogram,
     pub(super) spans: SpanRecorder,
@@ -64,6 +65,11 @@ pub fn page(worker: &WorkerState) -> MetricsPage {
         "dml_worker_assisted_fits_total",
         "Times that it joined another worker's fit",
         metrics.assisted.get(),
+    );
+    page.counter(
+        "dml_worker_delegated_chunks_total",
+        "Chunks of its requests that other workers checked or encoded",
+        metrics.delegated.get(),
     );
     page.gauge("dml_worker_disk_cache_bytes", "Size of the disk cache", worker.disk.used());
     let resources = worker.slots.resources();

@@ -10,6 +10,7 @@ pub(super) mod model_resolution;
 mod report;
 pub(super) mod resolved_model;
 pub(super) mod scan;
+pub(super) mod value_check;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,9 +21,8 @@ use bytes::Bytes;
 use dml_compute::{
     Algorithm, Model,
     metrics::Report,
-    model::{CategoryReport, unknown_class_note},
     onnx::OnnxError,
-    table::{InputColumn, InputSignature, RowErrors},
+    table::{InputColumn, InputSignature},
 };
 use dml_core::{ColumnType, Digest, ErrorCode, Scope, capabilities::ModelKind, record::RecordKind};
 use dml_net_protocol::{
@@ -251,18 +251,7 @@ impl Models<'_> {
             let detail = format!("the table has no values of the target '{target}' to evaluate the model on");
             return Err(Problem::of(ErrorCode::MissingColumn, detail).at(None, Some(target)));
         }
-        scan::run(&cx, input.id, dataset, move |batches| {
-            let mut values = CategoryReport::default();
-            let report = predictor.evaluate(batches.map(|batch| {
-                let rows = input.decode(&batch?)?;
-                let (valid, _) = RowErrors::split(&rows);
-                predictor.check_categories(&valid, &mut values)?;
-                Ok(rows)
-            }))?;
-            let notes = [input.notes, values.notes(), Vec::from_iter(unknown_class_note(&report))].concat();
-            Ok((report, notes))
-        })
-        .await
+        value_check::evaluate(&cx, resolved.digest, predictor, input).await
     }
 
     /// Scores a model and a challenger on the same rows.
@@ -291,7 +280,7 @@ impl Models<'_> {
         let resolved = resolve_native(&cx, id).await?;
         let predictor = load(&cx, resolved.digest).await?;
         let input = ModelInput::resolve(&cx, dataset, &ModelReader::new(&cx, &[&predictor]).await?).await?;
-        scan::check_values(&cx, predictor, input).await
+        value_check::check_values(&cx, resolved.digest, predictor, input).await
     }
 }
 

@@ -5,16 +5,16 @@ use std::sync::Arc;
 use arrow_array::RecordBatch;
 use dml_compute::{
     Model, WorkError,
-    model::{CategoryReport, PredictError},
+    model::PredictError,
     table::{TableError, canonical_text},
 };
 use dml_core::{Chunk, Column, ColumnType, Dataset, Digest, ErrorCode, Summary};
-use dml_net_protocol::{literal, problem::Problem, view::NoteList};
+use dml_net_protocol::problem::Problem;
 use dml_net_transport::{
     memory::{MemoryUse, Reservation},
     telemetry::trace::propagate,
 };
-use dml_net_worker::{BlockingInputs, serving::LoadedModel};
+use dml_net_worker::BlockingInputs;
 
 use crate::{Context, datasets::model_input::ModelInput};
 
@@ -52,25 +52,6 @@ fn non_numeric_remedy(column: &Column) -> Option<String> {
 pub(crate) fn check_kept_columns(dataset: &Dataset, keep: &[String]) -> Result<(), TableError> {
     let names: Vec<&str> = dataset.columns.iter().map(|column| column.name.as_str()).collect();
     dml_compute::table::find_columns(keep, &names).map(drop)
-}
-
-/// Returns the warnings from reading the input, and notes on its unseen categories and its values out of range.
-pub(crate) async fn check_values(
-    cx: &Context,
-    predictor: Arc<LoadedModel>,
-    input: ModelInput,
-) -> Result<NoteList, Problem> {
-    check_columns(predictor.model(), &input)?;
-    let id = input.id;
-    let dataset = input.dataset.clone();
-    let check = move |batches: Batches| {
-        let mut report = CategoryReport::default();
-        for batch in batches {
-            predictor.check_categories(&input.valid_rows(&batch?)?.0, &mut report)?;
-        }
-        Ok(literal!(NoteList { notes: [input.notes, report.notes()].concat() }))
-    };
-    run(cx, id, dataset, check).await
 }
 
 /// The chunks of a dataset.

@@ -15,7 +15,7 @@ use crate::{
     content::{ContentWriter, UploadedChunks},
     datasets::{model_input::ModelInput, model_reader::ModelReader},
     lookup::internal_error,
-    models::{model_loader::load, scan::check_values},
+    models::{model_loader::load, value_check::check_values},
 };
 
 /// Returns a request's declaration, in which its `positive` and `threshold` replace those fields.
@@ -79,6 +79,6 @@ pub(super) async fn measure_reference(
         return Err(Problem::of(ErrorCode::TooFewRows, "the reference dataset has no rows"));
     }
     let dataset = input.id;
-    let notes = check_values(cx, predictor.clone(), input).await?.notes;
+    let notes = check_values(cx, blob, predictor.clone(), input).await?.notes;
     Ok((baseline::measure(cx, predictor, dataset, None).await?, notes))
 }

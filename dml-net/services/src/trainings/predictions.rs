@@ -38,6 +38,7 @@ use crate::{
     models::{
         model_loader, model_resolution,
         scan::{self, check_columns},
+        value_check::check_values,
     },
     pagination::fetch_page,
     record_annotations::PageAnnotations,
@@ -227,7 +228,7 @@ impl Predictions<'_> {
             input => input?,
         };
         input.notes.clone_from(&view.inputs.notes);
-        scan::check_values(&cx, model_loader::load(&cx, view.model).await?, input).await
+        check_values(&cx, view.model, model_loader::load(&cx, view.model).await?, input).await
     }
 }
 

@@ -1,4 +1,4 @@
-//! Direct connections between workers, over which idle ones assist with a boosted fit.
+//! Direct connections between workers, over which idle ones assist with a boosted fit or [take chunks of a request](delegation).
 //!
 //! ```text
 //! coordinator                          assistant
@@ -12,6 +12,7 @@
 //! This is only a shortcut. An assistant holds no lease and goes on claiming work, and a worker that cannot be reached is left out.
 
 mod assistant;
+mod delegation;
 mod host;
 mod recruiter;
 
@@ -42,6 +43,7 @@ use tokio::runtime::Handle;
 
 use crate::WorkerState;
 pub(crate) use assistant::Assignment;
+pub use delegation::{ChunkTask, Delegates};
 pub(crate) use host::{Host, HostRole};
 pub(crate) use recruiter::Recruiter;
 
