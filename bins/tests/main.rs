@@ -33,6 +33,7 @@ mod nodes;
 mod operate;
 mod output;
 mod own_program;
+mod prediction_progress;
 mod reference;
 mod root_certificate;
 mod s3;

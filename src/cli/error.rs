@@ -4,7 +4,7 @@ use std::{io, process::ExitCode};
 
 use dml_net::{
     ClientError, Problem,
-    client::ClientError as E,
+    client::{ClientError as E, table_prediction::TablePredictionError},
     transport::{
         identity::{IdentityError, JoinError},
         peer::PeerError,
@@ -196,6 +196,18 @@ impl From<ClientError> for CliError {
             }
             E::NoAnswer(_) => Self::new(UNREACHABLE, message).hint(NO_ANSWER_HINT),
             E::Garbled(_) | _ => Self::failed(message),
+        }
+    }
+}
+
+impl From<TablePredictionError> for CliError {
+    fn from(error: TablePredictionError) -> Self {
+        let message = error.to_string();
+        match error {
+            TablePredictionError::Cluster(error) => Self::from(error),
+            TablePredictionError::Output(error) => Self::from(error),
+            TablePredictionError::Failed(_) => Self::input(message),
+            TablePredictionError::Interrupted(_) | _ => Self::failed(message),
         }
     }
 }

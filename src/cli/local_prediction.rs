@@ -1,244 +1,70 @@
-//! Prediction in this process: for a model file, and for the options that a stored prediction does not have.
-
-use std::{io::Write, sync::Arc};
+//! Loads a model into this process with the options of `dml predict`.
 
 use dml_compute::{
     Model, Registry,
-    metrics::Report,
-    model::{CategoryReport, OutputOptions, PredictError, Predictor},
-    table::{
-        self, ChunkSink, ChunkSpool, ERROR_COLUMN, ReadOptions, RowDecoder, RowErrors, TableError,
-        TableWriter, condense,
-    },
+    model::{PredictError, Predictor},
 };
 use dml_net::{
     Problem,
+    client::table_prediction::{LocalPredictor, PredictionModel},
     serving::onnx,
-    sql::FeatureSetVersion,
-    view::{DatasetDetails, DownloadOptions, Note, PredictOptions, TimeSpellings},
+    view::{Lineage, PredictOptions},
 };
 use program::onnx::OnnxArgs;
-use tokio::sync::mpsc;
 
-use crate::cli::{
-    args::PredictArgs, console::Console, error::CliError, prediction_output::RowWriter, progress,
-};
+use crate::cli::{connect::Session, console::Console, error::CliError, progress};
 
-/// Limits on the rows that are explained at a time: multiplications, which bound the time between two updates of the
-/// progress bar, and contributions.
-const SLICE_COST: u64 = 1 << 31;
-const SLICE_CELLS: usize = 1 << 20;
-const MIN_SLICE_ROWS: usize = 64;
-
-/// Number of predicted slices that may wait to be written.
-const QUEUED_SLICES: usize = 1;
-
-/// Decodes the rows of a dataset. Also returns the warnings.
-pub(crate) fn decode_rows(
-    decoder: &RowDecoder,
-    mut rows: ChunkSpool,
-) -> Result<(ChunkSpool, Vec<Note>), Problem> {
-    let mut spool = ChunkSpool::default();
-    let mut notes = Vec::new();
-    for chunk in rows.chunks() {
-        let decoded = decoder.decode_batch(&chunk?, spool.rows())?;
-        notes.extend(decoded.notes.into_iter().filter(|note| note.warning));
-        spool.push(decoded.rows).map_err(TableError::from)?;
-    }
-    Ok((spool, condense(notes)))
-}
-
-/// A model that is loaded with the options of `dml predict`.
-pub(crate) struct LocalPredictor {
-    predictor: Arc<Predictor<Box<Model>>>,
-    output: OutputOptions,
-    download: DownloadOptions,
-    slice_rows: usize,
+/// Fails if the model does not support `--interval`, `--threshold` or `--explain`.
+pub(crate) fn load(
+    model: Model,
+    registry: &Registry,
     options: PredictOptions,
+) -> Result<LocalPredictor, CliError> {
+    let predictor = Predictor::new(Box::new(model), registry);
+    Ok(LocalPredictor::new(predictor.map_err(PredictError::from).map_err(Problem::from)?, options)?)
 }
 
-impl LocalPredictor {
-    /// Fails if the model does not support `--interval`, `--threshold` or `--explain`.
-    pub(crate) fn new(model: Model, registry: &Registry, options: &PredictArgs) -> Result<Self, CliError> {
-        let predictor = Predictor::new(Box::new(model), registry);
-        Self::with_options(predictor.map_err(PredictError::from).map_err(Problem::from)?, options)
-    }
+/// Loads a tabular ONNX model in a child process, and prints its warnings.
+pub(crate) fn load_onnx(
+    console: &Console,
+    file: bytes::Bytes,
+    options: PredictOptions,
+) -> Result<LocalPredictor, CliError> {
+    let host = OnnxArgs::from_env().map_err(CliError::usage)?.options(None);
+    let (predictor, notes) = onnx::load_predictor(host, None, file)?;
+    console.notes(&notes);
+    Ok(LocalPredictor::new(predictor, options)?)
+}
 
-    /// Loads a tabular ONNX model in a child process, and prints its warnings.
-    pub(crate) fn onnx(
-        console: &Console,
-        file: bytes::Bytes,
-        options: &PredictArgs,
-    ) -> Result<Self, CliError> {
-        let host = OnnxArgs::from_env().map_err(CliError::usage)?.options(None);
-        let (predictor, notes) = onnx::load_predictor(host, None, file)?;
-        console.notes(&notes);
-        Self::with_options(predictor, options)
+/// Downloads a model, or all members of an ensemble training. Also returns its description.
+pub(crate) async fn download(
+    session: &Session<'_>,
+    model: &PredictionModel,
+    options: PredictOptions,
+) -> Result<(LocalPredictor, String), CliError> {
+    let view = &model.view;
+    let spinner = progress::spinner(session.console, "downloading the model".into());
+    if view.kind == Lineage::ONNX {
+        let file = session.client.download(&view.reference(), "onnx").await?;
+        drop(spinner);
+        return Ok((load_onnx(session.console, file, options)?, view.name.clone()));
     }
-
-    fn with_options(mut predictor: Predictor<Box<Model>>, args: &PredictArgs) -> Result<Self, CliError> {
-        let options = args.predict_options();
-        if let Some(coverage) = options.interval {
-            predictor.model().check_interval(coverage).map_err(Problem::from)?;
-        }
-        if let Some(threshold) = options.threshold {
-            predictor = predictor
-                .with_threshold(threshold, options.positive.as_deref())
-                .map_err(|error| Problem::unprocessable("bad-threshold", error.to_string()))?;
-        }
-        let mut output = OutputOptions::default();
-        output.explain = options.explain;
-        output.interval = options.interval;
-        let mut slice_rows = usize::MAX;
-        if options.explain {
-            let by_cost = SLICE_COST / predictor.explanation_cost().map_err(Problem::from)?.max(1);
-            let by_size = SLICE_CELLS / predictor.model().features.len().max(1);
-            slice_rows = by_size.min(by_cost as usize).max(MIN_SLICE_ROWS);
-        }
-        Ok(Self { predictor: predictor.into(), output, download: args.output.options(), slice_rows, options })
+    let download = async |reference: String| -> Result<Model, CliError> {
+        let bytes = session.client.download(&reference, "native").await?;
+        Model::from_bytes(&bytes).map_err(|error| CliError::failed(error.to_string()).hint("upgrade dml"))
+    };
+    if !model.is_ensemble {
+        let predictor = load(download(view.reference()).await?, session.registry(), options)?;
+        return Ok((predictor, view.name.clone()));
     }
-
-    pub(crate) fn model(&self) -> &Model {
-        self.predictor.model()
+    let ensemble = session.client.evaluate_ensemble(&model.name).await?;
+    let mut members = Vec::new();
+    for member in &ensemble.members {
+        members.push((download(member.model.to_string()).await?, member.weight));
     }
-
-    pub(crate) fn has_feature_set(&self) -> bool {
-        FeatureSetVersion::of_model(self.model()).is_some()
-    }
-
-    /// Returns the decoder for rows that have been through the model's feature set, if it has one.
-    pub(crate) fn decoder(&self, options: ReadOptions) -> RowDecoder {
-        RowDecoder::new(self.predictor.signature().clone(), options).with_bad_rows(self.options.bad_rows())
-    }
-
-    /// Decodes the rows of a stored dataset. Also returns the warnings.
-    pub(crate) fn decode(
-        &self,
-        rows: ChunkSpool,
-        dataset: &DatasetDetails,
-    ) -> Result<(ChunkSpool, Vec<Note>), Problem> {
-        let markers = &dataset.formats.missing;
-        let decoder =
-            self.decoder(ReadOptions::from_pairs(markers.iter().map(|marker| ("missing", marker)))?);
-        let (rows, mut notes) = decode_rows(&decoder, rows)?;
-        notes.extend(self.predictor.signature().stored_categories_warning(&dataset.notes));
-        Ok((rows, notes))
-    }
-
-    /// Returns the number of failed rows, unless they are too many.
-    pub(crate) fn count_failures(&self, rows: &mut ChunkSpool) -> Result<u64, Problem> {
-        let mut failed = 0;
-        let mut example = None;
-        for chunk in rows.chunks() {
-            let chunk = chunk?;
-            // All chunks have the same columns.
-            if chunk.column_by_name(ERROR_COLUMN).is_none() {
-                break;
-            }
-            let (_, errors) = RowErrors::split(&chunk);
-            failed += errors.failed() as u64;
-            example = example.or_else(|| errors.first().map(String::from));
-        }
-        self.options.failure_limit().check(failed, rows.rows(), &example.unwrap_or_default())?;
-        Ok(failed)
-    }
-
-    /// Checks that the rows have the model's features, and returns notes on their unseen categories.
-    pub(crate) fn check(&self, rows: &mut ChunkSpool) -> Result<Vec<Note>, Problem> {
-        let mut categories = CategoryReport::default();
-        for chunk in rows.chunks() {
-            let (chunk, _) = RowErrors::split(&chunk?);
-            let columns: Vec<&str> =
-                chunk.schema_ref().fields().iter().map(|field| field.name().as_str()).collect();
-            self.model().find_inputs(&columns)?;
-            self.predictor.check_categories(&chunk, &mut categories)?;
-        }
-        Ok(categories.notes())
-    }
-
-    /// Evaluates the model, with its threshold, on rows that contain the target.
-    pub(crate) fn evaluate(&self, rows: &mut ChunkSpool) -> Result<Report, PredictError> {
-        self.predictor.evaluate(rows.chunks().map(|chunk| Ok(chunk?)))
-    }
-
-    /// Predicts the rows and streams the results to `out`. If `evaluates` is set, also returns the result of
-    /// [`Self::evaluate`], unless that fails.
-    pub(crate) async fn write(
-        &self,
-        console: &Console,
-        mut rows: ChunkSpool,
-        spellings: &TimeSpellings,
-        evaluates: bool,
-        mut out: RowWriter<impl Write>,
-    ) -> Result<Option<Report>, CliError> {
-        let spellings = spellings.in_format(out.format());
-        let bar = progress::prediction(console, 0);
-        bar.set_length(rows.rows());
-        let has_failures = self.count_failures(&mut rows)? > 0;
-        let Self { output: options, slice_rows, .. } = *self;
-        let predictor = self.predictor.clone();
-        let (sender, mut slices) = mpsc::channel(QUEUED_SLICES);
-        // The next rows are predicted and evaluated while these are written.
-        let predict = move || -> Result<Option<Report>, Problem> {
-            let mut failure = None;
-            let predicted = rows.chunks().map(|chunk| -> Result<_, Problem> {
-                let chunk = chunk?;
-                let mut scored = None;
-                // A table without rows still yields its header.
-                for first in (0..chunk.num_rows().max(1)).step_by(slice_rows) {
-                    let slice = chunk.slice(first, slice_rows.min(chunk.num_rows() - first));
-                    let (valid, errors) = RowErrors::split(&slice);
-                    let scores = predictor.scores(&valid)?;
-                    let output = predictor.output(&valid, &scores, options)?;
-                    let output = if has_failures { errors.merge(&output) } else { output };
-                    sender
-                        .blocking_send((slice, output))
-                        .map_err(|_| Problem::internal("the output was closed"))?;
-                    scored = (chunk.num_rows() <= slice_rows).then_some((valid, scores));
-                }
-                Ok((chunk, scored))
-            });
-            let mut chunks =
-                predicted.map_while(|chunk| chunk.map_err(|error| failure = Some(error)).ok()).fuse();
-            // Sample weights are scaled by the first chunk, so an evaluation needs whole chunks.
-            let mut scored = chunks.by_ref().map(|(chunk, scored)| match scored {
-                Some(scored) => Ok(scored),
-                None => {
-                    let (valid, _) = RowErrors::split(&chunk);
-                    predictor.scores(&valid).map(|scores| (valid, scores))
-                }
-            });
-            let is_by_row = predictor.model().capabilities().has_independent_rows;
-            let report = (evaluates && is_by_row).then(|| predictor.model().evaluate_scored(&mut scored));
-            // An evaluation stops at its first error, such as an absent target.
-            chunks.for_each(drop);
-            if let Some(failure) = failure {
-                return Err(failure);
-            }
-            // A forecaster is also scored on the steps that have no row.
-            let forecast_report =
-                (evaluates && !is_by_row).then(|| predictor.evaluate(rows.chunks().map(|chunk| Ok(chunk?))));
-            Ok(report.or(forecast_report).and_then(Result::ok))
-        };
-        let predicting = tokio::task::spawn_blocking(predict);
-        let mut writer = TableWriter::new(out.format());
-        while let Some((slice, output)) = slices.recv().await {
-            let kept = table::prepend_columns(&[spellings.apply(&slice)], &self.download.keep, &output);
-            let mut output = kept.map_err(Problem::from)?;
-            if self.download.escape_formulas {
-                output = table::escape_formulas(&output);
-            }
-            let bytes = writer.write(&output).map_err(Problem::from)?;
-            bar.suspend(|| out.write_chunk(&bytes))?;
-            bar.inc(slice.num_rows() as u64);
-            // Let the command notice Ctrl-C.
-            tokio::task::yield_now().await;
-        }
-        // The channel also closes on an error, which must not complete the output.
-        let report = predicting.await.map_err(|error| CliError::failed(error.to_string()))??;
-        bar.finish_and_clear();
-        out.write_chunk(&writer.finish().map_err(Problem::from)?)?;
-        out.finish()?;
-        Ok(report)
-    }
+    let members: Vec<(&Model, f64)> = members.iter().map(|(member, weight)| (member, *weight)).collect();
+    let combined =
+        Model::ensemble(ensemble.method, &members).map_err(|error| CliError::input(error.to_string()))?;
+    let name = format!("{} of the {} models of {}", members.len(), ensemble.members_total, ensemble.name);
+    Ok((load(combined, session.registry(), options)?, name))
 }

@@ -15,6 +15,7 @@ use dml_compute::{
 };
 use dml_net::{
     Problem,
+    client::table_prediction::{PredictionModel, decode_rows},
     serving::onnx,
     sql::FeatureSetVersion,
     view::{Lineage, MetricComparison, ModelComparison, ModelView, Note},
@@ -26,10 +27,8 @@ use crate::cli::{
     connect::Session,
     console::{Console, number, right_aligned},
     error::CliError,
-    input,
-    local_prediction::decode_rows,
-    model_file,
-    predict::{download_rows, names_an_ensemble},
+    input, model_file,
+    predict::download_rows,
     progress,
 };
 
@@ -102,11 +101,12 @@ async fn in_process(
 
 async fn find_model(session: &Session<'_>, text: &str) -> Result<ModelView, CliError> {
     let model = session.client.model(text).await.map_err(|error| model_file::hint(text, error.into()))?;
-    if !model.is_registered() && names_an_ensemble(session, text, &model).await? {
+    let model = PredictionModel::new(&session.client, text, model).await?;
+    if model.is_ensemble {
         return Err(CliError::input(format!("'{text}' is an ensemble training"))
             .hint("register it, and compare that version"));
     }
-    Ok(model)
+    Ok(model.view)
 }
 
 /// Returns the ID of the table's dataset. A file is uploaded as this model reads it.

@@ -15,9 +15,7 @@ use crate::cli::{
     atomic_file::refuse_inside,
     console::Console,
     error::CliError,
-    input, leaderboard,
-    local_prediction::LocalPredictor,
-    model_file,
+    input, leaderboard, local_prediction, model_file,
     output::TableFile,
     prediction_output::{deliver, predicted_rows, suggest_keep, target_name},
     quick_build,
@@ -38,12 +36,12 @@ pub(crate) async fn run(
     let model_notes = std::mem::take(&mut imported.notes);
     console.notes(&model_notes);
     let predictor = if let Content::Onnx(file) = imported.content {
-        LocalPredictor::onnx(console, file.into(), options)?
+        local_prediction::load_onnx(console, file.into(), options.predict_options())?
     } else {
-        LocalPredictor::new(
+        local_prediction::load(
             imported.into_model().map_err(|error| CliError::input(error.to_string()))?,
             registry,
-            options,
+            options.predict_options(),
         )?
     };
     let model = predictor.model();
@@ -112,7 +110,10 @@ pub(crate) async fn run(
     // The target column is optional. If present, it is used for evaluation.
     let mut report = None;
     deliver(console, file, &metadata, async |out| {
-        report = predictor.write(console, chunks, &spellings, true, out).await?;
+        let download = options.output.options();
+        report = out
+            .fill(console, async |sink| predictor.write(chunks, &spellings, &download, true, sink).await)
+            .await?;
         Ok(())
     })
     .await?;

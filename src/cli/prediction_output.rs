@@ -3,8 +3,11 @@
 use std::io::{self, BufWriter, Write, stdout};
 
 use dml_compute::table::OutputFormat;
-use dml_net::view::PredictOptions;
-use http_body_util::BodyExt;
+use dml_net::{
+    client::table_prediction::{RowSink, TablePredictionError, copy},
+    view::PredictOptions,
+};
+use indicatif::ProgressBar;
 use serde_json::Value as Json;
 
 use crate::cli::{
@@ -13,6 +16,7 @@ use crate::cli::{
     console::{Console, count, counted},
     error::CliError,
     output::TableFile,
+    progress,
 };
 
 /// The encoding of predicted rows.
@@ -101,15 +105,7 @@ impl<W: Write> RowWriter<W> {
         Self { out: BufWriter::new(out), encoding, lines: 0, mid_line: false }
     }
 
-    /// Returns the format of the chunks that the writer takes.
-    pub(crate) fn format(&self) -> OutputFormat {
-        match self.encoding {
-            Encoding::File(format) => format,
-            Encoding::JsonArray => OutputFormat::NdJson,
-        }
-    }
-
-    pub(crate) fn write_chunk(&mut self, chunk: &[u8]) -> io::Result<()> {
+    fn write_chunk(&mut self, chunk: &[u8]) -> io::Result<()> {
         if self.encoding != Encoding::JsonArray {
             return self.out.write_all(chunk);
         }
@@ -125,23 +121,67 @@ impl<W: Write> RowWriter<W> {
         Ok(())
     }
 
-    /// Writes the whole body of a response, which has the [format](Self::format) of this writer.
-    pub(crate) async fn copy(mut self, mut body: axum::body::Body) -> Result<(), CliError> {
-        while let Some(frame) = body.frame().await {
-            let frame = frame
-                .map_err(|error| CliError::failed(format!("the result stream was interrupted: {error}")))?;
-            if let Ok(chunk) = frame.into_data() {
-                self.write_chunk(&chunk)?;
-            }
-        }
+    /// Writes the whole body of a response, which has the [format](RowSink::format) of this writer.
+    pub(crate) async fn copy(mut self, body: axum::body::Body) -> Result<(), CliError> {
+        copy(body, &mut self).await?;
         Ok(self.finish()?)
     }
 
-    pub(crate) fn finish(mut self) -> io::Result<()> {
+    /// Calls `write` with this writer as its sink, and then finishes the output.
+    pub(crate) async fn fill<T>(
+        self,
+        console: &Console,
+        write: impl AsyncFnOnce(&mut dyn RowSink) -> Result<T, TablePredictionError>,
+    ) -> Result<T, CliError> {
+        let mut sink = ProgressSink { console, out: self, bar: None };
+        let result = write(&mut sink).await?;
+        sink.bar.iter().for_each(ProgressBar::finish_and_clear);
+        sink.out.finish()?;
+        Ok(result)
+    }
+
+    fn finish(mut self) -> io::Result<()> {
         if self.encoding == Encoding::JsonArray {
             self.out.write_all(if self.lines == 0 { b"[]" } else { b"\n]" })?;
         }
         self.out.flush()
+    }
+}
+
+impl<W: Write> RowSink for RowWriter<W> {
+    fn format(&self) -> OutputFormat {
+        match self.encoding {
+            Encoding::File(format) => format,
+            Encoding::JsonArray => OutputFormat::NdJson,
+        }
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.write_chunk(bytes)
+    }
+}
+
+/// A writer with a bar, which appears only for rows that are predicted while they are written.
+struct ProgressSink<'a, W: Write> {
+    console: &'a Console,
+    out: RowWriter<W>,
+    bar: Option<ProgressBar>,
+}
+
+impl<W: Write> RowSink for ProgressSink<'_, W> {
+    fn format(&self) -> OutputFormat {
+        self.out.format()
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        match &self.bar {
+            Some(bar) => bar.suspend(|| self.out.write_chunk(bytes)),
+            None => self.out.write_chunk(bytes),
+        }
+    }
+
+    fn set_progress(&mut self, written: u64, rows: u64) {
+        self.bar.get_or_insert_with(|| progress::prediction(self.console, rows)).set_position(written);
     }
 }
 

@@ -52,10 +52,10 @@ pub(crate) fn push(console: &Console, models: usize) -> ProgressBar {
     bar
 }
 
-/// Returns a bar that counts a prediction's work units.
-pub(crate) fn prediction(console: &Console, units: u32) -> ProgressBar {
-    let bar = bar(console, "predicting {bar:30} {percent}% {eta} left");
-    bar.set_length(units.into());
+/// Returns a bar that counts a prediction's work units or rows.
+pub(crate) fn prediction(console: &Console, length: u64) -> ProgressBar {
+    let bar = bar(console, "predicting {bar:30} {percent}% {eta} left{prefix}");
+    bar.set_length(length);
     bar
 }
 

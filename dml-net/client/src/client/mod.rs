@@ -31,6 +31,8 @@ mod request;
 mod scheduling;
 mod sources;
 mod space;
+#[doc(hidden)]
+pub mod table_prediction;
 mod tables;
 mod time_limit;
 mod train_file;

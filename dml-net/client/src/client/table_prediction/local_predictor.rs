@@ -1,0 +1,220 @@
+//! Predicts, checks and evaluates rows in this process.
+
+use std::sync::Arc;
+
+use dml_compute::{
+    Model,
+    metrics::Report,
+    model::{CategoryReport, OutputOptions, PredictError, Predictor},
+    table::{
+        self, ChunkSink, ChunkSpool, ERROR_COLUMN, ReadOptions, RowDecoder, RowErrors, TableError,
+        TableWriter, condense,
+    },
+};
+use dml_net_protocol::{
+    problem::Problem,
+    view::{DatasetDetails, DownloadOptions, Note, PredictOptions, TimeSpellings},
+};
+use dml_net_sql::FeatureSetVersion;
+use tokio::sync::mpsc;
+
+use super::{RowSink, TablePredictionError};
+
+/// Limits on the rows that are explained at a time: multiplications, which bound the time between two updates of the
+/// progress bar, and contributions.
+const SLICE_COST: u64 = 1 << 31;
+const SLICE_CELLS: usize = 1 << 20;
+const MIN_SLICE_ROWS: usize = 64;
+
+/// Number of predicted slices that may wait to be written.
+const QUEUED_SLICES: usize = 1;
+
+/// Decodes the rows of a dataset. Also returns the warnings.
+pub fn decode_rows(decoder: &RowDecoder, mut rows: ChunkSpool) -> Result<(ChunkSpool, Vec<Note>), Problem> {
+    let mut spool = ChunkSpool::default();
+    let mut notes = Vec::new();
+    for chunk in rows.chunks() {
+        let decoded = decoder.decode_batch(&chunk?, spool.rows())?;
+        notes.extend(decoded.notes.into_iter().filter(|note| note.warning));
+        spool.push(decoded.rows).map_err(TableError::from)?;
+    }
+    Ok((spool, condense(notes)))
+}
+
+/// A model that is loaded with the options of a prediction.
+pub struct LocalPredictor {
+    predictor: Arc<Predictor<Box<Model>>>,
+    output: OutputOptions,
+    slice_rows: usize,
+    options: PredictOptions,
+}
+
+impl LocalPredictor {
+    /// Fails if the model does not support the interval, the threshold or the explanations of `options`.
+    pub fn new(mut predictor: Predictor<Box<Model>>, options: PredictOptions) -> Result<Self, Problem> {
+        if let Some(coverage) = options.interval {
+            predictor.model().check_interval(coverage)?;
+        }
+        if let Some(threshold) = options.threshold {
+            predictor = predictor
+                .with_threshold(threshold, options.positive.as_deref())
+                .map_err(|error| Problem::unprocessable("bad-threshold", error.to_string()))?;
+        }
+        let mut output = OutputOptions::default();
+        output.explain = options.explain;
+        output.interval = options.interval;
+        let mut slice_rows = usize::MAX;
+        if options.explain {
+            let by_cost = SLICE_COST / predictor.explanation_cost()?.max(1);
+            let by_size = SLICE_CELLS / predictor.model().features.len().max(1);
+            slice_rows = by_size.min(by_cost as usize).max(MIN_SLICE_ROWS);
+        }
+        Ok(Self { predictor: predictor.into(), output, slice_rows, options })
+    }
+
+    /// Returns the model.
+    pub fn model(&self) -> &Model {
+        self.predictor.model()
+    }
+
+    pub(super) fn has_feature_set(&self) -> bool {
+        FeatureSetVersion::of_model(self.model()).is_some()
+    }
+
+    /// Returns the decoder for rows that have been through the model's feature set, if it has one.
+    pub fn decoder(&self, options: ReadOptions) -> RowDecoder {
+        RowDecoder::new(self.predictor.signature().clone(), options).with_bad_rows(self.options.bad_rows())
+    }
+
+    /// Decodes the rows of a stored dataset. Also returns the warnings.
+    pub(super) fn decode(
+        &self,
+        rows: ChunkSpool,
+        dataset: &DatasetDetails,
+    ) -> Result<(ChunkSpool, Vec<Note>), Problem> {
+        let markers = &dataset.formats.missing;
+        let decoder =
+            self.decoder(ReadOptions::from_pairs(markers.iter().map(|marker| ("missing", marker)))?);
+        let (rows, mut notes) = decode_rows(&decoder, rows)?;
+        notes.extend(self.predictor.signature().stored_categories_warning(&dataset.notes));
+        Ok((rows, notes))
+    }
+
+    /// Returns the number of failed rows, unless they are too many.
+    pub fn count_failures(&self, rows: &mut ChunkSpool) -> Result<u64, Problem> {
+        let mut failed = 0;
+        let mut example = None;
+        for chunk in rows.chunks() {
+            let chunk = chunk?;
+            // All chunks have the same columns.
+            if chunk.column_by_name(ERROR_COLUMN).is_none() {
+                break;
+            }
+            let (_, errors) = RowErrors::split(&chunk);
+            failed += errors.failed() as u64;
+            example = example.or_else(|| errors.first().map(String::from));
+        }
+        self.options.failure_limit().check(failed, rows.rows(), &example.unwrap_or_default())?;
+        Ok(failed)
+    }
+
+    /// Checks that the rows have the model's features, and returns notes on their unseen categories.
+    pub fn check(&self, rows: &mut ChunkSpool) -> Result<Vec<Note>, Problem> {
+        let mut categories = CategoryReport::default();
+        for chunk in rows.chunks() {
+            let (chunk, _) = RowErrors::split(&chunk?);
+            let columns: Vec<&str> =
+                chunk.schema_ref().fields().iter().map(|field| field.name().as_str()).collect();
+            self.model().find_inputs(&columns)?;
+            self.predictor.check_categories(&chunk, &mut categories)?;
+        }
+        Ok(categories.notes())
+    }
+
+    /// Evaluates the model, with its threshold, on rows that contain the target.
+    pub(super) fn evaluate(&self, rows: &mut ChunkSpool) -> Result<Report, PredictError> {
+        self.predictor.evaluate(rows.chunks().map(|chunk| Ok(chunk?)))
+    }
+
+    /// Predicts the rows and streams the results to `sink`. If `evaluates` is set, also returns the scores, unless
+    /// the evaluation fails.
+    pub async fn write(
+        &self,
+        mut rows: ChunkSpool,
+        spellings: &TimeSpellings,
+        download: &DownloadOptions,
+        evaluates: bool,
+        sink: &mut dyn RowSink,
+    ) -> Result<Option<Report>, TablePredictionError> {
+        let spellings = spellings.in_format(sink.format());
+        let total = rows.rows();
+        sink.set_progress(0, total);
+        let has_failures = self.count_failures(&mut rows)? > 0;
+        let Self { output: options, slice_rows, .. } = *self;
+        let predictor = self.predictor.clone();
+        let (sender, mut slices) = mpsc::channel(QUEUED_SLICES);
+        // The next rows are predicted and evaluated while these are written.
+        let predict = move || -> Result<Option<Report>, Problem> {
+            let mut failure = None;
+            let predicted = rows.chunks().map(|chunk| -> Result<_, Problem> {
+                let chunk = chunk?;
+                let mut scored = None;
+                // A table without rows still yields its header.
+                for first in (0..chunk.num_rows().max(1)).step_by(slice_rows) {
+                    let slice = chunk.slice(first, slice_rows.min(chunk.num_rows() - first));
+                    let (valid, errors) = RowErrors::split(&slice);
+                    let scores = predictor.scores(&valid)?;
+                    let output = predictor.output(&valid, &scores, options)?;
+                    let output = if has_failures { errors.merge(&output) } else { output };
+                    sender
+                        .blocking_send((slice, output))
+                        .map_err(|_| Problem::internal("the output was closed"))?;
+                    scored = (chunk.num_rows() <= slice_rows).then_some((valid, scores));
+                }
+                Ok((chunk, scored))
+            });
+            let mut chunks =
+                predicted.map_while(|chunk| chunk.map_err(|error| failure = Some(error)).ok()).fuse();
+            // Sample weights are scaled by the first chunk, so an evaluation needs whole chunks.
+            let mut scored = chunks.by_ref().map(|(chunk, scored)| match scored {
+                Some(scored) => Ok(scored),
+                None => {
+                    let (valid, _) = RowErrors::split(&chunk);
+                    predictor.scores(&valid).map(|scores| (valid, scores))
+                }
+            });
+            let is_by_row = predictor.model().capabilities().has_independent_rows;
+            let report = (evaluates && is_by_row).then(|| predictor.model().evaluate_scored(&mut scored));
+            // An evaluation stops at its first error, such as an absent target.
+            chunks.for_each(drop);
+            if let Some(failure) = failure {
+                return Err(failure);
+            }
+            // A forecaster is also scored on the steps that have no row.
+            let forecast_report =
+                (evaluates && !is_by_row).then(|| predictor.evaluate(rows.chunks().map(|chunk| Ok(chunk?))));
+            Ok(report.or(forecast_report).and_then(Result::ok))
+        };
+        let predicting = tokio::task::spawn_blocking(predict);
+        let mut writer = TableWriter::new(sink.format());
+        let mut written = 0;
+        while let Some((slice, output)) = slices.recv().await {
+            let kept = table::prepend_columns(&[spellings.apply(&slice)], &download.keep, &output);
+            let mut output = kept.map_err(Problem::from)?;
+            if download.escape_formulas {
+                output = table::escape_formulas(&output);
+            }
+            let bytes = writer.write(&output).map_err(Problem::from)?;
+            sink.write(&bytes)?;
+            written += slice.num_rows() as u64;
+            sink.set_progress(written, total);
+            // Let the caller notice Ctrl-C.
+            tokio::task::yield_now().await;
+        }
+        // The channel also closes on an error, which must not complete the output.
+        let report =
+            predicting.await.map_err(|error| TablePredictionError::Interrupted(error.to_string()))??;
+        sink.write(&writer.finish().map_err(Problem::from)?)?;
+        Ok(report)
+    }
+}
