@@ -98,7 +98,9 @@ def main():
     values = {"table": of_table(program, table)} if table else {name: of_function(name) for name in FUNCTIONS}
     columns = {
         "DML tpe": dml_finds(program, "tpe", trials, 1, seeds, table),
-        "DML tpe, 4 at a time": dml_finds(program, "tpe", trials, 4, seeds, table),
+        "DML tpe, window of 4": dml_finds(program, "tpe", trials, 4, seeds, table),
+        "DML tpe, window of 12": dml_finds(program, "tpe", trials, 12, seeds, table),
+        "DML tpe, batches of 4": dml_finds(program, "tpe_batches", trials, 4, seeds, table),
         "DML random": dml_finds(program, "random", trials, 1, seeds, table),
         "Optuna tpe": {n: [optuna_finds(value, trials, s) for s in range(seeds)] for n, value in values.items()},
     }

@@ -3,6 +3,8 @@
 //! Each work unit of a round is a deterministic function `unit(job, round, index, state) -> partial`. A reduce step,
 //! `fold(state, partials in index order) -> state`, ends the round. The partitioning of a job depends only on the data
 //! and the spec. The exception is the number of row shards, which never changes a result.
+//!
+//! The units of a round are independent, except that a study's trial may also read the results of earlier trials.
 
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
 use core::cmp::{Ordering, Reverse};

@@ -1,8 +1,8 @@
 //! Studies: hyperparameter searches.
 //!
-//! The trials are the work units of a single job, one batch per round. The reduce step sees all scores so far and
-//! chooses the next trials from those alone. The trials are therefore the same on any number of workers, and on both
-//! sides of a partition.
+//! The trials are the work units of a single job. Each is chosen from the scores of a fixed set of earlier trials: those
+//! of the earlier rounds, or those before its [window](StudySpec::window). The trials are therefore the same on any
+//! number of workers, in any order of completion, and on both sides of a partition.
 
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
 
@@ -95,12 +95,15 @@ pub struct StudySpec {
     pub metric: String,
     /// Number of best trials that are trained as final models.
     pub keep: u32,
-    /// The partitioning of the trials into rounds.
+    /// The partitioning of the trials into rounds. For TPE, `units` is the number of trials that can run at once.
     pub search: Plan,
 }
 
 /// The role of the job that runs the trials.
 const SEARCH: &str = "search";
+
+/// Maximum number of trials in a round of a search with a window. An assignment lists the earlier results of its round.
+const MAX_WINDOWED_UNITS: u32 = 1_000;
 
 impl StudySpec {
     /// Returns the feature level that is needed to run the study's recipe.
@@ -116,6 +119,25 @@ impl StudySpec {
     /// Returns the recipe of the trials, or `None` for version 1.
     pub fn recipe(&self) -> Option<Recipe> {
         Recipe::from_params(&self.spaces.first()?.fixed)
+    }
+
+    /// Returns the size of the sliding window, if the search has one. Trial `n` then depends only on the scores of the
+    /// trials up to `n - window`, and starts as soon as those have finished.
+    #[doc(hidden)]
+    pub fn window(&self) -> Option<u32> {
+        let has_window =
+            self.strategy == Strategy::Tpe && self.spaces.first()?.fixed.rules().has_trial_window;
+        has_window.then_some(self.search.units.max(1))
+    }
+
+    /// Returns the plan of the job that runs the trials. The end of a round is a barrier, so a window gets as few as possible.
+    fn search_plan(&self) -> Plan {
+        if self.window().is_none_or(|window| window == 1) {
+            return self.search;
+        }
+        let trials = self.trials.max(1);
+        let rounds = trials.div_ceil(MAX_WINDOWED_UNITS);
+        Plan { rounds, units: trials.div_ceil(rounds), fold: true }
     }
 
     /// Returns the ID of the job that decides which columns are used, if there is one.
@@ -138,9 +160,38 @@ impl StudySpec {
             prepared.push(missing.prepare(&self.training, recipe.as_ref(), s, split));
         }
         if let Some(prepared) = prepared.into_iter().collect::<Option<Vec<_>>>() {
-            missing.require(SEARCH.into(), self.search, || Work::Search { study: self.clone(), prepared });
+            missing.require(SEARCH.into(), self.search_plan(), || Work::Search {
+                study: self.clone(),
+                prepared,
+            });
         }
         missing.jobs
+    }
+}
+
+impl JobSpec {
+    /// Returns the [window](StudySpec::window) of a search whose work units are trials.
+    pub(crate) fn window(&self) -> Option<u32> {
+        let Work::Search { study, .. } = &self.work else { return None };
+        study.window().filter(|_| !self.is_sharded_search())
+    }
+
+    /// Returns the partial results that a unit depends on, out of the `finished` ones of its round.
+    pub(crate) fn unit_inputs(&self, unit: u32, finished: &BTreeMap<u32, Digest>) -> BTreeMap<u32, Digest> {
+        let Some(last) = self.window().and_then(|window| unit.checked_sub(window)) else {
+            return BTreeMap::new();
+        };
+        finished.range(..=last).map(|(unit, partial)| (*unit, *partial)).collect()
+    }
+}
+
+impl Job {
+    /// Returns the index of the first unit of the current round that has to wait for others, or else the number of units.
+    pub(crate) fn window_end(&self) -> u32 {
+        let units = self.spec.plan.units;
+        let Some(window) = self.spec.window() else { return units };
+        let first_unfinished = (0..units).find(|unit| !self.progress.units.contains_key(unit));
+        first_unfinished.map_or(units, |first| first.saturating_add(window).min(units))
     }
 }
 

@@ -218,7 +218,7 @@ impl TrainingSpec {
             return [prepare, alloc::vec![self.model_id(training, model)], selection.collect()];
         }
         let fit = splits.map(|split| training.child(&Self::fit_role(model, split)));
-        let fit = self.trial_ids(training, model).into_iter().chain(fit);
+        let fit = self.trial_ids(training, model).into_iter().chain(self.early_refit_id(training)).chain(fit);
         let evaluation = self.is_validated().then(|| self.evaluation_id(training, model));
         let evaluate = evaluation.into_iter().chain(selection);
         [prepare, fit.collect(), evaluate.collect()]

@@ -172,6 +172,25 @@ async fn cancelling_or_deleting_a_study_stops_its_trials() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn tpe_runs_a_window_of_trials_at_once_and_each_trial_once() {
+    let fixture = Fixture::new().await;
+    fixture.add_worker("w", 16, &[], None).await;
+    let study = json!({
+        "dataset": "penguins", "target": "body_mass_g", "trials": 30, "validation": { "holdout": 0.2 },
+        "models": [{ "kind": "gated", "space": { "peak_mib": Vec::from_iter(0..30) } }],
+    });
+    let study: NewStudy = serde_json::from_value(study).unwrap();
+    let id = fixture.client.tune(&study).await.unwrap().id.to_string();
+    fixture.until_running(12).await;
+    fixture.gate.is_open.store(true, SeqCst);
+    let study = fixture.client.study(&id, TIMEOUT).await.unwrap();
+    assert_eq!((study.state, study.done, study.failed), (State::Succeeded, 30, 0));
+    fixture.finish(&study.training.unwrap().to_string()).await;
+    assert_eq!(fixture.gate.most_running.load(SeqCst), 12);
+    assert_eq!(fixture.gate.started.load(SeqCst), 32, "the trials, the final evaluation and the refit");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_worker_stays_busy_until_cancelled_work_has_stopped() {
     let fixture = Fixture::new().await;
     fixture.gate.ignores_interrupts.store(true, SeqCst);

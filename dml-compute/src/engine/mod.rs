@@ -232,7 +232,7 @@ impl Engine {
             }
             JobKind::Search { study, prepared, .. } => {
                 let search = StudyRunner { engine: self, study, prepared, dataset: &dataset, inputs };
-                Ok(search.unit(&job.plan, round, index, &decode_history(state)?)?.to_bytes())
+                Ok(search.unit(&job.plan, round, index, decode_history(state)?)?.to_bytes())
             }
             JobKind::Predict { model, .. } => {
                 let model = Model::from_bytes(&inputs.blob(model)?)?;
@@ -393,6 +393,17 @@ impl Engine {
                 Work::Prepare { .. } => {
                     let results: Vec<_> = units.into_par_iter().with_max_len(1).map(unit).collect();
                     results.into_iter().collect::<Result<_, _>>()?
+                }
+                Work::Search { ref study, .. } if study.window().is_some() && !job.is_sharded_search() => {
+                    let mut known = state.clone();
+                    let mut partials = Vec::new();
+                    for index in units {
+                        let partial = self.unit(job, round, index, known.as_deref(), inputs)?;
+                        after_unit()?;
+                        known = Some(Self::trial_state(known.as_deref(), &[&partial])?);
+                        partials.push(partial);
+                    }
+                    partials
                 }
                 Work::Fit { .. } | Work::Evaluate { .. } | Work::Search { .. } | Work::Predict { .. } => {
                     let observed =

@@ -12,7 +12,9 @@ use dml_core::{
     recipe::RESERVED_FRACTION,
 };
 
-use super::{Engine, Inputs, RoundOutcome, evaluation::evaluate::Evaluator, fit::finish_model, shape};
+use super::{
+    Engine, Inputs, RoundOutcome, decode_history, evaluation::evaluate::Evaluator, fit::finish_model, shape,
+};
 use crate::{
     error::WorkError,
     learner::{Reduced, Shape},
@@ -52,12 +54,23 @@ impl StudyRunner<'_> {
         plan: &Plan,
         round: u32,
         index: u32,
-        history: &History,
+        mut history: History,
     ) -> Result<History, WorkError> {
         let shape = shape(self.dataset, &self.study.training.problem);
+        // A scheduler that does not know of the window passes only the earlier rounds. That costs time, but changes no result.
+        let inputs = self.study.window().map_or(0, |window| (index + 1).saturating_sub(window));
+        for earlier in 0..inputs {
+            let number = round.saturating_mul(plan.units).saturating_add(earlier);
+            if history.trials.binary_search_by_key(&number, |trial| trial.number).is_err()
+                && let Some(suggestion) = search::suggest(self.study, &history.trials, number, 1).pop()
+            {
+                history.add(self.trial(round, &shape, suggestion, None, &history, &[])?);
+            }
+        }
+
         let mut done = History::default();
-        for (suggestion, previous) in assigned_trials(self.study, plan, round, index, history) {
-            done.add(self.trial(round, &shape, suggestion, previous, history, &[])?);
+        for (suggestion, previous) in assigned_trials(self.study, plan, round, index, &history) {
+            done.add(self.trial(round, &shape, suggestion, previous, &history, &[])?);
         }
         Ok(done)
     }
@@ -73,7 +86,7 @@ impl StudyRunner<'_> {
         history: &History,
         sharded: &[FitOutcome],
     ) -> Result<History, WorkError> {
-        let mut trial = new_trial(self.study, suggestion);
+        let mut trial = Trial::pending(self.study, suggestion);
         let states = history.states.get(&trial.number);
         let mut done = History::default();
         if let Some(previous) = previous.filter(|_| states.is_none()) {
@@ -232,8 +245,9 @@ fn assigned_trials<'h>(
         // A TPE suggestion depends on the earlier suggestions of the same round.
         Strategy::Tpe => {
             let number = first.saturating_add(index);
-            // A continuous space never repeats a suggestion, so the earlier ones need not be replayed.
-            let from = if search::is_continuous(&study.spaces) { number } else { first };
+            // A continuous space never repeats a suggestion, so the earlier ones need not be replayed. A window replays its own.
+            let needs_replay = study.window().is_none() && !search::is_continuous(&study.spaces);
+            let from = if needs_replay { first } else { number };
             let suggestions = search::suggest(study, &history.trials, from, number - from + 1);
             let assigned = suggestions.into_iter().filter(|suggestion| suggestion.number == first + index);
             return assigned.map(|suggestion| (suggestion, None)).collect();
@@ -272,23 +286,9 @@ pub(super) fn abandon_unit(
     history: &History,
 ) -> History {
     let trials = assigned_trials(study, plan, round, index, history).into_iter();
-    let failed = |(suggestion, _)| Trial { error: Some(ABANDONED.into()), ..new_trial(study, suggestion) };
+    let failed =
+        |(suggestion, _)| Trial { error: Some(ABANDONED.into()), ..Trial::pending(study, suggestion) };
     History { trials: trials.map(failed).collect(), ..History::default() }
-}
-
-fn new_trial(study: &StudySpec, suggestion: Suggestion) -> Trial {
-    let Suggestion { number, space, params } = suggestion;
-    Trial {
-        number,
-        space,
-        kind: study.spaces[space as usize].kind.clone(),
-        params,
-        score: None,
-        metrics: Default::default(),
-        rounds: 0,
-        of_rounds: 1,
-        error: None,
-    }
 }
 
 /// Merges a round's trials into the history, and keeps the states of those promoted to the next rung.
@@ -314,6 +314,16 @@ pub(super) fn reduce(
 }
 
 impl Engine {
+    /// Returns the state from which a trial starts: that of its round, with the `partials` of the trials that it depends on.
+    #[doc(hidden)]
+    pub fn trial_state(state: Option<&[u8]>, partials: &[impl AsRef<[u8]>]) -> Result<Vec<u8>, WorkError> {
+        let mut history = decode_history(state)?;
+        for partial in partials {
+            history.add(History::from_bytes(partial.as_ref())?);
+        }
+        Ok(history.to_bytes())
+    }
+
     /// Returns the training of a finished study's best trials, or `None` if all trials failed.
     pub fn best_training(
         &self,

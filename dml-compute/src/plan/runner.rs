@@ -148,6 +148,9 @@ fn job_weights(spec: &TrainingSpec, id: Digest) -> BTreeMap<Digest, f64> {
         let fits = (0..spec.splits().len()).map(|split| TrainingSpec::fit_id(id, model, split));
         weights.extend(fits.map(|job| (job, FIT_WEIGHT)));
     }
+    if let Some(refit) = spec.early_refit_id(id) {
+        weights.extend([(refit, FIT_WEIGHT), (spec.model_id(id, 0), 1.0)]);
+    }
     weights
 }
 

@@ -41,7 +41,10 @@ const MAX_VALUES: usize = 1_000;
 /// Default number of trials.
 const DEFAULT_TRIALS: u32 = 50;
 
-/// Default number of trials per round for TPE.
+/// Default number of TPE trials that can run at once. Twelve keep eight workers busy although trials differ in length, and
+/// a larger window would leave 50 trials too few scores to learn from.
+const DEFAULT_WINDOW: u32 = 12;
+/// The same for a recipe that runs them in batches.
 const DEFAULT_BATCH: u32 = 4;
 /// Default reduction factor for successive halving: one in this many trials advances.
 const DEFAULT_REDUCTION: u32 = 4;
@@ -234,7 +237,9 @@ fn build_spec(
         }
     };
     let trials = check_bounds("trials", trials, (1, MAX_TRIALS))?;
-    let batch = check_bounds("batch", new.batch.unwrap_or(DEFAULT_BATCH), (1, MAX_UNITS_PER_ROUND))?;
+    let has_window = recipe.as_ref().is_some_and(|recipe| recipe.rules().has_trial_window);
+    let default_batch = if has_window { DEFAULT_WINDOW } else { DEFAULT_BATCH };
+    let batch = check_bounds("batch", new.batch.unwrap_or(default_batch), (1, MAX_UNITS_PER_ROUND))?;
     let reduction = check_bounds("reduction", new.reduction.unwrap_or(DEFAULT_REDUCTION), (2, 1_000))?;
     let keep = check_bounds("keep", new.keep.unwrap_or(1), (1, MAX_MODELS as u32))?;
     let ranked_by = match &recipe {

@@ -25,8 +25,8 @@ pub struct StudyRequest {
     /// space.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub trials: Option<u32>,
-    /// For `tpe`, the number of trials that are sampled together and can run in parallel. Defaults to 4. With
-    /// smaller batches, each trial benefits from more earlier results.
+    /// For `tpe`, the number of trials that can run at once. Defaults to 12, or to 4 before recipe 5. With
+    /// fewer, each trial benefits from more earlier results.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub batch: Option<u32>,
     /// For `halving`, the reduction factor: one in this many trials is promoted. Defaults to 4.
@@ -137,8 +137,8 @@ pub struct NewStudy {
     /// The validation method. Defaults to cross-validation for a small table, and otherwise to a 20% holdout.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub validation: Option<NewValidation>,
-    /// For `tpe`, the number of trials that are sampled together and can run in parallel. Defaults to 4. With
-    /// smaller batches, each trial benefits from more earlier results.
+    /// For `tpe`, the number of trials that can run at once. Defaults to 12, or to 4 before recipe 5. With
+    /// fewer, each trial benefits from more earlier results.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub batch: Option<u32>,
     /// For `halving`, the reduction factor: one in this many trials is promoted. Defaults to 4.

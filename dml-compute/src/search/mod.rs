@@ -1,5 +1,5 @@
 //! Hyperparameter search: trial suggestion and trial history. [`suggest`] depends only on the study and the
-//! trials of earlier rounds, so every worker computes the same suggestions.
+//! trials that it is given, so every worker computes the same suggestions.
 
 use std::{
     cmp::Ordering,
@@ -27,8 +27,13 @@ pub use importance::importance;
 pub use report::table;
 pub use space::{is_continuous, size};
 
-/// Number of Latin hypercube trials that run before [`Strategy::Tpe`] starts to model the results.
+/// Number of Latin hypercube trials that run before [`Strategy::Tpe`] starts to model the results. A large window has more.
 pub const STARTUP_TRIALS: u32 = 10;
+/// Number of scores from which TPE models the results in a large window. Waiting for more would cost more trials than it gains.
+const MIN_SCORES_IN_WINDOW: u32 = 4;
+/// Number of trials from which TPE ignores the pending ones in a continuous space. They are then too few to matter, and
+/// costly to compute again.
+const MAX_TRIALS_WITH_PENDING: u32 = 200;
 
 /// One evaluated hyperparameter configuration and its result.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -66,6 +71,22 @@ pub struct Suggestion {
 }
 
 impl Trial {
+    /// Creates a trial that has no result yet.
+    pub(crate) fn pending(spec: &StudySpec, suggestion: Suggestion) -> Self {
+        let Suggestion { number, space, params } = suggestion;
+        Self {
+            number,
+            space,
+            kind: spec.spaces[space as usize].kind.clone(),
+            params,
+            score: None,
+            metrics: BTreeMap::new(),
+            rounds: 0,
+            of_rounds: 1,
+            error: None,
+        }
+    }
+
     /// Returns the trial's ID, a digest of the study ID, search space and hyperparameters.
     pub fn id(&self, study: Digest) -> Digest {
         trial_id(study, self.space, &self.params)
@@ -152,6 +173,8 @@ const TPE_STREAM: u64 = 13;
 
 /// Suggests up to `count` trials numbered from `first`, given the trials `done` in earlier rounds. Returns
 /// fewer when the trial budget or the search space is exhausted.
+///
+/// From recipe 5, TPE ignores the scores of the `spec.search.units - 1` trials before each, which may still be running.
 pub fn suggest(spec: &StudySpec, done: &[Trial], first: u32, count: u32) -> Vec<Suggestion> {
     let seed = spec.training.seed;
     let numbers = first..spec.trials.min(first.saturating_add(count));
@@ -161,7 +184,14 @@ pub fn suggest(spec: &StudySpec, done: &[Trial], first: u32, count: u32) -> Vec<
             let all = numbers.filter(|n| size.is_none_or(|size| u64::from(*n) < size));
             all.filter_map(|n| space::grid_point(spec, n, u64::from(n))).collect()
         }
-        (Strategy::Tpe, _) => suggest_tpe(spec, done, numbers),
+        (Strategy::Tpe, _) => match spec.window() {
+            Some(window) => numbers.filter_map(|n| suggest_in_window(spec, done, window, n)).collect(),
+            None => {
+                let has_startup = done.len() >= STARTUP_TRIALS as usize;
+                let estimator = has_startup.then(|| tpe::ParzenEstimator::new(spec, done, &[]));
+                suggest_tpe(spec, done, estimator, STARTUP_TRIALS, numbers)
+            }
+        },
         // A finite space is sampled without replacement.
         (Strategy::Random | Strategy::LatinHypercube | Strategy::Halving, Some(size))
             if size <= spec.trials.into() =>
@@ -222,17 +252,51 @@ fn suggest_distinct(spec: &StudySpec, size: u64, numbers: Range<u32>) -> Vec<Sug
 const TPE_ATTEMPTS: u64 = 16;
 const RANDOM_ATTEMPTS: u64 = 64;
 
-fn suggest_tpe(spec: &StudySpec, done: &[Trial], numbers: Range<u32>) -> Vec<Suggestion> {
+/// Suggests trial `number` from the scores of the trials before its window.
+///
+/// The trials within the window may be running, so their suggestions are computed again, each from the scores that it saw.
+fn suggest_in_window(spec: &StudySpec, done: &[Trial], window: u32, number: u32) -> Option<Suggestion> {
+    let startup = STARTUP_TRIALS.max(window.saturating_add(MIN_SCORES_IN_WINDOW - 1).min(spec.trials));
+    let is_scored_for = |n: u32, trial: &Trial| trial.number.saturating_add(window) <= n;
+    let mut trials = Vec::from_iter(done.iter().filter(|trial| is_scored_for(number, trial)).cloned());
+    trials.shared_sort_by_key(|trial| trial.number);
+    let suggest_one = |n: u32, trials: &[Trial]| {
+        let (scored, pending) = trials.split_at(trials.partition_point(|trial| is_scored_for(n, trial)));
+        let without_score = |trial: &Trial| Trial { score: None, metrics: BTreeMap::new(), ..trial.clone() };
+        let pending = Vec::from_iter(pending.iter().map(without_score));
+        let estimator =
+            (n >= startup && !scored.is_empty()).then(|| tpe::ParzenEstimator::new(spec, scored, &pending));
+        suggest_tpe(spec, trials, estimator, startup, n..n + 1).pop()
+    };
+
+    let needs_pending = !is_continuous(&spec.spaces) || (startup..MAX_TRIALS_WITH_PENDING).contains(&number);
+    if needs_pending {
+        for n in trials.last().map_or(0, |trial| trial.number + 1)..number {
+            let suggestion = suggest_one(n, &trials)?;
+            trials.push(Trial::pending(spec, suggestion));
+        }
+    }
+    suggest_one(number, &trials)
+}
+
+/// Suggests trials that differ from the `earlier` ones. Without an estimator, the first `startup` trials form a Latin
+/// hypercube, and any others are random.
+fn suggest_tpe(
+    spec: &StudySpec,
+    earlier: &[Trial],
+    estimator: Option<tpe::ParzenEstimator>,
+    startup: u32,
+    numbers: Range<u32>,
+) -> Vec<Suggestion> {
     let study = spec.id();
-    let mut seen: BTreeSet<Digest> = done.iter().map(|trial| trial.id(study)).collect();
-    let estimator = (done.len() >= STARTUP_TRIALS as usize).then(|| tpe::ParzenEstimator::new(spec, done));
+    let mut seen: BTreeSet<Digest> = earlier.iter().map(|trial| trial.id(study)).collect();
     let mut suggestions = Vec::new();
     for n in numbers {
         let seed = rng::draw(rng::draw(spec.training.seed, TPE_STREAM), n.into());
         let modeled = estimator.iter().flat_map(|estimator| {
             (0..TPE_ATTEMPTS).map(move |attempt| estimator.suggest(n, rng::draw(seed, attempt)))
         });
-        let hypercube = (n < STARTUP_TRIALS).then(|| latin_hypercube_point(spec, n, STARTUP_TRIALS));
+        let hypercube = (n < startup).then(|| latin_hypercube_point(spec, n, startup));
         let sampled = (0..RANDOM_ATTEMPTS).map(|attempt| random(spec, n, attempt));
         let grid = (0..size(&spec.spaces).unwrap_or(0)).filter_map(|place| space::grid_point(spec, n, place));
         let is_new =

@@ -48,10 +48,13 @@ struct Density<'a> {
 }
 
 impl<'a> ParzenEstimator<'a> {
-    pub(super) fn new(spec: &'a StudySpec, done: &[Trial]) -> Self {
-        let history = History { trials: done.to_vec(), ..History::default() };
+    /// Estimates the densities. The `pending` trials have no score, and count as bad so that the next suggestion differs
+    /// from them (the "constant liar" of Ginsbourger, Le Riche, Carraro 2010, "Kriging is well-suited to parallelize
+    /// optimization").
+    pub(super) fn new(spec: &'a StudySpec, done: &[Trial], pending: &[Trial]) -> Self {
+        let history = History { trials: [done, pending].concat(), ..History::default() };
         let ranked = history.ranked(&spec.metric);
-        let good = (GOOD_FACTOR * (ranked.len() as f64).sqrt()).ceil() as usize;
+        let good = (GOOD_FACTOR * (done.len() as f64).sqrt()).ceil() as usize;
         let (good, others) = ranked.split_at(good.min(ranked.len()));
         let prior_weight = 1.0 / (ranked.len() as f64 + 1.0);
         let (min, max) = BANDWIDTH_BOUNDS;

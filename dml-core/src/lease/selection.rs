@@ -1,6 +1,6 @@
 //! Selection of the next work unit to lease. A search resumes where the previous one ended.
 
-use core::time::Duration;
+use core::{ops::Range, time::Duration};
 
 use super::{Leases, Slot, WorkUnit};
 use crate::{
@@ -27,7 +27,7 @@ impl SearchCursor {
 }
 
 impl Leases {
-    /// Returns a free work unit of a job, and whether another worker ran it last.
+    /// Returns a free work unit of a job, and whether another worker ran it last. Units from `end` on cannot start yet.
     ///
     /// In a sharded job, a worker gets its own previous units first, then unassigned ones, then those of
     /// other workers.
@@ -37,6 +37,7 @@ impl Leases {
         job: Digest,
         plan: &Plan,
         progress: &Progress,
+        end: u32,
         worker: &str,
     ) -> Option<(Slot, bool)> {
         let round = progress.round;
@@ -46,7 +47,7 @@ impl Leases {
         }
         let slot = |unit| Slot { job, round, piece: WorkUnit::Unit(unit) };
         let is_free = |unit: &u32| self.is_free(now, &slot(*unit));
-        let free_from = |start| unfinished_units(plan, progress, start).filter(is_free);
+        let free_from = |start| unfinished_units(progress, start..end).filter(is_free);
         let cursor = self.cursors.get(&job).copied().filter(|cursor| cursor.round == round);
         let mut cursor = cursor.unwrap_or(SearchCursor { round, ..SearchCursor::default() });
         // The cursor is only a hint, because a merge can replace the progress within a round. The search therefore wraps
@@ -54,11 +55,11 @@ impl Leases {
         cursor.free = free_from(cursor.free).chain(free_from(0)).next()?;
         let mut unit = cursor.free;
         if let Some(affinity) = self.affinity.get(&job) {
-            let is_unfinished = |unit: &u32| *unit < plan.units && !progress.units.contains_key(unit);
+            let is_unfinished = |unit: &u32| *unit < end && !progress.units.contains_key(unit);
             let mut preferred = affinity.units_of(worker, cursor.free).filter(is_unfinished).find(is_free);
             if preferred.is_none() {
                 preferred = free_from(cursor.unassigned).find(|unit| affinity.worker_of(*unit).is_none());
-                cursor.unassigned = preferred.unwrap_or(plan.units);
+                cursor.unassigned = preferred.unwrap_or(end);
             }
             unit = preferred.unwrap_or(unit);
         }
@@ -67,10 +68,10 @@ impl Leases {
     }
 }
 
-/// Returns the units from `start` onward that have no result.
-fn unfinished_units(plan: &Plan, progress: &Progress, start: u32) -> impl Iterator<Item = u32> {
-    let mut finished = progress.units.range(start..).map(|(unit, _)| *unit).peekable();
-    (start..plan.units).filter(move |unit| finished.next_if_eq(unit).is_none())
+/// Returns those of `units` that have no result.
+fn unfinished_units(progress: &Progress, units: Range<u32>) -> impl Iterator<Item = u32> {
+    let mut finished = progress.units.range(units.start..).map(|(unit, _)| *unit).peekable();
+    units.filter(move |unit| finished.next_if_eq(unit).is_none())
 }
 
 #[cfg(test)]
@@ -117,7 +118,7 @@ mod tests {
                         let is_free = |unit: &u32| !progress.units.contains_key(unit) && leases.is_free(now, &slot(*unit));
                         let best = (0..plan.units).filter(is_free).min_by_key(rank);
                         let expected = best.map(|unit| (slot(unit), rank(&unit) == 2));
-                        prop_assert_eq!(leases.free_slot(now, JOB, &plan, &progress, worker), expected);
+                        prop_assert_eq!(leases.free_slot(now, JOB, &plan, &progress, plan.units, worker), expected);
                         if let Some((slot, _)) = expected {
                             granted.push(leases.grant(now, slot, JOB, worker));
                             if plan.has_shards() {
@@ -137,7 +138,7 @@ mod tests {
         let mut next = |finished: &[u32]| {
             let progress =
                 Progress { units: finished.iter().map(|unit| (*unit, JOB)).collect(), ..Progress::default() };
-            leases.free_slot(SECOND, JOB, &plan, &progress, "a").map(|(slot, _)| slot.piece)
+            leases.free_slot(SECOND, JOB, &plan, &progress, plan.units, "a").map(|(slot, _)| slot.piece)
         };
         assert_eq!([next(&[0]), next(&[]), next(&[1])], [1, 1, 0].map(|unit| Some(WorkUnit::Unit(unit))));
     }

@@ -50,7 +50,7 @@ impl Node {
             {
                 let taken = job.progress.units.len() as u64 + u64::from(leased);
                 // A job without free units may have its reduce step left. If not, the next claim parks it.
-                let free = u64::from(job.spec.plan.units).saturating_sub(taken).max(1);
+                let free = u64::from(job.window_end()).saturating_sub(taken).max(1);
                 *units.entry(self.catalog.root(id)).or_default() += free;
             }
         }

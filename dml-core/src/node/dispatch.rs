@@ -35,7 +35,7 @@ pub(super) struct PendingClaim {
     /// their jobs belong to, so these peers would otherwise be asked again and again.
     declined_by: Vec<(NodeId, Option<String>)>,
     /// The peers that were asked for a backup, each with the number of its offers by then.
-    pub(super) asked_for_backup: alloc::collections::BTreeMap<NodeId, u64>,
+    pub(super) asked_for_backup: BTreeMap<NodeId, u64>,
 }
 
 impl PendingClaim {
@@ -300,7 +300,14 @@ impl Node {
             self.prefer_cached_chunks(id);
             let job = self.catalog.job(&id);
             let free = job.and_then(|job| {
-                self.leases.free_slot(self.now, id, &job.spec.plan, &job.progress, &claim.worker)
+                self.leases.free_slot(
+                    self.now,
+                    id,
+                    &job.spec.plan,
+                    &job.progress,
+                    job.window_end(),
+                    &claim.worker,
+                )
             });
             let Some((job, (slot, has_other_worker))) = job.zip(free) else {
                 self.scheduler.park(&id);
@@ -362,9 +369,8 @@ impl Node {
     /// Builds the assignment for a lease.
     pub(super) fn assignment(&self, lease: Lease) -> Option<Assignment> {
         let job = self.catalog.job(&lease.slot.job)?;
-        // Only the reduce step needs the partial results.
         let units = match lease.slot.piece {
-            WorkUnit::Unit(_) => BTreeMap::new(),
+            WorkUnit::Unit(unit) => job.spec.unit_inputs(unit, &job.progress.units),
             WorkUnit::Fold => job.progress.units.clone(),
         };
         let spec = job.spec.clone();

@@ -299,7 +299,8 @@ pub struct Assignment {
     pub lost: u32,
     /// The job's specification.
     pub spec: JobSpec,
-    /// The job's progress: the state to start from and the partial results to reduce.
+    /// The job's progress: the state to start from, and the partial results to reduce or those of the trials that a trial
+    /// depends on.
     pub progress: Progress,
 }
 

@@ -16,7 +16,7 @@ use crate::{
 const MAX_OFFERED_CLASSES: usize = 256;
 
 impl Node {
-    /// Counts the unfinished work units in the current rounds of the jobs that this node schedules.
+    /// Counts the unfinished work units that can run now, in the jobs that this node schedules.
     pub fn backlog(&self) -> BTreeMap<Requirements, UnitCounts> {
         let mut classes: BTreeMap<Requirements, UnitCounts> = BTreeMap::new();
         for id in self.scheduler.jobs() {
@@ -24,7 +24,7 @@ impl Node {
                 continue;
             };
             // An open job without unfinished units has its reduce step left.
-            let available = (job.spec.plan.units as usize).saturating_sub(job.progress.units.len()).max(1);
+            let available = (job.window_end() as usize).saturating_sub(job.progress.units.len()).max(1);
             classes.entry(class.clone()).or_default().add(available, self.leases.for_job(id).count());
         }
         classes

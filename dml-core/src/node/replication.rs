@@ -63,6 +63,10 @@ impl Node {
 
     /// Queues a change that only adds finished units to a job, which can be persisted as a patch.
     pub(super) fn record_units(&mut self, id: Digest, units: Record) {
+        if units.job().is_some_and(|job| job.spec.window().is_some()) {
+            // The window may have moved on to further trials.
+            self.scheduler.wake(&id);
+        }
         self.journal.mark_units_dirty(id, &units);
         self.add_pending_delta(id, Some(units));
     }

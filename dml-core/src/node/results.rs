@@ -192,7 +192,7 @@ impl Node {
         match outcome {
             MergeOutcome::Unchanged => {}
             MergeOutcome::UnitsAdded => {
-                // No work becomes available, so the resource needs no reconciliation.
+                // No other job becomes ready, so the resource needs no reconciliation.
                 self.record_units(id, delta);
             }
             MergeOutcome::Changed => {

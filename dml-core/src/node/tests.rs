@@ -18,6 +18,7 @@ mod replication;
 mod retention;
 mod revisions;
 mod streams;
+mod trial_window;
 mod wire;
 
 use alloc::{

@@ -6,6 +6,9 @@
 //!
 //! A db node cannot read results, so it creates the last fit of every model. The job itself reads the selection, and
 //! finishes at once unless its model is to be refitted.
+//!
+//! A model without rivals need not wait for that. The job `fit/0/refit` then runs beside its validation, and the last fit
+//! only adds the threshold and the calibration.
 
 use alloc::vec::Vec;
 
@@ -21,6 +24,7 @@ use crate::{
 
 const SURVEY: &str = "survey";
 const SELECT: &str = "select";
+const EARLY_REFIT: &str = "fit/0/refit";
 
 impl crate::JobSpec {
     /// Returns `true` for the job that first reads the table of a training or study with a recipe.
@@ -54,6 +58,22 @@ impl TrainingSpec {
     /// Returns the number of models that are validated on their own, which is all but the ensemble.
     pub fn candidate_count(&self) -> usize {
         self.ensemble_index().unwrap_or(self.models.len())
+    }
+
+    /// Returns the ID of the job that refits the only model during its validation, if there is one.
+    #[doc(hidden)]
+    pub fn early_refit_id(&self, training: Digest) -> Option<Digest> {
+        self.refits_early().then(|| training.child(EARLY_REFIT))
+    }
+
+    /// Returns `true` if validation decides neither whether the model is refitted, nor with how many iterations.
+    fn refits_early(&self) -> bool {
+        let [model] = &self.models[..] else { return false };
+        self.rules().refits_early
+            && self.is_validated()
+            && !self.is_forecast()
+            && !model.params.bool("early_stopping")
+            && self.recipe().is_some_and(|recipe| recipe.effort == Effort::Default && recipe.race.is_none())
     }
 
     /// Returns the work of a stage that fits no model.
@@ -101,10 +121,19 @@ impl<'a, F: Fn(&Digest) -> Option<&'a Job>> MissingJobs<F> {
         }
     }
 
-    /// Requires the jobs after validation whose inputs are ready.
+    /// Requires the refit and the jobs after validation whose inputs are ready.
     pub(crate) fn final_stage(&mut self, spec: &TrainingSpec, recipe: &Recipe) {
         let last = spec.splits().len() - 1;
         let Some(prepared) = self.result(&TrainingSpec::prepare_role(last)) else { return };
+        let refits_early = spec.refits_early();
+        if refits_early {
+            let model = &spec.models[0];
+            self.require(EARLY_REFIT.into(), model.plan, || {
+                let params = Recipe { threshold: None, ..recipe.clone() }.apply(&model.params);
+                spec.fit(Split::All, prepared, &model.kind, &params)
+            });
+        }
+
         let mut candidates = Vec::new();
         let mut is_validated = true;
         for model in 0..spec.candidate_count() {
@@ -123,7 +152,12 @@ impl<'a, F: Fn(&Digest) -> Option<&'a Job>> MissingJobs<F> {
             }
         }
 
+        let refit = self.result(EARLY_REFIT);
+        if refits_early && refit.is_none() {
+            return;
+        }
         for mut candidate in candidates {
+            candidate.refit = refit;
             let index = candidate.index as usize;
             let model = &spec.models[index];
             self.require(TrainingSpec::fit_role(index, last), model.plan, || {
@@ -181,6 +215,7 @@ impl<'a, F: Fn(&Digest) -> Option<&'a Job>> MissingJobs<F> {
             report,
             shortlist: self.result(SHORTLIST),
             splits: Vec::new(),
+            refit: None,
         })
     }
 

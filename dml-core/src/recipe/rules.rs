@@ -14,6 +14,10 @@ pub struct RecipeRules {
     pub scales_with_rows: bool,
     /// The cluster shards boosting by itself, so the hyperparameter `shards` is always 1.
     pub ignores_shards: bool,
+    /// TPE has a [sliding window](crate::StudySpec::window) of trials instead of batches.
+    pub has_trial_window: bool,
+    /// The only model of a training is refitted while it is validated, unless validation chooses its iterations.
+    pub refits_early: bool,
     /// Algorithms and hyperparameters that release 0.2.0 would ignore are allowed.
     pub has_extended_algorithms: bool,
     /// Objectives, thresholds and class weights follow the requested metric.
@@ -88,6 +92,8 @@ impl RecipeRules {
             divides_races: since(5),
             scales_with_rows: since(5),
             ignores_shards: since(5),
+            has_trial_window: since(5),
+            refits_early: since(5),
             has_extended_algorithms: since(3),
             trains_for_metric: since(3),
             stratifies: since(3),

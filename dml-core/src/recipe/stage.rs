@@ -101,6 +101,9 @@ pub struct Candidate {
     /// The split of each of `models`, if the final model gets prediction intervals.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub splits: Vec<Split>,
+    /// The model that was fitted on all rows during validation, if any. The final model then only calibrates it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refit: Option<Digest>,
 }
 
 impl Stage {
@@ -140,6 +143,6 @@ impl Stage {
 
 impl Candidate {
     fn blobs(&self) -> impl Iterator<Item = Digest> {
-        self.models.iter().copied().chain([self.report]).chain(self.shortlist)
+        self.models.iter().copied().chain([self.report]).chain(self.shortlist).chain(self.refit)
     }
 }

@@ -141,6 +141,41 @@ fn the_ensemble_waits_for_a_model_whose_jobs_are_not_replicated_yet() {
     assert_eq!(missing.into_iter().map(|spec| spec.role).collect::<Vec<_>>(), ["evaluate/0"]);
 }
 
+/// Returns a training of one model with the default effort, as a study creates.
+fn single_model(version: u32) -> Training {
+    let mut training =
+        training(&Recipe { version, ..Recipe::new(Effort::Default) }, Validation::Holdout(0.2));
+    training.spec.models.truncate(1);
+    training
+}
+
+#[test]
+fn the_only_model_is_refitted_during_its_validation_unless_that_chooses_its_iterations() {
+    let first_fits = |training: &Training| {
+        let mut jobs = run(training, &[], &[]);
+        jobs.retain(|_, job| job.spec.role == "survey" || job.spec.role.starts_with("prepare"));
+        let missing = reconcile(&training.spec, training.spec.id(), |id| jobs.get(id));
+        Vec::from_iter(missing.into_iter().map(|spec| spec.role))
+    };
+    assert_eq!(first_fits(&single_model(5)), ["fit/0/0", "fit/0/refit"]);
+    assert_eq!(first_fits(&single_model(4)), ["fit/0/0"]);
+    let mut stopping = single_model(5);
+    stopping.spec.models[0].params.0.insert("early_stopping".into(), Value::Bool(true));
+    assert_eq!(first_fits(&stopping), ["fit/0/0"]);
+}
+
+#[test]
+fn an_early_refit_may_end_in_any_order_or_fail() {
+    let training = single_model(5);
+    let jobs = run(&training, &[], &[]);
+    assert_eq!(states(&training, &jobs), [State::Succeeded]);
+    for choices in 0..64 {
+        let choices = Vec::from_iter((0..6).map(|bit| choices >> bit & 1));
+        assert_eq!(run(&training, &[], &choices), jobs);
+    }
+    assert_eq!(states(&training, &run(&training, &["fit/0/refit"], &[])), [State::Failed]);
+}
+
 fn race() -> Training {
     training(
         &Recipe { race: Some(Race::new(1, 500)), ..Recipe::current(Effort::Default) },

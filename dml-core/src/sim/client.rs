@@ -24,7 +24,7 @@ use crate::{
     recipe::{ENSEMBLE, Effort, Race, Recipe},
     record::{Body, Metadata, RecordKind},
     seeded_rng::SeededRng,
-    study::{Strategy, Study, StudySpec},
+    study::{Space, Strategy, Study, StudySpec},
     training::{ModelSpec, Training, TrainingSpec, Validation},
 };
 
@@ -401,7 +401,7 @@ fn dataset(rng: &mut SeededRng) -> Dataset {
 
 fn study(rng: &mut SeededRng, dataset: Digest) -> Study {
     let search = Plan { rounds: 1 + rng.below(4) as u32, units: 1 + rng.below(6) as u32, fold: true };
-    let spec = StudySpec {
+    let mut spec = StudySpec {
         training: TrainingSpec { models: Vec::new(), ..training(rng, dataset) },
         spaces: Vec::new(),
         strategy: Strategy::Random,
@@ -411,6 +411,12 @@ fn study(rng: &mut SeededRng, dataset: Digest) -> Study {
         keep: 1,
         search,
     };
+    // Half of the studies have a window, so their units depend on each other.
+    if spec.training.seed.is_multiple_of(2) {
+        let fixed = Recipe::current(Effort::Default).apply(&Params::default());
+        spec.spaces.push(Space { kind: "kind".into(), fixed, dimensions: Default::default() });
+        spec.strategy = Strategy::Tpe;
+    }
     Study { spec, priority: rng.below(2) as i32, stops: 0 }
 }
 

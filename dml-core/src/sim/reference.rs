@@ -25,9 +25,11 @@ impl ReferenceRun {
         let mut rounds = Vec::new();
         let mut progress = Progress::default();
         while progress.round < plan.rounds {
-            progress.units = (0..plan.units)
-                .map(|index| (index, unit(spec_digest, progress.round, index, progress.state)))
-                .collect();
+            for index in 0..plan.units {
+                let partial = unit(spec_digest, progress.round, index, progress.state);
+                let inputs = spec.unit_inputs(index, &progress.units);
+                progress.units.insert(index, with_inputs(partial, &inputs));
+            }
             rounds.push(progress.clone());
             if !plan.fold {
                 break;
@@ -81,7 +83,9 @@ pub(super) fn compute(assignment: &Assignment) -> WorkOutcome {
     let state = progress.state;
     let spec_digest = Digest::of_value(spec);
     match lease.slot.piece {
-        WorkUnit::Unit(index) => WorkOutcome::Partial(unit(spec_digest, round, index, state)),
+        WorkUnit::Unit(index) => {
+            WorkOutcome::Partial(with_inputs(unit(spec_digest, round, index, state), &progress.units))
+        }
         WorkUnit::Fold => {
             let mut partials = progress.units.clone();
             if partials.is_empty() && spec.plan.units == 1 {
@@ -114,6 +118,11 @@ pub(super) fn run_ahead(assignment: &Assignment, rounds: u32) -> (Slot, WorkOutc
 
 fn unit(job: Digest, round: u32, index: u32, state: Option<Digest>) -> Digest {
     Digest::of_value(&("unit", job, round, index, state))
+}
+
+/// Makes a unit's result depend on the partial results that it reads.
+fn with_inputs(partial: Digest, inputs: &BTreeMap<u32, Digest>) -> Digest {
+    inputs.values().fold(partial, |partial, input| Digest::of_value(&(partial, input)))
 }
 
 /// Returns a round's new state, and `true` if the job is finished. One in five rounds stops the job early.

@@ -23,7 +23,7 @@ use crate::{
     slots::UnitPermit,
 };
 
-/// The number of partial results that a reduce step fetches at a time.
+/// The number of partial results that a work unit fetches at a time.
 const CONCURRENT_FETCHES: usize = 8;
 
 /// The reason that a work unit produced no result.
@@ -88,13 +88,11 @@ pub(super) async fn compute(
         None => None,
     };
     let mut partials = Vec::new();
-    if lease.slot.piece == WorkUnit::Fold {
-        let digests: Vec<_> = progress.units.values().copied().collect();
-        for digests in digests.chunks(CONCURRENT_FETCHES) {
-            permit.interrupt.check_cancelled()?;
-            let fetches: Vec<_> = digests.iter().map(|digest| shared.blob(*digest)).collect();
-            partials.extend(try_join_all(fetches).await?);
-        }
+    let digests: Vec<_> = progress.units.values().copied().collect();
+    for digests in digests.chunks(CONCURRENT_FETCHES) {
+        permit.interrupt.check_cancelled()?;
+        let fetches: Vec<_> = digests.iter().map(|digest| shared.blob(*digest)).collect();
+        partials.extend(try_join_all(fetches).await?);
     }
     let inputs = |is_suspendable| {
         BlockingInputs::for_job(shared.clone(), &spec)
@@ -230,6 +228,11 @@ impl UnitTask {
             return run_sequential_rounds(&shared, &spec, slot, state, &inputs);
         }
         let engine = &shared.engine;
+        // Besides a reduce step, only a study's trial is assigned partial results.
+        let state = match slot.piece != WorkUnit::Fold && !partials.is_empty() {
+            true => Some(Bytes::from(Engine::trial_state(state.as_deref(), &partials)?)),
+            false => state,
+        };
         let state = state.as_deref();
         let unit = |index| match is_abandoned {
             true => Engine::abandon_unit(&spec, round, index, state),

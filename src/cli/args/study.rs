@@ -55,7 +55,7 @@ pub(crate) struct TuneArgs {
         help_heading = SEARCH
     )]
     pub(crate) keep: u32,
-    /// Number of trials per round, for tpe [default: 4]
+    /// Number of trials that can run at once, for tpe [default: 12]
     #[arg(long, value_name = "N", help_heading = SEARCH)]
     pub(crate) batch: Option<u32>,
     /// Promote one in N trials after each rung, for halving [default: 4]

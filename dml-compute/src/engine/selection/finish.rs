@@ -17,11 +17,11 @@ const REFIT_ITERATIONS: f64 = 1.2;
 pub(crate) enum Finish {
     /// Fit it on all rows with these hyperparameters.
     Refit(Params),
-    /// Keep what was fitted for validation.
+    /// Keep what was fitted for validation, or refitted during it.
     Reuse(ValidationModels),
 }
 
-/// The fitted models of a candidate's validation splits.
+/// The fitted models of a candidate's validation splits, or its refit.
 pub(crate) struct ValidationModels {
     digests: Vec<Digest>,
     recipe: Box<Recipe>,
@@ -38,6 +38,9 @@ impl Finish {
     ) -> Result<Self, WorkError> {
         let assessment = Assessment::from_json(&inputs.blob(candidate.report)?)?;
         let recipe = final_recipe(recipe, &assessment);
+        if let Some(refit) = candidate.refit {
+            return Ok(Self::Reuse(ValidationModels { digests: vec![refit], recipe: recipe.into() }));
+        }
         let selection = selection.map(|digest| Selection::from_json(&inputs.blob(digest)?)).transpose()?;
         let is_cross_validated = candidate.models.len() > 1;
         let is_refitted = match &selection {

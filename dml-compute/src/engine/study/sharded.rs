@@ -2,7 +2,7 @@
 //!
 //! Its work units are row shards, and its trials run one after another. Most rounds are those of an ordinary sharded fit.
 //! In a round between two fits the units are idle, and the reduce step scores a trial and starts the next fit. The trials
-//! are suggested in the batches of the study's own plan, so the result is bit-identical to that of an unsharded search.
+//! are suggested from the same scores as in the study's own plan, so the result is bit-identical to that of an unsharded search.
 
 use dml_core::{JobSpec, Params, Plan, Strategy, StudySpec, Value};
 use serde::{Deserialize, Serialize};

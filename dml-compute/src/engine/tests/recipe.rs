@@ -2,7 +2,7 @@
 
 use dml_core::{
     Effort, Job, Recipe, Threshold,
-    recipe::{ENSEMBLE, Race},
+    recipe::{ENSEMBLE, Race, Stage},
     training::reconcile,
 };
 
@@ -96,6 +96,34 @@ fn only_the_winner_of_a_holdout_is_refitted_with_the_validated_iterations() {
     let validated = i64::from(training.assessment(1).iterations.unwrap());
     assert!((validated..=100).contains(&winner.params.int("n_estimators")), "{:?}", winner.params);
     assert!(!winner.params.bool("early_stopping") && !winner.params.0.contains_key("dml.stage"));
+}
+
+#[test]
+fn an_early_refit_gives_the_model_of_a_refit_after_validation() {
+    let classes = generate_csv(300, 2, |row, column| match column {
+        2 => (rng::uniform(rng::draw(1, 0), row) + rng::uniform(7, row) > 1.3).to_string(),
+        _ => random_cell(row, column),
+    });
+    let tuned = Some(Threshold::Tuned("f1".into()));
+    for (fixture, threshold) in
+        [(line_and_step(), None), (Fixture::new(&classes, Task::Classification, "y"), tuned)]
+    {
+        let recipe = Recipe { threshold, ..Recipe::current(Effort::Default) };
+        let training = Finished::run(fixture, &recipe, Validation::Holdout(0.2), &["decision_tree"]);
+        let id = training.spec.model_id(training.spec.id(), 0);
+        let mut late = training.jobs[&id].spec.clone();
+        let Some(mut stage) = Stage::of(&late.work) else { panic!("{late:?}") };
+        let (Stage::Finish { candidate, .. }, Work::Fit { params, .. }) = (&mut stage, &mut late.work) else {
+            panic!("not a final fit")
+        };
+        assert!(candidate.refit.take().is_some());
+        params.0.insert("dml.stage".into(), Value::Text(serde_json::to_string(&stage).unwrap()));
+        let expected = training.fixture.engine.run(&late, &training.fixture.inputs).unwrap();
+        assert!(training.result(id) == expected);
+        let model = training.model(0);
+        assert_eq!(model.threshold().is_some(), recipe.threshold.is_some());
+        assert_eq!(model.pipeline.sections.intervals.is_some(), recipe.threshold.is_none());
+    }
 }
 
 #[test]

@@ -1,9 +1,10 @@
 use std::collections::BTreeMap;
 
-use dml_core::{Dimension, Space, Strategy, StudySpec, TrainingSpec, Validation, Value};
+use dml_core::{Dimension, Job, Space, Strategy, StudySpec, TrainingSpec, Validation, Value};
+use serde_json::json;
 
 use super::*;
-use crate::search::History;
+use crate::{plan::StudyRequest, search::History};
 
 fn params_of(all: &[(&str, Value)]) -> Params {
     Params(all.iter().map(|(name, value)| (name.to_string(), value.clone())).collect())
@@ -144,6 +145,76 @@ fn trial_score_matches_the_final_model() {
     let models = models.collect();
     let evaluation = fixture.evaluate(models);
     assert_eq!(evaluation.report.values, best.metrics);
+}
+
+/// Plans a study of the houses' price with these options.
+fn plan_study(fixture: &Fixture, mut options: serde_json::Value) -> StudySpec {
+    options["dataset"] = "houses".into();
+    options["target"] = "price".into();
+    let request: StudyRequest = serde_json::from_value(options).unwrap();
+    request.plan(&fixture.engine, &fixture.dataset).unwrap()
+}
+
+#[test]
+fn only_recipe_5_has_a_window_and_batch_sets_its_size() {
+    let fixture = Fixture::new(HOUSES, Task::Regression, "price");
+    for recipe in 1..=4 {
+        let study = plan_study(&fixture, json!({"recipe": recipe}));
+        assert_eq!((study.window(), study.search), (None, Plan { rounds: 13, units: 4, fold: true }));
+    }
+    let window = |options| plan_study(&fixture, options).window();
+    assert_eq!(window(json!({})), Some(12));
+    assert_eq!(window(json!({"batch": 3})), Some(3));
+    assert_eq!(window(json!({"strategy": "random"})), None);
+}
+
+#[test]
+fn trials_in_a_window_are_identical_in_any_order_of_completion() {
+    const WINDOW: u32 = 4;
+    let mut fixture = Fixture::new(HOUSES, Task::Regression, "price");
+    let models = json!([{"kind": "ridge", "space": {"alpha": {"low": 0.01, "high": 1000.0, "log": true}}}]);
+    let options = json!({"trials": 16, "batch": WINDOW, "models": models, "validation": {"holdout": 0.2}});
+    let mut study = plan_study(&fixture, options);
+    // The trials of this space fail.
+    let dimensions = [("alpha".to_string(), Dimension::Uniform(-2.0, -1.0))].into();
+    study.spaces.push(Space { dimensions, ..study.spaces[0].clone() });
+    let mut jobs = BTreeMap::new();
+    let search = loop {
+        let next = study.reconcile(study.id(), |id| jobs.get(id)).remove(0);
+        if next.role == "search" {
+            break next;
+        }
+        let result = fixture.engine.run(&next, &fixture.inputs).unwrap();
+        let mut job = Job::new(next);
+        job.progress.round = job.spec.plan.rounds;
+        job.progress.state = Some(fixture.inputs.put(result));
+        jobs.insert(job.spec.id(), job);
+    };
+    let Fixture { engine, inputs, .. } = &fixture;
+    let expected = engine.run(&search, inputs).unwrap();
+    let trials = History::from_bytes(&expected).unwrap().trials;
+    assert!(
+        trials.iter().any(|trial| trial.error.is_some()) && trials.iter().any(|trial| trial.score.is_some())
+    );
+
+    for seed in 0..3 {
+        // Each trial is given all results so far, which is more than it may use.
+        let mut finished: BTreeMap<u32, Vec<u8>> = BTreeMap::new();
+        while let Some(first) = (0..16).find(|unit| !finished.contains_key(unit)) {
+            let ready =
+                Vec::from_iter((first..16.min(first + WINDOW)).filter(|unit| !finished.contains_key(unit)));
+            let unit = ready[rng::below(seed, finished.len() as u64, ready.len() as u64) as usize];
+            let state = Engine::trial_state(None, &Vec::from_iter(finished.values())).unwrap();
+            finished.insert(unit, engine.unit(&search, 0, unit, Some(&state), inputs).unwrap());
+        }
+        let outcome = engine.reduce(&search, 0, None, &Vec::from_iter(finished.values()), inputs).unwrap();
+        assert!(outcome.finished && outcome.state == expected, "{seed}");
+    }
+
+    let without_inputs = engine.unit(&search, 0, 15, None, inputs).unwrap();
+    assert_eq!(History::from_bytes(&without_inputs).unwrap().trials, trials[15..]);
+    let in_rounds = JobSpec { plan: Plan { rounds: 2, units: 8, fold: true }, ..search.clone() };
+    assert!(engine.run(&in_rounds, inputs).unwrap() == expected);
 }
 
 fn job_of(work: Work, plan: Plan) -> JobSpec {

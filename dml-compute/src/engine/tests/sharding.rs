@@ -104,7 +104,7 @@ fn a_sharded_search_has_the_trials_of_a_whole_one() {
     ] {
         let mut fixture = fixture(classes);
         let (whole, job) = fixture.whole_search(json!({
-            "strategy": strategy, "trials": trials, "reduction": 2, "validation": {"folds": 2}, "models": [booster_space(params)],
+            "strategy": strategy, "trials": trials, "reduction": 2, "batch": 4, "validation": {"folds": 2}, "models": [booster_space(params)],
         }));
         assert!(whole.trials.iter().all(|trial| trial.score.is_some()), "{whole:?}");
         let (sharded, sharded_fits) = fixture.sharded_search(&job, None);

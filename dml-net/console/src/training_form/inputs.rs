@@ -296,7 +296,7 @@ impl TrainingForm<'_> {
                         "TPE samples near good trials. Successive halving stops poor trials early."))
                     (field("Trials", "--trials", self.integer("trials", "50"), "By default 50, or every combination of a grid."))
                     (field("Models to keep", "--keep", self.integer("keep", "1"), "Number of top trials to save as trained models."))
-                    (field("Trials per round", "--batch", self.integer("batch", "4"), "For TPE."))
+                    (field("Trials at once", "--batch", self.integer("batch", "12"), "For TPE."))
                     (field("Reduction factor", "--reduction", self.integer("reduction", "4"), "For halving: one in this many trials is promoted."))
                 }
             }

@@ -51,7 +51,7 @@ pub struct StudyView {
     pub created_ms: u64,
     /// The total number of trials.
     pub trials: u32,
-    /// For `tpe`, the number of trials that are sampled together.
+    /// For `tpe`, the number of trials that can run at once.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub batch: Option<u32>,
     /// For `halving`, the reduction factor: one in this many trials is promoted.

@@ -33,7 +33,7 @@ dml_compute::with_recipe_fields! {
         strategy: Option<Strategy>,
         /// The number of trials. Defaults to 50, or to all combinations for `grid`.
         trials: Option<u32>,
-        /// For `tpe`, the number of trials that are sampled together. Defaults to 4.
+        /// For `tpe`, the number of trials that can run at once. Defaults to 12.
         batch: Option<u32>,
         /// For `halving`, the reduction factor. Defaults to 4.
         reduction: Option<u32>,

@@ -1,0 +1,119 @@
+//! Tests of the scheduling of a study whose trials have a sliding window.
+
+use super::{net::TestCluster, *};
+use crate::{
+    recipe::{Effort, Recipe},
+    resources::WorkerResources,
+};
+
+/// Returns a study by TPE of which `window` trials can run at once.
+fn tpe_study(version: u32, trials: u32, window: u32) -> Body {
+    let fixed = Recipe { version, ..Recipe::new(Effort::Default) }.apply(&Params::default());
+    let spec = StudySpec {
+        training: training(&[], 0).spec,
+        spaces: vec![study::Space { kind: "kind".into(), fixed, dimensions: Default::default() }],
+        strategy: study::Strategy::Tpe,
+        trials,
+        reduction: 4,
+        metric: "rmse".into(),
+        keep: 1,
+        search: Plan { rounds: trials.div_ceil(window), units: window, fold: true },
+    };
+    Body::Study(Study { spec, priority: 0, stops: 0 })
+}
+
+/// Sends the claim of a large worker, which waits for up to `wait_ms`.
+fn send_claim(net: &mut TestCluster, node: u8, wait_ms: u64) -> Ticket {
+    let level = Some(crate::level::FeatureLevel::CURRENT);
+    let resources = Some(WorkerResources { slots: 64, level, ..WorkerResources::default() });
+    net.send_extended(node, claim("w", 64, wait_ms), Extension { resources, ..Extension::default() })
+}
+
+fn granted(net: &mut TestCluster, ticket: Ticket) -> Vec<Assignment> {
+    let Some(Response::Work(work)) = net.replies.remove(&ticket) else { return Vec::new() };
+    work
+}
+
+fn claim_all(net: &mut TestCluster, node: u8) -> Vec<Assignment> {
+    let ticket = send_claim(net, node, 0);
+    granted(net, ticket)
+}
+
+fn finish(net: &mut TestCluster, work: &[Assignment]) {
+    for assignment in work {
+        assert_eq!(net.request(1, success_report(assignment.lease)), Response::Done);
+    }
+}
+
+/// Creates a study, and returns its first trials.
+fn start(nodes: u8, study: Body) -> (TestCluster, Vec<Assignment>) {
+    let mut net = TestCluster::new(nodes);
+    net.create(1, table(0));
+    net.create(1, study);
+    for role in ["survey", "prepare/0"] {
+        let work = claim_all(&mut net, 1);
+        assert_eq!(work[0].spec.role, role);
+        finish(&mut net, &work);
+    }
+    let trials = claim_all(&mut net, 1);
+    (net, trials)
+}
+
+fn assert_units(work: &[Assignment], expected: core::ops::Range<u32>) {
+    let units = Vec::from_iter(work.iter().map(|assignment| assignment.lease.slot.piece));
+    assert_eq!(units, Vec::from_iter(expected.map(WorkUnit::Unit)));
+}
+
+#[test]
+fn a_slow_trial_holds_up_only_the_trials_beyond_its_window() {
+    let (mut net, first) = start(1, tpe_study(5, 30, 12));
+    assert_units(&first, 0..12);
+    assert!(first.iter().all(|assignment| assignment.progress.units.is_empty()));
+
+    // Trial 5 is slow.
+    finish(&mut net, &first[..5]);
+    finish(&mut net, &first[6..]);
+    let second = claim_all(&mut net, 1);
+    assert_units(&second, 12..17);
+    for (last, assignment) in (0..).zip(&second) {
+        assert!(assignment.progress.units.keys().copied().eq(0..=last), "later results are withheld");
+    }
+    finish(&mut net, &second);
+    assert_units(&claim_all(&mut net, 1), 0..0);
+    assert_eq!(net.nodes[&1].backlog().into_values().map(|units| units.waiting).sum::<u64>(), 0);
+
+    finish(&mut net, &first[5..6]);
+    let third = claim_all(&mut net, 1);
+    assert_units(&third, 17..29);
+    finish(&mut net, &third);
+    let last = claim_all(&mut net, 1);
+    assert_units(&last, 29..30);
+    finish(&mut net, &last);
+    let reduce = claim_all(&mut net, 1);
+    assert_eq!((reduce[0].lease.slot.piece, reduce[0].progress.units.len()), (WorkUnit::Fold, 30));
+}
+
+#[test]
+fn a_finished_trial_wakes_a_claim_that_waits_at_another_node() {
+    let (mut net, first) = start(3, tpe_study(5, 30, 12));
+    let ticket = send_claim(&mut net, 3, 20_000);
+    assert!(!net.replies.contains_key(&ticket));
+    finish(&mut net, &first[..1]);
+    assert_units(&granted(&mut net, ticket), 12..13);
+}
+
+#[test]
+fn recipe_4_waits_for_the_whole_batch() {
+    let (mut net, batch) = start(1, tpe_study(4, 30, 4));
+    assert_units(&batch, 0..4);
+    assert_eq!(batch[0].spec.plan, Plan { rounds: 8, units: 4, fold: true });
+    finish(&mut net, &batch[..3]);
+    assert_units(&claim_all(&mut net, 1), 0..0);
+}
+
+#[test]
+fn a_long_study_has_rounds_of_bounded_size() {
+    let (_, first) = start(1, tpe_study(5, 2_500, 12));
+    assert_units(&first, 0..12);
+    assert_eq!(first[0].spec.plan, Plan { rounds: 3, units: 834, fold: true });
+}
