@@ -48,7 +48,7 @@ fn finish(net: &mut TestCluster, work: &[Assignment]) {
 /// Creates a study, and returns its first trials.
 fn start(nodes: u8, study: Body) -> (TestCluster, Vec<Assignment>) {
     let mut net = TestCluster::new(nodes);
-    net.create(1, table(0));
+    net.create(1, Body::Dataset(sample_dataset(0)));
     net.create(1, study);
     for role in ["survey", "prepare/0"] {
         let work = claim_all(&mut net, 1);
