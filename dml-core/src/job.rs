@@ -201,6 +201,12 @@ impl Work {
         }
     }
 
+    /// Returns `true` for any job of a forecast, except its evaluation.
+    #[doc(hidden)]
+    pub fn is_forecast(&self) -> bool {
+        matches!(self, Self::Fit { params, .. } if params.is_forecast())
+    }
+
     /// Returns `true` if the job's result is a model.
     pub fn produces_model(&self) -> bool {
         matches!(self, Self::Fit { .. }) && Stage::of(self).is_none_or(|stage| stage.produces_model())

@@ -101,6 +101,26 @@ async fn a_forecast_is_identical_for_any_workers_and_after_its_worker_is_killed(
     assert!(counter(&cluster, "dml_leases_lost_total").await > 0);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_units_of_a_divided_forecast_give_the_undivided_result_on_any_workers() {
+    let line = |row: u64| format!("{},{},{}\n", row / 16, row % 16, row / 16 + rng::below(1, row, 20));
+    let csv = "shop,step,units\n".to_string() + &String::from_iter((0..4000).map(line));
+    let mut found = Vec::new();
+    for (workers, recipe, units) in [(1, 4, 1), (1, 5, 2), (3, 5, 2)] {
+        let cluster = cluster(workers, 1);
+        upload(&cluster.client, "sales", csv.clone().into()).await;
+        let options = ForecastOptions::new(1).series(["shop"]);
+        let mut request = TrainingRequest::new("sales", "units").time("step").forecast(options);
+        request.options.recipe = Some(recipe);
+        let training = cluster.client.create_training(&request).await.unwrap();
+        assert_eq!(training.models[0].units, units);
+        found.push(results(&cluster.client, &training).await);
+    }
+    assert_eq!(found[1], found[2]);
+    // The files of two recipes differ in their hyperparameters.
+    assert_eq!(found[0].1, found[1].1);
+}
+
 /// Claims work as an idle worker of this feature level, and returns the number of work units that it gets.
 async fn claim(cluster: &TestCluster, level: u32, wait_ms: u64) -> usize {
     let worker = format!("level-{level}");

@@ -180,7 +180,7 @@ impl MemoryEstimator<'_> {
     /// Returns the estimate for a training's survey and prepare jobs.
     pub fn prepare(&self, training: &TrainingSpec) -> u64 {
         if training.is_forecast() {
-            return BASE_BYTES as u64;
+            return forecast::profile_memory(self.dataset, training).unwrap_or(BASE_BYTES as u64);
         }
         self.prepare_with(training, training.recipe().is_some())
             .max(self.copy_survey(training, training.recipe()))

@@ -64,6 +64,7 @@ pub(crate) use evaluation::budget::resolution_note;
 pub use evaluation::evaluate::Evaluation;
 use evaluation::evaluate::Evaluator;
 pub use evaluation::held_out::{EnsembleEvaluation, HeldOut};
+pub(crate) use forecast::plan as plan_forecast;
 pub use inputs::{Inputs, MemoryInputs};
 pub use portfolio::default_folds;
 pub(crate) use portfolio::portfolio_folds;
@@ -217,7 +218,7 @@ impl Engine {
         let kind = kind_of(job)?;
         let dataset = inputs.dataset(job.work.dataset())?;
         match kind {
-            _ if forecast::applies(job) => forecast::unit(job, &dataset, inputs),
+            _ if job.work.is_forecast() => forecast::unit(job, index, state, inputs),
             JobKind::Prepare => Scan::new(job, &dataset, inputs)?.profile_unit(None, index),
             JobKind::Fit => self.fit_unit(job, round, index, state, inputs),
             JobKind::Stage { stage, recipe, .. } => {
@@ -322,7 +323,7 @@ impl Engine {
         check_partial_count(job, partials)?;
         let done = |state| RoundOutcome { state, finished: true };
         match kind {
-            _ if forecast::applies(job) => Ok(done(partials.concat())),
+            _ if job.work.is_forecast() => forecast::reduce(job, state, partials, inputs),
             JobKind::Prepare => {
                 let dataset = inputs.dataset(job.work.dataset())?;
                 Scan::new(job, &dataset, inputs)?.profile_reduce(None, partials).map(done)

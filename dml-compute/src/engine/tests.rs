@@ -11,6 +11,7 @@ mod assessment;
 mod costly;
 mod exchange;
 mod features;
+mod forecasts;
 mod interrupt;
 mod recipe;
 mod search;

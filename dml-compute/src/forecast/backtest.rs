@@ -2,9 +2,12 @@
 //!
 //! No forecast depends on a value after its origin, apart from the known covariates.
 
+use std::ops::Range;
+
 use dml_core::{Metric, Task, rng};
 use ndarray::aview1;
 use rayon::prelude::*;
+use serde::{Deserialize, Serialize};
 
 use super::{
     Backtest, Job,
@@ -48,7 +51,8 @@ pub(super) struct Outcome {
 }
 
 /// The forecast of one series from one origin.
-struct Trial {
+#[derive(Serialize, Deserialize)]
+pub(super) struct Trial {
     series: usize,
     origin: i64,
     context: Context,
@@ -95,12 +99,26 @@ fn origins(panel: &Panel) -> Vec<i64> {
     (0..count).rev().map(|number| panel.origin - age(number) as i64).collect()
 }
 
-/// Returns `None` if the history is too short.
-pub(super) fn run(job: &Job, panel: &Panel) -> Result<Option<Outcome>, WorkError> {
+/// Returns the first origin, up to which the backtest's booster is trained, or `None` if the history is too short.
+pub(super) fn cutoff(panel: &Panel) -> Option<i64> {
+    origins(panel).first().copied()
+}
+
+/// Returns the number of pairs of an origin and a series.
+pub(super) fn pair_count(panel: &Panel) -> usize {
+    origins(panel).len() * panel.series.len()
+}
+
+/// Forecasts some of those pairs, which are ordered by origin, and then by series.
+pub(super) fn trials(
+    job: &Job,
+    panel: &Panel,
+    booster: Option<&Booster>,
+    pairs: Range<usize>,
+) -> Result<Vec<Trial>, WorkError> {
     let origins = origins(panel);
-    let Some(&cutoff) = origins.first() else { return Ok(None) };
+    let Some(&cutoff) = origins.first() else { return Ok(Vec::new()) };
     let layout = Layout::new(panel, cutoff);
-    let booster = Booster::fit(job, panel, &layout, cutoff)?;
     let steps = Vec::from_iter(1..=panel.horizon);
     let forecast = |pair: usize| {
         (job.interrupt)()?;
@@ -109,8 +127,7 @@ pub(super) fn run(job: &Job, panel: &Panel) -> Result<Option<Outcome>, WorkError
         let series = &panel.series[index];
         let Some(mut context) = Context::new(panel, &layout, series, origin, &steps) else { return Ok(None) };
         let rows = (0..panel.horizon).map(|index| (index, series.known_at(origin + 1 + index as i64)));
-        let corrections =
-            booster.as_ref().map(|booster| booster.corrections(&layout, &context, origin, rows));
+        let corrections = booster.map(|booster| booster.corrections(&layout, &context, origin, rows));
         context.inputs = None;
         let floor = if origin < panel.first_negative { 0.0 } else { f64::NEG_INFINITY };
         Ok(Some(Trial {
@@ -121,11 +138,15 @@ pub(super) fn run(job: &Job, panel: &Panel) -> Result<Option<Outcome>, WorkError
             floor,
         }))
     };
-    let pairs = 0..origins.len() * panel.series.len();
     let trials = pairs.into_par_iter().map(forecast).collect::<Result<Vec<_>, WorkError>>()?;
-    let mut trials = Vec::from_iter(trials.into_iter().flatten());
+    Ok(trials.into_iter().flatten().collect())
+}
 
-    let weight = booster.is_some().then(|| apply_weights(job, panel, &mut trials));
+/// Scores the trials of all pairs. Returns `None` if none has a value to compare with.
+pub(super) fn score(job: &Job, panel: &Panel, mut trials: Vec<Trial>, has_booster: bool) -> Option<Outcome> {
+    let origins = origins(panel);
+    let cutoff = *origins.first()?;
+    let weight = has_booster.then(|| apply_weights(job, panel, &mut trials));
     let mut own = Errors::default();
     let mut naive = Errors::default();
     let mut latest = vec![Vec::new(); panel.series.len()];
@@ -139,7 +160,7 @@ pub(super) fn run(job: &Job, panel: &Panel) -> Result<Option<Outcome>, WorkError
         }
     }
     if own.actuals.is_empty() {
-        return Ok(None);
+        return None;
     }
     let total = own.forecasts.iter().sum::<f64>() / own.actuals.iter().sum::<f64>();
     let summary = Backtest {
@@ -149,7 +170,7 @@ pub(super) fn run(job: &Job, panel: &Panel) -> Result<Option<Outcome>, WorkError
         seasonal_naive: naive.report(),
         total_ratio: Some(total).filter(|total| total.is_finite() && panel.first_negative == i64::MAX),
     };
-    Ok(Some(Outcome { summary, weight, intervals: calibrate(job, panel, &trials), latest }))
+    Some(Outcome { summary, weight, intervals: calibrate(job, panel, &trials), latest })
 }
 
 /// Corrects each trial with the weight that did best on the trials that had ended by its origin. Returns the best on all.

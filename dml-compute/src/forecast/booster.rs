@@ -45,13 +45,9 @@ impl Booster {
     }
 
     /// Trains on the values up to `cutoff`. Returns `None` if there are too few.
-    pub(super) fn fit(
-        job: &Job,
-        panel: &Panel,
-        layout: &Layout,
-        cutoff: i64,
-    ) -> Result<Option<Self>, WorkError> {
-        let Some(rows) = Examples::sample(job, panel, layout, cutoff)? else { return Ok(None) };
+    pub(super) fn fit(job: &Job, panel: &Panel, cutoff: i64) -> Result<Option<Self>, WorkError> {
+        let layout = Layout::new(panel, cutoff);
+        let Some(rows) = Examples::sample(job, panel, &layout, cutoff)? else { return Ok(None) };
         let objective = if job.fits_mean { "squared_error" } else { "absolute_error" };
         let params = [
             ("objective", Value::Text(objective.into())),

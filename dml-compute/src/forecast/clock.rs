@@ -23,6 +23,11 @@ pub(crate) struct Clock {
 }
 
 impl Clock {
+    /// Returns the clock of integer times.
+    pub(super) fn of_integers() -> Self {
+        Self { r#type: ColumnType::Integer, zone: None }
+    }
+
     /// Fails if the time zone is unknown, or if the column has no times of day for it to shift.
     pub(crate) fn new(r#type: ColumnType, timezone: Option<&str>) -> Result<Self, String> {
         let Some(name) = timezone else { return Ok(Self { r#type, zone: None }) };

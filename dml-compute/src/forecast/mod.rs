@@ -23,6 +23,7 @@ mod booster;
 mod calendar;
 mod clock;
 mod columns;
+mod division;
 mod features;
 mod forecaster;
 mod notes;
@@ -35,9 +36,10 @@ mod train;
 
 pub(crate) use clock::Clock;
 pub(crate) use columns::Columns;
+pub(crate) use division::Division;
 pub(crate) use forecaster::{Forecaster, ScoredRows};
 pub use results::{Backtest, Forecast, ForecastSummary, SeriesForecast, SeriesPoint};
-pub(crate) use train::{Job, train};
+pub(crate) use train::{Job, Trained, train};
 
 /// The maximum number of steps to forecast.
 pub const MAX_HORIZON: u32 = 1000;

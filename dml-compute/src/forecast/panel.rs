@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, ops::RangeInclusive};
 
 use arrow_array::RecordBatch;
 use dml_core::{recipe::Gaps, sort::SharedSort};
+use serde::{Deserialize, Serialize};
 
 use super::{
     Columns, Job, MAX_COVARIATES, MAX_FORECASTS, MAX_SERIES, MAX_VALUES,
@@ -27,6 +28,7 @@ const FEW_SERIES: usize = 50;
 const END_OF_TIME: i64 = 2_932_897 * DAY;
 
 /// The history of one series.
+#[derive(Serialize, Deserialize)]
 pub(super) struct Series {
     pub(super) key: String,
     /// The step of the first value.
@@ -65,7 +67,7 @@ impl Series {
 }
 
 /// A column's earliest value in a series, and the first step with another one.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Attribute {
     pub(super) value: f64,
     step: i64,
@@ -87,7 +89,10 @@ impl Attribute {
 }
 
 /// All series of a table.
+#[derive(Serialize, Deserialize)]
 pub(super) struct Panel {
+    /// A time zone cannot be serialized, so the reader of a panel must set this to its [job's](Job::clock).
+    #[serde(skip, default = "Clock::of_integers")]
     pub(super) clock: Clock,
     pub(super) calendar: Calendar,
     pub(super) seasons: Vec<usize>,
@@ -222,7 +227,8 @@ impl Extents {
 
 impl Panel {
     /// Reads the table twice: for the extent of each series, and for its values.
-    pub(super) fn read(job: &Job, clock: Clock) -> Result<Self, WorkError> {
+    pub(super) fn read(job: &Job) -> Result<Self, WorkError> {
+        let clock = job.clock()?;
         let extents = Extents::read(job, &clock)?;
         let mut times = Vec::from_iter(extents.times.keys().copied());
         times.sort_unstable();

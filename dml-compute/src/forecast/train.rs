@@ -1,13 +1,18 @@
 //! Trains a forecaster: reads the series, backtests, and fits on all values.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use arrow_array::RecordBatch;
 use dml_core::{ColumnType, Dataset, ForecastOptions};
 use rayon::prelude::*;
+use serde::{Deserialize, Serialize};
 
 use super::{
-    Clock, ForecastSummary, Interrupt, backtest,
+    Clock, ForecastSummary, Interrupt,
+    backtest::{self, Outcome},
     booster::Booster,
     columns::KEY_END,
     features::{Context, Layout},
@@ -35,6 +40,24 @@ pub(crate) struct Job<'a> {
     pub(crate) seed: u64,
 }
 
+impl Job<'_> {
+    fn type_of(&self, name: &str) -> ColumnType {
+        self.dataset.column(name).map_or(ColumnType::Text, |column| column.r#type)
+    }
+
+    pub(super) fn clock(&self) -> Result<Clock, WorkError> {
+        Clock::new(self.type_of(self.time), self.options.timezone.as_deref()).map_err(WorkError::Input)
+    }
+}
+
+/// The forecast of one series, before the backtest has weighted the booster's corrections.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Draft {
+    /// `None` if the series has ended.
+    context: Option<Context>,
+    corrections: Vec<f64>,
+}
+
 /// The parts of a model file.
 pub(crate) struct Trained {
     /// The serialized forecaster. See [`Forecaster::load`](super::Forecaster::load).
@@ -47,31 +70,64 @@ pub(crate) struct Trained {
     pub(crate) rows: u64,
 }
 
+/// Runs all steps in turn. A [`Division`](super::Division) runs the same steps in work units.
 pub(crate) fn train(job: &Job) -> Result<Trained, WorkError> {
-    let type_of = |name: &str| job.dataset.column(name).map_or(ColumnType::Text, |column| column.r#type);
-    let clock = Clock::new(type_of(job.time), job.options.timezone.as_deref()).map_err(WorkError::Input)?;
-    let panel = Panel::read(job, clock)?;
-    let mut outcome = backtest::run(job, &panel)?;
-    let layout = Layout::new(&panel, panel.origin);
-    // The scores and the intervals would not describe a booster that the backtest lacked.
-    let tested_weight = outcome.as_ref().and_then(|outcome| outcome.weight);
-    let booster =
-        if tested_weight.is_some() { Booster::fit(job, &panel, &layout, panel.origin)? } else { None };
-    let weight = booster.as_ref().and(tested_weight).unwrap_or(0.0);
-    let needs_booster = booster.is_some() && !job.options.known.is_empty();
+    let panel = Panel::read(job)?;
+    let fit = |cutoff| Booster::fit(job, &panel, cutoff);
+    let tested = backtest::cutoff(&panel).map_or(Ok(None), fit)?;
+    let trials = backtest::trials(job, &panel, tested.as_ref(), 0..backtest::pair_count(&panel))?;
+    let outcome = backtest::score(job, &panel, trials, tested.is_some());
+    let booster = if tested.is_some() && outcome.is_some() { fit(panel.origin)? } else { None };
+    let drafts = drafts(job, &panel, booster.as_ref(), 0..panel.series.len())?;
+    finish(job, panel, outcome, booster, drafts)
+}
 
+/// Forecasts a range of the series from the end of the history.
+pub(super) fn drafts(
+    job: &Job,
+    panel: &Panel,
+    booster: Option<&Booster>,
+    series: Range<usize>,
+) -> Result<Vec<Draft>, WorkError> {
+    let layout = Layout::new(panel, panel.origin);
+    let needs_booster = booster.is_some() && !job.options.known.is_empty();
     let steps = Vec::from_iter(1..=panel.horizon);
-    let wanted = (6 * panel.horizon).max(4 * panel.seasons[0]);
-    let plotted = wanted.min(PLOTTED_VALUES / panel.series.len()).max(2 * panel.horizon);
-    let store = |series: &Series| {
+    let draft = |series: &Series| {
         (job.interrupt)()?;
-        let mut context = Context::new(&panel, &layout, series, panel.origin, &steps);
+        let mut context = Context::new(panel, &layout, series, panel.origin, &steps);
+        let mut corrections = None;
         // Without covariates, the forecasts are final, and much smaller than the booster's inputs.
         if let Some(context) = context.as_mut().filter(|_| !needs_booster) {
             let rows = (0..panel.horizon).map(|index| (index, &[][..]));
-            let corrections =
-                booster.as_ref().map(|booster| booster.corrections(&layout, context, panel.origin, rows));
-            context.apply(&corrections.unwrap_or_default(), weight);
+            corrections = booster.map(|booster| booster.corrections(&layout, context, panel.origin, rows));
+            context.inputs = None;
+        }
+        Ok(Draft { context, corrections: corrections.unwrap_or_default() })
+    };
+    panel.series[series].par_iter().map(draft).collect()
+}
+
+/// Builds the forecaster from the drafts of all series, and the booster that has corrected them.
+pub(super) fn finish(
+    job: &Job,
+    panel: Panel,
+    mut outcome: Option<Outcome>,
+    booster: Option<Booster>,
+    drafts: Vec<Draft>,
+) -> Result<Trained, WorkError> {
+    let type_of = |name: &str| job.type_of(name);
+    let layout = Layout::new(&panel, panel.origin);
+    // The scores and the intervals would not describe a booster that the backtest lacked.
+    let tested_weight = outcome.as_ref().and_then(|outcome| outcome.weight);
+    let booster = booster.filter(|_| tested_weight.is_some());
+    let weight = booster.as_ref().and(tested_weight).unwrap_or(0.0);
+    let needs_booster = booster.is_some() && !job.options.known.is_empty();
+
+    let wanted = (6 * panel.horizon).max(4 * panel.seasons[0]);
+    let plotted = wanted.min(PLOTTED_VALUES / panel.series.len()).max(2 * panel.horizon);
+    let store = |(series, Draft { mut context, corrections }): (&Series, Draft)| {
+        if let Some(context) = context.as_mut().filter(|_| !needs_booster) {
+            context.apply(if booster.is_some() { &corrections } else { &[] }, weight);
         }
         if context.as_ref().is_some_and(|context| !context.base.iter().all(|value| value.is_finite())) {
             let series = super::columns::describe_series(&series.key);
@@ -88,7 +144,7 @@ pub(crate) fn train(job: &Job) -> Result<Trained, WorkError> {
             context,
         })
     };
-    let mut series = panel.series.par_iter().map(store).collect::<Result<Vec<_>, WorkError>>()?;
+    let mut series = panel.series.iter().zip(drafts).map(store).collect::<Result<Vec<_>, WorkError>>()?;
     for (series, latest) in
         series.iter_mut().zip(outcome.iter_mut().flat_map(|outcome| outcome.latest.drain(..)))
     {

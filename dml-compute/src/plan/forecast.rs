@@ -9,7 +9,7 @@ use dml_core::{
 
 use super::{FitOptions, NewValidation, PlanError, TrainingRequest, options::used_formats};
 use crate::{
-    engine::{ProblemError, check_problem, missing_column_hint},
+    engine::{ProblemError, check_problem, missing_column_hint, plan_forecast},
     forecast::{Clock, MAX_COVARIATES, MAX_HORIZON, MAX_SEASON},
     table::{Cell, NameIndex},
 };
@@ -89,14 +89,14 @@ pub(super) fn plan(
     recipe.metric = (metric == Metric::Rmse).then(|| metric.name().into());
     recipe.forecast = Some(options);
     recipe.formats = used_formats(&recipe, dataset, &problem)?;
-    let plan = Plan::sequential(1);
+    let plan = plan_forecast(dataset, &problem, &recipe);
     Ok(TrainingSpec {
         problem,
         models: vec![ModelSpec { kind: FORECASTER.into(), params: recipe.apply(&Params::default()), plan }],
         validation: Validation::Holdout(BACKTEST_SHARE),
         seed: request.options.seed.unwrap_or(0),
-        prepare: plan,
-        evaluate: plan,
+        prepare: Plan::sequential(1),
+        evaluate: Plan::sequential(1),
         ensemble: None,
         metric: Some(metric.name().into()),
     })

@@ -31,8 +31,9 @@ impl BackupCandidates {
 impl Node {
     /// Lets a lease that was just granted get a backup, if its worker states a speed.
     pub(super) fn watch_pace(&mut self, slot: &Slot, speed: Option<u32>, since: Duration) {
-        // The workers of a sharded job replace a straggler among themselves.
-        let is_sharded = self.catalog.job(&slot.job).is_none_or(|job| job.spec.plan.has_shards());
+        // The workers of a sharded job replace a straggler among themselves. Those of a forecast do not meet.
+        let job = self.catalog.job(&slot.job);
+        let is_sharded = job.is_none_or(|job| job.spec.plan.has_shards() && !job.spec.work.is_forecast());
         if let Some(speed) = speed.filter(|_| !is_sharded) {
             self.leases.set_pace(slot, HolderPace { speed, since });
             self.backups.next_review.get_or_insert(self.now + REVIEW_INTERVAL);

@@ -10,6 +10,8 @@ pub struct RecipeRules {
     pub races: bool,
     /// On a large table, the trials share a copy of their rows, and the selections are divided by chunks as well as by models.
     pub divides_races: bool,
+    /// The fit of a forecast is divided into work units, unless its table is small.
+    pub divides_forecasts: bool,
     /// The work of the portfolio grows with the rows of a large table.
     pub scales_with_rows: bool,
     /// The cluster shards boosting by itself, so the hyperparameter `shards` is always 1.
@@ -90,6 +92,7 @@ impl RecipeRules {
         Self {
             races: since(3),
             divides_races: since(5),
+            divides_forecasts: since(5),
             scales_with_rows: since(5),
             ignores_shards: since(5),
             has_trial_window: since(5),

@@ -94,7 +94,8 @@ pub(super) struct GatherParticipant<'a> {
 impl GatherParticipant<'_> {
     /// Returns true if the job's rounds can use the all-gather.
     pub(super) fn can_share(spec: &JobSpec) -> bool {
-        matches!(spec.work, Work::Fit { .. }) && spec.plan.has_shards() && spec.plan.fold
+        let has_learner = matches!(spec.work, Work::Fit { .. }) && !spec.work.is_forecast();
+        has_learner && spec.plan.has_shards() && spec.plan.fold
     }
 
     /// Runs rounds until the next checkpoint, and returns the result to report: the state after the last

@@ -65,6 +65,27 @@ fn an_overdue_unit_gets_one_backup_and_the_first_result_counts() {
 }
 
 #[test]
+fn of_the_jobs_with_several_units_and_rounds_only_a_forecast_gets_backups() {
+    for forecast in [None, Some(crate::ForecastOptions::new(7))] {
+        from_both_nodes(|net, node| {
+            let mut recipe = Recipe::new(crate::Effort::Fast);
+            recipe.forecast.clone_from(&forecast);
+            let mut training = training(&[SINGLE_UNIT], 0);
+            training.spec.models[0].params = recipe.apply(&training.spec.models[0].params);
+            training.spec.prepare = Plan { rounds: 2, units: 2, fold: true };
+            net.create(1, Body::Training(training));
+            let [quick, stalled] = ["a", "b"].map(|name| take(net, node, name, 100));
+            net.advance(2);
+            finish(net, node, quick, None);
+            let waiting = wait_for_work(net, node, "a", 100);
+            net.advance(2);
+            let backup = granted(net, waiting).map(|backup| backup.slot);
+            assert_eq!(backup, forecast.is_some().then_some(stalled.slot));
+        });
+    }
+}
+
+#[test]
 fn a_backup_takes_over_the_lease_of_a_dead_worker() {
     from_both_nodes(|net, node| {
         submit(net, Plan::sequential(1));
