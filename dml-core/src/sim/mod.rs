@@ -259,4 +259,15 @@ mod tests {
         let setup = Setup { storm: Duration::from_secs(60), ..Setup::default() };
         assert!((0..20).any(|seed| !simulate(seed, &setup, |_| {}).unwrap().history.backups.is_empty()));
     }
+
+    #[test]
+    fn simulated_studies_have_windows() {
+        let setup = Setup { storm: Duration::from_secs(60), ..Setup::default() };
+        assert!((0..60).any(|seed| {
+            let world = simulate(seed, &setup, |_| {}).unwrap();
+            let wanted = world.resources.iter().filter(|resource| resource.wanted);
+            let mut studies = wanted.filter_map(|resource| resource.body.as_study());
+            studies.any(|study| study.spec.window().is_some_and(|size| 1 < size && size < study.spec.trials))
+        }));
+    }
 }
