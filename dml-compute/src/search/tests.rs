@@ -161,13 +161,13 @@ fn a_trial_depends_on_all_scores_before_its_window_and_on_none_within() {
             assert_eq!(suggest(&spec, &done[..known], n as u32, 1)[0].params, done[n].params, "{n}, {known}");
         }
     }
-    let with_winner = |winner: usize| {
+    let last_with_score = |number: usize, score: f64| {
         let mut changed = done.clone();
-        changed[winner].score = Some(-1.0);
+        changed[number].score = Some(score);
         suggest(&spec, &changed, 35, 1).remove(0).params
     };
-    assert_ne!(with_winner(23), done[35].params);
-    assert_eq!(with_winner(24), done[35].params);
+    assert_ne!(last_with_score(23, -1.0), last_with_score(23, 1e9));
+    assert_eq!(last_with_score(24, -1.0), last_with_score(24, 1e9));
 }
 
 #[test]

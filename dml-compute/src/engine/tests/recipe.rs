@@ -108,7 +108,8 @@ fn an_early_refit_gives_the_model_of_a_refit_after_validation() {
     for (fixture, threshold) in
         [(line_and_step(), None), (Fixture::new(&classes, Task::Classification, "y"), tuned)]
     {
-        let recipe = Recipe { threshold, ..Recipe::current(Effort::Default) };
+        let mut recipe = Recipe::current(Effort::Default);
+        recipe.threshold = threshold;
         let training = Finished::run(fixture, &recipe, Validation::Holdout(0.2), &["decision_tree"]);
         let id = training.spec.model_id(training.spec.id(), 0);
         let mut late = training.jobs[&id].spec.clone();
