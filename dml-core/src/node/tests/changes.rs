@@ -325,9 +325,10 @@ fn a_node_is_needed_for_its_last_replicas_and_not_for_those_that_it_lacks() {
     assert_eq!(net.nodes[&1].replica_report().under_replicated, 1);
     assert!(!net.nodes[&1].may_hold_last_replica(id(3)));
 
+    net.handle(1, Event::Full(true));
+    net.deliver_all();
     net.partition(&[2]);
     net.create(2, Body::Dataset(sample_dataset(1)));
-    net.handle(1, Event::Full(true));
     net.partition(&[]);
     net.advance(11);
     assert!(net.nodes[&1].may_hold_last_replica(id(2)));
