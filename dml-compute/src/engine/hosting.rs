@@ -31,9 +31,10 @@ impl Engine {
     #[doc(hidden)]
     pub fn assist(&self, job: &JobSpec, inputs: &dyn Inputs, coordinator: Box<dyn Connection>) -> WorkError {
         let run = || {
-            let action = match kind_of(job)? {
-                JobKind::Stage { stage, recipe, .. } => FitAction::of(job, &stage, &recipe, inputs)?,
-                _ => FitAction::Fit(Box::new(job.clone())),
+            let action = if let JobKind::Stage { stage, recipe, .. } = kind_of(job)? {
+                FitAction::of(job, &stage, &recipe, inputs)?
+            } else {
+                FitAction::Fit(Box::new(job.clone()))
             };
             let FitAction::Fit(job) = action else { return Err(WorkError::Cancelled) };
             self.with_fit(&job, inputs, |_, fit, _| assist(fit, coordinator))

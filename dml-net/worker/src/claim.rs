@@ -85,6 +85,18 @@ pub(super) fn standby_claim(shared: &WorkerState, wait: Duration) -> Extended<Cl
     Extended::new(claim, extension)
 }
 
+/// Makes a worker known to its db node while it measures its speed, which its first claim for work must state.
+pub(super) async fn announce(shared: &WorkerState) {
+    if shared.options.address.is_none() {
+        return;
+    }
+    let Extended { value: claim, mut extension, .. } = standby_claim(shared, Duration::ZERO);
+    extension.takes_backups = false;
+    let request = Extended::new(Request::Claim(Claim { slots: 0, ..claim }), extension);
+    // The first claim for work has the same effect.
+    drop(shared.work_link.ask_extended(&request).await);
+}
+
 /// An assignment with the class of its job.
 pub(super) struct Grant {
     pub(super) assignment: Assignment,

@@ -16,7 +16,7 @@ use crate::{
     WorkerState,
     activity::ActivityReporter,
     assistance::Host,
-    claim::{Grant, claim_request},
+    claim::{Grant, announce, claim_request},
     compute::{UnitError, compute},
     heartbeat::{self, CHECK_INTERVAL},
     report::{INITIAL_BACKOFF, MAX_BACKOFF, RELEASED, UnitReport, release, submit},
@@ -60,7 +60,10 @@ async fn claim_work(shared: &Arc<WorkerState>, should_claim: &Notify) {
     let mut stop = shared.stop.subscribe();
     let mut work: JoinSet<()> = JoinSet::new();
     let mut backoff = INITIAL_BACKOFF;
-    shared.measure_speed().await;
+    tokio::select! {
+        _ = async { tokio::join!(announce(shared), shared.measure_speed()) } => {}
+        _ = stop.wait_for(|stop| *stop) => return,
+    }
     loop {
         while work.try_join_next().is_some() {}
         let wait = if work.is_empty() { CLAIM_WAIT } else { BUSY_CLAIM_WAIT };

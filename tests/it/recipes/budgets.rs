@@ -105,12 +105,6 @@ async fn a_time_limit_goes_on_to_larger_budgets_and_delivers_the_best() {
     request.options.validation = Some(NewValidation::Folds(2));
     let limit = Duration::from_secs(86_400);
 
-    // Recipe 4 stops at the default budget.
-    let mut earlier = request.clone();
-    earlier.options.recipe = Some(4);
-    let earlier = client.train_within(&earlier, limit, |_| ()).await.unwrap();
-    assert_eq!(earlier.request.options.budget, Some(1.0));
-
     let result = client.train_within(&request, limit, |_| ()).await.unwrap();
     let mut errors = Vec::new();
     for budget in [1.0, 4.0, 16.0, 100.0] {
@@ -131,6 +125,12 @@ async fn a_time_limit_goes_on_to_larger_budgets_and_delivers_the_best() {
         (repeated.training.id, repeated.request.options.budget),
         (*best, result.request.options.budget)
     );
+
+    // Recipe 4 stops at the default budget.
+    let mut earlier = request.clone();
+    earlier.options.recipe = Some(4);
+    let earlier = client.train_within(&earlier, limit, |_| ()).await.unwrap();
+    assert_eq!(earlier.request.options.budget, Some(1.0));
 
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("noisy.csv");

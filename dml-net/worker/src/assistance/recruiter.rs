@@ -127,7 +127,7 @@ impl Recruitment {
             self.invitation.requirements.level >= Some(Feature::Assistance.level())
                 || self.shared.link.node_without(Feature::Assistance).await.is_none()
         };
-        if !self.is_supported.get_or_init(is_supported).await {
+        if !*self.is_supported.get_or_init(is_supported).await {
             return Vec::new();
         }
         let mut workers = self.shared.active_workers().await.unwrap_or_default();

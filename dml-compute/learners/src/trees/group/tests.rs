@@ -28,7 +28,7 @@ use crate::{
         binning::binned::chunks::BinnedChunks,
         boosting::{
             gradient_boosting::{
-                BoostingContext, BoostingState, GradientBoosting, bins, iterations,
+                BoostingContext, BoostingPartial, BoostingState, GradientBoosting, bins, iterations,
                 shard_tests::{parse, table},
             },
             objective::BoostingObjective,
@@ -281,12 +281,9 @@ impl<'a> Job<'a> {
         let rows = self.rows();
         let fit = Fit { plan: Plan { rounds: 1, units: 1, fold: true }, ..self.fit(&rows) };
         let state = GradientBoosting.start(&fit).unwrap();
-        match GradientBoosting.unit(&fit, 0, 0, &state).unwrap() {
-            crate::trees::boosting::gradient_boosting::BoostingPartial::Growth(boosted) => {
-                state.with_iterations(boosted).unwrap()
-            }
-            _ => unreachable!(),
-        }
+        let partial = GradientBoosting.unit(&fit, 0, 0, &state).unwrap();
+        let BoostingPartial::Growth(boosted) = partial else { unreachable!() };
+        state.with_iterations(boosted).unwrap()
     }
 
     /// Returns the state after all iterations, which `workers` run in two steps with the given chunks.
@@ -427,7 +424,7 @@ fn a_worker_without_room_for_rows_does_not_assist() {
     let worker = job.worker(1, Some(0));
     let fit = job.fit(&worker);
     let [mut own, theirs] = pipes();
-    own.send(&encode(&Welcome { bins: &bins(&fit).unwrap(), chunks: 0 })).unwrap();
+    own.send(&encode(&Welcome { bins: &*bins(&fit).unwrap(), chunks: 0 })).unwrap();
     assert!(assist(&fit, Box::new(theirs)).is_err_and(|error| error.to_string().contains("memory")));
     assert!(receive::<Ready>(&mut own, Duration::ZERO).is_err());
 }

@@ -1,4 +1,4 @@
-//! A race on a table of many work units, against the same race in one.
+//! A race on a table of many work units, against its jobs without the sample and the division.
 
 use super::*;
 
@@ -17,23 +17,33 @@ fn the_sample_of_the_trials_and_divided_selections_change_no_result() {
     ] {
         let linear = if task == Task::Regression { "ridge" } else { "logistic" };
         let fixture = || Fixture::new(&csv, task, "y");
-        let whole = Finished::run(
-            fixture(),
-            &race(2, 200),
-            validation,
-            &[linear, "decision_tree", "gradient_boosting"],
-        );
-        assert_eq!(whole.spec.prepare.units, 1);
-        let divided = Finished::of(
-            fixture(),
-            TrainingSpec { prepare: Plan { units: 3, ..whole.spec.prepare }, ..whole.spec.clone() },
-        );
+        let models = [linear, "decision_tree", "gradient_boosting"];
+        let spec = Finished::run(fixture(), &race(2, 200), validation, &models).spec;
+        let training =
+            Finished::of(fixture(), TrainingSpec { prepare: Plan { units: 3, ..spec.prepare }, ..spec });
+        assert!(!training.result(training.spec.id().child("sample/0")).is_empty());
 
-        let result = |training: &Finished, role: &str| training.result(training.spec.id().child(role));
-        assert!(!result(&divided, "sample/0").is_empty());
-        assert_eq!(divided.jobs[&divided.spec.id().child("select/finalists")].spec.plan.units, 9);
-        for job in whole.jobs.values() {
-            assert!(result(&whole, &job.spec.role) == result(&divided, &job.spec.role), "{}", job.spec.role);
+        // Both get the same profile, whose sums depend on the number of its units.
+        let mut compared = 0;
+        for (id, job) in &training.jobs {
+            let mut plain = job.spec.clone();
+            match (Stage::of(&job.spec.work), &mut plain.work) {
+                (Some(Stage::SampledTrial { .. }), Work::Fit { params, .. }) => {
+                    params.0.insert(
+                        "dml.stage".into(),
+                        Value::Text(serde_json::to_string(&Stage::Trial).unwrap()),
+                    );
+                }
+                (Some(Stage::Shortlist { .. } | Stage::Select { .. }), _) => {
+                    assert_eq!(plain.plan.units, 9, "{}", plain.role);
+                    plain.plan.units = 3;
+                }
+                _ => continue,
+            }
+            let expected = training.fixture.engine.run(&plain, &training.fixture.inputs).unwrap();
+            assert!(training.result(*id) == expected, "{}", plain.role);
+            compared += 1;
         }
+        assert_eq!(compared, 2 + models.len() * training.spec.validation_splits().len());
     }
 }
