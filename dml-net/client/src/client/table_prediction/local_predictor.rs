@@ -11,6 +11,7 @@ use dml_compute::{
         TableWriter, condense,
     },
 };
+use dml_core::ErrorCode;
 use dml_net_protocol::{
     problem::Problem,
     view::{DatasetDetails, DownloadOptions, Note, PredictOptions, TimeSpellings},
@@ -58,7 +59,7 @@ impl LocalPredictor {
         if let Some(threshold) = options.threshold {
             predictor = predictor
                 .with_threshold(threshold, options.positive.as_deref())
-                .map_err(|error| Problem::unprocessable("bad-threshold", error.to_string()))?;
+                .map_err(|error| Problem::of(ErrorCode::BadThreshold, error.to_string()))?;
         }
         let mut output = OutputOptions::default();
         output.explain = options.explain;

@@ -107,7 +107,7 @@ pub struct TableRequest<'a> {
 
 /// A table's predictions, which are ready to be written.
 pub struct TablePrediction<'a> {
-    /// What is known before the rows are written.
+    /// The counts, notes and scores that are available before the rows are written.
     pub summary: PredictionSummary,
     method: Box<dyn Method + 'a>,
     download: DownloadOptions,
