@@ -384,6 +384,8 @@ impl Harness {
         let features = Vec::from_iter((0..table.numbers).map(|column| format!("x{column}")));
         let request = json!({
             "dataset": "table", "target": target, "features": features, "models": [{"kind": "gradient_boosting", "params": params}],
+            // Later recipes ignore `shards`.
+            "recipe": (shards > 1).then_some(4),
         });
         let request: TrainingRequest = serde_json::from_value(request).expect("the request is valid");
         let training = request.plan(&engine, &dataset).expect("the training is valid");

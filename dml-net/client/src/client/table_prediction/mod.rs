@@ -1,6 +1,6 @@
 //! The prediction of a whole table, with its notes and scores. This is the path of `dml predict`.
 //!
-//! A stored prediction, an ensemble training and a model in this process each implement [`Method`]. Everything else is common.
+//! A stored prediction, an ensemble training and a model in this process each implement `Method`. Everything else is common.
 
 mod ensemble;
 mod local;
