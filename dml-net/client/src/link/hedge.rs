@@ -1,4 +1,4 @@
-//! Hedged blob requests (Dean and Barroso 2013, "The Tail at Scale"). If a node is slow, the request is also
+//! Hedged requests (Dean and Barroso 2013, "The Tail at Scale"). If a node is slow, the request is also
 //! sent to the next node after a short delay, and the first response wins.
 
 use std::{collections::BTreeSet, time::Duration};
@@ -6,19 +6,40 @@ use std::{collections::BTreeSet, time::Duration};
 use axum::body::Bytes;
 use dml_core::Digest;
 use dml_net_protocol::compile_once;
-use dml_net_transport::rpc::RpcRequest;
-use futures_util::{StreamExt, stream::FuturesUnordered};
+use dml_net_transport::rpc::{RpcRequest, call};
+use futures_util::{FutureExt, StreamExt, future::select_ok, stream::FuturesUnordered};
 use hyper::StatusCode;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
-use super::{IDLE_TIMEOUT, Link, LinkError};
+use super::{IDLE_TIMEOUT, Link, LinkError, table::DbEndpoint};
 
 /// Delay before the request is also sent to another node. It is several times the usual latency of a blob
 /// fetch.
 const HEDGE_DELAY: Duration = Duration::from_millis(100);
 
+/// The longest search for a node that responds.
+pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
 #[compile_once]
 impl Link {
+    /// Returns the first untried node that responds to a health check, or `None` if there is no choice or none responds.
+    pub(super) async fn first_responder(&self, tried: &BTreeSet<u64>) -> Option<DbEndpoint> {
+        let mut untried = self.candidates();
+        untried.retain(|node| !tried.contains(&node.key));
+        if untried.len() < 2 {
+            return None;
+        }
+        let probes = (0..).zip(untried).map(|(position, node)| {
+            async move {
+                sleep(HEDGE_DELAY * position).await;
+                call(&node.peer, &RpcRequest::get("/healthz"), PROBE_TIMEOUT).await.map(|_| node)
+            }
+            .boxed()
+        });
+        let (node, _) = timeout(PROBE_TIMEOUT, select_ok(probes)).await.ok()?.ok()?;
+        Some(node)
+    }
+
     /// Fetches a blob from the first node that returns it within `timeout`, and verifies its digest.
     #[doc(hidden)]
     pub async fn blob_hedged(&self, digest: Digest, timeout: Duration) -> Result<Bytes, LinkError> {

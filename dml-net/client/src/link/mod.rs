@@ -336,9 +336,16 @@ impl Link {
         let mut backoff = INITIAL_BACKOFF;
         loop {
             let mut pass = RetryPass::default();
-            while let Some(node) = self.next(&pass.tried) {
+            let mut responder = None;
+            while let Some(node) = responder.take().or_else(|| self.next(&pass.tried)) {
                 pass.tried.insert(node.key);
+                let sent = Instant::now();
                 let outcome = self.attempt(&node, rpc, idle_timeout).await;
+                // A partition silences several nodes at once, and each would cost a whole timeout.
+                if outcome.is_err() && sent.elapsed() >= hedge::PROBE_TIMEOUT && !pass.has_probed {
+                    pass.has_probed = true;
+                    responder = self.first_responder(&pass.tried).await;
+                }
                 if let Some(response) = pass.record(&node, rpc, outcome) {
                     self.served(node.key, pass.tried);
                     return response;
@@ -449,6 +456,8 @@ fn is_unknown_route(error: &LinkError) -> bool {
 #[derive(Default)]
 struct RetryPass {
     tried: BTreeSet<u64>,
+    /// True once the untried nodes have been probed for one that responds.
+    has_probed: bool,
     /// Error of the last node that did not respond.
     last_error: Option<RpcError>,
     /// True if a previously active node stopped responding. Its data may soon be available from other nodes.

@@ -57,10 +57,12 @@ impl Stub {
         let for_ask = self.clone();
         let for_list = self.clone();
         let for_hello = self.clone();
+        let for_health = self.clone();
         Router::new()
             .route("/v1/ask", post(async move |Json(request): Json<Request>| for_ask.respond(&request).await))
             .route("/v1/nodes", get(async move || for_list.list().await))
             .route(handshake::PATH, get(async move || for_hello.hello().await))
+            .route("/healthz", get(async move || for_health.hang().await))
     }
 
     async fn hang(&self) {
@@ -159,6 +161,19 @@ async fn a_hung_node_does_not_block_requests() {
     assert_eq!(ask(&link, 0).await, (Some(2), Duration::ZERO), "the first node is not tried again");
     assert_eq!((one.requests.load(Relaxed), two.requests.load(Relaxed)), (2, 2));
     assert_eq!(activity(&link), [false, true]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn nodes_behind_a_partition_cost_one_timeout_together() {
+    let (network, nodes) = stubs::<5>();
+    let link = Link::new(nodes.iter().map(|node| network.dial().peer(at(node.n))));
+    nodes[..3].iter().for_each(|node| node.hangs.store(true, Relaxed));
+    let (responder, time) = ask(&link, 0).await;
+    assert!(
+        responder == Some(4) && time < IDLE_TIMEOUT + hedge::PROBE_TIMEOUT,
+        "{responder:?} after {time:?}"
+    );
+    assert_eq!(ask(&link, 0).await, (Some(4), Duration::ZERO));
 }
 
 #[tokio::test(start_paused = true)]
