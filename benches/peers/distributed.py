@@ -7,6 +7,7 @@ model. Its argument is JSON.
 import hashlib
 import json
 import sys
+from contextlib import nullcontext
 from importlib import import_module
 from typing import Any
 
@@ -36,7 +37,8 @@ def fit_xgboost(features: np.ndarray, labels: np.ndarray, place: dict[str, Any])
     import xgboost
 
     params = {"objective": "binary:logistic", "grow_policy": "lossguide", "max_depth": 0, "eta": 0.1}
-    with xgboost.collective.CommunicatorContext(**place["tracker"]):
+    tracker = place["tracker"]
+    with xgboost.collective.CommunicatorContext(**tracker) if tracker else nullcontext():
         matrix = xgboost.QuantileDMatrix(features, labels, nthread=1)
         model = xgboost.train(params | {"max_leaves": LEAVES, "nthread": 1}, matrix, ITERATIONS)
         return str(model.get_dump())
