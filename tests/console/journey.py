@@ -220,6 +220,10 @@ def check_every_page(browser):
             continue
         pages.add(tuple(parts))
         browser.driver.get(url)
+        # A live update would close the disclosures again, and could move a tab away from under the pointer.
+        browser.driver.execute_script(
+            "document.querySelectorAll('[data-live]').forEach((it) => delete it.dataset.live)"
+        )
         browser.assert_fits()
         browser.driver.save_screenshot(browser.screenshots / f"{browser.label}-page-{route}-{len(pages)}.png")
         browser.driver.execute_script("document.querySelectorAll('details').forEach((it) => it.open = true)")
