@@ -62,7 +62,6 @@ const TRIAL_BYTES: f64 = 4096.0;
 const MAX_LOADED_RATIO: f64 = 8.0;
 
 /// Estimates the peak memory, in bytes, of any one work unit or reduce step of the jobs on a dataset.
-#[derive(Clone, Copy)]
 pub struct MemoryEstimator<'a> {
     engine: &'a Engine,
     dataset: &'a Dataset,

@@ -14,8 +14,8 @@ impl MemoryEstimator<'_> {
     /// Returns an estimator for workers on which boosting keeps as many rows on disk as it can.
     #[doc(hidden)]
     #[must_use]
-    pub fn spilling(self) -> Self {
-        Self { spills: true, ..self }
+    pub fn spilling(&self) -> Self {
+        Self { spills: true, ..*self }
     }
 
     /// Returns the estimate for one fit job.
