@@ -21,7 +21,7 @@ use dml::{
 };
 use serde_json::{Value as Json, json};
 
-use crate::common::digests_and_metrics;
+use crate::common::{digests_and_metrics, upload_whole};
 
 const MIB: u64 = 1 << 20;
 const CHUNK_ROWS: usize = 10_000;
@@ -228,6 +228,52 @@ async fn a_default_that_fits_no_worker_gets_a_warning_and_a_stated_choice_is_ref
     for error in [named, earlier] {
         let ClientError::Problem(problem) = error else { panic!("{error:?}") };
         assert_eq!(problem.code, "not-enough-memory");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forecast_that_fits_a_worker_only_in_one_unit_gets_recipe_4() {
+    let rows = (0..4000_u64).map(|step| format!("{step},{}\n", 10 * (step % 7) + rng::below(1, step, 20)));
+    let table = String::from("t,y\n") + &String::from_iter(rows);
+    let forecast = |recipe: Option<u32>| {
+        let options = json!({"dataset": "series", "target": "y", "time": "t", "horizon": 1000});
+        let mut request: TrainingRequest = serde_json::from_value(options).unwrap();
+        request.options.recipe = recipe;
+        request
+    };
+    // Without workers, every request is admitted with its estimates.
+    let idle = Fixture::new(0, 0).await;
+    upload_whole(&idle.client, "series", table.clone().into()).await;
+    let mut peaks = Vec::new();
+    for recipe in [4, 5] {
+        let id = idle.client.create_training(&forecast(Some(recipe))).await.unwrap().id;
+        peaks.push(idle.requirements(id).await.peak_memory());
+    }
+    assert!(peaks[0] < peaks[1], "{peaks:?}");
+
+    let small = Fixture::new(1, u64::midpoint(peaks[0], peaks[1])).await;
+    upload_whole(&small.client, "series", table.into()).await;
+    let stated = small.client.create_training(&forecast(Some(5))).await.unwrap_err();
+    assert!(stated.to_string().contains("of memory"), "{stated}");
+    let created = small.client.create_training(&forecast(None)).await.unwrap();
+    assert_eq!(created.recipe, 4);
+    assert!(created.notes.iter().any(|note| note.warning && note.code == "recipe-4-fallback"));
+    small.finish(created.id).await;
+    assert_eq!(small.client.create_training(&forecast(None)).await.unwrap().id, created.id);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_default_training_is_admitted_wherever_recipe_4_is() {
+    for mebibytes in [64, 96, 128, 192, 256] {
+        let fixture = Fixture::new(1, mebibytes * MIB).await;
+        let is_admitted = async |options: Json| {
+            let created = fixture.client.create_training(&request("number", options)).await;
+            let Ok(created) = created else { return false };
+            fixture.client.cancel(&created.id.to_string()).await.unwrap();
+            true
+        };
+        // The default goes first, because it would resolve to an existing training of recipe 4.
+        assert!(is_admitted(json!({})).await || !is_admitted(json!({"recipe": 4})).await, "{mebibytes} MiB");
     }
 }
 

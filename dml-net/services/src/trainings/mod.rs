@@ -17,7 +17,7 @@ pub(super) mod training_status;
 use std::{sync::Arc, time::Duration};
 
 use dml_compute::plan::internal::warnings_first;
-use dml_core::{Body, Dataset, Digest, Recipe, RecordKind, Scope, Training};
+use dml_core::{Body, Dataset, Digest, ErrorCode, JobRequirements, Recipe, RecordKind, Scope, Training};
 use dml_net_protocol::{
     compile_once,
     json::CachedJson,
@@ -34,7 +34,7 @@ use crate::{
     Context, Listing, Requester, Services,
     datasets::{dataset_record::record_notes, import::resolve_dataset, validation_table},
     idempotency::IdempotencyKey,
-    lookup::{check_name, fetch_family, internal_error, resolve_id},
+    lookup::{check_name, fetch_family, internal_error, is_outage, resolve_id},
 };
 
 pub use self::long_running::{Update, Updates};
@@ -150,14 +150,26 @@ pub(super) async fn start(
     key: &IdempotencyKey,
     mut request: TrainingRequest,
 ) -> Result<StartedTraining, Problem> {
-    let (dataset_id, mut body, notes) = build(cx, &mut request).await?;
+    let original = request.clone();
+    let (dataset_id, mut body, mut notes) = build(cx, &mut request).await?;
     let name = match &request.name {
         Some(name) => check_name(name)?,
         None => default_name(cx, dataset_id, &request.target).await?,
     };
-    // Register the request before admission, which may adapt it to the current workers.
-    cx.idempotency.register(key, &("training", body.id(), &name))?;
-    let (requirements, warnings) = admission::admit_training(cx, &mut body, &request).await?;
+    // The request is registered as planned, because admission may adapt it to the current workers.
+    let mut planned_id = body.id();
+    let mut admitted = admission::admit_training(cx, &mut body, &request).await;
+    if admitted.as_ref().is_err_and(|problem| problem.is(ErrorCode::NotEnoughMemory))
+        && let Some(fallback) = admit_smaller_recipe(cx, original, &body).await?
+    {
+        // A retry resolves to the existing training of that recipe, so its key must stand for that one.
+        planned_id = fallback.planned_id;
+        body = fallback.body;
+        notes = fallback.notes;
+        admitted = Ok(fallback.admitted);
+    }
+    cx.idempotency.register(key, &("training", planned_id, &name))?;
+    let (requirements, warnings) = admitted?;
     let shard_warning = shard_warning(cx, &body, &requirements).await?;
     let is_joined = request.options.budget.is_some() && is_submitted(cx, &body).await?;
     let (id, replicas) = long_running::create(cx, body, name, &requirements).await?;
@@ -165,6 +177,53 @@ pub(super) async fn start(
         record_notes(cx, id, &warnings).await?;
     }
     Ok(StartedTraining { id, replicas, notes, shard_warning, is_joined })
+}
+
+/// A training that was admitted in place of one that needs more memory.
+struct Fallback {
+    /// The ID of the body before admission.
+    planned_id: Digest,
+    body: Body,
+    /// See [`StartedTraining::notes`].
+    notes: Vec<Note>,
+    /// The result of [`admission::admit_training`].
+    admitted: (JobRequirements, Vec<Note>),
+}
+
+/// Plans and admits a request with recipe 4, after its training `refused` has fit no worker. Returns `None` if the request
+/// states its recipe, or is refused again.
+///
+/// Later recipes have larger default models, a copy of the trials' rows and the partial results of a divided forecast. A
+/// request that fits the workers with recipe 4 must not be refused because the default recipe needs more.
+async fn admit_smaller_recipe(
+    cx: &Context,
+    mut request: TrainingRequest,
+    refused: &Body,
+) -> Result<Option<Fallback>, Problem> {
+    const VERSION: u32 = 4;
+    let recipe = refused.as_training().and_then(|training| training.spec.recipe());
+    let version = recipe.map_or(1, |recipe| recipe.version);
+    if request.options.recipe.is_some() || version <= VERSION {
+        return Ok(None);
+    }
+    request.options.recipe = Some(VERSION);
+    // Only an outage is reported. Otherwise the first refusal is the one that describes the request.
+    let none_unless_outage = |problem: Problem| if is_outage(&problem) { Err(problem) } else { Ok(None) };
+    let (_, mut body, mut notes) = match build(cx, &mut request).await {
+        Ok(built) => built,
+        Err(problem) => return none_unless_outage(problem),
+    };
+    let planned_id = body.id();
+    let admitted = match admission::admit_training(cx, &mut body, &request).await {
+        Ok(admitted) => admitted,
+        Err(problem) => return none_unless_outage(problem),
+    };
+    let message = format!(
+        "recipe {VERSION} is used because recipe {version} needs more memory than any worker has; to use recipe \
+         {version}, add a larger worker and state the recipe"
+    );
+    notes.push(Note::warning("recipe-4-fallback", message));
+    Ok(Some(Fallback { planned_id, body, notes, admitted }))
 }
 
 /// Plans a request. Returns the ID of its dataset, the training, and the [notes](StartedTraining::notes).
