@@ -18,6 +18,7 @@ use crate::{
     assistance::Host,
     claim::{Grant, announce, claim_request},
     compute::{UnitError, compute},
+    full_disk,
     heartbeat::{self, CHECK_INTERVAL},
     report::{INITIAL_BACKOFF, MAX_BACKOFF, RELEASED, UnitReport, release, submit},
     slots::{NotAdmitted, UnitPermit},
@@ -163,7 +164,15 @@ async fn run_unit(
     let dataset = grant.assignment.spec.work.dataset();
     let span = metrics.spans.start(grant.assignment.lease, grant.assignment.spec.role.clone());
     metrics.backups.inc_by(grant.backup_speed.is_some().into());
-    let (done, counter) = match compute(shared, grant.assignment, &permit, host).await {
+    let mut computed = compute(shared, grant.assignment, &permit, host).await;
+    if let Err(UnitError::Transient(why)) = &computed
+        && host.as_deref().is_some_and(Host::has_failed_to_spill)
+    {
+        let class = permit.class().requirements;
+        let failure = full_disk::give_up(shared, slot.job, &class, why).await;
+        computed = failure.map_or(computed, |why| Err(UnitError::Input(why)));
+    }
+    let (done, counter) = match computed {
         Ok(done) => (done, &metrics.done),
         Err(UnitError::Cancelled) => {
             tracing::info!("stopped a work unit that is no longer needed here");

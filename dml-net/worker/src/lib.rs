@@ -11,6 +11,7 @@ mod create;
 mod disk_cache;
 mod drain;
 mod executor;
+mod full_disk;
 mod heartbeat;
 mod inputs;
 mod interrupt;

@@ -26,7 +26,7 @@ use dml_core::{
 use dml_net_transport::memory::{MemoryBudget, MemoryUse, Reservation};
 use tokio::{sync::watch, time::Instant};
 
-use crate::{compute::UnitError, interrupt::Interrupt, speed::Speedometer};
+use crate::{compute::UnitError, full_disk::SpillFailures, interrupt::Interrupt, speed::Speedometer};
 
 /// The interval at which work units of equal priority take turns.
 const TIME_SLICE: Duration = Duration::from_millis(250);
@@ -59,6 +59,7 @@ pub struct SlotTable {
     /// Set while there is any work unit.
     has_units: watch::Sender<bool>,
     pub(super) speedometer: Speedometer,
+    pub(super) spill_failures: SpillFailures,
 }
 
 struct SlotState {
@@ -123,6 +124,7 @@ impl SlotTable {
             state: Mutex::new(state),
             has_units: watch::Sender::new(false),
             speedometer: Speedometer::default(),
+            spill_failures: SpillFailures::default(),
         }
     }
 
@@ -155,6 +157,7 @@ impl SlotTable {
         // Deployed models keep their memory. Requests and steps end, so a work unit waits here for theirs.
         resources.memory = resources.memory.min(self.budget.ceiling(MemoryUse::Work));
         resources.free_memory = resources.memory;
+        resources.disk = resources.disk.filter(|_| !self.spill_failures.is_paused());
         resources.speed = Some(self.speedometer.latest()).filter(|speed| *speed > 0);
         for unit in units.filter(|unit| !unit.is_backup) {
             let needs = &unit.class.requirements;

@@ -19,7 +19,7 @@ use dml_net_transport::memory::{MemoryUse, Reservation};
 use tokio::{runtime::Handle, time::Instant};
 
 use super::{Assignment, Recruiter};
-use crate::{WorkerState, rounds::CHECKPOINT_INTERVAL};
+use crate::{WorkerState, disk_cache::SpillFile, rounds::CHECKPOINT_INTERVAL};
 
 /// An assistant leaves once it has had work units of its own for this long. Shorter ones cost less than a new group.
 const MAX_SHARED_TIME: Duration = Duration::from_secs(3);
@@ -42,7 +42,7 @@ pub(crate) struct Host {
     role: HostRole,
     // The session is dropped before the memory that it occupies is released.
     session: Mutex<Option<Box<dyn Any + Send>>>,
-    spill_store: OnceLock<Option<Arc<dyn SpillStore>>>,
+    spill_store: OnceLock<Option<Arc<SpillFile>>>,
     memory: Reservation,
     /// The size to which a fit has raised that reservation.
     pub(crate) held_memory: Arc<AtomicU64>,
@@ -91,6 +91,11 @@ impl Host {
         self.spill_store.get().is_some_and(Option::is_some)
     }
 
+    /// Returns true if the disk cache could not take some of the fit's rows.
+    pub(crate) fn has_failed_to_spill(&self) -> bool {
+        self.spill_store.get().and_then(Option::as_deref).is_some_and(SpillFile::has_failed)
+    }
+
     /// Returns what has slowed the fit down so far.
     pub(crate) fn bottleneck(&self) -> Option<Bottleneck> {
         if self.has_spilled() {
@@ -130,7 +135,8 @@ impl FitHost for Host {
     }
 
     fn spill_store(&self) -> Option<Arc<dyn SpillStore>> {
-        self.spill_store.get_or_init(|| self.shared.disk.spill_store()).clone()
+        let file: Arc<SpillFile> = self.spill_store.get_or_init(|| self.shared.disk.spill_store()).clone()?;
+        Some(file)
     }
 
     fn speed(&self) -> u32 {

@@ -10,7 +10,10 @@ use std::{
     collections::BTreeMap,
     io,
     path::PathBuf,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::Ordering},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -111,8 +114,9 @@ impl DiskCache {
     }
 
     /// Returns a place for the rows of one fit.
-    pub(super) fn spill_store(self: &Arc<Self>) -> Option<Arc<dyn SpillStore>> {
-        Some(Arc::new(SpillFile { cache: self.clone(), file: self.create_file().ok()? }))
+    pub(super) fn spill_store(self: &Arc<Self>) -> Option<Arc<SpillFile>> {
+        let file = self.create_file().ok()?;
+        Some(Arc::new(SpillFile { cache: self.clone(), file, has_failed: AtomicBool::new(false) }))
     }
 
     fn file_of(&self, dataset: Digest) -> Option<Arc<CacheFile>> {
@@ -167,14 +171,24 @@ impl DiskCache {
     }
 }
 
-struct SpillFile {
+/// The rows of one fit.
+pub(super) struct SpillFile {
     cache: Arc<DiskCache>,
     file: Arc<CacheFile>,
+    has_failed: AtomicBool,
+}
+
+impl SpillFile {
+    /// Returns true if a write has failed.
+    pub(super) fn has_failed(&self) -> bool {
+        self.has_failed.load(Ordering::Relaxed)
+    }
 }
 
 impl SpillStore for SpillFile {
     fn write(&self, bytes: &[u8]) -> Result<Box<dyn Spilled>, WorkError> {
         let extent = self.cache.write(&self.file, bytes, Digest::of(bytes), Duration::ZERO).map_err(|error| {
+            self.has_failed.store(true, Ordering::Relaxed);
             let directory = self.cache.directory.display();
             WorkError::Unavailable(format!(
                 "the fit exceeds this worker's memory, and its disk cache in {directory} cannot take more ({error}): \
