@@ -140,6 +140,10 @@ impl Node {
         if is_needed {
             self.leases.yield_to(self.now, lease);
             self.leases.adopt(self.now + left.min(self.settings.lease), lease, worker);
+            // A new training usually changes its owner while the table is first read.
+            if let Some(job) = self.catalog.job(&slot.job).filter(|job| job.spec.is_first_scan()) {
+                self.leases.record_first_scan(lease.root, job.spec.plan.units, slot, worker);
+            }
         }
         is_needed && self.leases.holder(lease).is_some()
     }

@@ -173,3 +173,23 @@ fn a_later_scan_gives_each_worker_the_chunks_that_it_has_surveyed() {
         assert_eq!(granted(net, newcomer).unwrap().slot.piece, WorkUnit::Unit(1));
     });
 }
+
+#[test]
+fn a_new_owner_learns_from_the_leases_which_worker_has_which_chunks() {
+    let mut net = TestCluster::new(2);
+    net.create(1, Body::Dataset(sample_dataset(0)));
+    let mut training = training(&[SINGLE_UNIT], 0);
+    training.spec.prepare.units = 3;
+    training.spec.models[0].params = Recipe::default().apply(&Params::default());
+    net.create(1, Body::Training(training));
+    let leases = ["a", "b", "c"].map(|name| (name, take(&mut net, 1, name, 100)));
+    net.kill(1);
+    for (name, lease) in leases {
+        assert!(!is_lost(&mut net, 2, name, lease));
+        finish(&mut net, 2, lease, None);
+    }
+    let reduce = take(&mut net, 2, "a", 100);
+    net.request(2, report(reduce, WorkOutcome::State { state: result_digest(&reduce.slot), finished: true }));
+    let units = ["c", "a"].map(|name| take(&mut net, 2, name, 100).slot.piece);
+    assert_eq!(units, [2, 0].map(WorkUnit::Unit));
+}
