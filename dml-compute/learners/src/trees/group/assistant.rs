@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{
     booster::boost,
-    exchange::{Group, Membership, Ready, Step, StepReport, Welcome, decode, encode, receive, unexpected},
+    exchange::{Command, Group, Membership, Ready, StepReport, Welcome, decode, encode, receive, unexpected},
     shard::{Shard, loose_chunks},
 };
 use crate::{
@@ -46,10 +46,20 @@ pub fn assist(
     let context = BoostingContext { fit, bins: &bins, objective: &BoostingObjective::new(fit)? };
     coordinator.send(&encode(&Ready { row_memory: hosting.row_memory }))?;
 
-    let (mut step, mut ready) = bin_until_first_step(context, hosting, chunks, &mut *coordinator)?;
+    let (mut command, mut ready) = bin_until_first_command(context, hosting, chunks, &mut *coordinator)?;
     let mut state = None;
-    let mut member = None;
+    let mut member: Option<Member> = None;
     loop {
+        let step = match command {
+            Command::Step(step) => *step,
+            Command::Bin(chunk) => {
+                let ready = member.map_or(ready, |Member { shard, .. }| {
+                    let chunks = shard.chunks.clone();
+                    shard.into_chunks(&chunks)
+                });
+                return supply(context, chunk, ready, &mut *coordinator);
+            }
+        };
         let before = step.state.or(state).ok_or_else(unexpected)?;
         if let Some(membership) = step.membership {
             member = Some(join(context, hosting, &before, membership, member, std::mem::take(&mut ready))?);
@@ -65,17 +75,34 @@ pub fn assist(
             StepReport { speed: hosting.host.speed(), wants_to_leave: hosting.host.wants_to_leave() };
         coordinator.send(&encode(&report))?;
         state = Some(before.with_iterations(boosted)?);
-        step = receive(&mut *coordinator, STEP_TIMEOUT)?;
+        command = receive(&mut *coordinator, STEP_TIMEOUT)?;
     }
 }
 
+/// Sends `chunk` binned, and then the others that the coordinator requests.
+fn supply(
+    context: BoostingContext,
+    mut chunk: usize,
+    mut ready: BinnedChunks,
+    coordinator: &mut dyn Connection,
+) -> Result<std::convert::Infallible, WorkError> {
+    let binners = context.bins.binners();
+    while chunk < context.fit.rows.chunks() {
+        ready.bin(context.fit.rows, &binners, &[chunk], false)?;
+        coordinator.send(&encode(&ready.take(chunk)))?;
+        let Command::Bin(next) = receive(coordinator, STEP_TIMEOUT)? else { break };
+        chunk = next;
+    }
+    Err(unexpected())
+}
+
 /// Bins up to `count` of the chunks that the worker has cached, which it is likely to get, while the coordinator bins its own.
-fn bin_until_first_step(
+fn bin_until_first_command(
     context: BoostingContext,
     hosting: Hosting,
     count: usize,
     coordinator: &mut dyn Connection,
-) -> Result<(Step, BinnedChunks), WorkError> {
+) -> Result<(Command, BinnedChunks), WorkError> {
     let mut cached = hosting.host.cached_chunks();
     cached.truncate(count.min(loose_chunks(context, hosting)));
     let binners = context.bins.binners();

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use super::{
     exchange::{Ready, Welcome, decode, encode},
     placement::Machine,
+    supply::Supplier,
 };
 use crate::{
     interface::host::{FitHost, Offer},
@@ -66,6 +67,8 @@ pub(super) struct Assistants {
     pub(super) ready: Vec<Assistant>,
     starting: Vec<Assistant>,
     offers: Vec<Offer>,
+    /// The offers that are of no use for a group. They stay open until the next step.
+    pub(super) spare: Vec<Offer>,
     created_at: Instant,
     next_invitation: Instant,
 }
@@ -77,6 +80,7 @@ impl Assistants {
             ready: Vec::new(),
             starting: Vec::new(),
             offers: Vec::new(),
+            spare: Vec::new(),
             created_at: now,
             next_invitation: now,
         }
@@ -104,6 +108,7 @@ impl Assistants {
             for mut offer in std::mem::take(&mut self.offers) {
                 if !is_promising(&offered_machine(&offer)) {
                     self.pause(PAUSE_AFTER_DISMISSAL);
+                    self.spare.push(offer);
                 } else if offer.connection.send(&[]).and_then(|()| offer.connection.send(&welcome)).is_ok() {
                     let chunks = Vec::new();
                     self.starting.push(Assistant {
@@ -149,6 +154,16 @@ impl Assistants {
         if self.ready.len() < all.len() {
             self.pause(PAUSE_AFTER_DISMISSAL);
         }
+    }
+
+    /// Turns the ready assistants and the spare offers into suppliers.
+    pub(super) fn take_suppliers(&mut self, context: BoostingContext) -> Vec<Supplier> {
+        if !self.ready.is_empty() {
+            self.pause(PAUSE_AFTER_DISMISSAL);
+        }
+        let ready =
+            self.ready.drain(..).map(|assistant| Supplier::of_assistant(assistant.offer, assistant.chunks));
+        ready.chain(self.spare.drain(..).filter_map(|offer| Supplier::accept(context, offer))).collect()
     }
 
     /// Dismisses everyone, and invites again after `pause`.

@@ -10,9 +10,10 @@ use dml_core::Digest;
 use super::{
     assistants::{Assistants, operations_per_second},
     booster::boost,
-    exchange::{Group, Membership, Step, StepReport, Timeouts, encode, receive},
+    exchange::{Command, Group, Membership, Step, StepReport, Timeouts, encode, receive},
     placement::{Machine, Placement, Prediction, Workload, equalize_speeds},
     shard::{RowBytes, Shard, chunk_rows, loose_chunks},
+    supply,
 };
 use crate::{
     WorkError,
@@ -43,6 +44,9 @@ const MEASURING_TIME: Duration = Duration::from_millis(60);
 /// High guesses at the work of an iteration and of binning, per value of the table, until they are measured.
 const GUESSED_WORK_PER_VALUE: f64 = 5.0;
 const GUESSED_BINNING_PER_VALUE: f64 = 50.0;
+
+/// The size of a binned row in a message, apart from its bins.
+const TARGET_AND_INDEX_BYTES: f64 = 12.0;
 
 /// The shortest timeout of an exchange, and the factor by which one may take longer than predicted.
 const MIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -146,6 +150,7 @@ impl Session {
             chunks,
             chunk_bytes: chunk_rows(context) * RowBytes::new(context).total(),
             stored_chunk_bytes: chunk_values * size_of::<f64>() as f64,
+            binned_chunk_bytes: chunk_values + chunk_rows(context) * TARGET_AND_INDEX_BYTES,
             chunk_work: GUESSED_BINNING_PER_VALUE * chunk_values,
             iteration_work: GUESSED_WORK_PER_VALUE * trees * chunk_values * chunks as f64,
             trees,
@@ -306,7 +311,9 @@ impl Coordinator<'_> {
             let share = all.div_ceil(1 + self.session.assistants.expected()).min(capacity);
             let OwnRows::Loose(chunks) = &mut self.session.rows else { break };
             let binned = chunks.indices();
-            if binned.len() >= share {
+            let has_only_suppliers =
+                self.session.assistants.expected() == 0 && !self.session.assistants.spare.is_empty();
+            if binned.len() >= share || has_only_suppliers {
                 break;
             }
             let missing = order.by_ref().filter(|chunk| binned.binary_search(chunk).is_err());
@@ -371,6 +378,10 @@ impl Coordinator<'_> {
         let exchange = timeout(self.session.workload.iteration_seconds(prediction));
         let timeouts = Timeouts { loading: exchange + timeout(prediction.loading), exchange };
         let measures_speed = placement.len() > 1 && Instant::now() >= self.session.next_speed_check;
+        if placement.len() == 1 {
+            self.collect_table()?;
+        }
+        self.session.assistants.spare.clear();
         self.start_assistants(&placement, &range, timeouts, measures_speed)?;
         self.load_own_rows(&placement)?;
         self.session.is_placed = true;
@@ -407,6 +418,20 @@ impl Coordinator<'_> {
         let mut stays = stays.into_iter();
         self.session.assistants.ready.retain(|_| stays.next().unwrap_or(true));
         Ok(boosted)
+    }
+
+    /// Gets the chunks that the coordinator lacks from the workers that it will not boost with, if the table fits in memory.
+    fn collect_table(&mut self) -> Result<(), WorkError> {
+        let Session { rows, assistants, workload, .. } = &mut *self.session;
+        if matches!(rows, OwnRows::Whole(_)) || self.hosting.row_memory.is_some() {
+            return Ok(());
+        }
+        let own = rows.chunks();
+        let mut chunks = std::mem::replace(rows, OwnRows::Loose(BinnedChunks::default())).into_chunks(&own);
+        let suppliers = assistants.take_suppliers(self.context);
+        supply::collect(self.context, self.hosting.host, workload, suppliers, &mut chunks)?;
+        *rows = OwnRows::Loose(chunks);
+        Ok(())
     }
 
     /// Sends the step to the assistants of a placement, and dismisses those that were considered and left out.
@@ -446,7 +471,7 @@ impl Coordinator<'_> {
                 timeouts,
                 measures_speed,
             };
-            assistant.offer.connection.send(&encode(&step))?;
+            assistant.offer.connection.send(&encode(&Command::Step(Box::new(step))))?;
             assistant.chunks.clone_from(chunks);
             assistant.has_state = true;
         }

@@ -26,6 +26,14 @@ pub(super) struct Ready {
     pub(super) row_memory: Option<u64>,
 }
 
+/// The coordinator's messages after the first.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Command {
+    Step(Box<Step>),
+    /// Requests the binned rows of a chunk. No step follows it.
+    Bin(usize),
+}
+
 /// The coordinator's command to run whole periods.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Step {

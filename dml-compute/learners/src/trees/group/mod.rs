@@ -11,6 +11,7 @@
 //! |---|---|
 //! | `coordinator`, `assistants`, `placement` | Who takes part, with which chunks |
 //! | `assistant`, `exchange`, `scatter` | The other side, and the messages |
+//! | `supply` | Binning for a coordinator that boosts alone |
 //! | `booster`, `grower`, `shard` | One member's iterations, trees and rows |
 
 mod assistant;
@@ -22,6 +23,7 @@ mod grower;
 mod placement;
 mod scatter;
 mod shard;
+mod supply;
 #[cfg(test)]
 mod tests;
 

@@ -39,6 +39,8 @@ pub(super) struct Workload {
     pub(super) chunk_bytes: f64,
     /// The bytes that a machine downloads for a chunk that is not on its disk.
     pub(super) stored_chunk_bytes: f64,
+    /// The size of a binned chunk in a message.
+    pub(super) binned_chunk_bytes: f64,
     /// The work of reading and binning one chunk.
     pub(super) chunk_work: f64,
     /// The work of one iteration on all rows in memory.
@@ -98,7 +100,9 @@ impl Workload {
         by_speed.insert(0, 0);
         let seconds = |placement: &Placement| {
             let prediction = self.predict(machines, placement);
-            prediction.loading + iterations * self.iteration_seconds(prediction)
+            let is_supplied = placement.len() == 1 && machines[0].row_memory.is_none();
+            let loading = if is_supplied { self.supplied_seconds(machines) } else { prediction.loading };
+            loading + iterations * self.iteration_seconds(prediction)
         };
         let placements =
             (1..=by_speed.len().min(self.chunks).max(1)).map(|size| self.divide(machines, &by_speed[..size]));
@@ -108,6 +112,19 @@ impl Workload {
         // Working alone is the only choice that involves no guess.
         let fallback = current.unwrap_or_else(|| self.divide(machines, &[0]));
         if seconds(&best) < (1.0 - MIN_SAVING) * seconds(&fallback) { best } else { fallback }
+    }
+
+    /// Returns the time in which the coordinator gets all chunks, if the others send it those that they have, binned.
+    fn supplied_seconds(&self, machines: &[Machine]) -> f64 {
+        let (own, others) = machines.split_first().expect("the coordinator is the first machine");
+        let binning = self.chunk_work / own.speed;
+        let seconds = |chunk: usize| {
+            let holder =
+                others.iter().find(|other| other.binned.contains(&chunk) || other.cached.contains(&chunk));
+            let transfer = holder.map_or(binning, |holder| self.binned_chunk_bytes * holder.byte_time);
+            transfer.clamp(binning / machines.len() as f64, binning)
+        };
+        (0..self.chunks).filter(|chunk| own.binned.binary_search(chunk).is_err()).map(seconds).sum()
     }
 
     /// Sets the work of an iteration from one on only `chunks` chunks, of which the split search does not grow with the rows.
@@ -228,6 +245,7 @@ mod tests {
             chunks: 64,
             chunk_bytes: 1e7,
             stored_chunk_bytes: 8e6,
+            binned_chunk_bytes: 1.4e6,
             chunk_work: 1e8,
             iteration_work: seconds * 1e9,
             trees: 1.0,
@@ -261,6 +279,16 @@ mod tests {
         assert_eq!(members(&machines), 1);
         machines.iter_mut().for_each(|machine| machine.cached = (0..64).collect());
         assert_eq!(members(&machines), 8);
+    }
+
+    #[test]
+    fn a_slow_network_gets_no_group_only_to_save_loading() {
+        let mut machines = machines(0.01, 12.5e6);
+        for (index, machine) in machines.iter_mut().enumerate() {
+            machine.cached = (8 * index..8 * (index + 1)).collect();
+        }
+        let downloading = Workload { chunk_work: 1e9, ..workload(0.1) };
+        assert_eq!(downloading.choose(&machines, 100.0, None).len(), 1);
     }
 
     #[test]

@@ -16,7 +16,7 @@ use dml_core::{Digest, Params, Plan, Task};
 
 use super::{
     assist,
-    exchange::{Group, Membership, Ready, Step, StepReport, Timeouts, Welcome, encode, receive},
+    exchange::{Command, Group, Membership, Ready, Step, StepReport, Timeouts, Welcome, encode, receive},
     shard::Shard,
 };
 use crate::{
@@ -108,6 +108,9 @@ struct Worker<'a> {
     wants_to_leave: AtomicBool,
     /// The number of steps that it has completed as an assistant.
     steps: AtomicUsize,
+    /// The time that it takes to read a chunk, and the number that it has read.
+    read_time: Duration,
+    reads: AtomicUsize,
 }
 
 impl Rows for Worker<'_> {
@@ -116,6 +119,8 @@ impl Rows for Worker<'_> {
     }
 
     fn block(&self, chunk: usize) -> Result<Arc<Block>, WorkError> {
+        self.reads.fetch_add(1, Relaxed);
+        std::thread::sleep(self.read_time);
         self.table.block(chunk)
     }
 
@@ -252,6 +257,8 @@ impl<'a> Job<'a> {
             offers: Mutex::default(),
             wants_to_leave: AtomicBool::new(false),
             steps: AtomicUsize::new(0),
+            read_time: Duration::ZERO,
+            reads: AtomicUsize::new(0),
         }
     }
 
@@ -331,13 +338,13 @@ impl<'a> Job<'a> {
                     let (state, membership) =
                         (is_first.then(|| state.clone()), is_first.then_some(membership));
                     connection
-                        .send(&encode(&Step {
+                        .send(&encode(&Command::Step(Box::new(Step {
                             iterations: range.clone(),
                             state,
                             membership,
                             timeouts,
                             measures_speed: false,
-                        }))
+                        }))))
                         .unwrap();
                 }
                 let group = Group::new(0, connections.iter_mut().collect(), timeouts);
@@ -505,4 +512,44 @@ fn assistants_may_join_leave_and_fail_at_any_time() {
     assert!(model == expected);
     assert_eq!(workers[2].steps.load(Relaxed), 1);
     assert!((1..5).contains(&workers[1].steps.load(Relaxed)));
+}
+
+#[test]
+fn workers_that_are_too_far_for_a_group_bin_the_table_even_if_some_fail() {
+    let table = table(60_000, 5, 2);
+    let given = "n_estimators=1000,learning_rate=0.5,max_leaves=31,max_bins=32,early_stopping=true";
+    let job = Job::new(&table, 2, given);
+    let expected = job.train(&job.rows(), |_| {});
+
+    let coordinator = Worker { read_time: Duration::from_secs(1), ..job.worker(0, None) };
+    let suppliers = Vec::from_iter((1..4).map(|index| job.worker(index, None)));
+    let model = std::thread::scope(|scope| {
+        let job = &job;
+        // The first fails after one chunk, and the last never responds.
+        let mut silent = Vec::new();
+        for (worker, lifetime) in suppliers.iter().zip([2, usize::MAX, 0]) {
+            let [own, mut theirs] = pipes();
+            if lifetime == 0 {
+                silent.push(theirs);
+            } else {
+                scope.spawn(move || {
+                    theirs.receive(PATIENCE)?;
+                    assist(&job.fit(worker), Box::new(Pipe { lifetime, ..theirs }))
+                });
+            }
+            coordinator.offers.lock().unwrap().push(Offer {
+                peer: worker.peer.clone(),
+                speed: worker.speed(),
+                round_trip: Duration::from_secs(1),
+                bandwidth: 1e5,
+                cached_chunks: (0..CHUNKS).collect(),
+                connection: Box::new(own),
+            });
+        }
+        let one_thread = rayon::ThreadPoolBuilder::new().num_threads(1).build().unwrap();
+        one_thread.install(|| job.train(&coordinator, |_| {}))
+    });
+    assert!(model == expected);
+    assert!((2..CHUNKS).contains(&coordinator.reads.load(Relaxed)));
+    assert!(suppliers.iter().all(|worker| worker.steps.load(Relaxed) == 0));
 }

@@ -3,15 +3,17 @@
 use std::collections::BTreeMap;
 
 use rayon::prelude::*;
+use serde::{Deserialize, Serialize};
 
 use super::{BinnedTable, FEATURE_GROUP};
 use crate::{Block, Rows, WorkError, trees::binning::bins::FeatureBinner};
 
 /// The binned rows of one chunk.
-#[derive(Default)]
-pub(super) struct BinnedChunk {
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct BinnedChunk {
     pub(super) groups: Vec<[u8; FEATURE_GROUP]>,
     /// Empty if only the row-major layout was made.
+    #[serde(skip)]
     pub(super) columns: Vec<Vec<u8>>,
     pub(super) y: Vec<f64>,
     pub(super) row_ids: Vec<u64>,
@@ -76,12 +78,28 @@ impl BinnedChunks {
         self.0.keys().copied().collect()
     }
 
-    pub(super) fn take(&mut self, chunk: usize) -> BinnedChunk {
+    pub(crate) fn contains(&self, chunk: usize) -> bool {
+        self.0.contains_key(&chunk)
+    }
+
+    pub(crate) fn insert(&mut self, chunk: usize, binned: BinnedChunk) {
+        self.0.insert(chunk, binned);
+    }
+
+    pub(crate) fn take(&mut self, chunk: usize) -> BinnedChunk {
         self.0.remove(&chunk).expect("the chunk was binned")
     }
 }
 
 impl BinnedChunk {
+    /// Returns true if every row is complete, and has `width` features.
+    pub(crate) fn has_width(&self, width: usize) -> bool {
+        let rows = self.y.len();
+        self.groups.len() == rows * width.div_ceil(FEATURE_GROUP)
+            && self.row_ids.len() == rows
+            && [0, rows].contains(&self.group_keys.len())
+    }
+
     /// Appends a block of rows in row-major layout and, if the chunk has columns, in column-major layout.
     pub(super) fn push(&mut self, binners: &[FeatureBinner], block: &Block) {
         let groups = binners.len().div_ceil(FEATURE_GROUP);
