@@ -2,15 +2,15 @@
 //!
 //! Metrics are floating-point sums in row order. A chunk therefore yields its scores, and not a partial sum.
 
-use std::ops::Deref;
+use std::{collections::BTreeMap, ops::Deref};
 
 use arrow_array::RecordBatch;
-use dml_core::Recipe;
+use dml_core::{Column, Recipe, Summary, dataset::Count};
 use serde::{Deserialize, Serialize};
 
 use super::{
     CategoryReport, Model, PredictError, Predictor, append_scores, categories::ChunkCounts,
-    inputs::column_names, scores_from_flat,
+    inputs::column_names, ranges, scores_from_flat,
 };
 use crate::{
     error::WorkError,
@@ -27,6 +27,34 @@ struct ChunkCheck {
 }
 
 impl<M: Deref<Target = Model> + Sync> Predictor<M> {
+    /// Returns true if the statistics of a table's columns prove that a check of its rows would find nothing.
+    #[doc(hidden)]
+    pub fn has_only_familiar_values(&self, columns: &[Column]) -> bool {
+        let pipeline = &self.model().pipeline;
+        let by_name = BTreeMap::from_iter(columns.iter().map(|column| (&column.name, column)));
+        let is_familiar = |at: usize| {
+            let feature = &pipeline.columns()[at];
+            let column = by_name.get(&feature.name)?;
+            // Values of another type would be cast first.
+            if column.r#type != feature.r#type && !(column.r#type.is_numeric() && feature.r#type.is_numeric())
+            {
+                return None;
+            }
+            Some(match &column.summary {
+                Summary::Blank => true,
+                Summary::Numeric { min, max, .. } => ranges::bounds(self.signature().columns.get(at)?)
+                    .is_none_or(|(low, high)| low <= *min && *max <= high),
+                Summary::Categories { distinct, top, .. } => {
+                    let is_known = |count: &Count| pipeline.categories(at).contains(&count.value);
+                    self.matchers.iter().all(|matcher| matcher.feature != at)
+                        || *distinct == Some(top.len() as u64) && top.iter().all(is_known)
+                }
+            })
+        };
+        let mut used = (0..pipeline.columns().len()).filter(|at| pipeline.columns()[*at].code.width() > 0);
+        used.all(|at| is_familiar(at) == Some(true))
+    }
+
     /// Checks the valid rows of a chunk, and scores them if `evaluates` is set. [`Model::merge_check`] reads the result.
     #[doc(hidden)]
     pub fn check_chunk(&self, chunk: &RecordBatch, evaluates: bool) -> Result<Vec<u8>, PredictError> {

@@ -114,6 +114,15 @@ fn unit_ms(r#type: ColumnType) -> Option<f64> {
     }
 }
 
+/// Returns the values beyond which a column is far outside its training range, if they are known.
+pub(super) fn bounds(column: &SignatureColumn) -> Option<(f64, f64)> {
+    let exact = column.range.filter(|range| !range.estimated).map(|range| {
+        let margin = EXACT_MARGIN * (range.max - range.min);
+        (range.min - margin, range.max + margin)
+    });
+    exact.or(column.plausible).filter(|(low, high)| low < high)
+}
+
 /// Returns the positions of the values that match, which should be rare.
 fn positions<T: Copy>(values: &[T], matches: impl Fn(T) -> bool) -> Vec<usize> {
     const BLOCK: usize = 64;
@@ -144,12 +153,7 @@ struct Outliers {
 impl RangeReport {
     pub(super) fn check(&mut self, column: &SignatureColumn, values: &ColumnValues, rows: usize) {
         let range = column.range;
-        let exact = range.filter(|range| !range.estimated).map(|range| {
-            let margin = EXACT_MARGIN * (range.max - range.min);
-            (range.min - margin, range.max + margin)
-        });
-        let bounds = exact.or(column.plausible);
-        let Some((low, high)) = bounds.filter(|(low, high)| low < high) else { return };
+        let Some((low, high)) = bounds(column) else { return };
         let is_outside = |value: f64| (value < low) | (value > high);
         let suspects = match values {
             ColumnValues::Column(ColumnView::Float(array)) => positions(array.values(), is_outside),

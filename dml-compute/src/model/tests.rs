@@ -6,6 +6,7 @@ use super::{
     file::{CHECKSUM_LEN, HEADER_LEN, MAGIC},
     *,
 };
+use crate::table;
 
 /// 1 + 2 * (x - 3) / 0.5 + 4 * (colour is red).
 fn model() -> Model {
@@ -75,6 +76,29 @@ fn checks_of_chunks_merge_to_the_notes_and_metrics_of_one_scan() {
     assert!(report.effective_rows().is_some());
     assert_eq!(report, predictor.evaluate(chunks.iter().cloned().map(Ok)).unwrap());
     assert_eq!(serde_json::to_value(&merged).unwrap(), serde_json::to_value(&scanned).unwrap());
+}
+
+#[test]
+fn statistics_spare_a_check_only_if_it_would_find_nothing() {
+    let model = model();
+    let predictor = Predictor::new(&model, &crate::Registry::default()).unwrap();
+    let cases = [
+        ("x,colour\n3.5,red\n2,\n", true),
+        ("colour,other,x\nred,new,3\n", true),
+        ("x,colour\n3.5,red\n2,blue\n", false),
+        ("x,colour\n3.5,red\n2,RED\n", false),
+        ("x,colour\n3.5,red\n900,red\n", false),
+        ("x,colour\n-900,red\n3.5,red\n", false),
+        ("x,colour\n3.5,7\n", false),
+    ];
+    for (text, is_familiar) in cases {
+        let (chunks, columns) =
+            table::read_table(std::io::Cursor::new(text), table::Limits::default()).unwrap();
+        let mut report = CategoryReport::default();
+        predictor.check_categories(&chunks[0], &mut report).unwrap();
+        assert_eq!(report.notes().is_empty(), is_familiar, "{text}");
+        assert_eq!(predictor.has_only_familiar_values(&columns), is_familiar, "{text}");
+    }
 }
 
 #[test]

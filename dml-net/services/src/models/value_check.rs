@@ -34,6 +34,9 @@ pub(crate) async fn check_values(
     input: ModelInput,
 ) -> Result<NoteList, Problem> {
     check_columns(predictor.model(), &input)?;
+    if input.is_decoded() && predictor.has_only_familiar_values(&input.dataset.columns) {
+        return Ok(literal!(NoteList { notes: input.notes }));
+    }
     let mut values = CategoryReport::default();
     if let Some(checks) = SharedChecks::start(cx, model, &predictor, &input, false).await? {
         let merge = move |checks: Checks| {
