@@ -43,6 +43,7 @@ mod metrics;
 mod metrics_endpoint;
 mod node_auth;
 mod nodes;
+mod prefetch;
 mod probe;
 mod recent_blobs;
 mod retention;
@@ -248,6 +249,7 @@ struct DbState {
     logs: OnceLock<Arc<LogBuffer>>,
     /// Set if the cluster keeps its tables in a bucket.
     storage: OnceLock<Arc<Directories>>,
+    prefetcher: prefetch::Prefetcher,
     sizes: space::SizeCache,
     activity: Arc<ActivityStore>,
     audit: audit::AuditOutbox,
@@ -302,6 +304,7 @@ impl Db {
         let address = network.as_ref().map_or(STANDALONE_ADDRESS, |network| network.address);
         let me = Member { id, address, generation: next_generation(&*store)? };
         let (records, replica) = read_records(&*store)?;
+        let prefetcher = prefetch::Prefetcher::new(settings.replication);
         let mut node = Node::from_stored(settings, me, records);
         node.restore_removed(saved_list::<NodeId>(&*store, REMOVED_KEY)?);
         if node.removed().contains(&id) {
@@ -381,6 +384,7 @@ impl Db {
             identity_provider: OnceLock::new(),
             logs: OnceLock::new(),
             storage: OnceLock::new(),
+            prefetcher,
             sizes: space::SizeCache::default(),
             activity,
             audit: audit::AuditOutbox::default(),

@@ -48,7 +48,7 @@ use crate::{
     messaging::{DecodedMessage, MESSAGES_MEDIA_TYPE, MessageDecoder},
     metrics_endpoint,
     node_auth::require_node_certificate,
-    nodes,
+    nodes, prefetch,
 };
 
 /// Maximum size of a request for a certificate, in bytes.
@@ -115,6 +115,7 @@ fn base_router(db: Db) -> Router {
         .merge(crate::health::router())
         .merge(log_search::router())
         .merge(crate::machines::router())
+        .merge(prefetch::router())
         .merge(crate::retention::router())
         .merge(crate::space::router())
         .merge(crate::standby::router())
@@ -327,9 +328,18 @@ fn blob_bytes(envelope: &Envelope) -> u64 {
     bodies.fold(0, |sum, body| sum.saturating_add(body.bytes()))
 }
 
+/// Query parameters for storing a blob.
+#[derive(Deserialize)]
+struct PutQuery {
+    /// True for a chunk of an upload, which the other nodes will need too.
+    #[serde(default)]
+    spread: bool,
+}
+
 async fn put_blob(
     State(db): State<Db>,
     Path(digest): Path<String>,
+    Query(query): Query<PutQuery>,
     body: Bytes,
 ) -> Result<StatusCode, Problem> {
     let digest = parse_digest(&digest)?;
@@ -337,7 +347,11 @@ async fn put_blob(
     if let Some(disk) = nodes::disk(&db).await.filter(|disk| disk.full) {
         return Err(disk_full(&db, disk));
     }
+    let bytes = body.len();
     db.state.admission.monitor(db.state.blobs.put(digest, body)).await.map_err(store_problem)?;
+    if query.spread {
+        prefetch::spread(&db, digest, bytes);
+    }
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -295,7 +295,15 @@ impl Link {
 
     /// Stores a blob and returns its digest. The blob is durable when this returns.
     pub async fn put_blob(&self, bytes: impl Into<Bytes>) -> Result<Digest, LinkError> {
-        let body: Bytes = bytes.into();
+        self.store_blob(bytes.into(), "").await
+    }
+
+    /// Like [`Self::put_blob`], for a chunk that the db node may pass on to others before its record exists.
+    async fn put_chunk(&self, bytes: Bytes) -> Result<Digest, LinkError> {
+        self.store_blob(bytes, "?spread=true").await
+    }
+
+    async fn store_blob(&self, body: Bytes, query: &str) -> Result<Digest, LinkError> {
         if body.len() > MAX_BLOB_BYTES {
             let detail = format!(
                 "a result of {} MiB exceeds the {} MiB limit of a db node: limit the depth, the leaves or \
@@ -306,7 +314,7 @@ impl Link {
             return Err(Problem::of(ErrorCode::BlobTooLarge, detail).into());
         }
         let digest = Digest::of(&body);
-        let path = format!("/v1/blobs/{digest}");
+        let path = format!("/v1/blobs/{digest}{query}");
         self.call(
             &RpcRequest { method: Method::PUT, ..RpcRequest::post(path, OCTET_STREAM, body) },
             RETRY_TIMEOUT,

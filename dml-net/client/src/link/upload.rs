@@ -104,7 +104,7 @@ impl Upload {
         let size = bytes.len() as u64;
         let digest = match &self.prefix {
             Some(prefix) => prefix.put(bytes).await?,
-            None => self.link.put_blob(bytes).await?,
+            None => self.link.put_chunk(bytes).await?,
         };
         Ok(Chunk { digest, rows: 0, bytes: size })
     }
