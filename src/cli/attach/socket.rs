@@ -59,9 +59,9 @@ mod platform {
 
 #[cfg(not(unix))]
 mod platform {
-    use std::{convert::Infallible, io, path::Path};
+    use std::{io, path::Path};
 
-    pub(crate) type Listener = Infallible;
+    pub(crate) enum Listener {}
     pub(crate) type Stream = tokio::io::DuplexStream;
 
     pub(crate) fn bind(_: &Path, _: &str) -> io::Result<Listener> {
