@@ -1,4 +1,4 @@
-//! Predictions whose checks, scores and encoding are divided among workers, against those of one worker.
+//! Uploads and predictions whose parsing, checks, scores and encoding are divided among workers, against those of one worker.
 
 use std::{
     fmt::Write,
@@ -9,6 +9,7 @@ use std::{
 
 use dml_core::rng;
 use rustix::process::Signal;
+use serde_json::Value;
 
 use crate::{
     assistance::{metric, start_worker},
@@ -118,6 +119,54 @@ fn a_prediction_is_the_same_on_one_and_three_workers_while_they_stall_and_die() 
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     assert!(output.stdout == expected.as_bytes());
     assert!(downloads(api) == expected_downloads);
+}
+
+/// Writes `export.csv`, whose formats are slow to parse, and `sample.csv` with its first rows.
+fn write_export(machine: &Machine) {
+    let mut text = String::from("day;amount;share;y\n");
+    for id in 0..500_000 {
+        let pick = |column: u64, count: u64| rng::below(column, id, count);
+        let day = format!("{:02}.{:02}.2026", 1 + pick(0, 28), 1 + pick(1, 12));
+        let amount = format!("1.{:03},{:02} €", pick(2, 1000), pick(3, 100));
+        writeln!(text, "{day};{amount};{},5%;{}", pick(4, 100), ["no", "yes"][pick(5, 2) as usize]).unwrap();
+        if id == 300 {
+            std::fs::write(machine.path("sample.csv"), &text).unwrap();
+        }
+    }
+    std::fs::write(machine.path("export.csv"), text).unwrap();
+}
+
+#[test]
+fn an_upload_is_the_same_on_one_and_three_workers_while_they_stall_and_die() {
+    let machine = Machine::local();
+    write_export(&machine);
+    let dbs = DbCluster::<1>::allocate().started();
+    let (_api, api) = start_worker(&dbs, &[]);
+    machine.ok(&format!("--cluster http://{api} train sample.csv --target y --name m --model logistic"));
+    let export = std::fs::read(machine.path("export.csv")).unwrap();
+    let upload = |path: &str| {
+        let (status, body) = http::send(api, "POST", path, "text/csv", &export, LIMIT).unwrap();
+        assert!(matches!(status, 200 | 201), "{status}: {}", String::from_utf8_lossy(&body));
+        let dataset: Value = serde_json::from_slice(&body).unwrap();
+        assert_eq!(dataset["rows"], 500_000);
+        (dataset["id"].clone(), dataset["notes"].clone())
+    };
+    let paths = ["/v1/datasets?name=inferred", "/v1/datasets?name=decoded&model=m"];
+    let expected = paths.map(upload);
+
+    let mut others = Vec::from_iter((0..2).map(|_| start_worker(&dbs, &[])));
+    for (path, expected) in paths.iter().zip(&expected) {
+        // An upload uses other workers only if parsing has taken much of its time.
+        until(LIMIT, "other workers parse blocks", || {
+            let before = delegated(api);
+            assert_eq!(upload(path), *expected);
+            (delegated(api) > before).then_some(()).ok_or("none has".into())
+        });
+    }
+
+    signal(&others[0].0.0, Signal::STOP);
+    drop(others.pop());
+    assert_eq!(paths.map(upload), expected);
 }
 
 #[tokio::test]

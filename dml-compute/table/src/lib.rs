@@ -99,13 +99,19 @@ pub use self::{
 // For the other crates of DML.
 #[doc(hidden)]
 pub use self::{
-    csv::chunks::concat,
+    csv::{
+        chunks::concat,
+        remote::{BlockBatch, parse_locally},
+    },
     error::Truncated,
     lookup::{CellMap, StringIndex},
     names::{DATE_INDEX, NameIndex, loose_key, match_names},
     notes::counted,
     output::export::restore_infinities,
-    reader::decoder::{CategoriesByValue, RowCheck},
+    reader::{
+        decoder::{CategoriesByValue, RowCheck},
+        parse_block,
+    },
     storage::{sparse_blob::SparseBlob, temporary::StoredChunk},
     values::{
         column::{Cell, ColumnView},

@@ -1,10 +1,13 @@
-//! The tasks that another worker delegates while it checks a table or encodes predictions.
+//! The tasks that another worker delegates while it parses or checks a table, or encodes predictions.
 
 use bytes::Bytes;
 use dml_core::{ErrorCode, Scope};
 use dml_net_protocol::{compile_once, problem::Problem};
 
-use crate::{Requester, Services, download::delegated::EncodeTask, models::value_check::CheckTask};
+use crate::{
+    Requester, Services, datasets::shared_parsing, download::delegated::EncodeTask,
+    models::value_check::CheckTask,
+};
 
 #[compile_once]
 impl Services {
@@ -14,7 +17,7 @@ impl Services {
         worker: &Requester,
         release: &str,
         kind: &str,
-        request: &[u8],
+        request: Bytes,
     ) -> Result<Option<Bytes>, Problem> {
         let cx = self.authorize(worker, Scope::Admin)?;
         if !cx.worker.accepts_chunk_task(release) {
@@ -23,11 +26,12 @@ impl Services {
         let malformed = |error: serde_json::Error| Problem::of(ErrorCode::BadJson, error.to_string());
         let result = match kind {
             CheckTask::KIND => {
-                serde_json::from_slice::<CheckTask>(request).map_err(malformed)?.serve(&cx).await
+                serde_json::from_slice::<CheckTask>(&request).map_err(malformed)?.serve(&cx).await
             }
             EncodeTask::KIND => {
-                serde_json::from_slice::<EncodeTask>(request).map_err(malformed)?.serve(&cx).await
+                serde_json::from_slice::<EncodeTask>(&request).map_err(malformed)?.serve(&cx).await
             }
+            shared_parsing::TASK_KIND => shared_parsing::serve(&cx, request).await,
             _ => Err(Problem::not_found("there is no such task")),
         };
         result.map(Some)

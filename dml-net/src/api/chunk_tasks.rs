@@ -18,6 +18,6 @@ pub(super) async fn run(
     Path((release, kind)): Path<(String, String)>,
     request: Bytes,
 ) -> Result<Response, Problem> {
-    let result = services.run_chunk_task(&worker, &release, &kind, &request).await?;
+    let result = services.run_chunk_task(&worker, &release, &kind, request).await?;
     Ok(result.map_or_else(|| StatusCode::NO_CONTENT.into_response(), IntoResponse::into_response))
 }

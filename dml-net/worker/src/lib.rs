@@ -56,7 +56,7 @@ use self::{audit::AuditTrail, metrics::WorkerMetrics, slots::SlotTable, streams:
 use crate::serving::{Serving, ServingResources};
 
 #[doc(hidden)]
-pub use assistance::{ChunkTask, Delegates};
+pub use assistance::{ChunkTask, Delegate, Delegates};
 #[doc(hidden)]
 pub use capacity::Capacity;
 #[doc(hidden)]

@@ -68,7 +68,7 @@ pub fn page(worker: &WorkerState) -> MetricsPage {
     );
     page.counter(
         "dml_worker_delegated_chunks_total",
-        "Chunks of its requests that other workers checked or encoded",
+        "Chunks of its requests that other workers parsed, checked or encoded",
         metrics.delegated.get(),
     );
     page.gauge("dml_worker_disk_cache_bytes", "Size of the disk cache", worker.disk.used());

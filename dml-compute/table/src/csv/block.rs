@@ -7,6 +7,7 @@ use std::{borrow::Cow, ops::Range};
 
 use arrow_array::ArrayRef;
 use dml_core::ColumnType;
+use serde::{Deserialize, Serialize};
 
 use super::{
     format::ColumnFormat,
@@ -24,6 +25,8 @@ const SAMPLED_FIELDS: usize = 4;
 
 /// The fields of a block, indexed by row and column.
 pub(crate) struct CsvBlock<'a> {
+    /// The block as it is in the file.
+    pub(crate) source: &'a [u8],
     /// Each field with its quotes, if any, followed by one separator byte. A carriage return at the end of a
     /// row is not part of the field.
     text: Cow<'a, str>,
@@ -48,7 +51,7 @@ pub(crate) struct RowPosition {
 }
 
 /// The size of a block.
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BlockExtent {
     pub(crate) bytes: u64,
     pub(crate) rows: u64,
@@ -120,7 +123,7 @@ impl<'a> CsvBlock<'a> {
         }
         let extent =
             BlockExtent { bytes: bytes.len() as u64, rows: lines as u64, lines: lines as u64, short_rows: 0 };
-        let mut block = Self { text: text.into(), starts, width, is_bare, rows, extent };
+        let mut block = Self { source: bytes, text: text.into(), starts, width, is_bare, rows, extent };
         // The index assumed that every quote opens or closes a field. That holds only if the quoted fields
         // account for all quotes.
         for column in 0..width {
@@ -136,8 +139,9 @@ impl<'a> CsvBlock<'a> {
     fn split_with_copy(
         header: &RecordReader,
         before: BlockExtent,
-        mut bytes: &[u8],
+        source: &'a [u8],
     ) -> Result<Self, TableError> {
+        let mut bytes = source;
         let mut records = header.resume_at(before.rows, before.lines);
         let first_line = records.lines();
         let width = header.names().len();
@@ -168,7 +172,7 @@ impl<'a> CsvBlock<'a> {
             lines,
             short_rows: records.short_rows(),
         };
-        Ok(Self { text: text.into(), starts, width, is_bare: vec![false; width], rows, extent })
+        Ok(Self { source, text: text.into(), starts, width, is_bare: vec![false; width], rows, extent })
     }
 
     /// Parses a column, or returns the first row that does not convert. Each field that is not read by the vectorized

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use dml_core::ColumnType;
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::values::{
     column::{Cell, ColumnBuilder, ConversionError},
@@ -14,12 +15,13 @@ use crate::values::{
 };
 
 /// The type of a column and the way its values are written.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ColumnFormat {
     pub(crate) r#type: ColumnType,
     pub(crate) decimal: DecimalMark,
     pub(crate) dates: DateFormat,
     /// Built-in missing-value markers that are ordinary strings in this text column.
+    #[serde(deserialize_with = "built_in_markers")]
     pub(super) literal_markers: Vec<&'static str>,
     /// Further missing-value markers, chosen by the user.
     pub(super) custom_markers: Arc<[String]>,
@@ -110,6 +112,15 @@ impl ColumnFormat {
             builder.push(Cell::DateTime(self.dates.parse(text).or_else(compact).ok_or(error)?))
         })
     }
+}
+
+fn built_in_markers<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<&'static str>, D::Error> {
+    let names = Vec::<String>::deserialize(deserializer)?;
+    Ok(value::MISSING_MARKERS
+        .iter()
+        .copied()
+        .filter(|marker| names.iter().any(|name| name == marker))
+        .collect())
 }
 
 /// Parses the spellings that are booleans only in a column that is known to be boolean.

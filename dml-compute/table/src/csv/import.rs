@@ -24,6 +24,7 @@ use super::{
     infer::{self, BATCH_BYTES, InferenceRules, InferredTable, PlannedColumn, TypeInference},
     number::NumberParser,
     records::{CsvRecord, RecordReader},
+    remote::parse_locally,
 };
 use crate::{
     Limits,
@@ -57,7 +58,7 @@ impl Importer {
     /// These chunks are provisional, because later rows may change a column's type.
     /// [`CsvTable::reusable_chunks`] reports whether they are valid.
     pub fn push(&mut self, bytes: &[u8]) -> Result<Vec<RecordBatch>, TableError> {
-        self.inference.push(bytes, &mut self.spool)?;
+        self.inference.push(bytes, &mut self.spool, &mut parse_locally)?;
         Ok(std::iter::from_fn(|| self.inference.chunk()).collect())
     }
 
@@ -283,7 +284,7 @@ pub fn read_table(
             }
         });
         buffers.into_iter().try_for_each(|buffer| {
-            inference.push(&buffer?, &mut std::io::sink())?;
+            inference.push(&buffer?, &mut std::io::sink(), &mut parse_locally)?;
             chunks.extend(std::iter::from_fn(|| inference.chunk()));
             Ok::<_, TableError>(())
         })

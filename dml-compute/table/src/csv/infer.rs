@@ -9,117 +9,40 @@ mod formats;
 mod partial_dates;
 mod resolve;
 mod rules;
+mod scan;
 
-use std::{io::Write, ops::Range};
+use std::{borrow::Cow, io::Write, ops::Range};
 
-use arrow_array::{ArrayRef, RecordBatch};
+use arrow_array::RecordBatch;
 use dml_core::ColumnType;
-use rayon::prelude::*;
 
 pub(crate) use self::{
     by_record::RecordInference,
-    evidence::Occurrences,
+    evidence::{Occurrences, merge_flags},
     partial_dates::PartialDateEvidence,
     resolve::{PlannedColumn, format_of_strings, stray_note, types},
     rules::{ColumnRule, InferenceRules, Presence, TextSource, TypeRule},
+    scan::BlockScanner,
 };
 use self::{
-    evidence::{ColumnEvidence, StringEvidence},
+    evidence::ColumnEvidence,
     resolve::plan,
+    scan::{BlockScan, ScanBatch},
 };
 use super::{
-    block::{BlockExtent, CsvBlock, FastPaths},
+    block::BlockExtent,
     boundaries,
     chunks::{Chunker, RowSegment},
-    format::ColumnFormat,
-    number::NumberParser,
-    padding::ZeroPadding,
     records::RecordReader,
+    remote::{BlockBatch, parse_locally},
 };
-use crate::{
-    Limits, TimeSpellings, error::TableError, formats::ValueFormat, notes::Note, values::value::date::Zone,
-};
+use crate::{Limits, TimeSpellings, error::TableError, formats::ValueFormat, notes::Note};
 
 /// Number of bytes to parse in one parallel batch of blocks.
 pub(crate) const BATCH_BYTES: usize = 16 * boundaries::BLOCK_BYTES;
 
 /// Maximum number of rows at the end of a table that can be left out afterwards.
 pub(crate) const MAX_SUMMARY_ROWS: usize = 8;
-
-/// One column of a block, from which evidence is collected.
-struct BlockColumn<'a> {
-    block: &'a CsvBlock<'a>,
-    index: usize,
-    rules: &'a InferenceRules,
-}
-
-impl BlockColumn<'_> {
-    /// Observes the column, and returns it parsed with `format` if all values convert.
-    fn observe_and_parse(
-        &self,
-        evidence: &mut ColumnEvidence,
-        format: &ColumnFormat,
-        parser: &mut NumberParser,
-    ) -> Option<ArrayRef> {
-        let plain = match (format.plain_numbers(), evidence.redundant_numbers(self.rules)) {
-            (Some(ColumnType::Float), redundant) => redundant,
-            (integers, redundant) => redundant.and(integers),
-        };
-        let keep_classifying = self.rules.columns[self.index].requires_parsing();
-        let canonical = format.allows_canonical()
-            && evidence.has_seen_canonical(format.r#type, self.rules, keep_classifying);
-        let fast = FastPaths { numbers: plain, canonical };
-        let mut updated = evidence.clone();
-        let mut spellings = StringEvidence::default();
-        let mut padding = ZeroPadding::default();
-        let mut zone = evidence.dates.zone;
-        let on_canonical = |text: &str, quoted| {
-            spellings.observe_present(text, quoted);
-            if format.r#type == ColumnType::Float {
-                padding.observe(text);
-            }
-            if format.r#type == ColumnType::DateTime && zone != Zone::Local {
-                zone = zone.max(Zone::of(text));
-            }
-        };
-        let observe = |text: &str, quoted| updated.observe(text, quoted, self.rules, keep_classifying);
-        let Ok(array) = self.block.column(self.index, format, fast, parser, on_canonical, observe) else {
-            self.observe(evidence, parser);
-            return None;
-        };
-        updated.strings.merge(spellings);
-        updated.dates.zone = updated.dates.zone.max(zone);
-        updated.numbers.padding.merge(padding);
-        *evidence = updated;
-        self.observe_plain_numbers(evidence, plain, 0..self.block.rows.len());
-        Some(array)
-    }
-
-    /// Observes the column without building an array.
-    fn observe(&self, evidence: &mut ColumnEvidence, parser: &mut NumberParser) {
-        let keep_classifying = self.rules.columns[self.index].requires_parsing();
-        for rows in self.block.batches() {
-            let plain = evidence.redundant_numbers(self.rules);
-            let numbers = self.block.numbers(rows.clone(), self.index, plain, parser);
-            for (row, _) in rows.clone().zip(numbers).filter(|(_, number)| number.is_nan()) {
-                let (text, quoted) = self.block.value(row, self.index);
-                evidence.observe(text, quoted, self.rules, keep_classifying);
-            }
-            self.observe_plain_numbers(evidence, plain, rows);
-        }
-    }
-
-    fn observe_plain_numbers(
-        &self,
-        evidence: &mut ColumnEvidence,
-        plain: Option<ColumnType>,
-        rows: Range<usize>,
-    ) {
-        if plain == Some(ColumnType::Float) {
-            evidence.observe_decimal_points(rows.map(|row| self.block.value(row, self.index).0));
-        }
-    }
-}
 
 /// Incremental type inference over a CSV stream. It records the column types and block extents, and writes
 /// everything after the header to a spool.
@@ -154,16 +77,6 @@ pub(crate) struct ChunkOrigin {
     pub(crate) text: Range<u64>,
     /// The index of each column's field.
     pub(crate) fields: Vec<usize>,
-}
-
-/// The result of scanning one block.
-struct BlockScan {
-    extent: BlockExtent,
-    evidence: Vec<ColumnEvidence>,
-    /// The parsed rows, if they fit the speculative chunks.
-    segment: Option<RowSegment>,
-    /// The offsets in the block at which its last rows end.
-    last_row_ends: Vec<u64>,
 }
 
 /// The result of the first pass.
@@ -219,11 +132,12 @@ impl TypeInference {
         Some((chunk, ChunkOrigin { text: start..chunks.offset() - header_bytes, fields }))
     }
 
-    /// Feeds the next bytes of the file.
+    /// Feeds the next bytes of the file. `parse` chooses the machines that parse each batch of blocks.
     pub(crate) fn push(
         &mut self,
         mut bytes: &[u8],
         spool: &mut (impl Write + Send),
+        parse: &mut dyn FnMut(&mut dyn BlockBatch),
     ) -> Result<(), TableError> {
         self.header_reader.advance_header(&mut bytes)?;
         while !bytes.is_empty() {
@@ -231,7 +145,7 @@ impl TypeInference {
             self.pending.extend_from_slice(now);
             bytes = later;
             if self.pending.len() == self.parse_threshold {
-                self.parse_pending(spool)?;
+                self.parse_pending(spool, parse)?;
                 self.check_open_record()?;
             }
         }
@@ -243,10 +157,10 @@ impl TypeInference {
         self.header_reader.finish()?;
         if self.pending.last().is_some_and(|last| *last != b'\n') {
             self.pending.push(b'\n');
-            self.parse_pending(spool)?;
+            self.parse_pending(spool, &mut parse_locally)?;
             self.pending.pop();
         }
-        self.parse_pending(spool)?;
+        self.parse_pending(spool, &mut parse_locally)?;
         // Any input that is still pending is an unterminated record. Parse it to report the error.
         let mut last = self.header_reader.resume_at(self.total.rows, self.total.lines);
         last.advance(&mut self.pending.as_slice())?;
@@ -294,40 +208,54 @@ impl TypeInference {
     }
 
     /// Parses all complete pending records. If several blocks have errors, returns that of the first.
-    fn parse_pending(&mut self, spool: &mut (impl Write + Send)) -> Result<(), TableError> {
+    fn parse_pending(
+        &mut self,
+        spool: &mut (impl Write + Send),
+        parse: &mut dyn FnMut(&mut dyn BlockBatch),
+    ) -> Result<(), TableError> {
         let ranges = boundaries::split_blocks(&self.pending, self.header_reader.delimiter());
         let Some(end) = ranges.last().map(|last| last.end) else { return Ok(()) };
-        let first = self.total;
-        let mut segments = Vec::new();
+        let start = self.header_reader.consumed() + self.total.bytes;
         let width = self.header_reader.names().len();
         self.evidence.resize_with(width, ColumnEvidence::default);
         self.rules.columns.resize_with(width, ColumnRule::default);
-        let (written, read) =
-            rayon::join(|| spool.write_all(&self.pending[..end]), || self.read_blocks(first, &ranges));
-        for (range, read) in ranges.iter().zip(read) {
-            // The block's row offset is only known now, so parse a failed block again to get the right error
-            // location.
-            let BlockScan { extent, evidence, segment, last_row_ends } =
-                read.or_else(|_| self.read_block(first, self.total, range))?;
-            for end in last_row_ends {
-                self.last_row_ends.rotate_right(1);
-                self.last_row_ends[0] = self.total.bytes + end;
-            }
-            self.evidence.iter_mut().zip(evidence).for_each(|(all, block)| all.merge(block));
-            self.blocks.push(extent);
-            self.total.add(extent);
-            segments.push(segment);
+        let mut written = Ok(());
+        // `parse` may wait for other machines, so it must not run on a thread of the pool.
+        let scans = rayon::in_place_scope(|scope| {
+            scope.spawn(|_| written = spool.write_all(&self.pending[..end]));
+            self.scan_blocks(&ranges, parse)
+        });
+        let mut segments = Vec::new();
+        for (range, scan) in ranges.iter().zip(scans) {
+            let mut scan = match scan {
+                Some(scan) => scan,
+                // The block's row offset is only known now, so parse it again to get the right error location.
+                None => self.scanner().scan(self.total, &self.pending[range.clone()])?,
+            };
+            self.record(&mut scan);
+            segments.push(segment(scan, start + range.start as u64));
         }
         let plan = self.plan().ok().map(|(plan, _)| plan);
         // The first batch only established the initial types. Parse it again to build its arrays.
         if let (SpeculativeChunks::NotStarted, Some(plan)) = (&self.speculation, &plan) {
             self.speculation = SpeculativeChunks::Active(plan.clone(), Box::new(Chunker::new(types(plan))));
-            let reparsed = self.read_blocks(first, &ranges).into_iter();
-            segments = reparsed.map(|read| read.ok().and_then(|scan| scan.segment)).collect();
+            let scans = self.scan_blocks(&ranges, parse).into_iter().zip(&ranges);
+            segments = scans.map(|(scan, range)| segment(scan?, start + range.start as u64)).collect();
         }
         self.append_segments(plan.as_deref(), segments);
         self.pending.drain(..end);
         Ok(written?)
+    }
+
+    /// Adds the extent of the next block, and takes its evidence.
+    fn record(&mut self, scan: &mut BlockScan) {
+        for end in &scan.row_ends[scan.row_ends.len().saturating_sub(MAX_SUMMARY_ROWS + 1)..] {
+            self.last_row_ends.rotate_right(1);
+            self.last_row_ends[0] = self.total.bytes + end;
+        }
+        self.evidence.iter_mut().zip(scan.evidence.drain(..)).for_each(|(all, block)| all.merge(block));
+        self.blocks.push(scan.extent);
+        self.total.add(scan.extent);
     }
 
     /// Appends the segments to the speculative chunks, or abandons speculation if the plan has changed.
@@ -350,46 +278,30 @@ impl TypeInference {
         if plan.is_empty() { Err(TableError::EmptyFile) } else { Ok((plan, notes)) }
     }
 
-    /// Parses pending blocks in parallel. `first` is the extent that precedes all of them.
-    fn read_blocks(&self, first: BlockExtent, ranges: &[Range<usize>]) -> Vec<Result<BlockScan, TableError>> {
-        ranges.par_iter().map(|range| self.read_block(first, BlockExtent::default(), range)).collect()
-    }
-
-    /// Parses one pending block. `before` is the extent between the header and the block, if known.
-    fn read_block(
-        &self,
-        first: BlockExtent,
-        before: BlockExtent,
-        range: &Range<usize>,
-    ) -> Result<BlockScan, TableError> {
-        let block = CsvBlock::split(&self.header_reader, before, &self.pending[range.clone()])?;
-        let mut evidence: Vec<_> = self.evidence.iter().map(ColumnEvidence::continued).collect();
-        let mut parser = NumberParser::new();
+    fn scanner(&self) -> BlockScanner<'_> {
         let plan = match &self.speculation {
             SpeculativeChunks::Active(plan, _) => plan.as_slice(),
             SpeculativeChunks::NotStarted | SpeculativeChunks::Abandoned => &[],
         };
-        let mut planned = plan.iter().peekable();
-        let mut arrays = Vec::with_capacity(plan.len());
-        for (index, (evidence, rule)) in evidence.iter_mut().zip(&self.rules.columns).enumerate() {
-            let column = BlockColumn { block: &block, index, rules: &self.rules };
-            match planned.next_if(|planned| planned.source == index) {
-                Some(planned) => {
-                    arrays.extend(column.observe_and_parse(evidence, &planned.format, &mut parser))
-                }
-                None if rule.presence == Presence::Skipped => {}
-                None => column.observe(evidence, &mut parser),
-            }
-            evidence.numbers.padding.merge(parser.take_padding());
+        BlockScanner {
+            header: self.header_reader.resume_at(0, 0),
+            rules: Cow::Borrowed(&self.rules),
+            evidence: Cow::Borrowed(&self.evidence),
+            plan: Cow::Borrowed(plan),
         }
-        let start = self.header_reader.consumed() + first.bytes + range.start as u64;
-        let is_complete = !plan.is_empty() && arrays.len() == plan.len();
-        let segment = is_complete.then(|| RowSegment::new(arrays, &block, start));
-        let last_row_ends = block.rows[block.rows.len().saturating_sub(MAX_SUMMARY_ROWS + 1)..]
-            .iter()
-            .map(|row| row.end)
-            .collect();
-        Ok(BlockScan { extent: block.extent, evidence, segment, last_row_ends })
+    }
+
+    /// Scans pending blocks, and returns `None` for each that has an error.
+    fn scan_blocks(
+        &self,
+        ranges: &[Range<usize>],
+        parse: &mut dyn FnMut(&mut dyn BlockBatch),
+    ) -> Vec<Option<BlockScan>> {
+        let texts = ranges.iter().map(|range| &self.pending[range.clone()]).collect();
+        let mut batch = ScanBatch { scanner: self.scanner(), texts, scans: Vec::new() };
+        parse(&mut batch);
+        assert_eq!(batch.scans.len(), ranges.len(), "every block is parsed or accepted");
+        batch.scans
     }
 
     /// Enforces the size limits on an unterminated record, and sets the next parse threshold.
@@ -406,6 +318,12 @@ impl TypeInference {
         };
         Ok(())
     }
+}
+
+/// Returns the rows of a block that starts at file offset `start`, if they fit the planned columns.
+fn segment(scan: BlockScan, start: u64) -> Option<RowSegment> {
+    let ends = scan.row_ends.into_iter().map(|end| start + end).collect();
+    Some(RowSegment::with_ends(scan.arrays?, ends))
 }
 
 /// Returns the column names without parsing any rows.

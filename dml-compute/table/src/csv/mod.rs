@@ -11,4 +11,5 @@ pub(crate) mod number;
 pub(crate) mod other_formats;
 pub(crate) mod padding;
 pub(crate) mod records;
+pub(crate) mod remote;
 pub(crate) mod structural_index;

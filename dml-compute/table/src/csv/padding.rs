@@ -1,10 +1,12 @@
 //! Evidence that a trailing zero may matter in a column of numbers, as it does in the versions `1.1` and `1.10`.
 
+use serde::{Deserialize, Serialize};
+
 /// Maximum length of a number that may be a version or a code.
 pub(crate) const MAX_CODE_BYTES: usize = 12;
 
 /// The numbers of decimal places in a column, as bit sets. More places have a higher bit.
-#[derive(Debug, Default, Clone, Copy)]
+#[derive(Debug, Default, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct ZeroPadding {
     places: u64,
     /// The places of the numbers that end in zero.

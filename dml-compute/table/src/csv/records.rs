@@ -9,6 +9,7 @@
 use std::{ops::Range, sync::Arc};
 
 use memchr::{memchr, memchr_iter};
+use serde::{Deserialize, Serialize};
 
 use super::other_formats::reject_other_formats;
 use crate::{
@@ -52,8 +53,9 @@ pub(crate) enum RecordText<'i> {
 }
 
 /// The tokenizer's state between slices of input.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct RecordReader {
+    #[serde(with = "LimitsDef")]
     limits: Limits,
     delimiter: Option<u8>,
     names: Arc<[String]>,
@@ -81,6 +83,15 @@ pub(crate) struct RecordReader {
     line: u64,
     rows: u64,
     consumed: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Limits")]
+struct LimitsDef {
+    max_columns: usize,
+    max_field_bytes: usize,
+    max_record_bytes: usize,
+    max_name_bytes: usize,
 }
 
 /// The number of lines and bytes that precede a point in a file.

@@ -6,8 +6,10 @@
 
 mod blocks;
 mod plan;
+mod remote;
 mod scan;
 mod source;
+mod syntax;
 
 #[cfg(test)]
 mod tests;
@@ -16,10 +18,14 @@ use std::ops::RangeInclusive;
 
 use dml_core::ColumnType;
 
-pub(super) use self::source::{InputFile, RowSource};
 use self::{
     plan::{ColumnPlan, Planner},
     scan::{RowFields, ScannedRows},
+    syntax::Syntax,
+};
+pub(super) use self::{
+    remote::DecodeTask,
+    source::{InputFile, RowSource},
 };
 use super::{ChunkSink, ReadContext, TableSummary, layout::Layout, output::Output};
 use crate::{
@@ -31,7 +37,7 @@ use crate::{
         losses::TextLosses,
         records::{CsvRecord, RecordReader},
     },
-    reader::decoder::{CellDecoder, CellError, Conventions, Dialect, TableFindings, evident_mark},
+    reader::decoder::{CellDecoder, CellError, Conventions, TableFindings},
     schema_of,
     values::{
         column::{Cell, ColumnBuilder},
@@ -181,7 +187,16 @@ struct ColumnState<'a> {
     has_strays: bool,
 }
 
-impl ColumnState<'_> {
+impl<'a> ColumnState<'a> {
+    fn new(decoder: &'a RowDecoder, plan: &ColumnPlan<'a>, syntax: &Syntax) -> Self {
+        let mut cells = plan.entry.map(|entry| CellDecoder::new(decoder, entry, syntax.dialect));
+        if let Some(cells) = &mut cells {
+            cells.assumed = plan.assumed;
+            cells.quotes_strings = syntax.quotes_strings;
+        }
+        Self { cells, builder: ColumnBuilder::new(plan.format.r#type), has_strays: false }
+    }
+
     /// Appends a field, or a missing value if it is invalid. Returns an error if that fails the row.
     fn push_field(
         &mut self,
@@ -216,8 +231,7 @@ impl ColumnState<'_> {
 struct Pass<'a> {
     decoder: &'a RowDecoder,
     columns: Vec<ColumnState<'a>>,
-    /// The fields that show whether a row has decimal commas, or comes from a download.
-    comma_fields: Vec<usize>,
+    syntax: Syntax,
     /// The error column, if bad rows are marked.
     errors: Option<ColumnBuilder>,
     /// The first error if bad rows are not marked. It is held back, because a later pass may not have it.
@@ -231,38 +245,24 @@ struct Pass<'a> {
 
 impl<'a> Pass<'a> {
     fn new(decoder: &'a RowDecoder, layout: &Layout, plan: &[ColumnPlan<'a>]) -> Self {
-        let dialect = match layout.source {
-            TextSource::Csv => Dialect::Delimited((layout.names.len() > 1).then_some(layout.delimiter)),
-            TextSource::Spreadsheet => Dialect::Spreadsheet,
-            TextSource::Json => Dialect::Json,
-        };
-        let mut columns = Vec::with_capacity(plan.len());
-        let mut types = Vec::with_capacity(plan.len() + 1);
-        let mut comma_fields = Vec::new();
-        for ColumnPlan { source, entry, format, assumed } in plan {
-            let mut cells = entry.map(|entry| CellDecoder::new(decoder, entry, dialect));
-            if let Some(cells) = &mut cells {
-                cells.assumed = *assumed;
-                cells.quotes_strings = layout.quotes_strings;
-                let is_required = entry.is_some_and(|entry| entry.required);
-                if is_required && layout.delimiter == b',' && cells.stated_mark() == Some(DecimalMark::Comma)
-                {
-                    comma_fields.push(*source);
-                }
+        let mut syntax = Syntax::new(layout);
+        let columns = Vec::from_iter(plan.iter().map(|column| ColumnState::new(decoder, column, &syntax)));
+        for (column, plan) in columns.iter().zip(plan) {
+            let is_required = plan.entry.is_some_and(|entry| entry.required);
+            let mark = column.cells.as_ref().and_then(CellDecoder::stated_mark);
+            if is_required && layout.delimiter == b',' && mark == Some(DecimalMark::Comma) {
+                syntax.comma_fields.push(plan.source);
             }
-            columns.push(ColumnState {
-                cells,
-                builder: ColumnBuilder::new(format.r#type),
-                has_strays: false,
-            });
-            types.push((layout.names[*source].clone(), format.r#type));
         }
+        let mut types = Vec::from_iter(
+            plan.iter().map(|column| (layout.names[column.source].clone(), column.format.r#type)),
+        );
         let is_marked = decoder.bad_rows == BadRows::Mark;
         types.extend(is_marked.then(|| (ERROR_COLUMN.into(), ColumnType::Text)));
         Self {
             decoder,
             columns,
-            comma_fields,
+            syntax,
             errors: is_marked.then(|| ColumnBuilder::new(ColumnType::Text)),
             first_error: None,
             ends: Vec::new(),
@@ -284,7 +284,7 @@ impl<'a> Pass<'a> {
         output: &mut Output,
     ) -> Result<(), TableError> {
         match rows {
-            ScannedRows::Blocks(blocks) => self.push_blocks(reader, blocks, plan),
+            ScannedRows::Blocks(blocks) => self.push_blocks(reader, blocks, plan, output),
             ScannedRows::Record(record) => self.push_record(reader, record, plan),
         }
         let bytes = self.ends.first().zip(self.ends.last()).map_or(0, |(first, last)| last - first);
@@ -323,12 +323,6 @@ impl<'a> Pass<'a> {
         self.ends.push(end);
     }
 
-    /// Returns the decimal separator that a row evidently has.
-    fn row_mark(&self, row: RowFields) -> Option<DecimalMark> {
-        let marks = self.comma_fields.iter().filter_map(|source| evident_mark(row.field(*source).0));
-        marks.max_by_key(|mark| *mark == DecimalMark::Comma)
-    }
-
     /// Appends one value to every column, and returns the row's first error.
     fn push_cells(
         &mut self,
@@ -336,7 +330,7 @@ impl<'a> Pass<'a> {
         record: &CsvRecord,
         plan: &[ColumnPlan],
     ) -> Option<TableError> {
-        let row_mark = self.row_mark(RowFields::Record(record));
+        let row_mark = self.syntax.row_mark(RowFields::Record(record));
         let mut first_error = None;
         for (column, plan) in self.columns.iter_mut().zip(plan) {
             let (field, quoted) = record.field(plan.source);

@@ -26,7 +26,7 @@ pub use self::row_errors::{ERROR_COLUMN, RowErrors};
 pub(crate) use self::{
     cell::{CellDecoder, CellError, Dialect},
     dates::missing_offset_note,
-    findings::{Conventions, TableFindings},
+    findings::{Conventions, Findings, TableFindings},
     numbers::evident_mark,
     plain::PlainCells,
 };

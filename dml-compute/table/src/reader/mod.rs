@@ -55,12 +55,16 @@ pub use self::{
     input_column::InputColumn,
 };
 use self::{
-    decode::InputFile,
+    decode::{DecodeTask, InputFile},
     lookahead::{Counted, Lookahead},
 };
 use crate::{
     BadRows, ERROR_COLUMN, InputFormats, Limits, RowDecoder, SignatureColumn, TimeSpellings,
-    csv::chunks::{batch, concat},
+    csv::{
+        chunks::{batch, concat},
+        infer::BlockScanner,
+        remote::{BlockBatch, BlockTask, parse_locally, split_message},
+    },
     error::TableError,
     names::match_names,
     notes::{Note, condense},
@@ -85,6 +89,20 @@ pub trait ChunkSink {
     #[doc(hidden)]
     fn last_stored(&self) -> Option<StoredChunk> {
         None
+    }
+
+    /// Parses a batch of text, for which the sink may use other machines.
+    #[doc(hidden)]
+    fn parse_blocks(&mut self, batch: &mut dyn BlockBatch) {
+        parse_locally(batch);
+    }
+}
+
+/// Responds to a request for a block of a [`BlockBatch`]. Returns `None` if the reader must parse the block itself.
+pub fn parse_block(request: &[u8]) -> Option<Vec<u8>> {
+    match split_message::<BlockTask<BlockScanner, DecodeTask>>(request)? {
+        (BlockTask::Scan(scanner), text) => scanner.respond(text),
+        (BlockTask::Decode(task), text) => task.respond(text),
     }
 }
 

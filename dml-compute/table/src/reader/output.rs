@@ -14,7 +14,7 @@ use crate::{
     ERROR_COLUMN, InputFormats, RowDecoder, TimeSpellings, column_type,
     columnar::TypedTable,
     counted,
-    csv::losses::CastLosses,
+    csv::{losses::CastLosses, remote::BlockBatch},
     error::TableError,
     notes::Note,
     reader::decoder::missing_offset_note,
@@ -143,6 +143,10 @@ impl<'a> Output<'a> {
     /// Returns the latest chunk as the sink received it, with the sink's handle to it.
     pub(super) fn last_stored(&self) -> Option<(&RecordBatch, StoredChunk)> {
         self.last_chunk.as_ref().zip(self.sink.last_stored())
+    }
+
+    pub(super) fn parse_blocks(&mut self, batch: &mut dyn BlockBatch) {
+        self.sink.parse_blocks(batch);
     }
 
     pub(super) fn restart(&mut self) {

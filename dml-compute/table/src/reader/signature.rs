@@ -35,7 +35,7 @@ pub struct InputSignature {
 }
 
 /// The source of a signature, which determines what a column without a format means.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Origin {
     /// A model with formats. The column was canonical in training.
     #[default]

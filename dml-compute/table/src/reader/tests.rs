@@ -2,6 +2,7 @@
 
 mod containers;
 mod layout;
+pub(super) mod remote;
 mod values;
 
 use std::io::{Read, Write};

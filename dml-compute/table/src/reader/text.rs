@@ -59,7 +59,7 @@ pub(super) fn read_from(
     let mut output = Output::for_text(context, sink);
     let mut inference = new_inference();
     produce(&mut |bytes| {
-        inference.push(bytes, &mut spool)?;
+        inference.push(bytes, &mut spool, &mut |batch| output.parse_blocks(batch))?;
         while let Some((chunk, origin)) = inference.chunk_with_origin() {
             output.push(chunk)?;
             if let Some((rows, stored)) = output.last_stored() {
@@ -91,7 +91,7 @@ pub(super) fn read_from(
     let mut rows = (&mut spool).take(last_row_ends[count]);
     let mut buffer = vec![0; BUFFER_BYTES];
     while let count @ 1.. = rows.read(&mut buffer)? {
-        inference.push(&buffer[..count], &mut io::sink())?;
+        inference.push(&buffer[..count], &mut io::sink(), &mut |batch| output.parse_blocks(batch))?;
         drain(&mut inference, &mut output)?;
     }
     Ok(finish(inference.finish(&mut io::sink())?, layout.source, &mut spool, &mut output)?.0)

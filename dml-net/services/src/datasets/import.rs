@@ -9,8 +9,8 @@ use std::{
 use arrow_array::RecordBatch;
 use bytes::Bytes;
 use dml_compute::table::{
-    self, ChunkSink, InputFormats, Note, ReadOptions, StoredChunk, TableReader, TableSummary, TimeSpellings,
-    ValueFormat,
+    self, BlockBatch, ChunkSink, InputFormats, Note, ReadOptions, StoredChunk, TableReader, TableSummary,
+    TimeSpellings, ValueFormat,
 };
 use dml_core::{
     Body, Chunk, Dataset, Digest, ErrorCode, Feature, RecordKind, Scope,
@@ -36,6 +36,7 @@ use super::{
     },
     model_reader::ModelReader,
     retype::RetypeSource,
+    shared_parsing::SharedParsing,
     upload::{self, TableUpload},
 };
 use crate::{
@@ -369,6 +370,7 @@ pub(super) struct ChunkUploader<'a> {
     /// The size of all chunks so far, which must stay within the quota.
     bytes: u64,
     quota: Option<StorageQuota>,
+    parsing: SharedParsing<'a>,
 }
 
 impl<'a> ChunkUploader<'a> {
@@ -381,6 +383,7 @@ impl<'a> ChunkUploader<'a> {
             chunks: Vec::new(),
             bytes: 0,
             quota: None,
+            parsing: SharedParsing::new(&cx.worker, runtime),
         }
     }
 
@@ -444,6 +447,10 @@ impl ChunkSink for ChunkUploader<'_> {
         self.runtime.block_on(join_all(self.in_flight.drain(..)));
         self.chunks.clear();
         self.bytes = 0;
+    }
+
+    fn parse_blocks(&mut self, batch: &mut dyn BlockBatch) {
+        self.parsing.parse(batch);
     }
 
     fn last_stored(&self) -> Option<StoredChunk> {

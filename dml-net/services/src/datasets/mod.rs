@@ -7,6 +7,7 @@ pub(crate) mod model_input;
 pub(crate) mod model_reader;
 mod retype;
 pub mod rows;
+pub(crate) mod shared_parsing;
 pub(crate) mod training_rows;
 pub mod upload;
 pub(crate) mod validation_table;

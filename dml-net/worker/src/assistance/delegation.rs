@@ -53,6 +53,14 @@ pub struct Delegates {
     peers: Vec<Peer>,
 }
 
+/// One of the [`Delegates`].
+#[doc(hidden)]
+#[derive(Clone)]
+pub struct Delegate {
+    worker: Arc<WorkerState>,
+    peer: Peer,
+}
+
 #[compile_once]
 impl WorkerState {
     /// Returns the workers with which to share this many tasks, or `None` if there are none.
@@ -79,17 +87,25 @@ impl WorkerState {
 }
 
 impl Delegates {
+    /// Returns the workers, for a caller that schedules its own tasks.
+    pub fn each(&self) -> Vec<Delegate> {
+        self.peers.iter().map(|peer| Delegate { worker: self.worker.clone(), peer: peer.clone() }).collect()
+    }
+
     /// Streams the results of the tasks in order. Dropping the stream abandons the rest.
     pub fn run(
         self,
         indices: Range<usize>,
         task: Box<dyn Fn(usize) -> ChunkTask + Send>,
     ) -> BoxStream<'static, io::Result<Bytes>> {
-        let Self { worker, peers } = self;
-        let delegates = peers.len();
-        let start = move |delegate: Option<usize>, index| match delegate {
-            Some(delegate) => run_on(worker.clone(), peers[delegate].clone(), task(index)).boxed(),
-            None => run_here(worker.clone(), task(index)).boxed(),
+        let others = self.each();
+        let delegates = others.len();
+        let start = move |delegate: Option<usize>, index| {
+            let task = task(index);
+            match delegate {
+                Some(delegate) => others[delegate].clone().call(task.kind, task.request).boxed(),
+                None => run_here(self.worker.clone(), task).boxed(),
+            }
         };
         let (sender, mut receiver) = mpsc::channel(1);
         // In a task of its own, the schedule advances while the consumer is busy.
@@ -107,19 +123,23 @@ async fn run_here(worker: Arc<WorkerState>, task: ChunkTask) -> io::Result<Bytes
     Ok(Bytes::from_owner(ReservedBytes { bytes, _memory: memory }))
 }
 
-async fn run_on(worker: Arc<WorkerState>, peer: Peer, task: ChunkTask) -> io::Result<Bytes> {
-    let request = Request::post(format!("{ASSISTANCE}/{RELEASE}/{}", task.kind));
-    let request = request.body(Body::from(task.request)).map_err(io::Error::other)?;
-    let response = peer.call(request).await.map_err(io::Error::other)?;
-    if response.status() != StatusCode::OK {
-        return Err(io::Error::other(format!("it responded with {}", response.status())));
+impl Delegate {
+    /// Runs a task on this worker, and returns its result.
+    pub async fn call(self, kind: &'static str, request: Vec<u8>) -> io::Result<Bytes> {
+        let memory = self.worker.memory.reservation(MemoryUse::Request);
+        memory.try_grow_to(request.len() as u64).map_err(io::Error::other)?;
+        let head = Request::post(format!("{ASSISTANCE}/{RELEASE}/{kind}"));
+        let request = head.body(Body::from(request)).map_err(io::Error::other)?;
+        let response = self.peer.call(request).await.map_err(io::Error::other)?;
+        if response.status() != StatusCode::OK {
+            return Err(io::Error::other(format!("it responded with {}", response.status())));
+        }
+        let length = response.body().size_hint().exact().ok_or(io::ErrorKind::InvalidData)?;
+        memory.try_grow_to(length).map_err(io::Error::other)?;
+        let bytes = to_bytes(response.into_body(), usize::MAX).await.map_err(io::Error::other)?;
+        self.worker.metrics.delegated.inc();
+        Ok(Bytes::from_owner(ReservedBytes { bytes, _memory: memory }))
     }
-    let length = response.body().size_hint().exact().ok_or(io::ErrorKind::InvalidData)?;
-    let memory = worker.memory.reservation(MemoryUse::Request);
-    memory.try_grow_to(length).map_err(io::Error::other)?;
-    let bytes = to_bytes(response.into_body(), usize::MAX).await.map_err(io::Error::other)?;
-    worker.metrics.delegated.inc();
-    Ok(Bytes::from_owner(ReservedBytes { bytes, _memory: memory }))
 }
 
 /// A result, which counts against the memory budget until it has been consumed.

@@ -43,7 +43,7 @@ use tokio::runtime::Handle;
 
 use crate::WorkerState;
 pub(crate) use assistant::Assignment;
-pub use delegation::{ChunkTask, Delegates};
+pub use delegation::{ChunkTask, Delegate, Delegates};
 pub(crate) use host::{Host, HostRole};
 pub(crate) use recruiter::Recruiter;
 

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use dml_core::ColumnType;
+use serde::{Deserialize, Serialize};
 
 use super::{
     partial_dates::PartialDateEvidence,
@@ -27,7 +28,7 @@ const MAX_STRAYS: u64 = 20;
 pub(super) const CATEGORY_MARKERS: [&str; 2] = ["NA", "None"];
 
 /// A number of values, and the first of them, shortened for display.
-#[derive(Debug, Default, Clone)]
+#[derive(Debug, Default, Clone, Serialize, Deserialize)]
 pub(crate) struct Occurrences {
     pub(crate) count: u64,
     pub(super) first: Option<Arc<str>>,
@@ -39,7 +40,7 @@ impl Occurrences {
         self.first.get_or_insert_with(|| Truncated(text).to_string().into());
     }
 
-    fn merge(&mut self, later: Self) {
+    pub(crate) fn merge(&mut self, later: Self) {
         self.count += later.count;
         self.first = self.first.take().or(later.first);
     }
@@ -54,7 +55,7 @@ impl Occurrences {
 }
 
 /// Evidence about a column.
-#[derive(Debug, Default, Clone)]
+#[derive(Debug, Default, Clone, Serialize, Deserialize)]
 pub(super) struct ColumnEvidence {
     /// True once further values cannot change the type from text.
     pub(super) is_settled: bool,
@@ -72,7 +73,7 @@ pub(super) struct ColumnEvidence {
     pub(super) infinities: Occurrences,
 }
 
-#[derive(Debug, Default, Clone)]
+#[derive(Debug, Default, Clone, Serialize, Deserialize)]
 pub(super) struct NumberEvidence {
     pub(super) plain_integer: bool,
     /// True if an integer starts with a plus sign, as phone numbers do.
@@ -100,7 +101,7 @@ pub(super) struct NumberEvidence {
     pub(super) padding: ZeroPadding,
 }
 
-#[derive(Debug, Default, Clone)]
+#[derive(Debug, Default, Clone, Serialize, Deserialize)]
 pub(super) struct DateEvidence {
     pub(super) iso: bool,
     pub(super) has_time: bool,
@@ -119,7 +120,7 @@ pub(super) struct DateEvidence {
     pub(super) pattern_has_time: bool,
 }
 
-#[derive(Debug, Default, Clone)]
+#[derive(Debug, Default, Clone, Serialize, Deserialize)]
 pub(super) struct StringEvidence {
     /// The number of unquoted occurrences of each of [`CATEGORY_MARKERS`].
     pub(super) category_markers: [u64; 2],
@@ -437,7 +438,7 @@ impl StringEvidence {
     }
 }
 
-fn merge_flags<const N: usize>(flags: &mut [bool; N], more: [bool; N]) {
+pub(crate) fn merge_flags<const N: usize>(flags: &mut [bool; N], more: [bool; N]) {
     flags.iter_mut().zip(more).for_each(|(flag, more)| *flag |= more);
 }
 

@@ -3,6 +3,7 @@
 //! Codes and ratios can have the same spelling, so these forms count only in a column that has nothing else.
 
 use chrono::Datelike;
+use serde::{Deserialize, Serialize};
 
 use crate::{
     TimeSpelling,
@@ -13,7 +14,7 @@ use crate::{
 };
 
 /// Evidence about the values of a column that have no other type.
-#[derive(Debug, Default, Clone, Copy)]
+#[derive(Debug, Default, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct PartialDateEvidence {
     /// True if some month cannot be a season such as `2010-11`.
     month: bool,

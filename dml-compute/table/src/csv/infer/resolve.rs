@@ -4,6 +4,7 @@
 //! values of its column, the user's option, and the other columns.
 
 use dml_core::ColumnType;
+use serde::{Deserialize, Serialize};
 
 use super::{
     evidence::{CATEGORY_MARKERS, ColumnEvidence, DateEvidence, NumberEvidence},
@@ -30,7 +31,7 @@ const MIN_CATEGORY_SHARE: f64 = 0.05;
 const MIN_NA_SHARE: f64 = 0.2;
 
 /// A column of the resulting table.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PlannedColumn {
     /// The index of the column in the file.
     pub(crate) source: usize,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use dml_core::ColumnType;
+use serde::{Deserialize, Serialize};
 
 use crate::{
     options::ReadOptions,
@@ -10,7 +11,7 @@ use crate::{
 };
 
 /// The format from which CSV text was converted, which determines what its quotes mean.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum TextSource {
     /// Quotes say little, because many programs quote every value.
     #[default]
@@ -22,7 +23,7 @@ pub(crate) enum TextSource {
 }
 
 /// Rules for all columns of a table.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct InferenceRules {
     pub(super) source: TextSource,
     pub(super) decimal: Option<DecimalMark>,
@@ -53,13 +54,15 @@ impl InferenceRules {
 }
 
 /// The rule for one column.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct ColumnRule {
     pub(crate) presence: Presence,
     pub(crate) r#type: TypeRule,
     /// True for the target of a training. Its rows would be lost if a class were taken for missing.
     pub(crate) is_target: bool,
-    /// The missing-value markers that a model knows as categories, or `None` to decide from the values.
+    /// The missing-value markers that a model knows as categories, or `None` to decide from the values. They do not affect
+    /// the scan of a block.
+    #[serde(skip)]
     pub(crate) known_markers: Option<Vec<&'static str>>,
 }
 
@@ -74,7 +77,7 @@ impl ColumnRule {
 }
 
 /// Whether a column of the file becomes a column of the table.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Presence {
     #[default]
     Kept,
@@ -84,7 +87,7 @@ pub(crate) enum Presence {
     Skipped,
 }
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum TypeRule {
     #[default]
     Inferred,

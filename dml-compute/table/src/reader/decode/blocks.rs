@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use rayon::prelude::*;
 
-use super::{ColumnPlan, ColumnState, Pass, scan::RowFields};
+use super::{ColumnPlan, ColumnState, Pass, remote::DecodeBatch};
 use crate::{
     Location,
     csv::{
@@ -14,7 +14,10 @@ use crate::{
         number::NumberParser,
         records::RecordReader,
     },
-    reader::decoder::{CellError, PlainCells},
+    reader::{
+        decoder::{CellError, PlainCells},
+        output::Output,
+    },
     values::value::number::DecimalMark,
 };
 
@@ -22,12 +25,20 @@ use crate::{
 const MIN_TASK_CELLS: usize = 4096;
 
 /// The first failed cell of each row, by block and row: the index of its column in the plan, and its error.
-type Failures = BTreeMap<(usize, usize), (usize, CellError)>;
+pub(super) type Failures = BTreeMap<(usize, usize), (usize, CellError)>;
 
 impl Pass<'_> {
     /// Appends the rows of blocks that start at the reader's position.
-    pub(super) fn push_blocks(&mut self, reader: &RecordReader, blocks: &[&CsvBlock], plan: &[ColumnPlan]) {
-        let mut failures = self.decode_columns(blocks, plan);
+    pub(super) fn push_blocks(
+        &mut self,
+        reader: &RecordReader,
+        blocks: &[&CsvBlock],
+        plan: &[ColumnPlan],
+        output: &mut Output,
+    ) {
+        let mut batch = DecodeBatch { pass: self, reader, blocks, plan, failures: Failures::new() };
+        output.parse_blocks(&mut batch);
+        let mut failures = batch.failures;
         let mut before = BlockExtent {
             bytes: reader.consumed(),
             rows: reader.rows(),
@@ -56,11 +67,8 @@ impl Pass<'_> {
         }
     }
 
-    fn decode_columns(&mut self, blocks: &[&CsvBlock], plan: &[ColumnPlan]) -> Failures {
-        let marks_of = |block: &&CsvBlock| {
-            Vec::from_iter((0..block.rows.len()).map(|row| self.row_mark(RowFields::Block(block, row))))
-        };
-        let row_marks: Vec<_> = blocks.iter().map(marks_of).collect();
+    pub(super) fn decode_columns(&mut self, blocks: &[&CsvBlock], plan: &[ColumnPlan]) -> Failures {
+        let row_marks: Vec<_> = blocks.iter().map(|block| self.syntax.row_marks(block)).collect();
         let rows: usize = blocks.iter().map(|block| block.rows.len()).sum();
         let task_columns =
             plan.len().div_ceil(2 * rayon::current_num_threads()).max(MIN_TASK_CELLS / rows.max(1));
@@ -91,7 +99,7 @@ impl Pass<'_> {
 
 impl ColumnState<'_> {
     /// Appends this column of a block, and calls `fail` for each cell that fails its row.
-    fn push_block(
+    pub(super) fn push_block(
         &mut self,
         plan: &ColumnPlan,
         block: &CsvBlock,

@@ -88,6 +88,7 @@ fn blocks_are_decoded_like_single_rows() {
         };
         // A block with a ragged row is decoded row by row.
         assert_eq!(read_after(",,,"), read_after("1,1,1,1,1"), "seed {seed}");
+        reader::tests::remote::compare(&reader, &(["a", "b", "c", "other\n"].join(delimiter) + &rows));
     }
 }
 

@@ -1,6 +1,7 @@
 //! Decoding of the cells of one column.
 
 use dml_core::ColumnType;
+use serde::{Deserialize, Serialize};
 
 use super::{
     CategoriesByValue, RowDecoder,
@@ -18,7 +19,7 @@ use crate::{
 };
 
 /// The syntax around a cell.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Dialect {
     /// Delimited text, with its delimiter if it has several columns.
     Delimited(Option<u8>),
@@ -76,7 +77,7 @@ pub(crate) struct CellDecoder<'a> {
     pub(crate) row_mark: Option<DecimalMark>,
     /// True if the file quotes every string, so that an unquoted `NA` is not one.
     pub(crate) quotes_strings: bool,
-    pub(super) findings: Findings,
+    pub(crate) findings: Findings,
 }
 
 impl<'a> CellDecoder<'a> {

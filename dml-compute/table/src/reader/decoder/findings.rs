@@ -1,12 +1,14 @@
 //! Evidence of the formats of a prediction input, and the notes derived from it.
 
+use serde::{Deserialize, Serialize};
+
 use super::{
     CellDecoder, Dialect,
     dates::{likely_orders, missing_offset_note},
 };
 use crate::{
     Note,
-    csv::infer::Occurrences,
+    csv::infer::{Occurrences, merge_flags},
     reader::signature::Origin,
     values::value::{
         date::DateOrder,
@@ -15,8 +17,8 @@ use crate::{
 };
 
 /// Observations on the cells of one column.
-#[derive(Default)]
-pub(super) struct Findings {
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Findings {
     /// For each [`DecimalMark`], true if some number is valid only with it.
     pub(super) marks: [bool; 2],
     /// The numbers that are valid with both marks, by the one that they were read with.
@@ -50,13 +52,55 @@ impl Findings {
         self.ambiguous[mark as usize].add(text);
         self.has_guesses |= is_guess;
     }
+
+    /// Returns false if later cells, which were observed apart, took another unit for the first one.
+    pub(crate) fn can_merge(&self, later: &Self) -> bool {
+        self.unit.as_ref().zip(later.unit.as_ref()).is_none_or(|(first, other)| first == other)
+    }
+
+    pub(crate) fn merge(&mut self, later: Self) {
+        let Self {
+            marks,
+            ambiguous,
+            has_guesses,
+            formatted,
+            has_floats,
+            unit,
+            other_units,
+            excluded_orders,
+            date_separator,
+            ambiguous_dates,
+            local_times,
+            has_quoted_marker,
+            has_unquoted_category_marker,
+            placeholders,
+            infinities,
+            strays,
+        } = later;
+        merge_flags(&mut self.marks, marks);
+        self.ambiguous.iter_mut().zip(ambiguous).for_each(|(all, more)| all.merge(more));
+        self.has_guesses |= has_guesses;
+        self.formatted.merge(formatted);
+        self.has_floats |= has_floats;
+        self.unit = self.unit.take().or(unit);
+        self.other_units.merge(other_units);
+        merge_flags(&mut self.excluded_orders, excluded_orders);
+        self.date_separator = self.date_separator.or(date_separator);
+        self.ambiguous_dates.merge(ambiguous_dates);
+        self.local_times.merge(local_times);
+        self.has_quoted_marker |= has_quoted_marker;
+        self.has_unquoted_category_marker |= has_unquoted_category_marker;
+        self.placeholders.merge(placeholders);
+        self.infinities.merge(infinities);
+        self.strays.merge(strays);
+    }
 }
 
 /// The formats that a file's other rows suggest for the ambiguous cells of a column.
 ///
 /// They apply only to a model without formats, which may have been trained on a file like this one before formats were
 /// recorded. Unless the request states the format, they come with a warning.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Conventions {
     pub(super) decimal: Option<DecimalMark>,
     pub(super) date_order: Option<DateOrder>,

@@ -6,6 +6,7 @@ use chrono::{
     Datelike, Month, NaiveDate, NaiveTime, Timelike, Weekday,
     format::{self, Parsed, StrftimeItems},
 };
+use serde::{Deserialize, Serialize};
 
 use super::{is_valid_timestamp, midnight};
 
@@ -34,7 +35,7 @@ const NAMED_MONTH_PATTERNS: [(&str, bool); 7] = [
 const TIME_PATTERNS: [&str; 4] = ["%I:%M:%S%.f %p", "%I:%M %p", "%H:%M:%S%.f", "%H:%M"];
 
 /// The order of the fields of a numeric date.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum DateOrder {
     #[default]
     Dmy,
@@ -190,7 +191,7 @@ fn zone(text: &str) -> Option<&str> {
 }
 
 /// The time zone of a column of times. Among values with different ones, the greatest applies.
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Zone {
     #[default]
     Absent,
