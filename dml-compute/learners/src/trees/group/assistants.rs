@@ -156,8 +156,18 @@ impl Assistants {
         }
     }
 
-    /// Turns the ready assistants and the spare offers into suppliers.
-    pub(super) fn take_suppliers(&mut self, context: BoostingContext) -> Vec<Supplier> {
+    /// Turns the ready assistants and the spare offers into suppliers. New offers that are `promising` wait for the next poll.
+    pub(super) fn take_suppliers(
+        &mut self,
+        context: BoostingContext,
+        host: &dyn FitHost,
+        is_promising: impl Fn(&Machine) -> bool,
+    ) -> Vec<Supplier> {
+        for offer in host.take_offers() {
+            let list =
+                if is_promising(&offered_machine(&offer)) { &mut self.offers } else { &mut self.spare };
+            list.push(offer);
+        }
         if !self.ready.is_empty() {
             self.pause(PAUSE_AFTER_DISMISSAL);
         }

@@ -255,9 +255,8 @@ impl Coordinator<'_> {
         }
         let own = self.machines().swap_remove(0);
         let Session { assistants, workload, .. } = &mut *self.session;
-        let alone = workload.iteration_work * workload.slowdown(&own, workload.chunks) / own.speed;
         assistants.poll(self.context, self.hosting.host, |machine| {
-            let is_promising = workload.correction * workload.exchange_seconds(machine, 2) < alone;
+            let is_promising = workload.is_promising(&own, machine);
             if !is_promising && workload.is_network_bound(machine) {
                 self.hosting.host.report_slow_network();
             }
@@ -422,14 +421,17 @@ impl Coordinator<'_> {
 
     /// Gets the chunks that the coordinator lacks from the workers that it will not boost with, if the table fits in memory.
     fn collect_table(&mut self) -> Result<(), WorkError> {
+        let machine = self.machines().swap_remove(0);
+        let host = self.hosting.host;
         let Session { rows, assistants, workload, .. } = &mut *self.session;
         if matches!(rows, OwnRows::Whole(_)) || self.hosting.row_memory.is_some() {
             return Ok(());
         }
         let own = rows.chunks();
         let mut chunks = std::mem::replace(rows, OwnRows::Loose(BinnedChunks::default())).into_chunks(&own);
-        let suppliers = assistants.take_suppliers(self.context);
-        supply::collect(self.context, self.hosting.host, workload, suppliers, &mut chunks)?;
+        let mut recruit =
+            || assistants.take_suppliers(self.context, host, |other| workload.is_promising(&machine, other));
+        supply::collect(self.context, host, workload, &mut recruit, &mut chunks)?;
         *rows = OwnRows::Loose(chunks);
         Ok(())
     }

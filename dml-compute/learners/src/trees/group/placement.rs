@@ -168,14 +168,14 @@ impl Workload {
     }
 
     /// Returns the factor by which a machine's memory slows it down if it has this many chunks.
-    pub(super) fn slowdown(&self, machine: &Machine, chunks: usize) -> f64 {
+    fn slowdown(&self, machine: &Machine, chunks: usize) -> f64 {
         let spills =
             machine.row_memory.is_some_and(|memory| chunks as f64 * self.chunk_bytes > memory as f64);
         if spills { SPILL_SLOWDOWN } else { 1.0 }
     }
 
     /// Returns the modeled time that one of `members` spends on the exchanges of an iteration.
-    pub(super) fn exchange_seconds(&self, machine: &Machine, members: usize) -> f64 {
+    fn exchange_seconds(&self, machine: &Machine, members: usize) -> f64 {
         if members == 1 {
             return 0.0;
         }
@@ -186,6 +186,12 @@ impl Workload {
         let work = bins * OPERATIONS_PER_BIN + 2.0 * rounds * others * OPERATIONS_PER_MESSAGE;
         let bytes = bins * BYTES_PER_BIN * others / members as f64;
         self.trees * (work / machine.speed + rounds * machine.round_trip + bytes * machine.byte_time)
+    }
+
+    /// Returns true if an exchange with `other` takes less time than a whole iteration on `own`.
+    pub(super) fn is_promising(&self, own: &Machine, other: &Machine) -> bool {
+        let alone = self.iteration_work * self.slowdown(own, self.chunks) / own.speed;
+        self.correction * self.exchange_seconds(other, 2) < alone
     }
 
     /// Returns true if a machine would spend more of an exchange on the network than on computing.

@@ -87,22 +87,23 @@ impl Supplier {
     }
 }
 
-/// Completes `chunks`, or returns once no supplier is left. Workers whose offers arrive meanwhile become suppliers too.
+/// Completes `chunks`, or returns once no supplier is left. `recruit` returns further suppliers.
 pub(super) fn collect(
     context: BoostingContext,
     host: &dyn FitHost,
     workload: &Workload,
-    mut suppliers: Vec<Supplier>,
+    recruit: &mut dyn FnMut() -> Vec<Supplier>,
     chunks: &mut BinnedChunks,
 ) -> Result<(), WorkError> {
     let BoostingContext { fit, bins, .. } = context;
+    let mut suppliers = recruit();
     let binners = bins.binners();
     let cached = host.cached_chunks();
     let mut own_seconds = 0.0;
     let mut waiting_since = Instant::now();
     while !suppliers.is_empty() {
         fit.check_interrupt()?;
-        suppliers.extend(host.take_offers().into_iter().filter_map(|offer| Supplier::accept(context, offer)));
+        suppliers.extend(recruit());
         let mut arrived = 0;
         suppliers.retain_mut(|supplier| {
             supplier.receive(bins.width(), chunks).map(|count| arrived += count).is_ok()
