@@ -168,8 +168,8 @@ pub(super) async fn start(
         notes = fallback.notes;
         admitted = Ok(fallback.admitted);
     }
-    cx.idempotency.register(key, &("training", planned_id, &name))?;
     let (requirements, warnings) = admitted?;
+    cx.idempotency.register(key, &("training", planned_id, &name))?;
     let shard_warning = shard_warning(cx, &body, &requirements).await?;
     let is_joined = request.options.budget.is_some() && is_submitted(cx, &body).await?;
     let (id, replicas) = long_running::create(cx, body, name, &requirements).await?;
