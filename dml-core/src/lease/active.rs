@@ -33,6 +33,11 @@ impl ActiveLease {
             pace: None,
         }
     }
+
+    /// Returns the time of the grant or the handover, if the lease may get a backup.
+    pub(super) fn paced_since(&self) -> Option<Duration> {
+        self.pace.map(|pace| self.granted_at.unwrap_or(pace.since))
+    }
 }
 
 #[derive(Default)]

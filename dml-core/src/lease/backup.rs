@@ -62,12 +62,10 @@ impl Leases {
 
     /// Records the time that a slot's holder has needed for it.
     pub(crate) fn record_duration(&mut self, now: Duration, slot: &Slot) {
-        if let Some(granted_at) =
-            self.held.get(slot).filter(|held| held.pace.is_some()).and_then(|held| held.granted_at)
-        {
+        if let Some(started_at) = self.held.get(slot).and_then(ActiveLease::paced_since) {
             let pace = self.paces.entry(slot.job).or_default();
             pace.finished += 1;
-            pace.total_time += now.saturating_sub(granted_at);
+            pace.total_time += now.saturating_sub(started_at);
         }
     }
 
@@ -91,7 +89,7 @@ impl Leases {
     pub(crate) fn backup_speed(&self, now: Duration, slot: &Slot) -> Option<u32> {
         let held = self.held.get(slot)?;
         let holder = held.pace?;
-        let age = now.saturating_sub(held.granted_at?);
+        let age = now.saturating_sub(held.paced_since()?);
         let job = self.paces.get(&slot.job);
         let is_round = slot.piece == WorkUnit::Fold;
         let has_backup = match is_round {

@@ -29,7 +29,7 @@ impl BackupCandidates {
 }
 
 impl Node {
-    /// Lets a lease that was just granted get a backup, if its worker states a speed.
+    /// Lets a lease that was just granted or handed over get a backup, if its worker states a speed.
     pub(super) fn watch_pace(&mut self, slot: &Slot, speed: Option<u32>, since: Duration) {
         // The workers of a sharded job replace a straggler among themselves. Those of a forecast do not meet.
         let job = self.catalog.job(&slot.job);
@@ -90,6 +90,7 @@ impl Node {
                     self.leases.grant_backup(self.now, slot, self.catalog.root(slot.job), &claim.worker)
             {
                 self.backups.slots.remove(index);
+                self.record_reader(&lease, &claim.worker);
                 let work = vec![self.assignment(lease)?];
                 let extension = Extension { backup_speed: Some(needed), ..self.classes_of(&work) };
                 return Some(Extended::new(work, extension));

@@ -328,10 +328,8 @@ impl Node {
             if job.spec.plan.has_shards() {
                 self.leases.record_affinity(slot, &claim.worker);
             }
-            if job.spec.is_first_scan() {
-                self.leases.record_first_scan(root, job.spec.plan.units, slot, &claim.worker);
-            }
             let lease = self.leases.grant(self.now, slot, root, &claim.worker);
+            self.record_reader(&lease, &claim.worker);
             self.watch_pace(&slot, extension.worker_speed(), self.now);
             self.scheduler.record_grant(&id);
             filter.take(self.scheduler.class_of(&id).expect("the job is open").0);
@@ -342,6 +340,13 @@ impl Node {
             }
         }
         Ok(work)
+    }
+
+    /// Records that a worker will have the chunks of a lease, if that belongs to the first scan of a table.
+    pub(super) fn record_reader(&mut self, lease: &Lease, worker: &str) {
+        if let Some(job) = self.catalog.job(&lease.slot.job).filter(|job| job.spec.is_first_scan()) {
+            self.leases.record_first_scan(lease.root, job.spec.plan.units, lease.slot, worker);
+        }
     }
 
     /// Makes the units of a job prefer the workers that have read the same chunks for its resource.

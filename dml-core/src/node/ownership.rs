@@ -118,8 +118,12 @@ impl Node {
         if !self.owned.contains(&root) {
             self.take_ownership(root);
         }
+        // The holders' speeds are not handed over. If they count as the fastest, only an overdue unit gets a backup.
+        let speed = Some(self.fastest_worker()).filter(|speed| *speed > 0);
         for (lease, info) in leases {
-            self.adopt_lease(&lease, &info.worker, Duration::from_millis(info.left_ms));
+            if self.adopt_lease(&lease, &info.worker, Duration::from_millis(info.left_ms)) {
+                self.watch_pace(&lease.slot, speed, self.now);
+            }
         }
     }
 
@@ -141,9 +145,7 @@ impl Node {
             self.leases.yield_to(self.now, lease);
             self.leases.adopt(self.now + left.min(self.settings.lease), lease, worker);
             // A new training usually changes its owner while the table is first read.
-            if let Some(job) = self.catalog.job(&slot.job).filter(|job| job.spec.is_first_scan()) {
-                self.leases.record_first_scan(lease.root, job.spec.plan.units, slot, worker);
-            }
+            self.record_reader(lease, worker);
         }
         is_needed && self.leases.holder(lease).is_some()
     }

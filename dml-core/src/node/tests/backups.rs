@@ -193,3 +193,22 @@ fn a_new_owner_learns_from_the_leases_which_worker_has_which_chunks() {
     let units = ["c", "a"].map(|name| take(&mut net, 2, name, 100).slot.piece);
     assert_eq!(units, [2, 0].map(WorkUnit::Unit));
 }
+
+#[test]
+fn an_overdue_unit_gets_a_backup_after_a_handover() {
+    let mut net = TestCluster::new(2);
+    net.create(1, Body::Dataset(sample_dataset(0)));
+    net.partition(&[1]);
+    let mut training = training(&[SINGLE_UNIT], 0);
+    training.spec.prepare = Plan { rounds: 1, units: 2, fold: true };
+    let (id, _) = net.create(2, Body::Training(training));
+    let [quick, stalled] = ["a", "b"].map(|name| take(&mut net, 2, name, 100));
+    let waiting = wait_for_work(&mut net, 1, "c", 100);
+    net.partition(&[]);
+    net.advance(2);
+    assert_eq!(net.owners(id), [1]);
+    finish(&mut net, 2, quick, None);
+    assert_eq!(granted(&mut net, waiting), None);
+    net.advance(4);
+    assert_eq!(granted(&mut net, waiting).unwrap().slot, stalled.slot);
+}
