@@ -465,6 +465,7 @@ fn a_terminal_gets_bars_and_bold_headings() {
     let terminal = on_terminal(directory.path(), &train).spawn().unwrap();
     let shown = RunOutput::of(terminal.wait_with_output().unwrap()).done();
     assert!(shown.contains(" units, ") && shown.contains("/s, ") && shown.contains(" left"), "{shown}");
+    assert!(!shown.contains(" 0/s, 0s left"), "{shown}");
     let bold = "\u{1b}[1m";
     assert!(shown.contains(bold), "{shown}");
     let plain = on_terminal(directory.path(), "model ls").env("NO_COLOR", "1").output().unwrap();

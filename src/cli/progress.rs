@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    fmt,
     time::Duration,
 };
 
@@ -10,7 +11,9 @@ use dml_net::{
     protocol::{format::metric_mean, leaderboard::validation_report},
     view::{NewValidation, TrainedView, TrainingDetails},
 };
-use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
+use indicatif::{
+    HumanDuration, MultiProgress, ProgressBar, ProgressDrawTarget, ProgressState, ProgressStyle,
+};
 
 use crate::cli::{
     console::{Console, sanitize},
@@ -19,13 +22,13 @@ use crate::cli::{
 
 /// Returns a bar that counts uploaded bytes. Without a length, it shows only the amount and the rate.
 pub(crate) fn upload(console: &Console, name: &str) -> ProgressBar {
-    let template = "uploading {msg} {bar:30} {bytes}/{total_bytes} {bytes_per_sec} {eta} left";
+    let template = "uploading {msg} {bar:30} {bytes}/{total_bytes} {bytes_per_sec} {left}";
     bar(console, template).with_message(sanitize(name))
 }
 
 /// Returns a bar that counts downloaded bytes.
 pub(crate) fn download(console: &Console, name: &str, bytes: u64) -> ProgressBar {
-    let bar = bar(console, "downloading {msg} {bar:30} {bytes}/{total_bytes} {bytes_per_sec} {eta} left");
+    let bar = bar(console, "downloading {msg} {bar:30} {bytes}/{total_bytes} {bytes_per_sec} {left}");
     bar.set_length(bytes);
     bar.with_message(name.to_string())
 }
@@ -54,14 +57,14 @@ pub(crate) fn push(console: &Console, models: usize) -> ProgressBar {
 
 /// Returns a bar that counts a prediction's work units or rows.
 pub(crate) fn prediction(console: &Console, length: u64) -> ProgressBar {
-    let bar = bar(console, "predicting {bar:30} {percent}% {eta} left{prefix}");
+    let bar = bar(console, "predicting {bar:30} {percent}% {left}{prefix}");
     bar.set_length(length);
     bar
 }
 
 /// Returns a bar that counts the files to which `action` has been applied.
 pub(crate) fn files(console: &Console, action: &'static str, files: usize) -> ProgressBar {
-    let bar = bar(console, "{msg} {bar:30} {human_pos} of {human_len} files, {eta} left");
+    let bar = bar(console, "{msg} {bar:30} {human_pos} of {human_len} files, {left}");
     bar.set_length(files as u64);
     bar.with_message(action)
 }
@@ -83,21 +86,21 @@ pub(crate) fn rollout(console: &Console, model: &str) -> ProgressBar {
 
 /// Returns a bar that counts a task's queries.
 pub(crate) fn task(console: &Console, queries: u64) -> ProgressBar {
-    let bar = bar(console, "{human_pos} of {human_len} queries {bar:24} {eta} left  {msg}");
+    let bar = bar(console, "{human_pos} of {human_len} queries {bar:24} {left}  {msg}");
     bar.set_length(queries);
     bar
 }
 
 /// Returns a bar that counts the runs of a backfill. It disappears when dropped.
 pub(crate) fn runs(console: &Console, runs: usize) -> ProgressBar {
-    let bar = bar(console, "{pos} of {len} runs {bar:24} {eta} left  {msg}");
+    let bar = bar(console, "{pos} of {len} runs {bar:24} {left}  {msg}");
     bar.set_length(runs as u64);
     bar
 }
 
 /// Returns a bar that counts a study's trials.
 pub(crate) fn study(console: &Console) -> ProgressBar {
-    bar(console, "{pos} of {len} trials {bar:24} {eta} left{prefix}  {msg}")
+    bar(console, "{pos} of {len} trials {bar:24} {left}{prefix}  {msg}")
 }
 
 fn bar(console: &Console, template: &str) -> ProgressBar {
@@ -108,7 +111,16 @@ fn bar(console: &Console, template: &str) -> ProgressBar {
 
 fn style(template: &str) -> ProgressStyle {
     let style = ProgressStyle::with_template(template).expect("the built-in templates are valid");
-    style.progress_chars("━╸─")
+    style.progress_chars("━╸─").with_key("left", time_left)
+}
+
+/// Writes the estimated time left. Without a rate, that estimate would be zero.
+fn time_left(state: &ProgressState, out: &mut dyn fmt::Write) {
+    let text = match state.per_sec() > 0.0 {
+        true => format!("{:#} left", HumanDuration(state.eta())),
+        false => "unknown time left".into(),
+    };
+    out.write_str(&text).ok();
 }
 
 /// A training's progress display: one bar per model and one overall, or without a terminal a line per
@@ -169,11 +181,11 @@ impl<'a> TrainingProgress<'a> {
     fn update_total(&self, training: &TrainingDetails) {
         if fits_once(training) {
             let counts: Vec<(u64, u64)> = training.models.iter().map(unit_counts).collect();
-            self.total.set_style(style("{pos} of {len} units, {per_sec}, {eta} left{prefix}"));
+            self.total.set_style(style("{pos} of {len} units, {per_sec}, {left}{prefix}"));
             self.total.set_length(counts.iter().map(|(_, total)| total).sum());
             self.total.set_position(counts.iter().map(|(done, _)| done).sum());
         } else {
-            self.total.set_style(style("{msg}: {percent}%, {elapsed} elapsed, {eta} left{prefix}"));
+            self.total.set_style(style("{msg}: {percent}%, {elapsed} elapsed, {left}{prefix}"));
             self.total.set_message(phase(training));
             self.total.set_length(1000);
             self.total.set_position((training.progress * 1000.0) as u64);
