@@ -77,13 +77,15 @@ def start_node(site: Site, program: Path, *options: str | Path) -> tuple[int, st
 
 
 def start_cluster(site: Site, programs: Path, workers: int) -> str:
-    """Returns the URL of a worker of a new cluster."""
-    dbs: list[str] = []
+    """Returns the URL of a worker of a new cluster. No link separates a db node from its first worker."""
+    dbs: list[tuple[int, str]] = []
     for index in range(3 if workers > 1 else 1):
-        joins = ["--join", dbs[0]] if dbs else []
-        dbs.append(start_node(site, programs / "db", "--data", site.directory / f"db{index}", *joins)[1])
+        joins = ["--join", dbs[0][1]] if dbs else []
+        dbs.append(start_node(site, programs / "db", "--data", site.directory / f"db{index}", *joins))
     for index in range(workers):
-        port, _ = start_node(site, programs / "worker", "--join", dbs[index % len(dbs)], "--slots", "1")
+        db_port, db_address = dbs[index % len(dbs)]
+        join = f"{HOST}:{db_port}" if index < len(dbs) else db_address
+        port, _ = start_node(site, programs / "worker", "--join", join, "--slots", "1")
     return f"http://{HOST}:{port}"
 
 
