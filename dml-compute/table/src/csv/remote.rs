@@ -1,7 +1,7 @@
 //! The interface through which other machines parse some of a table's blocks.
 //!
-//! A request is a line of JSON with the instructions, followed by the block's text. A response is a line of JSON with what the
-//! block has shown, followed by its values as a chunk. No error is sent: a block that fails is parsed again by the reader itself.
+//! A request is a line of JSON with the instructions, followed by the block's text. A response is a line of JSON with the
+//! findings, followed by its values as a chunk. No error is sent: a block that fails is parsed again by the reader itself.
 
 use std::ops::Range;
 

@@ -37,7 +37,7 @@ use crate::{
 };
 
 const CHUNKS: usize = 12;
-const PATIENCE: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// One end of a connection. It counts the bytes that it sends, and breaks once `lifetime` messages have been sent.
 struct Pipe {
@@ -301,7 +301,7 @@ impl<'a> Job<'a> {
             bins: &bins(&fit).unwrap(),
             objective: &BoostingObjective::new(&fit).unwrap(),
         };
-        let timeouts = Timeouts { loading: PATIENCE, exchange: PATIENCE };
+        let timeouts = Timeouts { loading: TIMEOUT, exchange: TIMEOUT };
         let assistants = Vec::from_iter(workers[1..].iter().map(|worker| worker.peer.clone()));
         std::thread::scope(|scope| {
             let mut connections: Vec<Box<dyn Connection>> = Vec::new();
@@ -316,7 +316,7 @@ impl<'a> Job<'a> {
                     .unwrap()
                     .send(&encode(&Welcome { bins: context.bins, chunks: 2 }))
                     .unwrap();
-                receive::<Ready>(&mut **connections.last_mut().unwrap(), PATIENCE).unwrap();
+                receive::<Ready>(&mut **connections.last_mut().unwrap(), TIMEOUT).unwrap();
             }
 
             let mut state = GradientBoosting.start(&fit).unwrap();
@@ -351,7 +351,7 @@ impl<'a> Job<'a> {
                 let (boosted, _) = super::booster::boost(context, &mut shard, group, &state, range).unwrap();
                 state = state.with_iterations(boosted).unwrap();
                 for connection in &mut connections {
-                    receive::<StepReport>(&mut **connection, PATIENCE).unwrap();
+                    receive::<StepReport>(&mut **connection, TIMEOUT).unwrap();
                 }
             }
             state
@@ -488,7 +488,7 @@ fn assistants_may_join_leave_and_fail_at_any_time() {
             let worker = &workers[index];
             let [own, mut theirs] = pipes();
             scope.spawn(move || {
-                theirs.receive(PATIENCE)?;
+                theirs.receive(TIMEOUT)?;
                 assist(&job.fit(worker), Box::new(Pipe { lifetime, ..theirs }))
             });
             workers[0].offers.lock().unwrap().push(Offer {
@@ -533,7 +533,7 @@ fn workers_that_are_too_far_for_a_group_bin_the_table_even_if_some_fail() {
                 silent.push(theirs);
             } else {
                 scope.spawn(move || {
-                    theirs.receive(PATIENCE)?;
+                    theirs.receive(TIMEOUT)?;
                     assist(&job.fit(worker), Box::new(Pipe { lifetime, ..theirs }))
                 });
             }

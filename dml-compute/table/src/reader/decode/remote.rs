@@ -47,7 +47,7 @@ struct ColumnTask<'a> {
     assumed: Conventions,
 }
 
-/// What the cells of a column have shown in one block.
+/// The findings of a column in one block.
 #[derive(Serialize, Deserialize)]
 struct ColumnReport {
     findings: Findings,
