@@ -29,6 +29,8 @@ pub(super) struct PendingWrite {
     pub(super) durable_on: BTreeSet<NodeId>,
     /// The time until which it also waits for the holders beyond its quorum, any of which may serve the next read.
     all_holders_until: Duration,
+    /// The peers that were becoming holders, through a replica that was sent before the change.
+    new_holders: BTreeSet<NodeId>,
     deadline: Duration,
     /// Set if the local replica is enough.
     is_local: bool,
@@ -77,12 +79,23 @@ impl Node {
             write_seq: 0,
             durable_on: BTreeSet::new(),
             all_holders_until: if prefers_latency { self.now } else { self.now + self.settings.patience },
+            new_holders: self.receivers_of_replica(&root),
             deadline: self.now + self.replication_timeout(self.catalog.bytes(&root)),
             is_local: false,
         };
         let pending = self.request_acks(pending);
         self.pending_writes.push(pending);
         self.placement_queue.insert(root);
+    }
+
+    /// Returns the peers to which a full replica has been sent, and whose routing rows may not list it yet.
+    fn receivers_of_replica(&self, root: &Digest) -> BTreeSet<NodeId> {
+        let is_planned = |id| self.planned_replicas.get(root).is_some_and(|planned| planned.contains_key(id));
+        let receivers = self.peers.iter().filter(|(id, peer)| {
+            (is_planned(*id) || peer.outbox.is_sending_full_replica(root))
+                && !peer.outbox.has_full_replica_queued(root)
+        });
+        receivers.map(|(id, _)| *id).collect()
     }
 
     /// Returns the number of replicas that a write has while enough nodes are active.
@@ -161,8 +174,8 @@ impl Node {
             );
             let copies = 1 + pending.durable_on.len();
             let unconfirmed = || self.writable_peers(root).filter(|id| !pending.durable_on.contains(id));
-            let awaits_holder =
-                || pending.all_holders_until > self.now && unconfirmed().any(|id| self.routes_to(id, &root));
+            let is_holder = |id| self.routes_to(id, &root) || pending.new_holders.contains(&id);
+            let awaits_holder = || pending.all_holders_until > self.now && unconfirmed().any(is_holder);
             if pending.is_local || copies >= wanted && !awaits_holder() {
                 let mut response = pending.response;
                 if let Response::Created { replicas, .. } = &mut response {

@@ -23,7 +23,7 @@ pub(super) const REUSED_NAME: &str = "latest";
 
 /// The expected result of a read.
 pub(super) enum ExpectedRead {
-    /// A change that was acknowledged at this time, when these hosts lacked its resource and were taken for dead.
+    /// A change that was acknowledged at this time, when these hosts lacked its resource and were no longer waited for.
     Change(ExpectedChange, Duration, Vec<usize>),
     /// The uploads that the node's routing table listed when a lookup of [`REUSED_NAME`] arrived.
     Bearers(Vec<Digest>),
@@ -51,7 +51,7 @@ impl World<'_> {
         }
         let cut_off: Vec<usize> = (0..self.hosts.len())
             .filter(|host| {
-                !takes_for_active(&self.hosts[writer], &self.hosts[*host])
+                (!takes_for_active(&self.hosts[writer], &self.hosts[*host]) || self.is_overdue(&change))
                     && !self.has_resource(*host, &change.root)
             })
             .collect();
@@ -96,8 +96,13 @@ impl World<'_> {
             && writer.node.as_ref().is_some_and(|node| node.routes_to(host.me.id, &change.root));
         let is_excused =
             self.operator.is_enabled || host.full_at.is_some_and(|at| at + MAX_RESPONSE_DELAY * 2 > self.now);
-        let is_overdue = change.received_at + self.settings.patience * 9 / 10 < self.now;
-        root.life > change.life || !change.is_on(&host.disk) && (!is_known || is_excused || is_overdue)
+        root.life > change.life
+            || !change.is_on(&host.disk) && (!is_known || is_excused || self.is_overdue(change))
+    }
+
+    /// Returns `true` if a write has waited as long as it may for the holders beyond its quorum.
+    fn is_overdue(&self, change: &ExpectedChange) -> bool {
+        change.received_at + self.settings.patience * 9 / 10 < self.now
     }
 
     /// Notes what a node knows as it receives a lookup of [`REUSED_NAME`].
@@ -135,7 +140,7 @@ impl World<'_> {
         response: &Response,
     ) -> Option<String> {
         let is_missing = if let Response::Family { entries, .. } = response {
-            // A paused node that was taken for dead is on the other side of a partition, where an earlier copy may await it.
+            // A paused node is on the other side of a partition, where an earlier copy may await it.
             let was_partitioned = cut_off.iter().any(|host| self.has_resource(*host, &change.root));
             !change.is_in(&entries[0].record) && !was_partitioned
         } else {

@@ -14,7 +14,7 @@ fn id(n: u8) -> NodeId {
 }
 
 impl TestCluster {
-    fn add_node(&mut self, n: u8) {
+    pub(super) fn add_node(&mut self, n: u8) {
         let settings = self.nodes.values().next().expect("the cluster has a node").settings.clone();
         self.nodes.insert(n, Node::new(settings, member(n, 1), []));
         self.update_membership();

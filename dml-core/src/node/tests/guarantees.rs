@@ -51,6 +51,26 @@ fn later_progress_does_not_acknowledge_a_lost_change() {
 }
 
 #[test]
+fn a_write_waits_for_a_node_that_is_receiving_an_earlier_replica() {
+    let mut net = TestCluster::new(3);
+    let (id, _) = net.create(1, table(0));
+    net.add_node(4);
+    net.loses = |letter| letter.to.number() == 4 && matches!(letter.message, Message::Copy { .. });
+    // The repair begins while a holder is away, which then returns.
+    net.partition(&[3]);
+    net.advance(2);
+    net.partition(&[]);
+    assert_eq!(net.holders(id), [1, 2, 3]);
+
+    let ticket = net.send(1, edit(table(0)));
+    assert_eq!(net.replies.get(&ticket), None);
+    net.loses = |_| false;
+    net.advance(2);
+    assert_eq!(net.replies[&ticket], Response::Done);
+    assert_eq!(net.nodes[&4].record(&id), net.nodes[&1].record(&id));
+}
+
+#[test]
 fn a_write_that_times_out_names_the_silent_node() {
     let mut net = TestCluster::new(3);
     net.create(1, table(0));
