@@ -6,7 +6,7 @@ use alloc::{
 };
 use core::time::Duration;
 
-use super::{Leases, Slot, WorkUnit};
+use super::{Lease, Leases, Slot, WorkUnit};
 use crate::id::Digest;
 
 /// The number of resources whose first scan is remembered, and the most units that it or a later one may have.
@@ -17,12 +17,20 @@ const MAX_SCAN_UNITS: u32 = 4096;
 /// Scheduling").
 const RESERVATION: Duration = Duration::from_millis(250);
 
+/// A straggler leaves other workers' units to them for this many times the time after which a backup overtook it, up to a
+/// limit. It is probably far from the table, and would be overtaken again.
+const STRAGGLER_DELAY_FACTOR: u32 = 2;
+const MAX_STRAGGLER_DELAY: Duration = Duration::from_secs(5);
+
 /// The assignments of one job, in both directions.
 #[derive(Default)]
 pub(super) struct Affinity {
     workers: BTreeMap<u32, String>,
     units: BTreeMap<String, BTreeSet<u32>>,
-    reserved_until: Duration,
+    /// The time at which the units got their preferred workers from the first scan.
+    inherited_at: Option<Duration>,
+    /// The round whose reduce step a straggler has asked for, and the time at which the first one did.
+    reduce_requested: Option<(u32, Duration)>,
 }
 
 impl Affinity {
@@ -62,11 +70,16 @@ struct FirstScan {
     root: Digest,
     units: u32,
     workers: Affinity,
+    /// The workers whose unit a backup has finished first, each with the time for which it had run by then.
+    stragglers: BTreeMap<String, Duration>,
 }
 
 impl ChunkHomes {
     pub(super) fn remove_worker(&mut self, worker: &str) {
-        self.0.iter_mut().for_each(|scan| scan.workers.remove_worker(worker));
+        for scan in &mut self.0 {
+            scan.workers.remove_worker(worker);
+            scan.stragglers.remove(worker);
+        }
     }
 }
 
@@ -76,7 +89,8 @@ impl Leases {
         let (WorkUnit::Unit(unit), 2..=MAX_SCAN_UNITS) = (slot.piece, units) else { return };
         let scans = &mut self.homes.0;
         let earlier = scans.iter().position(|scan| scan.root == root).and_then(|index| scans.remove(index));
-        let mut scan = earlier.unwrap_or(FirstScan { root, units, workers: Affinity::default() });
+        let new = FirstScan { root, units, workers: Affinity::default(), stragglers: BTreeMap::new() };
+        let mut scan = earlier.unwrap_or(new);
         scan.workers.record(unit, worker);
         scans.push_back(scan);
         if scans.len() > MAX_SCANS {
@@ -84,9 +98,48 @@ impl Leases {
         }
     }
 
-    /// Returns the time until which a job's units wait for the workers that they prefer, unless it has passed.
-    pub(crate) fn reserved_until(&self, now: Duration, job: Digest) -> Option<Duration> {
-        Some(self.affinity.get(&job)?.reserved_until).filter(|until| *until > now)
+    /// Records that `backup` has finished its unit before the worker that holds it.
+    pub(crate) fn record_straggler(&mut self, now: Duration, backup: &Lease) {
+        if let Some(age) = self.paced_age(now, &backup.slot)
+            && let Some(held) = self.held.get(&backup.slot)
+            && let Some(scan) = self.homes.0.iter_mut().find(|scan| scan.root == backup.root)
+        {
+            scan.stragglers.insert(held.worker.clone(), age);
+        }
+    }
+
+    /// Returns how long a worker leaves the units of a resource to other workers, if it is a straggler.
+    pub(crate) fn straggler_delay(&self, root: Digest, worker: &str) -> Option<Duration> {
+        let age = self.homes.0.iter().find(|scan| scan.root == root)?.stragglers.get(worker)?;
+        Some(MAX_STRAGGLER_DELAY.min(*age * STRAGGLER_DELAY_FACTOR))
+    }
+
+    /// Returns the time at which a worker may ask for a free slot again, if that is waiting for a better worker.
+    /// `has_other_worker` is set if the slot prefers another worker.
+    pub(crate) fn reserved_until(
+        &mut self,
+        now: Duration,
+        root: Digest,
+        slot: Slot,
+        worker: &str,
+        has_other_worker: bool,
+    ) -> Option<Duration> {
+        let delay = self.straggler_delay(root, worker);
+        let until = match slot.piece {
+            WorkUnit::Unit(_) => {
+                let since = self.affinity.get(&slot.job)?.inherited_at.filter(|_| has_other_worker)?;
+                since + delay.unwrap_or_default().max(RESERVATION)
+            }
+            // A reduce step or a sequential fit may take long, so it only waits for a worker that is idle now.
+            WorkUnit::Fold => {
+                delay?;
+                let requested = &mut self.affinity.entry(slot.job).or_default().reduce_requested;
+                requested.take_if(|(round, _)| *round != slot.round);
+                requested.get_or_insert((slot.round, now)).1 + RESERVATION
+            }
+        };
+        // Another job may be next by then.
+        (until > now).then(|| until.min(now + RESERVATION))
     }
 
     /// Makes each unit of a later scan prefer the worker that had the same part of the table, unless the job has begun.
@@ -96,7 +149,7 @@ impl Leases {
         }
         let Some(scan) = self.homes.0.iter().find(|scan| scan.root == root) else { return };
         let affinity = self.affinity.entry(job).or_default();
-        affinity.reserved_until = now + RESERVATION;
+        affinity.inherited_at = Some(now);
         for unit in 0..units {
             let same_middle = (2 * unit + 1) * scan.units / (2 * units);
             if let Some(worker) = scan.workers.worker_of(same_middle) {

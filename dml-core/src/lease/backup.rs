@@ -62,10 +62,10 @@ impl Leases {
 
     /// Records the time that a slot's holder has needed for it.
     pub(crate) fn record_duration(&mut self, now: Duration, slot: &Slot) {
-        if let Some(started_at) = self.held.get(slot).and_then(ActiveLease::paced_since) {
+        if let Some(age) = self.paced_age(now, slot) {
             let pace = self.paces.entry(slot.job).or_default();
             pace.finished += 1;
-            pace.total_time += now.saturating_sub(started_at);
+            pace.total_time += age;
         }
     }
 
@@ -74,22 +74,26 @@ impl Leases {
         self.held.by_slot().range(..).any(|(_, held, _)| held.pace.is_some())
     }
 
-    /// Returns the slots that a worker of at most this speed could back up, the oldest lease first, with the speed that each needs.
-    pub(crate) fn backup_candidates(&self, now: Duration, max_speed: u32) -> Vec<(Slot, u32)> {
-        let candidates = self.held.by_slot().range(..).filter_map(|(slot, held, _)| {
-            let speed = self.backup_speed(now, &slot).filter(|speed| *speed <= max_speed)?;
-            Some((held.granted_at, slot, speed))
-        });
+    /// Returns the time for which a slot's holder has had it, if it may get a backup.
+    pub(crate) fn paced_age(&self, now: Duration, slot: &Slot) -> Option<Duration> {
+        Some(now.saturating_sub(self.held.get(slot)?.paced_since()?))
+    }
+
+    /// Returns the slots for which `needed_speed` gives a speed, the oldest lease first, with that speed.
+    pub(crate) fn backup_candidates(&self, needed_speed: impl Fn(&Slot) -> Option<u32>) -> Vec<(Slot, u32)> {
+        let leases = self.held.by_slot().range(..);
+        let candidates =
+            leases.filter_map(|(slot, held, _)| Some((held.granted_at, slot, needed_speed(&slot)?)));
         let mut candidates = Vec::from_iter(candidates);
         candidates.sort_unstable();
         candidates.into_iter().map(|(_, slot, speed)| (slot, speed)).collect()
     }
 
-    /// Returns the speed from which a worker would get a backup of a slot now, if any would.
-    pub(crate) fn backup_speed(&self, now: Duration, slot: &Slot) -> Option<u32> {
-        let held = self.held.get(slot)?;
-        let holder = held.pace?;
-        let age = now.saturating_sub(held.paced_since()?);
+    /// Returns the speed from which a worker would get a backup of a slot now, if any would. `has_results` is set if
+    /// other units of its round have finished.
+    pub(crate) fn backup_speed(&self, now: Duration, slot: &Slot, has_results: bool) -> Option<u32> {
+        let holder = self.pace(slot)?;
+        let age = self.paced_age(now, slot)?;
         let job = self.paces.get(&slot.job);
         let is_round = slot.piece == WorkUnit::Fold;
         let has_backup = match is_round {
@@ -102,6 +106,8 @@ impl Leases {
 
         let allowed = if is_round { OVERDUE_ROUND_FACTOR } else { OVERDUE_FACTOR };
         let mean = job.and_then(|job| job.total_time.checked_div(job.finished));
+        // Units that finished at a previous owner were not timed here, but took less time than this one.
+        let mean = mean.or((has_results && !is_round).then_some(Duration::ZERO));
         let limit = mean.map(|mean| mean.mul_f64(allowed).max(MIN_OVERDUE_AGE));
         let factor = if let Some(lateness) =
             limit.and_then(|limit| (age.as_millis() / limit.as_millis()).checked_ilog2())

@@ -40,12 +40,27 @@ impl Node {
         }
     }
 
+    /// Like [`Self::watch_pace`], for a lease that another node has granted.
+    pub(super) fn watch_adopted_pace(&mut self, slot: &Slot) {
+        // The holder's speed is unknown. If it counts as the fastest, only an overdue unit gets a backup.
+        let speed = Some(self.fastest_worker()).filter(|speed| *speed > 0);
+        self.watch_pace(slot, speed, self.now);
+    }
+
+    /// Returns the speed from which a worker would get a backup of a slot now, if any would.
+    fn backup_speed(&self, slot: &Slot) -> Option<u32> {
+        let has_results = self.catalog.job(&slot.job).is_some_and(|job| !job.progress.units.is_empty());
+        self.leases.backup_speed(self.now, slot, has_results)
+    }
+
     pub(super) fn review_backups(&mut self) {
         if self.backups.next_review.is_none_or(|at| at > self.now) {
             return;
         }
         // Among equal workers, this leaves nothing to announce until a unit is overdue.
-        let slots = self.leases.backup_candidates(self.now, self.fastest_worker());
+        let fastest = self.fastest_worker();
+        let slots =
+            self.leases.backup_candidates(|slot| self.backup_speed(slot).filter(|speed| *speed <= fastest));
         if slots.iter().any(|slot| !self.backups.slots.contains(slot)) {
             self.claims.start_pass();
         }
@@ -83,14 +98,13 @@ impl Node {
         for index in 0..self.backups.slots.len() {
             let (slot, _) = self.backups.slots[index];
             let class = self.scheduler.owner_of(&slot.job).zip(self.scheduler.class_of(&slot.job));
+            let root = self.catalog.root(slot.job);
             if class.is_some_and(|(owner, (class, priority))| filter.accepts(owner, class, priority))
-                && let Some(needed) =
-                    self.leases.backup_speed(self.now, &slot).filter(|needed| *needed <= speed)
-                && let Some(lease) =
-                    self.leases.grant_backup(self.now, slot, self.catalog.root(slot.job), &claim.worker)
+                && let Some(needed) = self.backup_speed(&slot).filter(|needed| *needed <= speed)
+                && self.leases.paced_age(self.now, &slot) >= self.leases.straggler_delay(root, &claim.worker)
+                && let Some(lease) = self.leases.grant_backup(self.now, slot, root, &claim.worker)
             {
                 self.backups.slots.remove(index);
-                self.record_reader(&lease, &claim.worker);
                 let work = vec![self.assignment(lease)?];
                 let extension = Extension { backup_speed: Some(needed), ..self.classes_of(&work) };
                 return Some(Extended::new(work, extension));

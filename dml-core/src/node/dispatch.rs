@@ -318,13 +318,13 @@ impl Node {
             if has_other_worker && !work.is_empty() {
                 break;
             }
-            if has_other_worker
-                && extension.worker_speed().is_some()
-                && let Some(until) = self.leases.reserved_until(self.now, id)
-            {
-                return Err(until);
-            }
             let root = self.catalog.root(id);
+            if extension.worker_speed().is_some()
+                && let Some(until) =
+                    self.leases.reserved_until(self.now, root, slot, &claim.worker, has_other_worker)
+            {
+                return if work.is_empty() { Err(until) } else { Ok(work) };
+            }
             if job.spec.plan.has_shards() {
                 self.leases.record_affinity(slot, &claim.worker);
             }

@@ -118,12 +118,8 @@ impl Node {
         if !self.owned.contains(&root) {
             self.take_ownership(root);
         }
-        // The holders' speeds are not handed over. If they count as the fastest, only an overdue unit gets a backup.
-        let speed = Some(self.fastest_worker()).filter(|speed| *speed > 0);
         for (lease, info) in leases {
-            if self.adopt_lease(&lease, &info.worker, Duration::from_millis(info.left_ms)) {
-                self.watch_pace(&lease.slot, speed, self.now);
-            }
+            self.adopt_lease(&lease, &info.worker, Duration::from_millis(info.left_ms));
         }
     }
 
@@ -147,7 +143,11 @@ impl Node {
             // A new training usually changes its owner while the table is first read.
             self.record_reader(lease, worker);
         }
-        is_needed && self.leases.holder(lease).is_some()
+        let is_held = is_needed && self.leases.holder(lease).is_some();
+        if is_held && self.leases.pace(&slot).is_none() {
+            self.watch_adopted_pace(&slot);
+        }
+        is_held
     }
 
     /// Delays ownership of a resource whose tombstone has just been collected.

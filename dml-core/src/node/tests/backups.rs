@@ -212,3 +212,63 @@ fn an_overdue_unit_gets_a_backup_after_a_handover() {
     net.advance(4);
     assert_eq!(granted(&mut net, waiting).unwrap().slot, stalled.slot);
 }
+
+#[test]
+fn a_lease_that_a_renewal_has_brought_gets_a_backup_if_other_units_are_finished() {
+    let mut net = TestCluster::new(2);
+    net.create(1, Body::Dataset(sample_dataset(0)));
+    submit(&mut net, Plan { rounds: 1, units: 2, fold: true });
+    let [quick, stalled] = ["a", "b"].map(|name| take(&mut net, 1, name, 100));
+    finish(&mut net, 1, quick, None);
+    net.send_extended(2, claim("a", 0, 0), idle(100));
+    net.kill(1);
+    assert!(!is_lost(&mut net, 2, "b", stalled));
+    let waiting = wait_for_work(&mut net, 2, "a", 100);
+    assert_eq!(granted(&mut net, waiting), None);
+    net.advance(4);
+    assert_eq!(granted(&mut net, waiting).unwrap().slot, stalled.slot);
+}
+
+/// Runs the survey of a training in which the worker "near" overtakes the worker "far". Returns the waiting claim of "far".
+fn survey_with_a_straggler(net: &mut TestCluster, node: u8) -> Ticket {
+    let mut training = training(&[SINGLE_UNIT], 0);
+    training.spec.prepare.units = 2;
+    training.spec.models[0].params = Recipe::default().apply(&Params::default());
+    net.create(1, Body::Training(training));
+    net.send_extended(1, claim("near", 0, 0), idle(100));
+    let [quick, _] = ["near", "far"].map(|name| take(net, node, name, 100));
+    finish(net, node, quick, None);
+    let waiting = wait_for_work(net, node, "near", 100);
+    net.advance(4);
+    let backup = granted(net, waiting).unwrap();
+    finish(net, node, backup, None);
+
+    let far = wait_for_work(net, node, "far", 100);
+    assert_eq!(granted(net, far), None, "the reduce step waits for a better worker");
+    far
+}
+
+#[test]
+fn a_straggler_gets_the_units_of_a_later_scan_only_after_a_delay() {
+    from_both_nodes(|net, node| {
+        let far = survey_with_a_straggler(net, node);
+        let reduce = take(net, node, "near", 100);
+        let outcome = WorkOutcome::State { state: result_digest(&reduce.slot), finished: true };
+        net.request(node, report(reduce, outcome));
+        let first = take(net, node, "near", 100);
+        net.advance(4);
+        assert_eq!(granted(net, far), None);
+        assert!(!is_lost(net, node, "near", first));
+        net.advance(6);
+        assert_eq!(granted(net, far).unwrap().slot.piece, WorkUnit::Unit(1));
+    });
+}
+
+#[test]
+fn a_straggler_gets_a_reduce_step_if_no_other_worker_is_idle() {
+    from_both_nodes(|net, node| {
+        let far = survey_with_a_straggler(net, node);
+        net.advance(2);
+        assert_eq!(granted(net, far).unwrap().slot.piece, WorkUnit::Fold);
+    });
+}
