@@ -69,10 +69,12 @@ async fn deletion_spares_the_next_generation() {
 async fn nothing_is_removed_while_a_db_node_is_absent() {
     let store = MockStore::start().await;
     let mut fixture = DiskCluster::start(3, Some(store.storage("dml")));
-    until("the db nodes have met", async || {
-        fixture.cluster.dbs().iter().all(|db| db.neighbors().len() == 2).then_some(())
-    })
-    .await;
+    // A node hears of another through gossip before it has reached it, and collects only after both.
+    for db in fixture.cluster.dbs() {
+        let has_met =
+            async || (db.neighbors().len() == 2 && db.collect_storage().await.is_ok()).then_some(());
+        until("the db nodes have met", has_met).await;
+    }
     upload_whole(&fixture.client, "houses", houses()).await;
     fixture.client.delete(RecordKind::Dataset, "houses").await.unwrap();
     let absent = fixture.cluster.dbs()[2].id().to_string();

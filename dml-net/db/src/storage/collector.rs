@@ -27,7 +27,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::sleep;
 
 use super::{directories::Directories, forks::ensure_unforked};
-use crate::{DbState, unwrap_join};
+use crate::{DbState, membership::Membership, unwrap_join};
 
 /// Timeout for another db node to respond.
 const PEER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -83,6 +83,11 @@ impl Collector<'_> {
     async fn peers(&self) -> Result<Vec<NodeId>, Problem> {
         let members =
             self.db.inbox.inspect(|node| node.members().collect::<Vec<_>>()).await.ok_or_else(stopped)?;
+        // The state machine learns of a node only once that has responded.
+        let mut heard_of = self.db.membership.iter().flat_map(Membership::nodes).map(|node| node.member.id);
+        if let Some(unmet) = heard_of.find(|id| members.iter().all(|(member, _)| member.id != *id)) {
+            return Err(absent(unmet));
+        }
         members
             .into_iter()
             .map(|(member, is_active)| is_active.then_some(member.id).ok_or_else(|| absent(member.id)))
