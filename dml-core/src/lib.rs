@@ -124,7 +124,7 @@ pub use option_remedy::OptionRemedy;
 pub use option_remedy::SuggestedOption;
 pub use param::{Params, Value};
 pub use parent::Parent;
-pub use recipe::{Effort, ForecastOptions, Monotone, Recipe, Threshold};
+pub use recipe::{Effort, ForecastOptions, Gap, Monotone, Recipe, Threshold};
 pub use record::{Body, Record, RecordKind};
 #[doc(hidden)]
 pub use remedy::Remedy;

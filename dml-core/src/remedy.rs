@@ -1,6 +1,6 @@
 //! The changes to a request that notes recommend.
 
-use alloc::{format, string::String};
+use alloc::{format, string::String, vec::Vec};
 
 use serde::{Deserialize, Deserializer, Serialize, de::IgnoredAny};
 
@@ -11,10 +11,16 @@ use serde::{Deserialize, Deserializer, Serialize, de::IgnoredAny};
 pub enum Remedy {
     /// Leave a column out of the features.
     Exclude { column: String },
+    /// Leave several columns out of the features.
+    ExcludeAll { columns: Vec<String> },
     /// Validate by a time column.
     ValidateByTime { column: String },
     /// Keep the rows with the same value in a column on one side of each split.
     ValidateByGroup { column: String },
+    /// Keep the rows with the same free text on one side of each split, and the text among the features.
+    ValidateByText { column: String },
+    /// Leave this [gap](crate::Gap) before each validation period.
+    LeaveGap { gap: String },
     /// Tune the decision threshold for F1, and declare a class positive if it is not already.
     TuneThreshold { positive: Option<String> },
     /// Use 5-fold cross-validation.
@@ -28,6 +34,9 @@ impl Remedy {
     pub fn purpose(&self) -> &'static str {
         match self {
             Self::Exclude { .. } => "if it is not available at prediction time",
+            Self::ExcludeAll { .. } => "if they are not available at prediction time",
+            Self::ValidateByText { .. } => "to validate on new texts",
+            Self::LeaveGap { .. } => "if a label is known only that much later",
             Self::ValidateByTime { .. } => "to validate on the latest rows",
             Self::ValidateByGroup { .. } => "to validate on new values",
             Self::TuneThreshold { .. } => "to find more",
@@ -41,6 +50,11 @@ impl Remedy {
         let purpose = self.purpose();
         match self {
             Self::Exclude { .. } => format!("; {purpose}, exclude it from the features"),
+            Self::ExcludeAll { .. } => format!("; {purpose}, exclude them from the features"),
+            Self::ValidateByText { .. } => {
+                format!("; set the group and text options to this column {purpose}")
+            }
+            Self::LeaveGap { gap } => format!("; {purpose}, set the gap option to {gap}"),
             Self::ValidateByTime { .. } => format!("; set the time option to this column {purpose}"),
             Self::ValidateByGroup { .. } => format!("; set the group option to this column {purpose}"),
             Self::TuneThreshold { positive: None } => format!("; {purpose}, set the threshold option to f1"),

@@ -49,6 +49,13 @@ impl<'a> NotePrinter<'a> {
         match remedy {
             Remedy::Exclude { .. } if self.lists_features => "remove it from --features".into(),
             Remedy::Exclude { column } => format!("add --without {}", quote(&column)),
+            Remedy::ExcludeAll { .. } if self.lists_features => "remove them from --features".into(),
+            Remedy::ExcludeAll { columns } => {
+                let flags = columns.iter().map(|column| format!("--without {}", quote(column)));
+                format!("add {}", Vec::from_iter(flags).join(" "))
+            }
+            Remedy::ValidateByText { column } => format!("add --group {0} --text {0}", quote(&column)),
+            Remedy::LeaveGap { gap } => format!("add --gap {gap}"),
             Remedy::ValidateByGroup { column } => format!("add --group {}", quote(&column)),
             Remedy::ValidateByTime { column } => format!("add --time {}", quote(&column)),
             Remedy::TuneThreshold { positive: None } => "add --threshold f1".into(),

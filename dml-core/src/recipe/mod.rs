@@ -7,6 +7,7 @@
 //! reaches each job and each model file without a change to the record or file formats.
 
 mod forecast;
+mod gap;
 pub(crate) mod graph;
 mod monotone;
 mod race;
@@ -14,13 +15,17 @@ mod revision;
 mod rules;
 mod stage;
 
-use alloc::{collections::BTreeMap, string::String};
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    string::String,
+};
 
 use serde::{Deserialize, Serialize};
 
 #[doc(hidden)]
 pub use forecast::ForecastFields;
 pub use forecast::{FORECASTER, ForecastOptions, Frequency, Gaps};
+pub use gap::{Gap, InvalidGap};
 pub use monotone::Monotone;
 pub use race::Race;
 #[doc(hidden)]
@@ -101,6 +106,12 @@ crate::with_exhaustive_fields! {
         pub weight: Option<String>,
         /// The column that orders the rows in time. Models are then validated on rows later than their training rows.
         pub time: Option<String>,
+        /// The time before each validation period whose rows are not trained on. From version 5.
+        pub gap: Option<Gap>,
+        /// The IANA time zone in which the calendar parts of times in UTC are taken. From version 5.
+        pub timezone: Option<String>,
+        /// The features that are free text, however often their values repeat. From version 5.
+        pub text: BTreeSet<String>,
         /// The column whose values are the validation folds. A row without a value is always a training row. From version 4.
         pub fold_column: Option<String>,
         /// The positive class of a binary target.
@@ -137,6 +148,9 @@ impl Recipe {
             race: None,
             weight: None,
             time: None,
+            gap: None,
+            timezone: None,
+            text: BTreeSet::new(),
             fold_column: None,
             positive: None,
             threshold: None,

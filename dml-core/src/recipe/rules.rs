@@ -84,6 +84,16 @@ pub struct RecipeRules {
     pub selects_by_ranking: bool,
     /// A time limit goes on beyond the default budget, and delivers the training that validated best instead of the last.
     pub uses_whole_time_limit: bool,
+    /// The options that release 0.4.0 would ignore are allowed.
+    pub has_fifth_options: bool,
+    /// The survey scores each feature alone to find leaks, and a nearly perfect model is suspect with any number of features.
+    pub finds_leaks: bool,
+    /// A split by time has several periods by default, which cover the later half of the rows and report their bias.
+    pub validates_on_periods: bool,
+    /// The calendar parts of a time with a zone are those of its local time.
+    pub has_local_calendar: bool,
+    /// A text has word features however often it repeats, and nearly equal texts stay on one side of a split.
+    pub handles_repeated_text: bool,
 }
 
 impl RecipeRules {
@@ -129,6 +139,11 @@ impl RecipeRules {
             keeps_rare_classes: since(4),
             selects_by_ranking: since(4),
             uses_whole_time_limit: since(5),
+            has_fifth_options: since(5),
+            finds_leaks: since(5),
+            validates_on_periods: since(5),
+            has_local_calendar: since(5),
+            handles_repeated_text: since(5),
         }
     }
 }

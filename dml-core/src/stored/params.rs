@@ -6,7 +6,7 @@ use crate::{
     job::Work,
     level::{Feature, FeatureLevel},
     param::{Params, Value},
-    recipe::{Effort, Monotone, Race, Recipe, RecipeRules, Stage, Threshold, VERSION},
+    recipe::{Effort, Gap, Monotone, Race, Recipe, RecipeRules, Stage, Threshold, VERSION},
 };
 
 /// The prefix of the names in [`Params`] that are not hyperparameters of the algorithm.
@@ -20,6 +20,8 @@ const TRIAL_KEY: &str = "dml.trial";
 const TRIAL_SAMPLE_KEY: &str = "dml.trial_sample";
 const WEIGHT_KEY: &str = "dml.weight";
 const TIME_KEY: &str = "dml.time";
+const GAP_KEY: &str = "dml.gap";
+const TIMEZONE_KEY: &str = "dml.timezone";
 const FOLD_COLUMN_KEY: &str = "dml.fold_column";
 const POSITIVE_KEY: &str = "dml.positive";
 const THRESHOLD_KEY: &str = "dml.threshold";
@@ -29,9 +31,12 @@ const FORMATS_KEY: &str = "dml.formats";
 const FORECAST_KEY: &str = "dml.forecast";
 /// Followed by the name of a column.
 const MONOTONE_PREFIX: &str = "dml.monotone.";
+/// Followed by the name of a column.
+const TEXT_PREFIX: &str = "dml.text.";
 const STAGE_KEY: &str = "dml.stage";
 const COPIES_KEY: &str = "dml.copies";
 const RARE_ROWS_KEY: &str = "dml.rare_rows";
+const TEXT_GROUPS_KEY: &str = "dml.text_groups";
 const TEST_FROM_KEY: &str = "dml.test_from";
 const TEST_UNTIL_KEY: &str = "dml.test_until";
 const TEST_GROUPS_KEY: &str = "dml.test_groups";
@@ -63,6 +68,9 @@ impl Recipe {
             race: params.race(),
             weight: text(WEIGHT_KEY),
             time: text(TIME_KEY),
+            gap: params.gap(),
+            timezone: text(TIMEZONE_KEY),
+            text: params.0.keys().filter_map(|key| Some(key.strip_prefix(TEXT_PREFIX)?.into())).collect(),
             fold_column: text(FOLD_COLUMN_KEY),
             positive: text(POSITIVE_KEY),
             metric: text(METRIC_KEY),
@@ -82,6 +90,9 @@ impl Recipe {
             race,
             weight,
             time,
+            gap,
+            timezone,
+            text,
             fold_column,
             positive,
             threshold,
@@ -103,6 +114,8 @@ impl Recipe {
             (TRIAL_PERMILLE_KEY, race.map(|race| Value::Int(race.trial_permille.into()))),
             (WEIGHT_KEY, weight.map(Value::Text)),
             (TIME_KEY, time.map(Value::Text)),
+            (GAP_KEY, gap.map(|gap| Value::Text(gap.to_string()))),
+            (TIMEZONE_KEY, timezone.map(Value::Text)),
             (FOLD_COLUMN_KEY, fold_column.map(Value::Text)),
             (POSITIVE_KEY, positive.map(Value::Text)),
             (THRESHOLD_KEY, threshold),
@@ -113,6 +126,7 @@ impl Recipe {
         ];
         let mut params = params.hyperparameters();
         params.0.extend(options.into_iter().filter_map(|(key, value)| Some((key.into(), value?))));
+        params.0.extend(text.iter().map(|column| (format!("{TEXT_PREFIX}{column}"), Value::Bool(true))));
         for (column, direction) in monotone {
             params.0.insert(format!("{MONOTONE_PREFIX}{column}"), Value::Text(direction.name().into()));
         }
@@ -250,6 +264,12 @@ impl Params {
         self.0.contains_key(TIME_KEY).then(|| self.text(TIME_KEY))
     }
 
+    /// Returns [`Recipe::gap`] without decoding the recipe.
+    #[doc(hidden)]
+    pub fn gap(&self) -> Option<Gap> {
+        self.0.get(GAP_KEY)?.to_string().parse().ok()
+    }
+
     /// Returns the start and the exclusive end of the test period of a model that is validated on later rows.
     #[doc(hidden)]
     pub fn test_period(&self) -> Option<(f64, Option<f64>)> {
@@ -279,6 +299,18 @@ impl Params {
     #[doc(hidden)]
     pub fn mark_copies(&mut self) {
         self.0.insert(COPIES_KEY.into(), Value::Bool(true));
+    }
+
+    /// Returns the encoded groups of nearly equal texts that a model's split kept together.
+    #[doc(hidden)]
+    pub fn text_groups(&self) -> Option<&str> {
+        self.0.contains_key(TEXT_GROUPS_KEY).then(|| self.text(TEXT_GROUPS_KEY))
+    }
+
+    /// Sets [`Self::text_groups`].
+    #[doc(hidden)]
+    pub fn add_text_groups(&mut self, groups: &str) {
+        self.0.insert(TEXT_GROUPS_KEY.into(), Value::Text(groups.into()));
     }
 
     /// Returns the row keys of each class that a model's split stratified across chunks.
