@@ -19,7 +19,7 @@ pub struct Note {
     pub code: String,
     /// True if the input was ambiguous or data was left out, so that the result should be checked.
     pub warning: bool,
-    /// The columns that the note applies to, at most eight. Empty if it applies to the whole table.
+    /// The columns that the note applies to, at most eight, or twenty suspected leaks. Empty if it applies to the whole table.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub columns: Vec<String>,
     /// The number of further columns that the note applies to.

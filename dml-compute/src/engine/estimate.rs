@@ -24,7 +24,9 @@ use super::{
         assess::{HOLDOUT_PARTS, blocks_per_part},
         budget::{EvaluationBudget, MAX_PERMUTATIONS},
     },
-    forecast, shape,
+    forecast,
+    risks::{RiskSurvey, SurveyedTable},
+    shape,
     splits::{copies::CopySurvey, entities::EntitySurvey, stratify::RareClasses, time_split::SAMPLE_ROWS},
 };
 use crate::{
@@ -37,7 +39,10 @@ use crate::{
         Model,
         batches::{BATCHES_PER_THREAD, max_batch_cells},
     },
-    preprocess::{features::generated::GenerationOptions, pipeline::PANEL_ROWS},
+    preprocess::{
+        features::{FeatureLimits, generated::GenerationOptions},
+        pipeline::PANEL_ROWS,
+    },
     registry::AnyLearner,
 };
 pub(super) use table::TableBounds;
@@ -99,14 +104,14 @@ impl Engine {
 
     /// Returns an error if one of the training's models is certain to exceed a size limit of its algorithm.
     pub fn check_training_size(&self, dataset: &Dataset, training: &TrainingSpec) -> Result<(), SizeError> {
-        let check = self.size_checker(dataset, training, training.recipe().is_some());
+        let check = self.size_checker(dataset, training, training.recipe().as_ref());
         training.models.iter().try_for_each(|model| check(&model.kind, &model.params))
     }
 
     /// Returns an error if one of the study's algorithms is certain to exceed a size limit throughout its search
     /// space.
     pub fn check_study_size(&self, dataset: &Dataset, study: &StudySpec) -> Result<(), SizeError> {
-        let check = self.size_checker(dataset, &study.training, study.recipe().is_some());
+        let check = self.size_checker(dataset, &study.training, study.recipe().as_ref());
         let shape = shape(dataset, &study.training.problem);
         study.spaces.iter().try_for_each(|space| {
             let mut error = None;
@@ -187,7 +192,7 @@ impl MemoryEstimator<'_> {
 
     /// Returns the estimate for a study's survey and prepare jobs.
     pub fn prepare_study(&self, study: &StudySpec) -> u64 {
-        self.prepare_with(&study.training, study.recipe().is_some())
+        self.prepare_with(&study.training, study.recipe().as_ref())
             .max(self.copy_survey(&study.training, study.recipe()))
     }
 
@@ -196,7 +201,7 @@ impl MemoryEstimator<'_> {
         if training.is_forecast() {
             return BASE_BYTES as u64;
         }
-        let table = TableBounds::new(self.dataset, &training.problem, true);
+        let table = TableBounds::new(self.dataset, &training.problem, Some(recipe));
         let plan = training.prepare;
         // Each open chunk has the times of all its rows, and each partial result a sample.
         let open_rows = self.rows_in(self.unit_chunks(plan).min(self.threads));
@@ -205,11 +210,24 @@ impl MemoryEstimator<'_> {
         let bytes = (BASE_BYTES + self.column_survey(&table, plan) + times) as u64;
         let entities =
             f64::from(plan.units + 2) * EntitySurvey::bytes(self.dataset, &training.problem, recipe);
-        bytes.max(self.copy_survey(training, Some(recipe.clone()))) + entities as u64
+        bytes.max(self.copy_survey(training, Some(recipe.clone())))
+            + (entities + self.risk_survey(training, recipe)) as u64
     }
 
-    fn prepare_with(&self, training: &TrainingSpec, has_recipe: bool) -> u64 {
-        let table = TableBounds::new(self.dataset, &training.problem, has_recipe);
+    /// Returns the bytes of the samples in which a survey looks for leaks, overlapping labels and repeated texts.
+    fn risk_survey(&self, training: &TrainingSpec, recipe: &Recipe) -> f64 {
+        if !recipe.rules().finds_leaks {
+            return 0.0;
+        }
+        let limits = FeatureLimits::with_texts(self.dataset, &training.problem, &recipe.text);
+        let table =
+            SurveyedTable { dataset: self.dataset, problem: &training.problem, recipe, limits: &limits };
+        // The merged sample, its serialized parts, and one of them.
+        3.0 * RiskSurvey::bytes(&table, self.dataset.rows as f64)
+    }
+
+    fn prepare_with(&self, training: &TrainingSpec, recipe: Option<&Recipe>) -> u64 {
+        let table = TableBounds::new(self.dataset, &training.problem, recipe);
         let training_rows = self.dataset.rows as f64 * training_share(training);
         let profile = |rows| table.profile(rows, training_rows);
         let unit_chunks = self.unit_chunks(training.prepare);
@@ -237,11 +255,9 @@ impl MemoryEstimator<'_> {
 
     /// Returns the estimate for a survey that also looks for copied rows, or 0 if the recipe does not.
     fn copy_survey(&self, training: &TrainingSpec, recipe: Option<Recipe>) -> u64 {
-        if recipe.is_none_or(|recipe| !recipe.rules().stratifies) {
-            return 0;
-        }
+        let Some(recipe) = recipe.filter(|recipe| recipe.rules().stratifies) else { return 0 };
         let plan = training.prepare;
-        let table = TableBounds::new(self.dataset, &training.problem, true);
+        let table = TableBounds::new(self.dataset, &training.problem, Some(&recipe));
         let (hashing, _) = CopySurvey::bytes(self.chunk_rows as f64);
         let (_, sample) = CopySurvey::bytes(self.dataset.rows as f64);
         let sample = sample + 2.0 * RareClasses::bytes(table.shape.classes);
@@ -456,7 +472,7 @@ impl MemoryEstimator<'_> {
     }
 
     fn table(&self, training: &TrainingSpec) -> TableBounds {
-        TableBounds::new(self.dataset, &training.problem, training.recipe().is_some())
+        TableBounds::new(self.dataset, &training.problem, training.recipe().as_ref())
     }
 
     fn fit_estimate(&self, table: &TableBounds, kind: &str, params: &Params, plan: Plan) -> FitEstimate {

@@ -6,13 +6,17 @@ use super::{
     Engine, Inputs, RoundOutcome,
     rounds::reduce_fit,
     rows::{Preprocessing, TrainingRows},
+    splits::time_split::{gap_length, stopping_gap},
     trial_sample::TrialSample,
 };
 use crate::{
     algorithm::Encoding,
     error::WorkError,
     learner::{Fit, Reduced},
-    learners::text::{TEXT_MODEL, detach_ngrams},
+    learners::{
+        neural_network::NETWORK,
+        text::{TEXT_MODEL, detach_ngrams},
+    },
     model::{Model, ceiling_for, floor_for},
     preprocess::features::generated::CodeFallback,
     registry::AnyLearner,
@@ -78,7 +82,7 @@ impl Engine {
         encoding: Encoding,
         inputs: &'a dyn Inputs,
     ) -> Result<(TrainingRows<'a>, Params), WorkError> {
-        let Work::Fit { problem, split, prepared, params, bag, .. } = &job.work else {
+        let Work::Fit { problem, split, prepared, kind, params, bag, .. } = &job.work else {
             return Err(not_a_fit());
         };
         let sample =
@@ -98,8 +102,17 @@ impl Engine {
             window.store(&mut params);
         }
         let rule = prepared.structure.split_rule(*split, &mut params);
+        let dataset = inputs.dataset(problem.dataset)?;
+        let gap = gap_length(recipe.gap, recipe.time.as_deref(), &dataset);
+        let stops_early = params.bool("early_stopping") || kind == NETWORK;
+        let fraction =
+            Some(params.float("validation_fraction")).filter(|fraction| stops_early && *fraction > 0.0);
+        let stopping_gap =
+            fraction.and_then(|fraction| stopping_gap(&prepared.structure.time_quantiles, fraction, gap));
+        let key = stopping_gap.map_or(key, |times| Digest::of_value(&(key, times)));
         let rows = TrainingRows {
-            dataset: inputs.dataset(problem.dataset)?,
+            dataset,
+            stopping_gap,
             problem,
             rule,
             time: recipe.time,

@@ -31,6 +31,7 @@ mod prepare;
 mod problem;
 mod rare_class;
 mod reuse;
+mod risks;
 mod rounds;
 mod rows;
 pub(crate) mod selection;
@@ -75,6 +76,7 @@ pub use problem::{
     suggested_task, target_notes, with_group_column,
 };
 pub(crate) use rare_class::{listed_classes, rare_class_rows};
+pub(crate) use risks::{LEAKAGE, with_exclusion};
 pub use rounds::FitSession;
 use rows::{Preprocessing, read_chunk};
 pub(crate) use selection::race::Shortlist;

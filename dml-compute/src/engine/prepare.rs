@@ -6,13 +6,15 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
     Inputs, read_chunk,
+    risks::{RiskSurvey, Risks, SurveyedTable},
     splits::{
         copies::copies_note,
         entities::{EntityFindings, EntitySurvey},
         row_split::{RowSplitter, Side, SplitRule, column_values},
         row_survey::{RowFindings, RowSurvey},
         test_groups::TestGroups,
-        time_split::{TimeSample, TimeWindow},
+        text_groups::TextGroups,
+        time_split::{TimeSample, TimeWindow, gap_length},
     },
     trailer,
 };
@@ -38,6 +40,9 @@ pub struct Survey {
     /// Stored as a header.
     #[serde(skip)]
     entities: EntityFindings,
+    /// Stored as the first header.
+    #[serde(skip)]
+    risks: Risks,
 }
 
 impl Survey {
@@ -48,9 +53,44 @@ impl Survey {
 
     /// Parses the result of a survey job.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, WorkError> {
-        let (entities, bytes) = take_entities(bytes, SURVEY)?;
+        let (risks, bytes) = take_header(RISKS_MARKER, bytes, SURVEY)?;
+        let (entities, bytes) = take_header(ENTITIES_MARKER, bytes, SURVEY)?;
         let (survey, rows) = parse::<Self, RowFindings>(bytes, SURVEY)?;
-        Ok(Self { rows: rows.unwrap_or_default(), entities: entities.unwrap_or_default(), ..survey })
+        Ok(Self {
+            rows: rows.unwrap_or_default(),
+            entities: entities.unwrap_or_default(),
+            risks: risks.unwrap_or_default(),
+            ..survey
+        })
+    }
+
+    /// Returns `true` if a feature has words, and can be declared as free text.
+    pub(crate) fn is_free_text(&self, feature: &String) -> bool {
+        self.risks.free_texts.contains(feature)
+    }
+
+    /// Returns `true` if the [notes](Self::notes) name a leak.
+    pub(crate) fn has_leaks(&self) -> bool {
+        self.risks.leaks.has_suspects()
+    }
+
+    /// Returns `true` if the features have so much redundant evidence that a nearly perfect score is plausible.
+    pub(crate) fn is_easy(&self) -> bool {
+        self.risks.leaks.is_easy
+    }
+
+    /// Returns the start and the exclusive end of a split's test period, if it has one.
+    pub(crate) fn test_period(
+        &self,
+        split: Split,
+        recipe: &Recipe,
+        dataset: &Dataset,
+    ) -> Option<(f64, Option<f64>)> {
+        Some(self.window(split, recipe, dataset)?.period())
+    }
+
+    fn window(&self, split: Split, recipe: &Recipe, dataset: &Dataset) -> Option<TimeWindow> {
+        self.times.window(split, recipe, gap_length(recipe.gap, recipe.time.as_deref(), dataset))
     }
 
     /// Returns the features that seem to identify entities with several rows.
@@ -64,9 +104,12 @@ impl Survey {
         self.rows.groups
     }
 
-    /// Returns warnings about columns that are left out, and notes about how others are used.
+    /// Returns warnings about leaks and columns that are left out, and notes about how others are used.
     pub fn notes(&self) -> Vec<Note> {
-        self.plan.notes().into_iter().chain(self.rows.copied_share.map(copies_note)).collect()
+        let mut notes = self.risks.notes();
+        notes.extend(self.plan.notes());
+        notes.extend(self.rows.copied_share.map(copies_note));
+        notes
     }
 }
 
@@ -104,7 +147,9 @@ impl<'a> Scan<'a> {
         let time = &recipe.time;
         // A split by time is not stratified, and already keeps copies together. A fold column applies as it is.
         let surveys_rows = self.params.rules().stratifies && time.is_none() && recipe.fold_column.is_none();
-        let limits = FeatureLimits::new(dataset, self.problem);
+        let limits = FeatureLimits::with_texts(dataset, self.problem, &recipe.text);
+        let table = SurveyedTable { dataset, problem: self.problem, recipe: &recipe, limits: &limits };
+        let surveys_risks = recipe.rules().finds_leaks;
         let survey_chunk = |chunk| {
             let batch = read_chunk(dataset, chunk, inputs)?;
             let times = time.as_ref().map(|time| self.sample_times(time, chunk, &batch)).transpose()?;
@@ -113,6 +158,7 @@ impl<'a> Scan<'a> {
                 .transpose()?;
             Ok(PartialSurvey {
                 rows,
+                risks: surveys_risks.then(|| RiskSurvey::of_chunk(&table, chunk, &batch)).transpose()?,
                 entities: EntitySurvey::of_chunk(dataset, self.problem, &recipe, &batch)?,
                 times: times.unwrap_or_default(),
                 table: TableSurvey::of_chunk(&limits, dataset.rows, &batch, self.params.rules())?,
@@ -120,7 +166,7 @@ impl<'a> Scan<'a> {
         };
         let mut survey = PartialSurvey::default();
         // The column summaries alone decide about numbers and a few categories.
-        if surveys_rows || time.is_some() || !limits.candidates.is_empty() {
+        if surveys_rows || surveys_risks || time.is_some() || !limits.candidates.is_empty() {
             let chunks = self.plan.unit_range(index, dataset.chunks.len());
             let merge = |part| {
                 survey.merge(part, &limits);
@@ -129,7 +175,8 @@ impl<'a> Scan<'a> {
             map_ordered(chunks, 1, || inputs.check_interrupt(), survey_chunk, merge)?;
         }
         let bytes = trailer::append(serialize(&survey), survey.rows);
-        Ok(trailer::prepend(ENTITIES_MARKER, survey.entities, bytes))
+        let bytes = trailer::prepend(ENTITIES_MARKER, survey.entities, bytes);
+        Ok(trailer::prepend(RISKS_MARKER, survey.risks, bytes))
     }
 
     fn sample_times(&self, time: &str, chunk: usize, batch: &RecordBatch) -> Result<TimeSample, WorkError> {
@@ -145,13 +192,16 @@ impl<'a> Scan<'a> {
     }
 
     pub(super) fn survey_reduce(&self, partials: &[&[u8]]) -> Result<Vec<u8>, WorkError> {
-        let limits = FeatureLimits::new(self.dataset, self.problem);
+        let Self { dataset, problem, .. } = *self;
+        let recipe = self.recipe();
+        let limits = FeatureLimits::with_texts(dataset, problem, &recipe.text);
         let mut survey = PartialSurvey::default();
         for bytes in partials {
             self.inputs.check_interrupt()?;
-            let (entities, bytes) = take_entities(bytes, SURVEY)?;
+            let (risks, bytes) = take_header(RISKS_MARKER, bytes, SURVEY)?;
+            let (entities, bytes) = take_header(ENTITIES_MARKER, bytes, SURVEY)?;
             let (part, rows) = parse::<PartialSurvey, RowSurvey>(bytes, SURVEY)?;
-            survey.merge(PartialSurvey { rows, entities, ..part }, &limits);
+            survey.merge(PartialSurvey { rows, entities, risks, ..part }, &limits);
         }
         let plan = survey.table.decide(
             &limits,
@@ -159,11 +209,18 @@ impl<'a> Scan<'a> {
             self.recipe().time.as_deref(),
             self.params.rules(),
         );
+        let table = SurveyedTable { dataset, problem, recipe: &recipe, limits: &limits };
+        let risks = survey.risks.map(|risks| risks.findings(&table, &plan));
+        let mut rows = survey.rows.map(RowSurvey::findings);
+        let mut entities = survey.entities.and_then(|found| found.findings(dataset, problem, &recipe));
+        if let Some((groups, _)) = risks.as_ref().and_then(|risks| risks.text_groups.as_ref()) {
+            // Rare classes are listed by keys that would divide the groups, and the text needs no further advice.
+            rows.iter_mut().for_each(|rows| rows.rare_rows.clear());
+            entities.iter_mut().for_each(|entities| entities.ids.retain(|id| *id != groups.column));
+        }
         let bytes = serialize(&Survey { times: survey.times, plan, ..Survey::default() });
-        let bytes = trailer::append(bytes, survey.rows.map(RowSurvey::findings));
-        let entities =
-            survey.entities.and_then(|found| found.findings(self.dataset, self.problem, &self.recipe()));
-        Ok(trailer::prepend(ENTITIES_MARKER, entities, bytes))
+        let bytes = trailer::prepend(ENTITIES_MARKER, entities, trailer::append(bytes, rows));
+        Ok(trailer::prepend(RISKS_MARKER, risks, bytes))
     }
 
     /// Extends an error about the training rows of a recipe's validation split, which another split may not have.
@@ -171,6 +228,9 @@ impl<'a> Scan<'a> {
         let recipe = Recipe::from_params(&self.params).filter(|_| self.split != Split::All);
         let (Some(recipe), WorkError::Input(why)) = (recipe, &error) else { return error };
         WorkError::Input(match recipe.time {
+            Some(_) if recipe.gap.is_some() => {
+                format!("in one validation period, {why}: use a shorter gap or a smaller holdout")
+            }
             Some(_) => format!("in one validation period, {why}: use fewer folds or a smaller holdout"),
             None if recipe.fold_column.is_some() => {
                 format!("without the rows of one fold, {why}: choose other folds")
@@ -189,9 +249,10 @@ impl<'a> Scan<'a> {
         survey: Option<Digest>,
     ) -> Result<(FeaturePlan, Option<TimeWindow>, RowStructure), WorkError> {
         let Some(survey) = survey else { return Ok(Default::default()) };
-        let Survey { times, plan, rows, entities } = Survey::from_bytes(&self.inputs.blob(survey)?)?;
+        let survey = Survey::from_bytes(&self.inputs.blob(survey)?)?;
         let recipe = self.recipe();
-        let window = times.window(self.split, recipe.is_nested);
+        let window = survey.window(self.split, &recipe, self.dataset);
+        let Survey { times, plan, rows, entities, risks } = survey;
         let test_groups = window.zip(self.problem.group.as_ref()).map(|(window, group)| {
             entities.spans.choose(window.period(), self.seed).ok_or_else(|| {
                 WorkError::Input(format!(
@@ -207,6 +268,7 @@ impl<'a> Scan<'a> {
             has_copies: rows.copied_share.is_some(),
             rare_rows: rows.rare_rows,
             test_groups: test_groups.transpose()?,
+            text_groups: risks.text_groups.map(|(groups, _)| groups),
             time_quantiles,
         };
         match recipe.time {
@@ -235,7 +297,7 @@ impl<'a> Scan<'a> {
                 .into_iter()
                 .for_each(|feature| feature.values = FeatureValues::FreeText);
         }
-        let limits = FeatureLimits::new(dataset, problem);
+        let limits = FeatureLimits::with_texts(dataset, problem, &self.recipe().text);
         let target = dataset.column(&problem.target).expect("the profile has found the target");
         let reader = StatisticsReader::new(&plan, &limits, target).for_recipe(&self.recipe(), dataset);
         let profile_chunk = |chunk| {
@@ -306,6 +368,9 @@ struct PartialSurvey {
     /// Stored as a header.
     #[serde(skip)]
     entities: Option<EntitySurvey>,
+    /// Stored as the first header.
+    #[serde(skip)]
+    risks: Option<RiskSurvey>,
 }
 
 impl PartialSurvey {
@@ -316,6 +381,9 @@ impl PartialSurvey {
         }
         if let Some(entities) = other.entities {
             self.entities.get_or_insert_default().merge(entities);
+        }
+        if let Some(risks) = other.risks {
+            self.risks.get_or_insert_default().merge(risks);
         }
         self.table.merge(other.table, limits);
     }
@@ -331,6 +399,9 @@ pub(super) struct RowStructure {
     /// Stored as a header.
     #[serde(skip)]
     test_groups: Option<TestGroups>,
+    /// Stored as the first header.
+    #[serde(skip)]
+    text_groups: Option<TextGroups>,
 }
 
 impl RowStructure {
@@ -339,6 +410,9 @@ impl RowStructure {
         if split != Split::All {
             if self.has_copies {
                 params.mark_copies();
+            }
+            if let Some(groups) = &self.text_groups {
+                groups.store(params);
             }
             if !self.rare_rows.is_empty() {
                 params.add_rare_rows(&self.rare_rows);
@@ -349,6 +423,7 @@ impl RowStructure {
         }
         let mut rule = SplitRule::new(split, params);
         rule.groups_copies = self.has_copies;
+        rule.text_groups.clone_from(&self.text_groups);
         rule
     }
 }
@@ -372,22 +447,26 @@ const WEIGHTS_MARKER: [u8; 5] = *b"\xffDMLW";
 /// Starts a [`RowStructure`] other than the default, which precedes the weights.
 const STRUCTURE_MARKER: [u8; 5] = *b"\xffDMLR";
 
-/// Starts what a survey knows about entities, and the test groups of a profile. Both precede everything else.
+/// Starts what a survey knows about entities, and the test groups of a profile. Both precede the structure.
 const ENTITIES_MARKER: [u8; 5] = *b"\xffDMLE";
 
-fn take_entities<'a, T: DeserializeOwned>(
+/// Starts what a survey knows about risks, and the text groups of a profile. Both precede everything else.
+const RISKS_MARKER: [u8; 5] = *b"\xffDMLK";
+
+fn take_header<'a, T: DeserializeOwned>(
+    marker: [u8; 5],
     bytes: &'a [u8],
     what: &'static str,
 ) -> Result<(Option<T>, &'a [u8]), WorkError> {
-    trailer::take_header(ENTITIES_MARKER, bytes).map_err(|error| corrupt(what, &error))
+    trailer::take_header(marker, bytes).map_err(|error| corrupt(what, &error))
 }
 
 impl Prepared {
     pub(super) fn from_bytes(bytes: &[u8]) -> Result<Self, WorkError> {
-        let (test_groups, bytes) = take_entities(bytes, PROFILE)?;
-        let (structure, rest) =
-            trailer::take_header(STRUCTURE_MARKER, bytes).map_err(|error| corrupt(PROFILE, &error))?;
-        let structure = RowStructure { test_groups, ..structure.unwrap_or_default() };
+        let (text_groups, bytes) = take_header(RISKS_MARKER, bytes, PROFILE)?;
+        let (test_groups, bytes) = take_header(ENTITIES_MARKER, bytes, PROFILE)?;
+        let (structure, rest) = take_header(STRUCTURE_MARKER, bytes, PROFILE)?;
+        let structure = RowStructure { test_groups, text_groups, ..structure.unwrap_or_default() };
         Ok(Self { structure, ..Self::from_weighted_bytes(rest)? })
     }
 
@@ -419,7 +498,8 @@ impl Prepared {
     pub(super) fn to_bytes(&self) -> Vec<u8> {
         let structure = Some(&self.structure).filter(|structure| **structure != RowStructure::default());
         let bytes = trailer::prepend(STRUCTURE_MARKER, structure, self.to_weighted_bytes());
-        trailer::prepend(ENTITIES_MARKER, self.structure.test_groups.as_ref(), bytes)
+        let bytes = trailer::prepend(ENTITIES_MARKER, self.structure.test_groups.as_ref(), bytes);
+        trailer::prepend(RISKS_MARKER, self.structure.text_groups.as_ref(), bytes)
     }
 
     fn to_weighted_bytes(&self) -> Vec<u8> {

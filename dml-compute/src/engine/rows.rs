@@ -18,7 +18,7 @@ use super::{
     cache::{Cache, CacheItem},
     prepare::{Prepared, RowStructure},
     splits::{
-        row_split::{RowSplitter, Side, SplitRule},
+        row_split::{RowSplitter, Side, SplitRule, column_values},
         time_split::{TimeWindow, latest_from},
     },
     trial_sample::TrialSample,
@@ -158,6 +158,8 @@ pub(super) struct TrainingRows<'a> {
     pub(super) rule: SplitRule,
     /// The time column.
     pub(super) time: Option<String>,
+    /// The start and the exclusive end of the times that are skipped before the rows on which the fit stops early.
+    pub(super) stopping_gap: Option<(f64, f64)>,
     /// The subset of the training rows to use, or `None` for all.
     pub(super) bag: Option<Bag>,
     /// The share of the training rows that a trial samples, or `None` for all.
@@ -247,13 +249,17 @@ impl TrainingRows<'_> {
             indices.retain(|row| rng::uniform(TRIAL_SEED, first + *row as u64) < share);
         }
         indices.retain(is_training);
+        if let Some((name, (from, until))) = self.time.as_deref().zip(self.stopping_gap) {
+            let times = column_values(&self.dataset, &batch, name)?;
+            indices.retain(|row| times.number(*row).is_none_or(|time| !(from..until).contains(&time)));
+        }
         let mut y = vec![0.0; indices.len()];
         match problem.task {
             Task::Regression => target.numbers(&indices, &mut y),
             Task::Classification => y = target.labels(&indices, |label| self.class_index(label))?,
         }
         drop_missing_targets(&mut indices, &mut y);
-        let together = match problem.group.is_some() || self.rule.groups_copies {
+        let together = match problem.group.is_some() || self.rule.groups_by_features() {
             true => indices.iter().map(|row| splitter.split_key(*row)).collect(),
             false => Vec::new(),
         };

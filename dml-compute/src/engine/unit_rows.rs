@@ -65,7 +65,7 @@ impl Engine {
     /// Partitions the evaluations of a training, whose models and validation must be set. Unlike
     /// [`Engine::plan_evaluate`], it gives costly models enough units to show progress.
     pub fn plan_evaluate_models(&self, dataset: &Dataset, training: &TrainingSpec) -> Plan {
-        let table = TableBounds::new(dataset, &training.problem, training.recipe().is_some());
+        let table = TableBounds::new(dataset, &training.problem, training.recipe().as_ref());
         let splits = training.validation_splits();
         let rows = dataset.rows as f64 * splits.first().map_or(1.0, |split| split.training_share());
         let learners = training.models.iter().filter_map(|model| self.registry.get(&model.kind).ok());

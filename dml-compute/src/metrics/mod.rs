@@ -93,8 +93,8 @@ pub use threshold_goal::THRESHOLD_METRICS;
 pub(crate) use threshold_goal::unknown_threshold;
 #[doc(hidden)]
 pub use threshold_goal::{COST, ThresholdGoal};
-pub(crate) use warnings::joint_leakage_warning;
 pub use warnings::{baseline_warning, leakage_warning};
+pub(crate) use warnings::{joint_leakage_warning, perfect_score_features};
 pub(crate) use weights::{Weight, WeightScale};
 
 pub use crate::compat::metrics::*;

@@ -25,7 +25,7 @@ pub(crate) struct Scoring {
     /// The label of each class, possibly followed by one for unknown classes.
     pub(super) labels: Vec<String>,
     /// The positive class, if there are exactly two.
-    pub(super) positive: Option<usize>,
+    pub(crate) positive: Option<usize>,
     pub(super) threshold: Option<Threshold>,
     /// The goal of the recipe's threshold, which remains after it has been [fixed](Self::with_threshold).
     pub(super) goal: Option<ThresholdGoal>,

@@ -49,6 +49,46 @@ pub(crate) fn joint_leakage_warning(
     Some(note)
 }
 
+/// Returns a nearly perfect score and the features that it rests on, unless an easy table explains it.
+pub(crate) fn perfect_score_features(
+    report: &Report,
+    permutation: &PermutationImportance,
+    is_easy: bool,
+) -> Option<(f64, Vec<String>)> {
+    /// The R² or ROC AUC that is suspect with any number of features, and the validation rows that this needs.
+    const PERFECT_SCORE: f64 = 0.999;
+    const MIN_ROWS: u64 = 100;
+    /// The share of the permutation importance that the named features have.
+    const NAMED_SHARE: f64 = 0.95;
+
+    let accuracy = report.score(Metric::Accuracy).filter(|_| !is_accurate_by_imbalance(report));
+    let r2 = report.score(Metric::R2);
+    if let Some(note) = joint_leakage_warning("", report, permutation, 2) {
+        return Some((r2.or(accuracy)?, note.columns));
+    }
+    let score = match r2 {
+        // Measurements of an easy table still have errors.
+        Some(r2) => Some(r2).filter(|r2| *r2 >= PERFECT_SCORE),
+        None if is_easy => None,
+        None => {
+            let auc = report.score(Metric::RocAuc).filter(|auc| *auc >= PERFECT_SCORE);
+            accuracy.filter(|accuracy| *accuracy >= LEAKAGE_THRESHOLD).or(auc)
+        }
+    };
+    let score = score.filter(|_| report.rows >= MIN_ROWS && permutation.worse.len() > 1)?;
+    let mut ranked = Vec::from_iter(permutation.worse.iter().filter(|(_, value)| **value > 0.0));
+    ranked.shared_sort_by(|a, b| b.1.total_cmp(a.1));
+    let mut remaining = NAMED_SHARE * ranked.iter().map(|(_, value)| **value).sum::<f64>();
+    let mut columns = Vec::new();
+    for (name, value) in ranked {
+        if remaining > 0.0 {
+            columns.push(name.clone());
+        }
+        remaining -= value;
+    }
+    (!columns.is_empty()).then_some((score, columns))
+}
+
 /// Returns the warning `no-better-than-baseline` if a model does not beat the trivial model in `metric`, or if the
 /// difference may be chance.
 ///

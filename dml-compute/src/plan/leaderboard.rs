@@ -134,6 +134,7 @@ impl StoredReport {
         let assessment = serde_json::from_value(fields.clone().into()).ok();
         fields.retain(|key, _| !Assessment::EXTRA_KEYS.contains(&key.as_str()));
         fields.remove("baseline_margins");
+        fields.remove("biases");
         fields.remove("thresholds");
         fields.remove("decision_weights");
         fields.remove("forecast");

@@ -17,7 +17,7 @@ use dml_core::{Dataset, Digest, Effort, ErrorCode, Training, TrainingSpec, capab
 use super::{
     NEVER_CANCELLED, NewValidation, PlanError, Runner, TrainingRequest,
     leaderboard::{Leaderboard, StoredReport},
-    notes::{dataset_notes, group_note, race_note, repeated_id_note, result_notes, warnings_first},
+    notes::{dataset_notes, race_note, result_notes, survey_notes, warnings_first},
     own_validation::{JoinedTable, table_signature},
     training::NO_VALIDATION,
 };
@@ -316,9 +316,7 @@ fn collect_notes(
     let mut notes = result_notes(spec, leaderboard);
     if let Some(survey) = survey {
         let survey = Survey::from_bytes(&inputs.blob(survey)?).map_err(PlanError::internal)?;
-        notes.extend(survey.notes());
-        notes.extend(group_note(spec, survey.groups()));
-        notes.extend(repeated_id_note(leaderboard, survey.repeated_ids()));
+        notes.extend(survey_notes(spec, &survey, Some(leaderboard)));
     }
     notes.extend(dataset_notes(&*inputs.dataset(spec.problem.dataset)?, spec, spec.recipe().as_ref()));
     for (model, status) in spec.models.iter().zip(&leaderboard.statuses) {

@@ -15,6 +15,7 @@ mod monotone;
 mod notes;
 mod options;
 mod own_validation;
+mod periods;
 mod planner;
 mod rare_class;
 mod request_body;
@@ -51,9 +52,10 @@ pub mod internal {
         leaderboard::{Leaderboard, StoredReport, default_metric, ranking_metric},
         local::LocalTable,
         monotone::unshared_constraint_note,
-        notes::{dataset_notes, group_note, race_note, repeated_id_note, result_notes, warnings_first},
+        notes::{dataset_notes, race_note, result_notes, survey_notes, warnings_first},
         options::RequestedRecipe,
         own_validation::{JoinedTable, VALIDATION_COLUMN, table_signature},
+        periods::{ValidationPeriod, validation_periods},
         planner::{needs_regression, resolve_task},
         request_body::object_or_array,
         runner::Runner,

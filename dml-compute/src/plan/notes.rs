@@ -7,14 +7,15 @@ use super::{
     metric::metric_note,
     monotone::{reversed_constraint_note, undelivered_constraint_note},
     options::is_usable_date,
+    periods::unstable_periods_note,
     threshold::threshold_notes,
 };
 use crate::{
     WorkError,
-    engine::{Shortlist, resolution_note, target_notes},
+    engine::{LEAKAGE, Shortlist, Survey, resolution_note, target_notes, with_exclusion},
     metrics::{
         baseline_warning, detects_rare_class, has_significant_gain, joint_leakage_warning,
-        probability_warning,
+        perfect_score_features, probability_warning,
     },
     table::{DATE_INDEX, Note, counted, is_identifier_name},
 };
@@ -66,8 +67,37 @@ pub fn dataset_notes(dataset: &Dataset, spec: &TrainingSpec, recipe: Option<&Rec
     notes
 }
 
+/// Returns the notes that need the result of the survey. A study has no leaderboard.
+pub fn survey_notes(spec: &TrainingSpec, survey: &Survey, leaderboard: Option<&Leaderboard>) -> Vec<Note> {
+    let mut notes = survey.notes();
+    notes.extend(group_note(spec, survey.groups()));
+    if let Some(leaderboard) = leaderboard {
+        notes.extend(perfect_score_note(spec, survey, leaderboard));
+        notes.extend(repeated_id_note(leaderboard, survey));
+    }
+    notes
+}
+
+/// Returns the warning `target-leakage` if the best model is nearly perfect, although no feature was suspect on its own.
+fn perfect_score_note(spec: &TrainingSpec, survey: &Survey, leaderboard: &Leaderboard) -> Option<Note> {
+    let winner = leaderboard.winner.filter(|winner| spec.models[*winner].params.rules().finds_leaks)?;
+    let best = best_single_model(spec, leaderboard).unwrap_or(winner);
+    let permutation =
+        leaderboard.reports[best].as_ref()?.permutation.as_ref().filter(|_| !survey.has_leaks())?;
+    let report = leaderboard.report(best)?;
+    let (score, columns) = perfect_score_features(report, permutation, survey.is_easy())?;
+    let subject = if columns.len() == 1 { "it alone predicts" } else { "together they predict" };
+    let message = format!("{subject} '{}' almost perfectly ({score:.4})", spec.problem.target);
+    Some(with_exclusion(Note::warning(LEAKAGE, message), columns, spec.problem.features.len()))
+}
+
+/// Returns the best model but the ensemble, which is not permuted itself.
+fn best_single_model(spec: &TrainingSpec, leaderboard: &Leaderboard) -> Option<usize> {
+    leaderboard.order.iter().copied().find(|index| Some(*index) != spec.ensemble_index())
+}
+
 /// Returns the warning `few-groups`, given the number of groups that the survey has counted.
-pub fn group_note(spec: &TrainingSpec, groups: Option<u64>) -> Option<Note> {
+fn group_note(spec: &TrainingSpec, groups: Option<u64>) -> Option<Note> {
     let column = spec.problem.group.as_ref().filter(|_| spec.is_validated())?;
     let (share, remedy) = match spec.validation {
         Validation::Holdout(fraction) => (fraction, "use folds or add groups"),
@@ -89,9 +119,9 @@ pub fn result_notes(spec: &TrainingSpec, leaderboard: &Leaderboard) -> Vec<Note>
         let summary = leaderboard.assessment(0).and_then(|assessment| assessment.forecast.as_ref());
         return summary.map(|summary| summary.notes.clone()).unwrap_or_default();
     }
-    // An ensemble is not permuted itself, so its best member stands in for it.
-    let single = leaderboard.order.iter().copied().find(|index| Some(*index) != spec.ensemble_index());
-    let leakage = single.and_then(|index| {
+    let single = best_single_model(spec, leaderboard);
+    // Later recipes have this warning among the notes of the survey.
+    let leakage = single.filter(|index| !spec.models[*index].params.rules().finds_leaks).and_then(|index| {
         let permutation = leaderboard.reports[index].as_ref()?.permutation.as_ref()?;
         let max_columns = if spec.models[index].params.rules().has_extended_diagnostics { 2 } else { 1 };
         joint_leakage_warning(&spec.problem.target, leaderboard.report(index)?, permutation, max_columns)
@@ -120,11 +150,20 @@ pub fn result_notes(spec: &TrainingSpec, leaderboard: &Leaderboard) -> Vec<Note>
     });
     let unconstrained = undelivered_constraint_note(spec, leaderboard.winner.or(leaderboard.best()));
     let threshold = threshold_notes(spec, leaderboard).unwrap_or_default();
-    leakage.into_iter().chain(no_gain).chain(threshold).chain(untested).chain(unconstrained).collect()
+    let unstable = unstable_periods_note(spec, leaderboard);
+    leakage
+        .into_iter()
+        .chain(no_gain)
+        .chain(unstable)
+        .chain(threshold)
+        .chain(untested)
+        .chain(unconstrained)
+        .collect()
 }
 
-/// Returns the note `group-suggested` if the best model relies on one of the [repeated IDs](crate::engine::Survey::repeated_ids).
-pub fn repeated_id_note(leaderboard: &Leaderboard, ids: &[String]) -> Option<Note> {
+/// Returns the note `group-suggested` if the best model relies on one of the [repeated IDs](Survey::repeated_ids).
+fn repeated_id_note(leaderboard: &Leaderboard, survey: &Survey) -> Option<Note> {
+    let ids = survey.repeated_ids();
     let winner = leaderboard.winner?;
     let permutation = leaderboard.reports[winner].as_ref()?.permutation.as_ref();
     let loss =
@@ -138,6 +177,12 @@ pub fn repeated_id_note(leaderboard: &Leaderboard, ids: &[String]) -> Option<Not
         // A table with too many features to shuffle leaves only the name as evidence.
         None => ids.iter().find(|id| is_identifier_name(id))?,
     };
+    if survey.is_free_text(id) {
+        let message =
+            "the training and validation rows share texts, so the scores may overrate the model on new ones";
+        let remedy = Remedy::ValidateByText { column: id.clone() };
+        return Some(Note::info("group-suggested", message).in_column(id).with_remedy(remedy));
+    }
     let message = "the training and validation rows share values of this column, which looks like an ID, so the scores may \
                    overrate the model on new groups of rows, such as new customers";
     let remedy = Remedy::ValidateByGroup { column: id.clone() };

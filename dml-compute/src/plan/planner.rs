@@ -83,9 +83,11 @@ impl Planner<'_> {
         }
         let rows = max_folds(dataset, &problem);
         let folds = match &recipe {
-            Some(recipe) if recipe.time.is_some() => None,
+            Some(recipe) if recipe.time.is_some() => {
+                has_periods(recipe, dataset, &problem).then_some(DEFAULT_PERIODS)
+            }
             Some(_) | None if rows < MIN_HOLDOUT_ROWS => Some(rows.min(DEFAULT_FOLDS) as u32),
-            Some(_) if has_few_minority_rows(dataset, &problem) => None,
+            Some(_) if has_few_minority_rows(dataset, &problem, MIN_FOLDED_MINORITY_ROWS) => None,
             Some(recipe) => default_folds(recipe, &problem),
             None => None,
         };
@@ -283,9 +285,23 @@ fn check_learning_problem(
     Ok(LearningProblem { dataset: id, ..problem? })
 }
 
-/// Returns `true` if one fold could well hold every row outside the largest class, and leave one class to train on.
-fn has_few_minority_rows(dataset: &Dataset, problem: &LearningProblem) -> bool {
-    const MIN_ROWS: u64 = 8;
+/// Returns `true` if a table that is split by time has enough rows, times and groups for the [`DEFAULT_PERIODS`].
+fn has_periods(recipe: &Recipe, dataset: &Dataset, problem: &LearningProblem) -> bool {
+    const MIN_ROWS: u64 = 120;
+    const MIN_MINORITY_ROWS: u64 = 40;
+    const MIN_GROUPS: u64 = 30;
+    let time = recipe.time.as_ref().and_then(|name| dataset.column(name));
+    let Some((time, target)) = time.zip(dataset.column(&problem.target)) else { return false };
+    let has_few_times = matches!(&time.summary, Summary::Numeric { counts, .. } if (1..2 * DEFAULT_PERIODS as usize).contains(&counts.len()));
+    recipe.rules().validates_on_periods
+        && dataset.rows.saturating_sub(target.nulls + time.nulls) >= MIN_ROWS
+        && max_folds(dataset, problem) >= MIN_GROUPS
+        && !has_few_times
+        && !has_few_minority_rows(dataset, problem, MIN_MINORITY_ROWS)
+}
+
+/// Returns `true` if fewer than `min_rows` are outside the largest class.
+fn has_few_minority_rows(dataset: &Dataset, problem: &LearningProblem, min_rows: u64) -> bool {
     let target = dataset.column(&problem.target).filter(|_| problem.task == Task::Classification);
     target.is_some_and(|target| {
         let (Summary::Numeric { counts, .. } | Summary::Categories { top: counts, .. }) = &target.summary
@@ -293,7 +309,7 @@ fn has_few_minority_rows(dataset: &Dataset, problem: &LearningProblem) -> bool {
             return false;
         };
         let largest = counts.iter().map(|count| count.rows).max().unwrap_or(0);
-        dataset.rows.saturating_sub(target.nulls + largest) < MIN_ROWS
+        dataset.rows.saturating_sub(target.nulls + largest) < min_rows
     })
 }
 
@@ -304,6 +320,12 @@ pub(super) const DEFAULT_HOLDOUT: NewValidation = NewValidation::Holdout(0.2);
 const MIN_HOLDOUT_ROWS: u64 = 50;
 
 const DEFAULT_FOLDS: u64 = 5;
+
+/// With fewer rows outside the largest class, one fold could well hold them all, and leave one class to train on.
+const MIN_FOLDED_MINORITY_ROWS: u64 = 8;
+
+/// The default number of validation periods of a split by time.
+const DEFAULT_PERIODS: u32 = 3;
 
 /// Validates the holdout or folds. `rows` is the number of groups if the rows are grouped.
 fn check_validation(validation: NewValidation, rows: u64) -> Result<Validation, PlanError> {

@@ -1,6 +1,6 @@
 //! Upper bounds on what a recipe's derived features add to the encoded width and to the preprocessing data.
 
-use dml_core::{Column, ColumnType, Dataset, Summary, job::LearningProblem};
+use dml_core::{Column, ColumnType, Dataset, Recipe, Summary, job::LearningProblem};
 
 use super::table::{STRING_BYTES, value_length};
 use crate::{
@@ -57,8 +57,13 @@ impl VocabularyBounds {
 }
 
 impl DerivedBounds {
-    pub(super) fn new(dataset: &Dataset, problem: &LearningProblem, mean_length: f64) -> Self {
-        let limits = FeatureLimits::new(dataset, problem);
+    pub(super) fn new(
+        dataset: &Dataset,
+        problem: &LearningProblem,
+        recipe: &Recipe,
+        mean_length: f64,
+    ) -> Self {
+        let limits = FeatureLimits::with_texts(dataset, problem, &recipe.text);
         let mut bounds = Self {
             outputs: limits.outputs(),
             is_regression: limits.classes.is_none(),
@@ -72,7 +77,7 @@ impl DerivedBounds {
                 Candidate::Integer => {}
                 Candidate::Date => bounds.add_date(column, present, &limits),
                 Candidate::Text => {
-                    bounds.add_text(column, present, value_length(column, mean_length), &limits)
+                    bounds.add_text(column, present, value_length(column, mean_length), &limits, recipe)
                 }
             }
         }
@@ -91,8 +96,15 @@ impl DerivedBounds {
         }));
     }
 
-    fn add_text(&mut self, column: &Column, present: f64, length: f64, limits: &FeatureLimits) {
-        let Summary::Categories { distinct, .. } = column.summary else { return };
+    fn add_text(
+        &mut self,
+        column: &Column,
+        present: f64,
+        length: f64,
+        limits: &FeatureLimits,
+        recipe: &Recipe,
+    ) {
+        let Summary::Categories { distinct, top, .. } = &column.summary else { return };
         let distinct = distinct.map_or(present, |distinct| distinct as f64);
         let category_length = length.min(MAX_CATEGORY_BYTES as f64);
         let entries = distinct.min(limits.values as f64);
@@ -105,7 +117,15 @@ impl DerivedBounds {
         let is_sparse =
             distinct > MIN_IDENTIFIERS as f64 && present <= 2.0 * FeatureLimits::MAX_ROWS_PER_TEXT * distinct;
         let may_have_sentences = FeatureLimits::is_few_sentences(present, distinct, length / WORD_BYTES);
-        if is_sparse || may_have_sentences || length > category_length {
+        let is_repeated_text = recipe.rules().handles_repeated_text
+            && FeatureLimits::has_many_texts(distinct)
+            && FeatureLimits::has_several_words(top);
+        if is_sparse
+            || may_have_sentences
+            || is_repeated_text
+            || recipe.text.contains(&column.name)
+            || length > category_length
+        {
             let occurrences_per_row = 1.0 + length / WORD_BYTES;
             let distinct = distinct * occurrences_per_row;
             let entries = distinct.min(limits.words as f64);

@@ -26,7 +26,7 @@ impl MemoryEstimator<'_> {
         params: &Params,
         plan: Plan,
     ) -> u64 {
-        let table = TableBounds::new(self.dataset, problem, Recipe::from_params(params).is_some());
+        let table = TableBounds::new(self.dataset, problem, Recipe::from_params(params).as_ref());
         self.fit_estimate(&table, kind, params, plan).peak as u64
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use dml_core::{
-    Column, ColumnType, Dataset, Summary,
+    Column, ColumnType, Dataset, Recipe, Summary,
     dataset::{Count, MAX_DISTINCT},
     job::LearningProblem,
 };
@@ -76,7 +76,11 @@ pub(super) fn feature_columns<'a>(dataset: &'a Dataset, problem: &LearningProble
 }
 
 impl TableBounds {
-    pub(in crate::engine) fn new(dataset: &Dataset, problem: &LearningProblem, has_recipe: bool) -> Self {
+    pub(in crate::engine) fn new(
+        dataset: &Dataset,
+        problem: &LearningProblem,
+        recipe: Option<&Recipe>,
+    ) -> Self {
         let shape = shape(dataset, problem);
         let features = feature_columns(dataset, problem);
         let mean_length = mean_unlisted_length(dataset);
@@ -97,11 +101,9 @@ impl TableBounds {
             texts,
             name_bytes: features.iter().map(|column| column.name.len() as f64).sum(),
             label_bytes: shape.classes as f64 * (STRING_BYTES + label_length),
-            derived: if has_recipe {
-                DerivedBounds::new(dataset, problem, mean_length)
-            } else {
-                DerivedBounds::default()
-            },
+            derived: recipe
+                .map(|recipe| DerivedBounds::new(dataset, problem, recipe, mean_length))
+                .unwrap_or_default(),
         }
     }
 

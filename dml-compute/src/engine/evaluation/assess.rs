@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     diagnostics::Diagnostics,
     evaluate::{ChunkScorer, Evaluator, sampling_seed},
+    periods::{BiasTally, has_periods},
 };
 use crate::{
     engine::{
@@ -31,6 +32,9 @@ const LEARNING_ROWS: f64 = 20_000.0;
 
 /// Maximum number of rows times classes on which decision weights are tuned and scored.
 pub(crate) const MAX_DECISION_SCORES: usize = 1 << 21;
+
+/// Starts the bias of each period, which precedes everything else in the result of a unit.
+const BIAS_MARKER: [u8; 5] = *b"\xffDMLB";
 
 /// Returns the number of jackknife blocks in each part of a validation with this many splits.
 pub(crate) fn blocks_per_part(params: &Params, splits: usize) -> usize {
@@ -62,6 +66,9 @@ struct AssessmentPartial {
     /// It precedes the partials of a unit, in the recipes that use it.
     #[serde(skip)]
     gain: GainTally,
+    /// See [`BIAS_MARKER`].
+    #[serde(skip)]
+    bias: BiasTally,
 }
 
 impl<'a> Assessor<'a> {
@@ -163,6 +170,7 @@ impl<'a> Assessor<'a> {
             baseline: BaselineTally::default(),
             diagnostics: Diagnostics::default(),
             gain: GainTally::default(),
+            bias: BiasTally::default(),
         };
         self.evaluator.models.iter().map(partial).collect()
     }
@@ -173,7 +181,7 @@ impl<'a> Assessor<'a> {
         scorer: &ChunkScorer,
         rows: &[usize],
         parts: &mut [PartTally],
-        mut details: Option<(&mut Diagnostics, &mut GainTally)>,
+        mut details: Option<(&mut Diagnostics, &mut GainTally, &mut BiasTally)>,
     ) -> Result<(), WorkError> {
         let center = self.mean_target();
         scorer.score(rows, |rows, scores, truth| {
@@ -182,11 +190,12 @@ impl<'a> Assessor<'a> {
                 let block = self.block(scorer, *row);
                 let index = self.part(scorer, *row) * self.blocks + block;
                 parts[index].record(&self.scoring, &scores, at, truth[at], weight);
-                if let Some((_, gain)) = &mut details {
+                if let Some((_, gain, bias)) = &mut details {
+                    bias.record(&self.scoring, (&scores, at), truth[at], weight.sum as f64);
                     gain.record(&self.scoring, center, block, (&scores, at), truth[at], weight);
                 }
             }
-            if let Some((diagnostics, _)) = &mut details {
+            if let Some((diagnostics, ..)) = &mut details {
                 diagnostics.sample(self.evaluator.content, scorer.chunk, rows, &scores);
             }
         })
@@ -243,7 +252,7 @@ impl<'a> Assessor<'a> {
                     scorer,
                     &rows,
                     &mut partial.parts,
-                    Some((&mut partial.diagnostics, &mut partial.gain)),
+                    Some((&mut partial.diagnostics, &mut partial.gain, &mut partial.bias)),
                 )?;
                 self.record_targets(scorer, slice.clone(), &rows, &mut partial.baseline);
                 if let Some(permuter) = &permuter {
@@ -262,12 +271,18 @@ impl<'a> Assessor<'a> {
             })?;
         }
         let weights = Vec::from_iter(partials.iter().map(|partial| partial.diagnostics.permuted.weight));
+        let biases = self.has_periods().then(|| Vec::from_iter(partials.iter().map(|partial| partial.bias)));
         let mut bytes = Evaluator::encode_partials(&partials)?;
         if self.scoring.is_paired {
             let gains = Vec::from_iter(partials.into_iter().map(|partial| partial.gain));
             bytes.splice(..0, Evaluator::encode_partials(&gains)?);
         }
-        Ok(trailer::append(bytes, evaluator.permutation_loss().and(Some(weights))))
+        let bytes = trailer::append(bytes, evaluator.permutation_loss().and(Some(weights)));
+        Ok(trailer::prepend(BIAS_MARKER, biases, bytes))
+    }
+
+    fn has_periods(&self) -> bool {
+        has_periods(&self.evaluator.models[0].0.params, self.is_cross_validation())
     }
 
     fn mean_target(&self) -> f64 {
@@ -306,11 +321,17 @@ impl<'a> Assessor<'a> {
         let evaluator = self.evaluator;
         let mut sums = self.empty_partials();
         let mut gains = vec![GainTally::default(); sums.len()];
-        for mut bytes in partials.iter().copied() {
+        let mut biases = vec![BiasTally::default(); sums.len()];
+        let corrupt = |error: postcard::Error| WorkError::Corrupt {
+            what: "a partial evaluation result",
+            why: error.to_string(),
+        };
+        for bytes in partials {
+            let (next, mut bytes) =
+                trailer::take_header::<Vec<BiasTally>>(BIAS_MARKER, bytes).map_err(corrupt)?;
+            biases.iter_mut().zip(next.into_iter().flatten()).for_each(|(sum, next)| sum.add(next));
             if self.scoring.is_paired {
-                let (next, rest) = postcard::take_from_bytes::<Vec<GainTally>>(bytes).map_err(|error| {
-                    WorkError::Corrupt { what: "a partial evaluation result", why: error.to_string() }
-                })?;
+                let (next, rest) = postcard::take_from_bytes::<Vec<GainTally>>(bytes).map_err(corrupt)?;
                 gains.iter_mut().zip(next).for_each(|(sum, next)| sum.add(next));
                 bytes = rest;
             }
@@ -335,6 +356,9 @@ impl<'a> Assessor<'a> {
             let summary = self.scoring.summarize_blocks(parts, self.blocks, self.is_cross_validation());
             Assessment::new(&self.scoring, summary, evaluator.budget.sample_fraction())
         });
+        if self.has_periods() {
+            assessment.add_periods(&biases);
+        }
         assessment.baseline = baseline;
         assessment.baseline_margins = GainTally::margins(&self.scoring, &gains);
         // The baseline's intervals assume independent rows, which a single group or time cannot justify, and errors that do

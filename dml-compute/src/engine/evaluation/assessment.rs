@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// The result of an evaluation job for models with a [`Recipe`](dml_core::Recipe). Its JSON form is that of
-/// [`Evaluation`] plus [`Self::EXTRA_KEYS`], `baseline_margins`, `thresholds`, `decision_weights` and `forecast`.
+/// [`Evaluation`] plus [`Self::EXTRA_KEYS`], `baseline_margins`, `biases`, `thresholds`, `decision_weights` and `forecast`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Assessment {
@@ -25,6 +25,10 @@ pub struct Assessment {
     /// The metrics of each fold, or of five hashed parts of a holdout that keep groups together.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub parts: Vec<Metrics>,
+    /// If the parts are periods, the mean prediction minus the mean target in each. For two classes, those are the probability
+    /// and the share of the positive one, and more classes have no bias. From recipe 5.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub biases: Vec<Option<f64>>,
     /// The metrics of the best constant prediction for the training rows, on the same test rows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub baseline: Option<Report>,
@@ -104,6 +108,7 @@ impl Assessment {
         Self {
             evaluation,
             parts: Vec::new(),
+            biases: Vec::new(),
             baseline: None,
             baseline_margins: BTreeMap::new(),
             iterations: None,

@@ -9,6 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use super::{
     assess::{Assessor, blocks_per_part},
     evaluate::{Evaluator, sampling_seed},
+    periods::{BiasTally, has_periods},
     stratified_sample::StratifiedSample,
 };
 use crate::{
@@ -219,6 +220,7 @@ impl OutOfFold {
         let mut tallies = Vec::new();
         let mut gain = GainTally::default();
         let center = self.parts.iter().flat_map(|part| &part.truth).sum::<f64>() / rows as f64;
+        let mut biases = vec![BiasTally::default(); self.parts.len()];
         let mut first_row = 0;
         for (index, part) in self.parts.iter().enumerate() {
             if let Some((metric, tuner)) = &tuning {
@@ -239,6 +241,7 @@ impl OutOfFold {
                 };
                 let block = part.blocks.get(row).map_or(0, |block| usize::from(*block) % blocks);
                 by_block[block].record(&scoring, &part.scores, row, *truth, weight);
+                biases[index].record(&scoring, (&part.scores, row), *truth, part.weight(row));
                 // The parts of a holdout share their blocks.
                 let block = if self.is_cross_validation { index * blocks + block } else { block };
                 gain.record(&scoring, center, block, (&part.scores, row), *truth, weight);
@@ -252,6 +255,9 @@ impl OutOfFold {
         let summary = scoring.summarize_blocks(tallies, blocks, self.is_cross_validation);
         let mut assessment = Assessment::new(&scoring, summary, self.sample_fraction);
         assessment.baseline_margins = GainTally::margins(&scoring, &[gain]);
+        if has_periods(params, self.is_cross_validation) {
+            assessment.add_periods(&biases);
+        }
         let predicted = sample.points();
         if !predicted.is_empty() {
             assessment.evaluation.curves.get_or_insert_default().predicted = predicted;

@@ -34,7 +34,7 @@ impl Engine {
     ) -> (Vec<(String, Params)>, Option<Race>) {
         let (mut models, race) = self.general_lineup(recipe, budget, dataset, problem);
         if recipe.rules().models_text && recipe.monotone.is_empty() && self.registry.get(TEXT_MODEL).is_ok() {
-            adapt_to_text(&mut models, dataset, problem);
+            adapt_to_text(&mut models, recipe, dataset, problem);
         }
         (models, race)
     }

@@ -3,7 +3,7 @@
 //! A training is planned before any row is read, so this guesses from the column summaries what the survey will find. A
 //! wrong guess only adds a linear model, because other models are removed only for clear evidence.
 
-use dml_core::{Column, ColumnType, Dataset, Params, Summary, Value, job::LearningProblem};
+use dml_core::{Column, ColumnType, Dataset, Params, Recipe, Summary, Value, job::LearningProblem};
 
 use super::{BOOSTING, params, tuning};
 use crate::{
@@ -22,7 +22,9 @@ use crate::{
 /// The least mean number of words in the listed values of a possible and of a clear free text. The most frequent texts
 /// are shorter than the others.
 const MIN_WORDS: (f64, f64) = (1.25, 3.0);
-/// The same in bytes, for a column whose summary lists no values. Most identifiers have at most 40.
+/// The least mean number of words of values that repeat often. Many categories, such as cities, have some with two.
+const MIN_REPEATED_WORDS: f64 = 2.0;
+/// The least length in bytes of a possible and of a clear free text, for a column whose summary lists no values. Most identifiers have at most 40.
 const MIN_BYTES: (f64, f64) = (10.0, 42.0);
 
 /// A table is mostly text if it has at most this many other features per clear free text.
@@ -46,14 +48,17 @@ enum Evidence {
 /// Adds the text models if the table may have free text, and removes the models that cannot win against them.
 pub(super) fn adapt_to_text(
     models: &mut Vec<(String, Params)>,
+    recipe: &Recipe,
     dataset: &Dataset,
     problem: &LearningProblem,
 ) {
-    let limits = FeatureLimits::new(dataset, problem);
+    let limits = FeatureLimits::with_texts(dataset, problem, &recipe.text);
     let unlisted_bytes = unlisted_bytes(dataset);
     let texts = limits.candidates.iter().filter(|(_, candidate)| *candidate == Candidate::Text);
-    let found =
-        Vec::from_iter(texts.map(|(at, _)| evidence(limits.columns[*at], dataset.rows, unlisted_bytes)));
+    let found = Vec::from_iter(texts.map(|(at, _)| match limits.declared_texts.contains(at) {
+        true => Evidence::Clear,
+        false => evidence(limits.columns[*at], recipe, dataset.rows, unlisted_bytes),
+    }));
     if found.iter().all(|evidence| *evidence == Evidence::None) {
         return;
     }
@@ -97,7 +102,7 @@ fn may_repeat(column: &Column, rows: u64) -> bool {
     matches!(&column.summary, Summary::Numeric { min, max, counts, .. } if counts.is_empty() && max - min > rows as f64)
 }
 
-fn evidence(column: &Column, rows: u64, unlisted_bytes: f64) -> Evidence {
+fn evidence(column: &Column, recipe: &Recipe, rows: u64, unlisted_bytes: f64) -> Evidence {
     let Summary::Categories { distinct, top, .. } = &column.summary else { return Evidence::None };
     let (size, (possible, clear)) = match distinct {
         None if is_identifier_name(&column.name) => return Evidence::None,
@@ -109,7 +114,10 @@ fn evidence(column: &Column, rows: u64, unlisted_bytes: f64) -> Evidence {
             let present = rows.saturating_sub(column.nulls) as f64;
             let is_sparse = FeatureLimits::is_sparse(present, *distinct as f64)
                 || FeatureLimits::is_few_sentences(present, *distinct as f64, mean_words);
-            if !is_sparse && values().all(|value| value.len() <= MAX_CATEGORY_BYTES) {
+            let is_repeated_text = recipe.rules().handles_repeated_text
+                && FeatureLimits::has_many_texts(*distinct as f64)
+                && mean_words >= MIN_REPEATED_WORDS;
+            if !is_sparse && !is_repeated_text && values().all(|value| value.len() <= MAX_CATEGORY_BYTES) {
                 return Evidence::None;
             }
             (mean_words, MIN_WORDS)

@@ -182,10 +182,10 @@ fn is_row_id(column: &Column, rows: u64) -> bool {
 }
 
 /// The code of a missing value. No finite number has these bits.
-pub(super) const MISSING: u64 = u64::MAX;
+pub(crate) const MISSING: u64 = u64::MAX;
 
 /// Returns the [`cell_codes`] of one column of a chunk.
-pub(super) fn column_codes(
+pub(crate) fn column_codes(
     dataset: &Dataset,
     batch: &RecordBatch,
     name: &str,
@@ -196,7 +196,7 @@ pub(super) fn column_codes(
 }
 
 /// Returns a code for each of `rows` that is equal for equal values.
-fn cell_codes(values: &ColumnValues, is_numeric: bool, rows: &[usize]) -> Vec<u64> {
+pub(crate) fn cell_codes(values: &ColumnValues, is_numeric: bool, rows: &[usize]) -> Vec<u64> {
     if is_numeric {
         let mut numbers = vec![0.0_f64; rows.len()];
         values.numbers(rows, &mut numbers);

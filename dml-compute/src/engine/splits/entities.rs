@@ -131,9 +131,11 @@ impl EntitySurvey {
     }
 }
 
-/// Returns the features that may be repeated IDs. There are none if the user has chosen groups or folds.
+/// Returns the features that may be repeated IDs. There are none if the user has chosen groups, folds or a time.
 fn candidates<'a>(dataset: &'a Dataset, problem: &LearningProblem, recipe: &Recipe) -> Vec<&'a Column> {
-    if !recipe.rules().finds_entities || problem.group.is_some() || recipe.fold_column.is_some() {
+    // Later rows show by themselves whether the entities return.
+    let is_timed = recipe.time.is_some() && recipe.rules().validates_on_periods;
+    if !recipe.rules().finds_entities || problem.group.is_some() || recipe.fold_column.is_some() || is_timed {
         return Vec::new();
     }
     let has_many_values = |column: &Column| match &column.summary {

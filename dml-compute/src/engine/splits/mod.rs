@@ -7,4 +7,5 @@ pub(crate) mod row_split;
 pub(crate) mod row_survey;
 pub(crate) mod stratify;
 pub(crate) mod test_groups;
+pub(crate) mod text_groups;
 pub(crate) mod time_split;

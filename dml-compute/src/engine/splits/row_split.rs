@@ -7,8 +7,8 @@ use std::{borrow::Cow, collections::BTreeMap};
 
 use arrow_array::RecordBatch;
 use dml_core::{
-    Dataset, Digest, Params, Recipe, Split, Summary, Task, job::LearningProblem, recipe::RESERVED_FRACTION,
-    rng,
+    Dataset, Digest, Gap, Params, Recipe, Split, Summary, Task, job::LearningProblem,
+    recipe::RESERVED_FRACTION, rng,
 };
 
 use super::{
@@ -16,7 +16,8 @@ use super::{
     given_folds,
     stratify::take_test_rows,
     test_groups::TestGroups,
-    time_split::TimeWindow,
+    text_groups::TextGroups,
+    time_split::{TimeWindow, gap_length},
 };
 use crate::{error::WorkError, preprocess::prepare::ColumnValues};
 
@@ -38,6 +39,7 @@ pub(crate) struct SplitRule {
     outer: Option<Split>,
     /// The time column and the test period, which replace both splits.
     time: Option<(String, TimeWindow)>,
+    gap: Option<Gap>,
     /// The groups that are tested in that period.
     test_groups: Option<TestGroups>,
     /// The column that decides instead of the split's seed.
@@ -45,6 +47,8 @@ pub(crate) struct SplitRule {
     pub(crate) weight: Option<String>,
     /// `true` if rows with identical features form a group.
     pub(crate) groups_copies: bool,
+    /// The texts whose rows form groups, which takes precedence.
+    pub(crate) text_groups: Option<TextGroups>,
     may_stratify: bool,
     /// See [`Params::rare_rows`].
     rare_rows: Vec<Vec<u32>>,
@@ -59,6 +63,8 @@ impl SplitRule {
             split,
             outer: None,
             time,
+            gap: recipe.gap,
+            text_groups: TextGroups::from_params(params),
             test_groups: TestGroups::from_params(params),
             fold_column: recipe.fold_column,
             weight: recipe.weight,
@@ -103,7 +109,30 @@ impl SplitRule {
             && problem.task == Task::Classification
             && problem.group.is_none()
             && self.time.is_none()
-            && (!self.groups_copies || dataset.chunks.len() == 1)
+            && (!self.groups_by_features() || dataset.chunks.len() == 1)
+    }
+
+    /// Returns `true` if copies or nearly equal texts stay together.
+    pub(crate) fn groups_by_features(&self) -> bool {
+        self.groups_copies || self.text_groups.is_some()
+    }
+
+    /// Returns a key for each row of a chunk, if rows are [grouped by their features](Self::groups_by_features).
+    fn feature_keys(
+        &self,
+        dataset: &Dataset,
+        problem: &LearningProblem,
+        first_row: u64,
+        batch: &RecordBatch,
+    ) -> Result<Option<Vec<u64>>, WorkError> {
+        let copies = self.groups_copies.then(|| row_keys(dataset, problem, batch)).transpose()?;
+        let Some(groups) = &self.text_groups else { return Ok(copies) };
+        let texts = column_values(dataset, batch, &groups.column)?;
+        let key = |row: usize| {
+            let group = texts.text(row).and_then(|text| groups.group(&text));
+            group.unwrap_or_else(|| copies.as_ref().map_or(first_row + row as u64, |keys| keys[row]))
+        };
+        Ok(Some((0..batch.num_rows()).map(key).collect()))
     }
 }
 
@@ -115,7 +144,7 @@ pub(crate) struct RowSplitter<'a> {
     group: Option<GroupColumn<'a>>,
     time: Option<(ColumnValues<'a>, TimeWindow)>,
     weights: Option<ColumnValues<'a>>,
-    /// The hash of each row's features, if copies stay together.
+    /// See [`SplitRule::feature_keys`].
     copy_keys: Option<Vec<u64>>,
     /// The side of each row, if it is computed for the whole chunk.
     sides: Option<Vec<Side>>,
@@ -157,7 +186,10 @@ impl<'a> RowSplitter<'a> {
             Ok::<_, WorkError>(GroupColumn { values, indices, is_complete })
         });
         let time = match &rule.time {
-            Some((name, window)) => Some((column_values(dataset, batch, name)?, *window)),
+            Some((name, window)) => {
+                let window = window.with_gap(gap_length(rule.gap, Some(name), dataset));
+                Some((column_values(dataset, batch, name)?, window))
+            }
             None => None,
         };
         let mut splitter = Self {
@@ -167,7 +199,7 @@ impl<'a> RowSplitter<'a> {
             group: group.transpose()?,
             time,
             weights: rule.weight.as_ref().map(|name| column_values(dataset, batch, name)).transpose()?,
-            copy_keys: rule.groups_copies.then(|| row_keys(dataset, problem, batch)).transpose()?,
+            copy_keys: rule.feature_keys(dataset, problem, dataset.first_row(chunk), batch)?,
             sides: None,
             rare_sides: rule.rare_sides(),
         };

@@ -3,7 +3,7 @@
 //!
 //! The boundaries are quantiles of the time column, so rows with the same time stay on one side.
 
-use dml_core::{Params, Split, recipe::RESERVED_FRACTION, rng};
+use dml_core::{Dataset, Gap, Params, Recipe, Split, recipe::RESERVED_FRACTION, rng};
 use serde::{Deserialize, Serialize};
 
 use super::row_split::Side;
@@ -20,12 +20,25 @@ pub(crate) struct TimeWindow {
     from: f64,
     /// The exclusive end, or `None` if the period includes the latest rows.
     until: Option<f64>,
+    /// The time before the period whose rows are unused. It follows from the recipe.
+    #[serde(skip)]
+    gap: f64,
+}
+
+/// Returns the length of a gap in the values of a time column, or 0 if there is none.
+pub(crate) fn gap_length(gap: Option<Gap>, time: Option<&str>, dataset: &Dataset) -> f64 {
+    let column = time.and_then(|name| dataset.column(name));
+    gap.zip(column).and_then(|(gap, column)| gap.length(column.r#type)).unwrap_or(0.0)
 }
 
 impl TimeWindow {
     /// Returns the window that [`Self::store`] added to `params`.
     pub(crate) fn from_params(params: &Params) -> Option<Self> {
-        params.test_period().map(|(from, until)| Self { from, until })
+        params.test_period().map(|(from, until)| Self { from, until, gap: 0.0 })
+    }
+
+    pub(crate) fn with_gap(self, gap: f64) -> Self {
+        Self { gap, ..self }
     }
 
     /// Adds the window to the hyperparameters of a fit, so that its model records which rows it can be evaluated on.
@@ -47,8 +60,8 @@ impl TimeWindow {
     /// Returns the use of a row. One without a time might be from the test period or later, so it is unused.
     pub(crate) fn side(&self, time: Option<f64>) -> Side {
         match time {
-            Some(time) if time < self.from => Side::Training,
-            Some(time) if self.until.is_none_or(|until| time < until) => Side::Test,
+            Some(time) if time < self.from - self.gap => Side::Training,
+            Some(time) if time >= self.from && self.until.is_none_or(|until| time < until) => Side::Test,
             Some(_) | None => Side::Unused,
         }
     }
@@ -75,7 +88,7 @@ impl TimeSample {
     /// Returns evenly spaced quantiles of the times before `window`.
     pub(crate) fn training_quantiles(&self, window: Option<TimeWindow>) -> Vec<f64> {
         let mut times: Vec<f64> = self.0.iter().map(|(_, time)| *time).collect();
-        times.retain(|time| window.is_none_or(|window| *time < window.from));
+        times.retain(|time| window.is_none_or(|window| *time < window.from - window.gap));
         times.sort_by(f64::total_cmp);
         let count = times.len().min(QUANTILES);
         (0..count).map(|at| times[at * times.len() / count]).collect()
@@ -83,11 +96,11 @@ impl TimeSample {
 
     /// Returns the test period of a split, or `None` if it has none or the sample is empty. A nested split divides the
     /// rows before the reserved ones.
-    pub(crate) fn window(&self, split: Split, is_nested: bool) -> Option<TimeWindow> {
+    pub(crate) fn window(&self, split: Split, recipe: &Recipe, gap: f64) -> Option<TimeWindow> {
         let mut times: Vec<f64> = self.0.iter().map(|(_, time)| *time).collect();
         times.sort_by(f64::total_cmp);
         let mut end = None;
-        if is_nested {
+        if recipe.is_nested {
             let reserved_from = boundary(&times, 1.0 - RESERVED_FRACTION)?;
             times.retain(|time| *time < reserved_from);
             end = Some(reserved_from);
@@ -95,14 +108,24 @@ impl TimeSample {
         match split {
             Split::All => None,
             Split::Holdout { fraction, .. } => {
-                Some(TimeWindow { from: boundary(&times, 1.0 - fraction)?, until: end })
+                Some(TimeWindow { from: boundary(&times, 1.0 - fraction)?, until: end, gap })
             }
             Split::Fold { folds, fold, .. } => {
-                // The first of the `folds + 1` periods is only trained on.
-                let start = |fold: u32| boundary(&times, f64::from(fold + 1) / f64::from(folds + 1));
+                let start = |fold: u32| match recipe.rules().validates_on_periods {
+                    // The first model trains on as many rows as all periods have, so it resembles the final one.
+                    true => {
+                        let earliest = *times.first()?;
+                        let in_gap = times.partition_point(|time| *time < earliest + gap);
+                        let first = f64::midpoint(in_gap as f64 / times.len() as f64, 1.0);
+                        boundary(&times, first + (1.0 - first) * f64::from(fold) / f64::from(folds))
+                    }
+                    // The first of the `folds + 1` periods is only trained on.
+                    false => boundary(&times, f64::from(fold + 1) / f64::from(folds + 1)),
+                };
                 Some(TimeWindow {
                     from: start(fold)?,
                     until: if fold + 1 < folds { start(fold + 1) } else { end },
+                    gap,
                 })
             }
         }
@@ -115,6 +138,14 @@ pub(crate) fn latest_from(times: &[f64], fraction: f64) -> Option<f64> {
     let from = boundary(times, 1.0 - fraction)?;
     let earlier = times.partition_point(|time| *time < from);
     (2.0 * earlier as f64 > (1.0 - fraction) * times.len() as f64).then_some(from)
+}
+
+/// Returns the times that a fit skips, if it stops early on the latest `fraction` of the sorted `times`: those within `gap` before
+/// them. Returns `None` if that would leave less than a quarter of the times to train on.
+pub(crate) fn stopping_gap(times: &[f64], fraction: f64, gap: f64) -> Option<(f64, f64)> {
+    let until = latest_from(times, fraction).filter(|_| gap > 0.0)?;
+    let from = until - gap;
+    (4 * times.partition_point(|time| *time < from) >= times.len()).then_some((from, until))
 }
 
 /// Returns the time before which about `share` of the sorted `times` lie. At least one does, unless all are equal.
@@ -134,7 +165,14 @@ mod tests {
     }
 
     fn window(from: f64, until: Option<f64>) -> Option<TimeWindow> {
-        Some(TimeWindow { from, until })
+        Some(TimeWindow { from, until, gap: 0.0 })
+    }
+
+    fn recipe(version: u32, is_nested: bool) -> Recipe {
+        let mut recipe = Recipe::default();
+        recipe.version = version;
+        recipe.is_nested = is_nested;
+        recipe
     }
 
     const HOLDOUT: Split = Split::Holdout { seed: 0, fraction: 0.25 };
@@ -142,22 +180,47 @@ mod tests {
     #[test]
     fn a_holdout_is_the_latest_rows_and_folds_expand() {
         let times = sample((0..100).rev());
-        assert_eq!(times.window(HOLDOUT, false), window(75.0, None));
-        assert_eq!(times.window(Split::All, false), None);
-        let folds = [0, 1, 2].map(|fold| times.window(Split::Fold { seed: 0, folds: 3, fold }, false));
+        assert_eq!(times.window(HOLDOUT, &recipe(4, false), 0.0), window(75.0, None));
+        assert_eq!(times.window(Split::All, &recipe(4, false), 0.0), None);
+        let folds = [0, 1, 2]
+            .map(|fold| times.window(Split::Fold { seed: 0, folds: 3, fold }, &recipe(4, false), 0.0));
         assert_eq!(folds, [window(25.0, Some(50.0)), window(50.0, Some(75.0)), window(75.0, None)]);
     }
 
     #[test]
+    fn periods_cover_the_later_half_and_follow_a_gap() {
+        let period = |fold, gap| {
+            sample(0..120).window(Split::Fold { seed: 0, folds: 3, fold }, &recipe(5, false), gap)
+        };
+        let folds = [0, 1, 2].map(|fold| period(fold, 0.0));
+        assert_eq!(folds, [window(60.0, Some(80.0)), window(80.0, Some(100.0)), window(100.0, None)]);
+        let first = period(0, 12.0).unwrap();
+        let sides = [53.0, 54.0, 65.0, 66.0].map(|time| first.side(Some(time)));
+        assert_eq!(sides, [Side::Training, Side::Unused, Side::Unused, Side::Test]);
+    }
+
+    #[test]
+    fn early_stopping_has_a_gap_if_enough_rows_remain() {
+        let times = Vec::from_iter((0..100).map(f64::from));
+        assert_eq!(
+            [0.0, 12.0, 70.0].map(|gap| stopping_gap(&times, 0.1, gap)),
+            [None, Some((78.0, 90.0)), None]
+        );
+    }
+
+    #[test]
     fn a_nested_split_ends_before_the_reserved_rows() {
-        let nested = sample(0..100).window(HOLDOUT, true).unwrap();
+        let nested = sample(0..100).window(HOLDOUT, &recipe(4, true), 0.0).unwrap();
         let sides = [Some(59.0), Some(60.0), Some(79.0), Some(80.0), None].map(|time| nested.side(time));
         assert_eq!(sides, [Side::Training, Side::Test, Side::Test, Side::Unused, Side::Unused]);
     }
 
     #[test]
     fn ties_leave_training_rows() {
-        assert_eq!(sample([1; 90].into_iter().chain([2; 10])).window(HOLDOUT, false), window(2.0, None));
+        assert_eq!(
+            sample([1; 90].into_iter().chain([2; 10])).window(HOLDOUT, &recipe(4, false), 0.0),
+            window(2.0, None)
+        );
     }
 
     #[test]

@@ -1,10 +1,14 @@
 //! The features that may get derived columns, and the limits on those columns. Both follow from the column summaries,
 //! so memory estimates can use them before any row is read.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
-use dml_core::{Column, ColumnType, Dataset, Summary, Task, job::LearningProblem};
+use dml_core::{Column, ColumnType, Dataset, Summary, Task, dataset::Count, job::LearningProblem};
 
+use super::words::words;
 use crate::{
     preprocess::{pipeline::MIN_IDENTIFIERS, prepare::MAX_CATEGORY_BYTES},
     table::is_identifier_name,
@@ -51,6 +55,8 @@ pub(crate) struct FeatureLimits<'a> {
     pub(crate) columns: Vec<&'a Column>,
     /// The index of each feature to survey, ascending.
     pub(crate) candidates: Vec<(usize, Candidate)>,
+    /// The index of each feature that is declared as free text.
+    pub(crate) declared_texts: BTreeSet<usize>,
     /// The classes that get their own columns, as the target's summary spells them. `None` for regression.
     pub(crate) classes: Option<Vec<String>>,
     /// The maximum number of categories or times in a vocabulary.
@@ -69,18 +75,36 @@ impl<'a> FeatureLimits<'a> {
     /// The expected number of hashes from which the number of distinct values is estimated.
     pub(crate) const DISTINCT_SAMPLE: usize = 8192;
 
-    /// Short texts get word features only if their values have at most this many rows on average.
+    /// The least mean number of words in a text that gets word features.
+    pub(crate) const MIN_MEAN_WORDS: f64 = 1.5;
+
+    /// Before recipe 5, short texts get word features only if their values have at most this many rows on average.
     pub(crate) const MAX_ROWS_PER_TEXT: f64 = 10.0;
 
     pub(crate) fn new(dataset: &'a Dataset, problem: &LearningProblem) -> Self {
+        Self::with_texts(dataset, problem, &BTreeSet::new())
+    }
+
+    /// Like [`Self::new`], if the features in `texts` are declared as free text.
+    pub(crate) fn with_texts(
+        dataset: &'a Dataset,
+        problem: &LearningProblem,
+        texts: &BTreeSet<String>,
+    ) -> Self {
         let by_name: BTreeMap<&str, &Column> =
             dataset.columns.iter().map(|column| (&*column.name, column)).collect();
         let columns: Vec<&Column> =
             problem.features.iter().map_while(|name| by_name.get(&**name).copied()).collect();
         let mut candidates = Vec::new();
         let mut dates = 0;
+        let mut declared_texts = BTreeSet::new();
         for (feature, column) in columns.iter().enumerate() {
-            let Some(candidate) = candidate(column, dataset.rows) else { continue };
+            let is_declared = column.r#type == ColumnType::Text && texts.contains(&column.name);
+            declared_texts.extend(is_declared.then_some(feature));
+            let Some(candidate) = candidate(column, dataset.rows).or(is_declared.then_some(Candidate::Text))
+            else {
+                continue;
+            };
             dates += usize::from(candidate == Candidate::Date);
             if candidate != Candidate::Date || dates <= MAX_DATES {
                 candidates.push((feature, candidate));
@@ -94,12 +118,25 @@ impl<'a> FeatureLimits<'a> {
         });
         let sums = 1 + classes.as_ref().map_or(1, Vec::len);
         let values = (SUM_BUDGET / (encoded * sums)).clamp(MIN_VALUES, MAX_VALUES);
-        Self { columns, candidates, classes, values, words: values.min(MAX_WORDS) }
+        Self { columns, candidates, declared_texts, classes, values, words: values.min(MAX_WORDS) }
     }
 
     /// Returns `true` if `rows` texts have so many distinct values that their words are of use.
     pub(crate) fn is_sparse(rows: f64, distinct: f64) -> bool {
         distinct > MIN_IDENTIFIERS as f64 && rows <= Self::MAX_ROWS_PER_TEXT * distinct
+    }
+
+    /// Returns `true` if a text has so many distinct values that new rows will have others, however often these repeat.
+    pub(crate) fn has_many_texts(distinct: f64) -> bool {
+        distinct > MIN_IDENTIFIERS as f64
+    }
+
+    /// Returns `true` if the values that a summary lists suggest that the column has [`Self::MIN_MEAN_WORDS`].
+    pub(crate) fn has_several_words(listed: &[Count]) -> bool {
+        // The most frequent texts are shorter than the others.
+        const MIN_LISTED_WORDS: f64 = 1.25;
+        let count = listed.iter().flat_map(|count| words(&count.value)).count();
+        count as f64 >= MIN_LISTED_WORDS * listed.len() as f64
     }
 
     /// Returns `true` if texts are sentences that rarely repeat, however few they are.

@@ -69,6 +69,19 @@ impl FeaturePlan {
         self.roles.iter().filter(move |(_, (_, role))| is_text(role)).map(|(feature, _)| *feature)
     }
 
+    /// Returns `true` if a feature is free text.
+    pub(crate) fn has_words(&self, feature: usize) -> bool {
+        matches!(self.roles.get(&feature), Some((_, Role::Text { words, .. })) if !words.is_empty())
+    }
+
+    /// Returns `true` if models do not use a feature, because it identifies rows.
+    pub(crate) fn is_left_out(&self, feature: usize) -> bool {
+        matches!(
+            self.roles.get(&feature),
+            Some((_, Role::IntegerIdentifier | Role::TextIdentifier { has_missing: false }))
+        )
+    }
+
     /// Returns a warning about the identifiers, and a note about the free texts.
     pub(crate) fn notes(&self) -> Vec<Note> {
         let identifier = |message| Some(Note::warning("identifier-column", message));

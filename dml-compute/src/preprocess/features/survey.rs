@@ -26,9 +26,6 @@ use crate::{
 const MIN_ROWS_PER_TIME: f64 = 1.25;
 const MIN_ROWS_PER_DAY: f64 = 4.0;
 
-/// The least mean number of words in a text that gets word features.
-const MIN_MEAN_WORDS: f64 = 1.5;
-
 /// The least number of occurrences of a word in the vocabulary.
 const MIN_WORD_COUNT: u64 = 3;
 
@@ -108,7 +105,9 @@ impl TableSurvey {
                     is_identifier.then_some(Role::IntegerIdentifier)
                 }
                 Candidate::Date => Some(survey.date_role(column, present, time.is_some())),
-                Candidate::Text => Some(survey.text_role(column, present, rules)),
+                Candidate::Text => {
+                    Some(survey.text_role(column, present, limits.declared_texts.contains(feature), rules))
+                }
             };
             plan.roles.extend(role.map(|role| (*feature, (column.name.clone(), role))));
         }
@@ -242,13 +241,16 @@ impl ColumnSurvey {
         Role::Date { parts, repeated }
     }
 
-    fn text_role(self, column: &Column, present: u64, rules: RecipeRules) -> Role {
+    fn text_role(self, column: &Column, present: u64, is_declared: bool, rules: RecipeRules) -> Role {
         let rows = present as f64;
         let distinct = self.distinct.estimate(present);
         let has_sentences = FeatureLimits::is_few_sentences(rows, distinct, self.word_count as f64 / rows);
-        let is_sparse = FeatureLimits::is_sparse(rows, distinct) || (rules.models_text && has_sentences);
+        let is_sparse = FeatureLimits::is_sparse(rows, distinct)
+            || (rules.models_text && has_sentences)
+            || (rules.handles_repeated_text && FeatureLimits::has_many_texts(distinct));
         let is_long = self.long_rows * 10 > present;
-        let has_words = self.word_count as f64 >= MIN_MEAN_WORDS * rows && (is_sparse || is_long);
+        let has_words = is_declared
+            || self.word_count as f64 >= FeatureLimits::MIN_MEAN_WORDS * rows && (is_sparse || is_long);
         let has_categories = !self.is_unique(present);
         // A word that occurs once per row, such as the prefix of a serial number, distinguishes nothing.
         let words = self.words.into_values(|count| has_words && count >= MIN_WORD_COUNT && count != present);

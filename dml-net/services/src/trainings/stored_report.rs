@@ -7,7 +7,7 @@ use std::{
 
 use dml_compute::{engine::Survey, plan::internal::StoredReport};
 use dml_core::Digest;
-use dml_net_protocol::{problem::Problem, view::Note};
+use dml_net_protocol::problem::Problem;
 use dml_net_worker::WorkerState;
 
 /// Maximum total size of the blobs whose parsed form one cache holds, in bytes.
@@ -17,15 +17,7 @@ const MAX_CACHED_BYTES: usize = 2 << 20;
 #[derive(Default)]
 pub(crate) struct ReportCache {
     reports: ParsedBlobs<StoredReport>,
-    surveys: ParsedBlobs<SurveyNotes>,
-}
-
-/// The parts of a survey that views show.
-pub(crate) struct SurveyNotes {
-    pub(crate) notes: Vec<Note>,
-    /// See [`Survey::groups`].
-    pub(crate) groups: Option<u64>,
-    pub(crate) repeated_ids: Vec<String>,
+    surveys: ParsedBlobs<Survey>,
 }
 
 impl ReportCache {
@@ -37,20 +29,9 @@ impl ReportCache {
         self.reports.fetch(worker, digest, |bytes| Ok(StoredReport::parse(bytes)?)).await
     }
 
-    /// Returns the notes in the result of a survey.
-    pub(crate) async fn survey_notes(
-        &self,
-        worker: &WorkerState,
-        digest: Digest,
-    ) -> Result<Arc<SurveyNotes>, Problem> {
-        let parse = |bytes: &[u8]| {
-            let survey = Survey::from_bytes(bytes).map_err(|error| Problem::internal(error.to_string()))?;
-            Ok(SurveyNotes {
-                notes: survey.notes(),
-                groups: survey.groups(),
-                repeated_ids: survey.repeated_ids().to_vec(),
-            })
-        };
+    pub(crate) async fn survey(&self, worker: &WorkerState, digest: Digest) -> Result<Arc<Survey>, Problem> {
+        let parse =
+            |bytes: &[u8]| Survey::from_bytes(bytes).map_err(|error| Problem::internal(error.to_string()));
         self.surveys.fetch(worker, digest, parse).await
     }
 }

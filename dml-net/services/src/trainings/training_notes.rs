@@ -1,6 +1,6 @@
 //! Collects the notes on the columns of a training or study.
 
-use dml_compute::plan::internal::{Leaderboard, dataset_notes, group_note, repeated_id_note};
+use dml_compute::plan::internal::{Leaderboard, dataset_notes, survey_notes};
 use dml_core::{Digest, Recipe, TrainingSpec};
 use dml_net_protocol::{problem::Problem, view::Note};
 use dml_net_worker::WorkerState;
@@ -18,10 +18,7 @@ pub(super) async fn column_notes(
 ) -> Result<Vec<Note>, Problem> {
     let mut notes = Vec::new();
     if let Some(survey) = survey {
-        let survey = reports.survey_notes(worker, survey).await?;
-        notes.extend_from_slice(&survey.notes);
-        notes.extend(group_note(spec, survey.groups));
-        notes.extend(leaderboard.and_then(|leaderboard| repeated_id_note(leaderboard, &survey.repeated_ids)));
+        notes.extend(survey_notes(spec, &*reports.survey(worker, survey).await?, leaderboard));
     }
     // Only a study has no leaderboard.
     if leaderboard.is_none() && recipe.is_some_and(|recipe| recipe.fold_column.is_some()) {

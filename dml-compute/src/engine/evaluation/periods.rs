@@ -1,0 +1,57 @@
+//! What an assessment adds if its folds are periods of time.
+
+use dml_core::Params;
+use serde::{Deserialize, Serialize};
+
+use crate::{engine::Assessment, learner::Scores, metrics::Scoring};
+
+/// Returns `true` if the folds of a model with these hyperparameters are periods that report their bias.
+pub(super) fn has_periods(params: &Params, is_cross_validation: bool) -> bool {
+    is_cross_validation && params.rules().validates_on_periods && params.time_column().is_some()
+}
+
+/// The weighted sum of the predictions minus the targets. For two classes, those are the probability and the indicator of the
+/// positive one.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct BiasTally {
+    weight: f64,
+    errors: f64,
+}
+
+impl BiasTally {
+    pub(super) fn record(
+        &mut self,
+        scoring: &Scoring,
+        (scores, row): (&Scores, usize),
+        truth: f64,
+        weight: f64,
+    ) {
+        let error = match (scores, scoring.positive) {
+            (Scores::Values(values), _) => values[row] - truth,
+            (Scores::Probabilities(p), Some(positive)) => {
+                p[[row, positive]] - f64::from(truth == positive as f64)
+            }
+            (Scores::Probabilities(_), None) => return,
+        };
+        self.add(Self { weight, errors: weight * error });
+    }
+
+    pub(super) fn add(&mut self, next: Self) {
+        self.weight += next.weight;
+        self.errors += next.errors;
+    }
+}
+
+impl Assessment {
+    /// Adds the bias of each period. Widens each interval to the scores of all periods, because a later one may resemble any of them.
+    pub(super) fn add_periods(&mut self, biases: &[BiasTally]) {
+        let mean = |tally: &BiasTally| Some(tally.errors / tally.weight).filter(|bias| bias.is_finite());
+        self.biases = biases.iter().map(mean).collect();
+        for (name, [low, high]) in &mut self.evaluation.report.interval {
+            for score in self.parts.iter().filter_map(|period| period.get(name)) {
+                *low = low.min(score);
+                *high = high.max(score);
+            }
+        }
+    }
+}
