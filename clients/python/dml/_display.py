@@ -180,15 +180,16 @@ def _cell(name: str, value: Scalar) -> str:
 def _plain_cell(name: str, value: Scalar) -> str:
     if name in ("created_ms", "started_ms", "finished_ms", "updated_ms") and value is not None:
         return f"{datetime.datetime.fromtimestamp(value / 1000):%Y-%m-%d %H:%M:%S}"
-    text = _text(value)
+    text = plain_text(value)
     return text if len(text) <= MAX_CELL_CHARS else text[:MAX_CELL_CHARS] + "…"
 
 
-def _text(value: Scalar) -> str:
+def plain_text(value: Scalar) -> str:
+    """Formats a value as a table shows it."""
     if isinstance(value, float):
         return f"{value:.0f}" if 1e4 <= abs(value) < 1e15 else f"{value:.4g}"
     if isinstance(value, dict):
-        return ", ".join(f"{name}={_text(item)}" for name, item in value.items())
+        return ", ".join(f"{name}={plain_text(item)}" for name, item in value.items())
     if isinstance(value, list):
-        return ", ".join(map(_text, value))
+        return ", ".join(map(plain_text, value))
     return "" if value is None else str(value)

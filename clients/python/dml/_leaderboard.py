@@ -2,20 +2,33 @@
 
 from __future__ import annotations
 
+import html
+from collections.abc import Iterable, Sequence
+
 from ._api import View
-from ._display import LEADERBOARD_METRICS, Listing, text_table
+from ._display import LEADERBOARD_METRICS, Listing, plain_text, text_table
 from ._types import DataFrame
 
 
 class Leaderboard(Listing[View]):
     """The rows of :attr:`Training.leaderboard`, as a :class:`Listing` of dicts that prints as a table."""
 
+    # A pickle of an earlier release has no remark.
+    _remark = ""
+
+    def __init__(self, items: Iterable[View] = (), columns: Sequence[str] = (), remark: str = "") -> None:
+        super().__init__(items, columns)
+        self._remark = remark
+
     def to_pandas(self) -> DataFrame:
         """Returns a frame with a row for each model, and one for the baseline."""
         return super().to_pandas().astype({"rank": "Int64"})
 
     def __repr__(self) -> str:
-        return text_table(self, self._columns)
+        return f"{text_table(self, self._columns)}\n{self._remark}".rstrip()
+
+    def _repr_html_(self) -> str:
+        return super()._repr_html_() + (self._remark and f"<p>{html.escape(self._remark)}</p>")
 
 
 def leaderboard(training: View) -> Leaderboard:
@@ -46,7 +59,22 @@ def leaderboard(training: View) -> Leaderboard:
         "model",
         *(name for name in optional if any(row.get(name) is not None for row in rows)),
     ]
-    return Leaderboard(({name: row.get(name) for name in columns} for row in rows), columns)
+    items = ({name: row.get(name) for name in columns} for row in rows)
+    return Leaderboard(items, columns, _correction(training, ranked_by))
+
+
+def _correction(training: View, metric: str) -> str:
+    """Labels the winner's validation scores if they differ from the score to expect."""
+    selection = training.get("selection") or {}
+    winners = (model for model in training["models"] if model["name"] == selection.get("model"))
+    winner: View = next(winners, {})
+    expected = (winner.get("metrics") or {}).get(metric)
+    if expected is None or winner["metrics"] == selection["validation"]:
+        return ""
+    return (
+        f"These validation scores selected {winner['name']}. Corrected for that, as in best.metrics, "
+        f"its {metric} is {plain_text(expected)}."
+    )
 
 
 def _eliminated(training: View) -> set[str]:

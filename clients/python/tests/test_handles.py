@@ -145,6 +145,10 @@ def test_only_comparable_scores_have_a_rank(cluster, training):
         (None, "d", "no memory"),
     ]
     assert rows[0]["rmse"] == 1.0
+    for shown in (str(rows), rows._repr_html_()):
+        assert "selected ensemble. Corrected for that, as in best.metrics, its rmse is 9." in shown
+    view["selection"]["validation"] = {"rmse": 9.0}
+    assert "Corrected" not in str(dml.Training(cluster, view).leaderboard)
 
 
 def test_lists_show_as_tables_and_stay_iterators(cluster, training, monkeypatch):
