@@ -5,7 +5,7 @@ use dml_compute::{
     metrics::{Report, heading, leaderboard_columns, primary, report_columns},
     model::unknown_class_note,
 };
-use dml_core::{Method, Metric, Params, Recipe, Task, recipe::Gaps, training::State};
+use dml_core::{Method, Metric, Params, Recipe, Remedy, Task, recipe::Gaps, training::State};
 pub(crate) use dml_net::{
     protocol::format::{evaluated_rows, interval, metric},
     view::report,
@@ -14,8 +14,9 @@ use dml_net::{
     protocol::{
         format::metric_mean,
         leaderboard::{
-            columns, ensemble_rank, ensemble_weight, is_eliminated, outcome, training_split,
-            validation_report, verdict,
+            PERIOD_TIME_COLUMNS, columns, ensemble_weight, is_eliminated, leak_verdict, outcome,
+            period_caption, period_table, rank_explanation, suspected_leak, training_split,
+            unsuspected_features, validation_report, verdict,
         },
     },
     view::{EnsembleView, ModelDetails, NewValidation, TrainedView, TrainingDetails, TrainingView},
@@ -25,6 +26,7 @@ use serde_json::Value as Json;
 use crate::cli::{
     console::{Console, counted, name_or_id},
     layout::Table,
+    training_notes::NotePrinter,
 };
 
 const INTERVAL: &str = "95 % interval";
@@ -82,12 +84,20 @@ pub(crate) fn scored_steps(params: &Params, report: &Report, rows: u64) -> Strin
     }
 }
 
-/// Formats a training's verdict, title, leaderboard, outcome and failures. `best` is its best model.
-pub(crate) fn render(console: &Console, training: &TrainingDetails, best: Option<&ModelDetails>) -> String {
+/// Formats a training's verdict, title, leaderboard, failures, outcome and periods. `best` is its best model, and `notes`
+/// words the remedy of a leak.
+pub(crate) fn render(
+    console: &Console,
+    training: &TrainingDetails,
+    best: Option<&ModelDetails>,
+    notes: &NotePrinter<'_>,
+) -> String {
     let (failed, rest): (Vec<_>, Vec<_>) =
         training.models.iter().partition(|model| model.state == State::Failed);
-    let verdict = verdict(training, best).map(|verdict| format!("{verdict}\n\n")).unwrap_or_default();
-    let mut text = console.wrap(&format!("{verdict}{}\n", title(training)));
+    let verdict =
+        leak_paragraph(console, training, notes).or_else(|| Some(console.wrap(&verdict(training, best)?)));
+    let mut text = verdict.map(|verdict| format!("{verdict}\n\n")).unwrap_or_default();
+    text.push_str(&console.wrap(&format!("{}\n", title(training))));
     if !rest.is_empty() {
         text.push_str(&format!("\n{}\n", table(console, training, &rest)));
     }
@@ -99,14 +109,46 @@ pub(crate) fn render(console: &Console, training: &TrainingDetails, best: Option
         }
     }
     let mut statements = outcome(training, best);
-    statements.extend(ensemble_rank(training).map(|reason| ("rank", reason)));
+    statements.extend(rank_explanation(training).map(|reason| ("rank", reason)));
     if !statements.is_empty() {
         text.push('\n');
         text.extend(
             statements.iter().map(|(label, statement)| console.wrap(&format!("{label}: {statement}\n"))),
         );
     }
+    text.extend(periods(console, training));
     text
+}
+
+/// Formats a suspected leak, with the flags that train without its columns.
+fn leak_paragraph(console: &Console, training: &TrainingDetails, notes: &NotePrinter<'_>) -> Option<String> {
+    let leak = suspected_leak(training)?;
+    let finding = leak_verdict(leak, &training.target);
+    if unsuspected_features(training).is_none() {
+        return Some(console.wrap(&finding));
+    }
+    let remedy = match &leak.columns[..] {
+        [column] => Remedy::Exclude { column: column.clone() },
+        columns => Remedy::ExcludeAll { columns: columns.to_vec() },
+    };
+    let prose = console.wrap(&format!("{finding} Train again {}:", remedy.purpose()));
+    // The flags stay on one line, so that they can be copied.
+    Some(format!("{prose}\n  {}", notes.word(remedy)))
+}
+
+/// Formats the winner's score and bias in each validation period, if there are several.
+fn periods(console: &Console, training: &TrainingDetails) -> Option<String> {
+    let (headings, rows) = period_table(training)?;
+    let alignment =
+        |index: usize| if index < PERIOD_TIME_COLUMNS { CellAlignment::Left } else { CellAlignment::Right };
+    let alignments = (0..headings.len()).map(alignment).collect();
+    let mut table = console.table(&headings).align_headings(alignments).optional(&["to", "rows"]);
+    for row in &rows {
+        table.add_row(
+            row.iter().enumerate().map(|(index, cell)| Cell::new(cell).set_alignment(alignment(index))),
+        );
+    }
+    Some(format!("\n{}\n\n{table}\n", console.wrap(&period_caption(training))))
 }
 
 /// Formats an ensemble's score on the metric `name`, and the errors of its members.
@@ -168,6 +210,12 @@ struct Row<'a> {
     report: Option<Report>,
 }
 
+impl<'a> Row<'a> {
+    fn of_model(rank: Option<usize>, model: &'a TrainedView) -> Self {
+        Self { rank, model: Some(model), report: report(model.metrics.as_ref()) }
+    }
+}
+
 /// A column of a leaderboard.
 struct Column<'a> {
     heading: &'a str,
@@ -189,8 +237,7 @@ impl<'a> Column<'a> {
 fn table(console: &Console, training: &TrainingDetails, models: &[&TrainedView]) -> Table {
     let (eliminated, finalists): (Vec<&TrainedView>, Vec<_>) =
         models.iter().partition(|model| is_eliminated(training, model));
-    let row = |rank, model| Row { rank, model: Some(model), report: validation_report(training, model) };
-    let mut rows = Vec::from_iter((1..).zip(finalists).map(|(rank, model)| row(Some(rank), model)));
+    let mut rows = Vec::from_iter((1..).zip(finalists).map(|(rank, model)| Row::of_model(Some(rank), model)));
     rows.extend(training.baseline.clone().map(|report| Row {
         rank: None,
         model: None,
@@ -199,7 +246,7 @@ fn table(console: &Console, training: &TrainingDetails, models: &[&TrainedView])
     // The scores of short trials are not comparable with those of full fits, so they get no rank.
     let hides_eliminated = console.width().is_some() && !eliminated.is_empty();
     if !hides_eliminated {
-        rows.extend(eliminated.iter().map(|model| row(None, *model)));
+        rows.extend(eliminated.iter().map(|model| Row::of_model(None, model)));
     }
 
     let mut columns = table_columns(training, &rows);

@@ -57,7 +57,7 @@ pub(crate) async fn tune(session: &Session<'_>, mut options: TuneArgs) -> Result
     };
     console.show(&study, || {
         let leaderboard = final_training.as_ref().map_or(String::new(), |final_training| {
-            format!("\n{}", leaderboard::render(console, final_training, best.as_ref()))
+            format!("\n{}", leaderboard::render(console, final_training, best.as_ref(), &notes))
         });
         format!("\n{}{leaderboard}", render(console, &study))
     })?;

@@ -1,7 +1,10 @@
 //! `dml train`: trains models on a table and prints their leaderboard.
 
 use dml_core::{Summary, Task, training::State};
-use dml_net::view::{DatasetDetails, DatasetView, FitOptions, NewEnsemble, TrainingRequest, TrainingView};
+use dml_net::{
+    protocol::leaderboard::unsuspected_features,
+    view::{DatasetDetails, DatasetView, FitOptions, NewEnsemble, TrainingRequest, TrainingView},
+};
 
 use crate::cli::{
     args::TrainArgs,
@@ -73,12 +76,13 @@ pub(crate) async fn run(session: &Session<'_>, mut options: TrainArgs) -> Result
                 session.console.wrap(&leaderboard::ensemble_summary(&ensemble, training.ranked_by()))
             )
         });
-        let leaderboard = leaderboard::render(session.console, &training, best.as_ref());
+        let leaderboard = leaderboard::render(session.console, &training, best.as_ref(), &notes);
         format!("\n{leaderboard}{}", summary.unwrap_or_default())
     })?;
     notes.print_results(&training);
     holder.report(session, &training);
-    if training.state == State::Succeeded {
+    // After a suspected leak, the next step is the one above the leaderboard.
+    if training.state == State::Succeeded && unsuspected_features(&training).is_none() {
         session.console.eprint(&next_steps(session, &training, options.fit.suggested_table()));
     }
     training::outcome(&training)

@@ -69,9 +69,10 @@ pub(crate) async fn run(session: &Session<'_>, command: TrainingCommand) -> Resu
 async fn show(session: &Session<'_>, training: &TrainingDetails) -> Result<(), CliError> {
     let console = session.console;
     let best = best_model(session, training).await;
-    console.show(training, || leaderboard::render(console, training, best.as_ref()))?;
+    let mut notes = NotePrinter::new(console, false);
+    console.show(training, || leaderboard::render(console, training, best.as_ref(), &notes))?;
     if !console.json {
-        NotePrinter::new(console, false).print_results(training);
+        notes.print_results(training);
     }
     Ok(())
 }

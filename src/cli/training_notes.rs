@@ -45,7 +45,8 @@ impl<'a> NotePrinter<'a> {
         }
     }
 
-    fn word(&self, remedy: Remedy) -> String {
+    /// Returns a remedy as an imperative with flags.
+    pub(crate) fn word(&self, remedy: Remedy) -> String {
         match remedy {
             Remedy::Exclude { .. } if self.lists_features => "remove it from --features".into(),
             Remedy::Exclude { column } => format!("add --without {}", quote(&column)),

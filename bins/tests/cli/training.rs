@@ -58,7 +58,7 @@ fn the_default_effort_selects_and_refits_a_model() {
     let leaderboard = trained.done();
     let winner = training["selection"]["model"].as_str().unwrap();
     let rmse = |report: &Value| format!("{:.1}", report["rmse"].as_f64().unwrap());
-    assert_contains(line(&leaderboard, "1 "), &[winner, &rmse(&training["selection"]["validation"])]);
+    assert_contains(line(&leaderboard, "1 "), &[winner, &rmse(&training["models"][0]["metrics"])]);
     assert_contains(line(&leaderboard, "baseline"), &[&rmse(&training["baseline"])]);
     assert_eq!(line(&leaderboard, "selected"), format!("selected: {winner}, refitted on all rows"));
     assert_contains(line(&leaderboard, "expected"), &[&rmse(&training["models"][0]["metrics"])]);
@@ -125,7 +125,10 @@ fn following_the_notes_removes_them() {
     let train = "train loans.csv -t status -m logistic --holdout 0.4";
     let once = |notes: &str, hint: &str| assert_eq!(notes.matches(hint).count(), 1, "{hint} in\n{notes}");
 
-    let leaky = run(here, train).err;
+    let first = run(here, train);
+    let leaky = first.err.clone();
+    assert_contains(&first.done(), &["Suspected leak: ", "\n  add --without written_off\n"]);
+    assert!(!leaky.contains("Next steps"), "{leaky}");
     once(&leaky, "add --without written_off");
     once(&leaky, "add --time issued");
     once(&run(here, "training show loans-status").err, "add --without written_off");

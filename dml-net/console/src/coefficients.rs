@@ -8,6 +8,19 @@ use crate::format;
 /// Maximum number of terms in the tables of all classes.
 const MAX_TERMS: usize = 500;
 
+/// Maximum number of terms that a page shows without a click.
+const MAX_UNFOLDED_TERMS: usize = 20;
+
+/// Like [`render`], but folds the tables if they are long.
+pub(crate) fn render_folded(model: &ModelDetails) -> Markup {
+    let equations = model.coefficients.iter().flat_map(|coefficients| &coefficients.equations);
+    let terms: usize = equations.map(|equation| equation.terms.len() + equation.omitted).sum();
+    if terms <= MAX_UNFOLDED_TERMS {
+        return render(model);
+    }
+    html! { details { summary { (format::counted(terms as u64, "coefficient")) } (render(model)) } }
+}
+
 /// Renders the coefficients, if the model is linear.
 pub(crate) fn render(model: &ModelDetails) -> Markup {
     let Some(coefficients) = &model.coefficients else { return html! {} };

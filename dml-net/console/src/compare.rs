@@ -8,10 +8,10 @@ use dml_core::{Digest, training::State};
 use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{
     format::plain_value,
-    leaderboard::{training_split, validation_report},
+    leaderboard::training_split,
     problem::Problem,
     routes::query,
-    view::{TrainedView, TrainingDetails},
+    view::{TrainedView, TrainingDetails, report},
 };
 use maud::{Markup, html};
 use serde_json::json;
@@ -116,7 +116,7 @@ fn hyperparameters(trainings: &[TrainingDetails]) -> Markup {
     let column = |(training, model): &(&TrainingDetails, &TrainedView)| {
         let heading = html! {
             (link(training)) @if model.name != model.kind { br; (model.name) }
-            @if let Some(report) = validation_report(training, model) { br; (metric) " " (format::metric(&report, metric)) }
+            @if let Some(report) = report(model.metrics.as_ref()) { br; (metric) " " (format::metric(&report, metric)) }
         };
         let params = model.params.hyperparameters().0.into_iter();
         (heading, params.map(|(name, value)| (name, value.to_string())).collect::<Settings>())
@@ -135,8 +135,8 @@ fn hyperparameters(trainings: &[TrainingDetails]) -> Markup {
 fn plot_image(algorithm: &str, models: &[(&TrainingDetails, &TrainedView)]) -> Markup {
     let metric = models[0].0.ranked_by();
     let mut scored: Vec<&TrainedView> = Vec::new();
-    for (training, model) in models {
-        let score = validation_report(training, model).and_then(|report| report.get(metric));
+    for (_, model) in models {
+        let score = report(model.metrics.as_ref()).and_then(|report| report.get(metric));
         scored.extend((score.is_some() && model.state == State::Succeeded).then_some(*model));
     }
     let differs =
@@ -166,7 +166,7 @@ pub(super) async fn plot_svg(
             space: 0,
             kind: model.kind.clone(),
             params: model.params.hyperparameters(),
-            score: validation_report(training, model).and_then(|report| report.get(metric)),
+            score: report(model.metrics.as_ref()).and_then(|report| report.get(metric)),
             metrics: BTreeMap::new(),
             rounds: model.round,
             of_rounds: model.rounds,

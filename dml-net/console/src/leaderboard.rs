@@ -1,11 +1,14 @@
-//! The table of the models of one or more trainings, best first.
+//! The table of the models of one or more trainings, best first, and that of the winner's validation periods.
 
 use dml_compute::metrics::{Report, heading, rank};
 use dml_core::{Metric, training::State};
 use dml_net_protocol::{
     format::metric_mean,
-    leaderboard::{columns, ensemble_weight, is_eliminated, validation_report},
-    view::TrainingDetails,
+    leaderboard::{
+        PERIOD_TIME_COLUMNS, columns, ensemble_weight, is_corrected, is_eliminated, period_caption,
+        period_table,
+    },
+    view::{TrainingDetails, report},
 };
 use maud::{Markup, html};
 
@@ -28,7 +31,7 @@ pub(super) fn render(trainings: &[TrainingDetails]) -> Markup {
     let models =
         trainings.iter().flat_map(|training| training.models.iter().map(move |model| (training, model)));
     let mut rows: Vec<_> =
-        models.map(|(training, model)| (training, model, validation_report(training, model))).collect();
+        models.map(|(training, model)| (training, model, report(model.metrics.as_ref()))).collect();
     if is_comparison {
         let value = |report: &Option<Report>, name: &str| report.as_ref()?.get(name);
         rows.sort_by(|(.., a), (.., b)| rank(metric, |name| value(a, name), |name| value(b, name)));
@@ -92,6 +95,28 @@ pub(super) fn render(trainings: &[TrainingDetails]) -> Markup {
                 ", and ± is the standard deviation between folds."
             }
         }
+        @if rows.iter().any(|(training, model, _)| is_corrected(training, model, metric)) {
+            p.muted { "The scores of a selected model are corrected for its selection, and those of the other models are not." }
+        }
+    }
+}
+
+/// Renders the winner's score and bias in each validation period, if there are several.
+pub(super) fn periods(training: &TrainingDetails) -> Markup {
+    let Some((headings, rows)) = period_table(training) else { return html! {} };
+    html! {
+        h2 { "Validation periods" }
+        p.muted { (period_caption(training)) }
+        div.wide tabindex="0" { table {
+            thead { tr {
+                @for (index, name) in headings.iter().enumerate() { th.number[index >= PERIOD_TIME_COLUMNS] { (name) } }
+            } }
+            tbody {
+                @for row in &rows {
+                    tr { @for (index, cell) in row.iter().enumerate() { td.number[index >= PERIOD_TIME_COLUMNS] { (cell) } } }
+                }
+            }
+        } }
     }
 }
 

@@ -24,6 +24,7 @@ mod health;
 mod jobs;
 mod layout;
 mod leaderboard;
+mod leak;
 mod ledger;
 mod list;
 mod live;
@@ -112,6 +113,7 @@ fn pages() -> Router {
         .route("/trainings/{id}/cancel", post(trainings::cancel))
         .route("/trainings/{id}/delete", post(trainings::delete))
         .route("/trainings/{id}/rerun", get(training_form::rerun_page))
+        .route("/trainings/{id}/without-leaks", post(leak::retrain))
         .route("/models", get(models::list))
         .route("/models/{id}/compare", get(model_comparison::page))
         .route("/models/{id}/dependence", get(dependence::page))

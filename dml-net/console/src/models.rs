@@ -13,10 +13,10 @@ use dml_core::{Metric, Params, Task};
 use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{
     format::{interval, metric_mean},
-    leaderboard::{model_verdict, verdict as training_verdict},
+    leaderboard::{model_verdict, suspected_leak, verdict as training_verdict, with_remedy},
     problem::Problem,
     routes::escape,
-    view::{Collection, DatasetView, ModelDetails, ModelView, Paging, report},
+    view::{Collection, DatasetView, ModelDetails, ModelView, Paging, TrainingDetails, report},
 };
 use maud::{Markup, html};
 use serde::Deserialize;
@@ -27,6 +27,7 @@ use crate::{
     extract::LenientQuery,
     format,
     layout::{Layout, PageResult},
+    leak,
     list::{List, ListQuery, Row},
     names, registration, tabs, threshold, trainings,
     try_it::{TryIt, Values},
@@ -155,9 +156,9 @@ async fn render(
         div.actions { a.button.secondary href={ (path) "/compare" } { "Test a challenger" } }
     };
     let features_tab = html! {
-        (coefficients::render(&model))
         (feature_importance(&model))
         @if model.features.is_some() && capabilities.partial_dependence.is_ok() { div.actions { a.button.secondary href={ (path) "/dependence" } { "Partial dependence" } } }
+        (coefficients::render_folded(&model))
         (unused_features(&model))
     };
     let details_tab = html! {
@@ -173,17 +174,20 @@ async fn render(
         @for note in &model.export_notes { p.notice { "Warning: " (note) } }
         (hyperparameters(&model.params))
     };
+    // An imported model has no training.
+    let training = client.get_training(&model.training.to_string()).await.ok();
+    let is_suspect = training.as_ref().and_then(suspected_leak).is_some();
     let main = html! {
         h1 { (model.name) }
         (lineage(&model, &datasets))
         // A registered version has its description and tags on its own page.
         @if registered.is_none() { (annotations::panel(client, Collection::Models, &reference).await) }
-        @if let Some(text) = read_verdict(client, &model).await { (verdict::render(&text)) }
+        (verdict_section(&model, training.as_ref()))
         @if let Some(report) = &report { (headline_metrics(report, model.task)) }
-        div.panels.publish {
+        (leak::publish_panels(is_suspect, &html! {
             section.panel { (registration::form(&reference, training_name, "model")) }
             section.panel { (deploy_this(&reference, registered.map_or(training_name, |(name, _)| name), "model")) }
-        }
+        }))
         (tabs::render([
             ("forecast", "Forecast", forecast_tab),
             ("try", "Try it", try_tab),
@@ -197,13 +201,23 @@ async fn render(
     Ok((model.name.clone(), main))
 }
 
-/// Returns the verdict on a model. Only the best model of a training has been tested against its baseline.
-async fn read_verdict(client: &Client, model: &ModelDetails) -> Option<String> {
-    // An imported model has no training.
-    let training = client.get_training(&model.training.to_string()).await.ok();
-    let won = training.as_ref().filter(|training| training.best == Some(model.id));
-    let baseline = training.as_ref().and_then(|training| training.baseline.as_ref());
-    won.and_then(|training| training_verdict(training, None)).or_else(|| model_verdict(model, baseline))
+/// Renders the verdict on a model, or a suspected leak with its remedy.
+fn verdict_section(model: &ModelDetails, training: Option<&TrainingDetails>) -> Markup {
+    if let Some(training) = training
+        && let Some(note) = suspected_leak(training)
+    {
+        return html! {
+            (leak::verdict(note, &training.target))
+            div.actions { (leak::retrain_button(training)) }
+            (verdict::warnings(&[with_remedy(note, &trainings::word_remedy)]))
+        };
+    }
+    // Only the best model of a training has been tested against its baseline.
+    let won = training.filter(|training| training.best == Some(model.id));
+    let baseline = training.and_then(|training| training.baseline.as_ref());
+    let text =
+        won.and_then(|training| training_verdict(training, None)).or_else(|| model_verdict(model, baseline));
+    html! { @if let Some(text) = text { (verdict::render(&text)) } }
 }
 
 /// Renders where a model comes from. The name of its dataset is looked up among `datasets`.

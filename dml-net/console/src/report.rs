@@ -3,13 +3,15 @@
 use dml_core::{Recipe, Truncated};
 use dml_net_protocol::{
     format::utc_time,
-    leaderboard::{model_verdict, outcome, training_notes, training_split, verdict as training_verdict},
+    leaderboard::{
+        model_verdict, outcome, suspected_leak, training_notes, training_split, verdict as training_verdict,
+    },
     routes::escape,
     view::{DatasetDetails, FeatureView, ModelDetails, ModelVersionView, TrainingDetails, report},
 };
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
-use crate::{format, leaderboard, models, trainings, upload, verdict};
+use crate::{format, leaderboard, leak, models, trainings, upload, verdict};
 
 const STYLES: [&str; 3] =
     [include_str!("console.css"), include_str!("pages.css"), include_str!("report.css")];
@@ -45,7 +47,8 @@ pub fn render(
         p { (model.kind) " (" (trainings::task_name(model.task)) ")"
             @if !model.target.is_empty() { ", which predicts " strong { (model.target) } } "." }
         @if let Some(version) = version.filter(|version| !version.description.is_empty()) { p.text { (version.description) } }
-        @if let Some(summary) = &summary { (verdict::render(summary)) }
+        @if let Some(note) = training.and_then(suspected_leak) { (leak::verdict(note, &model.target)) }
+        @else if let Some(summary) = &summary { (verdict::render(summary)) }
         @match &metrics {
             Some(metrics) => (models::headline_metrics(metrics, model.task)),
             None => p.notice { "This model has no scores on held-out rows." },
@@ -63,11 +66,12 @@ pub fn render(
         @if let Some(metrics) = &metrics { (models::metrics(metrics)) }
         // As an image, the plot keeps its styles to itself.
         @if let Some(svg) = &plot { img.plot src={ "data:image/svg+xml," (escape(svg)) } alt={ "Evaluation plots for " (model.name) }; }
-        (crate::coefficients::render(model))
         (models::feature_importance(model))
+        (crate::coefficients::render(model))
         @if let Some(training) = training {
             h2 { "Models of the training" }
             (leaderboard::render(std::slice::from_ref(training)))
+            (leaderboard::periods(training))
         }
         (models::hyperparameters(&model.params))
     };

@@ -11,7 +11,9 @@ use dml_compute::plot;
 use dml_core::RecordKind;
 use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{
-    leaderboard::{SELECTION_SCORES, hyperparameters, split_description, study_result, with_remedy},
+    leaderboard::{
+        SELECTION_SCORES, hyperparameters, leak_warning, split_description, study_result, with_remedy,
+    },
     problem::Problem,
     view::{Collection, NewSpace, Note, StudyDetails, StudyView},
 };
@@ -20,6 +22,7 @@ use maud::{Markup, html};
 use crate::{
     annotations, format,
     layout::{self, Layout, PageResult, redirect},
+    leak,
     list::{List, ListQuery, Row},
     trainings, upload,
 };
@@ -102,6 +105,7 @@ fn render(study: &StudyDetails, awaits_result: bool) -> Markup {
                 ", target " strong { (study.target) } ", dataset " a href={ "datasets/" (study.dataset) } { (study.dataset.short()) }
                 ", " (validation) ", seed " (study.seed) ", created " (format::ago(study.created_ms)) ", ID " (format::id(&study.id)) }
             @if let Some(error) = &study.error { p.bad { (error) } }
+            @if let Some(note) = leak_warning(&study.notes) { (leak::verdict(note, &study.target)) }
             @if let Some(result) = study_result(study) { p.answer { strong { "result: " } (result) } }
             @if awaits_result { p.muted { "The best trial is being evaluated on the reserved rows." } }
             @if let Some(training) = study.training {

@@ -6,11 +6,12 @@ use dml_core::{RecordKind, Remedy, Task, training::State};
 use dml_net_client::Client;
 use dml_net_protocol::{
     leaderboard::{
-        ensemble_rank, outcome, training_notes, training_split, validation_report,
+        outcome, rank_explanation, suspected_leak, training_notes, training_split,
         verdict as training_verdict,
     },
     view::{
         Collection, EnsembleView, ModelDetails, NewValidation, RoutingView, TrainingDetails, TrainingView,
+        report,
     },
 };
 use maud::{Markup, html};
@@ -20,7 +21,7 @@ use crate::{
     deployments::forms::deploy_this,
     format, jobs,
     layout::{self, Layout, PageResult, redirect},
-    leaderboard,
+    leaderboard, leak,
     list::{List, ListQuery, Row},
     models, registration, tabs, verdict,
 };
@@ -47,7 +48,7 @@ pub(super) fn row(training: &TrainingDetails) -> Row {
         .time("Created", training.created_ms)
         .text("Target", &training.target);
     if let Some(best) = training.models.first()
-        && let Some(report) = validation_report(training, best)
+        && let Some(report) = report(best.metrics.as_ref())
     {
         let link = html! { a href={ "models/" (best.id) } { (best.name) } };
         row = row.cell("Best model", &best.name, link).metrics(&report).showing(training.ranked_by());
@@ -114,8 +115,9 @@ fn render(
     let id = training.id.to_string();
     let finished = training.state.is_final();
     let mut outcome = outcome(training, best);
-    outcome.extend(ensemble_rank(training).map(|reason| ("rank", reason)));
+    outcome.extend(rank_explanation(training).map(|reason| ("rank", reason)));
     let notes = training_notes(training, &word_remedy);
+    let leakage = suspected_leak(training);
     let leaderboard_tab = html! {
         div #ranking data-live[!finished] {
             h2 { "Leaderboard" }
@@ -123,6 +125,7 @@ fn render(
             @if !outcome.is_empty() {
                 ul.notes.answer { @for (label, statement) in &outcome { li { strong { (label) ": " } (statement) } } }
             }
+            (leaderboard::periods(training))
             @if let Some(routing) = routing { (progress_section(training, routing)) }
             (verdict::other_notes("Diagnostics", &notes))
         }
@@ -145,7 +148,9 @@ fn render(
                 @if let Some(weight) = &training.weight { ", weighted by '" (weight) "'" }
                 ", seed " (training.seed) ", created " (format::ago(training.created_ms)) ", ID " (format::id(&training.id))
                 @if let Some(ensemble) = &training.ensemble { " " (format::badge(&format!("{} ensemble", ensemble.method.name()), "idle")) } }
-            (verdict::render(&training_verdict(training, best).unwrap_or_else(|| describe_state(training.state).into())))
+            @if let Some(note) = leakage { (leak::verdict(note, &training.target)) } @else {
+                (verdict::render(&training_verdict(training, best).unwrap_or_else(|| describe_state(training.state).into())))
+            }
             @if let Some(evaluation) = evaluation { (ensemble_summary(evaluation, training.ranked_by())) }
         }
         div.actions {
@@ -157,10 +162,10 @@ fn render(
         div #delivered data-live[!finished] {
             @if training.ensemble.is_some() && training.state == State::Succeeded {
                 @let name = training.name.as_deref().unwrap_or_default();
-                div.panels.publish {
+                (leak::publish_panels(leakage.is_some(), &html! {
                     section.panel { (registration::form(&id, name, "ensemble")) }
                     section.panel { (deploy_this(&id, name, "ensemble")) }
-                }
+                }))
             }
             (verdict::warnings(&notes))
         }
@@ -183,11 +188,17 @@ fn next_actions(training: &TrainingDetails) -> Markup {
     // The best model of an ensemble is only one of its members.
     let delivered =
         training.best.filter(|_| training.state == State::Succeeded && training.ensemble.is_none());
+    let is_suspect = suspected_leak(training).is_some();
     html! {
+        (leak::retrain_button(training))
         @if let Some(model) = delivered {
-            a.button href={ "models/" (model) } { "Try the model" }
-            a.button href={ "models/" (model) "#tab-batch" } { "Predict…" }
-            a.button href={ "models/" (model) "#deploy" } { "Deploy…" }
+            @if is_suspect {
+                a.button.secondary href={ "models/" (model) } { "Try the model" }
+            } @else {
+                a.button href={ "models/" (model) } { "Try the model" }
+                a.button href={ "models/" (model) "#tab-batch" } { "Predict…" }
+                a.button href={ "models/" (model) "#deploy" } { "Deploy…" }
+            }
         }
         @if training.state == State::Succeeded && training.validation != NewValidation::Folds(0) && training.model_kind().capabilities().out_of_fold.is_ok() {
             a.button.secondary href={ "v1/trainings/" (training.id) "/predictions?escape=formulas" } download="out-of-fold.csv"
@@ -222,6 +233,9 @@ fn ensemble_summary(evaluation: &EnsembleView, ranked_by: &str) -> Markup {
 pub(super) fn word_remedy(remedy: Remedy) -> String {
     let change = match remedy {
         Remedy::Exclude { .. } => "without it among the features".into(),
+        Remedy::ExcludeAll { .. } => "without them among the features".into(),
+        Remedy::ValidateByText { column } => format!("with '{column}' as the group column and as free text"),
+        Remedy::LeaveGap { gap } => format!("with a gap of {gap}"),
         Remedy::ValidateByGroup { column } => format!("with '{column}' as the group column"),
         Remedy::ValidateByTime { column } => format!("with '{column}' as the time column"),
         Remedy::TuneThreshold { positive: None } => "with the threshold f1".into(),

@@ -7,6 +7,7 @@ use dml_core::{ColumnType, Digest, ErrorCode};
 use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{
     format::plain_value,
+    leaderboard::feature_scores,
     literal,
     problem::Problem,
     remedies::Interface,
@@ -289,13 +290,15 @@ impl<'a> TryIt<'a> {
 
 /// Returns the features that a model uses, the most important first.
 fn ranked_features(model: &ModelDetails) -> Vec<&FeatureView> {
-    let permutation = model.permutation.as_ref().map(|permutation| &permutation.worse);
-    let scores = model.importance.as_ref().or(permutation);
-    let score =
-        |feature: &FeatureView| scores.and_then(|scores| scores.get(&feature.name)).copied().unwrap_or(0.0);
+    let score = |scores: Option<&BTreeMap<String, f64>>, feature: &FeatureView| {
+        scores.and_then(|scores| scores.get(&feature.name)).copied().unwrap_or(0.0)
+    };
     let mut features: Vec<_> =
         model.features.iter().flatten().filter(|feature| feature.unused.is_none()).collect();
-    features.sort_by(|a, b| score(b).total_cmp(&score(a)));
+    // The sort is stable, so the model's own importance breaks the ties of the main ranking.
+    for scores in [model.importance.as_ref(), feature_scores(model)] {
+        features.sort_by(|a, b| score(scores, b).total_cmp(&score(scores, a)));
+    }
     features
 }
 

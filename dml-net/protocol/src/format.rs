@@ -7,7 +7,7 @@ use dml_core::{Digest, Monotone, Threshold};
 use serde_json::Value;
 
 #[cfg(feature = "compute")]
-pub use self::report::{evaluated_rows, interval, metric, metric_mean};
+pub use self::report::{evaluated_rows, interval, metric, metric_mean, metric_value};
 
 /// Maximum length of a resource name, in bytes.
 pub const MAX_NAME_LEN: usize = 200;

@@ -115,6 +115,7 @@ mod tests {
     fn without_selects_the_remaining_columns() {
         assert_eq!(features(&["--without", "id"]).unwrap().unwrap(), ["Income, total", "age"]);
         assert_eq!(features(&["--without", "Income, total", "--group", "id"]).unwrap().unwrap(), ["age"]);
+        assert_eq!(features(&["--without", "Income, total", "--without", "id"]).unwrap().unwrap(), ["age"]);
         assert_eq!(features(&["--without", "id", "--weight", "age"]).unwrap().unwrap(), ["Income, total"]);
         let error = features(&["--without", "ages"]).unwrap_err();
         assert!(error.message().contains("cannot exclude unknown column 'ages'"), "{}", error.message());

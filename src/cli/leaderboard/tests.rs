@@ -19,7 +19,9 @@ fn lines(fields: Json) -> Vec<String> {
         "priority": 0, "created_ms": 0, "best": fields["models"][0]["id"],
     });
     training.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
-    let text = render(&Console::new(false).wide(true), &serde_json::from_value(training).unwrap(), None);
+    let console = Console::new(false).wide(true);
+    let notes = NotePrinter::new(&console, false);
+    let text = render(&console, &serde_json::from_value(training).unwrap(), None, &notes);
     text.lines().map(|line| line.trim_end().to_string()).collect()
 }
 
@@ -53,7 +55,7 @@ fn recipe_1_has_no_baseline_and_no_expected_score() {
 }
 
 #[test]
-fn the_table_has_validation_scores_and_the_outcome_has_the_corrected_one() {
+fn the_winner_has_one_score_and_the_one_that_selected_it_is_labeled() {
     let score = |rmse: f64| json!({"rows": 40, "rmse": rmse, "mae": 1.0, "r2": 0.5});
     let training = json!({
         "task": "regression", "recipe": 2, "effort": "default", "time": "day", "baseline": score(9.0),
@@ -70,12 +72,14 @@ fn the_table_has_validation_scores_and_the_outcome_has_the_corrected_one() {
             "",
             " #  model       RMSE     MAE      R²",
             "─────────────────────────────────────",
-            " 1  ridge     2.0000  1.0000  0.5000",
+            " 1  ridge     2.5000  1.0000  0.5000",
             " 2  forest    2.2500  1.0000  0.5000",
             "    baseline  9.0000  1.0000  0.5000",
             "",
             "selected: ridge, refitted on all rows",
             "expected: RMSE 2.5000 on later rows, corrected for selection",
+            "rank: ridge was selected for the best validation RMSE, 2.0000. The best of several scores is partly luck, so \
+             its row is corrected for that, and the others are not",
         ]
     );
 }
@@ -213,4 +217,57 @@ fn eliminated_models_have_no_rank_and_a_worse_ensemble_is_explained() {
     assert_eq!(starts, [" 1  ensemble", " 2  forest", "    tree", "    bayes"]);
     assert!(lines[8].ends_with("eliminated"), "{lines:#?}");
     assert!(lines.last().unwrap().contains("forest scores better"), "{lines:#?}");
+}
+
+#[test]
+fn a_leak_replaces_the_verdict_with_every_suspect_and_its_flag() {
+    let with_suspects = |suspects: &[String], others: &[String]| {
+        let leak = json!({"code": "target-leakage", "warning": true, "columns": suspects, "message": "why"});
+        let models = [model("forest", "succeeded", json!({"rows": 40, "accuracy": 1.0}))];
+        let features = [suspects, others].concat();
+        lines(json!({"models": models, "features": features, "notes": [leak]}))
+    };
+    let suspects = Vec::from_iter((0..20).map(|number| format!("c{number}")));
+    let others = ["x".to_string()];
+    let finding = "Suspected leak: the columns 'c0' and 'c1' may give away 'y', so the scores may not hold for new rows.";
+    let two = with_suspects(&suspects[..2], &others);
+    assert_eq!(two[0], format!("{finding} Train again if they are not available at prediction time:"));
+    assert_eq!(two[1..3], ["  add --without c0 --without c1", ""]);
+    assert!(two.iter().all(|line| !line.contains("is right for")), "{two:#?}");
+
+    let all = with_suspects(&suspects, &others);
+    for name in &suspects {
+        assert!(
+            all[0].contains(&format!("'{name}'")) && all[1].contains(&format!("--without {name}")),
+            "{all:#?}"
+        );
+    }
+    assert_eq!(with_suspects(&suspects[..2], &[])[..2], [finding, ""], "no feature would remain");
+}
+
+#[test]
+fn periods_follow_the_outcome() {
+    let last_lines = |task: &str, biases: [Option<f64>; 2]| {
+        let periods = json!([
+            {"from": "2024-01-01", "to": "2024-02-01", "rows": 1200, "score": 0.5, "bias": biases[0]},
+            {"from": "2024-02-01", "to": "2024-02-29", "rows": 30, "bias": biases[1]},
+        ]);
+        let models = [model("tree", "succeeded", Json::Null)];
+        let lines = lines(json!({"task": task, "time": "day", "models": models, "periods": periods}));
+        let words = |line: &String| Vec::from_iter(line.split_whitespace()).join(" ");
+        [6, 4, 2, 1].map(|from_end| words(&lines[lines.len() - from_end]))
+    };
+    assert_eq!(
+        last_lines("regression", [Some(0.25), Some(-12.5)]),
+        [
+            "Validation scores of tree in each period. The bias is the mean prediction minus the mean target.",
+            "from to rows RMSE bias",
+            "2024-01-01 2024-02-01 1,200 0.5000 +0.250",
+            "2024-02-01 2024-02-29 30 - -12.500",
+        ]
+    );
+    assert_eq!(
+        last_lines("classification", [None, None])[..2],
+        ["Validation scores of tree in each period.", "from to rows accuracy"]
+    );
 }

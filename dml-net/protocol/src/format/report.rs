@@ -17,7 +17,12 @@ pub fn metric(report: &Report, name: &str) -> String {
 
 /// Formats a metric without its standard deviation.
 pub fn metric_mean(report: &Report, name: &str) -> String {
-    report.get(name).map_or("-".into(), |value| format!("{value:.*}", metric_decimals(name, value)))
+    report.get(name).map_or("-".into(), |value| metric_value(name, value))
+}
+
+/// Formats a value of the metric `name`.
+pub fn metric_value(name: &str, value: f64) -> String {
+    format!("{value:.*}", metric_decimals(name, value))
 }
 
 /// Describes the rows on which a report was computed, and states if they are a sample.

@@ -1,7 +1,9 @@
 //! The content and wording of leaderboards and study results, shared by the CLI and the web console.
 
 mod forecast;
+mod leak;
 mod notes;
+mod periods;
 mod verdict;
 
 use dml_compute::{
@@ -18,12 +20,14 @@ use crate::{
 };
 
 pub use forecast::forecast_facts;
+pub use leak::{leak_verdict, leak_warning, suspected_leak, unsuspected_features};
 pub(crate) use notes::without_remedy;
 pub use notes::{class_notes, metric_notes, training_notes, with_remedy};
-pub use verdict::{model_verdict, verdict};
+pub use periods::{PERIOD_TIME_COLUMNS, period_caption, period_table};
+pub use verdict::{feature_scores, model_verdict, verdict};
 
-/// Returns the metrics that rank a model. The winner's own `metrics` are corrected for its selection, so they are not
-/// comparable with those of the other models.
+/// Returns the metrics that rank a model. The winner's own `metrics` are corrected for its selection, and they are
+/// the ones that verdicts, leaderboards and lists quote.
 pub fn validation_report(training: &TrainingDetails, model: &TrainedView) -> Option<Report> {
     match &training.selection {
         Some(selection) if selection.model == model.name => Some(selection.validation.clone()),
@@ -47,16 +51,31 @@ pub fn ensemble_weight(training: &TrainingDetails, model: &TrainedView) -> Optio
     Some(format!("{:.0} %", weight * 100.0))
 }
 
-/// Explains why the ensemble is first if another model has a better score.
-pub fn ensemble_rank(training: &TrainingDetails) -> Option<String> {
-    let selection = training.selection.as_ref().filter(|selection| !selection.weights.is_empty())?;
+/// Returns `true` if the correction for selection changes a model's metric `name`, as it is shown.
+pub fn is_corrected(training: &TrainingDetails, model: &TrainedView, name: &str) -> bool {
+    let shown = |report: Option<Report>| report.map(|report| metric_mean(&report, name));
+    shown(validation_report(training, model)) != shown(report(model.metrics.as_ref()))
+}
+
+/// Explains why the winner is first if another model shows a better score.
+pub fn rank_explanation(training: &TrainingDetails) -> Option<String> {
+    let selection = training.selection.as_ref()?;
     let ranking = Metric::from_name(training.ranked_by())?;
-    let own = selection.validation.score(ranking)?;
+    let score = |model: &TrainedView| report(model.metrics.as_ref())?.score(ranking);
+    let own = score(training.models.iter().find(|model| model.name == selection.model)?)?;
     let is_better = |model: &&TrainedView| {
-        let score = validation_report(training, model).and_then(|report| report.score(ranking));
-        score.is_some_and(|score| ranking.compare(score, own).is_lt())
+        model.state != State::Failed && score(model).is_some_and(|score| ranking.compare(score, own).is_lt())
     };
     let rival = training.models.iter().filter(|model| !is_eliminated(training, model)).find(is_better)?;
+    if selection.weights.is_empty() {
+        return Some(format!(
+            "{} was selected for the best validation {}, {}. The best of several scores is partly luck, so its row is \
+             corrected for that, and the others are not",
+            selection.model,
+            heading(ranking.name()),
+            metric_mean(&selection.validation, ranking.name())
+        ));
+    }
     Some(format!(
         "the ensemble is always first. {} scores better, but the best single score is partly luck, and the \
          ensemble's is corrected for that",
@@ -194,8 +213,7 @@ fn expected_score(training: &TrainingDetails, winner: &TrainedView, name: &str) 
     };
     let mut text = format!("{} {} on {rows}", heading(name), metric_mean(&report, name));
     text.extend(interval(&report, name).map(|bounds| format!(" (95 % interval: {bounds})")));
-    let ranking_score = validation_report(training, winner).map(|report| metric_mean(&report, name));
-    if ranking_score != Some(metric_mean(&report, name)) {
+    if is_corrected(training, winner, name) {
         text.push_str(", corrected for selection");
     }
     Some(text)

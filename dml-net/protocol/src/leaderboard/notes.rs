@@ -31,7 +31,7 @@ pub fn with_remedy(note: &Note, word: &dyn Fn(Remedy) -> String) -> Note {
 /// Returns a note without a remedy that needs an option of a training. Anyone can leave out a column.
 pub(crate) fn without_remedy(note: &Note) -> Note {
     let mut worded = note.clone();
-    if !matches!(worded.remedy.take(), Some(Remedy::Exclude { .. })) {
+    if !matches!(worded.remedy.take(), Some(Remedy::Exclude { .. } | Remedy::ExcludeAll { .. })) {
         worded.message = note.finding().into();
     }
     worded

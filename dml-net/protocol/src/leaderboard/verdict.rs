@@ -1,5 +1,7 @@
 //! States in plain words how a training's best model compares with the baseline, and which features it relies on.
 
+use std::collections::BTreeMap;
+
 use dml_compute::{
     metrics::{COST, Report, ThresholdGoal, detects_rare_class, heading},
     model::FEATURE_SET_MARKER,
@@ -21,6 +23,7 @@ const MIN_IMPORTANCE: f64 = 0.05;
 const MIN_FLAGGED_ROWS: u64 = 10;
 
 /// Returns the verdict on a training that has succeeded, followed by the main features of `best`, its best model.
+/// A [suspected leak](super::suspected_leak) is shown in its place.
 pub fn verdict(training: &TrainingDetails, best: Option<&ModelDetails>) -> Option<String> {
     if let Some(summary) = &training.forecast {
         return super::forecast::verdict(summary);
@@ -220,10 +223,14 @@ fn flagged_rows(scores: &Report, class: &str) -> Option<u64> {
     Some(confusion.matrix.iter().filter_map(|row| row.get(column)).sum())
 }
 
-fn main_features(model: &ModelDetails) -> Option<String> {
+/// Returns the importance by which a model's features are ranked.
+pub fn feature_scores(model: &ModelDetails) -> Option<&BTreeMap<String, f64>> {
     // Permutation importance is measured on held-out rows, so it does not reward overfitting.
-    let scores =
-        model.permutation.as_ref().map(|permutation| &permutation.worse).or(model.importance.as_ref())?;
+    model.permutation.as_ref().map(|permutation| &permutation.worse).or(model.importance.as_ref())
+}
+
+fn main_features(model: &ModelDetails) -> Option<String> {
+    let scores = feature_scores(model)?;
     let mut ranked = Vec::from_iter(scores.iter().filter(|(name, _)| !name.starts_with(FEATURE_SET_MARKER)));
     ranked.sort_by(|a, b| b.1.total_cmp(a.1));
     let largest = ranked.first().map(|(_, score)| **score).filter(|score| *score > 0.0)?;

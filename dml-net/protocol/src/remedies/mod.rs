@@ -172,8 +172,16 @@ impl Interface {
         let set = |name, value: &str| options::assignment(self.syntax, name, value);
         let set_text = |name, text: &str| set(name, &options::string(text));
         let change = match remedy {
-            Remedy::Exclude { .. } => return "list the other columns in features".into(),
+            Remedy::Exclude { .. } | Remedy::ExcludeAll { .. } => {
+                return "list the other columns in features".into();
+            }
             Remedy::ValidateByGroup { column } => set_text("group", &column),
+            Remedy::ValidateByText { column } => {
+                let columns = format!("[{}]", options::string(&column));
+                format!("{} and {}", set_text("group", &column), set("text", &columns))
+            }
+            Remedy::LeaveGap { gap } if gap.parse::<f64>().is_ok() => set("gap", &gap),
+            Remedy::LeaveGap { gap } => set_text("gap", &gap),
             Remedy::ValidateByTime { column } => set_text("time", &column),
             Remedy::TuneThreshold { positive: None } => set_text("threshold", "f1"),
             Remedy::TuneThreshold { positive: Some(class) } => {

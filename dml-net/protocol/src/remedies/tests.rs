@@ -97,6 +97,25 @@ fn the_remedies_of_a_training_need_its_options() {
     assert_eq!(worded(&[]), "dated");
 }
 
+#[test]
+fn leaks_texts_and_gaps_have_remedies_in_each_syntax() {
+    let note = |remedy| Note::warning("code", "found").with_remedy(remedy);
+    let leaks = note(Remedy::ExcludeAll { columns: vec!["a".into(), "b".into()] });
+    let text = note(Remedy::ValidateByText { column: "body".into() });
+    let gap = |gap: &str| note(Remedy::LeaveGap { gap: gap.into() });
+    for (syntax, note, ending) in [
+        (Syntax::Json, &leaks, "list the other columns in features"),
+        (Syntax::Json, &text, r#"use "group": "body" and "text": ["body"]"#),
+        (Syntax::Python, &text, r#"use group="body" and text=["body"]"#),
+        (Syntax::Workflow, &gap("56d"), r#"use gap = "56d""#),
+        (Syntax::Python, &gap("12"), "use gap=12"),
+    ] {
+        let message = Interface::new(syntax, &[OptionGroup::Training]).note(note).message;
+        assert!(message.ends_with(ending), "{message}");
+    }
+    assert!(Interface::without_options().note(&leaks).message.ends_with("exclude them from the features"));
+}
+
 /// Returns each syntax with each set of option groups.
 fn all_interfaces() -> impl Iterator<Item = Interface> {
     let syntaxes =

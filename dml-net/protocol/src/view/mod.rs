@@ -168,7 +168,7 @@ pub use task::{NewTask, TaskQuery, TaskState, TaskView};
 #[doc(hidden)]
 pub use time_limit::TimeLimitUpdate;
 #[cfg(feature = "compute")]
-pub use training::{SelectionView, TrainedView, TrainingDetails, TrainingView, report};
+pub use training::{PeriodView, SelectionView, TrainedView, TrainingDetails, TrainingView, report};
 pub use workflow::{
     BackfillRun, BackfillView, DefinitionError, DefinitionView, NewBackfill, NewWorkflow, StepNode,
     WorkflowCheck, WorkflowVersionView, WorkflowView,

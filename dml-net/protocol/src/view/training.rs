@@ -175,6 +175,10 @@ pub struct TrainingDetails {
     /// winner is refitted.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub selection: Option<SelectionView>,
+    /// The winner's score and bias in each validation period, earliest first. Present if a training by time has several
+    /// periods and its dataset exists.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub periods: Vec<PeriodView>,
     /// The calendar, the columns and the backtest of a forecast, once it is trained. Its `baseline` repeats the last season.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub forecast: Option<super::ForecastSummary>,
@@ -204,4 +208,23 @@ pub struct SelectionView {
     pub weights: BTreeMap<String, f64>,
     /// True if the winner is refitted on all rows after validation.
     pub refitted: bool,
+}
+
+/// The winner's result in one validation period.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
+#[non_exhaustive]
+pub struct PeriodView {
+    /// The time at which the period starts.
+    pub from: String,
+    /// The start of the next period, or the latest time.
+    pub to: String,
+    /// The number of validation rows.
+    pub rows: u64,
+    /// The value of the metric that ranks the models. Absent if it is undefined for these rows.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub score: Option<f64>,
+    /// The mean prediction minus the mean target. For two classes, the mean probability of the positive class minus its
+    /// share of the rows. Absent for more classes.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub bias: Option<f64>,
 }

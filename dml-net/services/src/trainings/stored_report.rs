@@ -20,12 +20,13 @@ pub(crate) struct ReportCache {
     surveys: ParsedBlobs<SurveyNotes>,
 }
 
-/// The parts of a survey that views show.
+/// A survey, and the parts of it that every view shows.
 pub(crate) struct SurveyNotes {
     pub(crate) notes: Vec<Note>,
     /// See [`Survey::groups`].
     pub(crate) groups: Option<u64>,
     pub(crate) repeated_ids: Vec<String>,
+    pub(crate) survey: Survey,
 }
 
 impl ReportCache {
@@ -49,6 +50,7 @@ impl ReportCache {
                 notes: survey.notes(),
                 groups: survey.groups(),
                 repeated_ids: survey.repeated_ids().to_vec(),
+                survey,
             })
         };
         self.surveys.fetch(worker, digest, parse).await

@@ -6,7 +6,8 @@ use dml_compute::{
     engine::Selection,
     metrics::primary,
     plan::internal::{
-        Leaderboard, default_metric, race_note, result_notes, validated_params, warnings_first,
+        Leaderboard, ValidationPeriod, default_metric, race_note, result_notes, validated_params,
+        validation_periods, warnings_first,
     },
 };
 use dml_core::{
@@ -18,7 +19,7 @@ use dml_net_protocol::{
     leaderboard::metric_notes,
     literal,
     problem::Problem,
-    view::{NewEnsemble, Note, SelectionView, TrainedView, TrainingDetails, TrainingView},
+    view::{NewEnsemble, Note, PeriodView, SelectionView, TrainedView, TrainingDetails, TrainingView},
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::Value as Json;
@@ -256,6 +257,28 @@ impl TrainingSnapshot {
         }
         Ok(Some(view))
     }
+
+    /// Returns the winner's result in each validation period. `survey` is the result of the survey.
+    async fn periods(
+        &self,
+        cx: &Context,
+        leaderboard: &Leaderboard,
+        survey: Option<Digest>,
+    ) -> Result<Vec<PeriodView>, Problem> {
+        let spec = &self.training.spec;
+        let is_by_time = spec.recipe().is_some_and(|recipe| recipe.time.is_some());
+        let Some(survey) = survey.filter(|_| is_by_time && leaderboard.winner.is_some()) else {
+            return Ok(Vec::new());
+        };
+        // A training stays visible when its dataset is deleted or unreachable.
+        let Ok(dataset) = cx.worker.dataset(spec.problem.dataset).await else { return Ok(Vec::new()) };
+        let parsed = cx.reports.survey_notes(&cx.worker, survey).await?;
+        let view = |period: ValidationPeriod| {
+            let ValidationPeriod { from, to, rows, score, bias } = period;
+            literal!(PeriodView { from, to, rows, score, bias })
+        };
+        Ok(validation_periods(spec, &dataset, &parsed.survey, leaderboard).into_iter().map(view).collect())
+    }
 }
 
 impl LongRunning for TrainingSnapshot {
@@ -309,6 +332,7 @@ impl LongRunning for TrainingSnapshot {
             monotone,
             baseline: leaderboard.baseline().cloned(),
             selection: self.selection(cx, leaderboard, effort).await?,
+            periods: self.periods(cx, leaderboard, survey).await?,
             forecast: leaderboard.assessment(0).and_then(|assessment| assessment.forecast.clone()),
             notes: Vec::new(),
         });

@@ -1,0 +1,35 @@
+//! Words a suspected leak, which replaces the verdict on a training.
+
+use dml_compute::model::FEATURE_SET_MARKER;
+use dml_core::{Truncated, training::State};
+
+use crate::view::{Note, TrainingDetails};
+
+/// Returns the warning whose columns may give away the target.
+pub fn leak_warning(notes: &[Note]) -> Option<&Note> {
+    notes.iter().find(|note| note.code == "target-leakage")
+}
+
+/// Returns the [`leak_warning`] of a training, unless it has failed and so has no scores to doubt.
+pub fn suspected_leak(training: &TrainingDetails) -> Option<&Note> {
+    leak_warning(&training.notes).filter(|_| training.state != State::Failed)
+}
+
+/// Returns the text that replaces the verdict. It names every suspect, and leaves the reasons to the warning.
+pub fn leak_verdict(leak: &Note, target: &str) -> String {
+    let names = Vec::from_iter(leak.columns.iter().map(|name| format!("'{}'", Truncated(name))));
+    let suspects = match &names[..] {
+        [] => "the features".to_string(),
+        [only] => format!("the column {only}"),
+        [others @ .., last] => format!("the columns {} and {last}", others.join(", ")),
+    };
+    format!("Suspected leak: {suspects} may give away '{target}', so the scores may not hold for new rows.")
+}
+
+/// Returns the features of a training other than the suspects, or `None` if it has no suspects or nothing else.
+pub fn unsuspected_features(training: &TrainingDetails) -> Option<Vec<String>> {
+    let leak = suspected_leak(training).filter(|leak| !leak.columns.is_empty())?;
+    let mut features = training.features.clone();
+    features.retain(|name| !leak.columns.contains(name));
+    features.iter().any(|name| !name.starts_with(FEATURE_SET_MARKER)).then_some(features)
+}
