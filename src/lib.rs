@@ -177,8 +177,8 @@ pub use dml_net as net;
 pub use dml_store as store;
 
 pub use dml_compute::{
-    Effort, Error, Learner, Metric, Model, NewModel, Note, Predictions, Registry, SuggestedOption, Table,
-    Task, TrainedModel, Trainer, TrainingRequest, arrow_array, arrow_schema, estimators, ndarray,
+    Effort, Error, Gap, Learner, Metric, Model, NewModel, Note, Predictions, Registry, SuggestedOption,
+    Table, Task, TrainedModel, Trainer, TrainingRequest, arrow_array, arrow_schema, estimators, ndarray,
 };
 pub use dml_core::Digest;
 pub use dml_net::{

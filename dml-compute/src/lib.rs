@@ -80,7 +80,7 @@ pub use {dml_compute_base::kernels::speed, dml_compute_learners::interface::host
 pub use {arrow_array, arrow_schema, ndarray};
 
 pub use compat::root::*;
-pub use dml_core::{Effort, ForecastOptions, Metric, Note, SuggestedOption, Task};
+pub use dml_core::{Effort, ForecastOptions, Gap, Metric, Note, SuggestedOption, Task};
 pub use engine::{Engine, Inputs, MemoryInputs, RoundOutcome};
 #[doc(hidden)]
 pub use local::open_table;

@@ -164,9 +164,9 @@ where
             .replace(", `deployments`", "")
             .replace(", `fold_column`, `validate_on`", "")
             .replace(", `formats`", "")
-            .replace(", `monotone`", "")
+            .replace(", `monotone`, `gap`, `timezone`, `text`", "")
             .replace(", `time_limit`", "")
-            .replace(", `horizon`, `series`, `known`, `frequency`, `season`, `gaps`, `timezone`", "")
+            .replace(", `horizon`, `series`, `known`, `frequency`, `season`, `gaps`", "")
             .replace(", `invitation`", "")
             .replace(", `max_failed`", "")
             .replace(", `interval`", "");

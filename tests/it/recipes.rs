@@ -2,6 +2,7 @@
 
 mod amounts;
 mod budgets;
+mod fifth_options;
 mod out_of_fold;
 mod own_validation;
 mod released;

@@ -88,6 +88,11 @@ fn the_form_and_the_command_create_the_same_resources() {
             "tune --model logistic:C=log:0.1..10 --trials 3 --batch 2 --keep 2 --time year",
             "models=logistic:C%3Dlog:0.1..10&trials=3&batch=2&keep=2&time=year",
         ),
+        ("train --model gaussian_nb --time year --gap 0.5", "kind=gaussian_nb&time=year&gap=0.5"),
+        (
+            "train --model gaussian_nb --group island --text island",
+            "kind=gaussian_nb&group=island&text=island",
+        ),
     ];
     for (number, (line, fields)) in cases.into_iter().enumerate() {
         let arguments: Vec<&str> = line.split(' ').collect();

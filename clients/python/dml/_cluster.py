@@ -34,6 +34,7 @@ from ._time_limit import to_seconds, train_limited, train_within
 from ._training_request import (
     common_fields,
     features_without,
+    gap_field,
     own_validation,
     read_options,
     recipe_options,
@@ -178,6 +179,8 @@ class Cluster:
         time_limit: float | str | datetime.timedelta | None = None,
         weight: str | None = None,
         time: str | None = None,
+        gap: float | str | datetime.timedelta | None = None,
+        text: str | Iterable[str] | None = None,
         fold_column: str | None = None,
         validate_on: Dataset | Table | None = None,
         threshold: float | str | None = None,
@@ -210,6 +213,10 @@ class Cluster:
         With ``monotone={"debt": "up"}``, the prediction, or the probability of the positive class, never falls as that column
         rises; with ``"down"``, it never rises. ``recipe`` 1 to 4 selects the procedure of release 0.1.0 to 0.4.0.
 
+        ``gap`` is the time until a label is known, as in ``"56d"``, or a number for a numeric ``time``. The rows of that time
+        before each validation period are not trained on. ``text`` names the columns that are free text, however often their values
+        repeat. ``timezone`` is the zone of hours and weekdays, by default each column's own. Naive times then count as UTC.
+
         Each value of the column ``fold_column`` is one fold, and a row without a value is always a training row. With the table
         ``validate_on``, models are validated on its rows, and the best is refitted on both tables unless the effort is fast.
 
@@ -230,8 +237,8 @@ class Cluster:
         """
         seconds = None if time_limit is None else to_seconds(time_limit)
         features = None if features is None else list(features)
-        series, known = column_list(series), column_list(known)
-        wanted = [group, weight, time, fold_column, *(features or ()), *(series or ()), *(known or ())]
+        series, known, text = column_list(series), column_list(known), column_list(text)
+        wanted = [group, weight, time, fold_column, *(features or ()), *(series or ()), *(known or ()), *(text or ())]
         champion = None
         if like is not None:
             reference = like if isinstance(like, str) else like._reference
@@ -252,12 +259,14 @@ class Cluster:
         if without is not None:
             columns = self.dataset(new["dataset"]).columns
             inherited = champion["request"].get("features") if champion else None
-            new["features"] = features_without(columns, without, features, [target, group, weight], inherited)
+            roles = [target, None if group in (text or ()) else group, weight]
+            new["features"] = features_without(columns, without, features, roles, inherited)
         new |= {"task": task, "seed": seed, "name": name, "metric": metric, "priority": priority, "requires": requires}
         new |= {"effort": effort, **recipe_options(weight, time, threshold, positive, monotone, recipe)}
+        new |= {"gap": gap_field(gap), "text": text, "timezone": timezone}
         new |= own_validation(self, new, fold_column, validate_on, wanted)
         new |= {"horizon": horizon, "series": series, "known": known}
-        new |= {"frequency": frequency, "season": season, "gaps": gaps, "timezone": timezone}
+        new |= {"frequency": frequency, "season": season, "gaps": gaps}
         new["ensemble"] = None if ensemble is None else {"method": ensemble, "min_members": min_members}
         if champion:
             repeated = request_like(self._workers, champion["model"], {**new, "budget": budget, "formats": None})
@@ -308,6 +317,8 @@ class Cluster:
         name: str | None = None,
         weight: str | None = None,
         time: str | None = None,
+        gap: float | str | datetime.timedelta | None = None,
+        text: str | Iterable[str] | None = None,
         fold_column: str | None = None,
         validate_on: Dataset | Table | None = None,
         threshold: float | str | None = None,
@@ -316,6 +327,7 @@ class Cluster:
         recipe: int | None = None,
         priority: int | None = None,
         requires: Mapping[str, Any] | None = None,
+        timezone: str | None = None,
     ) -> Study:
         """Starts a hyperparameter search, by default for gradient boosting.
 
@@ -328,15 +340,18 @@ class Cluster:
         'ridge'
         """
         features = None if features is None else list(features)
-        wanted = [group, weight, time, fold_column, *(features or ())]
+        text = column_list(text)
+        wanted = [group, weight, time, fold_column, *(features or ()), *(text or ())]
         dataset = for_upload(dataset, [target, *wanted])
         dataset, task = with_task(dataset, target, task)
         new = common_fields(self, dataset, target, models, features, holdout, folds, group)
         if without is not None:
-            new["features"] = features_without(self.dataset(new["dataset"]).columns, without, features, [target, group, weight])
+            roles = [target, None if group in (text or ()) else group, weight]
+            new["features"] = features_without(self.dataset(new["dataset"]).columns, without, features, roles)
         new |= {"strategy": strategy, "trials": trials, "metric": metric, "keep": keep, "batch": batch}
         new |= {"reduction": reduction, "task": task, "seed": seed, "name": name, "priority": priority, "requires": requires}
         new |= recipe_options(weight, time, threshold, positive, monotone, recipe)
+        new |= {"gap": gap_field(gap), "text": text, "timezone": timezone}
         new |= own_validation(self, new, fold_column, validate_on, wanted)
         study = Study(self, self._workers.json("POST", "/v1/studies", _given(new)))
         warn_once(study, study.view.get("notes"))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import datetime
 import unicodedata
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
@@ -143,6 +144,14 @@ def recipe_options(
         "monotone": {str(column): direction for column, direction in monotone.items()} if monotone else None,
         "recipe": recipe,
     }
+
+
+def gap_field(gap: float | str | datetime.timedelta | None) -> float | str | None:
+    """Returns a gap as a request states it."""
+    if isinstance(gap, datetime.timedelta):
+        days, rest = divmod(gap, datetime.timedelta(days=1))
+        return f"{gap.total_seconds()}s" if rest else f"{days}d"
+    return gap if gap is None or isinstance(gap, str) else float(gap)
 
 
 def request_like(workers: Workers, model: str, fields: Mapping[str, Any]) -> dict[str, Any]:

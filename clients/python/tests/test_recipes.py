@@ -1,5 +1,6 @@
 """The options of recipes, in the client and in the scikit-learn estimators."""
 
+import datetime
 import os
 import random
 
@@ -110,3 +111,16 @@ def test_like_repeats_a_request_on_new_rows(cluster: dml.Cluster, loans: dml.Dat
     assert [repeated.view[name] for name in ("target", "threshold", "seed")] == ["bad", 0.15, 6]
     with pytest.raises(TypeError, match="target"):
         cluster.train(loans)
+
+
+def test_gap_time_zone_and_text(cluster: dml.Cluster) -> None:
+    rows = [
+        {"at": f"2026-01-{1 + n // 24:02}T{n % 24:02}:00:00Z", "remark": f"visit of kind {n % 30}", "size": n % 7, "y": n % 11 + 0.5}
+        for n in range(240)
+    ]
+    visits = cluster.upload(rows)
+    gap = datetime.timedelta(days=1)
+    training = cluster.train(visits, "y", "ridge", time="at", gap=gap, timezone="Asia/Tokyo", text="remark")
+    assert [training.view[name] for name in ("gap", "timezone", "text")] == ["1d", "Asia/Tokyo", ["remark"]]
+    study = cluster.tune(visits, "y", "ridge", trials=2, group="remark", text="remark", without="size")
+    assert study.view["features"] == ["at", "remark"]

@@ -3,9 +3,9 @@
 //! Code that must handle every option names all fields, without `..`, so that it fails to compile when one is added. Other
 //! crates do so through `FitFields`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use dml_core::{Column, Effort, Monotone, Recipe, Task, Threshold, recipe::RecipeFields};
+use dml_core::{Column, Effort, Gap, Monotone, Recipe, Task, Threshold, recipe::RecipeFields};
 use serde::Serialize;
 
 use super::{NewRequirements, NewValidation};
@@ -56,6 +56,18 @@ dml_core::with_exhaustive_fields! {
         /// The date or numeric column that orders the rows. Models are validated on rows later than their training rows.
         #[serde(skip_serializing_if = "Option::is_none", default)]
         pub time: Option<String>,
+        /// The time until a row's label is known: a duration such as `56d`, or a number for a numeric `time` column. The rows
+        /// of that time before each validation period are not trained on.
+        #[serde(skip_serializing_if = "Option::is_none", default)]
+        pub gap: Option<Gap>,
+        /// The IANA time zone, such as `Europe/Oslo`, whose days and hours the datetime features or a forecast follow. Times
+        /// without an offset count as UTC. By default, a feature has the zone that its file names.
+        #[serde(skip_serializing_if = "Option::is_none", default)]
+        pub timezone: Option<String>,
+        /// The features that are free text, however often their values repeat. Such a column stays a feature if it is
+        /// also the `group`.
+        #[serde(skip_serializing_if = "BTreeSet::is_empty", default)]
+        pub text: BTreeSet<String>,
         /// The column whose values are the validation folds, at most 64. A row without a value is always a training row, so a
         /// single value makes a holdout. The column is not a feature.
         #[serde(skip_serializing_if = "Option::is_none", default)]
@@ -122,12 +134,16 @@ impl FitOptions {
             respell(&mut name);
             self.monotone.insert(name, direction);
         }
+        for mut name in std::mem::take(&mut self.text) {
+            respell(&mut name);
+            self.text.insert(name);
+        }
     }
 
     /// Returns the options that each name one column.
     #[doc(hidden)]
     pub fn column_roles(&mut self) -> [ColumnRole<'_>; 4] {
-        // `match_columns` also handles `features` and `monotone`, which name several.
+        // `match_columns` also handles `features`, `text` and `monotone`, which name several.
         let Self {
             task: _,
             features: _,
@@ -140,6 +156,9 @@ impl FitOptions {
             budget: _,
             weight,
             time,
+            gap: _,
+            timezone: _,
+            text,
             fold_column,
             validate_on: _,
             threshold: _,
@@ -151,6 +170,7 @@ impl FitOptions {
             requires: _,
         } = self;
         const RANDOM_SPLIT: &str = "the split is random and scores may be optimistic";
+        let is_text_group = group.as_ref().is_some_and(|name| text.contains(name));
         [
             ColumnRole {
                 column: weight,
@@ -162,7 +182,7 @@ impl FitOptions {
                 column: group,
                 name: "group",
                 without: "the split ignores groups and scores may be optimistic",
-                is_feature: false,
+                is_feature: is_text_group,
             },
             ColumnRole { column: time, name: "time", without: RANDOM_SPLIT, is_feature: true },
             ColumnRole { column: fold_column, name: "fold", without: RANDOM_SPLIT, is_feature: false },
@@ -192,6 +212,9 @@ impl FitOptions {
             budget: _,
             weight,
             time,
+            gap: _,
+            timezone: _,
+            text: _,
             fold_column,
             validate_on,
             threshold,
@@ -209,7 +232,7 @@ impl FitOptions {
     }
 
     /// Returns each option that recipe 1 lacks: its name, the first recipe that has it, and whether it is set.
-    fn later_options(&self) -> [(&'static str, u32, bool); 9] {
+    fn later_options(&self) -> [(&'static str, u32, bool); 12] {
         let Self {
             task: _,
             features: _,
@@ -222,6 +245,9 @@ impl FitOptions {
             budget,
             weight,
             time,
+            gap,
+            timezone,
+            text,
             fold_column,
             validate_on,
             threshold,
@@ -242,6 +268,9 @@ impl FitOptions {
             ("fold_column", 4, fold_column.is_some()),
             ("validate_on", 4, validate_on.is_some()),
             ("monotone", 4, !monotone.is_empty()),
+            ("gap", 5, gap.is_some()),
+            ("timezone", 5, timezone.is_some()),
+            ("text", 5, !text.is_empty()),
         ]
     }
 
@@ -274,6 +303,9 @@ impl FitOptions {
             effort,
             weight,
             time,
+            gap,
+            timezone,
+            text,
             fold_column,
             threshold,
             positive,
@@ -290,6 +322,9 @@ impl FitOptions {
         self.effort = Some(effort);
         self.weight = weight;
         self.time = time;
+        self.gap = gap;
+        self.timezone = timezone;
+        self.text = text;
         self.fold_column = fold_column;
         self.threshold = threshold;
         self.positive = positive;
@@ -322,6 +357,13 @@ macro_rules! with_recipe_fields {
             positive: Option<String>,
             /// The numeric features with which the prediction must never fall (`up`) or never rise (`down`).
             monotone: Option<std::collections::BTreeMap<String, dml_core::Monotone>>,
+            /// The time until a row's label is known, such as `56d`. The rows of that time before each validation period are
+            /// not trained on.
+            gap: Option<dml_core::Gap>,
+            /// The IANA time zone, such as `Europe/Oslo`, whose days and hours the datetime features or a forecast follow.
+            timezone: Option<String>,
+            /// The features that are free text, however often their values repeat.
+            text: Option<Vec<String>>,
             /// The version of the training procedure. Defaults to 5.
             recipe: Option<u32>,
             /// The formats of the training file. Defaults to those of the dataset's latest upload.
@@ -341,6 +383,9 @@ macro_rules! with_recipe_fields {
                     priority: self.priority,
                     weight: self.weight.clone(),
                     time: self.time.clone(),
+                    gap: self.gap,
+                    timezone: self.timezone.clone(),
+                    text: self.text.iter().flatten().cloned().collect(),
                     fold_column: self.fold_column.clone(),
                     validate_on: self.validate_on.clone(),
                     threshold: self.threshold.clone(),

@@ -36,6 +36,7 @@ pub(super) fn plan(
     let recipe = recipe.filter(|recipe| recipe.rules().has_fourth_options);
     let mut recipe = recipe.ok_or_else(|| invalid("a forecast needs recipe 4: set recipe to 4"))?.clone();
     check_other_options(request, &recipe)?;
+    options.timezone = recipe.timezone.take().or(options.timezone);
     if !(1..=MAX_HORIZON).contains(&options.horizon) {
         return Err(invalid(format!("a forecast needs a horizon from 1 to {MAX_HORIZON} steps")));
     }
@@ -117,12 +118,15 @@ fn check_other_options(request: &TrainingRequest, recipe: &Recipe) -> Result<(),
         threshold: _,
         positive: _,
         monotone: _,
+        gap: _,
+        text: _,
         // A forecast has these.
         features: _,
         metric: _,
         seed: _,
         priority: _,
         time: _,
+        timezone: _,
         recipe: _,
         formats: _,
         default_formats: _,
@@ -134,10 +138,13 @@ fn check_other_options(request: &TrainingRequest, recipe: &Recipe) -> Result<(),
         threshold,
         positive,
         monotone,
+        gap,
+        text,
         version: _,
         effort: _,
         race: _,
         time: _,
+        timezone: _,
         metric: _,
         is_nested: _,
         formats: _,
@@ -156,6 +163,8 @@ fn check_other_options(request: &TrainingRequest, recipe: &Recipe) -> Result<(),
         ("group", group.is_some()),
         ("weight", weight.is_some()),
         ("monotone constraints", !monotone.is_empty()),
+        ("gap", gap.is_some()),
+        ("free text", !text.is_empty()),
     ];
     let found = all.into_iter().find(|(_, is_set)| *is_set);
     found.map_or(Ok(()), |(name, _)| Err(invalid(format!("a forecast has no {name}: remove that option"))))

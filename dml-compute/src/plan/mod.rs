@@ -6,6 +6,7 @@ mod boosting_params;
 mod budget;
 mod deviance;
 mod error;
+mod fifth_options;
 mod fit_options;
 mod forecast;
 mod leaderboard;

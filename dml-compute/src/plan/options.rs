@@ -124,6 +124,9 @@ impl RecipeRequest<'_> {
             effort,
             weight,
             time,
+            gap,
+            timezone,
+            text,
             fold_column,
             threshold,
             positive,
@@ -154,6 +157,9 @@ impl RecipeRequest<'_> {
         recipe.race = recipe.race.filter(|_| can_race);
         recipe.weight = weight.or(recipe.weight);
         recipe.time = time.or(recipe.time);
+        recipe.gap = gap.or(recipe.gap);
+        recipe.timezone = timezone.or(recipe.timezone);
+        recipe.text.extend(text);
         recipe.fold_column = fold_column.or(recipe.fold_column);
         recipe.threshold = threshold.or(recipe.threshold);
         recipe.monotone.extend(monotone);

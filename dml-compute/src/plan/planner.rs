@@ -9,6 +9,7 @@ use super::{
     FitOptions, NewValidation, PlanError,
     boosting_params::{check_boosting_recipe, check_weighted_classes},
     deviance::check_objective,
+    fifth_options::check_fifth_options,
     leaderboard::default_metric,
     monotone::check_constraints,
     options::{check_recipe, check_supports_weights},
@@ -56,30 +57,35 @@ impl Planner<'_> {
         if let Some(option) =
             fourth_option.filter(|_| !recipe.is_some_and(|recipe| recipe.rules().has_fourth_options))
         {
-            let detail = format!("{option} needs recipe 4: remove it, or set recipe to 4");
+            let first = FitOptions::first_recipe_of(option);
+            let detail = format!("{option} needs recipe {first}: remove it, or set recipe to {first}");
             return Err(PlanError::new(ErrorCode::BadRecipe, detail));
         }
         if self.options.validate_on.is_some() {
             let detail = "validate_on names a table of a cluster: pass the table to Trainer::train_and_validate instead";
             return Err(PlanError::new(ErrorCode::BadFolds, detail));
         }
+        let group = self.options.group.as_deref();
+        let is_text_group = recipe.zip(group).is_some_and(|(recipe, group)| recipe.text.contains(group));
         let mut problem = check_learning_problem(
             dataset,
             self.dataset_id,
             self.task,
             self.target,
             self.options.features.as_deref(),
-            self.options.group.as_deref(),
+            group,
+            is_text_group,
         )?;
-        let recipe = recipe.map(|recipe| check_recipe(recipe, dataset, &problem)).transpose()?;
+        let mut recipe = recipe.map(|recipe| check_recipe(recipe, dataset, &problem)).transpose()?;
         for role in recipe.iter().flat_map(|recipe| recipe.weight.iter().chain(&recipe.fold_column)) {
             problem.features.retain(|feature| feature != role);
             if problem.features.is_empty() {
                 return Err(ProblemError::NoFeatures { target: problem.target }.into());
             }
         }
-        if let Some(recipe) = &recipe {
+        if let Some(recipe) = &mut recipe {
             check_constraints(recipe, dataset, &problem)?;
+            check_fifth_options(recipe, dataset, &problem)?;
         }
         let rows = max_folds(dataset, &problem);
         let folds = match &recipe {
@@ -268,6 +274,7 @@ fn check_learning_problem(
     target: &str,
     features: Option<&[String]>,
     group: Option<&str>,
+    is_text_group: bool,
 ) -> Result<LearningProblem, PlanError> {
     if group == Some(target) {
         let detail = format!(
@@ -277,7 +284,7 @@ fn check_learning_problem(
         return Err(PlanError::new(ErrorCode::GroupIsTarget, detail).in_column(target));
     }
     let problem = check_problem(dataset, task, target, features).and_then(|problem| match group {
-        Some(group) => with_group_column(problem, dataset, group, features.is_some()),
+        Some(group) => with_group_column(problem, dataset, group, features.is_some() || is_text_group),
         None => Ok(problem),
     });
     Ok(LearningProblem { dataset: id, ..problem? })

@@ -1,6 +1,6 @@
 //! The request for a study.
 
-use dml_core::{Effort, Strategy, Task};
+use dml_core::{Effort, Gap, Strategy, Task};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::{FitOptions, NewRequirements, NewSpace, NewValidation, request_body::object_or_array};
@@ -49,6 +49,34 @@ impl StudyRequest {
     /// ID or a name.
     pub fn new(dataset: impl Into<String>, target: impl Into<String>) -> Self {
         NewStudy::new(dataset, target).into()
+    }
+
+    /// Sets the column that [orders the rows in time](FitOptions::time).
+    #[must_use]
+    pub fn time(mut self, column: impl Into<String>) -> Self {
+        self.options.time = Some(column.into());
+        self
+    }
+
+    /// Sets the [time until a row's label is known](FitOptions::gap), which needs a time column.
+    #[must_use]
+    pub fn gap(mut self, gap: Gap) -> Self {
+        self.options.gap = Some(gap);
+        self
+    }
+
+    /// Sets the [time zone](FitOptions::timezone) of calendar parts, such as `Europe/Oslo`.
+    #[must_use]
+    pub fn timezone(mut self, zone: impl Into<String>) -> Self {
+        self.options.timezone = Some(zone.into());
+        self
+    }
+
+    /// Declares a feature as [free text](FitOptions::text).
+    #[must_use]
+    pub fn text(mut self, column: impl Into<String>) -> Self {
+        self.options.text.insert(column.into());
+        self
     }
 }
 

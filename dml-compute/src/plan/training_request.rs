@@ -1,7 +1,7 @@
 //! The request for a training.
 
 use dml_core::{
-    Effort, ForecastOptions, Method, Metric, Monotone, Params, Task, Validation, Value,
+    Effort, ForecastOptions, Gap, Method, Metric, Monotone, Params, Task, Validation, Value,
     capabilities::ModelKind,
     recipe::{Frequency, Gaps},
 };
@@ -155,6 +155,27 @@ impl TrainingRequest {
         self
     }
 
+    /// Sets the [time until a row's label is known](FitOptions::gap), which needs a time column.
+    #[must_use]
+    pub fn gap(mut self, gap: Gap) -> Self {
+        self.options.gap = Some(gap);
+        self
+    }
+
+    /// Sets the [time zone](FitOptions::timezone) of calendar parts, such as `Europe/Oslo`.
+    #[must_use]
+    pub fn timezone(mut self, zone: impl Into<String>) -> Self {
+        self.options.timezone = Some(zone.into());
+        self
+    }
+
+    /// Declares a feature as [free text](FitOptions::text).
+    #[must_use]
+    pub fn text(mut self, column: impl Into<String>) -> Self {
+        self.options.text.insert(column.into());
+        self
+    }
+
     /// Trains a [forecaster](crate::forecast), which also needs [`Self::time`].
     #[must_use]
     pub fn forecast(mut self, options: ForecastOptions) -> Self {
@@ -221,15 +242,15 @@ crate::with_recipe_fields! {
         frequency: Option<Frequency>,
         season: Option<u32>,
         gaps: Option<Gaps>,
-        timezone: Option<String>,
     }
 }
 
-/// Returns the options of a forecast from the fields of the same names, if one of them is set.
+/// Returns the options of a forecast from the fields of the same names, if one of them is set. The time zone alone
+/// makes no forecast, but moves there from `$fit_options`.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! forecast_options {
-    ($fields:expr) => {{
+    ($fields:expr, $fit_options:expr) => {{
         let mut options = dml_core::ForecastOptions::from_fields(dml_core::recipe::ForecastFields {
             horizon: 0,
             series: $fields.series.clone().unwrap_or_default(),
@@ -237,10 +258,11 @@ macro_rules! forecast_options {
             frequency: $fields.frequency,
             season: $fields.season,
             gaps: $fields.gaps,
-            timezone: $fields.timezone.clone(),
+            timezone: None,
         });
         let is_set = $fields.horizon.is_some() || options != dml_core::ForecastOptions::default();
         options.horizon = $fields.horizon.unwrap_or(0);
+        options.timezone = $fit_options.timezone.take_if(|_| is_set);
         is_set.then_some(options)
     }};
 }
@@ -248,8 +270,8 @@ macro_rules! forecast_options {
 impl<'de> Deserialize<'de> for TrainingRequest {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         object_or_array::<NewTraining, _, _, _>(deserializer, "NewTraining", |fields: TrainingFields| {
-            let options = fields.fit_options();
-            let forecast = forecast_options!(fields);
+            let mut options = fields.fit_options();
+            let forecast = forecast_options!(fields, options);
             let TrainingFields { effort, budget, features, requires, .. } = fields;
             let TrainingFields { dataset, target, models, ensemble, name, time_limit, .. } = fields;
             let options =

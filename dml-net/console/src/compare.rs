@@ -101,7 +101,7 @@ fn distinguish_names(trainings: &mut [TrainingDetails]) {
 /// Returns the settings that determine the held-out rows.
 fn split_key(training: &TrainingDetails) -> impl PartialEq + use<> {
     let columns = [&training.group, &training.time, &training.fold_column].map(Option::clone);
-    (training.dataset, training.validation, training.seed, columns)
+    (training.dataset, training.validation, training.seed, training.gap, columns)
 }
 
 /// Renders a table for each algorithm that has several models. Different algorithms have no hyperparameters in common.

@@ -35,6 +35,9 @@ pub(super) fn level_of(kind: &str, arguments: &Value) -> Option<FeatureLevel> {
     // A step's worker sends the request, so it must know the options. Every worker with workflows knows those of recipe 3.
     if [Train::NAME, Tune::NAME].contains(&kind) {
         let options = arguments.as_object().into_iter().flat_map(|fields| fields.keys());
+        // The time zone of a forecast is older than that of other models.
+        let may_forecast = ["horizon", "like"].into_iter().any(|name| arguments.get(name).is_some());
+        let options = options.filter(|name| !may_forecast || name.as_str() != "timezone");
         let mut recipe = Recipe::default();
         recipe.version = options.map(|name| FitOptions::first_recipe_of(name)).max().unwrap_or(1);
         if recipe.version > 3 {
@@ -79,4 +82,20 @@ pub(super) fn built_in() -> &'static StepKinds {
         ])
     });
     &KINDS
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_time_zone_needs_recipe_5_except_in_a_forecast() {
+        let level = |arguments: Value| level_of(Train::NAME, &arguments);
+        for option in ["gap", "timezone", "text"] {
+            assert_eq!(level(json!({option: "x"})), Some(Feature::Recipe5.level()), "{option}");
+        }
+        assert_eq!(level(json!({"horizon": 3, "timezone": "UTC"})), level(json!({"horizon": 3})));
+    }
 }

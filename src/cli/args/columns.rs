@@ -1,4 +1,4 @@
-//! Options that select the feature columns, the group column and the weight column.
+//! Options that select the feature columns, and give columns a role.
 
 use dml_compute::table::{DATE_INDEX, find_columns};
 use dml_net::view::DatasetView;
@@ -20,7 +20,7 @@ pub(crate) struct ColumnArgs {
     /// Keep rows with the same value in this column on one side of the train/test split
     ///
     /// Use this for related rows, such as those that share a patient ID. The column is not used as a feature
-    /// unless --features lists it.
+    /// unless --features or --text lists it.
     #[arg(long, value_name = "COLUMN", help_heading = COLUMNS)]
     pub(crate) group: Option<String>,
     /// Weight each row by this column, in training and in the metrics
@@ -28,6 +28,15 @@ pub(crate) struct ColumnArgs {
     /// Weights are numbers of 0 or more, and a row of weight 2 counts as two rows. The column is not a feature.
     #[arg(long, value_name = "COLUMN", help_heading = COLUMNS)]
     pub(crate) weight: Option<String>,
+    /// Use the words of this column, however often its texts repeat (repeatable)
+    #[arg(long, value_name = "COLUMN", help_heading = COLUMNS)]
+    pub(crate) text: Vec<String>,
+    /// Take hours and weekdays in this time zone, such as Europe/Oslo [default: the zone that the file names]
+    ///
+    /// It applies to all datetime features, and the model keeps it. Times without an offset count as UTC, so do not use
+    /// it for times that are already local.
+    #[arg(long, value_name = "ZONE", help_heading = COLUMNS)]
+    pub(crate) timezone: Option<String>,
 }
 
 impl ColumnArgs {
@@ -47,7 +56,9 @@ impl ColumnArgs {
             return Ok((!self.features.is_empty()).then(|| split_names(&self.features, &all)));
         }
         let position = |name: &str| find_columns(&[name.into()], &all).ok().map(|found| found[0]);
-        let special = [Some(target), self.group.as_deref(), self.weight.as_deref(), Some(DATE_INDEX)];
+        let is_text = |name: &str| self.text.iter().any(|text| position(text) == position(name));
+        let group = self.group.as_deref().filter(|name| !is_text(name));
+        let special = [Some(target), group, self.weight.as_deref(), Some(DATE_INDEX)];
         let mut excluded: Vec<usize> = special.into_iter().flatten().filter_map(position).collect();
         for name in split_names(&self.without, &all) {
             excluded.push(position(&name).ok_or_else(|| {
@@ -116,6 +127,8 @@ mod tests {
         assert_eq!(features(&["--without", "id"]).unwrap().unwrap(), ["Income, total", "age"]);
         assert_eq!(features(&["--without", "Income, total", "--group", "id"]).unwrap().unwrap(), ["age"]);
         assert_eq!(features(&["--without", "id", "--weight", "age"]).unwrap().unwrap(), ["Income, total"]);
+        let text_group = ["--without", "Income, total", "--group", "id", "--text", "ID"];
+        assert_eq!(features(&text_group).unwrap().unwrap(), ["id", "age"]);
         let error = features(&["--without", "ages"]).unwrap_err();
         assert!(error.message().contains("cannot exclude unknown column 'ages'"), "{}", error.message());
     }

@@ -2,7 +2,7 @@
 
 use clap::ValueEnum;
 use dml_compute::plan::FitFields;
-use dml_core::{Monotone, Task, Threshold};
+use dml_core::{Gap, Monotone, Task, Threshold};
 use dml_net::{
     protocol::format::{parse_constraint, parse_threshold},
     view::{DatasetDetails, FitOptions, NewValidation, ReadOptions},
@@ -72,6 +72,12 @@ pub(crate) struct FitArgs {
     /// that follows its training rows. With --group, the validation rows also belong to other groups.
     #[arg(long, value_name = "COLUMN", help_heading = EVALUATION)]
     time: Option<String>,
+    /// Do not train on the rows of this much time before each validation period
+    ///
+    /// Use this with --time if a label is known only later, such as the spending in the next eight weeks. N is a duration
+    /// such as 56d, 8w or 12h, or a number for a numeric column.
+    #[arg(long, value_name = "N", help_heading = EVALUATION)]
+    gap: Option<Gap>,
     /// Cross-validate on your own folds: each value of this column is one fold
     ///
     /// A row without a value is always a training row, so a single value marks a holdout. The column may have up to 64
@@ -140,6 +146,9 @@ impl FitArgs {
             requires: self.requires.requirements(),
             weight: self.columns.weight.clone(),
             time: self.time.clone(),
+            gap: self.gap,
+            timezone: self.columns.timezone.clone(),
+            text: self.columns.text.iter().cloned().collect(),
             fold_column: self.fold_column.clone(),
             validate_on: self.validate_on.clone(),
             threshold: self.threshold.clone(),

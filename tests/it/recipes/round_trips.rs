@@ -20,6 +20,7 @@ async fn to_request_recreates_a_training_on_another_cluster() {
         json!({"effort": "best", "weight": "amount", "threshold": "f1"}),
         json!({"models": models(&["logistic"]), "time": "day", "threshold": 0.25, "positive": "repaid"}),
         json!({"target": "rate", "positive": "2"}),
+        json!({"time": "day", "gap": "2w", "text": ["region"]}),
         json!({"target": "risk", "group": "amount", "models": [{"kind": "gradient_boosting", "params": {"objective": "l1"}}]}),
         json!({"ensemble": {"method": "stacking"}}),
         json!({"recipe": 1}),

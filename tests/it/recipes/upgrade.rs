@@ -69,7 +69,11 @@ async fn a_db_node_of_level_4_forces_recipe_4_with_all_its_options() {
             assert_eq!(created["recipe"], 4);
             assert!(note_codes(&created).contains(&"recipe-4-fallback"), "{created}");
         }
-        assert_eq!(post(&api, resources, json!({"recipe": 5})).await.1["code"], "upgrade-incomplete");
+        for request in
+            [json!({"recipe": 5}), json!({"time": "day", "gap": "7d"}), json!({"text": ["region"]})]
+        {
+            assert_eq!(post(&api, resources, request).await.1["code"], "upgrade-incomplete");
+        }
     }
 }
 

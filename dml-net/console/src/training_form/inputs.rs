@@ -171,6 +171,10 @@ impl TrainingForm<'_> {
                 div.fields {
                     (field("Time column", "--time", choice("time", |column| matches!(column.summary, Summary::Numeric { .. })),
                         "Evaluates on rows that are later than the training rows. Use it if the model will predict the future."))
+                    (field("Gap", "--gap", self.text("gap", "None"),
+                        "The time until a label is known, such as 56d. The rows of that time before each validation period are not trained on."))
+                    (field("Time zone", "--timezone", self.text("timezone", "From the file"),
+                        "The zone of hours and weekdays, such as Europe/Oslo. Times without an offset count as UTC."))
                     (field("Group column", "--group", choice("group", |_| true),
                         "Keeps rows with the same value (such as a patient ID) on one side of the train/test split."))
                     (field("Weight column", "--weight", choice("weight", |column| column.r#type.is_numeric()),
@@ -179,6 +183,8 @@ impl TrainingForm<'_> {
                         "Each value is one validation fold. A row without a value is always a training row."))
                     (field("Validation table", "--validate-on", self.text("validate_on", "Dataset name"),
                         "Validates on the rows of this dataset or file:NAME, which needs the same columns."))
+                    (field("Free text columns", "--text", self.textarea("text", "Automatic"),
+                        "One name per line. Models use their words, however often the texts repeat."))
                     (field("Monotone constraints", "--monotone", self.textarea("monotone", "None"),
                         "One per line: COLUMN=up if the prediction must never fall as the column rises, or COLUMN=down."))
                 }

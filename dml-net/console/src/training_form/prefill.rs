@@ -29,6 +29,7 @@ pub(super) fn fields(request: &TrainingRequest, columns: &[&str]) -> Result<Vec<
             "models" => {
                 fields.push(("models", Vec::from_iter(request.models.iter().map(model_line)).join("\n")))
             }
+            "text" => fields.push(("text", Vec::from_iter(request.options.text.iter().cloned()).join("\n"))),
             "features" => {}
             "name" if !names::is_own(&plain_value(value)) => {}
             other => fields.push((other, plain_value(value))),

@@ -117,6 +117,9 @@ impl<'a> FormFields<'a> {
             budget,
             weight: self.column("weight"),
             time: self.column("time"),
+            gap: self.read("gap", "a duration such as 56d, or a number that is not negative")?,
+            timezone: self.get("timezone").map(Into::into),
+            text: self.lines("text").map(Into::into).collect(),
             fold_column: self.column("fold_column"),
             validate_on: self.get("validate_on").map(Into::into),
             threshold: self.get("threshold").map(threshold).transpose()?,
@@ -326,6 +329,9 @@ mod tests {
             ("feature", "day"),
             ("feature", "w"),
             ("time", "day"),
+            ("gap", "8w"),
+            ("timezone", "Europe/Oslo"),
+            ("text", "b\r\n a"),
             ("weight", "w"),
             ("threshold", "0.3"),
             ("positive", ""),
@@ -336,6 +342,9 @@ mod tests {
         expected.effort = Some(Effort::Best);
         expected.weight = Some("w".into());
         expected.time = Some("day".into());
+        expected.gap = "8w".parse().ok();
+        expected.timezone = Some("Europe/Oslo".into());
+        expected.text = [" a".to_string(), "b".to_string()].into();
         expected.threshold = Some(Threshold::Fixed(0.3));
         assert_eq!((request.models, request.options), (Vec::new(), expected));
     }

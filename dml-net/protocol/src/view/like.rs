@@ -62,15 +62,13 @@ dml_compute::with_recipe_fields! {
         season: Option<u32>,
         /// The meaning of a time step without a row.
         gaps: Option<Gaps>,
-        /// The IANA time zone of a forecast.
-        timezone: Option<String>,
     }
 }
 
 impl From<TrainingOverrides> for TrainingRequest {
     fn from(fields: TrainingOverrides) -> Self {
-        let options = fields.fit_options();
-        let forecast = dml_compute::forecast_options!(fields);
+        let mut options = fields.fit_options();
+        let forecast = dml_compute::forecast_options!(fields, options);
         let mut request = Self::new(fields.dataset.unwrap_or_default(), fields.target.unwrap_or_default());
         request.models = fields.models;
         request.ensemble = fields.ensemble;

@@ -1,9 +1,12 @@
 //! Request and response types for studies.
 
-use std::{collections::BTreeMap, ops::Deref};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Deref,
+};
 
 use dml_compute::search::Trial;
-use dml_core::{Digest, Monotone, Strategy, Task, Threshold, training::State};
+use dml_core::{Digest, Gap, Monotone, Strategy, Task, Threshold, training::State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -119,6 +122,15 @@ pub struct StudyDetails {
     /// The column that orders the rows in time.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub time: Option<String>,
+    /// The time before each validation period whose rows are not trained on.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub gap: Option<Gap>,
+    /// The time zone of calendar parts, if the request states one.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub timezone: Option<String>,
+    /// The features that are declared as free text.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty", default)]
+    pub text: BTreeSet<String>,
     /// The column whose values are the validation folds. With a validation table, it is `__validation__`.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub fold_column: Option<String>,

@@ -1,9 +1,14 @@
 //! Request and response types for trainings.
 
-use std::{collections::BTreeMap, ops::Deref};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Deref,
+};
 
 use dml_compute::metrics::Report;
-use dml_core::{Digest, Effort, Monotone, Params, Task, Threshold, capabilities::ModelKind, training::State};
+use dml_core::{
+    Digest, Effort, Gap, Monotone, Params, Task, Threshold, capabilities::ModelKind, training::State,
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -156,6 +161,15 @@ pub struct TrainingDetails {
     /// The column that orders the rows in time.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub time: Option<String>,
+    /// The time before each validation period whose rows are not trained on.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub gap: Option<Gap>,
+    /// The time zone of calendar parts, if the request states one.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub timezone: Option<String>,
+    /// The features that are declared as free text.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty", default)]
+    pub text: BTreeSet<String>,
     /// The column whose values are the validation folds. With a validation table, it is `__validation__`.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub fold_column: Option<String>,

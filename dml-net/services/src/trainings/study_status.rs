@@ -191,8 +191,19 @@ impl LongRunning for StudySnapshot {
         notes.extend(unshared_constraint_note(&fixed, &fixed));
         let notes = warnings_first(notes);
         let version = recipe.as_ref().map_or(1, |recipe| recipe.version);
-        let Recipe { weight, time, fold_column, positive, threshold, monotone, is_nested, .. } =
-            recipe.unwrap_or_default();
+        let Recipe {
+            weight,
+            time,
+            gap,
+            timezone,
+            text,
+            fold_column,
+            positive,
+            threshold,
+            monotone,
+            is_nested,
+            ..
+        } = recipe.unwrap_or_default();
         let test_score = match training.filter(|training| is_nested && training.state() == State::Succeeded) {
             Some(training) => {
                 let leaderboard = training.leaderboard(cx).await?;
@@ -207,6 +218,9 @@ impl LongRunning for StudySnapshot {
             recipe: version,
             weight,
             time,
+            gap,
+            timezone,
+            text,
             fold_column,
             positive,
             threshold,

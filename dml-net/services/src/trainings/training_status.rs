@@ -295,14 +295,28 @@ impl LongRunning for TrainingSnapshot {
         let column_notes =
             column_notes(&cx.worker, &cx.reports, spec, recipe.as_ref(), survey, Some(leaderboard)).await?;
         let version = recipe.as_ref().map_or(1, |recipe| recipe.version);
-        let Recipe { effort, weight, time, fold_column, positive, threshold, monotone, .. } =
-            recipe.unwrap_or_default();
+        let Recipe {
+            effort,
+            weight,
+            time,
+            gap,
+            timezone,
+            text,
+            fold_column,
+            positive,
+            threshold,
+            monotone,
+            ..
+        } = recipe.unwrap_or_default();
         let mut details = literal!(TrainingDetails {
             training: self.training_view(cx, leaderboard).await?,
             recipe: version,
             effort,
             weight,
             time,
+            gap,
+            timezone,
+            text,
             fold_column,
             positive,
             threshold,

@@ -67,8 +67,6 @@ dml_compute::with_recipe_fields! {
         season: Option<u32>,
         /// The meaning of a time step without a row. Defaults to `missing`.
         gaps: Option<dml_core::recipe::Gaps>,
-        /// The time zone whose days and hours a forecast follows, such as `Europe/Oslo`.
-        timezone: Option<String>,
     } .. {
         /// The random seed. Defaults to 0.
         seed: Option<u64>,
@@ -166,7 +164,7 @@ impl Step for Train {
             return Err(StepError::permanent(MISSING_TARGET));
         }
         let mut options = arguments.fit_options();
-        let forecast = dml_compute::forecast_options!(arguments);
+        let forecast = dml_compute::forecast_options!(arguments, options);
         let mut data = match (&arguments.like, arguments.features) {
             // The cluster reads a versioned file as the model does.
             (Some(_), None) => TrainingData { dataset: arguments.dataset, columns: None, feature_set: None },

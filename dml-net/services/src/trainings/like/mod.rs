@@ -66,6 +66,10 @@ fn merge(mut own: TrainingRequest, given: &TrainingRequest, notes: &mut Vec<Note
         (Some(given), Some(own)) => Some(merge_forecast(given, own)),
         (given, own) => given.or(own),
     };
+    // A time zone without other options of a forecast arrives as that of a training.
+    if let Some(forecast) = &mut request.forecast {
+        forecast.timezone = request.options.timezone.take().or(forecast.timezone.take());
+    }
     if request.target.is_empty() {
         request.target = own.target;
     }
@@ -104,6 +108,9 @@ fn remove_contradictions(own: &mut TrainingRequest, given: &TrainingRequest) {
         options.time = None;
         options.validation = None;
     }
+    if options.time.is_none() && given.options.time.is_none() {
+        options.gap = None;
+    }
     if has_own_folds
         || given.options.validation.is_some()
         || given.options.time.is_some()
@@ -133,6 +140,9 @@ fn merge_options(given: FitOptions, own: FitOptions) -> FitOptions {
         budget: given.budget.or(own.budget),
         weight: given.weight.or(own.weight),
         time: given.time.or(own.time),
+        gap: given.gap.or(own.gap),
+        timezone: given.timezone.or(own.timezone),
+        text: own.text.into_iter().chain(given.text).collect(),
         fold_column: given.fold_column.or(own.fold_column),
         threshold: given.threshold.or(own.threshold),
         positive: given.positive.or(own.positive),
@@ -188,6 +198,8 @@ mod tests {
         for (own, given) in [
             (json!({"seed": 1}), json!({"seed": 2})),
             (json!({"group": "g"}), json!({"time": "t"})),
+            (json!({"time": "t", "gap": "7d"}), json!({"group": "g"})),
+            (json!({"time": "t", "gap": "7d"}), json!({"validate_on": "v"})),
             (json!({"time": "t", "validation": {"folds": 3}, "recipe": 3}), json!({"fold_column": "f"})),
             (json!({"fold_column": "f"}), json!({"validate_on": "v"})),
             (json!({"fold_column": "f"}), json!({"validation": {"folds": 3}})),
@@ -206,6 +218,20 @@ mod tests {
         let (request, codes) = merged(json!({"ensemble": voting}), given.clone());
         assert_eq!(request, given);
         assert_eq!(codes, ["like-option-dropped"]);
+    }
+
+    #[test]
+    fn the_gap_the_time_zone_and_the_texts_are_kept() {
+        let own = json!({"time": "t", "gap": "7d", "timezone": "Asia/Tokyo", "text": ["a"]});
+        let expected = json!({"time": "u", "gap": "7d", "timezone": "Asia/Tokyo", "text": ["a", "b"]});
+        assert_eq!(merged(own, json!({"time": "u", "text": ["b"]})).0, expected);
+    }
+
+    #[test]
+    fn a_time_zone_alone_replaces_that_of_a_forecast() {
+        let own = json!({"horizon": 3, "timezone": "Asia/Tokyo", "recipe": 4});
+        let expected = json!({"horizon": 3, "timezone": "Europe/Oslo", "recipe": 4});
+        assert_eq!(merged(own, json!({"timezone": "Europe/Oslo"})).0, expected);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use dml_compute::{
     model::FEATURE_SET_MARKER,
     table::{DATE_INDEX, InputFormats, match_names},
 };
-use dml_core::{Column, ColumnType, Dataset, ErrorCode, Note, Summary};
+use dml_core::{Column, ColumnType, Dataset, ErrorCode, Gap, Note, Summary};
 use dml_net_protocol::{
     format::abbreviate,
     problem::Problem,
@@ -78,6 +78,7 @@ pub(super) async fn adapt(
         }
         None => select_derived_features(champion, request, &dataset, notes),
     }
+    drop_inapplicable(given, &mut request.options, &dataset, notes);
     if given.positive.is_none() {
         match_positive(request, &dataset, notes)?;
     }
@@ -150,6 +151,34 @@ fn drop_absent_roles(given: &FitOptions, options: &mut FitOptions, dataset: &Dat
     }
 }
 
+/// Drops the champion's gap, time zone and declared texts if the columns that they concern are gone or have another type.
+fn drop_inapplicable(given: &FitOptions, options: &mut FitOptions, dataset: &Dataset, notes: &mut Vec<Note>) {
+    let time = options.time.as_ref().and_then(|name| dataset.column(name));
+    let is_unsuitable = |gap: &mut Gap| time.and_then(|time| gap.length(time.r#type)).is_none();
+    // The loss of the time column has its own warning.
+    if given.gap.is_none()
+        && let Some(gap) = options.gap.take_if(is_unsuitable)
+        && let Some(time) = time
+    {
+        let message = format!(
+            "the champion's gap of {gap} does not suit this column's type, so scores may be optimistic; set the gap again"
+        );
+        notes.push(Note::warning("like-option-dropped", message).in_column(&time.name));
+    }
+
+    let listed = options.features.as_ref();
+    let has_type = |name: &str, r#type: ColumnType| {
+        dataset.column(name).is_some_and(|column| column.r#type == r#type)
+            && listed.is_none_or(|features| features.iter().any(|feature| feature == name))
+    };
+    if given.timezone.is_none() && !names(&dataset.columns).any(|name| has_type(name, ColumnType::DateTime)) {
+        options.timezone = None;
+    }
+    let mut stated = given.clone();
+    stated.match_columns(&mut String::new(), &dataset.columns);
+    options.text.retain(|name| stated.text.contains(name) || has_type(name, ColumnType::Text));
+}
+
 /// Returns the champion's inputs as the table spells them, unless the table has them in that order. Clients may send them by
 /// position, including those that the champion ignores and a log therefore lacks.
 fn rearranged_inputs(champion: &Champion, dataset: &Dataset) -> Option<Vec<(String, ColumnType)>> {
@@ -181,8 +210,9 @@ fn keep_features(
     let own = Vec::from_iter(model.features.iter().filter(|(name, _)| !name.starts_with(FEATURE_SET_MARKER)));
     let wanted = Vec::from_iter(own.iter().map(|(name, _)| name.as_str()));
     let positions = match_names(&wanted, &Vec::from_iter(names(&dataset.columns)));
-    // A column that is given as the group is no feature by default.
-    let group = request.options.group.as_ref().filter(|_| given.group.is_some());
+    // A column that is given as the group is no feature by default, unless it is free text.
+    let options = &request.options;
+    let group = options.group.as_ref().filter(|name| given.group.is_some() && !options.text.contains(*name));
     let mut features = Vec::new();
     let mut missing = Vec::new();
     for ((name, r#type), position) in own.into_iter().zip(positions) {

@@ -1,0 +1,91 @@
+//! Validates the options that recipe 5 adds: the gap, the time zone and the declared texts.
+
+use dml_core::{Column, ColumnType, Dataset, ErrorCode, Gap, Recipe, Summary, job::LearningProblem};
+use jiff::tz::TimeZoneDatabase;
+
+use super::PlanError;
+use crate::engine::missing_column_hint;
+
+/// Checks the options of a recipe whose time column is valid, and gives the time zone its canonical spelling.
+pub(super) fn check_fifth_options(
+    recipe: &mut Recipe,
+    dataset: &Dataset,
+    problem: &LearningProblem,
+) -> Result<(), PlanError> {
+    let options = [
+        ("gap", recipe.gap.is_some()),
+        ("timezone", recipe.timezone.is_some()),
+        ("text", !recipe.text.is_empty()),
+    ];
+    if let Some((option, _)) = options.into_iter().find(|(_, is_set)| *is_set)
+        && !recipe.rules().has_fifth_options
+    {
+        let detail = format!("{option} needs recipe 5: remove it, or set recipe to 5");
+        return Err(PlanError::new(ErrorCode::BadRecipe, detail));
+    }
+    if let Some(gap) = recipe.gap {
+        check_gap(gap, recipe.time.as_ref().and_then(|time| dataset.column(time)))?;
+    }
+    if let Some(zone) = &mut recipe.timezone {
+        *zone = check_timezone(zone, dataset, problem)?;
+    }
+    recipe.text.iter().try_for_each(|name| check_text(name, dataset, problem))
+}
+
+fn check_gap(gap: Gap, time: Option<&Column>) -> Result<(), PlanError> {
+    let Some(time) = time else {
+        let detail = "a gap needs a time column: set the time option, or remove the gap";
+        return Err(PlanError::new(ErrorCode::BadTime, detail));
+    };
+    let range = match time.summary {
+        Summary::Numeric { min, max, .. } => max - min,
+        Summary::Categories { .. } | Summary::Blank => 0.0,
+    };
+    let defect = match gap.length(time.r#type) {
+        None if time.r#type == ColumnType::DateTime => {
+            "which has datetimes: add a unit, as in 56d or 12h".to_string()
+        }
+        None => "which has numbers: use a number without a unit".to_string(),
+        Some(length) if length < range / 2.0 => return Ok(()),
+        Some(_) => {
+            let span = Gap::of_length(range, time.r#type).map(|span| format!(" of {span}"));
+            format!(
+                "because it must be shorter than half its range{}: use a shorter gap",
+                span.unwrap_or_default()
+            )
+        }
+    };
+    let detail = format!("the gap {gap} does not suit the time column '{}', {defect}", time.name);
+    Err(PlanError::new(ErrorCode::BadTime, detail).in_column(&time.name))
+}
+
+/// Returns the zone's name as the time zone database spells it.
+fn check_timezone(name: &str, dataset: &Dataset, problem: &LearningProblem) -> Result<String, PlanError> {
+    let Ok(zone) = TimeZoneDatabase::bundled().get(name) else {
+        let detail = format!("the time zone '{name}' is unknown: use a name such as Europe/Oslo");
+        return Err(PlanError::new(ErrorCode::BadTime, detail));
+    };
+    let mut datetimes = dataset.columns.iter().filter(|column| column.r#type == ColumnType::DateTime);
+    if !datetimes.any(|column| problem.features.contains(&column.name)) {
+        let detail = "a time zone applies only to times of day, and no feature has any: remove it";
+        return Err(PlanError::new(ErrorCode::BadTime, detail));
+    }
+    Ok(zone.iana_name().unwrap_or(name).into())
+}
+
+fn check_text(name: &str, dataset: &Dataset, problem: &LearningProblem) -> Result<(), PlanError> {
+    let defect = match dataset.column(name) {
+        None => format!("was not found; {}", missing_column_hint(dataset, name)),
+        Some(column) if !problem.features.contains(&column.name) => {
+            "is not a feature: make it one, or remove it from the text option".into()
+        }
+        Some(column) if column.r#type != ColumnType::Text => {
+            format!(
+                "has the type {}: read it as text, or remove it from the text option",
+                column.r#type.name()
+            )
+        }
+        Some(_) => return Ok(()),
+    };
+    Err(PlanError::new(ErrorCode::BadRecipe, format!("the text column '{name}' {defect}")).in_column(name))
+}
