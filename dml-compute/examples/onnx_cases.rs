@@ -95,6 +95,7 @@ fn main() -> ExampleResult<()> {
     }
     write_generated_features(&engine, &out)?;
     write_codes(&engine, &out)?;
+    write_local_times(&engine, &out)?;
     write_text_models(&engine, &out)?;
     let kinds = engine.registry().algorithms();
     let missed =
@@ -371,6 +372,25 @@ impl<'a> Fixture<'a> {
         fs::write(directory.join("expected.csv"), csv(&model.predict(registry, &inputs)?))?;
         Ok(())
     }
+}
+
+/// Writes models whose calendar parts are those of a zone with daylight saving, and of one with a single offset.
+fn write_local_times(engine: &Engine, out: &Path) -> ExampleResult<()> {
+    let mut csv = String::from("at,y\n");
+    // Daylight saving in New York ends on November 5, at 6:00 in UTC.
+    for hour in 0..720 {
+        csv += &format!("2023-11-{:02}T{:02}:00:00,{}.5\n", 1 + hour / 24, hour % 24, hour % 24);
+    }
+    for (name, zone) in [("new-york", "America/New_York"), ("fixed", "Etc/GMT-3")] {
+        let mut recipe = Recipe::current(dml_core::Effort::Fast);
+        recipe.timezone = Some(zone.into());
+        let fixture = Fixture::new(engine, csv.as_bytes(), Task::Regression, "y", Some(recipe))?;
+        for kind in ["ridge", "gradient_boosting"] {
+            fixture
+                .write(&fixture.fit(kind, &Params::default())?, &out.join(format!("zone-{name}-{kind}")))?;
+        }
+    }
+    Ok(())
 }
 
 fn stage_work(

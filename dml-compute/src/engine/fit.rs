@@ -14,7 +14,7 @@ use crate::{
     learner::{Fit, Reduced},
     learners::text::{TEXT_MODEL, detach_ngrams},
     model::{Model, ceiling_for, floor_for},
-    preprocess::features::generated::CodeFallback,
+    preprocess::features::{generated::CodeFallback, zone_names},
     registry::AnyLearner,
 };
 
@@ -89,9 +89,11 @@ impl Engine {
         let rules = params.rules();
         let encoder = (encoding_name(encoding), rules.has_category_fallbacks, rules.orders_by_all_classes);
         let key = Digest::of_value(&(problem, split, prepared, encoder, bag, row_options));
+        let zones = zone_names(&recipe, &*inputs.dataset(problem.dataset)?);
+        let key = if zones.is_empty() { key } else { Digest::of_value(&(key, &zones)) };
         let prepared = self
             .cache
-            .get_or_prepare(key, || Preprocessing::new(&inputs.blob(*prepared)?, encoding, rules))?;
+            .get_or_prepare(key, || Preprocessing::new(&inputs.blob(*prepared)?, encoding, rules, &zones))?;
         let mut params = params.clone();
         params.unmark_trial();
         if let Some(window) = prepared.window {

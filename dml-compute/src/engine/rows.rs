@@ -33,7 +33,7 @@ use crate::{
     model::class_index,
     preprocess::{
         features::{
-            Derived, choose_fallbacks, fit_pipelines,
+            Derived, ZoneNames, choose_fallbacks, fit_pipelines,
             generated::{Generated, GeneratedColumns, GenerationOptions, generate},
             inner_fold,
         },
@@ -67,9 +67,17 @@ pub(super) struct Preprocessing {
 }
 
 impl Preprocessing {
-    pub(super) fn new(bytes: &[u8], encoding: Encoding, rules: RecipeRules) -> Result<Self, WorkError> {
+    pub(super) fn new(
+        bytes: &[u8],
+        encoding: Encoding,
+        rules: RecipeRules,
+        zones: &ZoneNames,
+    ) -> Result<Self, WorkError> {
         let Prepared { window, structure, plan, statistics, profile } = Prepared::from_bytes(bytes)?;
-        let (pipeline, out_of_fold) = fit_pipelines(&profile, &plan, &statistics, encoding, rules)?;
+        let (mut pipeline, mut out_of_fold) = fit_pipelines(&profile, &plan, &statistics, encoding, rules)?;
+        for each in out_of_fold.iter_mut().chain([&mut pipeline]) {
+            each.set_time_zones(zones, &profile);
+        }
         let fallbacks = match rules.has_category_fallbacks {
             true => choose_fallbacks(&pipeline, &profile, &plan, &statistics),
             false => Vec::new(),

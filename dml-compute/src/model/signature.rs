@@ -38,11 +38,15 @@ impl Model {
     pub(super) fn pipeline_signature(&self) -> InputSignature {
         let is_derived = self.features.iter().any(|(name, _)| name.starts_with(FEATURE_SET_MARKER));
         let formats = if is_derived { InputFormats::default() } else { self.formats() };
+        let recipe = Recipe::from_params(&self.params).unwrap_or_default();
+        let has_stated_zone = recipe.timezone.is_some()
+            || recipe.forecast.as_ref().is_some_and(|options| options.timezone.is_some());
         let features = self.pipeline.columns().iter().enumerate().map(|(at, feature)| {
             let mut column =
                 SignatureColumn::new(&feature.name, feature.r#type, feature.code.width() > 0, &formats);
             column.categories = self.pipeline.categories(at).to_vec();
             column.saturates = self.is_imported() && feature.r#type == ColumnType::Float;
+            column.has_stated_zone = has_stated_zone;
             column
         });
         let mut signature = InputSignature::trained(features.collect(), &formats);
@@ -60,8 +64,7 @@ impl Model {
         let mut target = outcome(&self.target, target_type);
         target.categories.clone_from(&self.classes);
         signature.outcomes.push(target);
-        let weight = Recipe::from_params(&self.params).and_then(|recipe| recipe.weight);
-        signature.outcomes.extend(weight.map(|name| outcome(&name, ColumnType::Integer)));
+        signature.outcomes.extend(recipe.weight.map(|name| outcome(&name, ColumnType::Integer)));
         ranges::estimate_from_moments(self, &mut signature.columns);
         signature
     }

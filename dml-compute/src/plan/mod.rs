@@ -26,6 +26,7 @@ mod study;
 mod study_request;
 mod threshold;
 mod time_limit;
+mod time_zone;
 mod training;
 mod training_request;
 

@@ -8,6 +8,7 @@ use super::{
     monotone::{reversed_constraint_note, undelivered_constraint_note},
     options::is_usable_date,
     threshold::threshold_notes,
+    time_zone::time_zone_notes,
 };
 use crate::{
     WorkError,
@@ -44,6 +45,7 @@ pub fn dataset_notes(dataset: &Dataset, spec: &TrainingSpec, recipe: Option<&Rec
     }
     notes.extend(recipe.and_then(|recipe| metric_note(spec, recipe)));
     notes.extend(recipe.and_then(|recipe| reversed_constraint_note(dataset, spec, recipe)));
+    notes.extend(recipe.into_iter().flat_map(|recipe| time_zone_notes(dataset, problem, recipe)));
     notes.extend(recipe.and_then(|recipe| resolution_note(dataset, spec, recipe)));
     if let Some(group) =
         problem.group.as_ref().filter(|_| recipe.is_some_and(|recipe| recipe.fold_column.is_some()))

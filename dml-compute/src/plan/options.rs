@@ -184,7 +184,10 @@ pub(super) fn used_formats(
     const MAX_BYTES: usize = 256 << 10;
     const BYTES_PER_COLUMN: usize = 128;
     let Some(json) = &recipe.formats else { return Ok(None) };
-    let formats = InputFormats::from_json(json).ok_or_else(|| reserved_name("dml.formats"))?;
+    let mut formats = InputFormats::from_json(json).ok_or_else(|| reserved_name("dml.formats"))?;
+    if !recipe.rules().has_local_calendar || recipe.forecast.is_some() {
+        formats = formats.without_time_zones();
+    }
     let is_derived = dataset.columns.iter().any(|column| column.name.starts_with(FEATURE_SET_MARKER));
     let used = problem.features.iter().chain([&problem.target]).chain(&recipe.weight);
     let used: BTreeSet<&str> = used.map(String::as_str).collect();

@@ -34,6 +34,7 @@ mod means;
 mod ngrams;
 mod sections;
 mod stored;
+mod time_zones;
 mod union;
 
 use std::borrow::Cow;
@@ -410,7 +411,11 @@ impl Pipeline {
         let code = &self.columns[feature].code;
         code.write(&self.indices[feature], values, rows, take(code.width()));
         for derived in &self.derived[feature] {
-            derived.write(values, rows, folds, take(derived.width()));
+            if let Derived::Calendar(calendar) = derived {
+                calendar.write(self.time_zone(feature), values, rows, take(derived.width()));
+            } else {
+                derived.write(values, rows, folds, take(derived.width()));
+            }
         }
         self.write_fallback(feature, values, rows, columns);
     }

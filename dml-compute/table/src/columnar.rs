@@ -92,6 +92,11 @@ pub(super) trait TypedTable: Iterator<Item = Result<RecordBatch, TableError>> {
     fn columns_in(&self, _zone: Zone) -> Vec<&str> {
         Vec::new()
     }
+
+    /// Returns the columns in a local zone, each with the name of that zone.
+    fn zone_names(&self) -> Vec<(&str, &str)> {
+        Vec::new()
+    }
 }
 
 impl<S: BatchSource> TypedTable for ColumnarTable<S> {
@@ -119,6 +124,11 @@ impl<S: BatchSource> TypedTable for ColumnarTable<S> {
     fn columns_in(&self, zone: Zone) -> Vec<&str> {
         let columns = self.plan.columns.iter().filter(|column| column.zone == Some(zone));
         columns.map(|column| column.name.as_str()).collect()
+    }
+
+    fn zone_names(&self) -> Vec<(&str, &str)> {
+        let columns = self.plan.columns.iter();
+        columns.filter_map(|column| Some((column.name.as_str(), column.zone_name.as_deref()?))).collect()
     }
 }
 

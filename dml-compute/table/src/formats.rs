@@ -14,6 +14,13 @@ use crate::{
     },
 };
 
+/// Starts the pattern of times in a named zone, which the name and `]` follow, as in RFC 9557. A release that knows no zones
+/// takes it for a pattern with UTC offsets, and reads the same instants.
+const ZONED_PATTERN: &str = "%Y-%m-%dT%H:%M:%S%.f%:z[!";
+
+/// Maximum length of the name of a time zone.
+const MAX_ZONE_BYTES: usize = 64;
+
 /// The number formats, date formats and missing-value markers of a file. Empty if all its values are canonical.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -89,7 +96,19 @@ impl InputFormats {
     /// Returns the formats as release 0.3.0 found them, which did not record UTC offsets.
     #[doc(hidden)]
     pub fn without_utc_offsets(&self) -> Self {
-        self.restricted_to(|name| self.columns[name] != ValueFormat::with_utc_offsets())
+        let unnamed = self.without_time_zones();
+        unnamed.restricted_to(|name| unnamed.columns[name] != ValueFormat::with_utc_offsets())
+    }
+
+    /// Returns the formats as release 0.4.0 found them, which recorded a time zone only as UTC offsets.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_time_zones(&self) -> Self {
+        let mut formats = self.clone();
+        for format in formats.columns.values_mut().filter(|format| format.time_zone().is_some()) {
+            format.date_format = ValueFormat::with_utc_offsets().date_format;
+        }
+        formats
     }
 
     /// Returns the format of a column.
@@ -161,6 +180,24 @@ impl ValueFormat {
         Self { date_format: Some(DateFormat::Pattern("%Y-%m-%dT%H:%M:%S%.fZ".into())), ..Self::default() }
     }
 
+    /// Returns the format of times in the zone that a file names, unless that is no IANA name, such as `+02:00`.
+    pub(crate) fn in_time_zone(name: &str) -> Option<Self> {
+        let is_name = name.len() <= MAX_ZONE_BYTES
+            && name.starts_with(|c: char| c.is_ascii_alphabetic())
+            && name.chars().all(|c| c.is_ascii_alphanumeric() || "/_+-".contains(c));
+        is_name.then(|| {
+            let pattern = format!("{ZONED_PATTERN}{name}]");
+            Self { date_format: Some(DateFormat::Pattern(pattern.into())), ..Self::default() }
+        })
+    }
+
+    /// Returns the name of the time zone, if the file stated one other than UTC.
+    #[doc(hidden)]
+    pub fn time_zone(&self) -> Option<&str> {
+        let Some(DateFormat::Pattern(pattern)) = &self.date_format else { return None };
+        pattern.strip_prefix(ZONED_PATTERN)?.strip_suffix(']')
+    }
+
     /// Returns true if times are instants, because their zone is stated.
     #[doc(hidden)]
     pub fn has_zone(&self) -> bool {
@@ -187,6 +224,7 @@ impl ValueFormat {
             && (other.unit.is_none() || self.unit == other.unit)
             && (other.date_format.is_none()
                 || [Self::with_utc_offsets(), Self::in_utc()].contains(other)
+                || other.time_zone().is_some()
                 || self.date_format == other.date_format)
     }
 

@@ -11,15 +11,20 @@ use crate::{
         Graph, Type, Value,
     },
     preprocess::features::{
-        Derived, LookupTable, TargetEncoding, Vocabulary,
+        Derived, LookupTable, TargetEncoding, Vocabulary, ZoneOffsets,
         calendar::{self, Arithmetic, Calendar, Form},
         words::{SEPARATORS, WordFeatures, spellings},
     },
 };
 
-pub(super) fn encode(graph: &mut Graph, derived: &Derived, input: Value) -> Vec<Value> {
+pub(super) fn encode(
+    graph: &mut Graph,
+    derived: &Derived,
+    zone: Option<&ZoneOffsets>,
+    input: Value,
+) -> Vec<Value> {
     match derived {
-        Derived::Calendar(calendar) => calendar_columns(graph, calendar, input),
+        Derived::Calendar(calendar) => calendar_columns(graph, calendar, zone, input),
         Derived::Target(encoding) => vec![target_columns(graph, encoding, input)],
         Derived::Words(words) => word_columns(graph, words, input),
         Derived::Ngrams(scores) => vec![score_columns(graph, scores, input)],
@@ -87,8 +92,37 @@ fn replace_missing(graph: &mut Graph, missing: Value, replacement: usize, indice
     graph.node("Where", &[missing, replacement, indices], &[])
 }
 
-fn calendar_columns(graph: &mut Graph, calendar: &Calendar, input: Value) -> Vec<Value> {
+/// Adds a zone's offsets to instants. A binary search finds the last transition that each has passed.
+fn local_times(graph: &mut Graph, zone: &ZoneOffsets, instants: Value) -> Value {
+    let (mut starts, offsets): (Vec<i64>, Vec<i64>) = zone.transitions.iter().copied().unzip();
+    if let [offset] = offsets[..] {
+        return Tensors(graph).affine(instants, 1, offset);
+    }
+    // No instant reaches the padding.
+    let size = starts.len().next_power_of_two();
+    starts.resize(size, i64::MAX);
+    let starts = graph.integers(&[size], &starts);
+    let offsets = graph.integers(&[offsets.len()], &offsets);
+    let mut found = graph.integers(&[1], &[0]);
+    for bit in (0..size.ilog2()).rev() {
+        let step = graph.integers(&[1], &[1_i64 << bit]);
+        let candidate = graph.node("Add", &[found, step], &[]);
+        let start = graph.node("Gather", &[starts, candidate], &[]);
+        let is_before = graph.node("Less", &[instants, start], &[]);
+        found = graph.node("Where", &[is_before, found, candidate], &[]);
+    }
+    let offset = graph.node("Gather", &[offsets, found], &[]);
+    graph.node("Add", &[instants, offset], &[])
+}
+
+fn calendar_columns(
+    graph: &mut Graph,
+    calendar: &Calendar,
+    zone: Option<&ZoneOffsets>,
+    input: Value,
+) -> Vec<Value> {
     let (times, missing) = integer_times(graph, input, calendar::max_value(calendar.has_time), 1);
+    let times = zone.map_or(times, |zone| local_times(graph, zone, times));
     let values = calendar::split(&mut Tensors(graph), times, calendar.has_time);
     let block = |&(part, form): &(calendar::Part, Form)| {
         let value = values[part as usize];

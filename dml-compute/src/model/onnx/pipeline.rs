@@ -57,8 +57,9 @@ pub(super) fn encode(
         let first_part = parts.len();
         parts.extend(encode_run(graph, run));
         // Only the last feature of a run can have derived columns.
-        for (_, input, all, _) in run {
-            all.iter().for_each(|columns| parts.extend(derived::encode(graph, columns, *input)));
+        for (_, input, all, feature) in run {
+            let zone = pipeline.time_zone(*feature);
+            all.iter().for_each(|columns| parts.extend(derived::encode(graph, columns, zone, *input)));
         }
         // A categorical feature is a run of its own.
         let (column, input, _, feature) = run[0];

@@ -1,4 +1,4 @@
-//! Calendar parts of dates and datetimes, in UTC and the proleptic Gregorian calendar.
+//! Calendar parts of dates and datetimes, in local time or UTC, and in the proleptic Gregorian calendar.
 //!
 //! The conversion is `civil_from_days` (Hinnant, "chrono-Compatible Low-Level Date Algorithms"). It is written against
 //! [`Arithmetic`], so that native prediction and the ONNX export perform the same integer operations.
@@ -7,6 +7,7 @@ use std::f64::consts::TAU;
 
 use serde::{Deserialize, Serialize};
 
+use super::ZoneOffsets;
 use crate::preprocess::prepare::ColumnValues;
 
 pub(crate) const DAY_MS: i64 = 86_400_000;
@@ -145,9 +146,18 @@ impl Calendar {
         (1..=Part::ALL.len()).contains(&self.parts.len()) && self.parts.iter().all(is_defined)
     }
 
-    pub(super) fn write(&self, values: &ColumnValues, rows: &[usize], columns: &mut [f64]) {
+    /// Writes the columns of `rows` in column-major order. Without a `zone`, the parts are those of UTC.
+    pub(crate) fn write(
+        &self,
+        zone: Option<&ZoneOffsets>,
+        values: &ColumnValues,
+        rows: &[usize],
+        columns: &mut [f64],
+    ) {
         for (at, row) in rows.iter().enumerate() {
-            let parts = values.number(*row).map(|value| parts_of(value, self.has_time));
+            let instant = values.number(*row).map(|value| clamped(value, self.has_time));
+            let local = instant.map(|instant| zone.map_or(instant, |zone| zone.local_time(instant)));
+            let parts = local.map(|local| split(&mut Scalars, local, self.has_time));
             for (column, (part, form, index)) in self.columns().enumerate() {
                 let value = parts.map(|parts| parts[part as usize]);
                 columns[column * rows.len() + at] = form.cell(part, value, index);
@@ -222,8 +232,12 @@ pub(crate) fn max_value(has_time: bool) -> f64 {
 
 /// Returns every [`Part`] of a date in days or a datetime in milliseconds.
 pub(super) fn parts_of(value: f64, has_time: bool) -> [i64; 7] {
+    split(&mut Scalars, clamped(value, has_time), has_time)
+}
+
+fn clamped(value: f64, has_time: bool) -> i64 {
     let limit = max_value(has_time);
-    split(&mut Scalars, value.floor().clamp(-limit, limit) as i64, has_time)
+    value.floor().clamp(-limit, limit) as i64
 }
 
 /// Returns every [`Part`] of a value within [`max_value`].

@@ -157,7 +157,7 @@ impl Derived {
     /// out-of-fold, and is empty otherwise.
     pub(crate) fn write(&self, values: &ColumnValues, rows: &[usize], folds: &[u8], columns: &mut [f64]) {
         match self {
-            Self::Calendar(calendar) => calendar.write(values, rows, columns),
+            Self::Calendar(calendar) => calendar.write(None, values, rows, columns),
             Self::Target(TargetEncoding { vocabulary, table, index, .. }) => {
                 for (at, row) in rows.iter().enumerate() {
                     let cells =

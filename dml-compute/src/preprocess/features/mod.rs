@@ -21,6 +21,7 @@ mod reweight;
 mod sketch;
 mod statistics;
 mod survey;
+mod time_zone;
 mod vocabulary;
 pub(crate) mod words;
 
@@ -31,4 +32,5 @@ pub(crate) use limits::{Candidate, FeatureLimits};
 pub(crate) use plan::FeaturePlan;
 pub(crate) use statistics::{FoldStatistics, StatisticsReader, inner_fold};
 pub(crate) use survey::TableSurvey;
+pub(crate) use time_zone::{ZoneNames, ZoneOffsets, zone_names};
 pub(crate) use vocabulary::Vocabulary;

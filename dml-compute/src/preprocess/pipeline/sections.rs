@@ -10,7 +10,10 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use super::Fallback;
 use crate::preprocess::{
     calibration::{AmountScale, Intervals, Temperature},
-    features::generated::{CodeFallback, Generated},
+    features::{
+        ZoneOffsets,
+        generated::{CodeFallback, Generated},
+    },
 };
 
 /// The postcard encoding of each section, by name.
@@ -29,6 +32,9 @@ pub(crate) struct Sections {
     /// The replacements for integer codes that training lacked. They apply before the generated columns.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) code_fallbacks: Option<Vec<CodeFallback>>,
+    /// The offsets of the features whose calendar parts are those of local time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) time_zones: Option<Vec<ZoneOffsets>>,
     /// Set if `learner` is the file of another library.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) imported: Option<ImportSection>,
@@ -73,6 +79,7 @@ impl Sections {
         put(&mut entries, "generated", self.generated.as_ref());
         put(&mut entries, "fallbacks", self.fallbacks.as_ref());
         put(&mut entries, "code_fallbacks", self.code_fallbacks.as_ref());
+        put(&mut entries, "time_zones", self.time_zones.as_ref());
         put(&mut entries, "imported", self.imported.as_ref());
         put(&mut entries, "float32_features", self.float32_features.as_ref());
         put(&mut entries, "intervals", self.intervals.as_ref());
@@ -89,6 +96,7 @@ impl Sections {
             generated: take(&mut entries, "generated")?,
             fallbacks: take(&mut entries, "fallbacks")?,
             code_fallbacks: take(&mut entries, "code_fallbacks")?,
+            time_zones: take(&mut entries, "time_zones")?,
             imported: take(&mut entries, "imported")?,
             float32_features: take(&mut entries, "float32_features")?,
             intervals: take(&mut entries, "intervals")?,
@@ -137,6 +145,15 @@ mod tests {
         assert!(read("generated", &[0, 0]).unwrap_err().contains("invalid"));
         assert_eq!(read("float32_features", &[2, 0, 3]).unwrap().float32_features, Some(vec![0, 3]));
         assert!(read("later", &[0]).unwrap_err().contains("'later' is unknown"));
+    }
+
+    #[test]
+    fn the_section_with_time_zones_is_golden() {
+        let entries = Entries::from([("time_zones".into(), vec![1, 3, 2, 1, 0, 4, 0xd0, 0x0f])]);
+        let sections = Sections::from_entries(entries.clone()).unwrap();
+        let expected = ZoneOffsets { feature: 3, transitions: vec![(-1, 0), (2, 1000)] };
+        assert_eq!(sections.time_zones, Some(vec![expected]));
+        assert_eq!(sections.to_entries(), entries);
     }
 
     #[test]

@@ -146,6 +146,9 @@ impl<'de> Deserialize<'de> for Pipeline {
         if !pipeline.has_valid_fallbacks() {
             return Err(D::Error::custom("the fallbacks of the categories are inconsistent"));
         }
+        if !pipeline.has_valid_time_zones() {
+            return Err(D::Error::custom("the time zones are inconsistent"));
+        }
         if !pipeline.sections.has_valid_calibration() {
             return Err(D::Error::custom("the calibration is invalid"));
         }

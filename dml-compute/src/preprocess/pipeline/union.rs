@@ -32,6 +32,7 @@ impl Pipeline {
             && self.derived == other.derived
             && self.generated() == other.generated()
             && self.sections.fallbacks == other.sections.fallbacks
+            && self.sections.time_zones == other.sections.time_zones
             && self.code_fallbacks() == other.code_fallbacks()
     }
 }

@@ -112,18 +112,21 @@ impl Flattener<'_> {
         }
         self.add_nodes(field)?;
         let storage = storage(field);
+        let zone = field.type_as_timestamp().and_then(|timestamp| match timestamp.timezone() {
+            None | Some("") => Some(Zone::Absent),
+            // Every export has this type, whether or not its source had a zone.
+            Some("UTC") if timestamp.unit() == arrow_ipc::TimeUnit::MILLISECOND => None,
+            Some("UTC" | "Etc/UTC" | "GMT" | "Z" | "+00:00") => Some(Zone::Utc),
+            Some(_) => Some(Zone::Local),
+        });
+        let zone_name = field.type_as_timestamp().and_then(|timestamp| timestamp.timezone());
         self.columns.push(SourceColumn {
             name,
             source_type: storage.as_ref().map(|(source_type, ..)| *source_type).map_err(|name| *name),
             is_category: field.dictionary().is_some(),
             is_nested: parent.is_some(),
-            zone: field.type_as_timestamp().and_then(|timestamp| match timestamp.timezone() {
-                None | Some("") => Some(Zone::Absent),
-                // Every export has this type, whether or not its source had a zone.
-                Some("UTC") if timestamp.unit() == arrow_ipc::TimeUnit::MILLISECOND => None,
-                Some("UTC" | "Etc/UTC" | "GMT" | "Z" | "+00:00") => Some(Zone::Utc),
-                Some(_) => Some(Zone::Local),
-            }),
+            zone,
+            zone_name: zone_name.filter(|_| zone == Some(Zone::Local)).map(String::from),
         });
         let column =
             |(_, values, encoding)| ColumnLayout { node, parents: parents.to_vec(), values, encoding };

@@ -39,6 +39,7 @@ pub(super) struct PlannedColumn {
     pub(super) position: usize,
     pub(super) converter: Converter,
     pub(super) zone: Option<Zone>,
+    pub(super) zone_name: Option<String>,
 }
 
 /// A column of the file, before it is known whether it will be read.
@@ -119,6 +120,7 @@ impl Plan {
                         position,
                         converter,
                         zone: schema.columns[position].zone,
+                        zone_name: schema.columns[position].zone_name.clone(),
                     });
                 }
             }

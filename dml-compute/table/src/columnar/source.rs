@@ -75,6 +75,8 @@ pub(crate) struct SourceColumn {
     pub(crate) is_nested: bool,
     /// `None` unless the column has timestamps whose zone is known.
     pub(crate) zone: Option<Zone>,
+    /// The name of a [local](Zone::Local) zone.
+    pub(crate) zone_name: Option<String>,
 }
 
 /// The meaning of a column's values. Dates and times arrive as integer arrays, and all strings as binary

@@ -85,6 +85,7 @@ impl Flattener<'_> {
             is_category: false,
             is_nested: parent.is_some(),
             zone: None,
+            zone_name: None,
         });
         self.leaves.push(storage.ok().map(|(_, stored)| Leaf { position, stored }));
         Ok(())
@@ -211,6 +212,7 @@ fn apply_arrow_types(columns: &mut [SourceColumn], leaves: &[Option<Leaf>], arro
         let Some((original, leaf)) = original.zip(leaf.as_ref()) else { continue };
         column.is_category = original.is_category;
         column.zone = original.zone;
+        column.zone_name.clone_from(&original.zone_name);
         column.source_type = match (column.source_type, original.source_type) {
             (
                 Ok(SourceType::Integer),

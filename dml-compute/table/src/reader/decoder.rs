@@ -25,7 +25,7 @@ pub use self::row_check::RowCheck;
 pub use self::row_errors::{ERROR_COLUMN, RowErrors};
 pub(crate) use self::{
     cell::{CellDecoder, CellError, Dialect},
-    dates::missing_offset_note,
+    dates::{missing_offset_note, unexpected_offset_note},
     findings::{Conventions, Findings, TableFindings},
     numbers::evident_mark,
     plain::PlainCells,

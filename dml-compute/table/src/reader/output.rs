@@ -11,13 +11,13 @@ use super::{
     totals::{self, LastRow},
 };
 use crate::{
-    ERROR_COLUMN, InputFormats, RowDecoder, TimeSpellings, column_type,
+    ERROR_COLUMN, InputFormats, RowDecoder, TimeSpellings, ValueFormat, column_type,
     columnar::TypedTable,
     counted,
     csv::{losses::CastLosses, remote::BlockBatch},
     error::TableError,
     notes::Note,
-    reader::decoder::missing_offset_note,
+    reader::decoder::{missing_offset_note, unexpected_offset_note},
     schema_of,
     storage::temporary::StoredChunk,
     values::{statistics::Statistics, value::date::Zone},
@@ -40,7 +40,10 @@ pub(super) fn read_typed(
     let (summary, last_row) = output.summarize(table.statistics(), table.notes());
     output.warn_about(last_row, summary.rows, false);
     let in_zone = |zone| table.columns_in(zone).into_iter().map(move |name| (name.to_owned(), zone.into()));
-    let zoned = in_zone(Zone::Utc).chain(in_zone(Zone::Local));
+    let named = table.zone_names().into_iter();
+    let named = named.filter_map(|(name, zone)| Some((name.to_owned(), ValueFormat::in_time_zone(zone)?)));
+    // A later format of a column replaces an earlier one.
+    let zoned = in_zone(Zone::Utc).chain(in_zone(Zone::Local)).chain(named);
     let formats =
         InputFormats::new(context.options, zoned.chain(output.retyper.iter().flat_map(Retyper::formats)));
     Ok(TableSummary { formats, is_typed: true, ..summary })
@@ -88,6 +91,9 @@ pub(super) fn decode_typed(
     let trained = decoder.signature.identify(&table.columns_in(Zone::Absent)).into_iter().flatten();
     let zoned = trained.filter(|column| column.required && column.format.has_utc_offsets());
     notes.extend(zoned.map(|column| missing_offset_note("times").in_column(&column.name)));
+    let trained = decoder.signature.identify(&table.columns_in(Zone::Local)).into_iter().flatten();
+    let naive = trained.filter(|column| decoder.signature.doubts_offsets(column));
+    notes.extend(naive.map(|column| unexpected_offset_note("times").in_column(&column.name)));
     context.note_losses(table.losses());
     let (summary, last_row) = output.summarize(statistics.as_ref().unwrap_or(table.statistics()), notes);
     output.warn_about(last_row, summary.rows, false);

@@ -75,6 +75,10 @@ pub struct SignatureColumn {
     #[serde(skip)]
     #[doc(hidden)]
     pub saturates: bool,
+    /// True if the training stated a time zone, so that its times were instants even without an offset.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub has_stated_zone: bool,
 }
 
 /// The range of a column's values in training.
@@ -119,6 +123,7 @@ impl SignatureColumn {
             categories: Vec::new(),
             plausible: None,
             saturates: false,
+            has_stated_zone: false,
         }
     }
 
@@ -233,6 +238,16 @@ impl InputSignature {
             }
         }
         self
+    }
+
+    /// Returns true if a column may have had local times in training, which a time with a UTC offset would not match.
+    #[doc(hidden)]
+    pub fn doubts_offsets(&self, column: &SignatureColumn) -> bool {
+        column.r#type == ColumnType::DateTime
+            && column.required
+            && self.origin != Origin::Declared
+            && !column.has_stated_zone
+            && !column.format.has_utc_offsets()
     }
 
     /// Returns the type that holds every value which a column accepts.

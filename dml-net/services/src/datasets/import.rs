@@ -156,6 +156,11 @@ impl TableImport {
             time_spellings = source.time_spellings(false);
             (notes, formats) = source.inherit(&dataset, notes, &formats);
         }
+        // An earlier node would make the name of a zone part of the IDs of its trainings.
+        let unnamed = formats.without_time_zones();
+        if unnamed != formats && cx.worker.link.node_without(Feature::Recipe5).await.is_some() {
+            formats = unnamed;
+        }
         if self.require_rows && dataset.rows == 0 {
             return Err(Problem::of(ErrorCode::HeaderOnly, "the table has no rows"));
         }

@@ -27,8 +27,9 @@ use crate::{
 };
 
 /// The codes of an upload's warnings that matter to a prediction: a value was guessed, or a row was left out.
-const INHERITED_WARNINGS: [&str; 7] = [
+const INHERITED_WARNINGS: [&str; 8] = [
     "missing-offset",
+    "unexpected-offset",
     "ambiguous-number",
     "ambiguous-date",
     "mixed-formats",
@@ -244,6 +245,11 @@ pub(crate) fn upload_warnings(dataset: &DatasetDetails, signature: &InputSignatu
         for (trained, stored) in matched_columns(&dataset.columns, signature) {
             notes.extend(misread_thousands(trained, stored, &dataset.formats));
             notes.extend(missing_offsets(trained, stored, &dataset.formats));
+            if signature.doubts_offsets(trained) && dataset.formats.column(&stored.name).has_utc_offsets() {
+                let message = "the dataset's times had a zone and were converted to UTC, but the model was trained on times \
+                               without one or in UTC; if those were local times, remove the zone from the file";
+                notes.push(Note::warning("unexpected-offset", message).in_column(&stored.name));
+            }
         }
     }
     notes

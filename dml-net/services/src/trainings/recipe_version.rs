@@ -1,6 +1,6 @@
 //! Chooses the recipe version of a new training or study.
 
-use dml_compute::plan::internal::RequestedRecipe;
+use dml_compute::{plan::internal::RequestedRecipe, table::InputFormats};
 use dml_core::{Body, Feature, Recipe, Remedy, recipe::VERSION};
 use dml_net_protocol::{ledger::level_too_low, problem::Problem, view::Note};
 
@@ -20,7 +20,9 @@ pub(super) async fn build_with_recipe(
         && !exists(cx, &choice.body).await?
     {
         let earlier = choose_version(cx, requested, &build).await?;
-        if exists(cx, &earlier.body).await? {
+        // A model with hours in UTC cannot stand in for one of the same recipe with local hours.
+        let loses_zone = choice.names_time_zone() && earlier.version() == choice.version();
+        if !loses_zone && exists(cx, &earlier.body).await? {
             choice = earlier;
         }
     }
@@ -49,6 +51,13 @@ struct Choice {
 impl Choice {
     fn version(&self) -> u32 {
         self.recipe.as_ref().map_or(1, |recipe| recipe.version)
+    }
+
+    /// Returns `true` if its models take calendar parts in a zone that the formats name.
+    fn names_time_zone(&self) -> bool {
+        let recipe = self.recipe.as_ref().filter(|recipe| recipe.rules().has_local_calendar);
+        let formats = recipe.and_then(|recipe| InputFormats::from_json(recipe.formats.as_deref()?));
+        formats.is_some_and(|formats| formats.without_time_zones() != formats)
     }
 
     /// Returns an active node that cannot run it.

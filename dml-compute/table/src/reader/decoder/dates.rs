@@ -47,13 +47,19 @@ impl CellDecoder<'_> {
             .find_map(|format| format.parse(&digits.to_string()))
     }
 
-    /// Records a time without a zone, if the training file had offsets.
+    /// Records a time without a zone, if the training file had offsets, and one with an offset if it had no zone.
     pub(super) fn observe_zone(&mut self, text: &str) {
         if self.column.required
             && self.column.format.has_utc_offsets()
             && text.contains(|c: char| c.is_ascii_digit())
             && Zone::of(text) == Zone::Absent
             && !self.is_marker(Cell::Text(text))
+        {
+            self.findings.local_times.add(text);
+        }
+        if self.decoder.signature.doubts_offsets(self.column)
+            && Zone::of(text) == Zone::Local
+            && value::parse_date_time(text).is_some()
         {
             self.findings.local_times.add(text);
         }
@@ -108,6 +114,14 @@ pub(crate) fn missing_offset_note(times: &str) -> Note {
          2025-01-31T18:00-05:00"
     );
     Note::warning("missing-offset", message)
+}
+
+pub(crate) fn unexpected_offset_note(times: &str) -> Note {
+    let message = format!(
+        "{times} with a zone converted to UTC, but the model was trained on times without one or in UTC; if those were local \
+         times, remove the zone"
+    );
+    Note::warning("unexpected-offset", message)
 }
 
 /// Returns the orders that are not excluded. A two-digit year comes first only with hyphens, or if it must.

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     CellDecoder, Dialect,
-    dates::{likely_orders, missing_offset_note},
+    dates::{likely_orders, missing_offset_note, unexpected_offset_note},
 };
 use crate::{
     Note,
@@ -33,7 +33,7 @@ pub(crate) struct Findings {
     pub(super) excluded_orders: [bool; 3],
     pub(super) date_separator: Option<char>,
     pub(super) ambiguous_dates: Occurrences,
-    /// The times without a zone, in a column that had UTC offsets in training.
+    /// The times without a zone, in a column that had UTC offsets in training. In another, those with an offset.
     pub(super) local_times: Occurrences,
     pub(super) has_quoted_marker: bool,
     pub(super) has_unquoted_category_marker: bool,
@@ -199,9 +199,11 @@ impl CellDecoder<'_> {
             let note = Note::warning("ambiguous-date", message);
             notes.push(note.suggest("; to state the order, use", "date_format", Some(order.name())));
         }
-        if findings.local_times.any() {
-            notes
-                .push(missing_offset_note(&such(&findings.local_times)).counting(findings.local_times.count));
+        let times = &findings.local_times;
+        if times.any() && self.column.format.has_utc_offsets() {
+            notes.push(missing_offset_note(&such(times)).counting(times.count));
+        } else if times.any() && self.decoder.signature.doubts_offsets(self.column) {
+            notes.push(unexpected_offset_note(&such(times)).counting(times.count));
         }
         if self.assumed.quoted_markers {
             let message = "a marker such as NA was read as a category in quotes, and as missing without them";

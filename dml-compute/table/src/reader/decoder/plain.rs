@@ -7,7 +7,7 @@ use crate::{
     csv::{block::FastPaths, format::ColumnFormat},
     values::{
         column::ColumnBuilder,
-        value::{self, number::DecimalMark::Point},
+        value::{self, date::Zone, number::DecimalMark::Point},
     },
 };
 
@@ -25,6 +25,8 @@ pub(crate) struct PlainCells<'a> {
     ambiguous_decimals: bool,
     /// The length from which a field may go to [`ColumnBuilder::push_canonical`].
     min_canonical_bytes: Option<usize>,
+    /// True if a time with a UTC offset is left to the decoder, which warns of it.
+    doubts_offsets: bool,
     /// True if the built-in markers always mean missing.
     built_in_markers: bool,
     /// The declared markers, and every number that may stand for one. These are left to the decoder.
@@ -55,6 +57,7 @@ impl<'a> CellDecoder<'a> {
                 (self.marker_values.is_empty() && !self.has_date_pattern()).then_some(0)
             }
         };
+        plain.doubts_offsets = self.decoder.signature.doubts_offsets(self.column);
         plain.update(self);
         plain
     }
@@ -120,6 +123,7 @@ impl PlainCells<'_> {
     pub(crate) fn push_field(&self, builder: &mut ColumnBuilder, field: &str) -> bool {
         if self.min_canonical_bytes.is_some_and(|min| field.len() >= min)
             && (self.markers.is_empty() || !self.may_be_marker(field))
+            && (!self.doubts_offsets || Zone::of(field) != Zone::Local)
             && builder.push_canonical(field)
         {
             return true;

@@ -23,7 +23,7 @@ use crate::{
     },
     values::{
         statistics::Statistics,
-        value::{self, ValueType},
+        value::{self, ValueType, date::Zone},
     },
 };
 
@@ -97,6 +97,12 @@ impl TypedParts {
         }
         context.note_losses(table.losses());
         table.notes().into_iter().for_each(|note| context.note(note));
+        for name in table.columns_in(Zone::Local).into_iter().filter(|_| !context.reader.is_for_prediction())
+        {
+            let message = "the time zones of a table's parts are not kept, so models take hours and weekdays in UTC; to use \
+                           local time, train with the timezone option, as in --timezone Europe/Oslo";
+            context.note(Note::warning("timezone-unknown", message).in_column(name));
+        }
         Ok(())
     }
 

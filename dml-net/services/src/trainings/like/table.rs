@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use dml_compute::{
     metrics::matching_class,
     model::FEATURE_SET_MARKER,
-    table::{DATE_INDEX, InputFormats, match_names},
+    table::{DATE_INDEX, InputFormats, ValueFormat, match_names},
 };
 use dml_core::{Column, ColumnType, Dataset, ErrorCode, Gap, Note, Summary};
 use dml_net_protocol::{
@@ -129,7 +129,10 @@ fn merge_formats(own: Option<InputFormats>, table: &DatasetDetails) -> InputForm
     let Some(mut formats) = own else { return found };
     for column in &table.columns {
         let format = found.column(&column.name);
-        if !format.is_empty() && format != formats.column(&column.name) {
+        let before = formats.column(&column.name);
+        // Offsets alone do not contradict the champion's time zone.
+        let keeps_zone = before.time_zone().is_some() && format == ValueFormat::with_utc_offsets();
+        if !format.is_empty() && format != before && !keeps_zone {
             formats.set_column(&column.name, column.r#type, format);
         }
     }

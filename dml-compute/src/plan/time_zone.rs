@@ -1,0 +1,122 @@
+//! The notes on the time zones of a training's features.
+
+use dml_core::{ColumnType, Dataset, Recipe, job::LearningProblem};
+
+use crate::{
+    preprocess::features::zone_names,
+    table::{InputFormats, Note, condense},
+};
+
+/// Warns of features that have UTC offsets but no known zone, and names those whose times a stated zone takes for UTC.
+pub(super) fn time_zone_notes(dataset: &Dataset, problem: &LearningProblem, recipe: &Recipe) -> Vec<Note> {
+    if !recipe.rules().has_local_calendar {
+        return Vec::new();
+    }
+    let zones = zone_names(recipe, dataset);
+    let formats = recipe.formats.as_deref().and_then(InputFormats::from_json).unwrap_or_default();
+    let datetimes = dataset.columns.iter().filter(|column| column.r#type == ColumnType::DateTime);
+    let mut notes = Vec::new();
+    for column in datetimes.filter(|column| problem.features.contains(&column.name)) {
+        let note = match (zones.get(&column.name), formats.column(&column.name).has_utc_offsets()) {
+            (None, true) => Note::warning(
+                "timezone-unknown",
+                "the times have offsets but no known zone, so hours and weekdays are those of UTC, and shift with daylight \
+                 saving; to use local time, set the timezone option, as in --timezone Europe/Oslo",
+            ),
+            (Some(zone), false) => Note::info(
+                "timezone-from-utc",
+                format!(
+                    "read as UTC and converted to {zone}; if the times are already local, remove the timezone option"
+                ),
+            ),
+            (None, false) | (Some(_), true) => continue,
+        };
+        notes.push(note.in_column(&column.name));
+    }
+    condense(notes)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use arrow_array::{ArrayRef, Float64Array, RecordBatch, TimestampSecondArray};
+
+    use super::*;
+    use crate::{Model, Registry, Table, TrainedModel, Trainer, TrainingRequest};
+
+    const ZONE: &str = "America/New_York";
+    /// Local midnight on 2023-09-01, in daylight saving time, and on 2023-11-10, after it.
+    const SUMMER: i64 = 1_693_540_800;
+    const WINTER: i64 = 1_699_592_400;
+
+    fn is_rush_hour(hour: i64) -> bool {
+        [8, 17].contains(&(hour % 24))
+    }
+
+    fn hours(midnight: i64, days: i64, zone: Option<&str>) -> Table<'static> {
+        let times = TimestampSecondArray::from_iter_values((0..24 * days).map(|hour| midnight + 3600 * hour));
+        let targets = (0..24 * days).map(|hour| 100.0 * f64::from(is_rush_hour(hour)) + (hour % 5) as f64);
+        let times: ArrayRef = Arc::new(times.with_timezone_opt(zone));
+        let targets: ArrayRef = Arc::new(Float64Array::from_iter_values(targets));
+        Table::from_batches([RecordBatch::try_from_iter([("at", times), ("y", targets)]).unwrap()])
+    }
+
+    fn request() -> TrainingRequest {
+        TrainingRequest::for_target("y").model("decision_tree")
+    }
+
+    fn train(request: &TrainingRequest, zone: Option<&str>) -> TrainedModel {
+        Trainer::new(request).train(hours(SUMMER, 50, zone)).unwrap()
+    }
+
+    fn finds_winter_rush_hours(model: &TrainedModel) -> bool {
+        let stored = Model::from_bytes(&model.model().to_bytes()).unwrap();
+        let stored = TrainedModel::new(stored, &Registry::default()).unwrap();
+        let predictions = stored.predict(hours(WINTER, 2, Some(ZONE))).unwrap();
+        let values = predictions.values().unwrap();
+        values.iter().zip(0..).all(|(value, hour)| (*value > 50.0) == is_rush_hour(hour))
+    }
+
+    fn has_note(notes: &[Note], code: &str) -> bool {
+        notes.iter().any(|note| note.code == code)
+    }
+
+    #[test]
+    fn rush_hours_stay_local_when_daylight_saving_ends() {
+        let from_file = train(&request(), Some(ZONE));
+        assert!(finds_winter_rush_hours(&from_file) && !has_note(from_file.notes(), "timezone-unknown"));
+        let stated = train(&request().timezone(ZONE), None);
+        assert!(finds_winter_rush_hours(&stated) && has_note(stated.notes(), "timezone-from-utc"));
+        let only_offsets = train(&request(), Some("-04:00"));
+        assert!(
+            !finds_winter_rush_hours(&only_offsets) && has_note(only_offsets.notes(), "timezone-unknown")
+        );
+    }
+
+    #[test]
+    fn recipe_4_ignores_the_name_of_a_zone() {
+        let mut earlier = request();
+        earlier.options.recipe = Some(4);
+        let [named, unnamed] = [ZONE, "-04:00"].map(|zone| train(&earlier, Some(zone)));
+        assert_eq!(named.training_id(), unnamed.training_id());
+        assert_eq!(named.model().to_bytes(), unnamed.model().to_bytes());
+    }
+
+    #[test]
+    fn a_model_of_times_without_a_zone_warns_of_times_with_one() {
+        for (request, warns) in [(request(), true), (request().timezone(ZONE), false)] {
+            let model = train(&request, None);
+            let csv = |text: &'static str| Table::from_reader(text.as_bytes());
+            for (table, has_zone) in [
+                (hours(WINTER, 1, Some(ZONE)), true),
+                (hours(WINTER, 1, None), false),
+                (csv("at,y\n2023-11-10T08:00:00-05:00,1\n"), true),
+                (csv("at,y\n2023-11-10T08:00:00,1\n"), false),
+            ] {
+                let predictions = model.predict(table).unwrap();
+                assert_eq!(has_note(predictions.notes(), "unexpected-offset"), warns && has_zone);
+            }
+        }
+    }
+}
