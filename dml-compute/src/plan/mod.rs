@@ -6,6 +6,7 @@ mod boosting_params;
 mod budget;
 mod deviance;
 mod error;
+mod fifth_options;
 mod fit_options;
 mod forecast;
 mod leaderboard;
@@ -26,6 +27,7 @@ mod study;
 mod study_request;
 mod threshold;
 mod time_limit;
+mod time_zone;
 mod training;
 mod training_request;
 

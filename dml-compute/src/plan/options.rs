@@ -124,6 +124,9 @@ impl RecipeRequest<'_> {
             effort,
             weight,
             time,
+            gap,
+            timezone,
+            text,
             fold_column,
             threshold,
             positive,
@@ -154,6 +157,9 @@ impl RecipeRequest<'_> {
         recipe.race = recipe.race.filter(|_| can_race);
         recipe.weight = weight.or(recipe.weight);
         recipe.time = time.or(recipe.time);
+        recipe.gap = gap.or(recipe.gap);
+        recipe.timezone = timezone.or(recipe.timezone);
+        recipe.text.extend(text);
         recipe.fold_column = fold_column.or(recipe.fold_column);
         recipe.threshold = threshold.or(recipe.threshold);
         recipe.monotone.extend(monotone);
@@ -178,7 +184,10 @@ pub(super) fn used_formats(
     const MAX_BYTES: usize = 256 << 10;
     const BYTES_PER_COLUMN: usize = 128;
     let Some(json) = &recipe.formats else { return Ok(None) };
-    let formats = InputFormats::from_json(json).ok_or_else(|| reserved_name("dml.formats"))?;
+    let mut formats = InputFormats::from_json(json).ok_or_else(|| reserved_name("dml.formats"))?;
+    if !recipe.rules().has_local_calendar || recipe.forecast.is_some() {
+        formats = formats.without_time_zones();
+    }
     let is_derived = dataset.columns.iter().any(|column| column.name.starts_with(FEATURE_SET_MARKER));
     let used = problem.features.iter().chain([&problem.target]).chain(&recipe.weight);
     let used: BTreeSet<&str> = used.map(String::as_str).collect();
