@@ -41,7 +41,9 @@ fn sources(path: &Path) -> String {
 fn the_reference_has_exactly_the_notes_in_use() {
     let source =
         ["dml-core/src", "dml-compute", "dml-net", "src/cli"].map(|path| sources(Path::new(path))).concat();
-    let source = source + &fs::read_to_string("clients/python/dml/_estimator.py").unwrap();
+    let python = ["_estimator", "_estimator_validation"]
+        .map(|name| fs::read_to_string(format!("clients/python/dml/{name}.py")).unwrap());
+    let source = source + &python.concat();
     let page = fs::read_to_string("docs/reference/notes.md").unwrap();
     let cells = page.lines().filter_map(|line| line.strip_prefix("| `")?.split_once("` |"));
     let documented: BTreeSet<&str> = cells.flat_map(|(codes, _)| codes.split("`, `")).collect();

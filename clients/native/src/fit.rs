@@ -63,6 +63,12 @@ impl Table {
         table.map(Self).map_err(|error| reword(error.into()))
     }
 
+    /// Returns a table with the same sparse features that can be validated.
+    fn packed(&self, py: Python<'_>, target: &str, threads: usize) -> PyResult<Self> {
+        let table = pool::run(py, threads, |interrupted| self.0.packed(target, interrupted))?;
+        table.map(Self).map_err(|error| reword(error.into()))
+    }
+
     /// Returns the notes of the reading, in JSON.
     fn notes(&self) -> String {
         json!(interface().notes(self.0.notes())).to_string()

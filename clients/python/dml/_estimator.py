@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import contextvars
+import copy
 import numbers
+import time
 import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 from sklearn.base import clone, is_classifier
@@ -23,10 +26,11 @@ from . import (
 from ._cluster import Cluster
 from ._estimator_eval import History
 from ._estimator_fit import InvalidInput as InvalidInput  # Older pickles look for it here.
-from ._estimator_fit import Job, Trained, Watch, runs_in_process
+from ._estimator_fit import Job, Watch, runs_in_process
 from ._estimator_input import Samples
 from ._estimator_params import BOOSTING, MAX_ITERATIONS
 from ._estimator_predict import FittedModel
+from ._estimator_validation import DeferredValidation, report_slow_pickle
 from ._frames import Frame
 from ._notes import DMLWarning
 from ._sparse_frame import SparseFrame, densified
@@ -59,9 +63,12 @@ _VALIDATED = ("metrics_", "notes_", "model_id_", "model_file_")
 _NOT_VALIDATED = {
     "code": "not-validated",
     "warning": False,
-    "message": "the sparse matrix is too large to be made dense for validation, so there are no metrics or "
-    "intervals; use eval_set or cross_validate instead",
+    "message": "the sparse matrix is too large to validate, so there are no metrics or intervals; "
+    "use eval_set or cross_validate instead",
 }
+
+_IS_COPYING = contextvars.ContextVar("is_copying", default=False)
+"""Set while `__getstate__`, which a subclass may extend, is called for a copy instead of a pickle."""
 
 
 @dataclass(frozen=True)
@@ -73,13 +80,6 @@ class Plan:
     cluster: Cluster | None
     history: History | None = None
     """Set if the fit is to score the validation sets after each iteration."""
-
-
-class _Unvalidated(NamedTuple):
-    """A model that was fitted once, and the job that can validate it."""
-
-    trained: Trained
-    job: Job
 
 
 class _Secret(str):
@@ -195,15 +195,40 @@ class DMLEstimator(FittedModel):
         tags.input_tags.sparse = True
         return tags
 
-    def __getstate__(self) -> dict[str, Any]:
+    def __copy__(self) -> Self:
+        twin = type(self).__new__(type(self))
+        twin.__setstate__(self._state_to_copy())
+        return twin
+
+    def __deepcopy__(self, memo: dict[int, Any]) -> Self:
+        twin = memo[id(self)] = type(self).__new__(type(self))
+        twin.__setstate__(copy.deepcopy(self._state_to_copy(), memo))
+        return twin
+
+    def _state_to_copy(self) -> dict[str, Any]:
+        previous = _IS_COPYING.set(True)
+        try:
+            return self.__getstate__()
+        finally:
+            _IS_COPYING.reset(previous)
+
+    def _validate_for_pickle(self) -> None:
+        start = time.monotonic()
         try:
             self._validate()
         except Exception as error:
             message = f"the pickle will have no metrics or intervals, because validation failed: {error}"
-            warnings.warn(DMLWarning(message), stacklevel=2)
+            warnings.warn(DMLWarning(message), stacklevel=3)
+        else:
+            report_slow_pickle(time.monotonic() - start)
+
+    def __getstate__(self) -> dict[str, Any]:
+        is_pickle = not _IS_COPYING.get()
+        if is_pickle and "_unvalidated_" in vars(self):
+            self._validate_for_pickle()
         state = dict(super().__getstate__())
         # A pickle never has the training rows.
-        if unvalidated := state.pop("_unvalidated_", None):
+        if is_pickle and (unvalidated := state.pop("_unvalidated_", None)):
             state.setdefault("model_file_", unvalidated.trained.file)
         # An unfitted estimator needs its token in a joblib worker. A fitted one is saved and shared.
         if self.__sklearn_is_fitted__():
@@ -439,7 +464,7 @@ class DMLEstimator(FittedModel):
             self.model_file_ = trained.file
             self._set_validated(trained.view)
         else:
-            self._unvalidated_ = _Unvalidated(trained, job)
+            self._unvalidated_ = DeferredValidation(trained, job)
             if is_classifier(self):
                 self.model_file_ = trained.file
         self._fitted_params_ = trained.view.get("params") or {}
@@ -455,8 +480,7 @@ class DMLEstimator(FittedModel):
         unvalidated = vars(self).get("_unvalidated_")
         if unvalidated is None:
             return
-        unvalidated.job.forget_stopped_cluster()
-        file, view = unvalidated.job.validate()
+        file, view = unvalidated.result()
         # It is the same model with intervals, unless it had to be trained without its groups.
         self.__dict__.setdefault("model_file_", unvalidated.trained.file if "is_ungrouped" in view else file)
         self._set_validated(view)

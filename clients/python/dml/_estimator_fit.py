@@ -63,6 +63,7 @@ class Job:
     ungrouped: dict[str, Any] | None = None
     """The options that replace the groups, if those are optional and cannot be validated."""
     _issued: list[_notes.Note] = field(default_factory=list)
+    _has_fitted: bool = False
 
     def fit(self, watch: Watch | None) -> Trained | None:
         """Fits one model on all rows, and keeps a copy of those. Returns None if that needs validation."""
@@ -72,6 +73,7 @@ class Job:
             if watch is not None or problem.code not in _NEEDS_VALIDATION:
                 raise
             return None
+        self._has_fitted = True
         if isinstance(self.table, Frame):
             self.table = self.table.take(np.arange(len(self.table)))
         # Without its recipe, the request could resolve to an existing training of an earlier one.
@@ -128,13 +130,15 @@ class Job:
             return f"any kind but {BOOSTING} {_NEEDS_DENSE}"
         if not runs_in_process(self.cluster, options["time_limit"]):
             return f"training on a cluster {_NEEDS_DENSE}"
-        return None if options["folds"] == 0 else f"a holdout, an effort or a tuned threshold {_NEEDS_DENSE}"
+        if options["folds"] == 0 or self._has_fitted:
+            return None
+        return f"a holdout, an effort or a tuned threshold {_NEEDS_DENSE}"
 
     def _run_in_process(self, options: dict[str, Any], watch: Watch | None) -> Trained:
         threads = self.threads or default_threads()
         request = _request(self.target, options)
         try:
-            table = self._native_table(threads)
+            table = self._native_table(threads, is_validated=options["folds"] != 0)
             if options["folds"] == 0:
                 sets = [_native_rows.from_frame(rows) for rows in watch.sets] if watch else []
                 file, view = table.fit(request, sets, watch.observe if watch else None, threads)
@@ -149,17 +153,21 @@ class Job:
         _notes.warn(trained.view["notes"])
         return trained
 
-    def _native_table(self, threads: int) -> _native.Table:
-        """Converts the table. A sparse one is also kept as it is, because validation makes it dense."""
+    def _native_table(self, threads: int, *, is_validated: bool) -> _native.Table:
+        """Converts the table. A sparse one is kept as it is until validation, which needs another form."""
+        if not isinstance(self.table, Frame):
+            return self.table
         if isinstance(self.table, SparseFrame):
             names, others = self.table.split()
             matrix = _native_rows.from_frame(self.table)
-            return _native.Table.sparse(
-                matrix, names, _native_rows.for_training(others), self.target, threads
-            )
-        if isinstance(self.table, Frame):
+            rows = _native_rows.for_training(others)
+            table = _native.Table.sparse(matrix, names, rows, self.target, threads)
+            if not is_validated:
+                return table
+            self.table = table.packed(self.target, threads)
+        else:
             self.table = _native.Table(_native_rows.for_training(self.table), self.target, threads)
-            _notes.warn(json.loads(self.table.notes()))
+        _notes.warn(json.loads(self.table.notes()))
         return self.table
 
     @contextlib.contextmanager

@@ -1,5 +1,6 @@
 """Estimators fit one model, in this process or on a cluster, and validate it on demand."""
 
+import copy
 import multiprocessing
 import os
 import pickle
@@ -107,6 +108,34 @@ def test_validation_waits_for_its_first_use(remote, runs, is_remote):
         assert np.array_equal(each.predict(X), predicted)
         assert each.predict_interval(X).shape == (400, 2)
     assert runs == [0, 5]
+
+
+@pytest.mark.parametrize("duplicate", [copy.copy, copy.deepcopy])
+@pytest.mark.parametrize(("kind", "y"), [(DMLRegressor, Y), (DMLClassifier, Y > 0)])
+def test_copies_train_nothing_and_share_one_validation(runs, duplicate, kind, y):
+    model = kind(n_estimators=5, folds=3).fit(X, y)
+    first, second = duplicate(model), duplicate(model)
+    assert np.array_equal(first.predict(X), model.predict(X)) and runs == [0]
+    model.fit(X[:100], y[:100])
+    assert first.metrics_["rows"] == 400 and runs == [0, 0, 3]
+    first.metrics_.clear()
+    loaded = pickle.loads(pickle.dumps(second))
+    assert runs == [0, 0, 3] and loaded.metrics_ == kind(n_estimators=5, folds=3).fit(X, y).metrics_
+
+
+def test_a_slow_pickle_says_so_once(monkeypatch):
+    def warned(**params):
+        model = DMLRegressor("ridge", **params).fit(X, Y)
+        with warnings.catch_warnings(record=True) as caught:
+            warnings.simplefilter("always")
+            pickle.dumps(model)
+        return [(each.message.code, "folds=0" in str(each.message), each.filename) for each in caught]
+
+    monkeypatch.setattr("dml._estimator_validation._slow_pickle_notes", [])
+    monkeypatch.setattr("dml._estimator_validation.SLOW_SECONDS", 600)
+    assert warned() == []
+    monkeypatch.setattr("dml._estimator_validation.SLOW_SECONDS", 0)
+    assert [warned(folds=0), warned(), warned()] == [[], [("slow-pickle", True, __file__)], []]
 
 
 def eager_model():

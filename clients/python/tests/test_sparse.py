@@ -114,6 +114,15 @@ def test_a_pickle_has_the_validation_of_the_dense_matrix():
     assert np.array_equal(dml.load(model.model_file_).predict(rows), dense.predict(X[:50]))
 
 
+@pytest.mark.parametrize("weights", [None, WEIGHTS], ids=["plain", "weighted"])
+def test_pickling_keeps_the_matrix_sparse(stays_sparse, encoding, weights):
+    dense, model = (
+        pickle.loads(pickle.dumps(DMLClassifier(n_estimators=3).fit(rows, LABELS, weights)))
+        for rows in (X, sparse.csr_array(X))
+    )
+    assert model.metrics_ and (model.metrics_, model.model_id_) == (dense.metrics_, dense.model_id_)
+
+
 def test_a_cluster_trains_the_same_model(remote):
     models = [
         DMLClassifier(n_estimators=5, cluster=cluster).fit(sparse.csr_array(X), LABELS)

@@ -6,7 +6,7 @@ use arrow_array::RecordBatch;
 use bytes::Bytes;
 use dml_core::{Chunk, Dataset, Digest, dataset::Column};
 
-use super::SparseFeatures;
+use super::{PackedChunk, SparseFeatures};
 use crate::{error::WorkError, host::FitHost, table};
 
 /// A source of job inputs, such as a store or the network.
@@ -73,6 +73,7 @@ pub trait Inputs: Sync {
 pub struct MemoryInputs {
     datasets: BTreeMap<Digest, Arc<Dataset>>,
     blobs: BTreeMap<Digest, Bytes>,
+    packed: BTreeMap<Digest, Arc<PackedChunk>>,
     pub(crate) sparse: Option<Arc<SparseFeatures>>,
 }
 
@@ -105,6 +106,16 @@ impl MemoryInputs {
             chunks.push(Chunk { digest, rows, bytes: bytes.len() as u64 });
             self.blobs.insert(digest, bytes);
         }
+        self.put_dataset(chunks, columns)
+    }
+
+    /// Adds a table whose chunks are unpacked only while they are read.
+    pub(crate) fn put_packed(&mut self, packed: &[Arc<PackedChunk>], columns: Vec<Column>) -> Arc<Dataset> {
+        self.packed.extend(packed.iter().map(|each| (each.chunk.digest, Arc::clone(each))));
+        self.put_dataset(packed.iter().map(|each| each.chunk.clone()).collect(), columns)
+    }
+
+    fn put_dataset(&mut self, chunks: Vec<Chunk>, columns: Vec<Column>) -> Arc<Dataset> {
         let rows = chunks.iter().map(|chunk| chunk.rows).sum();
         let dataset = Arc::new(Dataset { rows, columns, chunks });
         self.datasets.insert(dataset.id(), dataset.clone());
@@ -118,7 +129,12 @@ impl Inputs for MemoryInputs {
     }
 
     fn blob(&self, digest: Digest) -> Result<Bytes, WorkError> {
-        self.blobs.get(&digest).cloned().ok_or_else(|| WorkError::Unavailable(format!("no blob {digest}")))
+        let unpacked = || self.packed.get(&digest).map(|packed| packed.unpack());
+        self.blobs
+            .get(&digest)
+            .cloned()
+            .or_else(unpacked)
+            .ok_or_else(|| WorkError::Unavailable(format!("no blob {digest}")))
     }
 
     fn sparse_features(&self) -> Option<&SparseFeatures> {

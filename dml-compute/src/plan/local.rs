@@ -1,5 +1,6 @@
 //! Trains on a table in this machine's memory.
 
+mod packed;
 mod sparse;
 
 use std::{
@@ -23,7 +24,7 @@ use super::{
 };
 use crate::{
     Engine, Inputs, MemoryInputs, Model,
-    engine::{SparseFeatures, Survey, Watcher},
+    engine::{PackedChunk, SparseFeatures, Survey, Watcher},
     metrics::Report,
     model::FEATURE_SET_MARKER,
     table::{
@@ -57,6 +58,8 @@ type ReadTable<'a> = &'a mut dyn FnMut(&TableReader, &mut dyn ChunkSink) -> Resu
 pub struct LocalTable {
     /// The row count and the bytes of each chunk.
     chunks: Vec<(u64, Bytes)>,
+    /// Takes the place of `chunks` in a table from [`Self::packed`].
+    packed: Vec<Arc<PackedChunk>>,
     summary: TableSummary,
     /// The features, if the chunks lack them.
     sparse: Option<Arc<SparseFeatures>>,
@@ -73,7 +76,7 @@ impl LocalTable {
         options.set("target", target)?;
         let mut sink = InterruptibleSink { chunks: Vec::new(), cancelled };
         let summary = read(&TableReader::new(options), &mut sink)?;
-        Ok(Self { chunks: sink.chunks, summary, sparse: None })
+        Ok(Self { chunks: sink.chunks, packed: Vec::new(), summary, sparse: None })
     }
 
     /// Returns the notes of the reading, which those of a training do not repeat.
@@ -202,7 +205,12 @@ impl LocalTable {
     /// Returns inputs that share the table's chunks, each under its `key`.
     fn store(&self, key: fn(usize, &[u8]) -> Digest) -> (MemoryInputs, Arc<Dataset>) {
         let mut inputs = MemoryInputs::default();
-        let dataset = inputs.put_chunks(self.chunks.clone(), self.summary.columns.clone(), key);
+        let columns = self.summary.columns.clone();
+        let dataset = if self.packed.is_empty() {
+            inputs.put_chunks(self.chunks.clone(), columns, key)
+        } else {
+            inputs.put_packed(&self.packed, columns)
+        };
         (inputs, dataset)
     }
 
