@@ -61,9 +61,6 @@ pub(crate) async fn tune(session: &Session<'_>, mut options: TuneArgs) -> Result
         });
         format!("\n{}{leaderboard}", render(console, &study))
     })?;
-    if study.recipe > 1 && !study.nested {
-        console.eprint("note: there are too few rows to reserve any, so the expected score is optimistic");
-    }
     notes.print(&study.notes);
     if let Some(final_training) = &final_training {
         notes.print_results(final_training);

@@ -1,7 +1,10 @@
 //! `dml train`: trains models on a table and prints their leaderboard.
 
-use dml_core::{Summary, Task, training::State};
-use dml_net::view::{DatasetDetails, DatasetView, FitOptions, NewEnsemble, TrainingRequest, TrainingView};
+use dml_compute::plan::internal::{inferred_task_note, numeric_text_notes};
+use dml_core::{Task, training::State};
+use dml_net::view::{
+    DatasetDetails, DatasetView, FitOptions, NewEnsemble, Note, TrainingRequest, TrainingView,
+};
 
 use crate::cli::{
     args::TrainArgs,
@@ -25,19 +28,21 @@ pub(crate) async fn run(session: &Session<'_>, mut options: TrainArgs) -> Result
             (dataset, request)
         }
     };
-    data_notes(&dataset, &request).iter().for_each(|note| session.console.eprint(&format!("note: {note}")));
+    // Only the response to the submission has these notes, and a time limit or a worker of an earlier release gives none.
+    let mut on_types = data_notes(&dataset, &request);
+    notes.print(&on_types);
     let name = request.name.clone().unwrap_or_else(|| default_name(&dataset, &request.target));
     let holder = NameHolder::find(session, name).await;
-    let training = match options.time_limit {
+    let mut training = match options.time_limit {
         Some(limit) => training::train_within(session, &request, limit).await?,
         None => session.client.create_training(&request).await?,
     };
+    on_types.extend(task_note(&dataset, &request, training.task));
+    training.notes.retain(|sent| on_types.iter().all(|own| own.code != sent.code));
     notes.print(&training.notes);
-    if let Some(note) = task_note(&dataset, &request, training.task) {
-        session.console.eprint(&format!("note: {note}"));
-    }
+    notes.print(&on_types);
     let name = name_or_id(training.name.as_ref(), &training.id);
-    let training = if options.time_limit.is_some() {
+    let mut training = if options.time_limit.is_some() {
         training
     } else if training.state.is_final() {
         let created = ago(training.created_ms);
@@ -59,6 +64,7 @@ pub(crate) async fn run(session: &Session<'_>, mut options: TrainArgs) -> Result
             .await
             .inspect_err(|_| holder.report(session, &training))?
     };
+    training.notes.append(&mut on_types);
     let ensemble = match training.ensemble {
         Some(_) if training.state == State::Succeeded => {
             Some(session.client.evaluate_ensemble(&training.id.to_string()).await?)
@@ -85,46 +91,17 @@ pub(crate) async fn run(session: &Session<'_>, mut options: TrainArgs) -> Result
 }
 
 /// Returns notes about columns that will be treated in a way the user may not expect.
-fn data_notes(dataset: &DatasetDetails, request: &TrainingRequest) -> Vec<String> {
-    let is_feature =
-        |name: &String| request.options.features.as_ref().is_none_or(|features| features.contains(name));
-    let has_warning =
-        |name: &String| dataset.notes.iter().any(|note| note.warning && note.columns.contains(name));
-    let mut notes = Vec::new();
-    for column in &dataset.columns {
-        let name = &column.name;
-        let is_target = *name == request.target;
-        if let Summary::Categories { strays: Some(strays), .. } = &column.summary {
-            let note = format!(
-                "'{name}' was read as text: it is numeric except for {strays}; fix those values, or declare them with --missing"
-            );
-            notes.extend(((is_target || is_feature(name)) && !has_warning(name)).then_some(note));
-        }
-    }
-    notes
+fn data_notes(dataset: &DatasetDetails, request: &TrainingRequest) -> Vec<Note> {
+    let features = request.options.features.as_ref();
+    let is_used =
+        |name: &String| *name == request.target || features.is_none_or(|features| features.contains(name));
+    numeric_text_notes(&dataset.columns, &is_used, &dataset.notes)
 }
 
-/// Returns a note if `task` was inferred for a numeric target with so few values that the other task is plausible.
-fn task_note(dataset: &DatasetView, request: &TrainingRequest, task: Task) -> Option<String> {
-    let name = &request.target;
-    let column =
-        dataset.columns.iter().find(|column| column.name == *name && request.options.task.is_none())?;
-    let Summary::Numeric { counts, .. } = &column.summary else { return None };
-    let values = counts.len() as u64;
-    match task {
-        Task::Regression if request.models.iter().any(|model| model.params.0.contains_key("objective")) => None,
-        Task::Classification if values != 2 => None,
-        Task::Classification => {
-            Some(format!("'{name}' has two values, which are treated as classes; to predict a number, pass `--task regression`"))
-        }
-        Task::Regression => ((2..=MAX_LIKELY_CLASSES).contains(&values) && values * 5 <= dataset.rows).then(|| {
-            format!("'{name}' has {values} values and is treated as numeric; if they are classes, pass `--task classification`")
-        }),
-    }
+fn task_note(dataset: &DatasetView, request: &TrainingRequest, task: Task) -> Option<Note> {
+    let target = dataset.columns.iter().find(|column| column.name == request.target)?;
+    inferred_task_note(request, target, dataset.rows, task, "pass --task")
 }
-
-/// Maximum number of distinct values at which a numeric target may really be class labels.
-const MAX_LIKELY_CLASSES: u64 = 10;
 
 fn training_request(options: &TrainArgs, dataset: &DatasetDetails) -> Result<TrainingRequest, CliError> {
     let mut request = stated_request(options, options.fit.fit_options(dataset)?);
@@ -233,7 +210,8 @@ mod tests {
             .options
             .task
             .unwrap_or(dml_compute::engine::default_task(dataset.columns.last().unwrap()));
-        data_notes(&dataset, &request).into_iter().chain(task_note(&dataset, &request, task)).collect()
+        let notes = data_notes(&dataset, &request).into_iter().chain(task_note(&dataset, &request, task));
+        notes.map(|note| note.message).collect()
     }
 
     #[test]

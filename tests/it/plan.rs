@@ -54,6 +54,33 @@ fn a_local_training_warns_of_a_leaking_feature() {
     assert_eq!(training.unwrap().notes[0].code, "target-leakage");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_library_and_the_api_have_the_notes_of_the_terminal() {
+    // The features say nothing of the rare class, and `amount` has too many words to be numeric.
+    let line = |row: usize| {
+        let amount = if row % 20 == 19 { "pending".to_string() } else { (row % 50).to_string() };
+        format!("{amount},{},{}\n", row % 7, u8::from(row % 13 == 5))
+    };
+    let table = format!("amount,x,y\n{}", (0..1300).map(line).collect::<String>());
+    let mut request = request("y", &["logistic"]);
+    request.options.validation = Some(NewValidation::Folds(2));
+    let count = |notes: &[view::Note], code: &str| notes.iter().filter(|note| note.code == code).count();
+    let assert_has_type_notes = |notes: &[view::Note], upload_notes: &[view::Note]| {
+        let has_warning = upload_notes.iter().any(|note| note.warning && note.columns == ["amount"]);
+        assert_eq!(count(notes, "numeric-text"), usize::from(!has_warning), "{notes:?}");
+        assert_eq!(count(notes, "task-inferred"), 1, "{notes:?}");
+    };
+
+    let local = plan::train(&Engine::new(Registry::default()), &request, table.as_bytes()).unwrap().notes;
+    assert_has_type_notes(&local, &local);
+    assert_eq!(count(&local, "rare-class-missed"), 1, "{local:?}");
+
+    let cluster = cluster(1, 1);
+    upload(&cluster.client, "penguins", table.into_bytes()).await;
+    let uploaded = cluster.client.get_dataset("penguins").await.unwrap();
+    assert_has_type_notes(&cluster.client.create_training(&request).await.unwrap().notes, &uploaded.notes);
+}
+
 #[test]
 fn rows_without_a_target_are_counted() {
     let rows: String = (0..600).map(|row| format!("{row},{}\n", ["a", "b", ""][row % 3])).collect();

@@ -5,14 +5,10 @@ use std::sync::{Arc, atomic::AtomicBool};
 use dml_compute::{
     Engine, Model, Registry, TrainingRequest, WorkError,
     model::{Predictor, boosting::Stages},
-    plan::{
-        NewValidation,
-        internal::{LocalTable, Runner, Watcher, warnings_first},
-    },
+    plan::internal::{LocalTable, Runner, Watcher},
 };
-use dml_core::{ErrorCode, Note, Recipe};
+use dml_core::{ErrorCode, Note};
 use dml_net_protocol::{
-    leaderboard::class_notes,
     problem::Problem,
     remedies::{Interface, OptionGroup, Syntax},
 };
@@ -96,13 +92,9 @@ impl Table {
     /// Trains and validates the request's models, and returns the best.
     fn train<'py>(&self, py: Python<'py>, request: &str, threads: usize) -> PyResult<Trained<'py>> {
         run(py, request, threads, |request, runner| {
-            let is_holdout = matches!(request.options.validation, Some(NewValidation::Holdout(_)));
             let training = self.0.train(request, runner)?;
-            let recipe = Recipe::from_params(&training.model.params).unwrap_or_default();
-            let positive = recipe.positive.filter(|_| recipe.threshold.is_none());
-            let more = class_notes(&training.metrics, positive.as_deref(), is_holdout);
-            let notes = warnings_first(training.notes.into_iter().chain(more));
-            Ok((training.model, notes, json!({ "id": training.model_id, "metrics": training.metrics })))
+            let view = json!({ "id": training.model_id, "metrics": training.metrics });
+            Ok((training.model, training.notes, view))
         })
     }
 }

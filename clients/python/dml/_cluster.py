@@ -20,7 +20,7 @@ from ._forecast import Forecast, column_list, time_dtype
 from ._http import Problem, Workers, encoded, segment, with_query
 from ._index import for_upload, with_levels, without_index
 from ._login import sign_in
-from ._notes import header_notes, read_warned, warn, warn_once, warned
+from ._notes import header_notes, lasting, read_warned, warn, warn_once, warned
 from ._operations import Admin, Logs
 from ._predict import batch_size as _most_rows, predict, require_bounds
 from ._progress import Progress
@@ -268,7 +268,9 @@ class Cluster:
 
         def start(budget: float | None, name: str | None = name) -> Training:
             request = _given({**new, "budget": budget, "name": name})
-            return Training(self, self._workers.json("POST", "/v1/trainings", request))
+            created = Training(self, self._workers.json("POST", "/v1/trainings", request))
+            created._submission_notes = lasting(created.notes)
+            return created
 
         if seconds is not None:
             limited = train_limited(self, _given({**new, "budget": budget, "name": name}), seconds)

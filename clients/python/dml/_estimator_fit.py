@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import heapq
 import json
 import uuid
 import warnings
@@ -30,6 +31,9 @@ _NEEDS_VALIDATION = ("bad-folds", "bad-recipe", "upgrade-incomplete")
 
 _NEEDS_DENSE = "needs a dense table"
 """The end of the message with which the extension module refuses a sparse matrix."""
+
+_MAX_SPARSE_SUSPECTS = 8
+"""The number of a sparse matrix's most important columns that `fit` checks for leaks."""
 
 
 class InvalidInput(Problem, ValueError):
@@ -74,6 +78,8 @@ class Job:
                 raise
             return None
         self._has_fitted = True
+        if isinstance(self.table, SparseFrame):
+            trained.view["notes"][:0] = self._find_sparse_leaks(self.table, trained.view["importance"] or {})
         if isinstance(self.table, Frame):
             self.table = self.table.take(np.arange(len(self.table)))
         # Without its recipe, the request could resolve to an existing training of an earlier one.
@@ -82,6 +88,27 @@ class Job:
         if watch is not None:
             self.options["models"][0]["params"]["n_estimators"] = params["n_estimators"]
         return trained
+
+    def _find_sparse_leaks(self, table: SparseFrame, importance: dict[str, float]) -> list[_notes.Note]:
+        """Issues and returns the warnings of leakage, which a fit gives only for dense columns."""
+        used = [name for name, share in importance.items() if share > 0]
+        suspects = heapq.nlargest(_MAX_SPARSE_SUSPECTS, used, key=importance.__getitem__)
+        if not suspects:
+            return []
+        threads = self.threads or default_threads()
+        options = {name: self.options.get(name) for name in ("task", "weight", "group", "seed")}
+        options |= NO_VALIDATION | {"models": [{"kind": BOOSTING, "params": {"n_estimators": 1}}]}
+        rows = _native_rows.for_training(table.dense_columns(suspects))
+        try:
+            dense = _native.Table(rows, self.target, threads)
+            _, view = dense.fit(_request(self.target, options), [], None, threads)
+        except _native.Error:
+            # The model is fitted, and a check on some of its columns must not refuse it.
+            return []
+        leaks = [note for note in json.loads(view)["notes"] if note["code"] == "target-leakage"]
+        with _notes.once(self._issued):
+            _notes.warn(leaks)
+        return leaks
 
     def validate(self) -> Trained:
         """Runs the whole training. The view has ``is_ungrouped`` if it had to do without the groups."""

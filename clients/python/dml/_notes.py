@@ -18,6 +18,9 @@ Note: TypeAlias = Mapping[str, Any]
 _QUOTED = r"(?<![^ (])'.*?'(?![^ ,;:.)])"
 _CLAUSE = re.compile(rf"(?:^|[;:] )(?:{_QUOTED}|(?![;:] ).)*", re.DOTALL)
 
+_WHILE_RUNNING = ("training-joined", "more-shards-than-workers")
+"""The codes of the notes that describe only the moment of a submission."""
+
 _ISSUED: contextvars.ContextVar[list[Note] | None] = contextvars.ContextVar("issued", default=None)
 
 
@@ -34,11 +37,23 @@ def warn(notes: Iterable[Note] | None) -> None:
     """Issues the warnings among the notes, at the line that called this package."""
     issued = _ISSUED.get()
     for note in notes or ():
-        if note.get("warning") and note not in (issued or ()):
+        if note.get("warning") and not any(_repeats(note, earlier) for earlier in issued or ()):
             if issued is not None:
                 issued.append(note)
             warning = DMLWarning(f"{describe(note)} [{note['code']}]", note["code"], note.get("columns", ()))
             warnings.warn(warning, stacklevel=_caller_level())
+
+
+def _repeats(note: Note, earlier: Note) -> bool:
+    """Returns True if a note adds nothing. A fit and its validation may describe one leak differently."""
+    if note["code"] == earlier["code"] == "target-leakage" and note.get("columns"):
+        return set(note["columns"]) <= set(earlier.get("columns", ()))
+    return note == earlier
+
+
+def lasting(notes: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Returns those notes of a submission that still apply when its work has ended."""
+    return [note for note in notes if note["code"] not in _WHILE_RUNNING]
 
 
 @contextlib.contextmanager

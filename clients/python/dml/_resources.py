@@ -6,7 +6,7 @@ import functools
 import json
 import os
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from . import _display
@@ -158,6 +158,8 @@ class Training(Job):
     """Models that are trained and compared on the same rows. ``print`` shows the leaderboard."""
 
     _kind = "trainings"
+    _submission_notes: Sequence[dict[str, Any]] = ()
+    """The notes of the response that created the training. Later responses lack some of them."""
 
     budget: float | None = None
     """For the result of a call with ``time_limit``, the budget that reproduces it."""
@@ -197,7 +199,9 @@ class Training(Job):
     @property
     def notes(self) -> list[dict[str, Any]]:
         """Notes such as a warning of leakage, each with a ``code`` and a ``message``."""
-        return self.view.get("notes", [])
+        notes = self.view.get("notes", [])
+        codes = {note["code"] for note in notes}
+        return notes + [note for note in self._submission_notes if note["code"] not in codes]
 
     def wait(self, timeout: float | None = None) -> Training:
         """Waits for the end. Raises TrainingFailed without a model, or TimeoutError."""
@@ -279,6 +283,11 @@ class Study(Job):
     """A hyperparameter search."""
 
     _kind = "studies"
+
+    @property
+    def notes(self) -> list[dict[str, Any]]:
+        """Notes on the columns and the search, as in :attr:`Training.notes`."""
+        return self.view.get("notes", [])
 
     def wait(self, timeout: float | None = None) -> Study:
         """Waits for the end. Raises TrainingFailed if no trial succeeded, or TimeoutError."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 from ._frames import Frame, MatrixFrame, has_pyarrow
 from ._tables import from_columns
@@ -60,6 +60,18 @@ class SparseFrame(Frame):
         """Returns the names of the matrix's columns, and a table of the further ones."""
         width = self._matrix.shape[1]
         return self._names[:width], from_columns(self._names[width:], self._more)
+
+    def dense_columns(self, names: Collection[str]) -> Frame:
+        """Returns a dense table of a few of the matrix's columns, and the further ones."""
+        import numpy as np
+
+        width = self._matrix.shape[1]
+        positions = [at for at in range(width) if self._names[at] in names]
+        entries = self._matrix[:, positions].tocoo()
+        columns = np.zeros((len(positions), len(self)))
+        columns[entries.col, entries.row] = entries.data
+        kept = [self._names[at] for at in positions]
+        return from_columns(kept + self._names[width:], [*columns, *self._more])
 
     def can_be_dense(self) -> bool:
         return _fits_dense(self._matrix, len(self._more))

@@ -9,6 +9,7 @@ import pandas as pd
 import pytest
 from dml._notes import without_flags
 from dml.sklearn import DMLRegressor
+from scipy import sparse
 
 
 @pytest.fixture
@@ -83,6 +84,30 @@ def test_an_estimator_warns(remote, tiers, request, has_program):
     assert issued(lambda: model.fit(X, y).predict(X)) == []
     (warning,) = issued(lambda: model.predict(X.assign(tier="gold")))
     assert (warning.code, warning.columns) == ("unseen-categories", ["tier"])
+
+
+@pytest.mark.parametrize("convert", [np.asarray, sparse.csr_array], ids=["dense", "sparse"])
+@pytest.mark.parametrize("params", [{}, {"folds": 0}, {"holdout": 0.3}, {"keep": False}], ids=str)
+@pytest.mark.parametrize("is_remote", [False, True])
+def test_fit_warns_once_of_a_column_that_equals_the_target(remote, is_remote, params, convert):
+    rows = np.random.default_rng(0).normal(size=(300, 12))
+    model = DMLRegressor(n_estimators=60, cluster=remote if is_remote else None, **params)
+    warned = issued(lambda: model.fit(convert(rows), rows[:, 10]))
+    assert [(each.code, each.columns) for each in warned] == [("target-leakage", ["x10"])]
+    assert issued(lambda: model.metrics_) == []
+    assert "target-leakage" in [note["code"] for note in model.notes_]
+
+
+def test_the_notes_of_the_terminal_reach_python(remote, tiers):
+    X, _ = tiers
+    table = X.assign(y=np.arange(200) % 4)
+
+    def codes(job):
+        return [note["code"] for note in job.wait().notes]
+
+    assert codes(remote.train(table, "y", "ridge")).count("task-inferred") == 1
+    assert "task-inferred" not in codes(remote.train(table, "y", "ridge", task="regression"))
+    assert "no-reserved-rows" in codes(remote.tune(table.head(18), "size", ["ridge"], trials=2, folds=3))
 
 
 def test_flags_are_removed_and_data_stays():

@@ -18,9 +18,11 @@ use dml_core::{Dataset, Digest, Effort, ErrorCode, Training, TrainingSpec, capab
 use super::{
     NEVER_CANCELLED, NewValidation, PlanError, Runner, TrainingRequest,
     leaderboard::{Leaderboard, StoredReport},
+    metric_notes::best_model_notes,
     notes::{dataset_notes, group_note, race_note, repeated_id_note, result_notes, warnings_first},
     own_validation::{JoinedTable, table_signature},
     training::NO_VALIDATION,
+    type_notes::type_notes,
 };
 use crate::{
     Engine, Inputs, MemoryInputs, Model,
@@ -134,8 +136,11 @@ impl LocalTable {
             return Err(sparse::needs_dense("validation"));
         }
         let (mut inputs, dataset) = self.store(|_, bytes| Digest::of(bytes));
-        let spec = self.plan(request, runner.engine, &dataset)?;
-        LocalTraining::run_on(runner, spec, &mut inputs)
+        let spec = self.plan(request.clone(), runner.engine, &dataset)?;
+        let on_types = type_notes(&request, &spec, &dataset, self.notes());
+        let mut training = LocalTraining::run_on(runner, spec, &mut inputs)?;
+        training.notes.extend(on_types);
+        Ok(training)
     }
 
     /// Returns the training that [`Self::train`] would run.
@@ -177,7 +182,7 @@ impl LocalTable {
         };
         // With cross-validation, which every recipe has, the last split has all rows.
         request.options.validation = Some(NewValidation::Folds(2));
-        let spec = self.plan(request, runner.engine, &dataset)?;
+        let spec = self.plan(request.clone(), runner.engine, &dataset)?;
         let recipe = spec.recipe();
         if recipe.as_ref().is_some_and(|recipe| recipe.has_final_stage()) {
             return Err(needs_validation("tuning for this threshold or metric"));
@@ -199,6 +204,7 @@ impl LocalTable {
         let plain = dataset_notes(&dataset, &spec, None);
         let all = dataset_notes(&dataset, &spec, recipe.as_ref());
         notes.extend(all.into_iter().filter(|note| note.warning || plain.contains(note)));
+        notes.extend(type_notes(&request, &spec, &dataset, self.notes()));
         Ok((Model::from_bytes(&inputs.blob(model)?)?, warnings_first(notes)))
     }
 
@@ -329,6 +335,7 @@ fn collect_notes(
         notes.extend(repeated_id_note(leaderboard, survey.repeated_ids()));
     }
     notes.extend(dataset_notes(&*inputs.dataset(spec.problem.dataset)?, spec, spec.recipe().as_ref()));
+    notes.extend(best_model_notes(spec, leaderboard));
     for (model, status) in spec.models.iter().zip(&leaderboard.statuses) {
         if let Some(error) = &status.error {
             notes.push(Note::warning("model-failed", format!("{} failed: {error}", model.kind)));

@@ -11,6 +11,7 @@ mod forecast;
 mod leaderboard;
 mod local;
 mod metric;
+mod metric_notes;
 mod monotone;
 mod notes;
 mod options;
@@ -27,6 +28,7 @@ mod threshold;
 mod time_limit;
 mod training;
 mod training_request;
+mod type_notes;
 
 pub use dml_compute_learners::{Range, SearchDomain};
 pub use error::PlanError;
@@ -50,6 +52,7 @@ pub mod internal {
         budget::{budget_notes, keeps_smaller_budget},
         leaderboard::{Leaderboard, StoredReport, default_metric, ranking_metric},
         local::LocalTable,
+        metric_notes::{class_notes, majority_class},
         monotone::unshared_constraint_note,
         notes::{dataset_notes, group_note, race_note, repeated_id_note, result_notes, warnings_first},
         options::RequestedRecipe,
@@ -58,6 +61,7 @@ pub mod internal {
         request_body::object_or_array,
         runner::Runner,
         training::MAX_MEMBERS,
+        type_notes::{inferred_task_note, numeric_text_notes, type_notes},
     };
     pub use crate::engine::Watcher;
     pub use crate::engine::selection::race::validated_params;

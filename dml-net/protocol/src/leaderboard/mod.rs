@@ -19,7 +19,7 @@ use crate::{
 
 pub use forecast::forecast_facts;
 pub(crate) use notes::without_remedy;
-pub use notes::{class_notes, metric_notes, training_notes, with_remedy};
+pub use notes::{metric_notes, training_notes, with_remedy};
 pub use verdict::{model_verdict, verdict};
 
 /// Returns the metrics that rank a model. The winner's own `metrics` are corrected for its selection, so they are not

@@ -16,7 +16,7 @@ pub(super) mod training_status;
 
 use std::{sync::Arc, time::Duration};
 
-use dml_compute::plan::internal::warnings_first;
+use dml_compute::plan::internal::{type_notes, warnings_first};
 use dml_core::{Body, Dataset, Digest, ErrorCode, JobRequirements, Recipe, RecordKind, Scope, Training};
 use dml_net_protocol::{
     compile_once,
@@ -136,7 +136,7 @@ pub(super) struct StartedTraining {
     pub(super) id: Digest,
     /// The number of durable replicas.
     replicas: u32,
-    /// The warnings about the validation table, and the reason why the recipe differs from the one that was asked for.
+    /// The notes on the validation table and the columns' types, and the reason why the recipe is not the requested one.
     notes: Vec<Note>,
     /// Not stored, because it describes the current workers.
     shard_warning: Option<Note>,
@@ -229,7 +229,7 @@ async fn admit_smaller_recipe(
 /// Plans a request. Returns the ID of its dataset, the training, and the [notes](StartedTraining::notes).
 async fn build(cx: &Context, request: &mut TrainingRequest) -> Result<(Digest, Body, Vec<Note>), Problem> {
     let engine = &cx.worker.engine;
-    let (dataset_id, dataset) =
+    let (dataset_id, dataset, upload_notes) =
         training_table(cx, &request.dataset, &mut request.target, &mut request.options).await?;
     let (table_id, dataset, mut notes) =
         validation_table::append(cx, dataset_id, dataset, &request.target, &mut request.options).await?;
@@ -240,6 +240,9 @@ async fn build(cx: &Context, request: &mut TrainingRequest) -> Result<(Digest, B
     };
     let (body, note) = build_with_recipe(cx, requested, build).await?;
     notes.extend(note);
+    if let Some(training) = body.as_training() {
+        notes.extend(type_notes(request, &training.spec, &dataset, &upload_notes));
+    }
     Ok((dataset_id, body, notes))
 }
 
@@ -251,13 +254,13 @@ async fn is_submitted(cx: &Context, body: &Body) -> Result<bool, Problem> {
 }
 
 /// Fetches the dataset of a training or study, and makes its formats and task the default. If a feature set derived it, adds that
-/// set's marker to the selected features, because the marker must reach the model.
+/// set's marker to the selected features, because the marker must reach the model. Also returns the notes of the upload.
 async fn training_table(
     cx: &Context,
     id_or_name: &str,
     target: &mut String,
     options: &mut FitOptions,
-) -> Result<(Digest, Arc<Dataset>), Problem> {
+) -> Result<(Digest, Arc<Dataset>, Vec<Note>), Problem> {
     let details = resolve_dataset(cx, id_or_name, None).await?;
     let id = details.id;
     options.match_columns(target, &details.columns);
@@ -268,7 +271,7 @@ async fn training_table(
         let feature_set = FeatureSetVersion::find(dataset.columns.iter().map(|column| column.name.as_str()));
         features.extend(feature_set.map(|version| version.marker()));
     }
-    Ok((id, dataset))
+    Ok((id, dataset, details.notes))
 }
 
 /// Returns `DATASET-TARGET`, sanitized and truncated to form a valid name.

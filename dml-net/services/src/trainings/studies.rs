@@ -47,7 +47,7 @@ impl Studies<'_> {
     ) -> Result<Created<StudyDetails>, Problem> {
         let cx = self.0.authorize(user, Scope::Write)?;
         request.check_effort()?;
-        let (dataset_id, dataset) =
+        let (dataset_id, dataset, _) =
             training_table(&cx, &request.dataset, &mut request.target, &mut request.options).await?;
         let (table_id, dataset, notes) =
             validation_table::append(&cx, dataset_id, dataset, &request.target, &mut request.options).await?;

@@ -24,8 +24,12 @@ pub(super) async fn column_notes(
         notes.extend(leaderboard.and_then(|leaderboard| repeated_id_note(leaderboard, &survey.repeated_ids)));
     }
     // Only a study has no leaderboard.
-    if leaderboard.is_none() && recipe.is_some_and(|recipe| recipe.fold_column.is_some()) {
-        let message = "the given validation rows both choose and score the best trial, so its score is somewhat optimistic";
+    if let Some(recipe) = recipe.filter(|recipe| leaderboard.is_none() && !recipe.is_nested) {
+        let message = if recipe.fold_column.is_some() {
+            "the given validation rows both choose and score the best trial, so its score is somewhat optimistic"
+        } else {
+            "there are too few rows to reserve any, so the expected score is optimistic"
+        };
         notes.push(Note::info("no-reserved-rows", message));
     }
     // A training stays visible when its dataset is deleted or unreachable.
