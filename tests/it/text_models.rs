@@ -2,8 +2,11 @@
 
 use dml::{
     Table, TrainedModel, Trainer,
-    compute::table::from_json_rows,
-    core::rng::{below, draw, uniform},
+    compute::{Model, Scores, table::from_json_rows},
+    core::{
+        Method,
+        rng::{below, draw, uniform},
+    },
     view::TrainingRequest,
 };
 use serde_json::{Value, json};
@@ -192,4 +195,55 @@ fn earlier_recipes_have_no_text_model() {
     request["recipe"] = 3.into();
     assert!(try_train(&rows, request).err().unwrap().contains("text_linear needs recipe 4"));
     assert_ne!(train(&rows, json!({"recipe": 3, "effort": "fast"})).model().kind, "text_linear");
+}
+
+/// Returns reviews whose rating rises by 10 with "superb" and falls by 4 with "broken", among words without an effect.
+fn reviews(rows: std::ops::Range<u64>) -> Vec<Value> {
+    let review = |row: u64| {
+        let mut text: String = (0..6).map(|at| latin(below(draw(1, row), at, 50))).collect();
+        let mut rating = uniform(3, row);
+        for (word, effect, seed) in [("superb ", 10.0, 7), ("broken ", -4.0, 8)] {
+            if uniform(seed, row) < 0.5 {
+                text.push_str(word);
+                rating += effect;
+            }
+        }
+        json!({"x": uniform(4, row), "text": text.trim_end(), "y": rating})
+    };
+    rows.map(review).collect()
+}
+
+fn batch_of(model: &TrainedModel, texts: &[Option<&str>]) -> arrow_array::RecordBatch {
+    let object = |text: &Option<&str>| json!({"x": 0.5, "text": text}).as_object().unwrap().clone();
+    from_json_rows(&Vec::from_iter(texts.iter().map(object)), &model.model().inputs()).unwrap()
+}
+
+#[test]
+fn an_explanation_names_the_words_and_their_directions() {
+    let boosting = json!({"kind": "gradient_boosting", "params": {"n_estimators": 40}});
+    let rows = reviews(0..800);
+    let members = [named(), json!({"models": [boosting]})].map(|request| train(&rows, request));
+    let weighted = Vec::from_iter(members.iter().map(|member| (member.model(), 0.5)));
+    let ensemble = Model::ensemble(Method::Averaging, &weighted).unwrap();
+    let ensemble = TrainedModel::from_bytes(&ensemble.to_bytes()).unwrap();
+    let filler: String = (0..6).map(latin).collect();
+    let texts = ["Superb, broken", ", broken", "Superb, "].map(|end| format!("{filler}{end}"));
+    for model in members.iter().chain([&ensemble]) {
+        let [whole, first, second] = texts.each_ref().map(|text| Some(text.as_str()));
+        let batch = batch_of(model, &[whole, first, second, None]);
+        let explanation = model.predictor().explain(&batch).unwrap();
+        assert_eq!(Vec::from_iter(explanation.words.keys()), ["text"]);
+        let words = &explanation.words["text"];
+        let [superb, broken, ..] = &words[0][..] else { panic!("{words:?}") };
+        assert_eq!([superb.word.as_str(), broken.word.as_str()], ["Superb", "broken"]);
+        assert!(superb.effect > 5.0 && broken.effect < -1.5 && words[0].len() <= 5, "{words:?}");
+        assert!(words[3].is_empty());
+
+        // The second and the third row are the first without one of these words.
+        let scores = model.predictor().scores(&batch).unwrap();
+        let Scores::Values(predicted) = &scores else { panic!("expected values") };
+        assert!((superb.effect - (predicted[0] - predicted[1])).abs() < 1e-9);
+        assert!((broken.effect - (predicted[0] - predicted[2])).abs() < 1e-9);
+        assert!((explanation.base[0] + explanation.contributions.row(0).sum() - predicted[0]).abs() < 1e-9);
+    }
 }

@@ -440,8 +440,8 @@ class Model(Stored):
         otherwise a list of dicts. Nothing is stored, and a large frame is sent in several requests.
 
         ``explain`` adds ``base_value`` and one ``contribution_COLUMN`` per feature, which add up to the model's output on
-        the scale in ``explanation_scale``. ``threshold`` predicts the class ``positive`` (by default the model's positive
-        class) if its probability is at least that.
+        the scale in ``explanation_scale``. For free text, ``top_words_COLUMN`` lists the words with the largest effects.
+        ``threshold`` predicts the class ``positive`` (by default the model's positive class) if its probability is at least that.
 
         For regression, ``interval=0.9`` adds ``lower`` and ``upper``, a 90% prediction interval.
 

@@ -32,3 +32,16 @@ def test_a_threshold_selects_the_label(model):
     assert model.predict(rows, threshold=0, positive="female")[0]["prediction"] == "female"
     with pytest.raises(dml.Problem, match="positive class"):
         model.predict(PENGUINS, threshold=0.5, positive="a & b")
+
+
+def test_the_words_point_to_the_explained_class(remote, encoding, tmp_path):
+    texts = [f"order w{n % 17} of w{n % 23 + 20} was {('late', 'fine')[n % 2]} today" for n in range(300)]
+    table = pandas.DataFrame({"body": texts, "is_angry": ["yes", "no"] * 150})
+    trained = remote.train(table, "is_angry", "text_linear").wait(120).best
+    trained.download(tmp_path / "model.dml")
+    new = pandas.DataFrame({"body": ["order w1 of w21 was LATE today", "order w1 of w21 was fine today"]})
+    loaded = dml.load(tmp_path / "model.dml")
+    for explained in (trained.predict(new, explain=True), loaded.predict_table(new, explain=True)):
+        assert list(explained["explained_class"]) == ["yes", "yes"]
+        late, fine = explained["top_words_body"]
+        assert late.startswith("'LATE' +") and fine.startswith("'fine' -")

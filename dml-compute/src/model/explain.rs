@@ -111,7 +111,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     }
 
     /// Returns the approximate number of multiplications to explain one row, or the reason why the model has no
-    /// explanations.
+    /// explanations. The search for the [words](Explanation::words) depends on the text, and is not included.
     pub fn explanation_cost(&self) -> Result<u64, PredictError> {
         if !self.model.capabilities().explains {
             return Err(self.unexplainable(ExplainError::Unsupported));
@@ -185,10 +185,13 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         let is_used = |feature: &usize| !ignored.contains(model.features[*feature].0.as_str());
         let used: Vec<usize> = (0..model.features.len()).filter(is_used).collect();
         let labels = || classes.iter().map(|class| model.classes[*class].clone()).collect();
+        let words = self.top_words(batch, &classes)?;
         let classes = (!model.classes.is_empty()).then(labels);
         let base = cells.column(row_len - 1).to_vec();
         let features = used.iter().map(|feature| model.features[*feature].0.clone()).collect();
-        Ok(Explanation::new(scale, classes, base, features, cells.select(Axis(1), &used)))
+        let mut explanation = Explanation::new(scale, classes, base, features, cells.select(Axis(1), &used));
+        explanation.words = words;
+        Ok(explanation)
     }
 
     /// Adds `weight` times the base value and the contributions of a single model to `totals`. `output` selects what
@@ -222,6 +225,11 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
             });
             Ok(())
         })
+    }
+
+    /// Returns the explainer of the encoded features of a model that is not an ensemble.
+    pub(super) fn encoded_explainer(&self) -> Result<&dyn Explainer, PredictError> {
+        Ok(&*self.explainer()?.encoded)
     }
 
     /// Returns the explainer of a model that is not an ensemble.

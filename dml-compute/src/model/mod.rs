@@ -45,6 +45,7 @@ mod ranges;
 mod signature;
 mod sparse;
 mod threshold;
+mod top_words;
 
 pub use categories::CategoryReport;
 pub use coefficients::{Coefficients, LinearEquation, LinearTerm, LinkFunction};

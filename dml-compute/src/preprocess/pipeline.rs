@@ -35,6 +35,7 @@ mod ngrams;
 mod sections;
 mod stored;
 mod union;
+mod variants;
 
 use std::borrow::Cow;
 

@@ -70,7 +70,18 @@ fn explanation(row: &Map<String, Json>, base: f64, values: &BTreeMap<String, Str
             }
             tr { th scope="row" { strong { "Total" } } td.number { strong { (format::number(total)) } } td {} }
         } }
+        @for (feature, words) in top_words(row) {
+            p { "Words of " strong { (feature) } " with the largest effects: " (words) }
+        }
     }
+}
+
+/// Returns each free-text feature whose words have an effect, with their list.
+fn top_words(row: &Map<String, Json>) -> Vec<(&str, &str)> {
+    let lists = row
+        .iter()
+        .filter_map(|(column, value)| column.strip_prefix(Explanation::WORDS_PREFIX).zip(value.as_str()));
+    lists.filter(|(_, words)| !words.is_empty()).collect()
 }
 
 fn scale_name(scale: &str) -> &'static str {
@@ -120,6 +131,17 @@ fn signed_bar(fraction: f64) -> Markup {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_words_of_a_text_are_shown_as_text() {
+        let row = serde_json::json!({
+            "prediction": 3.0, "base_value": 1.0, "contribution_body": 2.0, "contribution_title": 0.0,
+            "top_words_body": "'<b>' +2", "top_words_title": "",
+        });
+        let page = prediction("y", row.as_object().unwrap(), &BTreeMap::new()).into_string();
+        assert!(page.contains("Words of <strong>body</strong>") && page.contains("&lt;b&gt;"), "{page}");
+        assert_eq!(page.matches("Words of").count(), 1);
+    }
 
     #[test]
     fn small_contributions_share_the_last_bar() {

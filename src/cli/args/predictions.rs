@@ -24,8 +24,8 @@ pub(crate) struct PredictArgs {
     /// Add each feature's contribution to each prediction
     ///
     /// The column base_value and the columns contribution_FEATURE add up to the model's output, on the scale that
-    /// explanation_scale names. With --explain or --threshold, the rows are predicted on this machine, and the
-    /// results are not stored.
+    /// explanation_scale names. For free text, top_words_FEATURE lists the words with the largest effects. With
+    /// --explain or --threshold, the rows are predicted on this machine, and the results are not stored.
     #[arg(long, conflicts_with_all = JOB_OPTIONS)]
     pub(crate) explain: bool,
     /// Add a prediction interval with this coverage, such as 0.9 (regression only)

@@ -202,7 +202,8 @@ impl<T> Deref for OnlinePredictions<T> {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct PredictedRows {
     /// One object per row, with `prediction` and, for classifiers, `probability_CLASS` for each class. With
-    /// `explain=true`, also `explained_class`, `explanation_scale`, `base_value` and `contribution_COLUMN`.
+    /// `explain=true`, also `explained_class`, `explanation_scale`, `base_value`, `contribution_COLUMN` and, for each
+    /// free text, `top_words_COLUMN`.
     /// With `interval`, also `lower` and `upper`.
     pub predictions: Vec<serde_json::Map<String, Json>>,
 }

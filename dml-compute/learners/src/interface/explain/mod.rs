@@ -10,10 +10,11 @@ pub(crate) mod linear;
 #[doc(hidden)]
 pub mod rescale;
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use arrow_array::{ArrayRef, Float64Array, RecordBatch, StringArray};
 use arrow_schema::{Field, Schema};
+use dml_core::Truncated;
 use ndarray::Array2;
 
 /// The unit of a base value and its contributions.
@@ -120,6 +121,32 @@ pub enum ExplainError {
     Imported,
 }
 
+/// The effect of one word of a free text on a prediction.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub struct WordEffect {
+    /// The word, as the text first spells it.
+    pub word: String,
+    /// The model's output minus its output without the word, on the explanation's scale.
+    pub effect: f64,
+}
+
+impl WordEffect {
+    #[doc(hidden)]
+    pub fn new(word: String, effect: f64) -> Self {
+        Self { word, effect }
+    }
+}
+
+/// Formats effects with three significant digits, as in `'refund' +1.23, 'thanks' -0.4`.
+fn list_words(effects: &[WordEffect]) -> String {
+    let describe = |WordEffect { word, effect }: &WordEffect| {
+        let rounded: f64 = format!("{effect:.2e}").parse().unwrap_or(*effect);
+        format!("'{}' {rounded:+}", Truncated(word))
+    };
+    Vec::from_iter(effects.iter().map(describe)).join(", ")
+}
+
 /// The contributions of a model's input columns to its predictions for a batch of rows.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
@@ -134,6 +161,9 @@ pub struct Explanation {
     pub features: Vec<String>,
     /// One row per input row, and one column for each of `features`.
     pub contributions: Array2<f64>,
+    /// For each free-text feature and each row, the few words with the largest effects, in that order. The effects are
+    /// not terms of the sum.
+    pub words: BTreeMap<String, Vec<Vec<WordEffect>>>,
 }
 
 impl Explanation {
@@ -145,6 +175,8 @@ impl Explanation {
     pub const BASE_COLUMN: &str = "base_value";
     /// The prefix of the output columns with the contributions.
     pub const CONTRIBUTION_PREFIX: &str = "contribution_";
+    /// The prefix of the output columns that list the [words](Self::words).
+    pub const WORDS_PREFIX: &str = "top_words_";
 
     #[doc(hidden)]
     pub fn new(
@@ -154,7 +186,7 @@ impl Explanation {
         features: Vec<String>,
         contributions: Array2<f64>,
     ) -> Self {
-        Self { scale, classes, base, features, contributions }
+        Self { scale, classes, base, features, contributions, words: BTreeMap::new() }
     }
 
     /// Returns the columns of `predicted`, which must have the same rows, followed by those of the explanation.
@@ -176,7 +208,23 @@ impl Explanation {
             let name = format!("{}{feature}", Self::CONTRIBUTION_PREFIX);
             push(&name, Arc::new(Float64Array::from(column.to_vec())));
         }
+        for (feature, rows) in &self.words {
+            let lists = StringArray::from_iter_values(rows.iter().map(|effects| list_words(effects)));
+            push(&format!("{}{feature}", Self::WORDS_PREFIX), Arc::new(lists));
+        }
         RecordBatch::try_new(Arc::new(Schema::new(fields)), arrays)
             .expect("every column has one value per row")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn words_are_quoted_with_rounded_effects() {
+        let effects = [("refund", 1234.5), ("=1+1", -0.04), ("a\u{1b}", 0.000_012_345_6)];
+        let effects = effects.map(|(word, effect)| WordEffect::new(word.into(), effect));
+        assert_eq!(list_words(&effects), r"'refund' +1230, '=1+1' -0.04, 'a\u{1b}' +0.0000123");
     }
 }
