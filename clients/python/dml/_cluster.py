@@ -20,7 +20,7 @@ from ._forecast import Forecast, column_list, time_dtype
 from ._http import Problem, Workers, encoded, segment, with_query
 from ._index import for_upload, with_levels, without_index
 from ._login import sign_in
-from ._notes import header_notes, read_warned, warn, warn_once, warned
+from ._notes import header_notes, lasting, read_warned, warn, warn_once, warned
 from ._operations import Admin, Logs
 from ._predict import batch_size as _most_rows, predict, require_bounds
 from ._progress import Progress
@@ -277,7 +277,9 @@ class Cluster:
 
         def start(budget: float | None, name: str | None = name) -> Training:
             request = _given({**new, "budget": budget, "name": name})
-            return Training(self, self._workers.json("POST", "/v1/trainings", request))
+            created = Training(self, self._workers.json("POST", "/v1/trainings", request))
+            created._submission_notes = lasting(created.notes)
+            return created
 
         if seconds is not None:
             limited = train_limited(self, _given({**new, "budget": budget, "name": name}), seconds)
@@ -453,8 +455,8 @@ class Model(Stored):
         otherwise a list of dicts. Nothing is stored, and a large frame is sent in several requests.
 
         ``explain`` adds ``base_value`` and one ``contribution_COLUMN`` per feature, which add up to the model's output on
-        the scale in ``explanation_scale``. ``threshold`` predicts the class ``positive`` (by default the model's positive
-        class) if its probability is at least that.
+        the scale in ``explanation_scale``. For free text, ``top_words_COLUMN`` lists the words with the largest effects.
+        ``threshold`` predicts the class ``positive`` (by default the model's positive class) if its probability is at least that.
 
         For regression, ``interval=0.9`` adds ``lower`` and ``upper``, a 90% prediction interval.
 

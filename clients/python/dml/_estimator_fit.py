@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import heapq
 import json
 import uuid
 import warnings
@@ -30,6 +31,9 @@ _NEEDS_VALIDATION = ("bad-folds", "bad-recipe", "upgrade-incomplete")
 
 _NEEDS_DENSE = "needs a dense table"
 """The end of the message with which the extension module refuses a sparse matrix."""
+
+_MAX_SPARSE_SUSPECTS = 8
+"""The number of a sparse matrix's most important columns that `fit` checks for leaks."""
 
 
 class InvalidInput(Problem, ValueError):
@@ -63,6 +67,7 @@ class Job:
     ungrouped: dict[str, Any] | None = None
     """The options that replace the groups, if those are optional and cannot be validated."""
     _issued: list[_notes.Note] = field(default_factory=list)
+    _has_fitted: bool = False
 
     def fit(self, watch: Watch | None) -> Trained | None:
         """Fits one model on all rows, and keeps a copy of those. Returns None if that needs validation."""
@@ -72,6 +77,9 @@ class Job:
             if watch is not None or problem.code not in _NEEDS_VALIDATION:
                 raise
             return None
+        self._has_fitted = True
+        if isinstance(self.table, SparseFrame):
+            trained.view["notes"][:0] = self._find_sparse_leaks(self.table, trained.view["importance"] or {})
         if isinstance(self.table, Frame):
             self.table = self.table.take(np.arange(len(self.table)))
         # Without its recipe, the request could resolve to an existing training of an earlier one.
@@ -80,6 +88,27 @@ class Job:
         if watch is not None:
             self.options["models"][0]["params"]["n_estimators"] = params["n_estimators"]
         return trained
+
+    def _find_sparse_leaks(self, table: SparseFrame, importance: dict[str, float]) -> list[_notes.Note]:
+        """Issues and returns the warnings of leakage, which a fit gives only for dense columns."""
+        used = [name for name, share in importance.items() if share > 0]
+        suspects = heapq.nlargest(_MAX_SPARSE_SUSPECTS, used, key=importance.__getitem__)
+        if not suspects:
+            return []
+        threads = self.threads or default_threads()
+        options = {name: self.options.get(name) for name in ("task", "weight", "group", "seed")}
+        options |= NO_VALIDATION | {"models": [{"kind": BOOSTING, "params": {"n_estimators": 1}}]}
+        rows = _native_rows.for_training(table.dense_columns(suspects))
+        try:
+            dense = _native.Table(rows, self.target, threads)
+            _, view = dense.fit(_request(self.target, options), [], None, threads)
+        except _native.Error:
+            # The model is fitted, and a check on some of its columns must not refuse it.
+            return []
+        leaks = [note for note in json.loads(view)["notes"] if note["code"] == "target-leakage"]
+        with _notes.once(self._issued):
+            _notes.warn(leaks)
+        return leaks
 
     def validate(self) -> Trained:
         """Runs the whole training. The view has ``is_ungrouped`` if it had to do without the groups."""
@@ -128,13 +157,15 @@ class Job:
             return f"any kind but {BOOSTING} {_NEEDS_DENSE}"
         if not runs_in_process(self.cluster, options["time_limit"]):
             return f"training on a cluster {_NEEDS_DENSE}"
-        return None if options["folds"] == 0 else f"a holdout, an effort or a tuned threshold {_NEEDS_DENSE}"
+        if options["folds"] == 0 or self._has_fitted:
+            return None
+        return f"a holdout, an effort or a tuned threshold {_NEEDS_DENSE}"
 
     def _run_in_process(self, options: dict[str, Any], watch: Watch | None) -> Trained:
         threads = self.threads or default_threads()
         request = _request(self.target, options)
         try:
-            table = self._native_table(threads)
+            table = self._native_table(threads, is_validated=options["folds"] != 0)
             if options["folds"] == 0:
                 sets = [_native_rows.from_frame(rows) for rows in watch.sets] if watch else []
                 file, view = table.fit(request, sets, watch.observe if watch else None, threads)
@@ -149,17 +180,21 @@ class Job:
         _notes.warn(trained.view["notes"])
         return trained
 
-    def _native_table(self, threads: int) -> _native.Table:
-        """Converts the table. A sparse one is also kept as it is, because validation makes it dense."""
+    def _native_table(self, threads: int, *, is_validated: bool) -> _native.Table:
+        """Converts the table. A sparse one is kept as it is until validation, which needs another form."""
+        if not isinstance(self.table, Frame):
+            return self.table
         if isinstance(self.table, SparseFrame):
             names, others = self.table.split()
             matrix = _native_rows.from_frame(self.table)
-            return _native.Table.sparse(
-                matrix, names, _native_rows.for_training(others), self.target, threads
-            )
-        if isinstance(self.table, Frame):
+            rows = _native_rows.for_training(others)
+            table = _native.Table.sparse(matrix, names, rows, self.target, threads)
+            if not is_validated:
+                return table
+            self.table = table.packed(self.target, threads)
+        else:
             self.table = _native.Table(_native_rows.for_training(self.table), self.target, threads)
-            _notes.warn(json.loads(self.table.notes()))
+        _notes.warn(json.loads(self.table.notes()))
         return self.table
 
     @contextlib.contextmanager

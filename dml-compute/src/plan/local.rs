@@ -1,5 +1,6 @@
 //! Trains on a table in this machine's memory.
 
+mod packed;
 mod sparse;
 
 use std::{
@@ -17,13 +18,15 @@ use dml_core::{Dataset, Digest, Effort, ErrorCode, Training, TrainingSpec, capab
 use super::{
     NEVER_CANCELLED, NewValidation, PlanError, Runner, TrainingRequest,
     leaderboard::{Leaderboard, StoredReport},
+    metric_notes::best_model_notes,
     notes::{dataset_notes, race_note, result_notes, survey_notes, warnings_first},
     own_validation::{JoinedTable, table_signature},
     training::NO_VALIDATION,
+    type_notes::type_notes,
 };
 use crate::{
     Engine, Inputs, MemoryInputs, Model,
-    engine::{SparseFeatures, Survey, Watcher},
+    engine::{PackedChunk, SparseFeatures, Survey, Watcher},
     metrics::Report,
     model::FEATURE_SET_MARKER,
     table::{
@@ -57,6 +60,8 @@ type ReadTable<'a> = &'a mut dyn FnMut(&TableReader, &mut dyn ChunkSink) -> Resu
 pub struct LocalTable {
     /// The row count and the bytes of each chunk.
     chunks: Vec<(u64, Bytes)>,
+    /// Takes the place of `chunks` in a table from [`Self::packed`].
+    packed: Vec<Arc<PackedChunk>>,
     summary: TableSummary,
     /// The features, if the chunks lack them.
     sparse: Option<Arc<SparseFeatures>>,
@@ -73,7 +78,7 @@ impl LocalTable {
         options.set("target", target)?;
         let mut sink = InterruptibleSink { chunks: Vec::new(), cancelled };
         let summary = read(&TableReader::new(options), &mut sink)?;
-        Ok(Self { chunks: sink.chunks, summary, sparse: None })
+        Ok(Self { chunks: sink.chunks, packed: Vec::new(), summary, sparse: None })
     }
 
     /// Returns the notes of the reading, which those of a training do not repeat.
@@ -131,8 +136,11 @@ impl LocalTable {
             return Err(sparse::needs_dense("validation"));
         }
         let (mut inputs, dataset) = self.store(|_, bytes| Digest::of(bytes));
-        let spec = self.plan(request, runner.engine, &dataset)?;
-        LocalTraining::run_on(runner, spec, &mut inputs)
+        let spec = self.plan(request.clone(), runner.engine, &dataset)?;
+        let on_types = type_notes(&request, &spec, &dataset, self.notes());
+        let mut training = LocalTraining::run_on(runner, spec, &mut inputs)?;
+        training.notes.extend(on_types);
+        Ok(training)
     }
 
     /// Returns the training that [`Self::train`] would run.
@@ -174,7 +182,7 @@ impl LocalTable {
         };
         // With cross-validation, which every recipe has, the last split has all rows.
         request.options.validation = Some(NewValidation::Folds(2));
-        let spec = self.plan(request, runner.engine, &dataset)?;
+        let spec = self.plan(request.clone(), runner.engine, &dataset)?;
         let recipe = spec.recipe();
         if recipe.as_ref().is_some_and(|recipe| recipe.has_final_stage()) {
             return Err(needs_validation("tuning for this threshold or metric"));
@@ -196,13 +204,19 @@ impl LocalTable {
         let plain = dataset_notes(&dataset, &spec, None);
         let all = dataset_notes(&dataset, &spec, recipe.as_ref());
         notes.extend(all.into_iter().filter(|note| note.warning || plain.contains(note)));
+        notes.extend(type_notes(&request, &spec, &dataset, self.notes()));
         Ok((Model::from_bytes(&inputs.blob(model)?)?, warnings_first(notes)))
     }
 
     /// Returns inputs that share the table's chunks, each under its `key`.
     fn store(&self, key: fn(usize, &[u8]) -> Digest) -> (MemoryInputs, Arc<Dataset>) {
         let mut inputs = MemoryInputs::default();
-        let dataset = inputs.put_chunks(self.chunks.clone(), self.summary.columns.clone(), key);
+        let columns = self.summary.columns.clone();
+        let dataset = if self.packed.is_empty() {
+            inputs.put_chunks(self.chunks.clone(), columns, key)
+        } else {
+            inputs.put_packed(&self.packed, columns)
+        };
         (inputs, dataset)
     }
 
@@ -319,6 +333,7 @@ fn collect_notes(
         notes.extend(survey_notes(spec, &survey, Some(leaderboard)));
     }
     notes.extend(dataset_notes(&*inputs.dataset(spec.problem.dataset)?, spec, spec.recipe().as_ref()));
+    notes.extend(best_model_notes(spec, leaderboard));
     for (model, status) in spec.models.iter().zip(&leaderboard.statuses) {
         if let Some(error) = &status.error {
             notes.push(Note::warning("model-failed", format!("{} failed: {error}", model.kind)));

@@ -12,6 +12,7 @@ mod forecast;
 mod leaderboard;
 mod local;
 mod metric;
+mod metric_notes;
 mod monotone;
 mod notes;
 mod options;
@@ -30,6 +31,7 @@ mod time_limit;
 mod time_zone;
 mod training;
 mod training_request;
+mod type_notes;
 
 pub use dml_compute_learners::{Range, SearchDomain};
 pub use error::PlanError;
@@ -53,6 +55,7 @@ pub mod internal {
         budget::{budget_notes, keeps_smaller_budget},
         leaderboard::{Leaderboard, StoredReport, default_metric, ranking_metric},
         local::LocalTable,
+        metric_notes::{class_notes, majority_class},
         monotone::unshared_constraint_note,
         notes::{dataset_notes, race_note, result_notes, survey_notes, warnings_first},
         options::RequestedRecipe,
@@ -62,6 +65,7 @@ pub mod internal {
         request_body::object_or_array,
         runner::Runner,
         training::MAX_MEMBERS,
+        type_notes::{inferred_task_note, numeric_text_notes, type_notes},
     };
     pub use crate::engine::Watcher;
     pub use crate::engine::selection::race::validated_params;

@@ -36,6 +36,7 @@ mod sections;
 mod stored;
 mod time_zones;
 mod union;
+mod variants;
 
 use std::borrow::Cow;
 

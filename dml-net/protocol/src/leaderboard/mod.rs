@@ -22,7 +22,7 @@ use crate::{
 pub use forecast::forecast_facts;
 pub use leak::{leak_verdict, leak_warning, suspected_leak, unsuspected_features};
 pub(crate) use notes::without_remedy;
-pub use notes::{class_notes, metric_notes, training_notes, with_remedy};
+pub use notes::{metric_notes, training_notes, with_remedy};
 pub use periods::{PERIOD_TIME_COLUMNS, period_caption, period_table};
 pub use verdict::{feature_scores, model_verdict, verdict};
 
