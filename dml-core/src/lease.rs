@@ -28,6 +28,7 @@
 mod active;
 mod affinity;
 mod backup;
+mod locality;
 mod overload;
 mod selection;
 

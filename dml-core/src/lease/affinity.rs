@@ -6,7 +6,10 @@ use alloc::{
 };
 use core::time::Duration;
 
-use super::{Lease, Leases, Slot, WorkUnit};
+use super::{
+    Lease, Leases, Slot, WorkUnit,
+    locality::{ScanTime, ScanTimes},
+};
 use crate::id::Digest;
 
 /// The number of resources whose first scan is remembered, and the most units that it or a later one may have.
@@ -16,11 +19,6 @@ const MAX_SCAN_UNITS: u32 = 4096;
 /// The time for which the units of a later scan wait for the workers that have their chunks (Zaharia et al. 2010, "Delay
 /// Scheduling").
 const RESERVATION: Duration = Duration::from_millis(250);
-
-/// A straggler leaves other workers' units to them for this many times the time after which a backup overtook it, up to a
-/// limit. It is probably far from the table, and would be overtaken again.
-const STRAGGLER_DELAY_FACTOR: u32 = 2;
-const MAX_STRAGGLER_DELAY: Duration = Duration::from_secs(5);
 
 /// The assignments of one job, in both directions.
 #[derive(Default)]
@@ -70,15 +68,14 @@ struct FirstScan {
     root: Digest,
     units: u32,
     workers: Affinity,
-    /// The workers whose unit a backup has finished first, each with the time for which it had run by then.
-    stragglers: BTreeMap<String, Duration>,
+    times: ScanTimes,
 }
 
 impl ChunkHomes {
     pub(super) fn remove_worker(&mut self, worker: &str) {
         for scan in &mut self.0 {
             scan.workers.remove_worker(worker);
-            scan.stragglers.remove(worker);
+            scan.times.remove_worker(worker);
         }
     }
 }
@@ -89,7 +86,7 @@ impl Leases {
         let (WorkUnit::Unit(unit), 2..=MAX_SCAN_UNITS) = (slot.piece, units) else { return };
         let scans = &mut self.homes.0;
         let earlier = scans.iter().position(|scan| scan.root == root).and_then(|index| scans.remove(index));
-        let new = FirstScan { root, units, workers: Affinity::default(), stragglers: BTreeMap::new() };
+        let new = FirstScan { root, units, workers: Affinity::default(), times: ScanTimes::default() };
         let mut scan = earlier.unwrap_or(new);
         scan.workers.record(unit, worker);
         scans.push_back(scan);
@@ -98,20 +95,35 @@ impl Leases {
         }
     }
 
-    /// Records that `backup` has finished its unit before the worker that holds it.
-    pub(crate) fn record_straggler(&mut self, now: Duration, backup: &Lease) {
-        if let Some(age) = self.paced_age(now, &backup.slot)
-            && let Some(held) = self.held.get(&backup.slot)
-            && let Some(scan) = self.homes.0.iter_mut().find(|scan| scan.root == backup.root)
+    /// Records how long the holder of a unit of a first scan has had it, now that it or a backup has finished it.
+    pub(crate) fn record_scan_time(&mut self, now: Duration, finished: &Lease) {
+        if let Some(age) = self.paced_age(now, &finished.slot)
+            && let Some(held) = self.held.get(&finished.slot)
+            && let Some(scan) = self.homes.0.iter_mut().find(|scan| scan.root == finished.root)
         {
-            scan.stragglers.insert(held.worker.clone(), age);
+            let time =
+                if held.epoch == finished.epoch { ScanTime::Finished(age) } else { ScanTime::Overtaken(age) };
+            scan.times.record(&held.worker, time);
         }
     }
 
-    /// Returns how long a worker leaves the units of a resource to other workers, if it is a straggler.
+    fn scan_times(&self, root: Digest) -> Option<&ScanTimes> {
+        self.homes.0.iter().find(|scan| scan.root == root).map(|scan| &scan.times)
+    }
+
+    /// Returns the longest time that a worker near a resource's table needs for a unit of its first scan, if that is known.
+    pub(crate) fn near_scan_time(&self, root: Digest) -> Option<Duration> {
+        self.scan_times(root)?.near_limit()
+    }
+
+    /// Returns `true` if a worker has been quick to read a part of a resource's table.
+    pub(crate) fn is_near(&self, root: Digest, worker: &str) -> bool {
+        self.scan_times(root).is_some_and(|times| times.is_near(worker))
+    }
+
+    /// Returns how long a worker leaves the units of a resource to other workers, if it has been slow to read its table.
     pub(crate) fn straggler_delay(&self, root: Digest, worker: &str) -> Option<Duration> {
-        let age = self.homes.0.iter().find(|scan| scan.root == root)?.stragglers.get(worker)?;
-        Some(MAX_STRAGGLER_DELAY.min(*age * STRAGGLER_DELAY_FACTOR))
+        self.scan_times(root)?.delay(worker)
     }
 
     /// Returns the time at which a worker may ask for a free slot again, if that is waiting for a better worker.

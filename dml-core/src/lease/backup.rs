@@ -104,14 +104,7 @@ impl Leases {
             return None;
         }
 
-        let allowed = if is_round { OVERDUE_ROUND_FACTOR } else { OVERDUE_FACTOR };
-        let mean = job.and_then(|job| job.total_time.checked_div(job.finished));
-        // Units that finished at a previous owner were not timed here, but took less time than this one.
-        let mean = mean.or((has_results && !is_round).then_some(Duration::ZERO));
-        let limit = mean.map(|mean| mean.mul_f64(allowed).max(MIN_OVERDUE_AGE));
-        let factor = if let Some(lateness) =
-            limit.and_then(|limit| (age.as_millis() / limit.as_millis()).checked_ilog2())
-        {
+        let factor = if let Some(lateness) = self.lateness(now, slot, has_results) {
             // The holder may have become slower than it has stated.
             OVERDUE_SPEED / f64::from(1 << lateness.min(16))
         } else if now.saturating_sub(holder.since) >= LONG_RUN {
@@ -120,6 +113,17 @@ impl Leases {
             EARLY_SPEED
         };
         Some((f64::from(holder.speed) * factor) as u32)
+    }
+
+    /// Returns the number of times that a lease's age has doubled since it became overdue, if it is.
+    pub(crate) fn lateness(&self, now: Duration, slot: &Slot, has_results: bool) -> Option<u32> {
+        let is_round = slot.piece == WorkUnit::Fold;
+        let allowed = if is_round { OVERDUE_ROUND_FACTOR } else { OVERDUE_FACTOR };
+        let mean = self.paces.get(&slot.job).and_then(|job| job.total_time.checked_div(job.finished));
+        // Units that finished at a previous owner were not timed here, but took less time than this one.
+        let mean = mean.or((has_results && !is_round).then_some(Duration::ZERO))?;
+        let limit = mean.mul_f64(allowed).max(MIN_OVERDUE_AGE);
+        (self.paced_age(now, slot)?.as_millis() / limit.as_millis()).checked_ilog2()
     }
 
     /// Grants a backup of a slot, unless `worker` holds that slot itself.

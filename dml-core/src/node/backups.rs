@@ -7,7 +7,7 @@ use core::time::Duration;
 
 use super::{Claim, Extended, Extension, Node, Ticket, matching::ClaimFilter};
 use crate::{
-    lease::{HolderPace, Slot},
+    lease::{HolderPace, Slot, WorkUnit},
     member::NodeId,
 };
 
@@ -19,12 +19,14 @@ const REVIEW_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct BackupCandidates {
     /// Each with the speed that it needs, as of the last review.
     slots: Vec<(Slot, u32)>,
+    /// Set if a worker near the table would get one at any speed.
+    awaits_near_worker: bool,
     pub(super) next_review: Option<Duration>,
 }
 
 impl BackupCandidates {
     pub(super) fn min_speed(&self) -> Option<u32> {
-        self.slots.iter().map(|(_, speed)| *speed).min()
+        self.slots.iter().map(|(_, speed)| if self.awaits_near_worker { 0 } else { *speed }).min()
     }
 }
 
@@ -53,19 +55,50 @@ impl Node {
         self.leases.backup_speed(self.now, slot, has_results)
     }
 
+    /// Returns `true` for a unit of the job that first reads a table.
+    pub(super) fn is_in_first_scan(&self, slot: &Slot) -> bool {
+        slot.piece != WorkUnit::Fold
+            && self.catalog.job(&slot.job).is_some_and(|job| job.spec.is_first_scan())
+    }
+
+    /// Returns the time that a worker near the table would need for a slot, if that is an overdue unit of a first scan.
+    fn near_time(&self, slot: &Slot) -> Option<Duration> {
+        self.leases.lateness(self.now, slot, false).filter(|_| self.is_in_first_scan(slot))?;
+        self.leases.near_scan_time(self.catalog.root(slot.job))
+    }
+
+    /// Returns the speed from which this worker would get a backup of a slot now.
+    fn backup_speed_of(&self, worker: &str, slot: &Slot) -> Option<u32> {
+        let speed = self.backup_speed(slot)?;
+        let root = self.catalog.root(slot.job);
+        let near_time = self.near_time(slot);
+        // The time of a first scan depends more on the download than on the speed.
+        if near_time.is_some() && self.leases.is_near(root, worker) {
+            return Some(0);
+        }
+        let delay = self.leases.straggler_delay(root, worker).max(near_time);
+        (self.leases.paced_age(self.now, slot) >= delay).then_some(speed)
+    }
+
     pub(super) fn review_backups(&mut self) {
         if self.backups.next_review.is_none_or(|at| at > self.now) {
             return;
         }
         // Among equal workers, this leaves nothing to announce until a unit is overdue.
         let fastest = self.fastest_worker();
-        let slots =
-            self.leases.backup_candidates(|slot| self.backup_speed(slot).filter(|speed| *speed <= fastest));
+        let slots = self.leases.backup_candidates(|slot| {
+            self.backup_speed(slot).filter(|speed| *speed <= fastest || self.near_time(slot).is_some())
+        });
+        let awaits_near_worker = slots.iter().any(|(slot, _)| self.near_time(slot).is_some());
         if slots.iter().any(|slot| !self.backups.slots.contains(slot)) {
             self.claims.start_pass();
+            // The announced speed stays 0, but a peer asks again only after another offer.
+            for peer in self.peers.values_mut().filter(|_| awaits_near_worker) {
+                peer.backup_speed_sent = None;
+            }
         }
         let next_review = self.leases.has_paced_leases().then_some(self.now + REVIEW_INTERVAL);
-        self.backups = BackupCandidates { slots, next_review };
+        self.backups = BackupCandidates { slots, awaits_near_worker, next_review };
     }
 
     pub(super) fn may_have_backups(&self) -> bool {
@@ -100,8 +133,8 @@ impl Node {
             let class = self.scheduler.owner_of(&slot.job).zip(self.scheduler.class_of(&slot.job));
             let root = self.catalog.root(slot.job);
             if class.is_some_and(|(owner, (class, priority))| filter.accepts(owner, class, priority))
-                && let Some(needed) = self.backup_speed(&slot).filter(|needed| *needed <= speed)
-                && self.leases.paced_age(self.now, &slot) >= self.leases.straggler_delay(root, &claim.worker)
+                && let Some(needed) =
+                    self.backup_speed_of(&claim.worker, &slot).filter(|needed| *needed <= speed)
                 && let Some(lease) = self.leases.grant_backup(self.now, slot, root, &claim.worker)
             {
                 self.backups.slots.remove(index);

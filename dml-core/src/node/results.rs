@@ -41,9 +41,9 @@ impl Node {
             let timed = holder.as_ref().map(|(slot, _)| *slot).or(unit);
             timed.iter().for_each(|slot| self.leases.record_duration(self.now, slot));
         }
-        if let (Some(worker), WorkOutcome::Partial(_)) = (&backup_worker, &outcome) {
-            self.leases.record_straggler(self.now, &lease);
-            self.record_reader(&lease, worker);
+        if matches!(outcome, WorkOutcome::Partial(_)) && self.is_in_first_scan(&slot) {
+            self.leases.record_scan_time(self.now, &lease);
+            backup_worker.iter().for_each(|worker| self.record_reader(&lease, worker));
         }
         let since =
             holder.as_ref().and_then(|(slot, _)| self.leases.pace(slot)).map_or(self.now, |pace| pace.since);

@@ -235,16 +235,22 @@ fn survey_with_a_straggler(net: &mut TestCluster, node: u8) -> Ticket {
     training.spec.prepare.units = 2;
     training.spec.models[0].params = Recipe::default().apply(&Params::default());
     net.create(1, Body::Training(training));
-    net.send_extended(1, claim("near", 0, 0), idle(100));
     let [quick, _] = ["near", "far"].map(|name| take(net, node, name, 100));
     finish(net, node, quick, None);
-    let waiting = wait_for_work(net, node, "near", 100);
-    net.advance(4);
-    let backup = granted(net, waiting).unwrap();
+    let newcomer = wait_for_work(net, node, "newcomer", 20);
+    let waiting = wait_for_work(net, node, "near", 10);
+    net.advance(1);
+    let backup = granted(net, waiting).expect("a worker that has been quick needs no speed");
+    net.advance(3);
     finish(net, node, backup, None);
 
     let far = wait_for_work(net, node, "far", 100);
-    assert_eq!(granted(net, far), None, "the reduce step waits for a better worker");
+    assert_eq!(
+        [newcomer, far].map(|claim| granted(net, claim)),
+        [None; 2],
+        "the reduce step waits for a better worker"
+    );
+    net.request(node, Request::Leave { worker: "newcomer".into(), dead: false });
     far
 }
 
