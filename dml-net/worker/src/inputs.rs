@@ -159,7 +159,15 @@ impl BlockingInputs {
 
     /// A damaged object fails the job, because every worker would read the same one. Anything else may pass.
     fn fetch<T>(&self, request: impl Future<Output = Result<T, LinkError>>) -> Result<T, WorkError> {
-        self.runtime.block_on(request).map_err(|error| {
+        // On a slow network, a download that is no longer needed would delay the others for seconds.
+        let fetched = self.runtime.block_on(async {
+            tokio::select! {
+                biased;
+                result = request => Ok(result),
+                () = self.interrupt.cancelled() => Err(WorkError::Cancelled),
+            }
+        });
+        fetched?.map_err(|error| {
             let message = error.to_string();
             let problem = Problem::from(error);
             if is_damaged(&problem) {
@@ -219,6 +227,18 @@ mod tests {
         let link = Link::new([Peer::router(Db::in_memory().unwrap().router())]);
         let engine = dml_compute::Engine::new(dml_compute::Registry::default());
         WorkerState::new(link, engine.into(), Options::default(), Resources::default())
+    }
+
+    #[tokio::test]
+    async fn a_cancelled_unit_stops_downloading() {
+        let inputs = BlockingInputs::new(worker(), Digest::of(b"table"));
+        let interrupt = inputs.interrupt.clone();
+        let endless = async move {
+            interrupt.cancel();
+            std::future::pending::<Result<(), LinkError>>().await
+        };
+        let fetched = tokio::task::spawn_blocking(move || inputs.fetch(endless)).await.unwrap();
+        assert!(matches!(fetched, Err(WorkError::Cancelled)));
     }
 
     #[tokio::test]

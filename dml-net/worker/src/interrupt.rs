@@ -6,6 +6,7 @@ use std::sync::{
 };
 
 use dml_compute::WorkError;
+use tokio::sync::Notify;
 
 /// The interrupt state of one work unit. The computation polls it, so it takes effect at the next check.
 #[derive(Default)]
@@ -15,6 +16,7 @@ pub(super) struct Interrupt {
     /// Held while a waiting thread reads the flags and while it is notified, so that no wake-up is lost.
     lock: Mutex<()>,
     changed: Condvar,
+    on_cancel: Notify,
 }
 
 impl Interrupt {
@@ -22,6 +24,16 @@ impl Interrupt {
     pub(super) fn cancel(&self) {
         self.cancelled.store(true, Ordering::Relaxed);
         self.notify();
+        self.on_cancel.notify_waiters();
+    }
+
+    /// Waits until the work unit is cancelled.
+    pub(super) async fn cancelled(&self) {
+        // This receives every notification from its creation on.
+        let notified = self.on_cancel.notified();
+        if self.check_cancelled().is_ok() {
+            notified.await;
+        }
     }
 
     pub(super) fn set_suspended(&self, suspended: bool) {
