@@ -347,6 +347,9 @@ fn connect_worker(
         dialer = dialer.redirect(own.address, own.loopback);
     }
     let link = Link::discover(Discovery::new(vec![Box::new(candidates.with_fixed(dbs))]), dialer);
+    if let Some(own) = &listeners.db {
+        link.set_local_db(own.address);
+    }
     renewal::spawn(identity.clone(), file.clone(), cluster_key.clone(), seeds, Some(link.clone()));
     Ok((identity, link))
 }

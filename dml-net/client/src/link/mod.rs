@@ -325,26 +325,38 @@ impl Link {
 
     /// Fetches a blob from any node that has it, and verifies its digest.
     pub async fn blob(&self, digest: Digest) -> Result<Bytes, LinkError> {
-        match self.call(&RpcRequest::blob(digest), RETRY_TIMEOUT).await {
+        let local = self.lock().local();
+        match Box::pin(self.try_each_node(&RpcRequest::blob(digest), RETRY_TIMEOUT, local)).await {
             Err(LinkError::Problem(problem)) if problem.status == 404 => Err(LinkError::NoBlob(digest)),
             response => response,
         }
+    }
+
+    /// Names the db node on this machine, which is then asked first for every blob, whichever node has served the last one.
+    #[doc(hidden)]
+    pub fn set_local_db(&self, address: SocketAddr) {
+        self.lock().local_address = Some(address);
     }
 
     /// Tries the nodes in order of preference until one serves the request. A node that lacks a blob, has a
     /// full disk or is partitioned fails requests that another node can serve.
     fn call<'a>(&'a self, rpc: &'a RpcRequest, timeout: Duration) -> BoxFuture<'a, Result<Bytes, LinkError>> {
         // Unboxed, this future would be part of every handler's.
-        Box::pin(self.try_each_node(rpc, timeout))
+        Box::pin(self.try_each_node(rpc, timeout, None))
     }
 
-    async fn try_each_node(&self, rpc: &RpcRequest, timeout: Duration) -> Result<Bytes, LinkError> {
+    async fn try_each_node(
+        &self,
+        rpc: &RpcRequest,
+        timeout: Duration,
+        mut first: Option<DbEndpoint>,
+    ) -> Result<Bytes, LinkError> {
         let start = Instant::now();
         let mut idle_timeout = IDLE_TIMEOUT;
         let mut backoff = INITIAL_BACKOFF;
         loop {
             let mut pass = RetryPass::default();
-            let mut responder = None;
+            let mut responder = first.take();
             while let Some(node) = responder.take().or_else(|| self.next(&pass.tried)) {
                 pass.tried.insert(node.key);
                 let sent = Instant::now();

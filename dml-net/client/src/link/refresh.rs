@@ -60,7 +60,13 @@ pub(super) async fn run(shared: Weak<LinkState>, discovery: Discovery, dial: Dia
             if Instant::now() < next_discovery {
                 return 0;
             }
-            let found = add(discovery.refresh().await);
+            let addresses = discovery.refresh().await;
+            if let [only] = addresses[..]
+                && only.ip().is_loopback()
+            {
+                link.set_local_db(only);
+            }
+            let found = add(addresses);
             next_discovery = Instant::now() + discovery.pause();
             if found > 0 {
                 // Probe the new nodes all at once, so that requests prefer those that respond.

@@ -79,6 +79,8 @@ pub(super) struct NodeTable {
     served_count: u64,
     /// The number of active nodes according to the home node, and the time of that report.
     confirmed: Option<(usize, Instant)>,
+    /// The address of the node on the worker's own machine.
+    pub(super) local_address: Option<SocketAddr>,
 }
 
 impl NodeTable {
@@ -133,6 +135,13 @@ impl NodeTable {
         let first_failed = rows.iter().position(|row| has_failed(row)).unwrap_or(rows.len());
         rows.truncate(first_failed + MAX_FAILED_CANDIDATES);
         rows.into_iter().map(|row| row.node.clone()).collect()
+    }
+
+    /// Returns the node on the worker's own machine, if it is active.
+    pub(super) fn local(&self) -> Option<DbEndpoint> {
+        let local =
+            self.rows.iter().find(|row| row.node.address.is_some() && row.node.address == self.local_address);
+        local.filter(|row| row.node.active && !row.foreign).map(|row| row.node.clone())
     }
 
     /// Like [`Self::by_preference`], but starts with the home node. Ranks are random and fixed, so a failure moves only

@@ -120,3 +120,26 @@ async fn workers_that_an_overloaded_node_rejects_do_not_retry_in_step() {
     let distinct = times.lock().unwrap().len();
     assert!((100..500).contains(&distinct), "{distinct}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_blob_comes_from_the_local_node_although_that_lacked_the_previous_one() {
+    let (network, nodes) = stubs::<2>();
+    let [shared, remote] = [b"shared", b"remote"].map(|bytes| Bytes::from_static(bytes));
+    let downloads = [(); 2].map(|()| Arc::new(AtomicUsize::new(0)));
+    let stored = [vec![shared.clone()], vec![shared.clone(), remote.clone()]];
+    for ((node, blobs), count) in nodes.iter().zip(stored).zip(downloads.clone()) {
+        let download = async move |Path(digest): Path<String>| {
+            let blob = blobs.into_iter().find(|blob| Digest::of(blob).to_string() == digest);
+            count.fetch_add(blob.iter().count(), Relaxed);
+            blob.ok_or_else(|| Problem::of(ErrorCode::NotFound, "no such blob"))
+        };
+        network.insert(at(node.n), node.router().route("/v1/blobs/{digest}", get(download)));
+    }
+    let link = discovering_link(&network, &[1, 2]);
+    link.set_local_db(at(1));
+    sleep(Duration::from_secs(5)).await;
+    for blob in [remote, shared] {
+        assert_eq!(link.blob(Digest::of(&blob)).await.unwrap(), blob);
+    }
+    assert_eq!(downloads.map(|count| count.load(Relaxed)), [1, 1]);
+}
