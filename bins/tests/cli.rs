@@ -17,6 +17,7 @@ mod retraining;
 mod sql;
 mod tables;
 mod training;
+mod training_rows;
 mod usage;
 mod validation;
 mod verbs;

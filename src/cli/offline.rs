@@ -5,6 +5,7 @@ use std::{fs::File, path::Path};
 use dml_compute::{
     Registry,
     import::Content,
+    model::comparison::unknown_training_data,
     table::{ChunkSink, ChunkSpool, TableError, TimeSpellings, is_identifier_name},
 };
 use dml_net::{Problem, sql::FeatureSetVersion};
@@ -125,6 +126,9 @@ pub(crate) async fn run(
         options.model
     ));
     if let Some(report) = report.filter(|report| report.rows > 0) {
+        if model.capabilities().predicts_training_rows {
+            console.notes(&[unknown_training_data(&options.model, model, rows)]);
+        }
         let summary = leaderboard::evaluation_summary(model.task, &model.target, &report);
         console.eprint(&(summary + &leaderboard::scored_steps(&model.params, &report, rows)));
     }

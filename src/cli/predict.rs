@@ -98,6 +98,7 @@ async fn print_summary(
     let rows = predicted_rows(dataset.rows, summary.rows_failed, &args.predict_options());
     let destination = args.output.file().map_or(String::new(), |path| format!(", see {}", path.display()));
     console.eprint(&format!("predicted {target} for {rows} with {}{destination}", summary.predictor));
+    console.notes(summary.training_note.as_slice());
     match &summary.evaluation {
         Some(Ok(report)) => {
             let scores = leaderboard::evaluation_summary(model.task, &model.target, report);

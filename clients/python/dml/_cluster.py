@@ -505,7 +505,7 @@ class Model(Stored):
         return Forecast(self, None if future is None else self._input(future, reading), interval, future)
 
     def evaluate(self, dataset: Dataset | Table, **reading: Any) -> dict[str, Any]:
-        """Evaluates the model on all rows of a table that contains the target."""
+        """Evaluates the model on all rows of a table that contains the target. Warns if it was trained on them."""
         body = encoded({"dataset": self._input(dataset, reading)})
         path = f"/v1/models/{segment(self._reference)}/evaluate"
         with self._cluster._workers.send("POST", path, body, "application/json", "application/json") as answer:

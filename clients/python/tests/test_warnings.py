@@ -100,3 +100,11 @@ def test_a_data_file_of_a_table_with_a_log_warns(remote, tmp_path, log):
     (tmp_path / log).parent.mkdir(exist_ok=True)
     (tmp_path / log).touch()
     assert [warning.code for warning in issued(lambda: remote.upload(file))] == ["table-log"]
+
+
+def test_an_evaluation_on_training_rows_warns(remote, tiers):
+    X, y = tiers
+    table = X.assign(y=y)
+    model = remote.train(table.head(150), "y", "linear").wait().best
+    assert [warning.code for warning in issued(lambda: model.evaluate(table.head(80)))] == ["compared-on-training-data"]
+    assert "compared-on-training-data" not in [warning.code for warning in issued(lambda: model.evaluate(table.tail(50)))]

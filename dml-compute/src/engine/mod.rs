@@ -81,6 +81,8 @@ pub(crate) use selection::race::Shortlist;
 pub use selection::select::Selection;
 #[doc(hidden)]
 pub use sparse::SparseFeatures;
+#[doc(hidden)]
+pub use splits::holdout_fit::HoldoutFit;
 use stage::{StageRunner, unknown_stage};
 use study::StudyRunner;
 pub use study::{ShardedSearch, TrialFit};

@@ -27,6 +27,8 @@ pub const TRAINING_DATA: &str = "compared-on-training-data";
 pub const CHAMPION_TRAINING_ROWS: &str = "champion-training-rows";
 /// The code of the note that a model's training rows could not be checked.
 pub const UNKNOWN_TRAINING_DATA: &str = "unknown-training-data";
+/// The code of the note that the table has validation rows of a model that was not refitted.
+pub const VALIDATION_ROWS: &str = "scored-on-validation-rows";
 /// The code of the warning that the table's labels cannot tell which model is better.
 pub const UNUSABLE_LABELS: &str = "unusable-labels";
 
@@ -64,6 +66,30 @@ pub struct Comparison {
 
 fn refusal(reason: impl Into<String>) -> PredictError {
     PredictError::NotComparable { reason: reason.into() }
+}
+
+/// Returns `true` for a note that says whether a score was computed on held-out rows.
+pub fn is_about_training_rows(note: &Note) -> bool {
+    [TRAINING_DATA, VALIDATION_ROWS, UNKNOWN_TRAINING_DATA].contains(&note.code.as_str())
+}
+
+/// Returns the note for the score of a model whose training data is unavailable. It is a warning if the table has as many
+/// rows as that data.
+pub fn unknown_training_data(name: &str, model: &Model, table_rows: u64) -> Note {
+    let is_suspect = model.rows == table_rows;
+    let finding = if is_suspect { "has as many rows as this table" } else { "is unknown" };
+    let message = format!("the training data of {name} {finding}; check that these rows were held out");
+    let mut note = Note::warning(UNKNOWN_TRAINING_DATA, message);
+    note.warning = is_suspect;
+    note
+}
+
+/// Returns the warning that the search for a model's training rows has failed.
+pub fn unsearched_training_data(name: &str, reason: &str) -> Note {
+    let message = format!(
+        "the training data of {name} cannot be searched ({reason}); check that these rows were held out"
+    );
+    Note::warning(UNKNOWN_TRAINING_DATA, message)
 }
 
 /// Estimates the memory of a comparison, apart from its batches.
@@ -383,15 +409,7 @@ impl Cursor<'_, '_> {
         }
         match training_notes {
             Some(notes) => result.notes.extend_from_slice(notes),
-            None => {
-                let is_suspect = predictor.model().rows == result.table_rows;
-                let finding = if is_suspect { "has as many rows as this table" } else { "is unknown" };
-                let message =
-                    format!("the training data of {name} {finding}; check that these rows were held out");
-                let mut note = Note::warning(UNKNOWN_TRAINING_DATA, message);
-                note.warning = is_suspect;
-                result.notes.push(note);
-            }
+            None => result.notes.push(unknown_training_data(name, predictor.model(), result.table_rows)),
         }
     }
 }

@@ -42,6 +42,8 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     /// was trained with sample weights and the table has that column, the metrics are weighted, and the report has
     /// [`Report::effective_rows`].
     ///
+    /// A model does not keep its training rows, so it cannot check that these rows were held out.
+    ///
     /// A forecaster is evaluated on the rows within its horizon, and reports `mase` and `seasonal_naive_mase`.
     ///
     /// [Failed rows](RowErrors) are skipped. Leave them in the batches, or a forecaster whose gaps are zeros takes them for gaps.

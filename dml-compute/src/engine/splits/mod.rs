@@ -3,6 +3,7 @@
 pub(crate) mod copies;
 pub(crate) mod entities;
 pub(crate) mod given_folds;
+pub(crate) mod holdout_fit;
 pub(crate) mod row_split;
 pub(crate) mod row_survey;
 pub(crate) mod stratify;

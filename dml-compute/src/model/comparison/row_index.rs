@@ -161,7 +161,7 @@ impl RowIndex {
         }
         let found = counts.equal / counts.sampled * counts.labeled;
         let rows = self.is_substantial(&counts).then_some([found.round() as u64, counts.labeled as u64]);
-        Ok(RowOverlap { rows, has_new_labels: counts.relabeled > 0.0 })
+        Ok(RowOverlap { rows, matches: found.round() as u64, has_new_labels: counts.relabeled > 0.0 })
     }
 
     fn count(&self, rows: &[(u64, TrainingLabel)], counts: &mut MatchCounts) {
@@ -206,6 +206,8 @@ pub struct RowOverlap {
     /// How many of its labeled rows are indexed, and how many it has. `None` if the matches are few, or explained by
     /// chance or by new labels for the same inputs.
     pub rows: Option<[u64; 2]>,
+    /// How many of its rows equal an indexed one, for any reason.
+    pub matches: u64,
     /// Whether it has indexed inputs with a label that they do not have in the index.
     pub has_new_labels: bool,
 }

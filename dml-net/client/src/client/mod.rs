@@ -51,8 +51,8 @@ use dml_net_protocol::{
     routes::INTERFACE_HEADER,
     secret::Secret,
     view::{
-        DatasetView, DownloadOptions, EnsemblePredictions, EnsembleView, ModelView, NewEvaluation, NewFit,
-        NewPrediction, NewRevocation, NewStudy, NewToken, NewTraining, NodeView, Page, Paging, PredictedRows,
+        DatasetView, DownloadOptions, EnsemblePredictions, EnsembleView, ModelView, NewFit, NewPrediction,
+        NewRevocation, NewStudy, NewToken, NewTraining, NodeView, Page, Paging, PredictedRows,
         PredictionView, RetainedResource, RevocationView, RoutingView, RowsToPredict, RowsView, StudyView,
         TokenDetails, TokenRequest, TokenView, TrainingView, TrialsView, UploadOptions,
     },
@@ -356,9 +356,14 @@ impl Client {
     }
 
     /// Evaluates a model on a dataset that contains its target column.
+    ///
+    /// Logs a warning if the model was trained on those rows. [`Self::evaluate_and_check`] returns it instead.
     pub async fn evaluate(&self, model: &str, dataset: &str) -> Result<Report, ClientError> {
-        let request = NewEvaluation { dataset: dataset.into() };
-        self.post(&format!("/v1/models/{}/evaluate", escape(model)), &request).await
+        let (report, notes) = self.evaluate_and_check(model, dataset).await?;
+        for note in notes.iter().filter(|note| note.warning) {
+            tracing::warn!("{note}");
+        }
+        Ok(report)
     }
 
     /// Fits an ensemble and waits for it to finish.

@@ -86,8 +86,8 @@ impl Client {
         Ok(self.get::<NoteList>(&path).await?.notes)
     }
 
-    /// Like [`Self::evaluate`]. Also returns the notes in the response's header, which has a size limit.
-    #[doc(hidden)]
+    /// Like [`Self::evaluate`]. Also returns the notes on the rows, such as the warning that the model was trained on
+    /// them. They come from a header, which has a size limit.
     pub async fn evaluate_and_check(
         &self,
         model: &str,

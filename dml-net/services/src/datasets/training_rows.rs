@@ -5,7 +5,11 @@ use std::sync::Arc;
 use arrow_array::RecordBatch;
 pub(crate) use dml_compute::model::comparison::{TrainingLabel, row_hashes};
 use dml_compute::{
-    model::comparison::{RowIndex, RowOverlap},
+    engine::HoldoutFit,
+    model::{
+        PredictError,
+        comparison::{RowIndex, RowOverlap},
+    },
     table::match_names,
 };
 use dml_core::Digest;
@@ -46,12 +50,18 @@ impl TrainingRows {
         if optional(dataset_record::fetch(cx, dataset).await)?.is_none() {
             return Ok(None);
         }
-        let rows = optional(Self::read(cx, dataset, inputs, target).await)?.flatten();
+        let rows = optional(Self::read(cx, dataset, inputs, target, None).await)?.flatten();
         Ok(rows.filter(|rows| rows.index.chance_of_match()[0] <= MAX_CHANCE))
     }
 
-    /// Indexes a dataset, unless it lacks the target or all of the inputs.
-    async fn read(cx: &Context, id: Digest, inputs: &[&str], target: &str) -> Result<Option<Self>, Problem> {
+    /// Indexes a dataset, unless it lacks the target or all of the inputs. With a `holdout`, leaves out its validation rows.
+    async fn read(
+        cx: &Context,
+        id: Digest,
+        inputs: &[&str],
+        target: &str,
+        holdout: Option<HoldoutFit>,
+    ) -> Result<Option<Self>, Problem> {
         let dataset = cx.dataset(id).await?;
         let names = Vec::from_iter(dataset.columns.iter().map(|column| column.name.as_str()));
         let mut found = match_names(&[inputs, &[target]].concat(), &names);
@@ -65,7 +75,16 @@ impl TrainingRows {
         let memory = cx.worker.memory.reserve_toward(MemoryUse::Request, working_bytes).await?;
         // The estimate for the chunks is generous, but the index must fit.
         memory.grow_to(bytes).await?;
-        let build = move |batches: Batches| RowIndex::new(batches, rows, &positions, target);
+        let table = dataset.clone();
+        let build = move |batches: Batches| {
+            let mut fitted = batches.enumerate().map(|(chunk, batch)| match (&holdout, batch) {
+                (Some(holdout), Ok(batch)) => {
+                    holdout.fitted_rows(&table, chunk, &batch).map_err(PredictError::from)
+                }
+                (_, batch) => batch,
+            });
+            RowIndex::new(&mut fitted, rows, &positions, target)
+        };
         let index = scan::run_reserved(cx, id, dataset.chunks.clone(), memory.clone(), build).await?;
         memory.set(bytes);
         Ok(Some(Self { index, inputs, memory }))
@@ -87,11 +106,12 @@ pub(crate) async fn overlap(
     predictor: Arc<LoadedModel>,
     input: Arc<ModelInput>,
     target: String,
+    holdout: Option<HoldoutFit>,
 ) -> Result<RowOverlap, Problem> {
     let model = predictor.model();
     let required = model.required_inputs();
     let inputs = Vec::from_iter(required.iter().map(|(name, _)| name.as_str()));
-    let trained = TrainingRows::read(cx, trained_on, &inputs, &model.target).await?;
+    let trained = TrainingRows::read(cx, trained_on, &inputs, &model.target, holdout).await?;
     let Some(TrainingRows { index, memory, .. }) = trained else { return Ok(RowOverlap::default()) };
     let chunks = input.dataset.chunks.clone();
     memory.grow_toward(memory.bytes() + scan::working_bytes(&chunks)).await?;

@@ -1,28 +1,31 @@
 //! Compares two stored models on a stored table.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use arrow_array::RecordBatch;
 use dml_compute::model::{
     PredictError,
-    comparison::{self, CHAMPION_TRAINING_ROWS, Contender, TRAINING_DATA, UNKNOWN_TRAINING_DATA},
+    comparison::{self, CHAMPION_TRAINING_ROWS, Contender, TRAINING_DATA},
 };
 use dml_core::{ErrorCode, Note};
 use dml_net_protocol::{
     problem::Problem,
-    view::{ComparisonRequest, DatasetDetails, ModelComparison, PredictOptions},
+    view::{ComparisonRequest, ModelComparison, PredictOptions},
 };
 use dml_net_transport::memory::MemoryUse;
 use dml_net_worker::{BlockingInputs, serving::LoadedModel};
 
-use super::{model_loader::load, model_resolution::resolve_native, resolved_model::ModelSource, scan};
+use super::{
+    model_loader::load,
+    model_resolution::resolve_native,
+    resolved_model::ModelSource,
+    scan,
+    training_search::{Overlap, TrainingSearch},
+};
 use crate::{
     Context,
-    datasets::{dataset_record, model_input::ModelInput, model_reader::ModelReader, training_rows},
+    datasets::{model_input::ModelInput, model_reader::ModelReader},
 };
-
-/// The longest search in one model's training rows, so that a huge dataset does not make the client give up.
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) async fn compute(
     cx: &Context,
@@ -34,10 +37,10 @@ pub(super) async fn compute(
     let first = PreparedModel::new(cx, id, &dataset, &options).await?;
     let second =
         PreparedModel::new(cx, &challenger, &challenger_dataset.unwrap_or(dataset), &options).await?;
-    let first_overlap = first.find_overlap(cx, target.as_deref()).await;
-    let second_overlap = match first.search_key() == second.search_key() {
+    let first_overlap = first.search.find_overlap(cx, target.as_deref()).await;
+    let second_overlap = match first.search.key() == second.search.key() {
         true => first_overlap.clone(),
-        false => second.find_overlap(cx, target.as_deref()).await,
+        false => second.search.find_overlap(cx, target.as_deref()).await,
     };
     let is_identical = [&first_overlap, &second_overlap].map(|overlap| matches!(overlap, Overlap::Identical));
     let first_notes = first_overlap.notes(&first.name, CHAMPION_TRAINING_ROWS);
@@ -64,30 +67,14 @@ pub(super) async fn compute(
     ModelComparison::of(scanned.await?, &options)
 }
 
-/// The overlap of a table with a model's training dataset.
-#[derive(Clone)]
-enum Overlap {
-    /// The model is imported, or its dataset is deleted or private to another owner.
-    Unknown,
-    /// The search failed for this reason.
-    Unchecked(String),
-    Negligible,
-    /// The number of training rows, and of all labeled rows.
-    Rows([u64; 2]),
-    Identical,
-}
-
 impl Overlap {
-    /// Returns the warnings for a model. `code` is that of a table with some of its training rows.
+    /// Returns the warnings for a compared model. `code` is that of a table with some of its training rows.
     fn notes(self, name: &str, code: &str) -> Option<Vec<Note>> {
         let (code, rows) = match self {
             Self::Unknown => return None,
             Self::Negligible => return Some(Vec::new()),
             Self::Unchecked(reason) => {
-                let message = format!(
-                    "the training data of {name} cannot be searched ({reason}); check that these rows were held out"
-                );
-                return Some(vec![Note::warning(UNKNOWN_TRAINING_DATA, message)]);
+                return Some(vec![comparison::unsearched_training_data(name, &reason)]);
             }
             Self::Rows([found, all]) => (code, format!("{found} of these {all} rows")),
             Self::Identical => (TRAINING_DATA, "these rows".into()),
@@ -104,7 +91,7 @@ struct PreparedModel {
     name: String,
     predictor: Arc<LoadedModel>,
     input: Arc<ModelInput>,
-    trained: Option<DatasetDetails>,
+    search: TrainingSearch,
 }
 
 impl PreparedModel {
@@ -115,54 +102,19 @@ impl PreparedModel {
         options: &PredictOptions,
     ) -> Result<Self, Problem> {
         let resolved = resolve_native(cx, model).await?;
-        let trained_on = match &resolved.source {
-            ModelSource::Training { snapshot, is_whole: true, .. }
-                if snapshot.training.spec.ensemble.is_some() =>
-            {
-                let detail =
-                    format!("'{model}' is an ensemble training: register it, and compare that version");
-                return Err(Problem::of(ErrorCode::NotComparable, detail));
-            }
-            ModelSource::Training { snapshot, .. } => Some(snapshot.training.spec.problem.dataset),
-            ModelSource::Registry(version) => version.lineage.dataset,
-        };
+        if let ModelSource::Training { snapshot, is_whole: true, .. } = &resolved.source
+            && snapshot.training.spec.ensemble.is_some()
+        {
+            let detail = format!("'{model}' is an ensemble training: register it, and compare that version");
+            return Err(Problem::of(ErrorCode::NotComparable, detail));
+        }
         let predictor = load(cx, resolved.digest).await?;
         let reader = ModelReader::new(cx, &[&predictor]).await?.with_options(options.clone());
         let input = ModelInput::resolve(cx, dataset, &reader).await?;
         scan::check_columns(predictor.model(), &input)?;
-        // The training dataset may be deleted, or private to another owner.
-        let trained = match trained_on {
-            Some(id) => crate::lookup::optional(dataset_record::fetch(cx, id).await)?,
-            None => None,
-        };
-        Ok(Self { name: resolved.name(), predictor, input: Arc::new(input), trained })
-    }
-
-    /// Returns what the result of [`Self::find_overlap`] depends on.
-    fn search_key(&self) -> impl PartialEq {
-        let model = self.predictor.model();
-        let trained_on = self.trained.as_ref().map(|trained| trained.id);
-        (trained_on, self.input.id, model.required_inputs(), model.target.clone())
-    }
-
-    /// A failed search does not fail the comparison, which does not need the training dataset.
-    async fn find_overlap(&self, cx: &Context, target: Option<&str>) -> Overlap {
-        let Some(trained) = &self.trained else { return Overlap::Unknown };
-        let table = &self.input.dataset;
-        // The statistics also recognize a table whose single rows repeat too often to prove anything.
-        let seems_identical =
-            trained.rows == table.rows && comparison::has_same_statistics(&trained.columns, &table.columns);
-        let target = target.unwrap_or(&self.predictor.model().target).into();
-        let search =
-            training_rows::overlap(cx, trained.id, self.predictor.clone(), self.input.clone(), target);
-        match tokio::time::timeout(SEARCH_TIMEOUT, search).await {
-            Ok(Ok(found)) if found.has_new_labels || !seems_identical => {
-                found.rows.map_or(Overlap::Negligible, Overlap::Rows)
-            }
-            Ok(Err(problem)) if !seems_identical => Overlap::Unchecked(problem.detail),
-            Err(_) if !seems_identical => Overlap::Unchecked("it takes too long".into()),
-            Ok(_) | Err(_) => Overlap::Identical,
-        }
+        let input = Arc::new(input);
+        let search = TrainingSearch::new(cx, &resolved, predictor.clone(), input.clone()).await?;
+        Ok(Self { name: resolved.name(), predictor, input, search })
     }
 
     fn contender<'a>(

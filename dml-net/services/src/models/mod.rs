@@ -10,6 +10,7 @@ pub(super) mod model_resolution;
 mod report;
 pub(super) mod resolved_model;
 pub(super) mod scan;
+mod training_search;
 pub(super) mod value_check;
 
 use std::{
@@ -223,8 +224,8 @@ impl Models<'_> {
         Ok(ExportedModel { file_name: format!("{name}.{extension}"), media_type, digest, bytes, notes })
     }
 
-    /// Evaluates a model on all rows of a dataset that contains the target. No rows are held out, because the
-    /// dataset is assumed to differ from the training data. Also returns the notes of [`Self::check`].
+    /// Evaluates a model on all rows of a dataset that contains the target. Also returns a note unless the rows are
+    /// known to be held out, and those of [`Self::check`].
     pub async fn evaluate(
         &self,
         user: &Requester,
@@ -251,7 +252,14 @@ impl Models<'_> {
             let detail = format!("the table has no values of the target '{target}' to evaluate the model on");
             return Err(Problem::of(ErrorCode::MissingColumn, detail).at(None, Some(target)));
         }
-        value_check::evaluate(&cx, resolved.digest, predictor, input).await
+        let input = Arc::new(input);
+        let (report, mut notes) =
+            value_check::evaluate(&cx, resolved.digest, predictor.clone(), input.clone()).await?;
+        // It comes first, because the header that carries the notes may leave out the last ones.
+        if let Some(note) = training_search::score_note(&cx, &resolved, predictor, input).await {
+            notes.insert(0, note);
+        }
+        Ok((report, notes))
     }
 
     /// Scores a model and a challenger on the same rows.

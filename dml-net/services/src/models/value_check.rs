@@ -61,7 +61,7 @@ pub(super) async fn evaluate(
     cx: &Context,
     model: Digest,
     predictor: Arc<LoadedModel>,
-    input: ModelInput,
+    input: Arc<ModelInput>,
 ) -> Result<(Report, Vec<Note>), Problem> {
     let input_notes = input.notes.clone();
     let mut values = CategoryReport::default();

@@ -67,7 +67,7 @@ pub(super) fn declare(api: &mut Operations) {
         evaluate,
         "Evaluates a model on a dataset that contains its target",
     )
-    .description("All rows are used, so choose a dataset that the model was not trained on.")
+    .description("All rows are used. A note in the headers says if the model was trained on them, or if that is unknown.")
     .request_body([new])
     .response_header("DML-Notes", "The notes on the rows, as a JSON array.")
     .response_header("DML-Warnings", "The warnings as text.")

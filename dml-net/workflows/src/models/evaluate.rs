@@ -5,13 +5,10 @@ use std::collections::BTreeMap;
 use async_trait::async_trait;
 use dml_compute::{
     metrics::Report,
-    model::{comparison::TRAINING_DATA, unknown_class_note},
+    model::{comparison::is_about_training_rows, unknown_class_note},
 };
 use dml_net_client::Client;
-use dml_net_protocol::{
-    format::{evaluated_rows, metric},
-    view::ComparisonRequest,
-};
+use dml_net_protocol::format::{counted, metric};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -72,16 +69,14 @@ pub(super) async fn single_model(client: &Client, text: &str) -> Result<String, 
 /// Evaluates a model, and logs its metrics and the notes on the rows.
 async fn evaluate(context: &StepContext, model: &str, dataset: &str) -> Result<Report, StepError> {
     context.progress(format!("evaluating {model}"));
-    let report = context.client().evaluate(model, dataset).await?;
+    let (report, mut notes) = context.client().evaluate_and_check(model, dataset).await?;
+    // The other notes of the evaluation may be incomplete, because they come from a header.
+    notes.retain(is_about_training_rows);
+    context.add_notes(&notes);
     context.add_notes(&context.client().check_categories(model, dataset).await?);
     context.add_notes(unknown_class_note(&report).as_slice());
-    // A comparison looks for training rows. If it fails, the metrics still stand.
-    let comparison = context.client().compare_models(model, &ComparisonRequest::new(model, dataset)).await;
-    let mut notes = comparison.map(|comparison| comparison.notes).unwrap_or_default();
-    notes.retain(|note| note.code == TRAINING_DATA);
-    context.add_notes(&notes);
     let scores =
         Vec::from_iter(report.metric_names().map(|name| format!("{name} {}", metric(&report, name))));
-    context.log(format!("{model} on {}: {}", evaluated_rows(&report), scores.join(", ")));
+    context.log(format!("{model} on {}: {}", counted(report.rows, "row"), scores.join(", ")));
     Ok(report)
 }

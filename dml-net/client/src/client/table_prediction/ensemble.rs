@@ -46,6 +46,10 @@ impl Method for Ensemble<'_> {
         None
     }
 
+    async fn find_training_rows(&mut self) -> Option<Note> {
+        None
+    }
+
     async fn check(&mut self) -> Result<Vec<Note>, TablePredictionError> {
         Ok(self.cluster.check().await)
     }

@@ -17,6 +17,9 @@ pub(super) trait Method {
     /// Scores the predictions against the table's target, if this method can. A failure does not invalidate them.
     async fn evaluate(&mut self) -> Option<Result<Report, String>>;
 
+    /// Returns the note for the scores of [`Self::evaluate`], unless the rows are known to be held out.
+    async fn find_training_rows(&mut self) -> Option<Note>;
+
     /// Returns notes on the values that are unlike the training data.
     async fn check(&mut self) -> Result<Vec<Note>, TablePredictionError>;
 

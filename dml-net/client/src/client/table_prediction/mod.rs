@@ -124,6 +124,8 @@ pub struct PredictionSummary {
     pub new_notes: Vec<Note>,
     /// The scores or the reason for their absence, if the table has the target and is not the training dataset.
     pub evaluation: Option<Result<Report, String>>,
+    /// The note that belongs beside the scores, unless the rows are known to be held out.
+    pub training_note: Option<Note>,
     /// A JSON object that describes the prediction, with all notes and the scores.
     pub document: Value,
 }
@@ -160,8 +162,17 @@ impl Client {
             notes.extend(method.check().await?);
         }
 
-        let mut summary =
-            PredictionSummary { predictor, rows_failed, new_notes: Vec::new(), evaluation, document };
+        let has_scores = matches!(evaluation, Some(Ok(_)));
+        let training_note = if has_scores { method.find_training_rows().await } else { None };
+
+        let mut summary = PredictionSummary {
+            predictor,
+            rows_failed,
+            new_notes: Vec::new(),
+            evaluation,
+            training_note,
+            document,
+        };
         for note in notes {
             if !dataset.notes.contains(&note) && !summary.new_notes.contains(&note) {
                 summary.new_notes.push(note);
@@ -200,7 +211,7 @@ impl PredictionSummary {
             self.document["model_version"] = json!(model.name);
         }
         self.document["rows_failed"] = json!(self.rows_failed);
-        let notes = [&dataset.notes[..], &self.new_notes[..]].concat();
+        let notes = [&dataset.notes[..], &self.new_notes[..], self.training_note.as_slice()].concat();
         if !notes.is_empty() {
             self.document["notes"] = json!(notes);
         }

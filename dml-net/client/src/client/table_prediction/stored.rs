@@ -1,7 +1,7 @@
 //! Prediction by a job of the cluster, which stores its results.
 
 use async_trait::async_trait;
-use dml_compute::metrics::Report;
+use dml_compute::{metrics::Report, model::comparison::is_about_training_rows};
 use dml_core::{Digest, training::State};
 use dml_net_protocol::view::{DownloadOptions, Note, PredictionView};
 use serde_json::json;
@@ -18,6 +18,8 @@ struct Stored<'a> {
     is_embedded: bool,
     /// The notes of a check, if the evaluation is sure to have found them all. They save a pass over the rows.
     checked: Option<Vec<Note>>,
+    /// The result of the evaluation's search for training rows.
+    training_note: Option<Note>,
 }
 
 /// Creates the prediction, which prepares its own input, and waits for it.
@@ -39,6 +41,7 @@ pub(super) async fn start<'a>(
             id: prediction.id,
             is_embedded: request.is_embedded,
             checked: None,
+            training_note: None,
         }),
         predicted: prediction.dataset,
         rows_failed: created.inputs.rows_failed,
@@ -81,9 +84,14 @@ impl Method for Stored<'_> {
             };
         // A remote worker may be too old to send the notes, or be behind a proxy that drops them.
         let is_complete = self.is_embedded && notes.iter().all(|note| note.code != "more-notes");
-        notes.retain(|note| note.code != "unknown-class");
+        self.training_note = notes.iter().find(|note| is_about_training_rows(note)).cloned();
+        notes.retain(|note| note.code != "unknown-class" && !is_about_training_rows(note));
         self.checked = is_complete.then_some(notes);
         Some(Ok(report))
+    }
+
+    async fn find_training_rows(&mut self) -> Option<Note> {
+        self.training_note.take()
     }
 
     async fn check(&mut self) -> Result<Vec<Note>, TablePredictionError> {

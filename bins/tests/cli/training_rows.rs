@@ -1,0 +1,64 @@
+//! `dml predict` says if it scores a model on its training rows.
+
+use std::{fs, ops::Range, path::Path};
+
+use super::{RunOutput, dml};
+
+fn run(directory: &Path, line: &str) -> RunOutput {
+    dml(directory, &Vec::from_iter(line.split(' ')))
+}
+
+/// Writes a training table, a validation table, a part of the first, and new rows.
+fn prepare() -> tempfile::TempDir {
+    let directory = tempfile::tempdir().unwrap();
+    let table = |rows: Range<u32>| {
+        let row = |n: u32| format!("{}.5,{}.25\n", n * 37 % 401, n * 37 % 401 + n % 7);
+        format!("x,y\n{}", String::from_iter(rows.map(row)))
+    };
+    for (name, rows) in [("old", 0..200), ("valid", 200..300), ("part", 50..130), ("new", 300..390)] {
+        fs::write(directory.path().join(format!("{name}.csv")), table(rows)).unwrap();
+    }
+    directory
+}
+
+/// Returns the line above the scores.
+#[track_caller]
+fn remark(directory: &Path, line: &str) -> String {
+    let output = run(directory, line);
+    let before = output.err.split_once("\nevaluated against").unwrap_or_else(|| panic!("{}", output.err)).0;
+    before.lines().last().unwrap().into()
+}
+
+#[test]
+fn a_refitted_model_warns_of_both_its_tables() {
+    let directory = prepare();
+    let here = directory.path();
+    run(here, "train old.csv -t y --name m --model ridge --validate-on valid.csv --effort default").done();
+    for (table, rows) in [("valid.csv", 100), ("part.csv", 80), ("part.csv --explain", 80)] {
+        let found = remark(here, &format!("predict m {table}"));
+        let expected = format!("was trained on {rows} of these {rows} rows");
+        assert!(found.starts_with("warning") && found.contains(&expected), "{table}: {found}");
+    }
+    assert!(remark(here, "predict m new.csv").starts_with("predicted"));
+    let notes = run(here, "--json predict m valid.csv").json()["notes"].to_string();
+    assert!(notes.contains("compared-on-training-data"), "{notes}");
+
+    run(here, "model get m -o m.dml").done();
+    assert!(
+        remark(here, "predict m.dml part.csv").starts_with("note: the training data of m.dml is unknown")
+    );
+}
+
+#[test]
+fn validation_rows_are_not_training_rows_without_a_refit() {
+    let directory = prepare();
+    let here = directory.path();
+    run(here, "train old.csv -t y --name m --model ridge --validate-on valid.csv --effort fast").done();
+    run(here, "model register m v").done();
+    for model in ["m", "v@1"] {
+        let found = remark(here, &format!("predict {model} valid.csv"));
+        assert!(found.starts_with("note: 100 of these 100 rows are validation rows"), "{found}");
+        let found = remark(here, &format!("predict {model} part.csv"));
+        assert!(found.starts_with("warning") && found.contains("fitted to 80 of them"), "{found}");
+    }
+}
