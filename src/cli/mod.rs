@@ -57,6 +57,7 @@ mod remedies;
 mod s3;
 mod saved_cluster;
 mod saved_sessions;
+mod segments;
 mod shared_connection;
 mod shell;
 mod snapshot;

@@ -81,7 +81,9 @@ pub(crate) async fn run(session: &Session<'_>, command: ModelCommand) -> Result<
                 None => show(),
             }
         }
-        ModelCommand::Report { model, output } => write_report(session, &model, output).await,
+        ModelCommand::Report { model, output, by } => {
+            write_report(session, &model, output, by.as_deref()).await
+        }
         ModelCommand::Compare(args) => {
             model_comparison::run(console, session.registry(), Some(session), &args).await
         }
@@ -342,9 +344,14 @@ fn borderless_table(console: &Console, rows: impl IntoIterator<Item = Vec<Cell>>
     table.to_string()
 }
 
-async fn write_report(session: &Session<'_>, model: &str, output: Option<PathBuf>) -> Result<(), CliError> {
+async fn write_report(
+    session: &Session<'_>,
+    model: &str,
+    output: Option<PathBuf>,
+    by: Option<&str>,
+) -> Result<(), CliError> {
     let model = session.client.get_model(model).await?;
-    let bytes = session.client.model_report(&model.reference()).await?;
+    let bytes = session.client.model_report_by(&model.reference(), by).await?;
     let path = output.unwrap_or_else(|| format!("{}.html", file_name(&model.name)).into());
     if path.as_os_str() == "-" {
         return session.console.bytes(&bytes);

@@ -29,7 +29,7 @@ use crate::cli::{
     error::CliError,
     input, model_file,
     predict::download_rows,
-    progress,
+    progress, segments,
 };
 
 /// Returns `true` if the comparison needs no cluster.
@@ -69,7 +69,14 @@ pub(crate) async fn run(
     };
     console.notes(&comparison.notes);
     let table = metrics_table(console, &comparison.champion, &comparison.challenger, &comparison.metrics);
-    console.show(&comparison, || format!("{}\n\n{table}", comparison.summary()))
+    let mut text = format!("{}\n\n{table}", comparison.summary());
+    if let Some([first, second]) = &comparison.segments {
+        let models =
+            [(Some(comparison.champion.as_str()), first), (Some(comparison.challenger.as_str()), second)];
+        text.push('\n');
+        text.push_str(&segments::render(console, &models));
+    }
+    console.show(&comparison, || text)
 }
 
 async fn in_cluster(session: &Session<'_>, args: &CompareArgs) -> Result<ModelComparison, CliError> {
@@ -81,6 +88,7 @@ async fn in_cluster(session: &Session<'_>, args: &CompareArgs) -> Result<ModelCo
         request.challenger_dataset = Some(store_input(session, &challenger, args).await?);
     }
     request.target.clone_from(&args.target);
+    request.by.clone_from(&args.by);
     let _spinner = progress::spinner(session.console, "scoring both models".into());
     Ok(session.client.compare_models(&champion.reference(), &request).await?)
 }
@@ -92,8 +100,10 @@ async fn in_process(
 ) -> Result<ModelComparison, CliError> {
     let _spinner = progress::spinner(console, "scoring both models".into());
     let target = args.target.clone();
-    let compare =
-        move || comparison::compare(models.each_mut().map(LocalModel::contender), target.as_deref());
+    let by = args.by.clone();
+    let compare = move || {
+        comparison::compare(models.each_mut().map(LocalModel::contender), target.as_deref(), by.as_deref())
+    };
     let compared =
         tokio::task::spawn_blocking(compare).await.map_err(|error| CliError::failed(error.to_string()))?;
     Ok(ModelComparison::of(compared.map_err(Problem::from)?, &args.predict_options())?)

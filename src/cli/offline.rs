@@ -19,7 +19,7 @@ use crate::cli::{
     input, leaderboard, local_prediction, model_file,
     output::TableFile,
     prediction_output::{deliver, predicted_rows, suggest_keep, target_name},
-    quick_build,
+    quick_build, segments,
 };
 
 pub(crate) async fn run(
@@ -61,11 +61,11 @@ pub(crate) async fn run(
             false => error,
         })?;
     quick_build::note_large_table(console, size.unwrap_or(0));
-    let reader = predictor
-        .decoder(read_options)
-        .reader()
-        .skipping_unused_columns()
-        .assuming_json(input::is_json(&options.table));
+    let mut reader = predictor.decoder(read_options).reader().assuming_json(input::is_json(&options.table));
+    // The column of the segments need not be a feature.
+    if options.by.is_none() {
+        reader = reader.skipping_unused_columns();
+    }
     let mut chunks = ChunkSpool::default();
     let path = Path::new(&options.table);
     let table = match size.is_some() && path.is_file() {
@@ -100,6 +100,13 @@ pub(crate) async fn run(
     console.notes(&notes);
     notes.extend(model_notes);
 
+    let training_note = model
+        .capabilities()
+        .predicts_training_rows
+        .then(|| unknown_training_data(&options.model, model, rows));
+    // The JSON document has scores only with `--by`.
+    notes.extend(training_note.clone().filter(|_| options.by.is_some()));
+
     let mut metadata =
         json!({ "model": options.model, "target": model.target, "rows": rows, "rows_failed": failed });
     if let Some(output) = options.output.file() {
@@ -107,6 +114,11 @@ pub(crate) async fn run(
     }
     if !notes.is_empty() {
         metadata["notes"] = json!(notes);
+    }
+    let breakdown =
+        options.by.as_ref().map(|column| predictor.break_down(&mut chunks, column)).transpose()?;
+    if let Some(breakdown) = &breakdown {
+        metadata["segments"] = json!(breakdown);
     }
     // The target column is optional. If present, it is used for evaluation.
     let mut report = None;
@@ -126,11 +138,12 @@ pub(crate) async fn run(
         options.model
     ));
     if let Some(report) = report.filter(|report| report.rows > 0) {
-        if model.capabilities().predicts_training_rows {
-            console.notes(&[unknown_training_data(&options.model, model, rows)]);
-        }
+        console.notes(training_note.as_slice());
         let summary = leaderboard::evaluation_summary(model.task, &model.target, &report);
         console.eprint(&(summary + &leaderboard::scored_steps(&model.params, &report, rows)));
+    }
+    if let Some(breakdown) = &breakdown {
+        console.eprint(&segments::render(console, &[(None, breakdown)]));
     }
     // The reader skips the columns that the model does not use.
     let mut unused = model.pipeline.ignored().map(|(name, _)| name);

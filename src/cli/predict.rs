@@ -25,7 +25,7 @@ use crate::cli::{
     model_file,
     output::TableFile,
     prediction_output::{Encoding, RowWriter, deliver, predicted_rows, suggest_keep, target_name},
-    progress,
+    progress, segments,
 };
 
 pub(crate) async fn run(session: &Session<'_>, args: PredictArgs) -> Result<(), CliError> {
@@ -35,7 +35,7 @@ pub(crate) async fn run(session: &Session<'_>, args: PredictArgs) -> Result<(), 
     let model = select_model(session, &args).await?;
     refuse_inside(&args.table, args.output.file())?;
     let file = args.output.file().map(TableFile::create).transpose()?;
-    let local = match model.needs_download(&options, args.name.is_some()) {
+    let local = match args.by.is_some() || model.needs_download(&options, args.name.is_some()) {
         true => Some(local_prediction::download(session, &model, options.clone()).await?),
         false => None,
     };
@@ -50,6 +50,7 @@ pub(crate) async fn run(session: &Session<'_>, args: PredictArgs) -> Result<(), 
         is_embedded: session.connection.is_embedded(),
         options,
         download: args.output.options(),
+        by: args.by.clone(),
         name: args.name.clone(),
         requires: args.requires.requirements(),
     };
@@ -106,6 +107,9 @@ async fn print_summary(
         }
         Some(Err(error)) => console.eprint(&format!("cannot evaluate the predictions: {error}")),
         None => {}
+    }
+    if let Some(breakdown) = &summary.segments {
+        console.eprint(&segments::render(console, &[(None, breakdown)]));
     }
     let columns = Vec::from_iter(dataset.columns.iter().map(|column| column.name.as_str()));
     suggest_keep(console, &args.output, identifier(session, model, &columns).await, true);

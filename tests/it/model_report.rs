@@ -6,7 +6,7 @@ use dml::{
     Client,
     core::RecordKind,
     net::protocol::format::metric_mean,
-    view::{NewModelVersion, report},
+    view::{NewModelVersion, SegmentQuery, report},
 };
 use serde_json::json;
 
@@ -106,4 +106,40 @@ async fn a_report_shows_warnings_and_keeps_the_users_text_as_text() {
     assert!(!page.contains("<script") && !page.contains("%3Cscript"), "{page}");
     // No name can hold markup.
     assert!(client.register("<script>", &new).await.is_err());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_report_names_the_worst_segment_and_a_page_breaks_the_scores_down() {
+    let parts = cluster(1, 1);
+    let client = &parts.client;
+    // The noise is ten times as large in one region.
+    let row = |n: u64| {
+        let (region, scale) = [("east", 1.0), ("<b>north", 10.0), ("west", 1.0)][n as usize % 3];
+        let x = dml::core::rng::uniform(1, n);
+        format!("{x},{region},{}\n", x + scale * (dml::core::rng::uniform(2, n) - 0.5))
+    };
+    upload_whole(client, "t", format!("x,region,y\n{}", String::from_iter((0..1500).map(row))).into()).await;
+    let id = train(client, "t", "y", "ridge").await;
+    let page = download(client, &id).await;
+    assert_has(&page, &["clearly worst in these", "<th scope=\"row\">region</th><td>&lt;b&gt;north</td>"]);
+
+    // The segments add up to the validation score.
+    let mut query = SegmentQuery::default();
+    query.by = Some("region".into());
+    let scores = client.segment_scores(&id, &query).await.unwrap();
+    let segments = &scores.breakdown.as_ref().unwrap().segments;
+    let squares: f64 =
+        segments.iter().map(|segment| segment.rows as f64 * segment.metrics["rmse"].powi(2)).sum();
+    let validation = report(client.get_model(&id).await.unwrap().metrics.as_ref()).unwrap();
+    assert_eq!((scores.rows, scores.worst.len()), (validation.rows, 1));
+    assert!(((squares / scores.rows as f64).sqrt() - validation.values["rmse"]).abs() < 1e-4);
+    client.register("v", &NewModelVersion::new(&id)).await.unwrap();
+    assert_eq!(client.segment_scores("v@1", &query).await.unwrap(), scores);
+
+    let by_region = client.model_report_by(&id, Some("region")).await.unwrap();
+    let page = Browser(parts.api.clone()).get(&format!("/models/{id}?by=region")).await;
+    for page in [str::from_utf8(&by_region).unwrap(), page.text.as_str()] {
+        assert_has(page, &["<th scope=\"row\">west</th>", ">bias<", ">coverage<"]);
+    }
+    assert!(client.model_report_by(&id, Some("absent")).await.unwrap_err().to_string().contains("absent"));
 }

@@ -215,3 +215,40 @@ fn rows_stay_paired_across_chunks() {
     assert_accuracy(&result, "champion", 0.75);
     assert_accuracy(&result, "challenger", 0.95);
 }
+
+#[test]
+fn scores_are_broken_down_by_a_column_that_is_no_feature() {
+    let directory = prepare();
+    let here = directory.path();
+    let row = |x: u32| {
+        let shop = if x % 4 < 3 || x < 30 { "old" } else { "new" };
+        format!("{x}.25,{x}.125,{shop},{}\n", if x < 20 { "stay" } else { "leave" })
+    };
+    fs::write(here.join("shops.csv"), format!("x,z,shop,y\n{}", String::from_iter((0..40).map(row))))
+        .unwrap();
+    run(here, "model register a.txt a --spec a.json --target y").done();
+    run(here, "model register b.txt b --spec b.json").done();
+    // The old shop has 17 of the rows that leave. The first model misses 10 of them, and the second 2.
+    let check = |breakdown: &Value, missed: f64| {
+        let old = &breakdown["segments"][1];
+        assert_eq!(
+            json!([old["label"], old["rows"], old["metrics"]["false_positive_rate"]]),
+            json!(["old", 37, 0.0])
+        );
+        let found = old["metrics"]["false_negative_rate"].as_f64().unwrap();
+        assert!((found - missed / 17.0).abs() < 1e-9, "{breakdown}");
+    };
+    for model in ["a@1", "a.txt --spec a.json --target y"] {
+        let command = format!("predict {model} shops.csv --by shop");
+        check(&run(here, &format!("--json {command}")).json()["segments"], 10.0);
+        assert!(run(here, &command).err.contains("58.8 %"));
+        assert!(run(here, &format!("predict {model} shops.csv --by city")).failed(4).contains("city"));
+    }
+    for models in ["a@1 b@1", "a.txt b.txt --spec-a a.json --spec-b b.json"] {
+        let command = format!("model compare {models} --target y --on shops.csv --by shop");
+        let result = run(here, &format!("--json {command}")).json();
+        check(&result["segments"][0], 10.0);
+        check(&result["segments"][1], 2.0);
+        assert!(run(here, &command).done().contains("11.8 %"));
+    }
+}

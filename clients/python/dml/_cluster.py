@@ -518,11 +518,13 @@ class Model(Stored):
         *,
         target: str | None = None,
         max_failed: float | None = None,
+        by: str | None = None,
         **reading: Any,
     ) -> dict[str, Any]:
         """Scores this model and ``challenger`` on the same held-out rows.
 
         Each entry of ``metrics`` has both values, the challenger's ``difference``, its paired 95% ``interval`` and a ``verdict``.
+        With ``by``, ``segments`` has each model's scores by that column, as the ``breakdown`` of :meth:`segments`.
         """
         other = self._cluster.model(challenger) if isinstance(challenger, str) else challenger
         request = {
@@ -531,10 +533,24 @@ class Model(Stored):
             "target": target,
             "max_failed": max_failed,
         }
+        if by is not None:
+            request["by"] = by
         # Each model reads the table by its own signature, unless it can be read only once.
         if not hasattr(dataset, "read") and not hasattr(dataset, "__next__"):
             request["challenger_dataset"] = other._input(dataset, reading, max_failed)
         return warned(self._cluster._workers.json("POST", f"/v1/models/{segment(self._reference)}/compare", request))
+
+    def segments(
+        self, by: str | None = None, dataset: Dataset | Table | None = None, *, interval: float | None = None, **reading: Any
+    ) -> dict[str, Any]:
+        """Scores the model by the values, ranges or periods of a column, on ``dataset`` or else on its out-of-fold predictions.
+
+        ``breakdown["segments"]`` has each one's ``label``, ``rows``, ``metrics`` and 95% ``intervals``. ``worst`` names the
+        segments of the features in which the model is clearly worst.
+        """
+        stored = None if dataset is None else self._input(dataset, reading)
+        query = [("by", by), ("dataset", stored), ("interval", interval)]
+        return warned(self._cluster._workers.json("GET", with_query(f"/v1/models/{segment(self._reference)}/segments", query)))
 
     def plot(self) -> Plot:
         """Plots the evaluation, such as ROC curves or predicted against actual values."""

@@ -36,6 +36,7 @@ mod report;
 mod resolution;
 mod sample;
 mod scoring;
+mod segments;
 mod selection_loss;
 mod threshold;
 mod threshold_curve;
@@ -85,6 +86,8 @@ pub use report::{
 pub(crate) use resolution::{MAX_FULL_SCORES, ScoreResolution};
 pub use sample::PredictionSample;
 pub(crate) use scoring::{Scoring, ValidationSummary};
+pub use segments::{Breakdown, Segment, SegmentScores, WeakSegment};
+pub(crate) use segments::{Outcome, SegmentTally, weak_segments};
 pub(crate) use selection_loss::SelectionLoss;
 pub use threshold::DecisionThreshold;
 pub(crate) use threshold::{decide, positive_class};

@@ -6,19 +6,23 @@ pub use row_index::{RowIndex, RowOverlap, TrainingLabel, row_hashes};
 
 use std::collections::BTreeMap;
 
-use arrow_array::RecordBatch;
-use dml_core::{Column, ColumnType, Note, Recipe, Summary, Task};
+use arrow_array::{ArrayRef, RecordBatch};
+use dml_core::{Column, ColumnType, IntervalCoverage, Note, Recipe, Summary, Task};
 use ndarray::Array1;
 
 use super::{
-    CategoryReport, Model, OTHER_CLASS, PredictError, Predictor, align_classes, evaluate::WeightReader,
+    CategoryReport, Model, OTHER_CLASS, PredictError, Predictor, align_classes,
+    evaluate::WeightReader,
     inputs::column_names,
+    segments::{BREAKDOWN_BINS, covers},
 };
 use crate::{
     forecast::ScoredRows,
     learner::Scores,
-    metrics::{PairedDifference, PairedTally, Weight, decide, matching_class},
-    table::{RowErrors, canonical_text, counted, find_columns, loose_key},
+    metrics::{
+        Breakdown, Outcome, PairedDifference, PairedTally, SegmentTally, Weight, decide, matching_class,
+    },
+    table::{Cell, ColumnView, RowErrors, canonical_text, counted, find_columns, loose_key},
 };
 
 /// The code of the warning that a model was trained on the table's rows.
@@ -61,6 +65,7 @@ pub struct Comparison {
     pub failed_rows: u64,
     pub first_failure: Option<String>,
     pub metrics: BTreeMap<String, PairedDifference>,
+    pub segments: Option<[Breakdown; 2]>,
     pub notes: Vec<Note>,
 }
 
@@ -115,7 +120,12 @@ pub fn has_same_statistics(first: &[Column], second: &[Column]) -> bool {
 }
 
 /// Compares the models on the rows that have a target, and that both can read. Each labels rows by its own threshold.
-pub fn compare(contenders: [Contender<'_>; 2], target: Option<&str>) -> Result<Comparison, PredictError> {
+/// The scores are also broken down `by` a column, as the first model reads it.
+pub fn compare(
+    contenders: [Contender<'_>; 2],
+    target: Option<&str>,
+    by: Option<&str>,
+) -> Result<Comparison, PredictError> {
     let models = contenders.each_ref().map(|contender| contender.predictor.model());
     let task = models[0].task;
     if task != models[1].task {
@@ -149,7 +159,16 @@ pub fn compare(contenders: [Contender<'_>; 2], target: Option<&str>) -> Result<C
             categories: CategoryReport::default(),
             scores: Scores::Values(Array1::zeros(0)),
             pending: Vec::new().into_iter(),
+            by: None,
+            by_values: None,
+            coverage: None,
+            bounds: Vec::new(),
         });
+    let mut segments = by.map(|_| [0, 1].map(|_| SegmentTally::new(BREAKDOWN_BINS)));
+    cursors[0].by = by;
+    for (cursor, model) in cursors.iter_mut().zip(models) {
+        cursor.coverage = by.and_then(|_| model.default_coverage());
+    }
     let mut tally = PairedTally::new(task, &classes, positive, models.map(|model| &model.params));
     let is_unknown = |truth: f64| task == Task::Classification && truth == classes.len() as f64;
     let is_same_class = |truths: [f64; 2]| {
@@ -193,6 +212,10 @@ pub fn compare(contenders: [Contender<'_>; 2], target: Option<&str>) -> Result<C
         if let Some(count) = class_rows.get_mut(truth as usize) {
             *count += 1;
         }
+        for (side, segments) in segments.iter_mut().flatten().enumerate() {
+            let outcome = cursors[side].outcome(&rows[side], truth, positive);
+            segments.record(cursors[0].by_value(&rows[0]), outcome, weight);
+        }
         tally.record(
             [0, 1].map(|side| (&cursors[side].scores, rows[side].index, rows[side].decision)),
             truth,
@@ -201,6 +224,14 @@ pub fn compare(contenders: [Contender<'_>; 2], target: Option<&str>) -> Result<C
     }
     result.scored_rows = tally.rows;
     result.weight = cursors[weight_side].weights.used_column().map(String::from);
+    if let Some((column, [first, second])) = by.zip(segments) {
+        result.segments =
+            Some([(0, first), (1, second)].map(|(side, tally): (usize, SegmentTally)| Breakdown {
+                positive: result.positive.clone(),
+                weight: result.weight.clone(),
+                ..models[side].breakdown(column.into(), tally, cursors[side].coverage)
+            }));
+    }
     if unknown_rows > 0 {
         let finding =
             format!("{unknown_rows} of {} values of '{target}' are classes of neither model", tally.rows);
@@ -318,6 +349,12 @@ struct Cursor<'a, 'b> {
     steps: Option<ScoredRows>,
     scores: Scores,
     pending: std::vec::IntoIter<Result<ScoredRow, String>>,
+    /// The column of the segments, if this cursor reads it, and its values in the current batch.
+    by: Option<&'b str>,
+    by_values: Option<ArrayRef>,
+    /// The coverage of the prediction intervals that the segments check, and their bounds in the current batch.
+    coverage: Option<IntervalCoverage>,
+    bounds: Vec<[f64; 2]>,
 }
 
 impl Cursor<'_, '_> {
@@ -378,9 +415,38 @@ impl Cursor<'_, '_> {
             }
             rows.push(row);
         }
+        if let Some(by) = self.by {
+            self.by_values = Some(batch.column(find_columns(&[by.into()], &columns)?[0]).clone());
+        }
+        if let (Some(coverage), Scores::Values(values)) = (self.coverage, &scores) {
+            self.bounds = predictor.bounds(batch, &values.to_vec(), coverage)?;
+        }
         let labels = Vec::from_iter(self.positions.iter().map(|at| self.classes[*at].clone()));
         self.scores = align_classes(scores, &labels, self.classes);
         Ok(rows)
+    }
+
+    fn by_value(&self, row: &ScoredRow) -> Cell<'_> {
+        let values = self.by_values.as_ref().and_then(|values| ColumnView::new(values.as_ref()));
+        values.map_or(Cell::Missing, |values| values.cell(row.index))
+    }
+
+    /// Returns the outcome of a row of the current batch. `truth` and `positive` are positions in the merged classes.
+    fn outcome(&self, row: &ScoredRow, truth: f64, positive: Option<usize>) -> Outcome {
+        let class = truth as usize;
+        let is_right = row.decision == class;
+        match (&self.scores, positive.filter(|_| class < self.classes.len())) {
+            (Scores::Values(values), _) => Outcome::Value {
+                error: values[row.index] - truth,
+                is_covered: self.bounds.get(row.index).map(|bounds| covers(*bounds, truth)),
+            },
+            (Scores::Probabilities(p), Some(positive)) => Outcome::Binary {
+                is_right,
+                is_positive: class == positive,
+                probability: p[[row.index, positive]],
+            },
+            (Scores::Probabilities(_), None) => Outcome::Class { is_right },
+        }
     }
 
     /// Warns if the table lacks steps that a forecaster takes for zeros. The other rows favor the higher forecast.

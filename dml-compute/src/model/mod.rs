@@ -42,6 +42,8 @@ mod intervals;
 mod json;
 mod onnx;
 mod ranges;
+#[doc(hidden)]
+pub mod segments;
 mod signature;
 mod sparse;
 mod threshold;

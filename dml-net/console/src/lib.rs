@@ -45,6 +45,7 @@ mod registration;
 mod registry;
 pub mod report;
 mod retype;
+mod segments;
 mod sharing;
 mod space;
 mod studies;

@@ -28,6 +28,7 @@ pub(super) struct PageQuery {
     challenger: String,
     dataset: String,
     target: String,
+    by: String,
 }
 
 pub(super) async fn page(
@@ -42,11 +43,16 @@ pub(super) async fn page(
     if !query.challenger.is_empty() && !query.dataset.is_empty() {
         let mut request = ComparisonRequest::new(&query.challenger, &query.dataset);
         request.target = Some(query.target.clone()).filter(|name| !name.is_empty());
+        request.by = Some(query.by.clone()).filter(|name| !name.is_empty());
         result = match client.compare_models(&id, &request).await {
             Ok(comparison) => html! {
                 p { (comparison.summary()) }
                 (upload::notes("Diagnostics", &comparison.notes))
                 (metrics_table(&comparison.champion, &comparison.challenger, &comparison.metrics))
+                @for (name, breakdown) in [&comparison.champion, &comparison.challenger].into_iter().zip(comparison.segments.iter().flatten()) {
+                    h2 { (name) " by " (breakdown.column) }
+                    (crate::segments::table(breakdown))
+                }
             },
             Err(ClientError::Problem(problem)) => {
                 status = StatusCode::from_u16(problem.status).unwrap_or_default();
@@ -64,6 +70,7 @@ pub(super) async fn page(
                 label { "Challenger" input type="text" name="challenger" value=(query.challenger) placeholder="A training or NAME@VERSION" required; }
                 label { "Dataset" input type="text" name="dataset" value=(query.dataset) required; }
                 label { "Target" input type="text" name="target" value=(query.target) placeholder=(model.target); }
+                label { "Scores by" input type="text" name="by" value=(query.by) placeholder="A column"; }
             }
             button { "Compare" }
         }

@@ -67,6 +67,9 @@ pub(super) struct PageQuery {
     /// The series of a forecaster to plot.
     #[serde(default)]
     series: String,
+    /// The column to break the scores down by.
+    #[serde(default)]
+    by: String,
 }
 
 pub(super) async fn page(
@@ -128,6 +131,7 @@ async fn render(
         compatible_datasets(client, &model)
     )?;
     let forecast_tab = crate::forecast::section(client, &model, &reference, &query.series).await?;
+    let segments = crate::segments::section(client, &model, &reference, &query.by).await?;
     let report = report(model.metrics.as_ref());
     let training_name = model.name.split_once('/').map_or("", |(training, _)| training);
     let registered = registered_version(&model);
@@ -152,6 +156,7 @@ async fn render(
             (metrics(report))
             (plots(&model))
         }
+        (segments)
         div.actions { a.button.secondary href={ (path) "/compare" } { "Test a challenger" } }
     };
     let features_tab = html! {

@@ -1,5 +1,6 @@
 //! The report on a model: its page as one HTML file that needs neither the cluster nor a script.
 
+use dml_compute::metrics::SegmentScores;
 use dml_core::{Recipe, Truncated};
 use dml_net_protocol::{
     format::utc_time,
@@ -29,6 +30,7 @@ pub fn render(
     version: Option<&ModelVersionView>,
     training: Option<&TrainingDetails>,
     dataset: Option<&DatasetDetails>,
+    segments: &Result<SegmentScores, String>,
 ) -> String {
     let metrics = report(model.metrics.as_ref());
     let selected = training.filter(|training| training.best == Some(model.id));
@@ -63,6 +65,13 @@ pub fn render(
         @if let Some(metrics) = &metrics { (models::metrics(metrics)) }
         // As an image, the plot keeps its styles to itself.
         @if let Some(svg) = &plot { img.plot src={ "data:image/svg+xml," (escape(svg)) } alt={ "Evaluation plots for " (model.name) }; }
+        @if metrics.is_some() && model.capabilities().out_of_fold.is_ok() {
+            h2 { "Segments" }
+            @match segments {
+                Ok(scores) => (crate::segments::render(scores, model.task)),
+                Err(reason) => p.muted { "The segments were not examined: " (reason) "." },
+            }
+        }
         (crate::coefficients::render(model))
         (models::feature_importance(model))
         @if let Some(training) = training {

@@ -2,6 +2,9 @@
 
 #[cfg(feature = "compute")]
 mod report;
+#[cfg(feature = "compute")]
+#[doc(hidden)]
+pub mod segments;
 
 use dml_core::{Digest, Monotone, Threshold};
 use serde_json::Value;

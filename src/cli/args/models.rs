@@ -42,6 +42,9 @@ pub(crate) enum ModelCommand {
         /// Write to this file, or - for stdout [default: named after the model]
         #[arg(short, long, value_name = "FILE.html")]
         output: Option<PathBuf>,
+        /// Break the validation scores down by the values, ranges or periods of this column
+        #[arg(long, value_name = "COLUMN")]
+        by: Option<String>,
     },
     /// Score two models on the same rows, with an interval for each difference
     #[command(after_help = "Examples:
@@ -123,6 +126,9 @@ pub(crate) struct CompareArgs {
     /// The column with the true values [default: the models' target]
     #[arg(short, long, value_name = "COLUMN")]
     pub(crate) target: Option<String>,
+    /// Break the scores down by the values, ranges or periods of this column
+    #[arg(long, value_name = "COLUMN")]
+    pub(crate) by: Option<String>,
     /// Leave out rows that are invalid for either model, up to this share, such as 0.01 or 1%
     #[arg(long, value_name = "SHARE")]
     pub(crate) max_failed: Option<MaxFailed>,

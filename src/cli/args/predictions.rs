@@ -39,6 +39,11 @@ pub(crate) struct PredictArgs {
     /// The class that --threshold applies to [default: the model's positive class]
     #[arg(long, value_name = "CLASS", requires = "threshold")]
     pub(crate) positive: Option<String>,
+    /// Break the scores down by the values, ranges or periods of this column
+    ///
+    /// The table needs the target. The rows are predicted on this machine, and the results are not stored.
+    #[arg(long, value_name = "COLUMN", conflicts_with_all = JOB_OPTIONS)]
+    pub(crate) by: Option<String>,
     /// Let up to this share of the rows fail, such as 0.01 or 1% [default: an invalid row fails the table]
     ///
     /// A failed row gets its reason in the column `error`. At least one row must succeed.

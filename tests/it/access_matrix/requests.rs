@@ -75,6 +75,8 @@ GET /v1/models/{id}/dependence
 GET /v1/models/{id}/dependence?feature=x&dataset=<datasets>
 GET /v1/models/{id}/forecast
 GET /v1/models/{id}/forecast?future=<datasets>
+GET /v1/models/{id}/segments?by=x
+GET /v1/models/{id}/segments?by=x&dataset=<datasets>
 GET /v1/trainings/{id}/request
 POST /annotations/{collection}/{id} description=changed
 POST /bulk/{collection} action=delete&id={id}

@@ -48,8 +48,9 @@ const NOT_STATE: &[&str] = &[
     "/v1/timelines",
     "/v1/usage",
     "/v1/deployments/{name}/drift",
-    // It derives from the model, its training and its dataset, which are compared.
+    // These derive from the model, its training and its dataset, which are compared.
     "/v1/models/{id}/report",
+    "/v1/models/{id}/segments",
     // These derive from the model file, which is compared. The tests of `dml forecast` restore a forecaster.
     "/v1/models/{id}/forecast",
     "/v1/models/{id}/series",

@@ -1,12 +1,13 @@
-//! The [`Client`] calls for retyping a column, editing a training, comparing models, partial dependence and reports.
+//! The [`Client`] calls for retyping a column, editing a training, comparing models, segments, partial dependence and reports.
 
 use axum::body::Bytes;
+use dml_compute::metrics::SegmentScores;
 use dml_net_protocol::{
     compile_once,
     routes::{self, escape},
     view::{
         ComparisonRequest, DatasetDetails, DependenceQuery, DependenceView, ModelComparison, RetypeRequest,
-        TrainingRequest,
+        SegmentQuery, TrainingRequest,
     },
 };
 use hyper::Method;
@@ -41,9 +42,25 @@ impl Client {
 
     /// Returns a report on a model as one self-contained HTML file, with its data, method, scores, plots and warnings.
     pub async fn model_report(&self, id: &str) -> Result<Bytes, ClientError> {
-        let path = format!("/v1/models/{}/report", escape(id));
+        self.model_report_by(id, None).await
+    }
+
+    /// Like [`Self::model_report`]. With a column, the report also breaks the scores down by it.
+    pub async fn model_report_by(&self, id: &str, column: Option<&str>) -> Result<Bytes, ClientError> {
+        let query = routes::query(Some("by").zip(column).into_iter());
+        let path = format!("/v1/models/{}/report{query}", escape(id));
         let response = self.send(Method::GET, &path, Bytes::new(), None, "*/*").await?;
         read_body(error_for_status(response).await?).await
+    }
+
+    /// Returns a model's scores by segment or period, and the segments in which it is clearly worst.
+    pub async fn segment_scores(&self, id: &str, query: &SegmentQuery) -> Result<SegmentScores, ClientError> {
+        let interval = query.interval.map(|coverage| coverage.to_string());
+        let by = Some("by").zip(query.by.as_deref());
+        let dataset = Some("dataset").zip(query.dataset.as_deref());
+        let query =
+            routes::query(by.into_iter().chain(dataset).chain(Some("interval").zip(interval.as_deref())));
+        self.get(&format!("/v1/models/{}/segments{query}", escape(id))).await
     }
 
     /// Returns the partial dependence of a model on a feature.

@@ -1,7 +1,7 @@
-//! Request and response types for retyping a column and for partial dependence.
+//! Request and response types for retyping a column, partial dependence and scores by segment.
 
 use dml_compute::model::PartialDependence;
-use dml_core::Note;
+use dml_core::{IntervalCoverage, Note};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -47,6 +47,19 @@ pub struct DependenceQuery {
     pub feature: Option<String>,
     /// The dataset whose rows are sampled. Defaults to the training dataset.
     pub dataset: Option<String>,
+}
+
+/// The column and the rows of a model's scores by segment.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct SegmentQuery {
+    /// The column to break the scores down by. Without it, the response has only the worst segments.
+    pub by: Option<String>,
+    /// A dataset that contains the target. By default, the scores are those of the out-of-fold predictions.
+    pub dataset: Option<String>,
+    /// The coverage of the prediction intervals to check. Defaults to 0.9, if the model has such intervals.
+    pub interval: Option<IntervalCoverage>,
 }
 
 /// The partial dependence of a model on one of its features.

@@ -102,7 +102,7 @@ pub use drift::{ColumnDrift, DriftBin, DriftPoint, DriftView};
 #[cfg(feature = "compute")]
 pub use ensemble::{EnsemblePredictions, EnsembleStep, EnsembleView, MemberError, MemberView, NewFit};
 #[cfg(feature = "compute")]
-pub use exploration::{DependenceQuery, DependenceView, RetypeRequest};
+pub use exploration::{DependenceQuery, DependenceView, RetypeRequest, SegmentQuery};
 pub use files::{FileQuery, FileReplicas, FileView, StoredFile};
 pub use forecast::ForecastQuery;
 pub use health::{Alert, AlertSeverity, CertificateValidity, HealthView};

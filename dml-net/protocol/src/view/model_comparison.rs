@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use dml_compute::model::comparison::{CHAMPION_TRAINING_ROWS, Comparison, TRAINING_DATA, UNUSABLE_LABELS};
+use dml_compute::{
+    metrics::Breakdown,
+    model::comparison::{CHAMPION_TRAINING_ROWS, Comparison, TRAINING_DATA, UNUSABLE_LABELS},
+};
 use dml_core::{ErrorCode, Note};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -25,6 +28,9 @@ pub struct ComparisonRequest {
     pub target: Option<String>,
     /// The share of rows that may be invalid for either model. They are left out for both.
     pub max_failed: Option<MaxFailed>,
+    /// A column by whose values, ranges or periods the scores are also broken down.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub by: Option<String>,
 }
 
 impl ComparisonRequest {
@@ -36,6 +42,7 @@ impl ComparisonRequest {
             challenger_dataset: None,
             target: None,
             max_failed: None,
+            by: None,
         }
     }
 }
@@ -60,6 +67,9 @@ pub struct ModelComparison {
     pub rows_failed: u64,
     /// A paired test of each metric.
     pub metrics: BTreeMap<String, MetricComparison>,
+    /// The scores of the champion and of the challenger in the same segments. Absent unless the request has `by`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub segments: Option<[Breakdown; 2]>,
     /// Notes and warnings. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<Note>,
@@ -76,6 +86,7 @@ impl ModelComparison {
             weight,
             scored_rows: rows,
             failed_rows: rows_failed,
+            segments,
             mut notes,
             ..
         } = comparison;
@@ -113,7 +124,18 @@ impl ModelComparison {
                 },
             );
         }
-        Ok(Self { champion, challenger, target, positive, weight, rows, rows_failed, metrics, notes })
+        Ok(Self {
+            champion,
+            challenger,
+            target,
+            positive,
+            weight,
+            rows,
+            rows_failed,
+            metrics,
+            segments,
+            notes,
+        })
     }
 
     /// Describes in one line what was compared.

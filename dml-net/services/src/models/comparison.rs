@@ -6,6 +6,7 @@ use arrow_array::RecordBatch;
 use dml_compute::model::{
     PredictError,
     comparison::{self, CHAMPION_TRAINING_ROWS, Contender, TRAINING_DATA},
+    segments::SegmentOptions,
 };
 use dml_core::{ErrorCode, Note};
 use dml_net_protocol::{
@@ -33,7 +34,7 @@ pub(super) async fn compute(
     request: ComparisonRequest,
 ) -> Result<ModelComparison, Problem> {
     let options = PredictOptions::from_comparison(&request);
-    let ComparisonRequest { challenger, dataset, challenger_dataset, target, .. } = request;
+    let ComparisonRequest { challenger, dataset, challenger_dataset, target, by, .. } = request;
     let first = PreparedModel::new(cx, id, &dataset, &options).await?;
     let second =
         PreparedModel::new(cx, &challenger, &challenger_dataset.unwrap_or(dataset), &options).await?;
@@ -46,10 +47,12 @@ pub(super) async fn compute(
     let first_notes = first_overlap.notes(&first.name, CHAMPION_TRAINING_ROWS);
     let second_notes = second_overlap.notes(&second.name, TRAINING_DATA);
     let chunks = first.input.dataset.chunks.clone();
-    let tallies = comparison::working_bytes(
-        [first.predictor.model(), second.predictor.model()],
-        first.input.dataset.rows,
-    );
+    let segments = if by.is_some() { SegmentOptions::WORKING_BYTES } else { 0 };
+    let tallies = segments
+        + comparison::working_bytes(
+            [first.predictor.model(), second.predictor.model()],
+            first.input.dataset.rows,
+        );
     let batches = scan::working_bytes(&chunks) + scan::working_bytes(&second.input.dataset.chunks);
     let memory = cx.worker.memory.reserve_toward(MemoryUse::Request, batches + tallies).await?;
     // The estimate for the batches is generous, but the tallies must fit.
@@ -62,6 +65,7 @@ pub(super) async fn compute(
         comparison::compare(
             [champion, second.contender(others, second_notes.as_deref(), is_identical[1])],
             target.as_deref(),
+            by.as_deref(),
         )
     });
     ModelComparison::of(scanned.await?, &options)

@@ -10,6 +10,7 @@ pub(super) mod model_resolution;
 mod report;
 pub(super) mod resolved_model;
 pub(super) mod scan;
+mod segments;
 mod training_search;
 pub(super) mod value_check;
 
@@ -21,7 +22,7 @@ use std::{
 use bytes::Bytes;
 use dml_compute::{
     Algorithm, Model,
-    metrics::Report,
+    metrics::{Report, SegmentScores},
     onnx::OnnxError,
     table::{InputColumn, InputSignature},
 };
@@ -33,7 +34,7 @@ use dml_net_protocol::{
     routes::escape,
     view::{
         Annotated, ComparisonRequest, DependenceQuery, DependenceView, FeatureView, Lineage, ModelComparison,
-        ModelDetails, ModelView, Note, NoteList, Page, Paging,
+        ModelDetails, ModelView, Note, NoteList, Page, Paging, SegmentQuery,
     },
 };
 use dml_net_sql::FeatureTransform;
@@ -280,6 +281,16 @@ impl Models<'_> {
         query: DependenceQuery,
     ) -> Result<DependenceView, Problem> {
         dependence::compute(&self.0.authorize(user, Scope::Read)?, id, query).await
+    }
+
+    /// Returns a model's scores by segment, and the segments in which it is worst.
+    pub async fn segments(
+        &self,
+        user: &Requester,
+        id: &str,
+        query: SegmentQuery,
+    ) -> Result<SegmentScores, Problem> {
+        segments::compute(&self.0.authorize(user, Scope::Read)?, id, query).await
     }
 
     /// Reports the values of a dataset that are unlike a model's training data.

@@ -3,7 +3,7 @@
 mod admission;
 mod like;
 pub(super) mod long_running;
-mod out_of_fold;
+pub(super) mod out_of_fold;
 pub(crate) mod predictions;
 mod recipe_version;
 mod shard_warning;

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use dml_compute::{
+    WorkError,
     engine::ValidationPredictor,
+    model::{PredictError, segments::PredictedBatches},
     plan::internal::{Leaderboard, ranking_metric},
     table::{OutputFormat, TimeSpellings},
 };
@@ -14,7 +16,10 @@ use dml_net_protocol::{
     problem::Problem,
     view::{DownloadOptions, Note},
 };
-use dml_net_transport::{memory::Reservation, telemetry::trace::propagate};
+use dml_net_transport::{
+    memory::{MemoryUse, Reservation},
+    telemetry::trace::propagate,
+};
 use dml_net_worker::BlockingInputs;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
@@ -133,6 +138,51 @@ impl Trainings<'_> {
         };
         Ok((members, reason.map(differing_score).into_iter().collect()))
     }
+}
+
+/// Calls `consume` on a blocking thread with the rows of a training and the out-of-fold predictions of one of its models.
+/// Of a table with more than `max_rows`, it gets evenly spaced parts. `extra_bytes` is the memory that it needs.
+pub(crate) async fn scan<T: Send + 'static>(
+    cx: &Context,
+    snapshot: Arc<TrainingSnapshot>,
+    index: usize,
+    max_rows: u64,
+    extra_bytes: u64,
+    consume: impl FnOnce(PredictedBatches) -> Result<T, PredictError> + Send + 'static,
+) -> Result<T, Problem> {
+    let spec = &snapshot.training.spec;
+    ModelKind::of_trained(&spec.models[index].kind, &spec.models[index].params).capabilities().out_of_fold?;
+    check_validated(&snapshot, index, false)?;
+    // A reader of the training may not be one of its dataset, and the worker's cache may still hold a deleted one.
+    dataset_record::fetch(cx, spec.problem.dataset).await?;
+    let dataset = cx.dataset(spec.problem.dataset).await?;
+    let models = [(index, 1.0)];
+    let bytes = peak_bytes(cx, &dataset, spec, &models) + extra_bytes;
+    let memory = cx.worker.memory.reserve_toward(MemoryUse::Request, bytes).await?;
+    let step = dataset.rows.div_ceil(max_rows).max(1) as usize;
+    let inputs = BlockingInputs::new(cx.worker.clone(), spec.problem.dataset);
+    let engine = cx.worker.engine.clone();
+    // The thread outlives a request that is dropped, and then stops before its next slice.
+    let request_alive = Arc::new(());
+    let alive = Arc::downgrade(&request_alive);
+    let predict = move || {
+        let _memory = memory;
+        let spec = &snapshot.training.spec;
+        let predictor =
+            ValidationPredictor::new(&engine, spec, snapshot.id, &models, &|id| snapshot.job(id), &inputs);
+        let predictor = predictor.map_err(|error| inputs.explain(error))?;
+        let mut slices = predictor.slices().into_iter().step_by(step).map(|(chunk, rows)| {
+            let predicted = match alive.strong_count() {
+                0 => Err(WorkError::Unavailable("the client disconnected".into())),
+                _ => predictor.predict(&engine, chunk, rows, &inputs),
+            };
+            predicted.map_err(PredictError::from)
+        });
+        consume(&mut slices).map_err(|error| inputs.explain(error))
+    };
+    let joined = tokio::task::spawn_blocking(propagate(predict)).await;
+    drop(request_alive);
+    joined.map_err(internal_error)?
 }
 
 const SAMPLED: &str = "the reported scores use a sample of these rows";

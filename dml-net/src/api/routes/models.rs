@@ -5,14 +5,17 @@ use axum::{
     http::{HeaderMap, header},
     response::{Html, IntoResponse, Response},
 };
-use dml_compute::{Algorithm, metrics::Report};
+use dml_compute::{
+    Algorithm,
+    metrics::{Report, SegmentScores},
+};
 use dml_net_protocol::{
     json::{CachedJson, Json, JsonBody},
     permission::Permission::{Read, Write},
     problem::Problem,
     view::{
         Annotated, ComparisonRequest, DependenceQuery, DependenceView, ModelComparison, ModelDetails,
-        ModelView, NewEvaluation, NoteList, OnlinePredictions, Page, Paging, RowsToPredict,
+        ModelView, NewEvaluation, NoteList, OnlinePredictions, Page, Paging, RowsToPredict, SegmentQuery,
     },
 };
 use serde::Deserialize;
@@ -30,6 +33,8 @@ use crate::api::{
     range::Download,
     responses::PageResponse,
 };
+
+const BY: &str = "A column by whose values, ranges or periods the scores are broken down.";
 
 pub(super) fn declare(api: &mut Operations) {
     // Algorithms are only ever serialized, so their schema describes the serialized form.
@@ -58,6 +63,7 @@ pub(super) fn declare(api: &mut Operations) {
         .response("200", "The file.", [(FILE, binary()), (JSON, json!({ "type": "object" }))]);
     api.get("/v1/models/{id}/report", Read, html_report, "Downloads a report on a model as one HTML file")
         .description("The file has the data, method, scores, plots and warnings, and no scripts or links.")
+        .query("by", text(), BY)
         .response("200", "The report.", [("text/html", text())]);
     let new = api.json_body::<NewEvaluation>();
     let report = api.json_body::<Report>();
@@ -91,6 +97,22 @@ pub(super) fn declare(api: &mut Operations) {
         .query("feature", text(), "A feature that the model uses; the most important one by default.")
         .query("dataset", text(), "The ID or name of the dataset to sample; the training dataset by default.")
         .json::<DependenceView>("200", "The mean prediction at up to 20 values of the feature.");
+    api.get("/v1/models/{id}/segments", Read, segments, "Shows a model's scores by segment or period")
+        .description(
+            "The response also names the segments of the features in which the model is clearly worst.",
+        )
+        .query("by", text(), BY)
+        .query(
+            "dataset",
+            text(),
+            "A dataset that contains the target; the out-of-fold predictions by default.",
+        )
+        .query(
+            "interval",
+            json!({ "type": "number", "minimum": 0.01, "maximum": 0.999 }),
+            "The coverage of the prediction intervals to check; 0.9 by default.",
+        )
+        .json::<SegmentScores>("200", "The scores of each segment, with 95% intervals.");
     let rows = api.json_body::<RowsToPredict>();
     let predicted = api.json_body::<OnlinePredictions>();
     api.post("/v1/models/{id}/predict", Read, predict::with_model, "Predicts rows synchronously")
@@ -175,13 +197,23 @@ async fn download(
     Ok(response)
 }
 
-async fn html_report(Call(services, user): Call, Path(id): Path<String>) -> Result<Response, Problem> {
-    let found = services.models().report(&user, &id).await?;
+#[derive(Deserialize)]
+struct ReportQuery {
+    by: Option<String>,
+}
+
+async fn html_report(
+    Call(services, user): Call,
+    Path(id): Path<String>,
+    QueryParams(query): QueryParams<ReportQuery>,
+) -> Result<Response, Problem> {
+    let found = services.models().report(&user, &id, query.by).await?;
     let page = dml_net_console::report::render(
         &found.model,
         found.version.as_ref(),
         found.training.as_ref(),
         found.dataset.as_ref(),
+        &found.segments,
     );
     Ok(([(header::CONTENT_DISPOSITION, "attachment")], Html(page)).into_response())
 }
@@ -209,6 +241,14 @@ async fn dependence(
     QueryParams(query): QueryParams<DependenceQuery>,
 ) -> Result<Json<DependenceView>, Problem> {
     services.models().dependence(&user, &id, query).await.map(Json)
+}
+
+async fn segments(
+    Call(services, user): Call,
+    Path(id): Path<String>,
+    QueryParams(query): QueryParams<SegmentQuery>,
+) -> Result<Json<SegmentScores>, Problem> {
+    services.models().segments(&user, &id, query).await.map(Json)
 }
 
 async fn check(

@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use dml_compute::{
-    metrics::Report,
+    metrics::{Breakdown, Report},
     model::comparison::{is_about_training_rows, unsearched_training_data},
     table::ChunkSpool,
 };
@@ -89,6 +89,10 @@ impl Method for Local<'_> {
             Ok(notes) => notes.into_iter().find(is_about_training_rows),
             Err(error) => Some(unsearched_training_data(&self.model.name, &error.to_string())),
         }
+    }
+
+    fn break_down(&mut self, column: &str) -> Result<Option<Breakdown>, TablePredictionError> {
+        Ok(Some(self.predictor.break_down(&mut self.rows, column)?))
     }
 
     async fn check(&mut self) -> Result<Vec<Note>, TablePredictionError> {

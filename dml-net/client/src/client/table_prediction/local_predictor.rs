@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use dml_compute::{
     Model,
-    metrics::Report,
-    model::{CategoryReport, OutputOptions, PredictError, Predictor},
+    metrics::{Breakdown, Report},
+    model::{CategoryReport, OutputOptions, PredictError, Predictor, segments::SegmentOptions},
     table::{
         self, ChunkSink, ChunkSpool, ERROR_COLUMN, ReadOptions, RowDecoder, RowErrors, TableError,
         TableWriter, condense,
@@ -135,6 +135,19 @@ impl LocalPredictor {
     /// Evaluates the model, with its threshold, on rows that contain the target.
     pub(super) fn evaluate(&self, rows: &mut ChunkSpool) -> Result<Report, PredictError> {
         self.predictor.evaluate(rows.chunks().map(|chunk| Ok(chunk?)))
+    }
+
+    /// Scores rows that contain the target by the values, ranges or periods of a column.
+    pub fn break_down(&self, rows: &mut ChunkSpool, column: &str) -> Result<Breakdown, Problem> {
+        let options =
+            SegmentOptions { by: Some(column.into()), interval: self.options.interval, finds_worst: false };
+        let mut chunks = rows.chunks().map(|chunk| chunk.map_err(PredictError::from));
+        let breakdown = self.predictor.segment_scores(&mut chunks, &options)?.breakdown;
+        breakdown.filter(|breakdown| !breakdown.segments.is_empty()).ok_or_else(|| {
+            let target = &self.model().target;
+            let detail = format!("the table has no values of the target '{target}' to score by '{column}'");
+            Problem::of(ErrorCode::TooFewRows, detail)
+        })
     }
 
     /// Predicts the rows and streams the results to `sink`. If `evaluates` is set, also returns the scores, unless

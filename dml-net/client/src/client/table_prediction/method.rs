@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use axum::body::Body;
-use dml_compute::metrics::Report;
+use dml_compute::metrics::{Breakdown, Report};
 use dml_core::Digest;
 use dml_net_protocol::view::{DatasetDetails, DownloadOptions, ModelView, Note};
 use http_body_util::BodyExt;
@@ -19,6 +19,11 @@ pub(super) trait Method {
 
     /// Returns the note for the scores of [`Self::evaluate`], unless the rows are known to be held out.
     async fn find_training_rows(&mut self) -> Option<Note>;
+
+    /// Scores the predictions by the segments of a column, if this method can.
+    fn break_down(&mut self, _column: &str) -> Result<Option<Breakdown>, TablePredictionError> {
+        Ok(None)
+    }
 
     /// Returns notes on the values that are unlike the training data.
     async fn check(&mut self) -> Result<Vec<Note>, TablePredictionError>;

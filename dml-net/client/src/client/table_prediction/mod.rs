@@ -12,7 +12,7 @@ mod stored;
 use std::io;
 
 use dml_compute::{
-    metrics::Report,
+    metrics::{Breakdown, Report},
     table::{OutputFormat, find_columns},
 };
 use dml_core::{Digest, Recipe};
@@ -99,6 +99,8 @@ pub struct TableRequest<'a> {
     pub options: PredictOptions,
     /// The columns to copy to the results, and their escaping.
     pub download: DownloadOptions,
+    /// The column to break the scores down by. It needs [`Self::local`].
+    pub by: Option<String>,
     /// The name of a stored prediction.
     pub name: Option<String>,
     /// The resources for each work unit of a stored prediction.
@@ -124,6 +126,8 @@ pub struct PredictionSummary {
     pub new_notes: Vec<Note>,
     /// The scores or the reason for their absence, if the table has the target and is not the training dataset.
     pub evaluation: Option<Result<Report, String>>,
+    /// The scores by the requested column.
+    pub segments: Option<Breakdown>,
     /// The note that belongs beside the scores, unless the rows are known to be held out.
     pub training_note: Option<Note>,
     /// A JSON object that describes the prediction, with all notes and the scores.
@@ -162,7 +166,11 @@ impl Client {
             notes.extend(method.check().await?);
         }
 
-        let has_scores = matches!(evaluation, Some(Ok(_)));
+        let segments = match &request.by {
+            Some(column) => method.break_down(column)?,
+            None => None,
+        };
+        let has_scores = segments.is_some() || matches!(evaluation, Some(Ok(_)));
         let training_note = if has_scores { method.find_training_rows().await } else { None };
 
         let mut summary = PredictionSummary {
@@ -170,6 +178,7 @@ impl Client {
             rows_failed,
             new_notes: Vec::new(),
             evaluation,
+            segments,
             training_note,
             document,
         };
@@ -217,6 +226,9 @@ impl PredictionSummary {
         }
         if let Some(Ok(report)) = &self.evaluation {
             self.document["quality"] = json!(report);
+        }
+        if let Some(segments) = &self.segments {
+            self.document["segments"] = json!(segments);
         }
     }
 }
