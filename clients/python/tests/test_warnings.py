@@ -125,3 +125,22 @@ def test_a_data_file_of_a_table_with_a_log_warns(remote, tmp_path, log):
     (tmp_path / log).parent.mkdir(exist_ok=True)
     (tmp_path / log).touch()
     assert [warning.code for warning in issued(lambda: remote.upload(file))] == ["table-log"]
+
+
+def test_an_evaluation_on_training_rows_warns(remote, tiers):
+    X, y = tiers
+    table = X.assign(y=y)
+    model = remote.train(table.head(150), "y", "linear").wait().best
+    assert [warning.code for warning in issued(lambda: model.evaluate(table.head(80)))] == ["compared-on-training-data"]
+    assert "compared-on-training-data" not in [warning.code for warning in issued(lambda: model.evaluate(table.tail(50)))]
+
+
+def test_scores_by_segment_match_pandas_and_warn_of_training_rows(remote, tiers):
+    X, y = tiers
+    table = X.assign(y=y)
+    model = remote.train(table.head(150), "y", "linear").wait().best
+    new = table.tail(50)
+    expected = (model.predict(new)["prediction"].to_numpy() - new["y"]).groupby(new["tier"]).mean().to_dict()
+    for breakdown in (model.segments("tier", new)["breakdown"], *model.compare(model, new, by="tier")["segments"]):
+        assert {each["label"]: each["metrics"]["bias"] for each in breakdown["segments"]} == pytest.approx(expected)
+    assert [warning.code for warning in issued(lambda: model.segments("tier", table.head(80)))] == ["compared-on-training-data"]

@@ -10,6 +10,8 @@ pub(super) mod model_resolution;
 mod report;
 pub(super) mod resolved_model;
 pub(super) mod scan;
+mod segments;
+mod training_search;
 pub(super) mod value_check;
 
 use std::{
@@ -20,7 +22,7 @@ use std::{
 use bytes::Bytes;
 use dml_compute::{
     Algorithm, Model,
-    metrics::Report,
+    metrics::{Report, SegmentScores},
     onnx::OnnxError,
     table::{InputColumn, InputSignature},
 };
@@ -32,7 +34,7 @@ use dml_net_protocol::{
     routes::escape,
     view::{
         Annotated, ComparisonRequest, DependenceQuery, DependenceView, FeatureView, Lineage, ModelComparison,
-        ModelDetails, ModelView, Note, NoteList, Page, Paging,
+        ModelDetails, ModelView, Note, NoteList, Page, Paging, SegmentQuery,
     },
 };
 use dml_net_sql::FeatureTransform;
@@ -223,8 +225,8 @@ impl Models<'_> {
         Ok(ExportedModel { file_name: format!("{name}.{extension}"), media_type, digest, bytes, notes })
     }
 
-    /// Evaluates a model on all rows of a dataset that contains the target. No rows are held out, because the
-    /// dataset is assumed to differ from the training data. Also returns the notes of [`Self::check`].
+    /// Evaluates a model on all rows of a dataset that contains the target. Also returns a note unless the rows are
+    /// known to be held out, and those of [`Self::check`].
     pub async fn evaluate(
         &self,
         user: &Requester,
@@ -251,7 +253,14 @@ impl Models<'_> {
             let detail = format!("the table has no values of the target '{target}' to evaluate the model on");
             return Err(Problem::of(ErrorCode::MissingColumn, detail).at(None, Some(target)));
         }
-        value_check::evaluate(&cx, resolved.digest, predictor, input).await
+        let input = Arc::new(input);
+        let (report, mut notes) =
+            value_check::evaluate(&cx, resolved.digest, predictor.clone(), input.clone()).await?;
+        // It comes first, because the header that carries the notes may leave out the last ones.
+        if let Some(note) = training_search::score_note(&cx, &resolved, predictor, input).await {
+            notes.insert(0, note);
+        }
+        Ok((report, notes))
     }
 
     /// Scores a model and a challenger on the same rows.
@@ -272,6 +281,16 @@ impl Models<'_> {
         query: DependenceQuery,
     ) -> Result<DependenceView, Problem> {
         dependence::compute(&self.0.authorize(user, Scope::Read)?, id, query).await
+    }
+
+    /// Returns a model's scores by segment, and the segments in which it is worst.
+    pub async fn segments(
+        &self,
+        user: &Requester,
+        id: &str,
+        query: SegmentQuery,
+    ) -> Result<SegmentScores, Problem> {
+        segments::compute(&self.0.authorize(user, Scope::Read)?, id, query).await
     }
 
     /// Reports the values of a dataset that are unlike a model's training data.

@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use axum::body::Body;
-use dml_compute::metrics::Report;
+use dml_compute::metrics::{Breakdown, Report};
 use dml_core::Digest;
 use dml_net_protocol::view::{DatasetDetails, DownloadOptions, ModelView, Note};
 use http_body_util::BodyExt;
@@ -16,6 +16,14 @@ use crate::{Client, ClientError};
 pub(super) trait Method {
     /// Scores the predictions against the table's target, if this method can. A failure does not invalidate them.
     async fn evaluate(&mut self) -> Option<Result<Report, String>>;
+
+    /// Returns the note for the scores of [`Self::evaluate`], unless the rows are known to be held out.
+    async fn find_training_rows(&mut self) -> Option<Note>;
+
+    /// Scores the predictions by the segments of a column, if this method can.
+    fn break_down(&mut self, _column: &str) -> Result<Option<Breakdown>, TablePredictionError> {
+        Ok(None)
+    }
 
     /// Returns notes on the values that are unlike the training data.
     async fn check(&mut self) -> Result<Vec<Note>, TablePredictionError>;

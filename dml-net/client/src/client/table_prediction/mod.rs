@@ -12,7 +12,7 @@ mod stored;
 use std::io;
 
 use dml_compute::{
-    metrics::Report,
+    metrics::{Breakdown, Report},
     table::{OutputFormat, find_columns},
 };
 use dml_core::{Digest, Recipe};
@@ -99,6 +99,8 @@ pub struct TableRequest<'a> {
     pub options: PredictOptions,
     /// The columns to copy to the results, and their escaping.
     pub download: DownloadOptions,
+    /// The column to break the scores down by. It needs [`Self::local`].
+    pub by: Option<String>,
     /// The name of a stored prediction.
     pub name: Option<String>,
     /// The resources for each work unit of a stored prediction.
@@ -124,6 +126,10 @@ pub struct PredictionSummary {
     pub new_notes: Vec<Note>,
     /// The scores or the reason for their absence, if the table has the target and is not the training dataset.
     pub evaluation: Option<Result<Report, String>>,
+    /// The scores by the requested column.
+    pub segments: Option<Breakdown>,
+    /// The note that belongs beside the scores, unless the rows are known to be held out.
+    pub training_note: Option<Note>,
     /// A JSON object that describes the prediction, with all notes and the scores.
     pub document: Value,
 }
@@ -160,8 +166,22 @@ impl Client {
             notes.extend(method.check().await?);
         }
 
-        let mut summary =
-            PredictionSummary { predictor, rows_failed, new_notes: Vec::new(), evaluation, document };
+        let segments = match &request.by {
+            Some(column) => method.break_down(column)?,
+            None => None,
+        };
+        let has_scores = segments.is_some() || matches!(evaluation, Some(Ok(_)));
+        let training_note = if has_scores { method.find_training_rows().await } else { None };
+
+        let mut summary = PredictionSummary {
+            predictor,
+            rows_failed,
+            new_notes: Vec::new(),
+            evaluation,
+            segments,
+            training_note,
+            document,
+        };
         for note in notes {
             if !dataset.notes.contains(&note) && !summary.new_notes.contains(&note) {
                 summary.new_notes.push(note);
@@ -200,12 +220,15 @@ impl PredictionSummary {
             self.document["model_version"] = json!(model.name);
         }
         self.document["rows_failed"] = json!(self.rows_failed);
-        let notes = [&dataset.notes[..], &self.new_notes[..]].concat();
+        let notes = [&dataset.notes[..], &self.new_notes[..], self.training_note.as_slice()].concat();
         if !notes.is_empty() {
             self.document["notes"] = json!(notes);
         }
         if let Some(Ok(report)) = &self.evaluation {
             self.document["quality"] = json!(report);
+        }
+        if let Some(segments) = &self.segments {
+            self.document["segments"] = json!(segments);
         }
     }
 }
