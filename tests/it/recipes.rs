@@ -3,6 +3,7 @@
 mod amounts;
 mod budgets;
 mod fifth_options;
+mod honest_scores;
 mod out_of_fold;
 mod own_validation;
 mod released;

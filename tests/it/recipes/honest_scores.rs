@@ -1,0 +1,212 @@
+//! The score of a training is the score on new rows, or a warning says why not: leaks, overlapping labels and repeated texts.
+
+use dml::{
+    Table, TrainedModel, Trainer,
+    core::{
+        Note, Remedy,
+        rng::{below, draw, uniform},
+    },
+    view::TrainingRequest,
+};
+use serde_json::{Value, json};
+
+use crate::common::{houses, penguins};
+
+fn request(target: &str, mut fields: Value) -> TrainingRequest {
+    fields["dataset"] = "".into();
+    fields["target"] = target.into();
+    serde_json::from_value(fields).unwrap()
+}
+
+fn train(rows: &[Value], fields: Value) -> TrainedModel {
+    Trainer::new(&request("y", fields)).train(Table::from_rows(rows)).unwrap()
+}
+
+fn one(algorithm: &str) -> Value {
+    json!({"models": [{"kind": algorithm}]})
+}
+
+fn note<'a>(model: &'a TrainedModel, code: &str) -> Option<&'a Note> {
+    model.notes().iter().find(|note| note.code == code)
+}
+
+fn suspects(model: &TrainedModel) -> Vec<&str> {
+    let columns = note(model, "target-leakage").into_iter().flat_map(|note| &note.columns);
+    let mut names = Vec::from_iter(columns.map(String::as_str));
+    names.sort_unstable();
+    names
+}
+
+fn score(model: &TrainedModel, metric: &str) -> f64 {
+    model.metrics().unwrap().get(metric).unwrap()
+}
+
+fn normal(stream: u64, index: u64) -> f64 {
+    (0..12).map(|term| uniform(draw(stream, index), term)).sum::<f64>() - 6.0
+}
+
+#[test]
+fn every_leak_is_named_without_validation_and_no_honest_column_is() {
+    let customer = |row: u64| {
+        let tenure = normal(1, row);
+        let has_left = tenure + 1.5 * normal(2, row) > 1.0;
+        let reason = ["price", "moved", "service"][below(3, row, 3) as usize];
+        json!({
+            "tenure": tenure,
+            "region": below(4, row, 5),
+            "phone": (uniform(5, row) < 0.4).then_some("mobile"),
+            "flag": u8::from(has_left),
+            "reason": (has_left && uniform(6, row) < 0.6).then_some(reason),
+            "refund": if has_left && uniform(7, row) < 0.7 { 1.0 + uniform(8, row) } else { 0.0 },
+            "next_payment": (!has_left || uniform(9, row) < 0.2).then(|| uniform(10, row)),
+            "y": if has_left { "yes" } else { "no" },
+        })
+    };
+    let rows = Vec::from_iter((0..800).map(customer));
+    let model = Trainer::new(&request("y", one("decision_tree"))).fit(Table::from_rows(&rows)).unwrap();
+    assert_eq!(suspects(&model), ["flag", "next_payment", "reason", "refund"]);
+    let remedy = &note(&model, "target-leakage").unwrap().remedy;
+    assert!(matches!(remedy, Some(Remedy::ExcludeAll { columns }) if columns.len() == 4), "{remedy:?}");
+
+    let honest = json!({"models": [{"kind": "logistic"}], "features": ["tenure", "region", "phone"]});
+    assert!(suspects(&train(&rows, honest)).is_empty());
+}
+
+#[test]
+fn a_numeric_target_leaks_through_a_transformation_or_through_its_parts() {
+    let bill = |row: u64| {
+        let [food, drinks, tax, tip, age] = [1, 2, 3, 4, 5].map(|stream| normal(stream, row));
+        let y = food + drinks + tax + tip;
+        json!({"food": food, "drinks": drinks, "tax": tax, "tip": tip, "age": age, "scaled": y.exp(), "y": y})
+    };
+    let rows = Vec::from_iter((0..600).map(bill));
+    assert_eq!(suspects(&train(&rows, one("ridge"))), ["scaled"]);
+    let parts = json!({"models": [{"kind": "ridge"}], "features": ["food", "drinks", "tax", "tip", "age"]});
+    assert_eq!(suspects(&train(&rows, parts)), ["drinks", "food", "tax", "tip"]);
+}
+
+#[test]
+fn easy_and_ordinary_tables_have_no_suspects() {
+    for (table, target, algorithm) in [(penguins(), "species", "logistic"), (houses(), "price", "ridge")] {
+        let model =
+            Trainer::new(&request(target, one(algorithm))).train(Table::from_reader(&table[..])).unwrap();
+        assert!(suspects(&model).is_empty(), "{:?}", model.notes());
+    }
+}
+
+/// Returns weekly rows of 80 customers, whose target is the sum over the next `horizon` weeks.
+fn panel(weeks: std::ops::Range<u64>, horizon: u64) -> Vec<Value> {
+    let row = |(week, customer): (u64, u64)| {
+        let y: f64 = (week..week + horizon).map(|week| normal(100 + customer, week)).sum();
+        json!({"week": week, "height": normal(1, customer), "weight": normal(2, customer), "y": y})
+    };
+    weeks.flat_map(|week| (0..80).map(move |customer| (week, customer))).map(row).collect()
+}
+
+fn rmse(model: &TrainedModel, rows: &[Value]) -> f64 {
+    let predictions = model.predict(Table::from_rows(rows)).unwrap();
+    let pairs = predictions.values().unwrap().iter().zip(rows);
+    (pairs.map(|(value, row)| (value - row["y"].as_f64().unwrap()).powi(2)).sum::<f64>() / rows.len() as f64)
+        .sqrt()
+}
+
+#[test]
+fn a_gap_gives_the_score_of_rows_whose_labels_do_not_overlap_and_is_suggested() {
+    let forest = |gap: Value| json!({"models": [{"kind": "random_forest", "params": {"n_estimators": 10}}], "time": "week", "gap": gap});
+    let (rows, later) = (panel(0..40, 12), panel(51..60, 12));
+    let naive = train(&rows, forest(Value::Null));
+    assert!(rmse(&naive, &later) > 1.25 * score(&naive, "rmse"));
+    let Some(Remedy::LeaveGap { gap }) = &note(&naive, "gap-suggested").unwrap().remedy else { panic!() };
+    assert!((10..=14).contains(&gap.parse::<u32>().unwrap()), "{gap}");
+
+    let honest = train(&rows, forest(12.into()));
+    assert!((0.85..1.15).contains(&(rmse(&honest, &later) / score(&honest, "rmse"))));
+    assert!(note(&honest, "gap-suggested").is_none());
+    assert!(note(&train(&panel(0..40, 1), forest(Value::Null)), "gap-suggested").is_none());
+}
+
+#[test]
+fn early_stopping_skips_the_rows_in_the_gap() {
+    // Only the rows in the gap before the latest tenth have a target other than 0.
+    let row = |day: u64| json!({"day": day, "x": day % 2, "y": if (850..900).contains(&day) { 9 * (day % 2) } else { 0 }});
+    let rows = Vec::from_iter((0..1000).map(row));
+    let largest_prediction = |gap: u32| {
+        let params = json!({"early_stopping": true, "validation_fraction": 0.1, "keep_best": false});
+        let fields =
+            json!({"models": [{"kind": "gradient_boosting", "params": params}], "time": "day", "gap": gap});
+        let predictions = train(&rows, fields).predict(Table::from_rows(&rows)).unwrap();
+        predictions.values().unwrap().iter().copied().fold(0.0, f64::max)
+    };
+    assert!(largest_prediction(0) > 1.0 && largest_prediction(50) < 0.5);
+}
+
+#[test]
+fn a_split_by_time_has_three_periods_whose_scores_the_interval_covers() {
+    // The noise triples in the last sixth, which one holdout would mix with the rows before it.
+    let row = |day: u64| {
+        let x = normal(1, day);
+        json!({"day": day, "x": x, "y": x + normal(2, day) * if day < 1000 { 1.0 } else { 3.0 }})
+    };
+    let model =
+        train(&Vec::from_iter((0..1200).map(row)), json!({"models": [{"kind": "ridge"}], "time": "day"}));
+    let report = model.metrics().unwrap();
+    let [low, high] = report.interval["rmse"];
+    assert!(report.rows == 600 && low < 1.05 && high > 2.8, "{report:?}");
+    assert!(note(&model, "unstable-periods").is_some());
+}
+
+fn word(number: u64) -> String {
+    (0..7).map(|at| char::from(b'a' + below(number, at, 26) as u8)).chain([' ']).collect()
+}
+
+fn accuracy(model: &TrainedModel, rows: &[Value]) -> f64 {
+    let predictions = model.predict(Table::from_rows(rows)).unwrap();
+    let hits = predictions.labels().unwrap().into_iter().zip(rows).filter(|(label, row)| row["y"] == *label);
+    hits.count() as f64 / rows.len() as f64
+}
+
+/// Returns a row whose text has a common word and two words of its class.
+fn product(text: u64, row: u64) -> Value {
+    let class = text % 3;
+    let words =
+        [below(1, text, 400), 1000 + 6 * class + below(2, text, 6), 2000 + 6 * class + below(3, text, 6)];
+    json!({"text": words.map(word).concat(), "amount": uniform(4, row), "y": format!("class {class}")})
+}
+
+#[test]
+fn a_text_keeps_its_words_however_often_it_repeats_and_can_be_declared() {
+    let new = Vec::from_iter((5000..5300).map(|text| product(text, text)));
+    let repeated = |texts: u64, rows: u64| Vec::from_iter((0..rows).map(|row| product(row % texts, row)));
+    let model = train(&repeated(120, 2400), json!({"effort": "fast"}));
+    assert!(accuracy(&model, &new) > 0.9 && note(&model, "repeated-texts").is_some());
+
+    // So few values are a category, unless they are declared.
+    let few = repeated(36, 3600);
+    let declared = json!({"models": [{"kind": "text_linear"}], "text": ["text"]});
+    assert!(accuracy(&train(&few, one("text_linear")), &new) < 0.5);
+    assert!(accuracy(&train(&few, declared), &new) > 0.85);
+}
+
+#[test]
+fn nearly_equal_texts_with_random_labels_score_as_chance_does() {
+    let post = |row: u64| {
+        let post = row % 400;
+        let mut words = Vec::from_iter((0..14).map(|at| word(below(draw(1, post), at, 3000))));
+        // The copies of a post differ in a prefix, in a suffix, or in one word.
+        match row / 400 {
+            0 => words.insert(0, format!("RT @{}", word(5000 + row))),
+            1 => words.push(word(9000 + row)),
+            _ => words[below(2, row, 14) as usize] = word(20_000 + row),
+        }
+        json!({"text": words.concat(), "followers": uniform(3, row), "y": below(4, post, 2) == 0})
+    };
+    let rows = Vec::from_iter((0..1200).map(post));
+    let validated = |recipe: u32| {
+        train(
+            &rows,
+            json!({"models": [{"kind": "text_linear"}], "validation": {"folds": 3}, "recipe": recipe}),
+        )
+    };
+    assert!(score(&validated(4), "accuracy") > 0.85);
+    assert!(score(&validated(5), "accuracy") < 0.6);
+}
