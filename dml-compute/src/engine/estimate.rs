@@ -104,14 +104,14 @@ impl Engine {
 
     /// Returns an error if one of the training's models is certain to exceed a size limit of its algorithm.
     pub fn check_training_size(&self, dataset: &Dataset, training: &TrainingSpec) -> Result<(), SizeError> {
-        let check = self.size_checker(dataset, training, training.recipe().as_ref());
+        let check = self.size_checker(dataset, training, training.recipe().is_some());
         training.models.iter().try_for_each(|model| check(&model.kind, &model.params))
     }
 
     /// Returns an error if one of the study's algorithms is certain to exceed a size limit throughout its search
     /// space.
     pub fn check_study_size(&self, dataset: &Dataset, study: &StudySpec) -> Result<(), SizeError> {
-        let check = self.size_checker(dataset, &study.training, study.recipe().as_ref());
+        let check = self.size_checker(dataset, &study.training, study.recipe().is_some());
         let shape = shape(dataset, &study.training.problem);
         study.spaces.iter().try_for_each(|space| {
             let mut error = None;
@@ -186,7 +186,7 @@ impl MemoryEstimator<'_> {
         if training.is_forecast() {
             return forecast::profile_memory(self.dataset, training).unwrap_or(BASE_BYTES as u64);
         }
-        self.prepare_with(training, training.recipe().is_some())
+        self.prepare_with(training, training.recipe().as_ref())
             .max(self.copy_survey(training, training.recipe()))
     }
 
@@ -362,7 +362,7 @@ impl MemoryEstimator<'_> {
     /// Like [`Self::search`], for a search job whose units may be row shards.
     fn search_with(&self, study: &StudySpec, shards: Option<u32>) -> u64 {
         let training = &study.training;
-        let table = TableBounds::new(self.dataset, &training.problem, study.recipe().is_some());
+        let table = TableBounds::new(self.dataset, &training.problem, study.recipe().as_ref());
         let classes = table.shape.classes;
         let folds = training.validation_splits().len() as f64;
         let trials = f64::from(study.trials);

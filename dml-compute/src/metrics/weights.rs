@@ -33,7 +33,7 @@ impl WeightScale {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Weight {
     pub(super) rows: u64,
-    pub(super) sum: u64,
+    pub(crate) sum: u64,
     squares: u128,
 }
 

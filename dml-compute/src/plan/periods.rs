@@ -20,6 +20,7 @@ pub struct ValidationPeriod {
     pub from: String,
     /// The first time of the next period, or the latest time.
     pub to: String,
+    /// The number of validation rows.
     pub rows: u64,
     /// The value of the ranking metric.
     pub score: Option<f64>,

@@ -8,6 +8,6 @@ pub(crate) mod diagnostics;
 pub(crate) mod evaluate;
 pub(crate) mod held_out;
 pub(crate) mod out_of_fold;
-pub(crate) mod periods;
-mod permutation;
+mod periods;
+pub(crate) mod permutation;
 pub(crate) mod stratified_sample;
