@@ -46,7 +46,7 @@ def leak_warnings(training: dict[str, Any]) -> list[dict[str, Any]]:
 
 
 def named_leaks(training: dict[str, Any]) -> list[str]:
-    """Returns the columns that the leak warnings name. A note lists at most eight, and its remedy all."""
+    """Returns the columns that the leak warnings name. A note lists at most twenty, and its remedy all."""
     names = []
     for note in leak_warnings(training):
         names += note.get("columns", []) + note.get("remedy", {}).get("columns", [])

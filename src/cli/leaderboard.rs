@@ -124,10 +124,10 @@ pub(crate) fn render(
 fn leak_paragraph(console: &Console, training: &TrainingDetails, notes: &NotePrinter<'_>) -> Option<String> {
     let leak = suspected_leak(training)?;
     let finding = leak_verdict(leak, &training.target);
-    if unsuspected_features(training).is_none() {
-        return Some(console.wrap(&finding));
-    }
-    let remedy = match &leak.columns[..] {
+    let Some(kept) = unsuspected_features(training) else { return Some(console.wrap(&finding)) };
+    let mut suspects = training.features.clone();
+    suspects.retain(|name| !kept.contains(name));
+    let remedy = match &suspects[..] {
         [column] => Remedy::Exclude { column: column.clone() },
         columns => Remedy::ExcludeAll { columns: columns.to_vec() },
     };

@@ -71,8 +71,11 @@ class Job:
 
     def fit(self, watch: Watch | None) -> Trained | None:
         """Fits one model on all rows, and keeps a copy of those. Returns None if that needs validation."""
+        # Released programs get this warning of a regressor from its validation, and may treat it as an error.
+        is_deferred = self.options.get("task") == "regression" and self.options.get("folds") != 0
         try:
-            trained = self._run(self.options | NO_VALIDATION, watch)
+            with _notes.deferring_predictors(is_deferred):
+                trained = self._run(self.options | NO_VALIDATION, watch)
         except Problem as problem:
             if watch is not None or problem.code not in _NEEDS_VALIDATION:
                 raise

@@ -192,14 +192,15 @@ def test_early_stopping_scores_the_predictions_of_the_model():
     assert model.evals_result_["valid_0"]["l2"][-1] == pytest.approx(model.best_score_["valid_0"]["l2"])
 
 
-def test_each_warning_is_issued_once():
+def test_each_warning_is_issued_once(caplog):
     rows = pd.DataFrame({"leak": 2 * Y, "x": X[:, 3], "customer_id": RNG.permutation(5000)[:400]})
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         model = DMLRegressor("linear").fit(rows, Y)
-        assert sorted(each.message.code for each in caught) == ["identifier-column", "target-leakage"]
+        assert [each.message.code for each in caught] == ["identifier-column"]
+        assert "column 'leak'" in caplog.text
         assert {"identifier-column", "target-leakage"} <= {note["code"] for note in model.notes_}
-    assert sorted(each.message.code for each in caught) == ["identifier-column", "target-leakage"]
+    assert [each.message.code for each in caught] == ["identifier-column", "target-leakage"]
     assert {each.filename for each in caught} == {__file__}
 
 

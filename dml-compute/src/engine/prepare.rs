@@ -90,7 +90,12 @@ impl Survey {
     }
 
     fn window(&self, split: Split, recipe: &Recipe, dataset: &Dataset) -> Option<TimeWindow> {
-        self.times.window(split, recipe, gap_length(recipe.gap, recipe.time.as_deref(), dataset))
+        self.times.window(
+            split,
+            recipe,
+            gap_length(recipe.gap, recipe.time.as_deref(), dataset),
+            self.risks.onset,
+        )
     }
 
     /// Returns the features that seem to identify entities with several rows.

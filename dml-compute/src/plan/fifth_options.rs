@@ -27,7 +27,7 @@ pub(super) fn check_fifth_options(
         check_gap(gap, recipe.time.as_ref().and_then(|time| dataset.column(time)))?;
     }
     if let Some(zone) = &mut recipe.timezone {
-        *zone = check_timezone(zone, dataset, problem)?;
+        *zone = check_timezone(zone, dataset)?;
     }
     recipe.text.iter().try_for_each(|name| check_text(name, dataset, problem))
 }
@@ -60,14 +60,13 @@ fn check_gap(gap: Gap, time: Option<&Column>) -> Result<(), PlanError> {
 }
 
 /// Returns the zone's name as the time zone database spells it.
-fn check_timezone(name: &str, dataset: &Dataset, problem: &LearningProblem) -> Result<String, PlanError> {
+fn check_timezone(name: &str, dataset: &Dataset) -> Result<String, PlanError> {
     let Ok(zone) = TimeZoneDatabase::bundled().get(name) else {
         let detail = format!("the time zone '{name}' is unknown: use a name such as Europe/Oslo");
         return Err(PlanError::new(ErrorCode::BadTime, detail));
     };
-    let mut datetimes = dataset.columns.iter().filter(|column| column.r#type == ColumnType::DateTime);
-    if !datetimes.any(|column| problem.features.contains(&column.name)) {
-        let detail = "a time zone applies only to times of day, and no feature has any: remove it";
+    if dataset.columns.iter().all(|column| column.r#type != ColumnType::DateTime) {
+        let detail = "a time zone applies only to times of day, and no column has any: remove it";
         return Err(PlanError::new(ErrorCode::BadTime, detail));
     }
     Ok(zone.iana_name().unwrap_or(name).into())

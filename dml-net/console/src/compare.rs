@@ -8,7 +8,7 @@ use dml_core::{Digest, training::State};
 use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{
     format::plain_value,
-    leaderboard::training_split,
+    leaderboard::{training_split, validation_report},
     problem::Problem,
     routes::query,
     view::{TrainedView, TrainingDetails, report},
@@ -135,8 +135,8 @@ fn hyperparameters(trainings: &[TrainingDetails]) -> Markup {
 fn plot_image(algorithm: &str, models: &[(&TrainingDetails, &TrainedView)]) -> Markup {
     let metric = models[0].0.ranked_by();
     let mut scored: Vec<&TrainedView> = Vec::new();
-    for (_, model) in models {
-        let score = report(model.metrics.as_ref()).and_then(|report| report.get(metric));
+    for (training, model) in models {
+        let score = validation_report(training, model).and_then(|report| report.get(metric));
         scored.extend((score.is_some() && model.state == State::Succeeded).then_some(*model));
     }
     let differs =
@@ -166,7 +166,7 @@ pub(super) async fn plot_svg(
             space: 0,
             kind: model.kind.clone(),
             params: model.params.hyperparameters(),
-            score: report(model.metrics.as_ref()).and_then(|report| report.get(metric)),
+            score: validation_report(training, model).and_then(|report| report.get(metric)),
             metrics: BTreeMap::new(),
             rounds: model.round,
             of_rounds: model.rounds,

@@ -33,7 +33,7 @@ async fn invalid_options_are_refused_with_their_reason() {
         (json!({"time": "day", "gap": "7d", "recipe": 4}), "bad-recipe", "gap needs recipe 5"),
         (json!({"text": ["region"], "recipe": 3}), "bad-recipe", "text needs recipe 5"),
         (json!({"timezone": "Europe/Nowhere"}), "bad-time", "is unknown"),
-        (json!({"timezone": "Europe/Oslo"}), "bad-time", "no feature has any"),
+        (json!({"timezone": "Europe/Oslo"}), "bad-time", "no column has any"),
         (json!({"text": ["remark"]}), "bad-recipe", "was not found"),
         (json!({"text": ["risk"]}), "bad-recipe", "has the type float"),
         (json!({"text": ["region"], "features": ["risk"]}), "bad-recipe", "is not a feature"),

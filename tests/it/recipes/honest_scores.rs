@@ -3,7 +3,7 @@
 use dml::{
     Table, TrainedModel, Trainer,
     core::{
-        Note, Remedy,
+        Note, Remedy, Task,
         rng::{below, draw, uniform},
     },
     view::TrainingRequest,
@@ -86,6 +86,18 @@ fn a_numeric_target_leaks_through_a_transformation_or_through_its_parts() {
 }
 
 #[test]
+fn a_threshold_and_a_copy_of_many_classes_are_leaks() {
+    let fit = |row: &dyn Fn(u64) -> Value| {
+        let rows = Vec::from_iter((0..800).map(row));
+        Trainer::new(&request("y", one("decision_tree"))).fit(Table::from_rows(&rows)).unwrap()
+    };
+    let passed = fit(&|row| json!({"marks": row % 61, "age": normal(1, row), "y": row % 61 >= 30}));
+    let copied =
+        fit(&|row| json!({"code": word(row % 40), "age": normal(1, row), "y": format!("team {}", row % 40)}));
+    assert_eq!([suspects(&passed), suspects(&copied)], [["marks"], ["code"]]);
+}
+
+#[test]
 fn easy_and_ordinary_tables_have_no_suspects() {
     for (table, target, algorithm) in [(penguins(), "species", "logistic"), (houses(), "price", "ridge")] {
         let model =
@@ -134,7 +146,9 @@ fn early_stopping_skips_the_rows_in_the_gap() {
         let params = json!({"early_stopping": true, "validation_fraction": 0.1, "keep_best": false});
         let fields =
             json!({"models": [{"kind": "gradient_boosting", "params": params}], "time": "day", "gap": gap});
-        let predictions = train(&rows, fields).predict(Table::from_rows(&rows)).unwrap();
+        let model =
+            Trainer::new(&request("y", fields).task(Task::Regression)).fit(Table::from_rows(&rows)).unwrap();
+        let predictions = model.predict(Table::from_rows(&rows)).unwrap();
         predictions.values().unwrap().iter().copied().fold(0.0, f64::max)
     };
     assert!(largest_prediction(0) > 1.0 && largest_prediction(50) < 0.5);
@@ -151,8 +165,16 @@ fn a_split_by_time_has_three_periods_whose_scores_the_interval_covers() {
         train(&Vec::from_iter((0..1200).map(row)), json!({"models": [{"kind": "ridge"}], "time": "day"}));
     let report = model.metrics().unwrap();
     let [low, high] = report.interval["rmse"];
-    assert!(report.rows == 600 && low < 1.05 && high > 2.8, "{report:?}");
+    assert!((598..=600).contains(&report.rows) && low < 1.05 && high > 2.8, "{report:?}");
     assert!(note(&model, "unstable-periods").is_some());
+}
+
+#[test]
+fn the_periods_begin_after_the_target_has_begun_to_vary() {
+    let row = |day: u64| json!({"day": day, "x": normal(1, day), "y": day >= 600 && normal(1, day) > 0.5});
+    let model =
+        train(&Vec::from_iter((0..1000).map(row)), json!({"models": [{"kind": "logistic"}], "time": "day"}));
+    assert!((190..=200).contains(&model.metrics().unwrap().rows));
 }
 
 fn word(number: u64) -> String {
@@ -209,4 +231,16 @@ fn nearly_equal_texts_with_random_labels_score_as_chance_does() {
     };
     assert!(score(&validated(4), "accuracy") > 0.85);
     assert!(score(&validated(5), "accuracy") < 0.6);
+}
+
+#[test]
+fn a_class_that_is_one_repeated_text_is_trained_on_in_every_fold() {
+    let message = |row: u64| {
+        let text = row % 40;
+        json!({"text": (0..4).map(|at| word(4 * text + at)).collect::<String>(), "y": text == 0})
+    };
+    let fields = json!({"models": [{"kind": "text_linear"}], "text": ["text"], "validation": {"folds": 3}});
+    let unique = (100..300).map(|text| json!({"text": word(text) + &word(text + 1000), "y": false}));
+    let rows = Vec::from_iter((0..800).map(message).chain(unique));
+    assert!(score(&train(&rows, fields), "balanced_accuracy") > 0.9);
 }

@@ -149,7 +149,7 @@ fn choose_rows(
 }
 
 /// Shortens one of [`cell_codes`].
-fn short_code(code: u64, is_numeric: bool) -> u32 {
+pub(super) fn short_code(code: u64, is_numeric: bool) -> u32 {
     if code == MISSING {
         return MISSING_CELL;
     }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     SurveyedTable,
-    leak_sample::{LeakSample, MAX_CLASSES, MISSING_CELL, SampledRow},
+    leak_sample::{LeakSample, MAX_CLASSES, MISSING_CELL, SampledRow, short_code},
 };
 use crate::{
     engine::listed_classes,
@@ -144,6 +144,8 @@ struct Target<'a> {
     values: Vec<f64>,
     /// The mean [distance](Self::distance) of two different rows.
     mean_distance: f64,
+    /// The number of classes among the rows, or 1 for a numeric target.
+    classes: usize,
     outcomes: Vec<Outcome>,
 }
 
@@ -196,7 +198,8 @@ impl<'a> Target<'a> {
                 (ranks, 2.0 * squares / (count - 1.0))
             }
         };
-        Some(Self { name, task, rows, values, mean_distance, outcomes })
+        let classes = if task == Task::Classification { runs().count() } else { 1 };
+        Some(Self { name, task, rows, values, mean_distance, classes, outcomes })
     }
 
     fn distance(&self, first: usize, second: usize) -> f64 {
@@ -212,7 +215,7 @@ impl<'a> Target<'a> {
             Vec::from_iter(self.rows.iter().enumerate().map(|(at, row)| (row.cells[feature], at)));
         sorted.sort_unstable();
         let mut values = Vec::from_iter(sorted.chunk_by(|a, b| a.0 == b.0).map(|run| (run[0].0, run.len())));
-        let is_discrete = values.len() <= FEW_VALUES.min(sorted.len() / MIN_ROWS_PER_VALUE);
+        let is_discrete = values.len() <= FEW_VALUES.max(self.classes).min(sorted.len() / MIN_ROWS_PER_VALUE);
         let score = self.score(&sorted, is_discrete);
         let implied = |rule: &Implication, holds: &dyn Fn(u32) -> bool| self.implied(rule, feature, holds);
 
@@ -230,6 +233,9 @@ impl<'a> Target<'a> {
             if let Some(clause) = implied(&ABSENCE, &|cell| cell == MISSING_CELL) {
                 return Evidence::Strong(format!("is missing almost only if {clause}"));
             }
+        }
+        if self.is_copied_by(feature, column) {
+            return Evidence::Strong(format!("equals '{target}'"));
         }
         if is_comparable && score >= if is_classified { CLASS_SCORE } else { NUMBER_SCORE } {
             return Evidence::Strong(format!("alone predicts '{target}' almost perfectly"));
@@ -252,14 +258,24 @@ impl<'a> Target<'a> {
         Evidence::Honest(if score > noise { score } else { 0.0 })
     }
 
+    /// Returns `true` if a feature has the value of a numeric target in every row.
+    fn is_copied_by(&self, feature: usize, column: &Column) -> bool {
+        self.task == Task::Regression
+            && column.r#type.is_numeric()
+            && self.rows.iter().all(|row| row.cells[feature] == short_code(row.target.to_bits(), true))
+    }
+
     /// Returns the score of a feature, given its code in each row, in ascending order.
     fn score(&self, sorted: &[(u32, usize)], is_discrete: bool) -> f64 {
+        // Even a perfect order has a change of class at each threshold.
+        let thresholds =
+            if is_discrete || self.classes > MAX_CLASSES { 0.0 } else { self.classes as f64 - 1.0 };
         let among = |is_counted: &dyn Fn(bool) -> bool| {
             let pairs = sorted.windows(2).filter(|pair| is_counted(pair[0].0 == pair[1].0));
             let (count, sum) = pairs.fold((0.0, 0.0), |(count, sum), pair| {
                 (count + 1.0, sum + self.distance(pair[0].1, pair[1].1))
             });
-            if count > 0.0 { 1.0 - sum / count / self.mean_distance } else { 0.0 }
+            if count > 0.0 { 1.0 - f64::max(sum - thresholds, 0.0) / count / self.mean_distance } else { 0.0 }
         };
         match is_discrete {
             true => among(&|is_equal| is_equal),

@@ -3,6 +3,7 @@
 
 mod leak_sample;
 mod leaks;
+mod onset;
 mod overlap;
 mod repeated_texts;
 
@@ -11,7 +12,9 @@ use dml_core::{Dataset, Recipe, Remedy, job::LearningProblem};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::leaks::{LEAKAGE, with_exclusion};
-use self::{leak_sample::LeakSample, leaks::Leaks, overlap::OverlapSample, repeated_texts::TextSample};
+use self::{
+    leak_sample::LeakSample, leaks::Leaks, onset::Onset, overlap::OverlapSample, repeated_texts::TextSample,
+};
 use super::splits::text_groups::TextGroups;
 use crate::{
     error::WorkError,
@@ -31,6 +34,7 @@ pub(super) struct SurveyedTable<'a> {
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct RiskSurvey {
     leaks: LeakSample,
+    onset: Onset,
     overlap: OverlapSample,
     texts: TextSample,
 }
@@ -39,6 +43,8 @@ pub(super) struct RiskSurvey {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Risks {
     pub(super) leaks: Leaks,
+    /// See [`Onset::time`].
+    pub(super) onset: Option<f64>,
     /// The time column, and the gap that overlapping labels call for.
     gap: Option<(String, String)>,
     /// The texts that splits keep together, and the share of the rows that repeat one.
@@ -60,6 +66,7 @@ impl RiskSurvey {
     ) -> Result<Self, WorkError> {
         Ok(Self {
             leaks: LeakSample::of_chunk(table, chunk, batch)?,
+            onset: Onset::of_chunk(table, batch)?,
             overlap: OverlapSample::of_chunk(table, batch)?,
             texts: TextSample::of_chunk(table, batch)?,
         })
@@ -68,6 +75,7 @@ impl RiskSurvey {
     /// Merges the survey of subsequent rows into this one.
     pub(super) fn merge(&mut self, other: Self) {
         self.leaks.merge(other.leaks);
+        self.onset.merge(other.onset);
         self.overlap.merge(other.overlap);
         self.texts.merge(other.texts);
     }
@@ -78,6 +86,7 @@ impl RiskSurvey {
             features.filter(|(at, _)| plan.has_words(*at)).map(|(_, column)| column.name.clone());
         Risks {
             leaks: Leaks::find(table, plan, self.leaks),
+            onset: self.onset.time(),
             gap: table.recipe.time.clone().zip(self.overlap.gap(table).map(|gap| gap.to_string())),
             text_groups: self.texts.groups(table, plan),
             free_texts: free_texts.collect(),

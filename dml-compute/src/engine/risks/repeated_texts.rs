@@ -42,9 +42,20 @@ const MIN_GROUPS: usize = 30;
 const MIN_REPEATED_SHARE: f64 = 0.05;
 const MAX_VARIANCE_WITHIN: f64 = 0.3;
 
-/// The sampled texts of each of the [`candidates`], by key.
+/// The number of rows, at most, in which frequent texts are counted.
+const COUNTED_ROWS: u64 = 2000;
+
+/// The sample of each of the [`candidates`].
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct TextSample(Vec<BTreeMap<u32, TextRows>>);
+pub(super) struct TextSample(Vec<ColumnSample>);
+
+#[derive(Default, Serialize, Deserialize)]
+struct ColumnSample {
+    /// All rows of some keys.
+    texts: BTreeMap<u32, TextRows>,
+    /// The estimated number of rows of all frequent keys, and of some others.
+    counts: BTreeMap<u32, u64>,
+}
 
 /// The rows whose texts have one key.
 #[derive(Serialize, Deserialize)]
@@ -90,21 +101,27 @@ impl TextSample {
             return Ok(Self::default());
         }
         let targets = column_codes(table.dataset, batch, &table.problem.target)?;
+        let stride = table.dataset.rows.div_ceil(COUNTED_ROWS);
         let mut samples = Vec::new();
         for (_, column, rate) in columns {
             let values = column_values(table.dataset, batch, &column.name)?;
-            let mut sample = BTreeMap::<u32, TextRows>::new();
+            let mut sample = ColumnSample::default();
             for (row, &target) in targets.iter().enumerate().filter(|(_, target)| **target != MISSING) {
                 let shingles = values.text(row).map(|text| shingles(&text)).unwrap_or_default();
-                let is_sampled = |key: &u32| rng::uniform(0, (*key).into()) < rate;
-                let Some(key) = text_key(&shingles).filter(is_sampled) else { continue };
+                let Some(key) = text_key(&shingles) else { continue };
+                if rng::below(0, row as u64, stride) == 0 {
+                    *sample.counts.entry(key).or_default() += stride;
+                }
+                if rng::uniform(0, key.into()) >= rate {
+                    continue;
+                }
                 let target = Moments::of(&[match table.problem.task {
                     Task::Regression => f64::from_bits(target),
                     // Any numbers that differ between the classes will do.
                     Task::Classification => rng::uniform(0, target),
                 }]);
                 let new = || TextRows { signature: signature(&shingles), targets: target };
-                sample.entry(key).and_modify(|rows| rows.targets.merge(&target)).or_insert_with(new);
+                sample.texts.entry(key).and_modify(|rows| rows.targets.merge(&target)).or_insert_with(new);
             }
             samples.push(sample);
         }
@@ -112,10 +129,11 @@ impl TextSample {
     }
 
     pub(super) fn merge(&mut self, other: Self) {
-        self.0.resize_with(other.0.len(), BTreeMap::new);
+        self.0.resize_with(other.0.len(), ColumnSample::default);
         for (sample, others) in self.0.iter_mut().zip(other.0) {
-            for (key, next) in others {
-                sample.entry(key).and_modify(|rows| rows.targets.merge(&next.targets)).or_insert(next);
+            others.counts.into_iter().for_each(|(key, rows)| *sample.counts.entry(key).or_default() += rows);
+            for (key, next) in others.texts {
+                sample.texts.entry(key).and_modify(|rows| rows.targets.merge(&next.targets)).or_insert(next);
             }
         }
     }
@@ -126,7 +144,8 @@ impl TextSample {
         let labeled = table.dataset.rows.saturating_sub(unlabeled) as f64;
         let texts = candidates(table).into_iter().zip(&self.0).filter(|((at, ..), _)| plan.has_words(*at));
         let found = texts.filter_map(|((_, column, rate), sample)| {
-            let (groups, repeats) = group(&column.name, sample, (MAX_GROUP_SHARE * labeled) as u64)?;
+            let (groups, repeats) =
+                group(&column.name, sample, table.problem.task, (MAX_GROUP_SHARE * labeled) as u64)?;
             Some((groups, (repeats as f64 / rate.min(1.0) / labeled).min(1.0)))
         });
         found.filter(|(_, share)| *share >= MIN_REPEATED_SHARE).max_by(|a, b| a.1.total_cmp(&b.1))
@@ -141,15 +160,16 @@ fn signature(shingles: &[u64]) -> [u16; HASHES] {
 
 /// Merges the keys of nearly equal texts. Returns the groups and the number of rows that repeat a text, or `None` if the rows of a
 /// group do not share their target.
-fn group(column: &str, sample: &BTreeMap<u32, TextRows>, max_rows: u64) -> Option<(TextGroups, u64)> {
-    let is_frequent = |rows: &TextRows| rows.targets.count > max_rows;
-    let frequent =
-        BTreeSet::from_iter(sample.iter().filter(|(_, rows)| is_frequent(rows)).map(|(key, _)| *key));
+fn group(column: &str, sample: &ColumnSample, task: Task, max_rows: u64) -> Option<(TextGroups, u64)> {
+    let ColumnSample { texts: sample, counts } = sample;
+    let rows_by_key = sample.iter().map(|(key, rows)| (key, &rows.targets.count)).chain(counts);
+    let mut frequent =
+        BTreeSet::from_iter(rows_by_key.filter(|(_, rows)| **rows > max_rows).map(|(key, _)| *key));
     let mut merged = BTreeMap::new();
     let mut groups = BTreeMap::<u32, Moments>::new();
     // The first text with each hash at each position of the signature.
     let mut first_texts = BTreeMap::<(usize, u16), u32>::new();
-    for (&key, rows) in sample.iter().filter(|(_, rows)| !is_frequent(rows)) {
+    for (&key, rows) in sample.iter().filter(|(key, _)| !frequent.contains(key)) {
         let is_similar = |other: &u32| {
             let pairs = sample[other].signature.iter().zip(&rows.signature);
             pairs.filter(|(a, b)| a == b).count() >= MIN_EQUAL_HASHES
@@ -170,6 +190,13 @@ fn group(column: &str, sample: &BTreeMap<u32, TextRows>, max_rows: u64) -> Optio
         }
     }
 
+    if task == Task::Classification {
+        let dominant = dominant_groups(&groups);
+        frequent.extend(merged.iter().filter(|(_, group)| dominant.contains(group)).map(|(key, _)| *key));
+        groups.retain(|key, _| !dominant.contains(key));
+        frequent.extend(dominant);
+    }
+
     let mut all = Moments::of(&[]);
     groups.values().for_each(|targets| all.merge(targets));
     let repeats = all.count - groups.len() as u64;
@@ -177,4 +204,16 @@ fn group(column: &str, sample: &BTreeMap<u32, TextRows>, max_rows: u64) -> Optio
     let shares_target = within < MAX_VARIANCE_WITHIN * all.m2 / all.count as f64;
     (groups.len() >= MIN_GROUPS && shares_target)
         .then(|| (TextGroups { column: column.into(), merged, frequent }, repeats))
+}
+
+/// Returns the groups that hold most rows of a class. A split that tests one would hardly train on that class.
+fn dominant_groups(groups: &BTreeMap<u32, Moments>) -> BTreeSet<u32> {
+    let of_one_class = || groups.iter().filter(|(_, targets)| targets.min == targets.max);
+    let mut class_rows = BTreeMap::<u64, u64>::new();
+    for (_, targets) in of_one_class() {
+        *class_rows.entry(targets.min.to_bits()).or_default() += targets.count;
+    }
+    let is_dominant =
+        |targets: &Moments| targets.count > 1 && 2 * targets.count > class_rows[&targets.min.to_bits()];
+    of_one_class().filter(|(_, targets)| is_dominant(targets)).map(|(key, _)| *key).collect()
 }

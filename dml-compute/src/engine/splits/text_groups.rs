@@ -22,7 +22,7 @@ pub(crate) struct TextGroups {
     pub(crate) column: String,
     /// The keys that belong to the group of another key.
     pub(crate) merged: BTreeMap<u32, u32>,
-    /// The keys of texts so frequent that new rows will have them too. They form no group.
+    /// The keys of texts so frequent that new rows will have them too, in the table or in a class. They form no group.
     pub(crate) frequent: BTreeSet<u32>,
 }
 

@@ -95,8 +95,14 @@ impl TimeSample {
     }
 
     /// Returns the test period of a split, or `None` if it has none or the sample is empty. A nested split divides the
-    /// rows before the reserved ones.
-    pub(crate) fn window(&self, split: Split, recipe: &Recipe, gap: f64) -> Option<TimeWindow> {
+    /// rows before the reserved ones. `onset` is the time from which the target varies, if that is known.
+    pub(crate) fn window(
+        &self,
+        split: Split,
+        recipe: &Recipe,
+        gap: f64,
+        onset: Option<f64>,
+    ) -> Option<TimeWindow> {
         let mut times: Vec<f64> = self.0.iter().map(|(_, time)| *time).collect();
         times.sort_by(f64::total_cmp);
         let mut end = None;
@@ -114,9 +120,9 @@ impl TimeSample {
                 let start = |fold: u32| match recipe.rules().validates_on_periods {
                     // The first model trains on as many rows as all periods have, so it resembles the final one.
                     true => {
-                        let earliest = *times.first()?;
-                        let in_gap = times.partition_point(|time| *time < earliest + gap);
-                        let first = f64::midpoint(in_gap as f64 / times.len() as f64, 1.0);
+                        let earliest = onset.or(times.first().copied())?;
+                        let unusable = times.partition_point(|time| *time < earliest + gap);
+                        let first = f64::midpoint(unusable as f64 / times.len() as f64, 1.0);
                         boundary(&times, first + (1.0 - first) * f64::from(fold) / f64::from(folds))
                     }
                     // The first of the `folds + 1` periods is only trained on.
@@ -180,17 +186,17 @@ mod tests {
     #[test]
     fn a_holdout_is_the_latest_rows_and_folds_expand() {
         let times = sample((0..100).rev());
-        assert_eq!(times.window(HOLDOUT, &recipe(4, false), 0.0), window(75.0, None));
-        assert_eq!(times.window(Split::All, &recipe(4, false), 0.0), None);
+        assert_eq!(times.window(HOLDOUT, &recipe(4, false), 0.0, None), window(75.0, None));
+        assert_eq!(times.window(Split::All, &recipe(4, false), 0.0, None), None);
         let folds = [0, 1, 2]
-            .map(|fold| times.window(Split::Fold { seed: 0, folds: 3, fold }, &recipe(4, false), 0.0));
+            .map(|fold| times.window(Split::Fold { seed: 0, folds: 3, fold }, &recipe(4, false), 0.0, None));
         assert_eq!(folds, [window(25.0, Some(50.0)), window(50.0, Some(75.0)), window(75.0, None)]);
     }
 
     #[test]
     fn periods_cover_the_later_half_and_follow_a_gap() {
         let period = |fold, gap| {
-            sample(0..120).window(Split::Fold { seed: 0, folds: 3, fold }, &recipe(5, false), gap)
+            sample(0..120).window(Split::Fold { seed: 0, folds: 3, fold }, &recipe(5, false), gap, None)
         };
         let folds = [0, 1, 2].map(|fold| period(fold, 0.0));
         assert_eq!(folds, [window(60.0, Some(80.0)), window(80.0, Some(100.0)), window(100.0, None)]);
@@ -210,7 +216,7 @@ mod tests {
 
     #[test]
     fn a_nested_split_ends_before_the_reserved_rows() {
-        let nested = sample(0..100).window(HOLDOUT, &recipe(4, true), 0.0).unwrap();
+        let nested = sample(0..100).window(HOLDOUT, &recipe(4, true), 0.0, None).unwrap();
         let sides = [Some(59.0), Some(60.0), Some(79.0), Some(80.0), None].map(|time| nested.side(time));
         assert_eq!(sides, [Side::Training, Side::Test, Side::Test, Side::Unused, Side::Unused]);
     }
@@ -218,7 +224,7 @@ mod tests {
     #[test]
     fn ties_leave_training_rows() {
         assert_eq!(
-            sample([1; 90].into_iter().chain([2; 10])).window(HOLDOUT, &recipe(4, false), 0.0),
+            sample([1; 90].into_iter().chain([2; 10])).window(HOLDOUT, &recipe(4, false), 0.0, None),
             window(2.0, None)
         );
     }

@@ -1,7 +1,7 @@
 //! Words a suspected leak, which replaces the verdict on a training.
 
 use dml_compute::model::FEATURE_SET_MARKER;
-use dml_core::{Truncated, training::State};
+use dml_core::{Remedy, Truncated, training::State};
 
 use crate::view::{Note, TrainingDetails};
 
@@ -15,9 +15,10 @@ pub fn suspected_leak(training: &TrainingDetails) -> Option<&Note> {
     leak_warning(&training.notes).filter(|_| training.state != State::Failed)
 }
 
-/// Returns the text that replaces the verdict. It names every suspect, and leaves the reasons to the warning.
+/// Returns the text that replaces the verdict. It names the suspects, and leaves the reasons to the warning.
 pub fn leak_verdict(leak: &Note, target: &str) -> String {
-    let names = Vec::from_iter(leak.columns.iter().map(|name| format!("'{}'", Truncated(name))));
+    let mut names = Vec::from_iter(leak.columns.iter().map(|name| format!("'{}'", Truncated(name))));
+    names.extend((leak.more_columns > 0).then(|| format!("{} more", leak.more_columns)));
     let suspects = match &names[..] {
         [] => "the features".to_string(),
         [only] => format!("the column {only}"),
@@ -29,7 +30,11 @@ pub fn leak_verdict(leak: &Note, target: &str) -> String {
 /// Returns the features of a training other than the suspects, or `None` if it has no suspects or nothing else.
 pub fn unsuspected_features(training: &TrainingDetails) -> Option<Vec<String>> {
     let leak = suspected_leak(training).filter(|leak| !leak.columns.is_empty())?;
+    let suspects = match &leak.remedy {
+        Some(Remedy::ExcludeAll { columns }) => columns,
+        Some(_) | None => Some(&leak.columns).filter(|_| leak.more_columns == 0)?,
+    };
     let mut features = training.features.clone();
-    features.retain(|name| !leak.columns.contains(name));
+    features.retain(|name| !suspects.contains(name));
     features.iter().any(|name| !name.starts_with(FEATURE_SET_MARKER)).then_some(features)
 }

@@ -290,7 +290,9 @@ impl Models<'_> {
         id: &str,
         query: SegmentQuery,
     ) -> Result<SegmentScores, Problem> {
-        segments::compute(&self.0.authorize(user, Scope::Read)?, id, query).await
+        let cx = self.0.authorize(user, Scope::Read)?;
+        segments::refuse_ensemble_training(&cx, id).await?;
+        segments::compute(&cx, id, query).await
     }
 
     /// Reports the values of a dataset that are unlike a model's training data.

@@ -31,6 +31,19 @@ use crate::{
 /// About this many rows of a training table are searched for the worst segments, unless all are needed for a breakdown.
 const SEARCHED_ROWS: u64 = 500_000;
 
+/// Fails for a training that combines its models, because its name would select only the best of them.
+pub(super) async fn refuse_ensemble_training(cx: &Context, id: &str) -> Result<(), Problem> {
+    if let ModelSource::Training { snapshot, is_whole: true, .. } = &resolve_native(cx, id).await?.source
+        && snapshot.training.spec.ensemble.is_some()
+    {
+        let detail = format!(
+            "'{id}' is an ensemble training: name one of its models, or register it and score that version"
+        );
+        return Err(Problem::of(ErrorCode::NotComparable, detail));
+    }
+    Ok(())
+}
+
 pub(super) async fn compute(cx: &Context, id: &str, query: SegmentQuery) -> Result<SegmentScores, Problem> {
     let resolved = resolve_native(cx, id).await?;
     let predictor = load(cx, resolved.digest).await?;

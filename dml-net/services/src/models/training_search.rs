@@ -26,6 +26,9 @@ use crate::{
 /// The longest search in one model's training rows, so that a huge dataset does not make the client give up.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The longest that a score waits for its searches. Released clients give up on it after a minute.
+const SCORE_TIMEOUT: Duration = Duration::from_secs(15);
+
 /// The overlap of a table with a model's training dataset.
 #[derive(Clone)]
 pub(super) enum Overlap {
@@ -127,6 +130,16 @@ impl TrainingSearch {
 
 /// Returns the note for a model's scores on `input`, unless its rows are known to be held out.
 pub(super) async fn score_note(
+    cx: &Context,
+    resolved: &ResolvedModel,
+    predictor: Arc<LoadedModel>,
+    input: Arc<ModelInput>,
+) -> Option<Note> {
+    let note = tokio::time::timeout(SCORE_TIMEOUT, find_score_note(cx, resolved, predictor, input)).await;
+    note.unwrap_or_else(|_| Some(unsearched_training_data(&resolved.name(), "it takes too long")))
+}
+
+async fn find_score_note(
     cx: &Context,
     resolved: &ResolvedModel,
     predictor: Arc<LoadedModel>,

@@ -112,6 +112,11 @@ impl Predictions<'_> {
             cx.worker.link.require(Feature::DecisionRules).await?;
             requirements.declared.level = Some(Feature::DecisionRules.level());
         }
+        // An earlier worker cannot load a model that has time zones.
+        if predictor.model().params.rules().has_local_calendar && !predictor.model().is_imported() {
+            cx.worker.link.require(Feature::Recipe5).await?;
+            requirements.declared.level = Some(Feature::Recipe5.level());
+        }
         let dataset = dataset_record::fetch(&cx, dataset_id).await?.view;
         let inputs = literal!(PredictionInputs {
             model_name: Some(resolved.name()),

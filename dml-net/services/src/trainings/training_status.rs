@@ -270,7 +270,10 @@ impl TrainingSnapshot {
         let Some(survey) = survey.filter(|_| is_by_time && leaderboard.winner.is_some()) else {
             return Ok(Vec::new());
         };
-        // A training stays visible when its dataset is deleted or unreachable.
+        // A training stays visible when its dataset is deleted, unreachable or private. The cache would not tell.
+        if crate::datasets::dataset_record::fetch(cx, spec.problem.dataset).await.is_err() {
+            return Ok(Vec::new());
+        }
         let Ok(dataset) = cx.worker.dataset(spec.problem.dataset).await else { return Ok(Vec::new()) };
         let survey = cx.reports.survey(&cx.worker, survey).await?;
         let view = |period: ValidationPeriod| {
