@@ -49,7 +49,7 @@ fn normal(stream: u64, index: u64) -> f64 {
 fn every_leak_is_named_without_validation_and_no_honest_column_is() {
     let customer = |row: u64| {
         let tenure = normal(1, row);
-        let has_left = tenure + 1.5 * normal(2, row) > 1.0;
+        let has_left = tenure + 2.5 * normal(2, row) > 1.5;
         let reason = ["price", "moved", "service"][below(3, row, 3) as usize];
         json!({
             "tenure": tenure,
@@ -59,14 +59,15 @@ fn every_leak_is_named_without_validation_and_no_honest_column_is() {
             "reason": (has_left && uniform(6, row) < 0.6).then_some(reason),
             "refund": if has_left && uniform(7, row) < 0.7 { 1.0 + uniform(8, row) } else { 0.0 },
             "next_payment": (!has_left || uniform(9, row) < 0.2).then(|| uniform(10, row)),
+            "days": if has_left { 100.0 * uniform(11, row) } else { 90.0 + 100.0 * uniform(11, row) },
             "y": if has_left { "yes" } else { "no" },
         })
     };
     let rows = Vec::from_iter((0..800).map(customer));
     let model = Trainer::new(&request("y", one("decision_tree"))).fit(Table::from_rows(&rows)).unwrap();
-    assert_eq!(suspects(&model), ["flag", "next_payment", "reason", "refund"]);
+    assert_eq!(suspects(&model), ["days", "flag", "next_payment", "reason", "refund"]);
     let remedy = &note(&model, "target-leakage").unwrap().remedy;
-    assert!(matches!(remedy, Some(Remedy::ExcludeAll { columns }) if columns.len() == 4), "{remedy:?}");
+    assert!(matches!(remedy, Some(Remedy::ExcludeAll { columns }) if columns.len() == 5), "{remedy:?}");
 
     let honest = json!({"models": [{"kind": "logistic"}], "features": ["tenure", "region", "phone"]});
     assert!(suspects(&train(&rows, honest)).is_empty());

@@ -35,6 +35,10 @@ const CLASS_SCORE: f64 = 0.98;
 const NUMBER_SCORE: f64 = 0.99;
 const NAMESAKE_SCORE: f64 = 0.5;
 
+/// Beside a leak, a feature with this score is suspect too, if the best feature below it has at most this share of its score.
+const ACCOMPLICE_SCORE: f64 = 0.6;
+const ACCOMPLICE_LEAD: f64 = 0.4;
+
 /// A condition implies a class only if this many rows of the other classes would meet it by chance.
 const MIN_EXPECTED_EXCEPTIONS: f64 = 20.0;
 
@@ -74,8 +78,8 @@ enum Evidence {
     Strong(String),
     /// A reason that an easy table explains too.
     Weak(String),
-    /// The score of a feature that is not suspect, or 0 if that may be noise.
-    Honest(f64),
+    /// The score of a feature that is not suspect on its own, or 0 if that may be noise, and a reason that counts beside a leak.
+    Honest(f64, Option<String>),
 }
 
 impl Leaks {
@@ -89,14 +93,33 @@ impl Leaks {
         let examined = table.limits.columns.iter().enumerate().filter(is_examined);
         let found = Vec::from_iter(examined.map(|(at, column)| (&column.name, target.examine(at, column))));
 
-        let honest_score =
-            |(_, evidence): &(_, Evidence)| if let Evidence::Honest(score) = evidence { *score } else { 0.0 };
-        let is_easy = found.iter().map(honest_score).sum::<f64>() > 1.0;
+        let honest_scores = Vec::from_iter(found.iter().filter_map(|(_, evidence)| match evidence {
+            Evidence::Honest(score, _) => Some(*score),
+            Evidence::Strong(_) | Evidence::Weak(_) => None,
+        }));
+        let is_easy = honest_scores.iter().sum::<f64>() > 1.0;
+        let ordinary =
+            honest_scores.into_iter().filter(|score| *score < ACCOMPLICE_SCORE).fold(0.0, f64::max);
+        // Leaks come in groups, such as all that was recorded about an event, and users should learn of them at once.
         let has_leak = found.iter().any(|(_, evidence)| matches!(evidence, Evidence::Strong(_)));
-        let suspects = found.into_iter().filter_map(|(name, evidence)| match evidence {
-            Evidence::Strong(reason) => Some((name.clone(), reason)),
-            Evidence::Weak(reason) if has_leak || !is_easy => Some((name.clone(), reason)),
-            Evidence::Weak(_) | Evidence::Honest(_) => None,
+        let is_accomplice = |score: f64| {
+            has_leak
+                && target.classes == 2
+                && score >= ACCOMPLICE_SCORE
+                && ordinary <= ACCOMPLICE_LEAD * score
+        };
+        let suspects = found.into_iter().filter_map(|(name, evidence)| {
+            let reason = match evidence {
+                Evidence::Strong(reason) => Some(reason),
+                Evidence::Weak(reason) => Some(reason).filter(|_| has_leak || !is_easy),
+                Evidence::Honest(score, _) if is_accomplice(score) => {
+                    Some(format!("predicts '{}' far better than the other features", Truncated(target.name)))
+                }
+                Evidence::Honest(_, reason) => {
+                    reason.filter(|_| has_leak && ordinary <= ACCOMPLICE_LEAD * ACCOMPLICE_SCORE)
+                }
+            };
+            Some((name.clone(), reason?))
         });
         Self { suspects: suspects.collect(), features, is_easy }
     }
@@ -244,18 +267,23 @@ impl<'a> Target<'a> {
         {
             return Evidence::Weak(format!("is named after '{target}' and alone predicts most of it"));
         }
+        let mut faint_reason = None;
         if self.outcomes.len() == 2 {
             values.retain(|(_, rows)| *rows as f64 >= MIN_EXPECTED_EXCEPTIONS / 2.0);
             values.shared_sort_by_key(|(_, rows)| std::cmp::Reverse(*rows));
             let mut frequent = values.iter().take(FEW_VALUES);
             let by_value = frequent.find_map(|(value, _)| implied(&VALUE, &|cell| cell == *value));
-            let by_others = || values.first().and_then(|(usual, _)| implied(&VALUE, &|cell| cell != *usual));
-            if let Some(clause) = by_value.or_else(by_others) {
+            let by_others = |rule: &Implication| {
+                values.first().and_then(|(usual, _)| implied(rule, &|cell| cell != *usual))
+            };
+            if let Some(clause) = by_value.or_else(|| by_others(&VALUE)) {
                 return Evidence::Weak(format!("has values that occur only if {clause}"));
             }
+            faint_reason =
+                by_others(&PRESENCE).map(|clause| format!("has values that occur almost only if {clause}"));
         }
         let noise = 3.0 / (sorted.len() as f64).sqrt();
-        Evidence::Honest(if score > noise { score } else { 0.0 })
+        Evidence::Honest(if score > noise { score } else { 0.0 }, faint_reason)
     }
 
     /// Returns `true` if a feature has the value of a numeric target in every row.

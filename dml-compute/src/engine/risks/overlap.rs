@@ -31,6 +31,9 @@ const MIN_PAIRS: usize = 200;
 /// The share of its later level at which the variogram has stopped growing.
 const PLATEAU: f64 = 0.93;
 
+/// The share of that level below which it does not fall again, as that of a seasonal target does.
+const MIN_LATER_SHARE: f64 = 0.6;
+
 /// The factor by which the variogram may exceed a linear one at the first step, and at the second.
 const FIRST_STEP_SLACK: f64 = 1.4;
 const SECOND_STEP_SLACK: f64 = 1.15;
@@ -181,7 +184,8 @@ fn linear_range(variogram: &[f64], task: Task) -> Option<f64> {
     };
     let is_linear = variogram[0] * growth < FIRST_STEP_SLACK * level(steps)
         && variogram[1] <= SECOND_STEP_SLACK * 2.0 * variogram[0];
-    is_linear.then(|| (steps as f64 / PLATEAU).round())
+    let stays_level = variogram[steps..].iter().all(|later| *later >= MIN_LATER_SHARE * level(steps));
+    (is_linear && stays_level).then(|| (steps as f64 / PLATEAU).round())
 }
 
 #[cfg(test)]
@@ -198,7 +202,7 @@ mod tests {
         let independent = range(|_| 1.0);
         let autoregressive = range(|at| 1.0 - libm::pow(0.9, at));
         let random_walk = range(|at| at);
-        let seasonal = range(|at| 1.0 - libm::cos(at / 4.0));
+        let seasonal = range(|at| (at % 24.0).min(24.0 - at % 24.0).min(4.0));
         assert_eq!([independent, autoregressive, random_walk, seasonal], [None; 4]);
     }
 }
