@@ -63,6 +63,9 @@ class CsvFrame(Frame):
     def with_column(self, name: str, values: Column) -> Frame:
         return CsvFrame([*self._columns, _column(name, values)])
 
+    def identifying_values(self, step: int) -> Iterator[ArrayLike]:
+        return (column.values for column in self._columns[::step])
+
     def decode_categories(self, name: str) -> Frame | None:
         columns = list(self._columns)
         for position, column in enumerate(columns):

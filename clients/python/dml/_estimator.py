@@ -22,6 +22,7 @@ from . import (
     _estimator_params,
     _loaded_model,
     _local,
+    _training_sample,
 )
 from ._cluster import Cluster
 from ._estimator_eval import History
@@ -391,7 +392,13 @@ class DMLEstimator(FittedModel):
         frame = _estimator_input.frame(self, X, reset=True, categorical=categorical)
         if len(frame) == 1:
             raise ValueError("cannot train on 1 sample")
+        self._training_sample_ = _training_sample.sample(frame)
         return frame
+
+    def _warn_of_training_rows(self, X: ArrayLike) -> None:
+        # The pickles of releases up to 0.4.0 have no sample.
+        if training := vars(self).get("_training_sample_"):
+            _training_sample.warn_if_scored(training, self._frame(X))
 
     def _take_options(self, params: dict[str, Any], frame: Frame) -> dict[str, Any]:
         """Removes the options of the training from `params`, and returns them."""

@@ -47,6 +47,10 @@ class Frame(ABC):
     def chunks(self) -> Iterator[bytes]:
         """Encodes the table in `media_type`."""
 
+    @abstractmethod
+    def identifying_values(self, step: int) -> Iterator[ArrayLike]:
+        """Yields NumPy arrays in which equal rows have equal values. Only every `step`-th column has to count."""
+
     def read_options(self) -> list[tuple[str, str]]:
         """Returns the query parameters with which the cluster reads the chunks exactly."""
         return []
@@ -102,6 +106,13 @@ class ArrowFrame(Frame):
     def with_column(self, name: str, values: Column) -> Frame:
         return ArrowFrame(self._table.append_column(name, _arrow_array(values)))
 
+    def identifying_values(self, step: int) -> Iterator[ArrayLike]:
+        from pyarrow import types
+
+        for column in self._table.columns[::step]:
+            # NumPy would get an arbitrary category for a missing one.
+            yield (column.cast(column.type.value_type) if types.is_dictionary(column.type) else column).to_numpy()
+
     def decode_categories(self, name: str) -> Frame | None:
         from pyarrow import types
 
@@ -154,6 +165,9 @@ class MatrixFrame(Frame):
     def with_column(self, name: str, values: Column) -> Frame:
         return MatrixFrame(self._matrix, [*self._names, name], [*self._more, values])
 
+    def identifying_values(self, step: int) -> Iterator[ArrayLike]:
+        return iter([*self._matrix.T[::step], *self._more])
+
     def chunks(self) -> Iterator[bytes]:
         return ArrowFrame.from_columns(self._names, [*self._matrix.T, *self._more]).chunks()
 
@@ -186,6 +200,9 @@ class PolarsFrame(Frame):
         # polars would keep an array of Python strings as opaque objects.
         series = polars.Series(name, values.tolist() if values.dtype == object else values)
         return PolarsFrame(self._frame.with_columns(series))
+
+    def identifying_values(self, step: int) -> Iterator[ArrayLike]:
+        return (column.to_numpy() for column in self._frame.get_columns()[::step])
 
     def chunks(self) -> Iterator[bytes]:
         import polars

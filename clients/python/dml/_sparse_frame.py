@@ -53,6 +53,13 @@ class SparseFrame(Frame):
     def with_column(self, name: str, values: Column) -> Frame:
         return SparseFrame(self._matrix, [*self._names, name], [*self._more, values])
 
+    def identifying_values(self, step: int) -> Iterator[ArrayLike]:
+        import numpy as np
+
+        # Most rows are zero in any few columns, so all columns are summed, each with its own factor.
+        factors = np.random.RandomState(0).random_sample(self._matrix.shape[1])
+        return iter([self._matrix @ factors, *self._more])
+
     def chunks(self) -> Iterator[bytes]:
         raise TypeError("a sparse matrix must be made dense before it is sent")
 

@@ -101,6 +101,12 @@ class DMLRegressor(RegressorMixin, DMLEstimator):
             return self._raw_scores(X)
         return self._predict(X, ["prediction"])[:, 0]
 
+    def score(self, X: Any, y: Any, sample_weight: Any = None) -> float:
+        """Returns the R² of the predictions, with a warning if ``X`` has training rows."""
+        score: float = super().score(X, y, sample_weight)
+        self._warn_of_training_rows(X)
+        return score
+
     def predict_interval(self, X: Any, coverage: float = 0.9) -> np.ndarray:
         """Returns the lower and upper bound of each row's prediction interval, with shape (n_samples, 2)."""
         check_is_fitted(self)
@@ -221,6 +227,12 @@ class DMLClassifier(ClassifierMixin, DMLEstimator):
             labels, rows = np.unique(self._predict_labels(X), return_inverse=True)
             return self.classes_[[self._labels.index(label) for label in labels]][rows]
         return self.classes_[self._decide(self.predict_proba(X))]
+
+    def score(self, X: Any, y: Any, sample_weight: Any = None) -> float:
+        """Returns the accuracy of the predictions, with a warning if ``X`` has training rows."""
+        score: float = super().score(X, y, sample_weight)
+        self._warn_of_training_rows(X)
+        return score
 
     def _decide(self, probabilities: np.ndarray) -> np.ndarray:
         """Returns the index of each row's predicted class."""

@@ -6,9 +6,10 @@ import warnings
 import dml
 import numpy as np
 import pandas as pd
+import polars as pl
 import pytest
 from dml._notes import without_flags
-from dml.sklearn import DMLRegressor
+from dml.sklearn import DMLClassifier, DMLRegressor
 from scipy import sparse
 
 
@@ -144,3 +145,29 @@ def test_scores_by_segment_match_pandas_and_warn_of_training_rows(remote, tiers)
     for breakdown in (model.segments("tier", new)["breakdown"], *model.compare(model, new, by="tier")["segments"]):
         assert {each["label"]: each["metrics"]["bias"] for each in breakdown["segments"]} == pytest.approx(expected)
     assert [warning.code for warning in issued(lambda: model.segments("tier", table.head(80)))] == ["compared-on-training-data"]
+
+
+@pytest.mark.parametrize("convert", [lambda X: X, pl.from_pandas, lambda X: X[["size"]].to_numpy()])
+def test_a_score_on_training_rows_says_so(convert):
+    rng = np.random.default_rng(1)
+    X = pd.DataFrame({"tier": pd.Categorical(rng.choice(["a", "b", None], 4000)), "size": rng.random(4000)})
+    y = X["size"].to_numpy() + rng.random(4000)
+    model = pickle.loads(pickle.dumps(DMLRegressor(n_estimators=5).fit(convert(X[:3000]), y[:3000])))
+
+    def codes(rows):
+        return [warning.code for warning in issued(lambda: model.score(convert(X[rows]), y[rows]))]
+
+    for rows in (slice(3000), slice(200), slice(None), slice(2999, None, -1)):
+        assert codes(rows) == ["compared-on-training-data"]
+    assert codes(slice(3000, None)) == []
+
+
+def test_a_classifier_recognizes_sparse_training_rows_but_not_common_ones():
+    X = sparse.random(400, 30, density=0.3, format="csr", random_state=0)
+    y = np.arange(400) % 2
+    model = DMLClassifier(n_estimators=5).fit(X[:300], y[:300])
+    assert len(issued(lambda: model.score(X[:300], y[:300]))) == 1
+    assert issued(lambda: model.score(X[300:], y[300:])) == []
+    few_values = np.random.default_rng(0).integers(0, 3, (400, 2))
+    model.fit(few_values[:300], y[:300])
+    assert issued(lambda: model.score(few_values[300:], y[300:])) == []

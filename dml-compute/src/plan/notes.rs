@@ -58,7 +58,9 @@ pub fn dataset_notes(dataset: &Dataset, spec: &TrainingSpec, recipe: Option<&Rec
     let could_use_time = recipe.is_some_and(|recipe| recipe.time.is_none() && recipe.fold_column.is_none())
         && problem.group.is_none()
         && spec.ensemble.is_none();
-    let mut dates = dataset.columns.iter().filter(|column| is_usable_date(column));
+    // A date that most rows lack is that of an event, not of the row.
+    let mut dates =
+        dataset.columns.iter().filter(|column| is_usable_date(column) && 2 * column.nulls <= dataset.rows);
     let date = dates.find(|column| column.name == DATE_INDEX || problem.features.contains(&column.name));
     if could_use_time && let Some(date) = date {
         let message =

@@ -104,6 +104,20 @@ mod tests {
     }
 
     #[test]
+    fn a_model_of_utc_times_in_a_stated_zone_warns_of_times_without_one() {
+        let model = train(&request().timezone(ZONE), Some("UTC"));
+        let csv = |text: &'static str| Table::from_reader(text.as_bytes());
+        for (table, warns) in [
+            (hours(WINTER, 1, None), true),
+            (hours(WINTER, 1, Some("UTC")), false),
+            (csv("at,y\n2023-11-10T08:00:00,1\n"), true),
+            (csv("at,y\n2023-11-10T13:00:00Z,1\n"), false),
+        ] {
+            assert_eq!(has_note(model.predict(table).unwrap().notes(), "missing-offset"), warns);
+        }
+    }
+
+    #[test]
     fn a_model_of_times_without_a_zone_warns_of_times_with_one() {
         for (request, warns) in [(request(), true), (request().timezone(ZONE), false)] {
             let model = train(&request, None);

@@ -1,7 +1,8 @@
 //! Detects labels that overlap in time, such as each customer's spending in the next eight weeks, taken every week.
 //!
 //! If a label covers `h` steps, the mean squared difference of an entity's labels grows in proportion to their distance up to `h`
-//! steps, and no further. That is a bounded linear variogram. A target that merely changes slowly has a curved one.
+//! steps, and no further. That is a bounded linear variogram. If the entities also drift, it grows further, but bends sharply at
+//! `h` steps. A target that merely changes slowly has a smoothly curved one.
 
 use std::collections::BTreeSet;
 
@@ -37,6 +38,13 @@ const MIN_LATER_SHARE: f64 = 0.6;
 /// The factor by which the variogram may exceed a linear one at the first step, and at the second.
 const FIRST_STEP_SLACK: f64 = 1.4;
 const SECOND_STEP_SLACK: f64 = 1.15;
+
+/// The least number of pairs of neighboring labels with which a bend is not noise.
+const MIN_PAIRS_FOR_BEND: usize = 1000;
+
+/// The share of its slope that a variogram has before a bend at least, and keeps after it at most.
+const LINEAR_SHARE: f64 = 0.8;
+const SLOPE_AFTER_BEND: f64 = 0.5;
 
 /// For the whole table as one entity, and then for each key: the rows of the entities with the smallest hashes, in order.
 #[derive(Default, Serialize, Deserialize)]
@@ -165,8 +173,27 @@ fn overlap(labels: &[Label], task: Task) -> Option<f64> {
         (count >= MIN_PAIRS.max(intervals.len() / 5))
             .then(|| pairs(steps).map(distance).sum::<f64>() / count as f64)
     });
-    let steps = linear_range(&Vec::from_iter(variogram), task)?;
+    let variogram = Vec::from_iter(variogram);
+    let can_bend = task == Task::Regression && intervals.len() >= MIN_PAIRS_FOR_BEND;
+    let steps = bend(&variogram).filter(|_| can_bend).or_else(|| linear_range(&variogram, task))?;
     Some(steps * intervals[intervals.len() / 2])
+}
+
+/// Returns the number of steps at which a linear variogram abruptly loses most of its slope, if it never falls back.
+fn bend(variogram: &[f64]) -> Option<f64> {
+    let at = |steps: usize| variogram[steps - 1];
+    let slope = |from: usize, to: usize| (at(to) - at(from)) / (to - from) as f64;
+    let bends = |&steps: &usize| {
+        let mean_slope = at(steps) / steps as f64;
+        let before = slope(steps - 2, steps);
+        let is_linear = mean_slope >= LINEAR_SHARE * at(1)
+            && before >= LINEAR_SHARE * mean_slope
+            && at(2) <= SECOND_STEP_SLACK * 2.0 * at(1);
+        let ends = [steps + 1, steps + 2, 2 * steps].map(|end| end.min(variogram.len()));
+        let flattens = ends.iter().all(|end| slope(steps, *end) < SLOPE_AFTER_BEND * before);
+        is_linear && flattens && variogram[steps..].iter().all(|later| *later >= PLATEAU * at(steps))
+    };
+    (3..=2 * variogram.len() / 3).find(bends).map(|steps| steps as f64)
 }
 
 /// Returns the number of steps over which a variogram grows, if it does so linearly. Its first value is that of one step.
@@ -204,5 +231,13 @@ mod tests {
         let random_walk = range(|at| at);
         let seasonal = range(|at| (at % 24.0).min(24.0 - at % 24.0).min(4.0));
         assert_eq!([independent, autoregressive, random_walk, seasonal], [None; 4]);
+    }
+
+    #[test]
+    fn an_overlap_of_drifting_labels_is_a_sharp_bend() {
+        let bend = |variogram: fn(f64) -> f64| bend(&Vec::from_iter((1..=20).map(f64::from).map(variogram)));
+        assert_eq!(bend(|at| at.min(8.0) + 0.5 * at), Some(8.0));
+        let smooth = [bend(|_| 1.0), bend(|at| 1.0 - libm::pow(0.7, at)), bend(|at| at)];
+        assert_eq!((smooth, bend(|at| at.min(16.0 - at).max(0.0))), ([None; 3], None));
     }
 }

@@ -89,7 +89,7 @@ pub(super) fn decode_typed(
     notes.extend(table.notes());
     notes.extend(losses.notes());
     let trained = decoder.signature.identify(&table.columns_in(Zone::Absent)).into_iter().flatten();
-    let zoned = trained.filter(|column| column.required && column.format.has_utc_offsets());
+    let zoned = trained.filter(|column| column.required && column.expects_offsets());
     notes.extend(zoned.map(|column| missing_offset_note("times").in_column(&column.name)));
     let trained = decoder.signature.identify(&table.columns_in(Zone::Local)).into_iter().flatten();
     let naive = trained.filter(|column| decoder.signature.doubts_offsets(column));

@@ -127,6 +127,12 @@ impl SignatureColumn {
         }
     }
 
+    /// Returns true if the model depends on the local hours of instants, which a time without a zone does not give.
+    #[doc(hidden)]
+    pub fn expects_offsets(&self) -> bool {
+        self.format.has_utc_offsets() || self.has_stated_zone && self.format.has_zone()
+    }
+
     /// Extends the estimated range and the plausible values.
     #[doc(hidden)]
     pub fn widen(&mut self, range: Option<ValueRange>, plausible: Option<(f64, f64)>) {

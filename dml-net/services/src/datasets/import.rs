@@ -200,9 +200,7 @@ impl TableImport {
             // Markers in the options replace the model's, also when the stored rows are predicted.
             formats.clone_from(&stored.formats);
             // The notes say which times lacked an offset, so a prediction of the stored rows need not doubt them.
-            for column in
-                model.signature.columns.iter().filter(|column| new && column.format.has_utc_offsets())
-            {
+            for column in model.signature.columns.iter().filter(|column| new && column.expects_offsets()) {
                 formats.set_column(&column.name, column.r#type, ValueFormat::with_utc_offsets());
             }
             if formats.missing.is_empty() {

@@ -268,7 +268,7 @@ fn missing_offsets(trained: &SignatureColumn, stored: &Column, formats: &InputFo
     let message = "the model was trained on times with UTC offsets, and the dataset's are read as UTC; if its file has \
                    local times, add their offsets";
     let is_doubtful = stored.r#type == ColumnType::DateTime && !formats.column(&stored.name).has_zone();
-    (is_doubtful && trained.format.has_utc_offsets())
+    (is_doubtful && trained.expects_offsets())
         .then(|| Note::warning("missing-offset", message).in_column(&stored.name))
 }
 

@@ -75,17 +75,25 @@ pub(crate) fn baseline() -> &'static ModelResults {
     })
 }
 
+/// Work units run on real threads, and results that arrive together share a write, so the number of writes in a
+/// training varies. If it ends before the chosen write, the fault moves to an earlier one.
 fn a_db_dies(seed: u64) {
+    let has_died = [80, 40, 20, 1].into_iter().any(|writes| a_db_dies_within(seed, writes));
+    assert!(has_died, "seed {seed}: the training finished before the fault");
+}
+
+/// Returns false if the training has succeeded before the fault.
+fn a_db_dies_within(seed: u64, writes: u64) -> bool {
     let mut cluster = Cluster::new(seed, 1);
     cluster.await_membership();
     let trained = cluster.start(train(client(1)));
     let victim = seed as usize % 3;
     cluster.run_until("the training has started", |dbs| dbs.iter().all(|db| db.user_records().len() > 2));
     // Cut the power during a write.
-    cluster.dbs[victim].disk().cut_power_after(1 + cluster.draw(0, 80));
+    cluster.dbs[victim].disk().cut_power_after(1 + cluster.draw(0, writes));
     cluster
         .run_until("the disk loses power", |dbs| dbs[victim].disk().is_off() || trained.borrow().is_some());
-    assert!(trained.borrow().is_none(), "seed {seed}: the training finished before the fault");
+    let was_running = trained.borrow().is_none();
     cluster.crash(victim);
     cluster.run_until("the training finishes without the crashed node", |_| trained.borrow().is_some());
     let results = trained.take().expect("the training has finished");
@@ -94,6 +102,7 @@ fn a_db_dies(seed: u64) {
     cluster.bounce(victim);
     cluster.await_membership();
     cluster.await_convergence();
+    was_running
 }
 
 #[test]

@@ -50,7 +50,7 @@ impl CellDecoder<'_> {
     /// Records a time without a zone, if the training file had offsets, and one with an offset if it had no zone.
     pub(super) fn observe_zone(&mut self, text: &str) {
         if self.column.required
-            && self.column.format.has_utc_offsets()
+            && self.column.expects_offsets()
             && text.contains(|c: char| c.is_ascii_digit())
             && Zone::of(text) == Zone::Absent
             && !self.is_marker(Cell::Text(text))

@@ -200,7 +200,7 @@ impl CellDecoder<'_> {
             notes.push(note.suggest("; to state the order, use", "date_format", Some(order.name())));
         }
         let times = &findings.local_times;
-        if times.any() && self.column.format.has_utc_offsets() {
+        if times.any() && self.column.expects_offsets() {
             notes.push(missing_offset_note(&such(times)).counting(times.count));
         } else if times.any() && self.decoder.signature.doubts_offsets(self.column) {
             notes.push(unexpected_offset_note(&such(times)).counting(times.count));
