@@ -49,7 +49,7 @@ class Frame(ABC):
 
     @abstractmethod
     def identifying_values(self, step: int) -> Iterator[ArrayLike]:
-        """Yields NumPy arrays in which equal rows have equal values. Only every `step`-th column has to count."""
+        """Yields NumPy arrays that are equal for equal rows, from at least every `step`-th column."""
 
     def read_options(self) -> list[tuple[str, str]]:
         """Returns the query parameters with which the cluster reads the chunks exactly."""
@@ -111,7 +111,9 @@ class ArrowFrame(Frame):
 
         for column in self._table.columns[::step]:
             # NumPy would get an arbitrary category for a missing one.
-            yield (column.cast(column.type.value_type) if types.is_dictionary(column.type) else column).to_numpy()
+            yield (
+                column.cast(column.type.value_type) if types.is_dictionary(column.type) else column
+            ).to_numpy()
 
     def decode_categories(self, name: str) -> Frame | None:
         from pyarrow import types

@@ -115,7 +115,12 @@ def test_like_repeats_a_request_on_new_rows(cluster: dml.Cluster, loans: dml.Dat
 
 def test_gap_time_zone_and_text(cluster: dml.Cluster) -> None:
     rows = [
-        {"at": f"2026-01-{1 + n // 24:02}T{n % 24:02}:00:00Z", "remark": f"visit of kind {n % 30}", "size": n % 7, "y": n % 11 + 0.5}
+        {
+            "at": f"2026-01-{1 + n // 24:02}T{n % 24:02}:00:00Z",
+            "remark": f"visit of kind {n % 30}",
+            "size": n % 7,
+            "y": n % 11 + 0.5,
+        }
         for n in range(240)
     ]
     visits = cluster.upload(rows)

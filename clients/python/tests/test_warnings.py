@@ -132,8 +132,12 @@ def test_an_evaluation_on_training_rows_warns(remote, tiers):
     X, y = tiers
     table = X.assign(y=y)
     model = remote.train(table.head(150), "y", "linear").wait().best
-    assert [warning.code for warning in issued(lambda: model.evaluate(table.head(80)))] == ["compared-on-training-data"]
-    assert "compared-on-training-data" not in [warning.code for warning in issued(lambda: model.evaluate(table.tail(50)))]
+    assert [warning.code for warning in issued(lambda: model.evaluate(table.head(80)))] == [
+        "compared-on-training-data"
+    ]
+    assert "compared-on-training-data" not in [
+        warning.code for warning in issued(lambda: model.evaluate(table.tail(50)))
+    ]
 
 
 def test_scores_by_segment_match_pandas_and_warn_of_training_rows(remote, tiers):
@@ -142,9 +146,16 @@ def test_scores_by_segment_match_pandas_and_warn_of_training_rows(remote, tiers)
     model = remote.train(table.head(150), "y", "linear").wait().best
     new = table.tail(50)
     expected = (model.predict(new)["prediction"].to_numpy() - new["y"]).groupby(new["tier"]).mean().to_dict()
-    for breakdown in (model.segments("tier", new)["breakdown"], *model.compare(model, new, by="tier")["segments"]):
-        assert {each["label"]: each["metrics"]["bias"] for each in breakdown["segments"]} == pytest.approx(expected)
-    assert [warning.code for warning in issued(lambda: model.segments("tier", table.head(80)))] == ["compared-on-training-data"]
+    for breakdown in (
+        model.segments("tier", new)["breakdown"],
+        *model.compare(model, new, by="tier")["segments"],
+    ):
+        assert {each["label"]: each["metrics"]["bias"] for each in breakdown["segments"]} == pytest.approx(
+            expected
+        )
+    assert [warning.code for warning in issued(lambda: model.segments("tier", table.head(80)))] == [
+        "compared-on-training-data"
+    ]
 
 
 @pytest.mark.parametrize("convert", [lambda X: X, pl.from_pandas, lambda X: X[["size"]].to_numpy()])

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{models, note_codes, post, submit, with_loans};
-use crate::common::upload;
+use crate::common::{cluster, upload};
 
 #[tokio::test]
 async fn defaults_depend_on_the_rest_of_the_request() {
@@ -166,4 +166,20 @@ async fn a_study_reserves_rows_unless_there_are_too_few() {
     for request in [json!({"group": "amount"}), json!({"recipe": 1})] {
         assert_eq!(submit(&cluster.api, "studies", request).await["nested"], false);
     }
+}
+
+#[tokio::test]
+async fn time_is_not_suggested_for_a_date_that_most_rows_lack() {
+    let cluster = cluster(0, 1);
+    let row = |n: u32| {
+        let repaid = if n.is_multiple_of(3) { format!("2024-01-{:02}", 1 + n % 28) } else { String::new() };
+        format!("{repaid},{},{}\n", n % 7, ["yes", "no"][n as usize % 2])
+    };
+    upload(
+        &cluster.client,
+        "loans",
+        format!("repaid,risk,bad\n{}", String::from_iter((0..90).map(row))).into(),
+    )
+    .await;
+    assert!(!note_codes(&submit(&cluster.api, "trainings", json!({})).await).contains(&"time-suggested"));
 }
