@@ -227,7 +227,7 @@ fn an_explanation_names_the_words_and_their_directions() {
     let ensemble = Model::ensemble(Method::Averaging, &weighted).unwrap();
     let ensemble = TrainedModel::from_bytes(&ensemble.to_bytes()).unwrap();
     let filler: String = (0..6).map(latin).collect();
-    let texts = ["Superb, broken", ", broken", "Superb, "].map(|end| format!("{filler}{end}"));
+    let texts = ["Superb, broken", "。, broken", "Superb, 。"].map(|end| format!("{filler}{end}"));
     for model in members.iter().chain([&ensemble]) {
         let [whole, first, second] = texts.each_ref().map(|text| Some(text.as_str()));
         let batch = batch_of(model, &[whole, first, second, None]);
@@ -239,7 +239,7 @@ fn an_explanation_names_the_words_and_their_directions() {
         assert!(superb.effect > 5.0 && broken.effect < -1.5 && words[0].len() <= 5, "{words:?}");
         assert!(words[3].is_empty());
 
-        // The second and the third row are the first without one of these words.
+        // The second and the third row are the first with a mark in place of one of these words.
         let scores = model.predictor().scores(&batch).unwrap();
         let Scores::Values(predicted) = &scores else { panic!("expected values") };
         assert!((superb.effect - (predicted[0] - predicted[1])).abs() < 1e-9);

@@ -185,7 +185,7 @@ fn time_with_group_validates_on_later_rows_of_other_groups() {
         "x,at,case,one,y",
         (0..ROWS).map(|row| format!("{},{row},{},a,{}", x(row), (row + 3) / 6, y(row))),
     );
-    let train = "train t.csv -t y -m linear --features x --time at --group";
+    let train = "train t.csv -t y -m linear --features x --holdout 0.2 --time at --group";
     assert_scores(&run(here, &format!("{train} case --json")).json(), &errors(0..192, 195..ROWS));
     assert!(run(here, &format!("{train} case --recipe 3")).failed(4).contains("needs recipe 4"));
     let failed = run(here, &format!("{train} one"));
@@ -197,8 +197,7 @@ fn time_with_group_validates_on_later_rows_of_other_groups() {
 
     // Every person occurs in every week, and is a feature.
     write_visits(here, "person", 10.0, |row| row % 60, "p");
-    let train =
-        "train t.csv -t y -m gradient_boosting:early_stopping=true --features x,person --time week --json";
+    let train = "train t.csv -t y -m gradient_boosting:early_stopping=true --features x,person --holdout 0.2 --time week --json";
     let metrics =
         |options: &str| run(here, &format!("{train}{options}")).json()["models"][0]["metrics"].clone();
     let [known, new] = ["", " --group person"].map(metrics);

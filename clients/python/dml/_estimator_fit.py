@@ -108,7 +108,7 @@ class Job:
         except _native.Error:
             # The model is fitted, and a check on some of its columns must not refuse it.
             return []
-        leaks = [note for note in json.loads(view)["notes"] if note["code"] == "target-leakage"]
+        leaks = [note for note in json.loads(view)["notes"] if _is_sparse_leak(note)]
         with _notes.once(self._issued):
             _notes.warn(leaks)
         return leaks
@@ -218,6 +218,11 @@ class Job:
 def runs_in_process(cluster: Cluster | None, time_limit: float | str | None) -> bool:
     """Returns True if a job needs no cluster. A time limit cancels trainings, which only a cluster has."""
     return cluster is None and time_limit is None and _loaded_model.HAS_MODULE
+
+
+def _is_sparse_leak(note: _notes.Note) -> bool:
+    """A sparse feature, such as a word, often occurs in one class only. It leaks if it decides all rows."""
+    return note["code"] == "target-leakage" and any(sign in note["message"] for sign in ("equals", "alone predicts"))
 
 
 def _request(target: str, options: dict[str, Any]) -> str:

@@ -25,7 +25,8 @@ class Leaderboard(Listing[View]):
         return super().to_pandas().astype({"rank": "Int64"})
 
     def __repr__(self) -> str:
-        return f"{text_table(self, self._columns)}\n{self._remark}".rstrip()
+        # Released programs compare this text, so only the HTML has the remark.
+        return text_table(self, self._columns)
 
     def _repr_html_(self) -> str:
         return super()._repr_html_() + (self._remark and f"<p>{html.escape(self._remark)}</p>")

@@ -145,10 +145,9 @@ def test_only_comparable_scores_have_a_rank(cluster, training):
         (None, "d", "no memory"),
     ]
     assert rows[0]["rmse"] == 1.0
-    for shown in (str(rows), rows._repr_html_()):
-        assert "selected ensemble. Corrected for that, as in best.metrics, its rmse is 9." in shown
+    assert "selected ensemble. Corrected for that, as in best.metrics, its rmse is 9." in rows._repr_html_()
     view["selection"]["validation"] = {"rmse": 9.0}
-    assert "Corrected" not in str(dml.Training(cluster, view).leaderboard)
+    assert "Corrected" not in dml.Training(cluster, view).leaderboard._repr_html_()
 
 
 def test_lists_show_as_tables_and_stay_iterators(cluster, training, monkeypatch):

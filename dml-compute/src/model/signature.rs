@@ -47,6 +47,9 @@ impl Model {
             column.categories = self.pipeline.categories(at).to_vec();
             column.saturates = self.is_imported() && feature.r#type == ColumnType::Float;
             column.has_stated_zone = has_stated_zone;
+            column.has_local_parts = recipe.timezone.is_some()
+                && recipe.forecast.is_none()
+                && feature.r#type == ColumnType::DateTime;
             column
         });
         let mut signature = InputSignature::trained(features.collect(), &formats);

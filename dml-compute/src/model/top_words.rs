@@ -1,6 +1,6 @@
 //! Finds the words of a free text that move a prediction most.
 //!
-//! Each word is removed in turn, and the row is scored again (Li et al. 2016, "Understanding Neural Networks through
+//! Each word is masked in turn, and the row is scored again (Li et al. 2016, "Understanding Neural Networks through
 //! Representation Erasure"). That works for any model, but the effects do not add up to the text's contribution.
 
 use std::{collections::BTreeMap, ops::Deref};
@@ -26,6 +26,10 @@ const MAX_TRIED: usize = 128;
 
 /// The total length of a text's variants. A long text therefore has fewer.
 const MAX_VARIANT_BYTES: usize = 1 << 19;
+
+/// Takes the place of a word. To word features, it is an unknown word, so the effect of a text's length goes to no word. To
+/// n-grams, it is a separator.
+const ERASED: &str = "。";
 
 /// Smaller effects are rounding errors.
 const MIN_EFFECT: f64 = 1e-12;
@@ -142,8 +146,11 @@ fn erase_each_word(text: &str) -> (Vec<&str>, Vec<String>) {
     }
     let mut variants = vec![format!("{text} ")];
     for erased in 0..words.len() {
-        let kept = parts.iter().zip(&word_of_part).filter(|(_, word)| **word != Some(erased));
-        variants.push(kept.map(|(part, _)| *part).chain([" "]).collect::<String>());
+        let kept = parts
+            .iter()
+            .zip(&word_of_part)
+            .map(|(part, word)| if *word == Some(erased) { ERASED } else { part });
+        variants.push(kept.chain([" "]).collect::<String>());
     }
     (words, variants)
 }
@@ -178,10 +185,10 @@ mod tests {
             variants,
             [
                 "Late, so LATE 東京 ",
-                ", so  東京 ",
-                "Late,  LATE 東京 ",
-                "Late, so LATE 京 ",
-                "Late, so LATE 東 "
+                "。, so 。 東京 ",
+                "Late, 。 LATE 東京 ",
+                "Late, so LATE 。京 ",
+                "Late, so LATE 東。 "
             ]
         );
         assert!(erase_each_word(" ?! ").0.is_empty());

@@ -15,6 +15,7 @@ const MIN_ROWS: u64 = 50;
 
 /// The winner's results in one validation period.
 #[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
 pub struct ValidationPeriod {
     /// The first time.
     pub from: String,

@@ -104,8 +104,8 @@ mod tests {
     }
 
     #[test]
-    fn a_model_of_utc_times_in_a_stated_zone_warns_of_times_without_one() {
-        let model = train(&request().timezone(ZONE), Some("UTC"));
+    fn a_model_with_a_stated_zone_warns_of_times_without_one() {
+        let model = train(&request().timezone(ZONE), None);
         let csv = |text: &'static str| Table::from_reader(text.as_bytes());
         for (table, warns) in [
             (hours(WINTER, 1, None), true),

@@ -166,7 +166,8 @@ fn a_split_by_time_has_three_periods_whose_scores_the_interval_covers() {
         train(&Vec::from_iter((0..1200).map(row)), json!({"models": [{"kind": "ridge"}], "time": "day"}));
     let report = model.metrics().unwrap();
     let [low, high] = report.interval["rmse"];
-    assert!((598..=600).contains(&report.rows) && low < 1.05 && high > 2.8, "{report:?}");
+    let last_noise = ((1000..1200).map(|day| (3.0 * normal(2, day)).powi(2)).sum::<f64>() / 200.0).sqrt();
+    assert!((598..=600).contains(&report.rows) && low < 1.05 && high > 0.99 * last_noise, "{report:?}");
     assert!(note(&model, "unstable-periods").is_some());
 }
 

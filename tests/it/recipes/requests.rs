@@ -26,7 +26,8 @@ async fn defaults_depend_on_the_rest_of_the_request() {
         (json!({"models": named, "threshold": "f1"}), json!({"metric": "log_loss", "threshold": "f1"})),
         (json!({"metric": "average_precision"}), json!({"metric": "average_precision"})),
         (json!({"ensemble": {"method": "voting"}}), json!({"effort": "fast", "validation": holdout})),
-        (json!({"time": "day"}), json!({"time": "day", "validation": holdout})),
+        (json!({"time": "day"}), json!({"time": "day", "validation": {"folds": 3}})),
+        (json!({"time": "day", "recipe": 4}), json!({"time": "day", "validation": holdout})),
         (json!({"dataset": "tiny", "effort": "fast"}), json!({"validation": {"folds": 5}})),
         (json!({"weight": "amount", "features": ["risk", "amount"]}), json!({"features": ["risk"]})),
         (json!({}), json!({"positive": "default"})),
@@ -152,7 +153,9 @@ async fn time_is_suggested_only_where_it_can_be_used() {
             (vec!["time-suggested"], &json!(["day"]))
         );
         for request in [json!({"time": "day"}), json!({"group": "amount"}), json!({"features": ["risk"]})] {
-            assert!(note_codes(&submit(&cluster.api, resources, request).await).is_empty());
+            let response = submit(&cluster.api, resources, request).await;
+            // A study cannot reserve one of four groups.
+            assert!(matches!(note_codes(&response)[..], [] | ["no-reserved-rows"]), "{}", response["notes"]);
         }
     }
 }

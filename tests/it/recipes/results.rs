@@ -154,6 +154,7 @@ async fn time_validation_reports_the_error_on_later_rows() {
 
     request["time"] = "day".into();
     request["effort"] = "default".into();
+    request["validation"] = json!({"holdout": 0.2});
     let training = train(&cluster, request).await;
     // A tree cannot extrapolate: it predicts at most 79 for the days from 80 to 99.
     assert!((11.9..15.0).contains(&score(&training, "rmse")), "{training:#?}");

@@ -205,7 +205,8 @@ fn linear_range(variogram: &[f64], task: Task) -> Option<f64> {
     let steps =
         (2..=2 * variogram.len() / 3).find(|steps| variogram[steps - 1] >= PLATEAU * level(*steps))?;
     let growth = match task {
-        Task::Regression => steps as f64,
+        // Over two steps, any curve is nearly linear, so less slack is left.
+        Task::Regression => (steps as f64).max(2.4),
         // The class of a sum changes with the square root of the distance.
         Task::Classification => (steps as f64).sqrt().max(2.0),
     };
@@ -230,7 +231,8 @@ mod tests {
         let autoregressive = range(|at| 1.0 - libm::pow(0.9, at));
         let random_walk = range(|at| at);
         let seasonal = range(|at| (at % 24.0).min(24.0 - at % 24.0).min(4.0));
-        assert_eq!([independent, autoregressive, random_walk, seasonal], [None; 4]);
+        let similar_neighbors = range(|at| if at == 1.0 { 0.65 } else { 1.0 });
+        assert_eq!([independent, autoregressive, random_walk, seasonal, similar_neighbors], [None; 5]);
     }
 
     #[test]

@@ -79,6 +79,10 @@ pub struct SignatureColumn {
     #[serde(skip)]
     #[doc(hidden)]
     pub has_stated_zone: bool,
+    /// True for a datetime feature whose calendar parts are those of a stated zone.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub has_local_parts: bool,
 }
 
 /// The range of a column's values in training.
@@ -124,13 +128,14 @@ impl SignatureColumn {
             plausible: None,
             saturates: false,
             has_stated_zone: false,
+            has_local_parts: false,
         }
     }
 
     /// Returns true if the model depends on the local hours of instants, which a time without a zone does not give.
     #[doc(hidden)]
     pub fn expects_offsets(&self) -> bool {
-        self.format.has_utc_offsets() || self.has_stated_zone && self.format.has_zone()
+        self.format.has_utc_offsets() || self.has_local_parts
     }
 
     /// Extends the estimated range and the plausible values.

@@ -277,7 +277,7 @@ impl TrainingSnapshot {
         let Ok(dataset) = cx.worker.dataset(spec.problem.dataset).await else { return Ok(Vec::new()) };
         let survey = cx.reports.survey(&cx.worker, survey).await?;
         let view = |period: ValidationPeriod| {
-            let ValidationPeriod { from, to, rows, score, bias } = period;
+            let ValidationPeriod { from, to, rows, score, bias, .. } = period;
             literal!(PeriodView { from, to, rows, score, bias })
         };
         Ok(validation_periods(spec, &dataset, &survey, leaderboard).into_iter().map(view).collect())

@@ -224,7 +224,12 @@ async fn evaluate(
     JsonBody(new): JsonBody<NewEvaluation>,
 ) -> Result<Response, Problem> {
     let (report, notes) = services.models().evaluate(&user, &id, &new.dataset).await?;
-    Ok(note_headers::attach(Json(report).into_response(), &notes))
+    let mut response = Json(report).into_response();
+    // A step's request bypasses the middleware that rewords the notes and writes these headers again.
+    if !notes.is_empty() {
+        note_headers::insert(response.headers_mut(), &notes);
+    }
+    Ok(note_headers::attach(response, &notes))
 }
 
 async fn compare(

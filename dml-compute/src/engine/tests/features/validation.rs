@@ -37,9 +37,8 @@ fn natural_repeats_are_not_copies() {
     let level = |stream, row| (noise(stream, row) * 9.0) as u64;
     let grid = csv("a,b,y", 600, |row| format!("{},{},{}", level(0, row), level(1, row), level(0, row)));
     let shops = csv("a,b,c,y", 600, |row| format!("{},{}", features(row % 100), noise(3, row)));
-    for table in [grid, shops] {
-        assert_eq!(trainer(Task::Regression, &table).notes(), Vec::<String>::new());
-    }
+    assert_eq!(trainer(Task::Regression, &grid).notes(), ["target-leakage a"]);
+    assert_eq!(trainer(Task::Regression, &shops).notes(), Vec::<String>::new());
 }
 
 #[test]

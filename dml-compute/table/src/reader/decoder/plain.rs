@@ -54,7 +54,8 @@ impl<'a> CellDecoder<'a> {
             ColumnType::Integer | ColumnType::Float => None,
             ColumnType::Text | ColumnType::Boolean => Some(0),
             ColumnType::Date | ColumnType::DateTime => {
-                (self.marker_values.is_empty() && !self.has_date_pattern()).then_some(0)
+                (self.marker_values.is_empty() && !self.has_date_pattern() && !self.column.expects_offsets())
+                    .then_some(0)
             }
         };
         plain.doubts_offsets = self.decoder.signature.doubts_offsets(self.column);
