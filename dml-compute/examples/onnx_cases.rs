@@ -376,10 +376,10 @@ impl<'a> Fixture<'a> {
 
 /// Writes models whose calendar parts are those of a zone with daylight saving, and of one with a single offset.
 fn write_local_times(engine: &Engine, out: &Path) -> ExampleResult<()> {
-    let mut csv = String::from("at,y\n");
+    let mut csv = String::from("at,x,y\n");
     // Daylight saving in New York ends on November 5, at 6:00 in UTC.
     for hour in 0..720 {
-        csv += &format!("2023-11-{:02}T{:02}:00:00,{}.5\n", 1 + hour / 24, hour % 24, hour % 24);
+        csv += &format!("2023-11-{:02}T{:02}:00:00,{},{}.5\n", 1 + hour / 24, hour % 24, hour % 7, hour % 24);
     }
     for (name, zone) in [("new-york", "America/New_York"), ("fixed", "Etc/GMT-3")] {
         let mut recipe = Recipe::current(dml_core::Effort::Fast);
