@@ -60,14 +60,15 @@ fn every_leak_is_named_without_validation_and_no_honest_column_is() {
             "refund": if has_left && uniform(7, row) < 0.7 { 1.0 + uniform(8, row) } else { 0.0 },
             "next_payment": (!has_left || uniform(9, row) < 0.2).then(|| uniform(10, row)),
             "days": if has_left { 100.0 * uniform(11, row) } else { 90.0 + 100.0 * uniform(11, row) },
+            "usage": uniform(12, row) + if has_left { 0.0 } else { 0.52 },
             "y": if has_left { "yes" } else { "no" },
         })
     };
     let rows = Vec::from_iter((0..800).map(customer));
     let model = Trainer::new(&request("y", one("decision_tree"))).fit(Table::from_rows(&rows)).unwrap();
-    assert_eq!(suspects(&model), ["days", "flag", "next_payment", "reason", "refund"]);
+    assert_eq!(suspects(&model), ["days", "flag", "next_payment", "reason", "refund", "usage"]);
     let remedy = &note(&model, "target-leakage").unwrap().remedy;
-    assert!(matches!(remedy, Some(Remedy::ExcludeAll { columns }) if columns.len() == 5), "{remedy:?}");
+    assert!(matches!(remedy, Some(Remedy::ExcludeAll { columns }) if columns.len() == 6), "{remedy:?}");
 
     let honest = json!({"models": [{"kind": "logistic"}], "features": ["tenure", "region", "phone"]});
     assert!(suspects(&train(&rows, honest)).is_empty());

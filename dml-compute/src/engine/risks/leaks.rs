@@ -36,7 +36,7 @@ const NUMBER_SCORE: f64 = 0.99;
 const NAMESAKE_SCORE: f64 = 0.5;
 
 /// Beside a leak, a feature with this score is suspect too, if the best feature below it has at most this share of its score.
-const ACCOMPLICE_SCORE: f64 = 0.6;
+const ACCOMPLICE_SCORE: f64 = 0.4;
 const ACCOMPLICE_LEAD: f64 = 0.4;
 
 /// A condition implies a class only if this many rows of the other classes would meet it by chance.
