@@ -200,7 +200,9 @@ fn earlier_recipes_have_no_text_model() {
 /// Returns reviews whose rating rises by 10 with "superb" and falls by 4 with "broken", among words without an effect.
 fn reviews(rows: std::ops::Range<u64>) -> Vec<Value> {
     let review = |row: u64| {
-        let mut text: String = (0..6).map(|at| latin(below(draw(1, row), at, 50))).collect();
+        // With a fixed number of other words, a tree could read the two words from the text's length.
+        let others = 0..3 + below(2, row, 7);
+        let mut text: String = others.map(|at| latin(below(draw(1, row), at, 50))).collect();
         let mut rating = uniform(3, row);
         for (word, effect, seed) in [("superb ", 10.0, 7), ("broken ", -4.0, 8)] {
             if uniform(seed, row) < 0.5 {
