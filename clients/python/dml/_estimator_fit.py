@@ -222,7 +222,8 @@ def runs_in_process(cluster: Cluster | None, time_limit: float | str | None) -> 
 
 def _is_sparse_leak(note: _notes.Note) -> bool:
     """A sparse feature, such as a word, often occurs in one class only. It leaks if it decides all rows."""
-    return note["code"] == "target-leakage" and any(sign in note["message"] for sign in ("equals", "alone predicts"))
+    signs = ("equals", "alone predicts")
+    return note["code"] == "target-leakage" and any(sign in note["message"] for sign in signs)
 
 
 def _request(target: str, options: dict[str, Any]) -> str:
