@@ -18,7 +18,7 @@ const FEATURE_BINS: usize = 1 << 9;
 const MAX_FEATURES: usize = 50;
 const DEFAULT_COVERAGE: f64 = 0.9;
 
-/// What to compute by segment.
+/// The options of a breakdown by segment.
 #[derive(Debug, Clone, Default)]
 pub struct SegmentOptions {
     /// The column to break the scores down by.

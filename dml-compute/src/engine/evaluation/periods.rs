@@ -1,4 +1,4 @@
-//! What an assessment adds if its folds are periods of time.
+//! The parts of an assessment that apply only if its folds are periods of time.
 
 use dml_core::Params;
 use serde::{Deserialize, Serialize};
