@@ -104,10 +104,12 @@ class Browser:
     def navigate(self, label):
         """Follows a link in the navigation, which is folded on a phone."""
         link = f"//nav[@id='menu']//a[.='{label}']"
-        assert self.find(link).is_displayed() != self.is_phone
+        assert self.find("#menu").is_displayed() != self.is_phone
         assert self.find("button.menu").is_displayed() == self.is_phone
         if self.is_phone:
             self.click("button.menu")
+        if not self.find(link).is_displayed():
+            self.click("#menu summary")
         self.click(link)
         self.until(lambda: self.find("h1").text == label)
 

@@ -19,6 +19,7 @@ def explore(browser: Browser) -> None:
     browser.until(lambda: browser.find("//tr[td[1]='year']/td[3]").text == "text")
 
     browser.click("//tr[td[1]='sex']//a")
+    browser.press("Advanced options")
     browser.click("//summary[starts-with(., 'Select algorithms')]")
     browser.type("[name=models]", "logistic")
     browser.press("Start training")
@@ -46,3 +47,9 @@ def explore(browser: Browser) -> None:
     browser.wait_for("by bill_length_mm")
     assert browser.find(".dependence polyline").is_displayed()
     browser.check("dependence")
+
+    browser.navigate("Trainings")
+    browser.wait_for("seed 5, ID")
+    browser.check("namesakes")
+    if not browser.is_phone:
+        browser.assert_unclipped("#list .wide")

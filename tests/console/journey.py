@@ -147,6 +147,8 @@ def organize_trainings(browser):
     browser.click(checkbox("tree-2"))
     browser.click(checkbox("tree-5"))
     browser.check("trainings")
+    if not browser.is_phone:
+        browser.assert_unclipped("#list .wide")
     browser.press("Compare")
     browser.until(lambda: browser.attributes(".differences tbody th", "innerText") == ["max_depth"])
     browser.check("compare")
@@ -256,8 +258,12 @@ def check_menu_without_javascript(browser):
         browser.click("button.menu")
         browser.driver.save_screenshot(browser.screenshots / "phone-menu.png")
     groups = browser.attributes("#menu [role=group] span", "innerText")
-    assert groups == ["Data", "Training", "Serving", "Automation", "Operations"], groups
+    assert groups == ["Data", "Training", "Serving", "Automation"], groups
     browser.assert_fits()
+    assert not browser.find("//nav//a[.='Cluster']").is_displayed()
+    browser.open("")
+    browser.navigate("Cluster")
+    browser.wait_for("Add a machine")
     browser.open("datasets/penguins")
     assert browser.find("#tab-columns").is_displayed() and browser.find("#tab-replicas").is_displayed()
 

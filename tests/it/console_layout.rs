@@ -119,7 +119,19 @@ async fn the_training_form_has_one_default_effort_and_folds_its_advanced_options
     let browser = Browser(parts.api.clone());
     let form = browser.get("/train?dataset=penguins&target=species").await;
     assert_eq!(form.text.matches("name=\"effort\"").count(), 3);
-    assert_shows(&form, &["<details><summary>Advanced options"]);
+    let (visible, folded) = form.text.split_once("<details><summary>Advanced options").unwrap();
+    let visible = visible.split_once("<main").unwrap().1;
+    let names = visible.split(" name=\"").skip(1).map(|rest| rest.split('"').next().unwrap());
+    let mut names = Vec::from_iter(names);
+    names.dedup();
+    assert_eq!(names, ["dataset", "target", "task", "listed", "feature", "effort"]);
+    assert!(!visible.contains("<details") && !visible.contains("--"), "{visible}");
+    for name in ["budget", "time_limit", "kind", "time", "fold_column", "monotone", "metric", "name", "seed"]
+    {
+        assert!(folded.contains(&format!(" name=\"{name}\"")), "no field {name}");
+    }
+    let unselected = browser.post("/train", "dataset=penguins&target=species&listed=yes&seed=").await;
+    assert_shows(&unselected, &["role=\"alert\"", "<details><summary>Advanced options"]);
 
     let fields = "dataset=penguins&target=species&name=t&kind=logistic";
     for (choice, effort) in [
@@ -135,4 +147,29 @@ async fn the_training_form_has_one_default_effort_and_folds_its_advanced_options
         &rejected,
         &["<details open><summary>Advanced", "\"algorithm_effort\" value=\"default\" checked"],
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_menu_folds_the_operators_pages_unless_one_is_shown() {
+    let parts = cluster(0, 1);
+    let browser = Browser(parts.api.clone());
+    let page = browser.get("/datasets").await;
+    let (_, folded) = page.text.split_once("<details><summary>Operations").unwrap();
+    let (folded, _) = folded.split_once("</details>").unwrap();
+    for path in ["/alerts", "/cluster", "/jobs", "/usage", "/logs", "/audit", "/docs"] {
+        assert!(folded.contains(&format!("href=\"{path}\"")), "no {path} in {folded}");
+    }
+    assert_shows(&browser.get("/jobs").await, &["<details open><summary>Operations"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_cluster_page_says_how_to_add_a_machine_and_folds_raft() {
+    let parts = cluster(1, 1);
+    parts.client.put_file("report", "content", None).await.unwrap();
+    let page = Browser(parts.api.clone()).wait_for("/cluster", "<details><summary>Raft details").await;
+    let (visible, folded) = page.text.split_once("Raft details").unwrap();
+    assert!(visible.contains("Add a machine") && visible.contains("dml up --share"), "{visible}");
+    for text in ["Term ", "Applied index"] {
+        assert!(folded.contains(text) && !visible.contains(text), "{text}");
+    }
 }

@@ -246,3 +246,18 @@ async fn saving_a_tag_keeps_notes_that_were_written_meanwhile() {
         &["Newer notes"],
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn trainings_of_one_name_show_how_they_differ() {
+    let parts = cluster(1, 1);
+    let client = &parts.client;
+    upload(client, "houses", houses()).await;
+    let [first, second] = [tree(client, 2, 1).await, tree(client, 2, 7).await];
+    tree(client, 3, 1).await;
+    let browser = Browser(parts.api.clone());
+    let expected = [(first, 1), (second, 7)]
+        .map(|(training, seed)| format!("depth2</a><small>seed {seed}, ID {}</small>", training.id.short()));
+    for path in ["/trainings", "/"] {
+        assert_shows(&browser.get(path).await, &[&expected[0], &expected[1], "depth3</a></td>"]);
+    }
+}

@@ -92,6 +92,13 @@ async fn drift_decay_and_a_blocked_trigger_are_alerts_for_their_owner_only() {
         &["id=\"alerts\" data-live><ul", ">decay</span> rmse is ", "9 in 10 outcomes arrive within"],
     );
     assert_shows(&page, &["On the recent outcomes, it is", "This deployment needs attention: "]);
+    for page in [&page, &pages.get("/alerts").await] {
+        assert_shows(
+            page,
+            &["see <a href=\"deployments/pricing/drift\">", "\"deployments/pricing#retraining\">"],
+        );
+        assert_hides(page, &["dml deployment drift", "dml deployment retrain"]);
+    }
 
     // A regression has no F1 score.
     let trigger = "trigger.quality = { deployment = 'pricing', metric = 'f1', below = 0.5 }";

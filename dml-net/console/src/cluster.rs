@@ -37,8 +37,9 @@ pub(super) async fn page(
     let machines = machines.unwrap_or_default();
     let main = html! {
         h1 { "Cluster" }
-        p.muted { "Cluster state as reported by one db node. During a network partition, each side shows only its own nodes as active." }
         (machines::section(&machines, is_admin))
+        h2 { "Nodes" }
+        p.muted { "Cluster state as reported by one db node. During a network partition, each side shows only its own nodes as active." }
         div #live data-live {
             (alerts(&nodes))
             @if let Ok(ledger) = &ledger { (ledger::alert(ledger)) }
@@ -49,6 +50,7 @@ pub(super) async fn page(
                 "Memory is scaled to its peak. The disk is that of a db node's data, or of a worker's temporary files." }
         }
         div #ledger data-live { (ledger::section(&ledger)) }
+        (ledger::raft_details(&ledger))
     };
     Ok(layout.page("Cluster", main))
 }

@@ -13,6 +13,14 @@ use crate::{format, layout::Layout, list::Row, live::Throttle, names::deployment
 /// Number of alerts shown.
 const MAX_ALERTS: usize = 20;
 
+/// The commands that alerts name, each with the end of the path and the label of the page that replaces it.
+const DEPLOYMENT_PAGES: [(&str, &str, &str); 4] = [
+    ("dml deployment drift", "/drift", "the drift of each feature"),
+    ("dml deployment compare", "/comparison", "the comparison"),
+    ("dml deployment retrain", "#retraining", "retraining"),
+    ("dml deployment outcomes", "#outcomes", "the form for outcomes"),
+];
+
 /// The cluster's health, or the reason why it is unknown.
 type Health = Result<HealthView, String>;
 
@@ -81,14 +89,29 @@ fn subject_link(alert: &Alert) -> Markup {
 
 pub(super) fn alert(alert: &Alert) -> Markup {
     let class = if alert.severity == AlertSeverity::Critical { "bad" } else { "busy" };
-    html! { (format::badge(alert.severity.name(), class)) " " (message(&alert.message)) }
+    let deployment = alert.subject.as_deref().filter(|_| alert.label(Alert::ON_DEPLOYMENTS).is_some());
+    html! { (format::badge(alert.severity.name(), class)) " " (message_about(&alert.message, deployment)) }
 }
 
 /// Renders a message whose commands are in backticks.
 pub(super) fn message(text: &str) -> Markup {
+    message_about(text, None)
+}
+
+/// Like [`message`], but a command becomes a link if a page of `deployment` does the same.
+pub(super) fn message_about(text: &str, deployment: Option<&str>) -> Markup {
+    let render_command = |command: &str| {
+        let page = DEPLOYMENT_PAGES.iter().find(|(replaced, ..)| *replaced == command);
+        match deployment.zip(page) {
+            Some((name, (_, suffix, label))) => {
+                html! { a href={ (deployment_path(name)) (suffix) } { (label) } }
+            }
+            None => html! { code { (command) } },
+        }
+    };
     html! {
         @for (index, part) in text.split('`').enumerate() {
-            @if index % 2 == 1 { code { (part) } } @else { (part) }
+            @if index % 2 == 1 { (render_command(part)) } @else { (part) }
         }
     }
 }

@@ -49,30 +49,17 @@ pub(super) fn section(ledger: &Result<LedgerView, ClientError>) -> Markup {
             Ok(ledger) if ledger.state == LedgerState::Unused => {
                 p.muted { "The ledger orders the changes to files and registered models. The first such change creates it." }
             }
-            Ok(ledger) => (details(ledger)),
+            Ok(ledger) => (summary(ledger)),
             Err(ClientError::Problem(problem)) => p.muted { "The ledger's state is unavailable: " (problem.detail) "." }
             Err(error) => p.muted { "The ledger's state is unavailable: " (error) "." }
         }
     }
 }
 
-fn details(ledger: &LedgerView) -> Markup {
+fn summary(ledger: &LedgerView) -> Markup {
     html! {
         p { (format::badge(ledger.state.name(), if ledger.state == LedgerState::Ready { "good" } else { "bad" })) " "
-            (format::counted(ledger.names, "name")) " of files and registered models, using " (format::size(ledger.bytes)) " of " (format::size(ledger.quota))
-            ". Term " (ledger.term) ", index " (ledger.index) @if let Some(id) = &ledger.id { ", ID " code { (id) } } "." }
-        table {
-            thead { tr { th { "Node" } th { "Role" } th.number { "Applied index" } } }
-            tbody {
-                @for member in &ledger.members {
-                    tr {
-                        td { code { (member.node) } }
-                        td { @if ledger.leader.as_ref() == Some(&member.node) { "leader" } @else if member.is_voter { "voter" } @else { "learner" } }
-                        td.number { @match member.index { Some(index) => (index), None => (format::badge("no response", "bad")) } }
-                    }
-                }
-            }
-        }
+            (format::counted(ledger.names, "name")) " of files and registered models, using " (format::size(ledger.bytes)) " of " (format::size(ledger.quota)) "." }
         @if !ledger.conflicts.is_empty() {
             table {
                 thead { tr { th { "Other ledger" } th.number { "Names" } th.number { "Applied index" } th { "Nodes" } } }
@@ -84,6 +71,38 @@ fn details(ledger: &LedgerView) -> Markup {
                             td.number { (other.index) }
                             td { @for node in &other.nodes { code { (node) } " " } }
                         }
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Renders the state of the Raft group, which is folded while the ledger works.
+pub(super) fn raft_details(ledger: &Result<LedgerView, ClientError>) -> Markup {
+    let Some(ledger) = ledger.as_ref().ok().filter(|ledger| ledger.state != LedgerState::Unused) else {
+        return html! {};
+    };
+    html! {
+        details open[ledger.state != LedgerState::Ready] {
+            summary { "Raft details" }
+            // An update of the disclosure itself would close it.
+            div #raft data-live { (members(ledger)) }
+        }
+    }
+}
+
+fn members(ledger: &LedgerView) -> Markup {
+    html! {
+        p { "Term " (ledger.term) ", index " (ledger.index) @if let Some(id) = &ledger.id { ", ID " code { (id) } } "." }
+        table {
+            thead { tr { th { "Node" } th { "Role" } th.number { "Applied index" } } }
+            tbody {
+                @for member in &ledger.members {
+                    tr {
+                        td { code { (member.node) } }
+                        td { @if ledger.leader.as_ref() == Some(&member.node) { "leader" } @else if member.is_voter { "voter" } @else { "learner" } }
+                        td.number { @match member.index { Some(index) => (index), None => (format::badge("no response", "bad")) } }
                     }
                 }
             }

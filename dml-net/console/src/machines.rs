@@ -33,10 +33,10 @@ pub(super) struct InviteForm {
     role: MachineRole,
 }
 
-/// Renders nothing for a cluster without machines.
+/// Renders the machines, and the way to add one.
 pub(super) fn section(machines: &MachinesView, is_admin: bool) -> Markup {
     if machines.items.is_empty() {
-        return html! {};
+        return sharing_steps();
     }
     html! {
         h2 { "Machines" }
@@ -47,8 +47,21 @@ pub(super) fn section(machines: &MachinesView, is_admin: bool) -> Markup {
                 tbody { @for machine in &machines.items { (row(machine)) } }
             } }
         }
+        h2 { "Add a machine" }
+        p { "Run " code { "dml invite" } " on a member" @if is_admin { ", or create an invitation below" }
+            ". Either gives the " code { "dml join" } " command to run on the new machine." }
         @if is_admin { (forms(&machines.items)) }
-        h2 { "Nodes" }
+    }
+}
+
+/// Renders the way to add a machine to a cluster that is not shared.
+fn sharing_steps() -> Markup {
+    html! {
+        h2 { "Add a machine" }
+        p { "Stop " code { "dml up" } ", and run " code { "dml up --share" } " in the same directory. It keeps your data, and prints the "
+            code { "dml join" } " command to run on the other machine." }
+        p.muted { "If you run the programs " code { "db" } " and " code { "worker" } " instead, start another with "
+            code { "--join" } " and the address of a db node." }
     }
 }
 

@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use crate::login::account_menu;
 
 /// The heading of each group, and the path and label of its links, in the order of the job.
-const GROUPS: [(&str, &[(&str, &str)]); 6] = [
+const GROUPS: [(&str, &[(&str, &str)]); 5] = [
     ("", &[("", "Overview")]),
     ("Data", &[("datasets", "Datasets"), ("files", "Files")]),
     (
@@ -15,18 +15,17 @@ const GROUPS: [(&str, &[(&str, &str)]); 6] = [
     ),
     ("Serving", &[("predictions", "Predictions"), ("deployments", "Deployments"), ("tasks", "Tasks")]),
     ("Automation", &[("workflows", "Workflows")]),
-    (
-        "Operations",
-        &[
-            ("alerts", "Health"),
-            ("cluster", "Cluster"),
-            ("jobs", "Jobs"),
-            ("usage", "Usage"),
-            ("logs", "Logs"),
-            ("audit", "Audit trail"),
-            ("docs", "API"),
-        ],
-    ),
+];
+
+/// The operators' pages, which are folded unless one of them is shown.
+const OPERATIONS: &[(&str, &str)] = &[
+    ("alerts", "Health"),
+    ("cluster", "Cluster"),
+    ("jobs", "Jobs"),
+    ("usage", "Usage"),
+    ("logs", "Logs"),
+    ("audit", "Audit trail"),
+    ("docs", "API"),
 ];
 
 /// Returns the path of the link to which the page at `path` belongs.
@@ -44,6 +43,13 @@ pub(super) fn section_of(path: &str) -> &str {
 
 /// Renders the header of every page. `base` is the path of the overview page.
 pub(super) fn header(base: &str, section: &str, user: Option<&UserView>) -> Markup {
+    let render = |links: &[(&str, &str)]| {
+        html! {
+            @for (path, label) in links {
+                a href={ (base) (path) } aria-current=[(*path == section).then_some("page")] { (label) }
+            }
+        }
+    };
     html! {
         header {
             a.brand href=(base) { img src="console.svg" alt="" width="22" height="22"; "DML" }
@@ -53,10 +59,12 @@ pub(super) fn header(base: &str, section: &str, user: Option<&UserView>) -> Mark
                 @for (heading, links) in GROUPS {
                     div role="group" aria-label=[Some(heading).filter(|heading| !heading.is_empty())] {
                         @if !heading.is_empty() { span aria-hidden="true" { (heading) } }
-                        @for (path, label) in links {
-                            a href={ (base) (path) } aria-current=[(*path == section).then_some("page")] { (label) }
-                        }
+                        (render(links))
                     }
+                }
+                details open[OPERATIONS.iter().any(|(path, _)| *path == section)] {
+                    summary { "Operations" }
+                    div role="group" aria-label="Operations" { (render(OPERATIONS)) }
                 }
                 a.button href={ (base) "#upload" } { "Upload dataset" }
                 @if let Some(user) = user { (account_menu(user)) }
@@ -67,6 +75,7 @@ pub(super) fn header(base: &str, section: &str, user: Option<&UserView>) -> Mark
 
 /// Renders the link from a page back to the list of its section.
 pub(super) fn breadcrumb(section: &str) -> Markup {
-    let link = GROUPS.iter().flat_map(|(_, links)| *links).find(|(path, _)| *path == section);
+    let link =
+        GROUPS.iter().flat_map(|(_, links)| *links).chain(OPERATIONS).find(|(path, _)| *path == section);
     html! { @if let Some((path, label)) = link { nav.breadcrumb aria-label="Breadcrumb" { a href=(path) { (label) } " /" } } }
 }

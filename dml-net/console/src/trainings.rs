@@ -5,6 +5,7 @@ use dml_compute::metrics::primary;
 use dml_core::{RecordKind, Remedy, Task, training::State};
 use dml_net_client::Client;
 use dml_net_protocol::{
+    format::plain_value,
     leaderboard::{
         outcome, rank_explanation, suspected_leak, training_notes, training_split,
         verdict as training_verdict,
@@ -15,6 +16,7 @@ use dml_net_protocol::{
     },
 };
 use maud::{Markup, html};
+use serde_json::json;
 
 use crate::{
     annotations,
@@ -44,6 +46,7 @@ pub(super) async fn list(
 pub(super) fn row(training: &TrainingDetails) -> Row {
     let name = format::name(training.name.as_deref(), &training.id);
     let mut row = Row::new(training.id.to_string(), name, format!("trainings/{}", training.id))
+        .settings(settings(training))
         .status(training.state, training.progress)
         .time("Created", training.created_ms)
         .text("Target", &training.target);
@@ -64,6 +67,23 @@ pub(super) fn row(training: &TrainingDetails) -> Row {
             .number("Seed", training.seed as f64, training.seed)
             .id(&training.id)
     })
+}
+
+/// Describes the choices in which two attempts at one problem usually differ.
+fn settings(training: &TrainingDetails) -> Vec<String> {
+    let mut settings = vec![
+        format!("dataset {}", training.dataset.short()),
+        format::counted(training.features.len() as u64, "feature"),
+        format!("effort {}", training.effort.name()),
+        training_split(training),
+        format!("seed {}", training.seed),
+    ];
+    settings.extend(training.weight.iter().map(|weight| format!("weighted by '{weight}'")));
+    settings.extend(training.metric.iter().map(|metric| format!("ranked by {metric}")));
+    settings.extend(
+        training.threshold.iter().map(|threshold| format!("threshold {}", plain_value(&json!(threshold)))),
+    );
+    settings
 }
 
 pub(super) fn link(training: &TrainingView) -> Markup {

@@ -201,7 +201,7 @@ async fn alerts(client: &Client, name: &str) -> (Markup, Markup) {
         @if !found.alerts.is_empty() { ul.notes { @for alert in &found.alerts { li { (health::alert(alert)) } } } }
         @if let Some(trial) = &found.trial {
             p {
-                "The trial of " (model_link(&trial.challenger)) " " (health::message(&trial.message)) ". "
+                "The trial of " (model_link(&trial.challenger)) " " (health::message_about(&trial.message, Some(name))) ". "
                 span.muted { "It has made " (format::counted(trial.predictions, "prediction")) ", of which " (format::count(trial.outcomes)) " have an outcome." }
             }
         }

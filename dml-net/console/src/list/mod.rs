@@ -4,6 +4,7 @@
 //! reduces each item to a [`Row`]. Otherwise it reads only as far as the page that it shows.
 
 mod filter;
+mod namesakes;
 mod query;
 mod render;
 mod row;

@@ -7,6 +7,7 @@ use maud::{Markup, html};
 use super::{
     List, ListQuery, MAX_ROWS,
     filter::Operator,
+    namesakes::Namesakes,
     query::MAX_FILTERS,
     row::{Cell, NAME, Row, Value},
 };
@@ -201,6 +202,7 @@ impl List<'_> {
     fn table(&self, columns: &[Column], rows: &[&Row]) -> Markup {
         let columns: Vec<&Column> = columns.iter().filter(|column| column.is_shown).collect();
         let is_selectable = self.collection.is_some();
+        let namesakes = Namesakes::new(&self.rows);
         html! {
             div.wide tabindex="0" { table.list {
                 thead { tr {
@@ -215,6 +217,9 @@ impl List<'_> {
                             @for column in &columns {
                                 td class=[column.is_number().then_some("number")] {
                                     @if let Some(cell) = row.get(column.name()) { (cell.markup) }
+                                    @if column.name() == NAME {
+                                        @if let Some(distinction) = namesakes.distinction(row) { small { (distinction) } }
+                                    }
                                 }
                             }
                         }

@@ -80,6 +80,8 @@ pub(crate) struct Row {
     pub(super) id: String,
     pub(super) name: String,
     pub(super) cells: Vec<Cell>,
+    /// Phrases that may tell the row from others of its name.
+    pub(super) settings: Vec<String>,
 }
 
 impl Row {
@@ -87,13 +89,19 @@ impl Row {
     pub(crate) fn new(id: impl Into<String>, name: impl Into<String>, href: impl Render) -> Self {
         let name = name.into();
         let link = html! { a href=(href) title=(name) { (name) } };
-        Self { id: id.into(), name: name.clone(), cells: Vec::new() }.cell(NAME, name, link)
+        Self { id: id.into(), name: name.clone(), cells: Vec::new(), settings: Vec::new() }
+            .cell(NAME, name, link)
     }
 
     /// Puts markup around the link in the first cell.
     pub(crate) fn decorate_name(mut self, decorate: impl FnOnce(&Markup) -> Markup) -> Self {
         self.cells[0].markup = decorate(&self.cells[0].markup);
         self
+    }
+
+    /// Sets the phrases to show below the name, if other rows have the same name and lack them.
+    pub(crate) fn settings(self, settings: Vec<String>) -> Self {
+        Self { settings, ..self }
     }
 
     fn push(mut self, column: &str, value: Value, shown: impl Render) -> Self {
@@ -140,7 +148,7 @@ impl Row {
 
     /// Adds a time in the past, in milliseconds since the Unix epoch.
     pub(crate) fn time(self, column: &str, time_ms: u64) -> Self {
-        let shown = html! { span title=(utc_time(time_ms)) { (format::ago(time_ms)) } };
+        let shown = html! { time title=(utc_time(time_ms)) { (format::ago(time_ms)) } };
         self.time_as(column, time_ms as i64, shown)
     }
 

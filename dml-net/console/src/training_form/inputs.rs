@@ -1,4 +1,4 @@
-//! Renders the form. Each field names the option of `dml train` or `dml tune` that it stands for.
+//! Renders the form: the columns and the effort, and then the folded options, each with its flag of `dml train` or `dml tune`.
 
 use dml_compute::{
     metrics::{DEVIANCES, THRESHOLD_METRICS, heading, ranking_metrics},
@@ -14,6 +14,13 @@ use crate::{format, trainings::task_name};
 
 /// Maximum number of columns for which the form offers a choice among them.
 pub(super) const MAX_LISTED_COLUMNS: usize = 200;
+
+/// The fields outside the advanced options.
+const MAIN_FIELDS: [&str; 8] =
+    ["dataset", "target", "task", "listed", "feature", "only", "without", "effort"];
+
+/// The further fields of a study outside the advanced options, besides its hyperparameters.
+const SEARCH_FIELDS: [&str; 7] = ["strategy", "trials", "keep", "batch", "reduction", "kind", "models"];
 
 /// The form for one target.
 pub(super) struct TrainingForm<'a> {
@@ -36,13 +43,33 @@ impl TrainingForm<'_> {
             format!("{}?dataset={id}&target={}&task={}", mode.path(), escape(&target.name), task_name(task))
         };
         html! {
-            p { "Dataset: " a href={ "datasets/" (id) } { (format::name(dataset.name.as_deref(), &dataset.id)) }
+            p { "Target: " strong { (target.name) } ". Dataset: " a href={ "datasets/" (id) } { (format::name(dataset.name.as_deref(), &dataset.id)) }
                 ". Task: " strong { (task_name(task)) } ". "
-                a href=(form_url(mode, other_task)) { "Switch to " (task_name(other_task)) } " (" code { "--task" } "), or "
+                a href=(form_url(mode, other_task)) { "Switch to " (task_name(other_task)) } ", or "
                 a href=(form_url(other_mode, task)) { @match mode {
                     FormMode::Train => "tune hyperparameters",
                     FormMode::Tune => "train with fixed hyperparameters",
                 } } "." }
+            form.training-form method="post" action=(mode.path()) {
+                (self.problem_fields())
+                @for name in ["formats", "min_members"] {
+                    @if let Some(value) = self.submitted.get(name) { input type="hidden" name=(name) value=(value); }
+                }
+                (self.features_fieldset())
+                @match mode {
+                    FormMode::Train => (self.effort_fieldset()),
+                    FormMode::Tune => { (self.search_fieldset()) (self.algorithms_fieldset(algorithms)) }
+                }
+                div.actions { button { (mode.button()) } }
+                details open[self.has_advanced_values()] {
+                    summary { "Advanced options" }
+                    (self.roles_fieldset())
+                    (self.evaluation_fieldset())
+                    @if mode == FormMode::Train { (self.algorithms_fieldset(algorithms)) }
+                    (self.run_fieldset())
+                    div.actions { button { (mode.button()) } }
+                }
+            }
             details {
                 summary { "Apply a feature set first" }
                 form.inline method="post" action="train/features" {
@@ -53,23 +80,16 @@ impl TrainingForm<'_> {
                 }
                 p.muted { "Derives a dataset and opens this form for it. The models then apply the feature set to the rows that they predict." }
             }
-            form.training-form method="post" action=(mode.path()) {
-                (self.problem_fields())
-                @for name in ["formats", "min_members"] {
-                    @if let Some(value) = self.submitted.get(name) { input type="hidden" name=(name) value=(value); }
-                }
-                div.actions { button { (mode.button()) } }
-                @match mode {
-                    FormMode::Train => (self.effort_fieldset()),
-                    FormMode::Tune => (self.search_fieldset()),
-                }
-                (self.algorithms_fieldset(algorithms))
-                (self.columns_fieldset())
-                (self.evaluation_fieldset())
-                (self.run_fieldset())
-                div.actions { button { (mode.button()) } }
-            }
         }
+    }
+
+    /// Returns `true` if a folded field has a value, which must not apply unseen.
+    fn has_advanced_values(&self) -> bool {
+        let is_visible = |name: &str| {
+            let is_of_search = SEARCH_FIELDS.contains(&name) || name.contains('.');
+            MAIN_FIELDS.contains(&name) || (self.mode == FormMode::Tune && is_of_search)
+        };
+        self.submitted.0.iter().any(|(name, value)| !value.is_empty() && !is_visible(name))
     }
 
     fn problem_fields(&self) -> Markup {
@@ -137,8 +157,30 @@ impl TrainingForm<'_> {
         }
     }
 
-    /// Renders the inputs for the features and for the columns with a special role. A wide table's are typed.
-    fn columns_fieldset(&self) -> Markup {
+    /// Renders the choice of features. A wide table's are typed.
+    fn features_fieldset(&self) -> Markup {
+        let columns = self.listed_columns();
+        html! {
+            fieldset {
+                legend { "Columns" }
+                p.muted { "The models predict from these. Leave out any that will not be known yet when you predict." }
+                @if columns.is_empty() || self.submitted.get("only").is_some() {
+                    div.fields {
+                        (field("Use only these features", "--features", self.textarea("only", "All columns"), "One name per line."))
+                        (field("Exclude these columns", "--without", self.textarea("without", "None"), "One name per line."))
+                    }
+                } @else {
+                    input type="hidden" name="listed" value="yes";
+                    div.choices { @for Column { name, .. } in columns.iter().filter(|column| column.name != DATE_INDEX) {
+                        label { input type="checkbox" name="feature" value=(name) checked[self.submitted.is_selected("feature", name, true)]; " " (name) }
+                    } }
+                }
+            }
+        }
+    }
+
+    /// Renders the inputs for the columns with a special role. A wide table's are typed.
+    fn roles_fieldset(&self) -> Markup {
         let columns = self.listed_columns();
         let choice = |name: &str, is_eligible: fn(&Column) -> bool| {
             let eligible = columns.iter().filter(|column| is_eligible(column));
@@ -153,21 +195,7 @@ impl TrainingForm<'_> {
         };
         html! {
             fieldset {
-                legend { "Columns" }
-                @if columns.is_empty() || self.submitted.get("only").is_some() {
-                    div.fields {
-                        (field("Use only these features", "--features", self.textarea("only", "All columns"), "One name per line."))
-                        (field("Exclude these columns", "--without", self.textarea("without", "None"), "One name per line."))
-                    }
-                } @else {
-                    input type="hidden" name="listed" value="yes";
-                    details {
-                        summary { "Select features (" (format::counted(columns.len() as u64, "column")) ", all by default) " code { "--features" } " " code { "--without" } }
-                        div.checkboxes { @for Column { name, .. } in columns.iter().filter(|column| column.name != DATE_INDEX) {
-                            label { input type="checkbox" name="feature" value=(name) checked[self.submitted.is_selected("feature", name, true)]; " " (name) }
-                        } }
-                    }
-                }
+                legend { "Special columns" }
                 div.fields {
                     (field("Time column", "--time", choice("time", |column| matches!(column.summary, Summary::Numeric { .. })),
                         "Evaluates on rows that are later than the training rows. Use it if the model will predict the future."))
@@ -227,29 +255,26 @@ impl TrainingForm<'_> {
             (current.as_str(), current.as_str()),
         ];
         let methods = [Method::Averaging, Method::Voting, Method::Stacking, Method::Bagging];
-        let is_set = |name: &&str| self.submitted.get(name).is_some();
         html! {
             fieldset {
                 legend { "Options" }
                 div.fields {
                     (field("Name", "--name", self.text("name", "DATASET-TARGET"), ""))
                     (field("Seed", "--seed", self.integer("seed", "0"), "The same seed produces bit-identical models."))
-                }
-                details open[["like", "ensemble", "recipe", "priority", "labels", "slots", "memory"].iter().any(is_set)] {
-                    summary { "Advanced options" }
-                    div.fields {
-                        @if self.mode == FormMode::Train {
-                            (field("Train like", "--like", self.text("like", "A model or a deployment"),
-                                "Repeats its training on this table. The options that you set here replace its own."))
-                            (field("Fault-tolerant ensemble", "--ensemble", self.select("ensemble", "Off", methods.map(|method| (method.name(), method.name()))),
-                                "Still predicts if some of its models are unavailable. It needs a holdout, and replaces the ensemble that an effort may build."))
-                        }
-                        (field("Recipe", "--recipe", self.select("recipe", "Automatic", recipes), "The version of the training procedure."))
-                        (field("Priority", "--priority", self.integer("priority", "0"), "Higher runs first on a busy cluster."))
-                        (field("Worker labels", "--require-label", self.text("labels", "gpu, zone=eu-1"), "Runs only on workers with all of these labels."))
-                        (field("Slots per work unit", "--require-slots", self.integer("slots", "1"), ""))
-                        (field("Memory per work unit", "--require-memory", self.text("memory", "Estimated"), "A size, such as 2GiB."))
+                    @if self.mode == FormMode::Train {
+                        (field("Budget", "--budget", self.text("budget", "1"), "Scales the work of the portfolio, from 0.01 to 100."))
+                        (field("Time limit", "--time-limit", self.text("time_limit", "None"),
+                            "A duration, such as 90s or 10m. Trains with growing budgets, and keeps the best training that finishes in time."))
+                        (field("Train like", "--like", self.text("like", "A model or a deployment"),
+                            "Repeats its training on this table. The options that you set here replace its own."))
+                        (field("Fault-tolerant ensemble", "--ensemble", self.select("ensemble", "Off", methods.map(|method| (method.name(), method.name()))),
+                            "Still predicts if some of its models are unavailable. It needs a holdout, and replaces the ensemble that an effort may build."))
                     }
+                    (field("Recipe", "--recipe", self.select("recipe", "Automatic", recipes), "The version of the training procedure."))
+                    (field("Priority", "--priority", self.integer("priority", "0"), "Higher runs first on a busy cluster."))
+                    (field("Worker labels", "--require-label", self.text("labels", "gpu, zone=eu-1"), "Runs only on workers with all of these labels."))
+                    (field("Slots per work unit", "--require-slots", self.integer("slots", "1"), ""))
+                    (field("Memory per work unit", "--require-memory", self.text("memory", "Estimated"), "A size, such as 2GiB."))
                 }
             }
         }
@@ -273,15 +298,10 @@ impl TrainingForm<'_> {
         let chosen = self.submitted.get("effort").filter(|effort| *effort != Effort::Default.name());
         html! {
             fieldset {
-                legend { "Effort " code { "--effort" } }
+                legend { "Effort" }
                 @for (effort, name, about) in levels {
                     @let checked = chosen.unwrap_or_default() == effort;
                     label { input type="radio" name="effort" value=(effort) checked[checked]; " " strong { (name) } " " span.muted { (about) } }
-                }
-                div.fields {
-                    (field("Budget", "--budget", self.text("budget", "1"), "Scales the work of the portfolio, from 0.01 to 100."))
-                    (field("Time limit", "--time-limit", self.text("time_limit", "None"),
-                        "A duration, such as 90s or 10m. Trains with growing budgets, and keeps the best training that finishes in time."))
                 }
             }
         }
