@@ -474,6 +474,31 @@ fn a_terminal_gets_bars_and_bold_headings() {
     assert!(plain.contains("penguins-species") && !plain.contains(bold), "{plain}");
 }
 
+#[test]
+#[ignore = "needs util-linux's script, for a terminal"]
+fn a_terminal_gets_errors_and_warnings_wrapped_at_spaces() {
+    let directory = tempfile::tempdir().unwrap();
+    let here = directory.path();
+    std::fs::write(here.join("old.csv"), b"a,a\n1,caf\xe9\n2,\n").unwrap();
+    std::fs::write(here.join("ragged.csv"), "a,b\n1,2\n3\n4,5\n").unwrap();
+    for arguments in ["dataset add old.csv", "dataset add ragged.csv", "model show no-model-has-this-name"] {
+        let piped =
+            program(env!("CARGO_BIN_EXE_dml"), here).args(arguments.split(' ')).env("COLUMNS", "40").output();
+        let piped = RunOutput::of(piped.unwrap()).err;
+        let is_message =
+            |line: &&str| ["error: ", "warning: ", "note: "].iter().any(|label| line.starts_with(label));
+        let long = piped.lines().filter(is_message).find(|line| line.len() > 40).expect(&piped);
+
+        // The first command only precedes the change of the width.
+        let line = format!("-V; stty cols 40; {} {arguments} >/dev/null", env!("CARGO_BIN_EXE_dml"));
+        let shown = on_terminal(here, &line).env("TERM", "dumb").output().unwrap();
+        let shown = RunOutput::of(shown).out;
+        assert!(!shown.contains(long) && shown.replace("\r\n", " ").contains(long), "{long}\n{shown}");
+        let mut prose = shown.lines().filter(|line| !line.starts_with(' ') && !line.contains('`'));
+        assert!(prose.all(|line| line.chars().count() <= 40), "{shown}");
+    }
+}
+
 /// Without arguments, `dml` suggests next steps based on the current state, and entering a number runs one.
 #[test]
 #[ignore = "needs util-linux's script, for a terminal"]

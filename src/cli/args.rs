@@ -204,6 +204,11 @@ The final training has the study's name, so you can pass that name to `dml predi
 With --json, the rows are printed under the `results` key, unless -o writes them to a file.")]
     Predict(PredictArgs),
     Deploy(Box<DeployArgs>),
+    /// List the newest datasets and trainings, and the deployments
+    ///
+    /// Shows ten of each. Their own commands, such as `dml dataset ls`, show more, and can search.
+    #[command(visible_alias = "list", after_help = "Example:\n  dml ls")]
+    Ls,
     /// Upload, inspect and remove datasets
     Dataset {
         #[command(subcommand)]
@@ -454,6 +459,7 @@ impl Command {
             | Self::Login { .. }
             | Self::Logout
             | Self::Whoami
+            | Self::Ls
             | Self::Status { .. }
             | Self::Cert { .. }
             | Self::Registry { .. }

@@ -109,7 +109,22 @@ impl Console {
 
     /// Prints a diagnostic line to stderr, ignoring write errors.
     pub(crate) fn eprint(&self, text: &str) {
-        let _ = writeln!(stderr().lock(), "{}", sanitize(text));
+        let _ = writeln!(stderr().lock(), "{}", self.fit_message(text, 0));
+    }
+
+    /// Sanitizes a diagnostic. On a terminal, also wraps it, with its further lines starting at the column `indent`.
+    pub(crate) fn fit_message(&self, text: &str, indent: usize) -> String {
+        let text = sanitize(text);
+        // Scripts search a pipe for whole messages, so `COLUMNS` alone does not wrap them.
+        if self.json || self.wide || !stderr().is_terminal() {
+            return text;
+        }
+        // The terminal is still there if stdout is redirected.
+        let of_stderr = || crossterm::terminal::window_size().ok().map(|size| usize::from(size.columns));
+        let Some(width) = terminal_width().or_else(of_stderr).filter(|width| *width > indent) else {
+            return text;
+        };
+        layout::wrap_message(&text, width - indent).replace('\n', &format!("\n{:indent$}", ""))
     }
 
     /// Prints notes to stderr, one per line.

@@ -12,7 +12,7 @@ use dml_net::{
 };
 use program::identity::IdentityFileError;
 
-use crate::cli::console::{sanitize, sanitize_json};
+use crate::cli::console::{Console, sanitize_json};
 
 /// General failure.
 const FAILED: u8 = 1;
@@ -97,6 +97,14 @@ impl CliError {
         Self { message, ..self }
     }
 
+    /// Replaces the message, and keeps the exit code and the cluster's error code.
+    pub(crate) fn with_message(mut self, message: String) -> Self {
+        if let Some(problem) = &mut self.problem {
+            problem.detail.clone_from(&message);
+        }
+        Self { message, ..self }
+    }
+
     /// Adds a suggested remedy.
     pub(crate) fn hint(self, hint: impl Into<String>) -> Self {
         Self { hint: Some(hint.into()), ..self }
@@ -163,15 +171,15 @@ impl CliError {
     }
 
     /// Prints the error to stderr and returns the exit code.
-    pub(crate) fn report(&self, json: bool) -> ExitCode {
+    pub(crate) fn report(&self, console: &Console) -> ExitCode {
         if !self.message.is_empty() {
-            if json {
+            if console.json {
                 eprintln!("{}", sanitize_json(&self.json().to_string()));
             } else {
                 let label = if self.code == INTERRUPTED { "" } else { "error: " };
-                eprintln!("{label}{}", sanitize(&self.message));
-                if let Some(hint) = &self.hint {
-                    eprintln!("  {}", sanitize(hint));
+                console.eprint(&format!("{label}{}", self.message));
+                for hint in self.hint.iter().flat_map(|hints| hints.split("\n  ")) {
+                    eprintln!("  {}", console.fit_message(hint, 2));
                 }
             }
         }

@@ -22,23 +22,47 @@ const MAX_NAMED: usize = 8;
 
 /// Wraps each line of a text at spaces. A word that is longer than `width` gets a line of its own.
 pub(crate) fn wrap(text: &str, width: usize) -> String {
-    let mut lines: Vec<String> = Vec::new();
-    for paragraph in text.split('\n') {
-        let mut line: Option<String> = None;
-        for word in words(paragraph) {
-            match &mut line {
-                Some(line) if line.width() + 1 + word.width() <= width => *line += &format!(" {word}"),
-                Some(_) | None => lines.extend(line.replace(word.into())),
-            }
+    Vec::from_iter(text.split('\n').map(|line| fill(words(line), width))).join("\n")
+}
+
+/// Like [`wrap`], but keeps whole what the user may copy: an indented line, and a command in backticks.
+pub(crate) fn wrap_message(text: &str, width: usize) -> String {
+    let wrap_line = |line: &str| {
+        if line.starts_with(char::is_whitespace) {
+            return line.to_string();
         }
-        lines.extend(line);
+        let ticks = Vec::from_iter(line.match_indices('`').map(|(at, _)| at));
+        let is_quoted = |at: &usize| {
+            let before = ticks.partition_point(|tick| tick < at);
+            before % 2 == 1 && before < ticks.len()
+        };
+        fill(split_at(line, breaks(line).filter(|at| !is_quoted(at))), width)
+    };
+    Vec::from_iter(text.split('\n').map(wrap_line)).join("\n")
+}
+
+/// Joins words into lines of at most `width`.
+fn fill(words: Vec<&str>, width: usize) -> String {
+    let mut lines: Vec<String> = Vec::new();
+    for word in words {
+        match lines.last_mut() {
+            Some(line) if line.width() + 1 + word.width() <= width => *line += &format!(" {word}"),
+            Some(_) | None => lines.push(word.into()),
+        }
     }
     lines.join("\n")
 }
 
-/// Splits a line at spaces, except for the one between a number and `%`.
 fn words(line: &str) -> Vec<&str> {
-    let breaks = line.match_indices(' ').map(|(at, _)| at).filter(|at| !line[at + 1..].starts_with('%'));
+    split_at(line, breaks(line))
+}
+
+/// Returns the positions of a line's spaces, except for the one between a number and `%`.
+fn breaks(line: &str) -> impl Iterator<Item = usize> {
+    line.match_indices(' ').map(|(at, _)| at).filter(|at| !line[at + 1..].starts_with('%'))
+}
+
+fn split_at(line: &str, breaks: impl Iterator<Item = usize>) -> Vec<&str> {
     let mut start = 0;
     let word = |end: usize| &line[std::mem::replace(&mut start, end + 1)..end];
     breaks.chain([line.len()]).map(word).collect()
@@ -275,6 +299,15 @@ mod tests {
         assert_eq!(
             Vec::from_iter(fields.to_string().lines()),
             ["  hyperparameters  alpha=1,", "                   tol=0.001", "  id      0123456789abcdef0123"]
+        );
+    }
+
+    #[test]
+    fn wrapping_a_message_keeps_its_commands_whole() {
+        let message = "note: run `dml dataset ls` or a ` b c d e\n  dml train a.csv --target y";
+        assert_eq!(
+            wrap_message(message, 10),
+            "note: run\n`dml dataset ls`\nor a ` b c\nd e\n  dml train a.csv --target y"
         );
     }
 

@@ -3,6 +3,7 @@
 
 mod annotate;
 mod args;
+mod argument_order;
 mod atomic_file;
 mod attach;
 mod audit;
@@ -46,6 +47,7 @@ mod model_file;
 mod moved_name;
 mod offline;
 mod output;
+mod overview;
 mod poll;
 mod predict;
 mod prediction_output;
@@ -111,7 +113,7 @@ pub(crate) fn main(additions: Additions) -> ExitCode {
     let runtime = match tokio::runtime::Runtime::new() {
         Ok(runtime) => runtime,
         Err(error) => {
-            return CliError::failed(format!("cannot start the async runtime: {error}")).report(args.json);
+            return CliError::failed(format!("cannot start the async runtime: {error}")).report(&console);
         }
     };
     let outcome = runtime.block_on(run(args, additions, &console, logs));
@@ -120,7 +122,7 @@ pub(crate) fn main(additions: Additions) -> ExitCode {
     log::flush();
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => error.report(console.json),
+        Err(error) => error.report(&console),
     }
 }
 
@@ -201,6 +203,7 @@ async fn run(
         | Command::Logout
         | Command::Invite(_)
         | Command::Leave
+        | Command::Ls
         | Command::Whoami
         | Command::Top(_)
         | Command::Logs(_)
@@ -285,6 +288,7 @@ async fn run_on_cluster(session: &Session<'_>, command: Command) -> Result<(), C
         Command::Login { owner } => login::login(session, owner).await,
         Command::Invite(options) => machine::invite(session, options).await,
         Command::Leave => machine::leave(session).await,
+        Command::Ls => overview::run(session).await,
         Command::Logout => login::logout(session),
         Command::Whoami => login::whoami(session).await,
         Command::Annotate(options) => annotate::run(session, options).await,

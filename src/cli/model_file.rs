@@ -30,6 +30,11 @@ pub(crate) fn exists(model: &str) -> bool {
     (has_extension(model, &EXTENSIONS) && path.is_file()) || import::is_foreign_path(path)
 }
 
+/// Returns `true` if a file that is taken for a model has an extension that tables have too.
+pub(crate) fn may_be_table(model: &str) -> bool {
+    has_extension(model, &["txt", "json", "zip"])
+}
+
 fn has_extension(model: &str, extensions: &[&str]) -> bool {
     let found = Path::new(model).extension().unwrap_or_default();
     extensions.iter().any(|extension| found.eq_ignore_ascii_case(extension))

@@ -13,6 +13,7 @@ use serde_json::json;
 
 use crate::cli::{
     args::PredictArgs,
+    argument_order,
     atomic_file::refuse_inside,
     console::Console,
     error::CliError,
@@ -33,7 +34,8 @@ pub(crate) async fn run(
         ));
     }
     let spec = model_file::declaration(&options.model, &options.declaration)?;
-    let mut imported = model_file::read(console, &options.model, &spec)?;
+    let mut imported = model_file::read(console, &options.model, &spec)
+        .map_err(|error| argument_order::explain_unreadable_model(options, error))?;
     let model_notes = std::mem::take(&mut imported.notes);
     console.notes(&model_notes);
     let predictor = if let Content::Onnx(file) = imported.content {

@@ -16,6 +16,7 @@ use futures_util::future::LocalBoxFuture;
 
 use crate::cli::{
     args::{ListArgs, OutputArgs, PredictArgs},
+    argument_order,
     atomic_file::refuse_inside,
     connect::Session,
     console::{ago, counted, name_or_id},
@@ -67,8 +68,10 @@ pub(crate) async fn run(session: &Session<'_>, args: PredictArgs) -> Result<(), 
 
 /// Looks up the model, and checks that it has the options.
 async fn select_model(session: &Session<'_>, args: &PredictArgs) -> Result<PredictionModel, CliError> {
-    let found = session.client.model(&args.model).await;
-    let view = found.map_err(|error| model_file::hint(&args.model, error.into()))?;
+    let view = match session.client.model(&args.model).await {
+        Ok(view) => view,
+        Err(error) => return Err(argument_order::explain_missing_model(session, args, error.into()).await),
+    };
     if !model_file::declaration(&args.model, &args.declaration)?.is_empty() {
         return Err(CliError::usage("--spec, --labels and --target need a local model file"));
     }

@@ -101,7 +101,7 @@ pub(crate) async fn best_model(session: &Session<'_>, training: &TrainingDetails
     session.client.get_model(&best.to_string()).await.ok()
 }
 
-fn state(training: &TrainingView) -> String {
+pub(crate) fn state(training: &TrainingView) -> String {
     match training.state {
         State::Queued => "queued".into(),
         State::Running => format!("running, {:.0} %", training.progress * 100.0),

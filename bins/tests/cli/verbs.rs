@@ -161,3 +161,40 @@ fn every_type_of_resource_is_annotated() {
     run(at, "annotate dataset nothing --tag a=b").failed(3);
     run(at, "registry annotate served").failed(2);
 }
+
+#[test]
+fn ls_lists_datasets_trainings_and_deployments() {
+    let empty = tempfile::tempdir().unwrap();
+    assert_eq!(run(empty.path(), "ls").done(), "");
+    assert!(!empty.path().join(".dml").exists());
+
+    let directory = trained();
+    let at = directory.path();
+    run(at, "deploy birds --name live").done();
+    let listed = run(at, "ls").done();
+    let rows =
+        Vec::from_iter(listed.lines().skip(2).map(|line| Vec::from_iter(line.split_whitespace().take(2))));
+    assert_eq!(rows, [["dataset", "penguins"], ["training", "birds"], ["deployment", "live"]], "{listed}");
+    assert_contains(&listed, &["344 rows, 8 columns", "serves "]);
+    let document = run(at, "--json list").json();
+    assert_eq!(document["datasets"], run(at, "--json dataset ls").json());
+    assert_eq!(document["trainings"]["items"][0]["name"], "birds");
+    assert_eq!(document["deployments"]["items"][0]["name"], "live");
+}
+
+#[test]
+fn predict_recognizes_swapped_arguments() {
+    let directory = trained();
+    let at = directory.path();
+    run(at, "model get birds -o birds.dml").done();
+    for (table, model) in [("new.csv", "birds"), ("penguins", "birds"), ("new.csv", "birds.dml")] {
+        let error = run(at, &format!("predict {table} {model}")).failed(3);
+        assert_contains(&error, &["the arguments are swapped", &format!(" predict {model} {table}`")]);
+        assert!(!error.contains("MLflow"), "{error}");
+    }
+    fs::write(at.join("new.json"), r#"[{"island": "Dream"}]"#).unwrap();
+    assert_contains(&run(at, "predict new.json birds").failed(4), &["swapped: give birds new.json"]);
+    for line in ["predict nothing birds", "predict new.csv penguins.csv", "predict new.csv nothing"] {
+        assert!(!run(at, line).failed(3).contains("swapped"), "{line}");
+    }
+}

@@ -9,7 +9,7 @@ pub(crate) type Groups = &'static [(&'static str, &'static [&'static str])];
 pub(super) const TOP_LEVEL: Groups = &[
     ("Main commands", &["train", "tune", "forecast", "predict", "deploy", "up"]),
     ("Machine commands", &["invite", "join", "leave"]),
-    ("Data commands", &["dataset", "features", "file", "prune"]),
+    ("Data commands", &["dataset", "features", "file", "ls", "prune"]),
     ("Experiment commands", &["training", "study", "model"]),
     ("Serving commands", &["registry", "deployment", "task", "prediction"]),
     ("Workflow commands", &["workflow", "run", "lineage"]),
