@@ -2,13 +2,16 @@
 
 use std::path::Path;
 
-use dml_compute::table::{ChunkSpool, InputSignature, NameIndex, RowDecoder, SignatureColumn, condense};
+use dml_compute::table::{ChunkSpool, InputSignature, NameIndex, RowDecoder, SignatureColumn};
 use dml_core::{ForecastOptions, Metric, training::State};
 use dml_net::{
     Problem,
-    protocol::{format::metric_mean, leaderboard::forecast_facts},
+    protocol::{
+        format::metric_mean,
+        leaderboard::{NAME_MOVED, forecast_facts},
+    },
     view::{
-        DatasetDetails, ForecastQuery, ForecastSummary, Note, PredictOptions, ReadOptions, TrainingDetails,
+        DatasetDetails, ForecastQuery, ForecastSummary, PredictOptions, ReadOptions, TrainingDetails,
         TrainingRequest,
     },
 };
@@ -55,10 +58,7 @@ pub(crate) async fn run(session: &Session<'_>, args: ForecastArgs) -> Result<(),
         return Err(CliError::input("the future values share no covariate with the history")
             .hint("give their columns the names that the history has, or remove --future"));
     }
-    let mut training = train(session, &request, &dataset).await?;
-    if args.known.is_empty() {
-        training.notes.extend(unmatched_columns(&dataset, &future_columns));
-    }
+    let training = train(session, &request, &dataset).await?;
     let (model, summary) = training
         .best
         .zip(training.forecast.as_ref())
@@ -149,15 +149,6 @@ fn request(args: &ForecastArgs, dataset: &DatasetDetails, future_columns: &[Stri
     request
 }
 
-/// Warns about the columns of the future values that the history lacks, which may be misspelled covariates.
-fn unmatched_columns(history: &DatasetDetails, future_columns: &[String]) -> Vec<Note> {
-    let index = NameIndex::new(history.columns.iter().map(|column| column.name.as_str()));
-    let message =
-        "not used, because only the future values have it; a covariate needs the same name in both tables";
-    let unmatched = future_columns.iter().filter(|name| index.find(name).is_none());
-    condense(unmatched.map(|name| Note::warning("future-columns-unused", message).in_column(name)))
-}
-
 async fn train(
     session: &Session<'_>,
     request: &TrainingRequest,
@@ -173,6 +164,7 @@ async fn train(
         training = training::watch(session, &training.id.to_string()).await?;
     }
     holder.report(session, &training);
+    training.notes.retain(|note| session.console.json || note.code != NAME_MOVED);
     if let Some(error) = training.models.iter().find_map(|model| model.error.clone()) {
         return Err(CliError::input(error));
     }

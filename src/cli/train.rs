@@ -170,7 +170,7 @@ async fn request_like(
         && let Some(features) = &mut request.options.features
     {
         features.retain(|name| allowed.contains(name));
-        request.options.text.retain(|name| allowed.contains(name) || fit.columns.text.contains(name));
+        request.options.text.retain(|name| allowed.contains(name) || fit.columns.texts().contains(name));
     }
     Ok((dataset, request))
 }

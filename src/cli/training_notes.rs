@@ -2,7 +2,7 @@
 
 use dml_core::Remedy;
 use dml_net::{
-    protocol::leaderboard::{training_notes, with_remedy},
+    protocol::leaderboard::{NAME_MOVED, training_notes, with_remedy},
     view::{Note, TrainingDetails},
 };
 
@@ -37,7 +37,8 @@ impl<'a> NotePrinter<'a> {
     }
 
     fn print_new(&mut self, prefix: &str, mut notes: Vec<Note>) {
-        notes.retain(|note| !self.printed.contains(note));
+        // `NameHolder` reports a moved name, with the earlier result.
+        notes.retain(|note| note.code != NAME_MOVED && !self.printed.contains(note));
         if !notes.is_empty() {
             let lines: Vec<String> = notes.iter().map(labeled_note).collect();
             self.console.eprint(&format!("{prefix}{}", lines.join("\n")));

@@ -62,3 +62,15 @@ fn validation_rows_are_not_training_rows_without_a_refit() {
         assert!(found.starts_with("warning") && found.contains("fitted to 80 of them"), "{found}");
     }
 }
+
+#[test]
+fn the_training_table_is_not_scored_and_a_note_says_why() {
+    let directory = prepare();
+    let here = directory.path();
+    run(here, "train old.csv -t y --name m --model ridge").done();
+    let printed = run(here, "predict m old.csv").err;
+    assert!(
+        printed.contains("training rows, so they are not scored") && !printed.contains("RMSE"),
+        "{printed}"
+    );
+}

@@ -36,6 +36,7 @@ from ._frames import Frame
 from ._notes import DMLWarning
 from ._sparse_frame import SparseFrame, densified
 from ._tables import materialize
+from ._training_request import gap_field
 from ._types import ArrayLike, Scalar
 
 if TYPE_CHECKING:
@@ -57,6 +58,8 @@ _FEW_DISTINCT_ROWS = 100
 
 _UNTUNED_METRICS = (None, "accuracy", "average_precision", "brier", "log_loss", "roc_auc")
 """The metrics for which a classifier gets no threshold or decision weights."""
+
+_COLUMN_OPTIONS = ("time", "gap", "timezone", "text")
 
 _VALIDATED = ("metrics_", "notes_", "model_id_", "model_file_")
 """The attributes that need validation. Of the model files, only a regressor's does, for its intervals."""
@@ -418,7 +421,23 @@ class DMLEstimator(FittedModel):
             "seed": seed,
             "metric": _estimator_params.take_metric(params, self.kind),
             "monotone": {names.get(column, str(column)): way for column, way in monotone.items()} or None,
+            **self._take_column_options(params, names),
         }
+
+    def _take_column_options(self, params: dict[str, Any], names: Mapping[Any, str]) -> dict[str, Any]:
+        """Like `_take_options`, for the keywords that give columns a role. `names` has the model's names."""
+        # In the dictionary `params`, these remain hyperparameters, which a custom learner may have.
+        given = [name for name in _COLUMN_OPTIONS if name in self._hyperparameters and name in params]
+        options = {name: params.pop(name) for name in given}
+        if "time" in options:
+            options["time"] = names.get(options["time"], str(options["time"]))
+        if "gap" in options:
+            options["gap"] = gap_field(options["gap"])
+        if "text" in options:
+            is_one = isinstance(options["text"], (str, numbers.Integral))
+            columns = [options["text"]] if is_one else options["text"]
+            options["text"] = [names.get(column, str(column)) for column in columns]
+        return options
 
     def _is_to_be_kept(self, cluster: Cluster | None) -> bool:
         return cluster is not None and (not self._is_clone if self.keep is None else self.keep)

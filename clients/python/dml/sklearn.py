@@ -38,8 +38,8 @@ class DMLRegressor(RegressorMixin, DMLEstimator):
     params : dict, optional
         The algorithm's hyperparameters. They can also be keywords, which take precedence: ``max_depth=3``.
         Gradient boosting also takes the names of LightGBM and HistGradientBoosting, such as ``num_leaves`` and ``max_iter``.
-        Each is an attribute too. The keywords ``metric`` and ``monotone`` are those of ``Cluster.train``, and ``n_jobs``
-        limits the threads.
+        Each is an attribute too. The keywords ``metric``, ``monotone``, ``time``, ``gap``, ``timezone`` and ``text``
+        are those of ``Cluster.train``, and ``n_jobs`` limits the threads.
     folds : int, optional
         Number of cross-validation folds for ``metrics_`` and prediction intervals: by default 5 for a regressor with at
         least 19 rows, and otherwise 2. With 0, nothing is validated. The model that predicts is trained on all rows.

@@ -1,6 +1,9 @@
 """Notes as Python warnings, with remedies in Python's terms."""
 
+import datetime
 import pickle
+import subprocess
+import sys
 import warnings
 
 import dml
@@ -11,6 +14,7 @@ import pytest
 from dml._notes import without_flags
 from dml.sklearn import DMLClassifier, DMLRegressor
 from scipy import sparse
+from sklearn.base import clone
 
 
 @pytest.fixture
@@ -182,3 +186,58 @@ def test_a_classifier_recognizes_sparse_training_rows_but_not_common_ones():
     few_values = np.random.default_rng(0).integers(0, 3, (400, 2))
     model.fit(few_values[:300], y[:300])
     assert issued(lambda: model.score(few_values[300:], y[300:])) == []
+
+
+def test_an_empty_feature_warns_in_a_cluster_and_in_process(remote):
+    rows = pd.DataFrame(np.random.default_rng(0).normal(size=(100, 3)), columns=["a", "b", "y"])
+    X = rows[["a", "b"]]
+    model = remote.train(rows, "y", "ridge", name="empty-feature").wait().best
+    empty = X.assign(b=np.nan)
+    dataset = remote.upload(empty)
+    estimator = DMLRegressor("ridge").fit(X, rows["y"])
+    for predict in (lambda: model.predict(empty), lambda: model.predict(dataset), lambda: estimator.predict(empty)):
+        assert [(each.code, each.columns) for each in issued(predict)] == [("empty-feature", ["b"])]
+
+
+def test_a_moved_name_and_an_unused_future_column_reach_python(remote):
+    days = pd.DataFrame({"day": range(40), "price": np.arange(40) % 3, "units": np.arange(40) % 7 + 0.5})
+
+    def moved(job):
+        return [note["message"] for note in job.wait().notes if note["code"] == "name-moved"]
+
+    first = remote.train(days, "units", "ridge", name="moving")
+    assert moved(first) == moved(remote.train(days, "units", "ridge", name="moving")) == []
+    second = remote.train(days, "units", time="day", horizon=1, known=["price"], name="moving")
+    (message,) = moved(second)
+    assert first.id.startswith(message.split()[-1])
+
+    future = pd.DataFrame({"day": [40], "price": [1], "offer": [1]})
+    warned = issued(lambda: second.best.forecast(future).to_pandas())
+    assert [(each.code, each.columns) for each in warned] == [("future-columns-unused", ["offer"])]
+
+
+def test_a_program_without_logging_shows_the_leak_that_a_regressor_logs():
+    program = (
+        "import numpy as np; from dml.sklearn import DMLRegressor;"
+        "X = np.random.default_rng(0).normal(size=(300, 3)); DMLRegressor().fit(X, 2 * X[:, 1] + 1)"
+    )
+    printed = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stderr
+    assert "'x1'" in printed and "[target-leakage]" in printed
+
+
+@pytest.mark.parametrize("is_remote", [False, True])
+def test_an_estimator_takes_the_roles_of_columns(remote, is_remote):
+    generator = np.random.default_rng(0)
+    X = pd.DataFrame(
+        {
+            "at": pd.date_range("2024-01-01", periods=240, freq="6h", tz="UTC"),
+            "title": generator.choice(["red shoe", "blue shoe", "red hat"], 240),
+        }
+    )
+    y = generator.normal(size=240)
+    options = {"time": "at", "gap": datetime.timedelta(days=2), "timezone": "Europe/Oslo", "text": "title"}
+    model = clone(DMLRegressor(n_estimators=5, cluster=remote if is_remote else None, **options))
+    issued(lambda: model.fit(X, y).metrics_)
+    assert model.metrics_["rows"] < 130
+    recorded = " ".join(f"{name}={value}" for name, value in model._fitted_params_.items())
+    assert all(value in recorded for value in ("gap=2d", "timezone=Europe/Oslo", "title")), recorded

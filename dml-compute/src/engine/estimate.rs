@@ -1,5 +1,4 @@
-//! Estimates of the peak memory of each type of job, and checks of the algorithms' size limits, for admission
-//! control.
+//! Estimates of the peak memory of each type of job, for admission control.
 //!
 //! An estimate covers the worker's copies of the blobs that a step reads and of its result. It excludes the
 //! engine's cache, which the worker limits separately. Sizes are computed in floating point, so they cannot
@@ -8,13 +7,14 @@
 use std::collections::BTreeMap;
 
 use dml_core::{
-    ColumnType, Dataset, Dimension, ModelSpec, Params, Plan, Recipe, Space, Strategy, StudySpec, Task,
-    TrainingSpec, Value,
+    ColumnType, Dataset, ModelSpec, Params, Plan, Recipe, Space, Strategy, StudySpec, TrainingSpec,
 };
 
 mod derived;
+mod extremes;
 mod recipe;
 mod sharding;
+mod size_limits;
 mod smallest;
 mod table;
 
@@ -26,12 +26,11 @@ use super::{
     },
     forecast,
     risks::{RiskSurvey, SurveyedTable},
-    shape,
     splits::{copies::CopySurvey, entities::EntitySurvey, stratify::RareClasses, time_split::SAMPLE_ROWS},
 };
 use crate::{
     algorithm::Encoding,
-    learner::{CHUNKS_PER_THREAD, INNER_FOLDS, Shape, SizeError},
+    learner::{CHUNKS_PER_THREAD, INNER_FOLDS, Shape},
     learners::text::TEXT_MODEL,
     memory::{FitMemory, FitSize, GROWTH, LeafBounds},
     metrics::{MAX_AUC_CLASSES, MAX_FULL_SCORES, ScoreResolution},
@@ -100,83 +99,6 @@ impl Engine {
             chunk_bytes: dataset.chunks.iter().map(|chunk| chunk.bytes).max().unwrap_or(0),
             spills: false,
         }
-    }
-
-    /// Returns an error if one of the training's models is certain to exceed a size limit of its algorithm.
-    pub fn check_training_size(&self, dataset: &Dataset, training: &TrainingSpec) -> Result<(), SizeError> {
-        let check = self.size_checker(dataset, training, training.recipe().is_some());
-        training.models.iter().try_for_each(|model| check(&model.kind, &model.params))
-    }
-
-    /// Returns an error if one of the study's algorithms is certain to exceed a size limit throughout its search
-    /// space.
-    pub fn check_study_size(&self, dataset: &Dataset, study: &StudySpec) -> Result<(), SizeError> {
-        let check = self.size_checker(dataset, &study.training, study.recipe().is_some());
-        let shape = shape(dataset, &study.training.problem);
-        study.spaces.iter().try_for_each(|space| {
-            let mut error = None;
-            let passes =
-                |params: &Params| f64::from(check(&space.kind, params).map_err(|e| error = Some(e)).is_ok());
-            let best = self.maximize(space, study.training.problem.task, &shape, passes);
-            error.filter(|_| best == 0.0).map_or(Ok(()), Err)
-        })
-    }
-
-    /// Returns a function that checks an algorithm and its hyperparameters against the smallest training set.
-    fn size_checker<'a>(
-        &'a self,
-        dataset: &'a Dataset,
-        training: &'a TrainingSpec,
-        has_recipe: bool,
-    ) -> impl Fn(&str, &Params) -> Result<(), SizeError> {
-        let sizes = [Encoding::Dense, Encoding::Codes]
-            .map(|code| smallest::training_size(dataset, training, has_recipe, code));
-        move |kind, params| {
-            let Ok(learner) = self.registry.get(kind) else { return Ok(()) };
-            learner.check_size(params, &sizes[usize::from(learner.kind().encoding == Encoding::Codes)])
-        }
-    }
-
-    /// Returns the highest `score` found in a search space, by setting each dimension in turn to its best extreme.
-    /// This is the maximum if the score is monotonic in each numeric hyperparameter.
-    fn maximize(
-        &self,
-        space: &Space,
-        task: Task,
-        shape: &Shape,
-        mut score: impl FnMut(&Params) -> f64,
-    ) -> f64 {
-        let mut score = |params: &Params| {
-            self.registry.complete(&space.kind, task, params, shape).map_or(0.0, |all| score(&all))
-        };
-        let mut best = space.fixed.clone();
-        best.0.extend(
-            space.dimensions.iter().filter_map(|(name, range)| Some((name.clone(), extremes(range).pop()?))),
-        );
-        let mut highest = score(&best);
-        for (name, dimension) in &space.dimensions {
-            for value in extremes(dimension) {
-                let mut params = best.clone();
-                params.0.insert(name.clone(), value);
-                let found = score(&params);
-                if found > highest {
-                    highest = found;
-                    best = params;
-                }
-            }
-        }
-        highest
-    }
-}
-
-/// Returns the bounds of a range, or all listed values.
-fn extremes(dimension: &Dimension) -> Vec<Value> {
-    match *dimension {
-        Dimension::Values(ref values) => values.clone(),
-        Dimension::Uniform(low, high) | Dimension::Log(low, high) => {
-            vec![Value::Float(low), Value::Float(high)]
-        }
-        Dimension::Int(low, high) | Dimension::LogInt(low, high) => vec![Value::Int(low), Value::Int(high)],
     }
 }
 

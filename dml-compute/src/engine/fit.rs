@@ -17,7 +17,7 @@ use crate::{
         neural_network::NETWORK,
         text::{TEXT_MODEL, detach_ngrams},
     },
-    model::{Model, ceiling_for, floor_for},
+    model::{Model, ceiling_for, floor_for, mostly_missing},
     preprocess::features::{generated::CodeFallback, zone_names},
     registry::AnyLearner,
 };
@@ -165,6 +165,9 @@ pub(super) fn finish_model(
     if fit.params.rules().has_category_fallbacks {
         let fallbacks = CodeFallback::choose(&pipeline, profile, fit.rows);
         pipeline.sections.code_fallbacks = (!fallbacks.is_empty()).then_some(fallbacks);
+    }
+    if fit.params.rules().lists_missing_features {
+        pipeline.sections.mostly_missing = mostly_missing(&pipeline, profile);
     }
     pipeline.sections.min_prediction = floor_for(learner.kind().name, fit.params, &profile.targets);
     pipeline.sections.max_prediction = ceiling_for(learner.kind().name, fit.params, &profile.targets);

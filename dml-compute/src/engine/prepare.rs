@@ -89,6 +89,11 @@ impl Survey {
         Some(self.window(split, recipe, dataset)?.period())
     }
 
+    /// See [`TimeSample::holds_out_one_time`].
+    pub(crate) fn holds_out_one_time(&self, fraction: f64) -> bool {
+        self.times.holds_out_one_time(fraction)
+    }
+
     fn window(&self, split: Split, recipe: &Recipe, dataset: &Dataset) -> Option<TimeWindow> {
         self.times.window(
             split,

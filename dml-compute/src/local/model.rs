@@ -15,7 +15,7 @@ use crate::{
     forecast::Forecast,
     metrics::Report,
     model::{CategoryReport, Predictor, concat_scores},
-    plan::internal::warnings_first,
+    plan::{LocalTable, internal::warnings_first},
 };
 
 /// A model with its preprocessing, decoded once for any number of predictions. Threads can share it.
@@ -31,6 +31,13 @@ impl TrainedModel {
     pub fn new(model: Model, registry: &Registry) -> Result<Self, Error> {
         let predictor = Predictor::new(Box::new(model), registry)?;
         Ok(Self { predictor, training_id: None, metrics: None, notes: Vec::new() })
+    }
+
+    /// Like [`Self::new`], for a model that was trained on `table`. Its evaluations recognize those rows.
+    pub(super) fn of_table(model: Model, registry: &Registry, table: &LocalTable) -> Result<Self, Error> {
+        let mut trained = Self::new(model, registry)?;
+        table.index_rows(&mut trained.predictor).map_err(Error::of_prediction)?;
+        Ok(trained)
     }
 
     /// Adds the results of the model's training.

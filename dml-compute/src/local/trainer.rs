@@ -119,7 +119,7 @@ fn train(
         Some(limit) => train_within(&table, &request, limit.duration(), runner)?,
         None => table.train(request, runner)?,
     };
-    let model = TrainedModel::new(training.model, runner.engine.registry())?;
+    let model = TrainedModel::of_table(training.model, runner.engine.registry(), &table)?;
     let metrics = is_validated.then_some(training.metrics);
     Ok(model.with_results(Some(training.id), metrics, wording::notes(table.with_notes(training.notes))))
 }
@@ -127,5 +127,6 @@ fn train(
 fn fit(table: LocalTable, request: TrainingRequest, runner: &mut Runner<'_>) -> Result<TrainedModel, Error> {
     let (model, notes) = table.fit(request, runner, None)?;
     let notes = table.with_notes(notes);
-    Ok(TrainedModel::new(model, runner.engine.registry())?.with_results(None, None, wording::notes(notes)))
+    let model = TrainedModel::of_table(model, runner.engine.registry(), &table)?;
+    Ok(model.with_results(None, None, wording::notes(notes)))
 }

@@ -89,6 +89,11 @@ impl ClassWeights {
     pub(super) fn has_enough_rows(&self, classes: u32) -> bool {
         (0..classes).all(|class| self.of(class).effective_rows() >= MIN_ROWS_PER_CLASS)
     }
+
+    /// Returns `true` if two classes have enough rows. A mean loss then does not rest on the few rows of a rare one.
+    pub(super) fn has_two_large_classes(&self) -> bool {
+        self.0.values().filter(|class| class.effective_rows() >= MIN_ROWS_PER_CLASS).count() >= 2
+    }
 }
 
 impl ConfusionCounts {

@@ -23,7 +23,7 @@
 //! A metric with zero variance (for example, if every score is perfect) gets no interval, because these
 //! approximations would claim certainty. The interval for accuracy always has a positive width. Macro F1, log
 //! loss and ROC AUC also get no interval if a class has fewer than 30 rows, because coverage would be far
-//! below 95%.
+//! below 95%. From recipe 5, log loss needs only two classes with that many.
 
 use dml_core::Metric;
 

@@ -231,11 +231,13 @@ impl ClassStatistics {
         }
 
         let has_enough_rows = self.weights.has_enough_rows(classes);
+        let has_loss_intervals =
+            has_enough_rows || scoring.has_more_intervals && self.weights.has_two_large_classes();
         for (metric, loss) in [(Metric::LogLoss, self.log_loss), (Metric::Brier, self.brier)] {
             let (loss, variance) = loss.estimate(total);
             let interval = interval::normal(metric, loss, variance);
             metrics.set(metric, loss);
-            metrics.set_interval(metric, interval.filter(|_| has_enough_rows));
+            metrics.set_interval(metric, interval.filter(|_| has_loss_intervals));
         }
 
         let sides = |class: u32| [self.weights.sum(|other| other != class), self.weights.of(class)];

@@ -38,6 +38,8 @@ pub(crate) struct Scoring {
     pub(crate) is_paired: bool,
     /// `true` if the jackknife may narrow the intervals of rows with unequal weights.
     pub(crate) jackknifes_weights: bool,
+    /// `true` if a rare class among several leaves the losses their intervals, and so does a single validation time.
+    pub(crate) has_more_intervals: bool,
     has_threshold_curve: bool,
     pub(super) resolution: ScoreResolution,
 }
@@ -73,6 +75,7 @@ impl Scoring {
             is_pooled: params.rules().pools_metrics,
             is_paired: params.rules().pairs_with_baseline,
             jackknifes_weights: params.rules().jackknifes_weights,
+            has_more_intervals: params.rules().has_more_intervals,
             resolution: ScoreResolution::FULL,
             objective: ObjectiveLoss::from_params(params).filter(|_| task == Task::Regression),
         }

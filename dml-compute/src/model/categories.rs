@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::OnceLock};
 use arrow_array::StringArray;
 use serde::{Deserialize, Serialize};
 
-use super::ranges::RangeReport;
+use super::{empty_features::EmptyReport, ranges::RangeReport};
 use crate::{
     preprocess::pipeline::Pipeline,
     table::{Note, StringIndex, Truncated, condense, counted, is_missing, loose_key},
@@ -101,12 +101,14 @@ fn spelling_key(text: &str) -> String {
     key.parse::<f64>().ok().filter(|_| is_number).map_or(key, |number| number.to_string())
 }
 
-/// The values of a table that are not among a model's categories or far outside its ranges, counted by column. See
-/// [`Predictor::check_categories`](super::Predictor::check_categories).
+/// The values of a table that are not among a model's categories or far outside its ranges, counted by column, and its empty
+/// features. See [`Predictor::check_categories`](super::Predictor::check_categories).
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct CategoryReport {
     counts: BTreeMap<String, [ValueCounts; 3]>,
     pub(super) ranges: RangeReport,
+    #[serde(default, skip_serializing_if = "EmptyReport::has_no_rows")]
+    pub(super) empty: EmptyReport,
     /// Set in the report of one chunk, which counts all its values. Lists them in the order of their first rows.
     #[serde(skip)]
     first_seen: Option<Vec<(String, Treatment, String)>>,
@@ -118,6 +120,7 @@ pub(super) struct ChunkCounts {
     /// The column, the treatment, the displayed value and its number of rows.
     values: Vec<(String, Treatment, String, u64)>,
     ranges: RangeReport,
+    empty: EmptyReport,
 }
 
 /// The outcome of matching a value. The discriminant is its index in [`CategoryReport::counts`].
@@ -163,17 +166,18 @@ impl CategoryReport {
     }
 
     pub(super) fn into_chunk_counts(self) -> ChunkCounts {
-        let Self { counts, ranges, first_seen } = self;
+        let Self { counts, ranges, empty, first_seen } = self;
         let values = first_seen.into_iter().flatten().map(|(column, treatment, shown)| {
             let rows = counts[&column][treatment as usize].values[&shown];
             (column, treatment, shown, rows)
         });
-        ChunkCounts { values: values.collect(), ranges }
+        ChunkCounts { values: values.collect(), ranges, empty }
     }
 
     /// Adds the next chunk, with the same result as checking its rows.
     pub(super) fn add_chunk(&mut self, chunk: ChunkCounts) {
         self.ranges.merge(chunk.ranges);
+        self.empty.merge(chunk.empty);
         for (column, treatment, shown, rows) in chunk.values {
             let counts = &mut self.counts.entry(column).or_default()[treatment as usize];
             counts.rows += rows;
@@ -184,6 +188,7 @@ impl CategoryReport {
     /// Adds the counts of later rows.
     pub fn merge(&mut self, later: Self) {
         self.ranges.merge(later.ranges);
+        self.empty.merge(later.empty);
         for (column, treatments) in later.counts {
             for (own, later) in self.counts.entry(column).or_default().iter_mut().zip(treatments) {
                 own.rows += later.rows;
@@ -219,7 +224,7 @@ impl CategoryReport {
                 notes.push(note.in_column(column));
             }
         }
-        condense(notes.into_iter().chain(self.ranges.notes()))
+        condense(self.empty.notes().chain(notes).chain(self.ranges.notes()))
     }
 }
 

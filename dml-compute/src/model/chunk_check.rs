@@ -41,7 +41,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
                 return None;
             }
             Some(match &column.summary {
-                Summary::Blank => true,
+                Summary::Blank => !self.expected_features.contains(&at),
                 Summary::Numeric { min, max, .. } => ranges::bounds(self.signature().columns.get(at)?)
                     .is_none_or(|(low, high)| low <= *min && *max <= high),
                 Summary::Categories { distinct, top, .. } => {

@@ -2,6 +2,7 @@
 
 mod row_index;
 
+pub(super) use row_index::MatchCounts;
 pub use row_index::{RowIndex, RowOverlap, TrainingLabel, row_hashes};
 
 use std::collections::BTreeMap;

@@ -6,7 +6,7 @@ use arrow_array::{Array, RecordBatch, cast::AsArray, types::Float64Type};
 use dml_core::{ColumnType, Metric, Note, Recipe, Task, rng};
 use ndarray::Array1;
 
-use super::{Model, PredictError, Predictor, align_classes, inputs::column_names};
+use super::{Model, PredictError, Predictor, align_classes, comparison::MatchCounts, inputs::column_names};
 use crate::{
     error::WorkError,
     learner::Scores,
@@ -42,7 +42,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     /// was trained with sample weights and the table has that column, the metrics are weighted, and the report has
     /// [`Report::effective_rows`].
     ///
-    /// A model does not keep its training rows, so it cannot check that these rows were held out.
+    /// The notes of [`Self::evaluate_and_check`] are logged with `tracing`, such as the warning that these are training rows.
     ///
     /// A forecaster is evaluated on the rows within its horizon, and reports `mase` and `seasonal_naive_mase`.
     ///
@@ -51,15 +51,41 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         &self,
         batches: impl IntoIterator<Item = Result<RecordBatch, PredictError>>,
     ) -> Result<Report, PredictError> {
+        let (report, notes) = self.evaluate_and_check(batches)?;
+        notes.iter().for_each(log);
+        Ok(report)
+    }
+
+    /// Like [`Self::evaluate`]. Also returns a note unless the rows are known to be held out.
+    ///
+    /// The predictor of a model from a [`Trainer`](crate::Trainer) recognizes its training rows, and warns with
+    /// `compared-on-training-data`. A model file does not have them, so any other predictor gives `unknown-training-data`. That is
+    /// a warning if the model was trained on as many rows.
+    pub fn evaluate_and_check(
+        &self,
+        batches: impl IntoIterator<Item = Result<RecordBatch, PredictError>>,
+    ) -> Result<(Report, Vec<Note>), PredictError> {
         if let Some(forecaster) = self.forecaster() {
-            return self.evaluate_forecaster(forecaster, &mut batches.into_iter());
+            return Ok((self.evaluate_forecaster(forecaster, &mut batches.into_iter())?, Vec::new()));
         }
+        let mut matches = MatchCounts::default();
         let mut scored = batches.into_iter().map(|batch| {
             let (valid, _) = RowErrors::split(&batch?);
             let scores = self.scores(&valid)?;
+            self.count_training_rows(&valid, &mut matches)?;
             Ok((valid, scores))
         });
-        self.model().evaluate_scored(&mut scored)
+        let report = self.model().evaluate_scored(&mut scored)?;
+        let notes = Vec::from_iter(self.training_rows_note(&matches, report.rows));
+        Ok((report, notes))
+    }
+}
+
+fn log(note: &Note) {
+    if note.warning {
+        tracing::warn!(code = %note.code, "{}", note.message);
+    } else {
+        tracing::info!(code = %note.code, "{}", note.message);
     }
 }
 

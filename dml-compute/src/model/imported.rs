@@ -126,6 +126,8 @@ impl Predictor<Box<Model>> {
         Self {
             inputs: model.inputs(),
             matchers: Vec::new(),
+            expected_features: Vec::new(),
+            training_rows: None,
             signature: OnceLock::from(Arc::new(signature)),
             loaded: Loaded::External(scorer),
             trees: None,

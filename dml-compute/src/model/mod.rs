@@ -29,6 +29,7 @@ mod coefficients;
 pub mod comparison;
 mod dependence;
 pub mod drift;
+mod empty_features;
 mod ensemble;
 mod evaluate;
 mod explain;
@@ -48,10 +49,12 @@ mod signature;
 mod sparse;
 mod threshold;
 mod top_words;
+mod training_rows;
 
 pub use categories::CategoryReport;
 pub use coefficients::{Coefficients, LinearEquation, LinearTerm, LinkFunction};
 pub use dependence::PartialDependence;
+pub(crate) use empty_features::mostly_missing;
 pub(crate) use ensemble::MAX_MEMBERS;
 pub use evaluate::OTHER_CLASS;
 #[doc(hidden)]
@@ -83,6 +86,7 @@ use serde::{Deserialize, Serialize};
 
 use self::{
     categories::CategoryMatcher,
+    comparison::RowIndex,
     ensemble::{Ensemble, LoadedMember},
     explain::LazyExplainer,
 };
@@ -259,6 +263,10 @@ pub struct Predictor<M> {
     inputs: Vec<(String, ColumnType)>,
     /// One matcher for each text feature that has categories.
     matchers: Vec<CategoryMatcher>,
+    /// The positions of the features that most training rows are known to have had.
+    expected_features: Vec<usize>,
+    /// Set if the model was trained in this process.
+    training_rows: Option<RowIndex>,
     signature: OnceLock<Arc<InputSignature>>,
     loaded: Loaded,
     /// Set for imported trees, which encode their own rows.
@@ -302,6 +310,8 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         Ok(Self {
             inputs: model.inputs(),
             matchers,
+            expected_features: empty_features::expected_features(&model, &loaded),
+            training_rows: None,
             signature: OnceLock::new(),
             loaded,
             trees,
@@ -369,7 +379,8 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         })
     }
 
-    /// Adds to `report` the values of `batch` that are not among the model's categories, or far outside its ranges.
+    /// Adds to `report` the values of `batch` that are not among the model's categories, or far outside its ranges, and
+    /// the features that are empty although most training rows had them.
     pub fn check_categories(
         &self,
         batch: &RecordBatch,
@@ -423,6 +434,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
                     report.ranges.check(column, values, batch.num_rows());
                 }
             }
+            report.empty.check(pipeline, &self.expected_features, &columns, batch.num_rows());
         }
         for (feature, values) in &respelled {
             columns[*feature] = Some(ColumnValues::Column(ColumnView::Text(values)));

@@ -28,7 +28,7 @@ use crate::{
     Engine, Inputs, MemoryInputs, Model,
     engine::{PackedChunk, SparseFeatures, Survey, Watcher},
     metrics::Report,
-    model::FEATURE_SET_MARKER,
+    model::{FEATURE_SET_MARKER, PredictError, Predictor},
     table::{
         ChunkSink, InputSignature, Note, ReadOptions, Statistics, TableError, TableReader, TableSummary,
         column_type, decode_shared, encode,
@@ -94,6 +94,13 @@ impl LocalTable {
     /// Returns the signature that reads another table with the types and the formats of this one.
     pub(crate) fn signature(&self) -> InputSignature {
         table_signature(&self.summary.columns, &self.summary.formats)
+    }
+
+    /// Makes the predictor of a model that was trained on this table recognize its rows.
+    pub(crate) fn index_rows(&self, predictor: &mut Predictor<Box<Model>>) -> Result<(), PredictError> {
+        let columns = Vec::from_iter(self.summary.columns.iter().map(|column| column.name.as_str()));
+        let mut chunks = self.chunks.iter().map(|(_, bytes)| Ok(decode_shared(bytes.clone())?));
+        predictor.index_training_rows(&columns, self.summary.rows, &mut chunks)
     }
 
     /// Appends the chunks of a validation table with the notes of its reading, and makes `request` validate on them.

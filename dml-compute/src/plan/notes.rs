@@ -7,7 +7,7 @@ use super::{
     metric::metric_note,
     monotone::{reversed_constraint_note, undelivered_constraint_note},
     options::is_usable_date,
-    periods::unstable_periods_note,
+    periods::{single_period_note, unstable_periods_note},
     threshold::threshold_notes,
     time_zone::time_zone_notes,
 };
@@ -76,6 +76,7 @@ pub fn survey_notes(spec: &TrainingSpec, survey: &Survey, leaderboard: Option<&L
     let mut notes = survey.notes();
     notes.extend(group_note(spec, survey.groups()));
     if let Some(leaderboard) = leaderboard {
+        notes.extend(single_period_note(spec, survey));
         notes.extend(perfect_score_note(spec, survey, leaderboard));
         notes.extend(repeated_id_note(leaderboard, survey));
     }

@@ -1,6 +1,6 @@
 //! The periods of a validation by time.
 
-use dml_core::{ColumnType, Dataset, Metric, Summary, Task, TrainingSpec};
+use dml_core::{ColumnType, Dataset, Metric, Summary, Task, TrainingSpec, Validation};
 
 use super::leaderboard::{Leaderboard, ranking_metric};
 use crate::{
@@ -67,6 +67,17 @@ fn format_time(time: f64, r#type: ColumnType) -> String {
     text
 }
 
+/// Returns the warning `single-period` if all validation rows have the same time.
+pub(super) fn single_period_note(spec: &TrainingSpec, survey: &Survey) -> Option<Note> {
+    let recipe =
+        spec.recipe().filter(|recipe| recipe.rules().has_more_intervals && recipe.fold_column.is_none())?;
+    let time = recipe.time.as_ref().filter(|_| spec.is_validated() && !spec.is_forecast())?;
+    let Validation::Holdout(fraction) = spec.validation else { return None };
+    let message = "all validation rows have the same time, so the intervals leave out how the score varies from one time to the \
+                   next, and later scores may lie outside them";
+    survey.holds_out_one_time(fraction).then(|| Note::warning("single-period", message).in_column(time))
+}
+
 /// Returns the warning `unstable-periods` if the winner is clearly worse in one period than in another.
 pub(super) fn unstable_periods_note(spec: &TrainingSpec, leaderboard: &Leaderboard) -> Option<Note> {
     let assessment = leaderboard.assessment(leaderboard.winner?).filter(|found| !found.biases.is_empty())?;
@@ -79,10 +90,17 @@ pub(super) fn unstable_periods_note(spec: &TrainingSpec, leaderboard: &Leaderboa
     let (best, [_, best_bound]) = losses().min_by(|a, b| a.0.total_cmp(&b.0))?;
     let (worst, [worst_bound, _]) = losses().max_by(|a, b| a.0.total_cmp(&b.0))?;
     let message = format!(
-        "the {} ranges from {best:.4} to {worst:.4} between the validation periods, so the score on later rows may lie outside \
+        "the {} ranges from {} to {} between the validation periods, so the score on later rows may lie outside \
          the interval; check it as new labels arrive, and retrain often",
-        metric.name()
+        metric.name(),
+        rounded(best),
+        rounded(worst)
     );
     (worst >= UNSTABLE_LOSS_RATIO * best && worst_bound > best_bound)
         .then(|| Note::warning("unstable-periods", message))
+}
+
+/// Rounds to three significant digits.
+fn rounded(loss: f64) -> f64 {
+    format!("{loss:.2e}").parse().unwrap_or(loss)
 }

@@ -94,6 +94,10 @@ pub struct RecipeRules {
     pub has_local_calendar: bool,
     /// A text has word features however often it repeats, and nearly equal texts stay on one side of a split.
     pub handles_repeated_text: bool,
+    /// A model lists the features that most training rows lack, so that a prediction can warn if another one is empty.
+    pub lists_missing_features: bool,
+    /// Validation rows of a single time have intervals, and so do the losses of several classes of which some are rare.
+    pub has_more_intervals: bool,
 }
 
 impl RecipeRules {
@@ -144,6 +148,8 @@ impl RecipeRules {
             validates_on_periods: since(5),
             has_local_calendar: since(5),
             handles_repeated_text: since(5),
+            lists_missing_features: since(5),
+            has_more_intervals: since(5),
         }
     }
 }

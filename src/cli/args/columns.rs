@@ -1,5 +1,7 @@
 //! Options that select the feature columns, and give columns a role.
 
+use std::collections::BTreeSet;
+
 use dml_compute::table::{DATE_INDEX, find_columns};
 use dml_net::view::DatasetView;
 
@@ -30,7 +32,7 @@ pub(crate) struct ColumnArgs {
     pub(crate) weight: Option<String>,
     /// Use the words of this column, however often its texts repeat (repeatable)
     #[arg(long, value_name = "COLUMN", help_heading = COLUMNS)]
-    pub(crate) text: Vec<String>,
+    text: Vec<String>,
     /// Take hours and weekdays in this time zone, such as Europe/Oslo [default: the zone that the file names]
     ///
     /// It applies to all datetime features, and the model keeps it. Times without an offset count as UTC, so do not use
@@ -43,6 +45,16 @@ impl ColumnArgs {
     /// Returns `true` if the features are given by `--features`.
     pub(crate) fn lists_features(&self) -> bool {
         !self.features.is_empty()
+    }
+
+    /// Returns the columns of `--text`, except those that `--without` excludes. The advice on a leak adds that flag to a command.
+    pub(crate) fn texts(&self) -> BTreeSet<String> {
+        let all = Vec::from_iter(self.text.iter().map(String::as_str));
+        let excluded = split_names(&self.without, &all);
+        let is_excluded = |text: &str| {
+            excluded.iter().any(|name| find_columns(std::slice::from_ref(name), &[text]).is_ok())
+        };
+        self.text.iter().filter(|text| !is_excluded(text)).cloned().collect()
     }
 
     /// Returns the selected feature columns, or `None` for the default selection.
@@ -120,6 +132,24 @@ mod tests {
         assert_eq!(chosen(&["--features", "id, age"]), ["id", "age"]);
         assert_eq!(chosen(&["--features", "Income, total", "--features", "age"]), ["Income, total", "age"]);
         assert_eq!(features(&[]).unwrap(), None);
+    }
+
+    #[test]
+    fn without_overrules_text() {
+        let args = [
+            "dml",
+            "--text",
+            "Notes",
+            "--text",
+            "a, b",
+            "--text",
+            "title",
+            "--without",
+            "id,notes",
+            "--without",
+            "a, b",
+        ];
+        assert_eq!(Vec::from_iter(TestArgs::parse_from(args).columns.texts()), ["title"]);
     }
 
     #[test]

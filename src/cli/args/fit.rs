@@ -148,7 +148,7 @@ impl FitArgs {
             time: self.time.clone(),
             gap: self.gap,
             timezone: self.columns.timezone.clone(),
-            text: self.columns.text.iter().cloned().collect(),
+            text: self.columns.texts(),
             fold_column: self.fold_column.clone(),
             validate_on: self.validate_on.clone(),
             threshold: self.threshold.clone(),

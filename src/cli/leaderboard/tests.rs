@@ -220,6 +220,19 @@ fn eliminated_models_have_no_rank_and_a_worse_ensemble_is_explained() {
 }
 
 #[test]
+fn no_score_is_expected_beside_a_leak() {
+    let expects = |notes: Json| {
+        let models = [model("forest", "succeeded", json!({"rows": 40, "accuracy": 1.0}))];
+        let printed = lines(json!({"recipe": 5, "metric": "accuracy", "models": models, "notes": notes}));
+        printed.iter().any(|line| line.starts_with("expected:"))
+    };
+    assert!(expects(json!([])));
+    assert!(!expects(
+        json!([{"code": "target-leakage", "warning": true, "columns": ["x"], "message": "why"}])
+    ));
+}
+
+#[test]
 fn a_leak_replaces_the_verdict_with_every_suspect_and_its_flag() {
     let with_suspects = |suspects: &[String], others: &[String]| {
         let leak = json!({"code": "target-leakage", "warning": true, "columns": suspects, "message": "why"});

@@ -1,7 +1,10 @@
 //! The score of a training is the score on new rows, or a warning says why not: leaks, overlapping labels and repeated texts.
 
+use std::sync::Arc;
+
 use dml::{
     Table, TrainedModel, Trainer,
+    arrow_array::{ArrayRef, Float64Array, RecordBatch},
     core::{
         Note, Remedy, Task,
         rng::{below, draw, uniform},
@@ -100,6 +103,117 @@ fn a_threshold_and_a_copy_of_many_classes_are_leaks() {
 }
 
 #[test]
+fn a_value_that_all_but_decides_a_rare_class_is_a_leak_and_a_risk_factor_is_not() {
+    let crash = |row: u64| {
+        let has_died = uniform(1, row) < 0.05;
+        // Of the rows with the severity 4, 95% have died, and they are 90% of the deaths.
+        let is_severe = uniform(2, row) < if has_died { 0.9 } else { 0.0025 };
+        let is_fast = uniform(3, row) < if has_died { 0.9 } else { 0.05 };
+        json!({
+            "severity": if is_severe { 4 } else { below(4, row, 4) },
+            "speed": if is_fast { 4 } else { below(5, row, 4) },
+            "age": normal(6, row),
+            "y": has_died,
+        })
+    };
+    let rows = Vec::from_iter((0..6000).map(crash));
+    let fit = |features: [&str; 2]| {
+        let fields = json!({"models": [{"kind": "decision_tree"}], "features": features});
+        Trainer::new(&request("y", fields)).fit(Table::from_rows(&rows)).unwrap()
+    };
+    assert_eq!(suspects(&fit(["severity", "age"])), ["severity"]);
+    assert!(suspects(&fit(["speed", "age"])).is_empty());
+}
+
+#[test]
+fn a_prediction_warns_of_an_empty_feature_unless_training_mostly_lacked_it_too() {
+    let row = |row: u64| {
+        let [x, size] = [1, 2].map(|stream| normal(stream, row));
+        let colour = ["red", "blue"][below(3, row, 2) as usize];
+        json!({"x": x, "size": size, "colour": colour, "rare": row.is_multiple_of(5).then(|| normal(4, row)), "y": x + size})
+    };
+    let rows = Vec::from_iter((0..300).map(row));
+    let blank = |count: usize| format!("x,size,colour,rare\n{}", "0.5,,,\n".repeat(count));
+    let ensemble = json!({"models": [{"kind": "ridge"}, {"kind": "decision_tree"}], "effort": "best"});
+    for fields in [one("ridge"), ensemble] {
+        let model = TrainedModel::from_bytes(&train(&rows, fields).model().to_bytes()).unwrap();
+        let empty = |csv: String| {
+            let predictions = model.predict(Table::from_reader(csv.as_bytes())).unwrap();
+            let note = predictions.notes().iter().find(|note| note.code == "empty-feature" && note.warning);
+            note.map(|note| note.columns.join(" "))
+        };
+        assert_eq!(empty(blank(20)).as_deref(), Some("colour size"));
+        assert_eq!(empty(blank(20) + "0.5,1.5,,\n").as_deref(), Some("colour"));
+        assert_eq!(empty(blank(19)), None);
+    }
+}
+
+#[test]
+fn an_evaluation_in_process_says_if_it_scores_training_rows() {
+    let table = |rows: std::ops::Range<u64>| {
+        let column = |stream: u64| -> ArrayRef {
+            Arc::new(Float64Array::from_iter_values(rows.clone().map(|row| normal(stream, row))))
+        };
+        RecordBatch::try_from_iter([("x", column(1)), ("y", column(2))]).unwrap()
+    };
+    let notes =
+        |model: &TrainedModel, rows| model.predictor().evaluate_and_check([Ok(table(rows))]).unwrap().1;
+    let trained = Trainer::new(&request("y", one("ridge"))).train(table(0..200)).unwrap();
+    let mixed = &notes(&trained, 150..250)[0];
+    assert!(mixed.warning && mixed.code == "compared-on-training-data", "{mixed:?}");
+    assert!(mixed.message.contains("50 of these 100 rows"), "{mixed:?}");
+    assert_eq!(notes(&trained, 200..400), []);
+
+    let fitted = Trainer::new(&request("y", one("ridge"))).fit(table(0..200)).unwrap();
+    assert_eq!(notes(&fitted, 0..30)[0].code, "compared-on-training-data");
+    let loaded = TrainedModel::from_bytes(&fitted.model().to_bytes()).unwrap();
+    for (rows, is_warning) in [(0..200, true), (200..250, false)] {
+        let note = &notes(&loaded, rows)[0];
+        assert_eq!((note.code.as_str(), note.warning), ("unknown-training-data", is_warning));
+    }
+}
+
+#[test]
+fn the_log_loss_of_several_classes_has_an_interval_that_covers_it_although_one_is_rare() {
+    let rows = |seed: u64, count: u64| {
+        let row = |row: u64| {
+            let class = if uniform(seed, row) < 0.02 { 2 } else { below(seed + 1, row, 2) };
+            json!({"x": normal(seed + 2, row) + class as f64, "y": format!("class {class}")})
+        };
+        Vec::from_iter((0..count).map(row))
+    };
+    let new = rows(1000, 5000);
+    let fields = |recipe: u32| json!({"models": [{"kind": "logistic"}], "validation": {"holdout": 0.5}, "recipe": recipe});
+    let covers = |seed: &u64| {
+        let model = train(&rows(10 * seed, 600), fields(5));
+        let [low, high] = model.metrics().unwrap().interval["log_loss"];
+        let predictions = model.predict(Table::from_rows(&new)).unwrap();
+        let losses =
+            predictions.probabilities().unwrap().outer_iter().zip(&new).map(|(probabilities, row)| {
+                -probabilities[predictions.classes().iter().position(|class| row["y"] == **class).unwrap()]
+                    .ln()
+            });
+        (low..=high).contains(&(losses.sum::<f64>() / new.len() as f64))
+    };
+    assert!((0..20).filter(covers).count() >= 18);
+    assert!(!train(&rows(0, 600), fields(4)).metrics().unwrap().interval.contains_key("log_loss"));
+}
+
+#[test]
+fn a_single_validation_time_has_an_interval_and_a_warning() {
+    let validated = |rows_per_time: u64| {
+        let row = |row: u64| json!({"year": row / rows_per_time, "x": normal(1, row), "y": normal(1, row) + normal(2, row)});
+        let fields = json!({"models": [{"kind": "ridge"}], "time": "year", "validation": {"holdout": 0.2}});
+        train(&Vec::from_iter((0..1200).map(row)), fields)
+    };
+    let yearly = validated(300);
+    let [low, high] = yearly.metrics().unwrap().interval["rmse"];
+    assert!((0.8..1.0).contains(&low) && (1.0..1.25).contains(&high), "{low} to {high}");
+    assert!(note(&yearly, "single-period").is_some_and(|note| note.warning));
+    assert!(note(&validated(10), "single-period").is_none());
+}
+
+#[test]
 fn easy_and_ordinary_tables_have_no_suspects() {
     for (table, target, algorithm) in [(penguins(), "species", "logistic"), (houses(), "price", "ridge")] {
         let model =
@@ -169,7 +283,9 @@ fn a_split_by_time_has_three_periods_whose_scores_the_interval_covers() {
     let [low, high] = report.interval["rmse"];
     let last_noise = ((1000..1200).map(|day| (3.0 * normal(2, day)).powi(2)).sum::<f64>() / 200.0).sqrt();
     assert!((598..=600).contains(&report.rows) && low < 1.05 && high > 0.99 * last_noise, "{report:?}");
-    assert!(note(&model, "unstable-periods").is_some());
+    let message = &note(&model, "unstable-periods").unwrap().message;
+    let losses = Vec::from_iter(message.split(' ').filter(|word| word.parse::<f64>().is_ok()));
+    assert!(losses.len() == 2 && losses.iter().all(|loss| loss.len() <= 5), "{message}");
 }
 
 #[test]

@@ -138,7 +138,10 @@ impl<'a> Assessor<'a> {
             return 0;
         }
         let splitter = &scorer.chunk.splitter;
-        match self.latest_time.and_then(|latest| splitter.time_position(row, latest)) {
+        // A holdout of a single time would be one block, so it is divided like rows without a time.
+        let divides_time = self.scoring.has_more_intervals && !self.is_cross_validation();
+        let latest = self.latest_time.filter(|latest| !(divides_time && splitter.tests_only(*latest)));
+        match latest.and_then(|latest| splitter.time_position(row, latest)) {
             Some(position) => ((position * self.blocks as f64) as usize).min(self.blocks - 1),
             // The keys of a few groups are consecutive, and hashing them would merge more groups.
             None if self.has_few_groups && !self.is_cross_validation() => {

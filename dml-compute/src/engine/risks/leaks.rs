@@ -62,6 +62,9 @@ const PRESENCE: Implication = Implication { coverage: 0.1, exceptions: 0.1, prec
 const ABSENCE: Implication = Implication { coverage: 0.5, exceptions: 0.1, precision: 0.9 };
 const VALUE: Implication = Implication { coverage: 0.5, exceptions: 0.005, precision: 0.99 };
 
+/// If a class is rare, the few exceptions that [`VALUE`] allows can outnumber a hundredth of it. The value must then cover more.
+const RARE_CLASS_VALUE: Implication = Implication { coverage: 0.8, exceptions: 0.005, precision: 0.9 };
+
 /// The suspects of a table.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(in crate::engine) struct Leaks {
@@ -271,13 +274,17 @@ impl<'a> Target<'a> {
         if self.outcomes.len() == 2 {
             values.retain(|(_, rows)| *rows as f64 >= MIN_EXPECTED_EXCEPTIONS / 2.0);
             values.shared_sort_by_key(|(_, rows)| std::cmp::Reverse(*rows));
-            let mut frequent = values.iter().take(FEW_VALUES);
-            let by_value = frequent.find_map(|(value, _)| implied(&VALUE, &|cell| cell == *value));
+            let by_value = |rule: &Implication| {
+                values.iter().take(FEW_VALUES).find_map(|(value, _)| implied(rule, &|cell| cell == *value))
+            };
             let by_others = |rule: &Implication| {
                 values.first().and_then(|(usual, _)| implied(rule, &|cell| cell != *usual))
             };
-            if let Some(clause) = by_value.or_else(|| by_others(&VALUE)) {
+            if let Some(clause) = by_value(&VALUE).or_else(|| by_others(&VALUE)) {
                 return Evidence::Weak(format!("has values that occur only if {clause}"));
+            }
+            if let Some(clause) = by_value(&RARE_CLASS_VALUE) {
+                return Evidence::Weak(format!("has a value that all but decides whether {clause}"));
             }
             faint_reason =
                 by_others(&PRESENCE).map(|clause| format!("has values that occur almost only if {clause}"));

@@ -85,6 +85,13 @@ impl TimeSample {
         self.0.truncate(SAMPLE_ROWS);
     }
 
+    /// Returns `true` if a holdout of this fraction has a single time.
+    pub(crate) fn holds_out_one_time(&self, fraction: f64) -> bool {
+        let mut times: Vec<f64> = self.0.iter().map(|(_, time)| *time).collect();
+        times.sort_by(f64::total_cmp);
+        boundary(&times, 1.0 - fraction).is_some_and(|from| times.last() == Some(&from))
+    }
+
     /// Returns evenly spaced quantiles of the times before `window`.
     pub(crate) fn training_quantiles(&self, window: Option<TimeWindow>) -> Vec<f64> {
         let mut times: Vec<f64> = self.0.iter().map(|(_, time)| *time).collect();

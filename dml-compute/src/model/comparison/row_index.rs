@@ -156,12 +156,28 @@ impl RowIndex {
         for batch in batches {
             let batch = batch?;
             let target = find_columns(&[target.into()], &column_names(&batch))?[0];
-            let inputs = model.cast_inputs(&batch)?;
-            self.count(&labeled_rows(&Vec::from_iter(inputs.columns()), batch.column(target)), &mut counts);
+            self.count_batch(model, &batch, target, &mut counts)?;
         }
+        Ok(self.summarize(&counts))
+    }
+
+    /// Adds the labeled rows of a batch to `counts`, given the position of its target.
+    pub(in crate::model) fn count_batch(
+        &self,
+        model: &Model,
+        batch: &RecordBatch,
+        target: usize,
+        counts: &mut MatchCounts,
+    ) -> Result<(), PredictError> {
+        let inputs = model.cast_inputs(batch)?;
+        self.count(&labeled_rows(&Vec::from_iter(inputs.columns()), batch.column(target)), counts);
+        Ok(())
+    }
+
+    pub(in crate::model) fn summarize(&self, counts: &MatchCounts) -> RowOverlap {
         let found = counts.equal / counts.sampled * counts.labeled;
-        let rows = self.is_substantial(&counts).then_some([found.round() as u64, counts.labeled as u64]);
-        Ok(RowOverlap { rows, matches: found.round() as u64, has_new_labels: counts.relabeled > 0.0 })
+        let rows = self.is_substantial(counts).then_some([found.round() as u64, counts.labeled as u64]);
+        RowOverlap { rows, matches: found.round() as u64, has_new_labels: counts.relabeled > 0.0 }
     }
 
     fn count(&self, rows: &[(u64, TrainingLabel)], counts: &mut MatchCounts) {
@@ -214,7 +230,7 @@ pub struct RowOverlap {
 
 /// The numbers of a table's rows, by what a [`RowIndex`] has of them.
 #[derive(Default)]
-struct MatchCounts {
+pub(in crate::model) struct MatchCounts {
     labeled: f64,
     /// Those that the index would have kept.
     sampled: f64,

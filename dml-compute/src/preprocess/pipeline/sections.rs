@@ -35,6 +35,9 @@ pub(crate) struct Sections {
     /// The offsets of the features whose calendar parts are those of local time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) time_zones: Option<Vec<ZoneOffsets>>,
+    /// The positions of the used features that most training rows lack, in ascending order.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) mostly_missing: Option<Vec<usize>>,
     /// Set if `learner` is the file of another library.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) imported: Option<ImportSection>,
@@ -80,6 +83,7 @@ impl Sections {
         put(&mut entries, "fallbacks", self.fallbacks.as_ref());
         put(&mut entries, "code_fallbacks", self.code_fallbacks.as_ref());
         put(&mut entries, "time_zones", self.time_zones.as_ref());
+        put(&mut entries, "mostly_missing", self.mostly_missing.as_ref());
         put(&mut entries, "imported", self.imported.as_ref());
         put(&mut entries, "float32_features", self.float32_features.as_ref());
         put(&mut entries, "intervals", self.intervals.as_ref());
@@ -97,6 +101,7 @@ impl Sections {
             fallbacks: take(&mut entries, "fallbacks")?,
             code_fallbacks: take(&mut entries, "code_fallbacks")?,
             time_zones: take(&mut entries, "time_zones")?,
+            mostly_missing: take(&mut entries, "mostly_missing")?,
             imported: take(&mut entries, "imported")?,
             float32_features: take(&mut entries, "float32_features")?,
             intervals: take(&mut entries, "intervals")?,
@@ -144,6 +149,7 @@ mod tests {
         assert_eq!(read("generated", &[0]).unwrap().generated, Some(Vec::new()));
         assert!(read("generated", &[0, 0]).unwrap_err().contains("invalid"));
         assert_eq!(read("float32_features", &[2, 0, 3]).unwrap().float32_features, Some(vec![0, 3]));
+        assert_eq!(read("mostly_missing", &[2, 1, 4]).unwrap().mostly_missing, Some(vec![1, 4]));
         assert!(read("later", &[0]).unwrap_err().contains("'later' is unknown"));
     }
 

@@ -22,7 +22,7 @@ use crate::{
 pub use forecast::forecast_facts;
 pub use leak::{leak_verdict, leak_warning, suspected_leak, unsuspected_features};
 pub(crate) use notes::without_remedy;
-pub use notes::{metric_notes, training_notes, with_remedy};
+pub use notes::{NAME_MOVED, metric_notes, training_notes, with_remedy};
 pub use periods::{PERIOD_TIME_COLUMNS, period_caption, period_table};
 pub use verdict::{feature_scores, model_verdict, verdict};
 
@@ -128,7 +128,7 @@ fn percent(fraction: f64) -> String {
 }
 
 /// Returns labeled statements about the model that a finished training delivers: how it was trained, when it predicts
-/// the positive class, and the score to expect of it. `best` is that model.
+/// the positive class, and the score to expect of it unless a leak is suspected. `best` is that model.
 pub fn outcome(training: &TrainingDetails, best: Option<&ModelDetails>) -> Vec<(&'static str, String)> {
     if let Some(summary) = &training.forecast {
         return forecast_facts(&training.target, summary);
@@ -141,6 +141,9 @@ pub fn outcome(training: &TrainingDetails, best: Option<&ModelDetails>) -> Vec<(
     };
     let mut statements = vec![("selected", format!("{}, {}", winner.name, final_fit(training)))];
     statements.extend(decision_rule(training, best).map(|rule| ("threshold", rule)));
+    if suspected_leak(training).is_some() {
+        return statements;
+    }
     let mut metrics = vec![training.ranked_by()];
     for name in ThresholdGoal::of(training.threshold.as_ref()).map(ThresholdGoal::metrics).unwrap_or_default()
     {

@@ -9,6 +9,9 @@ use crate::{
     view::{NewValidation, Note, TrainingDetails},
 };
 
+/// The code of the note that a submission has taken the name of an earlier training or study.
+pub const NAME_MOVED: &str = "name-moved";
+
 /// Returns a note with its remedy worded by `word`, which returns an imperative such as `pass --folds 5`.
 pub fn with_remedy(note: &Note, word: &dyn Fn(Remedy) -> String) -> Note {
     let mut worded = note.clone();

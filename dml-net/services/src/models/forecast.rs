@@ -1,8 +1,11 @@
 //! The forecasts of a forecaster for all its series, and the details of one.
 
 use bytes::Bytes;
-use dml_compute::{forecast::Forecast, table::OutputFormat};
-use dml_core::Scope;
+use dml_compute::{
+    forecast::Forecast,
+    table::{DATE_INDEX, ERROR_COLUMN, NameIndex, OutputFormat, condense},
+};
+use dml_core::{Dataset, Scope};
 use dml_net_protocol::{
     compile_once,
     problem::Problem,
@@ -10,9 +13,11 @@ use dml_net_protocol::{
 };
 use dml_net_transport::memory::Reservation;
 
-use super::{Models, model_loader::load, model_resolution::resolve_native, scan};
+use super::{
+    Models, model_loader::load, model_resolution::resolve_native, resolved_model::ResolvedModel, scan,
+};
 use crate::{
-    Requester,
+    Context, Requester,
     datasets::{model_input::ModelInput, model_reader::ModelReader},
     lookup::internal_error,
 };
@@ -31,7 +36,8 @@ impl Models<'_> {
         format: OutputFormat,
     ) -> Result<(Bytes, Vec<Note>), Problem> {
         let cx = self.0.authorize(user, Scope::Read)?;
-        let predictor = load(&cx, resolve_native(&cx, id).await?.digest).await?;
+        let resolved = resolve_native(&cx, id).await?;
+        let predictor = load(&cx, resolved.digest).await?;
         let cells = predictor.forecast_summary().map_or(0, |summary| {
             summary.series_count
                 * u64::from(summary.horizon)
@@ -44,10 +50,11 @@ impl Models<'_> {
                 let input =
                     ModelInput::resolve(&cx, future, &ModelReader::new(&cx, &[&predictor]).await?).await?;
                 scan::check_columns(predictor.model(), &input)?;
+                let unused = unmatched_columns(&cx, &resolved, &input.dataset).await;
                 scan::run(&cx, input.id, input.dataset.clone(), move |batches| {
                     let mut forecast = predictor
                         .forecast(&mut batches.map(|batch| Ok(input.valid_rows(&batch?)?.0)), interval)?;
-                    forecast.notes.extend(input.notes);
+                    forecast.notes.extend(input.notes.into_iter().chain(unused));
                     Ok(forecast)
                 })
                 .await?
@@ -76,4 +83,18 @@ impl Models<'_> {
             .await
             .map_err(internal_error)??)
     }
+}
+
+/// Warns about the columns of the future values that the history lacks, which may be misspelled covariates. Without access to the
+/// history, there is no warning.
+async fn unmatched_columns(cx: &Context, model: &ResolvedModel, future: &Dataset) -> Vec<Note> {
+    let Some(history) = model.training_dataset() else { return Vec::new() };
+    let Ok(history) = cx.dataset(history).await else { return Vec::new() };
+    let index = NameIndex::new(history.columns.iter().map(|column| column.name.as_str()));
+    let message =
+        "not used, because only the future values have it; a covariate needs the same name in both tables";
+    let names = future.columns.iter().map(|column| column.name.as_str());
+    let unmatched =
+        names.filter(|name| index.find(name).is_none() && ![ERROR_COLUMN, DATE_INDEX].contains(name));
+    condense(unmatched.map(|name| Note::warning("future-columns-unused", message).in_column(name)))
 }

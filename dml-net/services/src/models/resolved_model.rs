@@ -42,6 +42,14 @@ impl ResolvedModel {
         Some(format!("{}@{}", version.name, version.version))
     }
 
+    /// Returns the dataset that the model was trained on, if that is known.
+    pub(crate) fn training_dataset(&self) -> Option<Digest> {
+        match &self.source {
+            ModelSource::Training { snapshot, .. } => Some(snapshot.training.spec.problem.dataset),
+            ModelSource::Registry(version) => version.lineage.dataset,
+        }
+    }
+
     /// Returns `true` for an imported ONNX model.
     pub(crate) fn is_onnx(&self) -> bool {
         matches!(&self.source, ModelSource::Registry(version) if version.lineage.is_onnx())

@@ -56,12 +56,8 @@ impl TrainingSearch {
         predictor: Arc<LoadedModel>,
         input: Arc<ModelInput>,
     ) -> Result<Self, Problem> {
-        let trained_on = match &resolved.source {
-            ModelSource::Training { snapshot, .. } => Some(snapshot.training.spec.problem.dataset),
-            ModelSource::Registry(version) => version.lineage.dataset,
-        };
         // The training dataset may be deleted, or private to another owner.
-        let trained = match trained_on {
+        let trained = match resolved.training_dataset() {
             Some(id) => optional(dataset_record::fetch(cx, id).await)?,
             None => None,
         };

@@ -78,7 +78,8 @@ pub(super) async fn evaluate(
         }
         None => {
             scan::run(cx, input.id, input.dataset.clone(), move |batches| {
-                let report = predictor.evaluate(batches.map(|batch| {
+                // The route searches the training dataset, and so has a better note than the predictor.
+                let (report, _) = predictor.evaluate_and_check(batches.map(|batch| {
                     let rows = input.decode(&batch?)?;
                     let (valid, _) = RowErrors::split(&rows);
                     predictor.check_categories(&valid, &mut values)?;

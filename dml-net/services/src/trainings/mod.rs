@@ -3,6 +3,7 @@
 mod admission;
 mod like;
 pub(super) mod long_running;
+mod moved_name;
 pub(super) mod out_of_fold;
 pub(crate) mod predictions;
 mod recipe_version;
@@ -136,7 +137,7 @@ pub(super) struct StartedTraining {
     pub(super) id: Digest,
     /// The number of durable replicas.
     replicas: u32,
-    /// The notes on the validation table and the columns' types, and the reason why the recipe is not the requested one.
+    /// The notes on the validation table, the columns' types and the name, and the reason why the recipe is not the requested one.
     notes: Vec<Note>,
     /// Not stored, because it describes the current workers.
     shard_warning: Option<Note>,
@@ -172,7 +173,9 @@ pub(super) async fn start(
     cx.idempotency.register(key, &("training", planned_id, &name))?;
     let shard_warning = shard_warning(cx, &body, &requirements).await?;
     let is_joined = request.options.budget.is_some() && is_submitted(cx, &body).await?;
-    let (id, replicas) = long_running::create(cx, body, name, &requirements).await?;
+    let earlier = moved_name::holder(cx, RecordKind::Training, &name).await;
+    let (id, replicas) = long_running::create(cx, body, name.clone(), &requirements).await?;
+    notes.extend(moved_name::note("training", &name, earlier, id));
     if !warnings.is_empty() {
         record_notes(cx, id, &warnings).await?;
     }

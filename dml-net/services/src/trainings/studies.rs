@@ -14,6 +14,7 @@ use dml_net_protocol::{
 use super::{
     admission, default_name,
     long_running::{self, LongRunning, Updates},
+    moved_name,
     recipe_version::build_with_recipe,
     shard_warning::shard_warning,
     study_status::StudySnapshot,
@@ -64,12 +65,14 @@ impl Studies<'_> {
         cx.idempotency.register(key, &("study", body.id(), &name))?;
         let requirements = admission::admit(&cx, &mut body, &request.options.requires).await?;
         let shard_warning = shard_warning(&cx, &body, &requirements).await?;
-        let (id, replicas) = long_running::create(&cx, body, name, &requirements).await?;
+        let earlier = moved_name::holder(&cx, RecordKind::Study, &name).await;
+        let (id, replicas) = long_running::create(&cx, body, name.clone(), &requirements).await?;
+        let moved = moved_name::note("study", &name, earlier, id);
         let mut view = StudySnapshot::fetch(&cx, id, 0, 0).await?.view(&cx).await?;
         if !view.state.is_final() {
             view.notes.extend(shard_warning);
         }
-        view.notes = warnings_first(notes.into_iter().chain(note).chain(view.notes));
+        view.notes = warnings_first(notes.into_iter().chain(note).chain(moved).chain(view.notes));
         Ok(Created { view, replicas })
     }
 

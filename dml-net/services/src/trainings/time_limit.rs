@@ -13,6 +13,7 @@ use dml_compute::plan::internal::{budget_notes, keeps_smaller_budget};
 use dml_core::{Digest, ErrorCode, Scope, node::Request, recipe::RecipeRules, training::State};
 use dml_net_protocol::{
     compile_once,
+    leaderboard::NAME_MOVED,
     problem::Problem,
     view::{Created, Note, TimeLimitUpdate, TrainingDetails, TrainingRequest, report},
 };
@@ -189,10 +190,16 @@ impl Ladder {
 
     /// Makes the training `id` the result so far, and gives it the request's name.
     async fn keep(&mut self, rung: &Rung, id: Digest) -> Result<(), Problem> {
-        let named = self.submit(&rung.request).await?;
+        let mut named = self.submit(&rung.request).await?;
         if named.view.id != id {
             let detail = "a table or the cluster's version changed during the training: repeat the request";
             return Err(Problem::of(ErrorCode::NoModelYet, detail));
+        }
+        // The name's earlier holder is the one before this request, not a smaller budget.
+        if let Some((smaller, _)) = &self.best {
+            named.view.notes.retain(|note| note.code != NAME_MOVED);
+            let moved = smaller.view.notes.iter().filter(|note| note.code == NAME_MOVED);
+            named.view.notes.extend(moved.filter(|note| !note.message.ends_with(&id.short())).cloned());
         }
         self.best = Some((named, rung.budget()));
         Ok(())

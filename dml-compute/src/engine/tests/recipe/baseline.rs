@@ -8,13 +8,16 @@ use crate::plan::internal::{Leaderboard, StoredReport, result_notes};
 
 #[test]
 fn the_baseline_has_intervals_only_if_the_models_do() {
-    for (rows_per_time, has_intervals) in [(1, true), (150, false)] {
+    for (version, rows_per_time, has_intervals) in
+        [(4, 1, true), (4, 150, false), (5, 1, true), (5, 150, true)]
+    {
         let cell = |row: u64, column| match column {
             0 => (row / rows_per_time).to_string(),
             _ => random_cell(row, column),
         };
         let fixture = Fixture::new(&generate_csv(600, 2, cell), Task::Regression, "y");
         let mut recipe = Recipe::current(Effort::Fast);
+        recipe.version = version;
         recipe.time = Some("x0".into());
         let assessment = Finished::run(fixture, &recipe, Validation::Holdout(0.2), &["ridge"]).assessment(0);
         assert_eq!(!assessment.report().interval.is_empty(), has_intervals);

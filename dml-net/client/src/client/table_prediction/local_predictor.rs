@@ -134,7 +134,9 @@ impl LocalPredictor {
 
     /// Evaluates the model, with its threshold, on rows that contain the target.
     pub(super) fn evaluate(&self, rows: &mut ChunkSpool) -> Result<Report, PredictError> {
-        self.predictor.evaluate(rows.chunks().map(|chunk| Ok(chunk?)))
+        // The caller has the cluster look for training rows.
+        let (report, _) = self.predictor.evaluate_and_check(rows.chunks().map(|chunk| Ok(chunk?)))?;
+        Ok(report)
     }
 
     /// Scores rows that contain the target by the values, ranges or periods of a column.

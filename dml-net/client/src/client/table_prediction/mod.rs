@@ -171,7 +171,13 @@ impl Client {
             None => None,
         };
         let has_scores = segments.is_some() || matches!(evaluation, Some(Ok(_)));
-        let training_note = if has_scores { method.find_training_rows().await } else { None };
+        let training_note = if has_scores {
+            method.find_training_rows().await
+        } else {
+            let message = "these are the model's training rows, so they are not scored; its scores on held-out rows are those of its training";
+            let is_training_table = predicted == model.dataset && model.capabilities().predicts_training_rows;
+            is_training_table.then(|| Note::info("training-rows-not-scored", message))
+        };
 
         let mut summary = PredictionSummary {
             predictor,
