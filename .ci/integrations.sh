@@ -28,7 +28,7 @@ gate_replay() { packages faketime && bash tests/replay/run.sh; }
 gate_onnx() { bash tests/onnx/run.sh; }
 gate_import() { bash tests/import/run.sh; }
 gate_clients() { bash tests/clients/run.sh; }
-gate_console() { bash tests/console/run.sh; }
+gate_console() { packages libreoffice-calc && bash tests/console/run.sh; }
 gate_openapi() { bash tests/openapi/run.sh 10; }
 gate_s3() { packages tinyproxy-bin && conda_tools seaweedfs=4.18 && bash tests/s3/run.sh; }
 gate_storage() { conda_tools seaweedfs=4.18 && bash tests/s3/storage.sh; }

@@ -90,6 +90,13 @@ class Browser:
         """Clicks the button, link or disclosure with this label."""
         self.click(f"//main//*[self::button or self::a or self::summary][normalize-space()='{label}']")
 
+    def leave(self, label: str) -> None:
+        """Presses a button, and waits until the page that it leads to has loaded."""
+        self.driver.execute_script("window.isLeft = true")
+        self.press(label)
+        has_loaded = "return !window.isLeft && document.readyState === 'complete'"
+        self.until(lambda: self.driver.execute_script(has_loaded), f"'{label}' leads nowhere")
+
     def tab(self, label):
         """Opens the tab with this label."""
         tab = f"//*[@role='tab'][.='{label}']"

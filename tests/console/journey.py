@@ -78,7 +78,7 @@ def check_tabs(browser):
 
     training = browser.driver.current_url
     browser.press("Predict…")
-    expect_panels(["Batch prediction"])
+    expect_panels(["Predict a table"])
     browser.find("[role=tab][aria-selected=true]").send_keys(Keys.ARROW_RIGHT)
     expect_panels(["Evaluation"])
     browser.driver.refresh()
@@ -237,7 +237,7 @@ def check_every_page(browser):
         queue += filter(is_page, browser.attributes("a[href]:not(svg a, [download])", "href"))
         queue += [f"{browser.url}/{link['baseVal']}" for link in browser.attributes("svg a", "href")]
     sections = "datasets files trainings studies models registry deployments tasks predictions workflows"
-    others = "train tune alerts cluster jobs jobs-id logs audit docs"
+    others = "predict train tune alerts cluster jobs jobs-id logs audit docs"
     others += " runs-id runs-id-steps-id registry-id-versions-id deployments-id-drift"
     expected = {*sections.split(), *(f"{section}-id" for section in sections.split()), *others.split()}
     assert expected <= visited.keys(), f"never reached: {expected - visited.keys()}"

@@ -21,30 +21,23 @@ ROWS = [1, 60, 120, 160, 220, 270, 290, 340, 2]
 MISLABELED = {60: "Gentoo", 220: "Adelie"}
 
 
-def leave(browser: Browser, label: str) -> None:
-    """Presses a button, and waits until the page that it leads to has loaded."""
-    browser.driver.execute_script("window.isLeft = true")
-    browser.press(label)
-    has_loaded = "return !window.isLeft && document.readyState === 'complete'"
-    browser.until(lambda: browser.driver.execute_script(has_loaded), f"'{label}' leads nowhere")
-
-
 def train(browser: Browser, pages: dict[str, str]) -> None:
     browser.open("")
     browser.check("welcome")
-    leave(browser, "Start with an example")
+    browser.leave("Start with an example")
     pages["train"] = browser.driver.current_url
-    leave(browser, "Start training")
+    browser.leave("Start training")
     pages["training"] = browser.driver.current_url
-    leave(browser, "Try the model")
+    browser.leave("Try the model")
     pages["model"] = browser.driver.current_url
 
 
 def sort_predictions(browser: Browser, pages: dict[str, str]) -> None:
-    browser.tab("Batch prediction")
-    browser.click("form[action=predictions] button")
+    browser.tab("Predict a table")
+    Select(browser.find("#predict [name=dataset]")).select_by_visible_text("penguins (344 rows)")
+    browser.click("#predict button")
     Select(browser.until(lambda: browser.find("#sort [name=sort]"))).select_by_visible_text("P(Chinstrap)")
-    leave(browser, "Sort")
+    browser.leave("Sort")
     pages["prediction"] = browser.driver.current_url
     column = browser.attributes("#results th", "textContent").index("P(Chinstrap)") + 1
     shown = [float(text) for text in browser.attributes(f"#results td:nth-child({column})", "textContent")]
@@ -60,21 +53,21 @@ def deploy(browser: Browser, pages: dict[str, str]) -> None:
     browser.press("Turn on the log…")
     browser.until(lambda: browser.find("#log").is_displayed())
     browser.type("#log [name=id_column]", "ring")
-    leave(browser, "Turn on the log")
+    browser.leave("Turn on the log")
     browser.wait_for("Logs 100% of the queries")
 
 
 def query(browser: Browser, pages: dict[str, str]) -> dict[int, str]:
     """Returns the species that the deployment predicts for each row."""
     browser.tab("Query")
-    leave(browser, "Query with a form")
+    browser.leave("Query with a form")
     pages["query"] = browser.driver.current_url
     predicted = {}
     for row in ROWS:
         browser.type("[name=row]", str(row))
-        leave(browser, "Load")
+        browser.leave("Load")
         browser.type("[name=ring]", f"R{row}")
-        leave(browser, "Predict")
+        browser.leave("Predict")
         assert browser.find("#query-id").text == f"R{row}"
         predicted[row] = browser.find(".predicted td").text
     browser.check("answer")
@@ -92,7 +85,7 @@ def add_outcomes(
     browser.until(lambda: browser.find("#outcomes").is_displayed())
     browser.type("#outcomes [name=column]", "seen")
     browser.find("#outcomes [name=file]").send_keys(str(file))
-    leave(browser, "Add outcomes")
+    browser.leave("Add outcomes")
     browser.wait_for(f"Added {len(outcomes)} outcomes")
     browser.wait_for("skipped 1 row without an ID or a value")
     browser.check("outcomes")
@@ -121,15 +114,15 @@ def apply_threshold(browser: Browser, pages: dict[str, str]) -> None:
     browser.open("datasets/penguins")
     browser.click("//tr[td[1]='sex']//a")
     browser.click("[name=effort][value=fast]")
-    leave(browser, "Start training")
-    leave(browser, "Try the model")
+    browser.leave("Start training")
+    browser.leave("Try the model")
     pages["binary-model"] = browser.driver.current_url
     browser.tab("Threshold")
     browser.find("#cut").send_keys(Keys.ARROW_LEFT * 20)
     chosen = float(browser.find("#threshold [data-cell='9']").text)
     assert chosen < 0.4
-    leave(browser, "Train with this threshold")
-    leave(browser, "Try the model")
+    browser.leave("Train with this threshold")
+    browser.leave("Try the model")
     applied = re.search(r"probability is at least (0\.[0-9]+)", browser.find("#tab-try").text)
     assert applied and abs(float(applied[1]) - chosen) < 1e-3, applied
 

@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # Tests the console in Chromium: `bash tests/console/run.sh [DIRECTORY]`, which keeps the screenshots. Needs python3 with
-# venv, and chromium with chromedriver (Debian: chromium-driver).
+# venv, chromium with chromedriver, and LibreOffice (Debian: chromium-driver and libreoffice-calc).
 set -euo pipefail
 . "$(dirname "$0")/../prepare.sh"
 export SE_OFFLINE=true
 screenshots=${1:-$work}
 table=$root/data/penguins.csv
-read -r api db1 db2 desktop phone live < <("$python" -c '
+read -r api db1 db2 desktop phone live analyst < <("$python" -c '
 import socket
-sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(6)]
+sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(7)]
 print(*("%s:%d" % free.getsockname() for free in sockets))')
 
 # The journeys run during the walk, each on a cluster of its own.
@@ -22,6 +22,10 @@ done
 mkdir "$work/live"
 work=$work/live cluster "http://$live"
 "$python" "$root/tests/console/live_accuracy.py" "http://$live" "$table" "$screenshots" &
+journeys+=($!)
+mkdir "$work/analyst"
+work=$work/analyst cluster "http://$analyst"
+"$python" "$root/tests/console/analyst.py" "http://$analyst" "$screenshots" &
 journeys+=($!)
 
 "$programs/db" --log warn --listen "$db1" --data "$work/db1" &

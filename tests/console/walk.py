@@ -135,8 +135,9 @@ click(By.XPATH, "//form[@id='try']//button")
 until(lambda: page.find_element(By.CSS_SELECTOR, ".answer td").text == "Adelie")
 seen("tried")
 
-tab("Batch prediction")
-click(By.XPATH, "//form[@action='predictions']//button")
+tab("Predict a table")
+click(By.XPATH, "//form[@id='predict']//option[starts-with(., 'penguins')]")
+click(By.CSS_SELECTOR, "#predict button")
 until(lambda: "succeeded" in text() and "Adelie" in page.find_element(By.ID, "results").text)
 seen("prediction")
 
@@ -186,6 +187,7 @@ seen("drift")
 
 page.get(deployment)
 tab("Tasks")
+click(By.XPATH, "//summary[starts-with(., 'Submit stored files')]")
 click(By.XPATH, "//form[@id='submit']//option[.='penguins']")
 click(By.CSS_SELECTOR, "#submit button")
 until(lambda: "344 of 344\nqueries done" in text() and "Adelie" in page.find_element(By.ID, "results").text)
@@ -333,7 +335,7 @@ tab_to("Start training")
 until(lambda: "/trainings/" in page.current_url)
 print("a table dropped, and a training by the keyboard alone: well")
 
-sections = "datasets trainings studies models registry deployments tasks workflows predictions files alerts jobs logs"
+sections = "datasets trainings studies models registry deployments tasks workflows predict predictions files alerts jobs logs"
 for name in ["", *sections.split()]:
     page.get(f"{url}/{name}")
     seen(name or "overview")

@@ -61,14 +61,15 @@ async fn each_page_has_its_verdict_and_next_action_above_its_tabs() {
     assert_layout(&training, &[verdict, &actions[0], &actions[1]], &["Leaderboard", "Best model"]);
 
     let page = browser.get(&link(&training, "models/")).await;
-    let tabs = ["Try it", "Batch prediction", "Evaluation", "Features", "Details"];
+    let tabs = ["Try it", "Predict a table", "Evaluation", "Features", "Details"];
     assert_layout(&page, &[verdict, "id=\"deploy\""], &tabs);
     assert_shows(&page, &["id=\"tab-batch\""]);
 
     let file = "--x\r\ncontent-disposition: form-data; name=\"file\"; filename=\"march.csv\"\r\n\r\n";
     let form = [file.as_bytes(), &penguins(), b"\r\n--x--\r\n"].concat();
-    let created =
-        browser.send("POST", &action(&page, "/inputs"), "multipart/form-data; boundary=x", form).await;
+    let created = browser
+        .send("POST", &format!("/models/{model}/inputs"), "multipart/form-data; boundary=x", form)
+        .await;
     let prediction = browser.wait_for(&created.location, "are ready").await;
     let texts = ["<h1>march-species</h1>", "The results for 344 rows are ready.", "Deploy the model…"];
     assert_layout(&prediction, &texts, &["Results", "Details"]);

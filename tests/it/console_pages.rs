@@ -117,7 +117,7 @@ async fn predictions_are_a_paged_table_with_names_and_ids() {
     );
     assert_shows(&page, &["<td>C007</td><td>&lt;b&gt;Ann 7</td><td>leaves</td>", "Rows 1–50 of 120"]);
     assert_hides(&page, &["<pre", "C050"]);
-    let download = browser.get(&link(&page, "v1/predictions/")).await.text;
+    let download = browser.get(&link(&page, &format!("v1{path}/results"))).await.text;
     assert!(download.starts_with("CustomerId,prediction,") && download.lines().count() == 121, "{download}");
     assert_shows(&browser.get("/predictions").await, &[&model_link, ">customers</a>"]);
 

@@ -18,6 +18,7 @@ mod console_layout;
 mod console_lists;
 mod console_names;
 mod console_pages;
+mod console_predict;
 mod console_verdicts;
 mod console_workflows;
 mod corpus;

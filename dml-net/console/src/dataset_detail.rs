@@ -82,6 +82,7 @@ pub(super) async fn page(
         (verdict::render(&describe(&dataset)))
         div.actions {
             @if !targets.is_empty() { (target_form(&id, &targets)) }
+            @if format::fits_workbook(&dataset) { (format::workbook_link(&format!("v1/{path}/content"), &name)) }
             (format::csv_links(&format!("v1/{path}/content"), &name))
             (layout::confirm_button(&format!("{path}/delete"), "Delete", "Delete this dataset and all its names from every node? Models trained on it are kept."))
         }

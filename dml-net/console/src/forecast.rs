@@ -8,7 +8,7 @@ use dml_net_protocol::{
 };
 use maud::{Markup, html};
 
-use crate::{layout, upload};
+use crate::{format, layout, upload};
 
 /// Renders the series that `search` finds. It is empty for any other model than a forecaster.
 pub(super) async fn section(
@@ -41,7 +41,10 @@ pub(super) async fn section(
             Err(problem) => { (layout::alert(problem)) },
         }
         @if summary.known.is_empty() {
-            div.actions { a.button.secondary href={ "v1/" (path) "/forecast" } download="forecast.csv" { "Download all forecasts" } }
+            div.actions {
+                a.button.secondary href={ "v1/" (path) "/forecast" } download="forecast.csv" { "Download all forecasts" }
+                (format::workbook_link(&format!("v1/{path}/forecast"), "forecast"))
+            }
         }
         @for (label, fact) in forecast_facts(&model.target, summary) { p.muted { strong { (label) ": " } (fact) } }
         (upload::notes("Diagnostics", &summary.notes))

@@ -1,6 +1,8 @@
 //! HTML formatting helpers and inline charts, in addition to [`dml_net_protocol::format`].
 
+use dml_compute::table::OutputFormat;
 use dml_core::{Digest, training::State};
+use dml_net_protocol::view::DatasetView;
 use maud::{Markup, html};
 
 pub(super) use dml_net_protocol::format::{
@@ -63,6 +65,16 @@ pub(super) fn bars(heights: &[f64], label: &str) -> Markup {
 pub(super) fn bar(fraction: f64) -> Markup {
     let bar_width = format!("{:.1}", fraction.clamp(0.0, 1.0) * 200.0);
     html! { svg.bars viewBox="0 0 200 12" width="200" height="12" aria-hidden="true" { rect width=(bar_width) height="12" {} } }
+}
+
+/// Returns `true` if a table is within Excel's limits.
+pub(super) fn fits_workbook(dataset: &DatasetView) -> bool {
+    OutputFormat::Xlsx.check_size(dataset.rows, dataset.columns.len()).is_ok()
+}
+
+/// Renders the link that downloads a table as a workbook.
+pub(super) fn workbook_link(path: &str, name: &str) -> Markup {
+    html! { a.button.secondary href={ (path) "?format=xlsx" } download={ (name) ".xlsx" } { "Download workbook" } }
 }
 
 /// Renders the links that download a table as CSV. The first is safe to open in a spreadsheet.

@@ -38,6 +38,7 @@ mod names;
 mod navigation;
 mod overview;
 mod pager;
+mod predict;
 mod prediction_order;
 mod prediction_results;
 mod predictions;
@@ -118,7 +119,6 @@ fn pages() -> Router {
         .route("/models", get(models::list))
         .route("/models/{id}/compare", get(model_comparison::page))
         .route("/models/{id}/dependence", get(dependence::page))
-        .route("/models/{id}/inputs", post(predictions::create_from_file))
         .route("/models/{id}/plot.svg", get(models::plot))
         .route("/models/{id}/threshold", post(threshold::submit))
         .route("/predictions", get(predictions::list).merge(post(predictions::create)))
@@ -127,6 +127,7 @@ fn pages() -> Router {
         .route("/bulk/{collection}", post(bulk::submit))
         .route("/annotations/{collection}/{id}", post(annotations::submit))
         .route("/sharing/{collection}/{id}/readers", post(sharing::submit))
+        .merge(predict::router())
         .merge(files::router())
         .merge(registry::router())
         .merge(deployments::router())

@@ -29,7 +29,9 @@ use crate::{
     layout::{Layout, PageResult},
     leak,
     list::{List, ListQuery, Row},
-    names, registration, tabs, threshold, trainings,
+    names,
+    predict::{self, Predictor},
+    registration, tabs, threshold, trainings,
     try_it::{TryIt, Values},
     verdict,
 };
@@ -196,7 +198,7 @@ async fn render(
         (tabs::render([
             ("forecast", "Forecast", forecast_tab),
             ("try", "Try it", try_tab),
-            ("batch", "Batch prediction", batch_form(&model, &reference, &datasets)),
+            ("batch", "Predict a table", batch_form(&model, &reference, &datasets)),
             ("evaluation", "Evaluation", evaluation_tab),
             ("threshold", "Threshold", threshold::section(&model, &reference, query.cut)),
             ("features", "Features", features_tab),
@@ -264,21 +266,8 @@ fn batch_form(model: &ModelView, reference: &str, datasets: &[DatasetView]) -> M
         return html! {};
     }
     html! {
-        h2 { "Batch prediction" }
-        @if !datasets.is_empty() {
-            form.inline method="post" action="predictions" {
-                input type="hidden" name="model" value=(reference);
-                label { "Dataset " select name="dataset" {
-                    @for dataset in datasets { option value=(dataset.id) { (format::name(dataset.name.as_deref(), &dataset.id)) } }
-                } }
-                @if model.task == Task::Regression { (crate::predictions::interval_field()) }
-                button { "Predict" }
-            }
-        }
-        form.inline method="post" action={ "models/" (escape(reference)) "/inputs" } enctype="multipart/form-data" {
-            label { "File " input type="file" name="file" required; }
-            button.secondary { "Upload and predict" }
-        }
+        h2 { "Predict a table" }
+        (predict::form_for(&Predictor::Model(reference.into()), datasets, model.task == Task::Regression))
         p.muted { "A file is read with the formats of the training file. An invalid row gets an error instead of a prediction." }
     }
 }

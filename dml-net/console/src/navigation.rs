@@ -13,7 +13,7 @@ const GROUPS: [(&str, &[(&str, &str)]); 5] = [
         "Training",
         &[("trainings", "Trainings"), ("studies", "Studies"), ("models", "Models"), ("registry", "Registry")],
     ),
-    ("Serving", &[("predictions", "Predictions"), ("deployments", "Deployments"), ("tasks", "Tasks")]),
+    ("Serving", &[("predict", "Predict"), ("deployments", "Deployments")]),
     ("Automation", &[("workflows", "Workflows")]),
 ];
 
@@ -35,8 +35,12 @@ pub(super) fn section_of(path: &str) -> &str {
         "train" | "compare" => "trainings",
         "tune" => "studies",
         "example" => "datasets",
+        "predictions" | "tasks" => "predict",
         "runs" => "workflows",
-        "bulk" | "annotations" => segments.next().unwrap_or_default(),
+        "bulk" | "annotations" => match segments.next().unwrap_or_default() {
+            "predictions" | "tasks" => "predict",
+            collection => collection,
+        },
         section => section,
     }
 }

@@ -1,21 +1,18 @@
 //! Batch prediction pages: the list, and the details with the results.
 
-use std::sync::mpsc;
+use std::time::Duration;
 
 use axum::{
     Form,
-    extract::{Extension, Path, Request},
-    http::header,
+    extract::{Extension, Path},
 };
 use dml_core::{ErrorCode, IntervalCoverage, RecordKind, training::State};
 use dml_net_client::Client;
 use dml_net_protocol::{
-    literal,
     problem::Problem,
     routes::escape,
-    view::{Collection, MaxFailed, PredictionDetails, PredictionRequest, UploadOptions},
+    view::{Collection, DatasetView, MaxFailed, PredictionDetails, PredictionRequest},
 };
-use futures_util::TryStreamExt;
 use maud::{Markup, html};
 use serde::Deserialize;
 
@@ -25,14 +22,8 @@ use crate::{
     list::{List, ListQuery, Row},
     names,
     prediction_results::{self, InputColumns},
-    tabs, verdict,
+    tabs, tasks, verdict,
 };
-
-/// Number of leading bytes of a form in which the name of its file is sought.
-const FORM_HEAD_BYTES: usize = 4096;
-
-/// Maximum number of characters that a file and a target each contribute to a name, which is limited to 200 bytes.
-const NAME_PART_CHARS: usize = 24;
 
 pub(super) async fn list(
     Extension(client): Extension<Client>,
@@ -41,11 +32,11 @@ pub(super) async fn list(
 ) -> PageResult {
     let list =
         List::records(&client, &query, Collection::Predictions, row).await.map_err(layout.error_page())?;
-    let hint = html! { "Open a " a href="models" { "model" } " to run a batch prediction." };
+    let hint = html! { a href="predict" { "Predict" } " a file or a dataset." };
     Ok(layout.page("Predictions", html! { h1 { "Predictions" } (list.render(hint)) }))
 }
 
-fn row(prediction: &PredictionDetails) -> Row {
+pub(super) fn row(prediction: &PredictionDetails) -> Row {
     let name = format::name(prediction.name.as_deref(), &prediction.id);
     let model = format::name(prediction.inputs.model_name.as_deref(), &prediction.model);
     let dataset = format::name(prediction.inputs.dataset_name.as_deref(), &prediction.dataset);
@@ -101,62 +92,9 @@ pub(super) async fn create(
     request.name = form.name;
     request.interval =
         parse_interval(&form.interval).map_err(|problem| layout.error_page()(problem.into()))?;
-    start(&client, &layout, request).await
-}
-
-/// Predicts the file in a form, which the API reads by the model's signature.
-pub(super) async fn create_from_file(
-    Extension(client): Extension<Client>,
-    layout: Layout,
-    Path(model): Path<String>,
-    request: Request,
-) -> PageResult {
-    let (head, form) = request.into_parts();
-    let content_type = head.headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
-    let options = literal!(UploadOptions {
-        model: Some(model.clone()),
-        max_failed: Some(MaxFailed::ANY),
-        ..UploadOptions::default()
-    });
-    // The form is streamed to the API, so its start is copied on the way.
-    let (copy, form_head) = mpsc::channel();
-    let mut wanted = FORM_HEAD_BYTES;
-    let chunks = form.into_data_stream().map_err(std::io::Error::other).inspect_ok(move |chunk| {
-        let start = &chunk[..chunk.len().min(wanted)];
-        wanted -= start.len();
-        if !start.is_empty() {
-            copy.send(start.to_vec()).ok();
-        }
-    });
-    let uploaded =
-        client.create_dataset(&options, content_type.unwrap_or("application/octet-stream"), chunks).await;
-    let dataset = uploaded.map_err(layout.error_page())?;
-    let form_head = Vec::from_iter(form_head.try_iter().flatten());
-    let details = client.get_model(&model).await.ok();
-    let mut request = PredictionRequest::new(model, dataset.id.to_string());
-    // The dataset has no name, because it must not replace a table that is named after the same file.
-    request.name = details.and_then(|details| name_after_file(&form_head, &details.target));
-    start(&client, &layout, request).await
-}
-
-/// Returns `FILE-TARGET` for the file in a multipart form (RFC 7578, section 4.2).
-fn name_after_file(form_head: &[u8], target: &str) -> Option<String> {
-    let form_head = String::from_utf8_lossy(form_head);
-    let (_, rest) = form_head.split_once("filename=\"")?;
-    let (path, _) = rest.split_once('"')?;
-    let file = path.rsplit(['/', '\\']).next()?;
-    let sanitize = |text: &str| {
-        let allowed = text.chars().filter(|c| c.is_alphanumeric() || "-_".contains(*c));
-        String::from_iter(allowed.take(NAME_PART_CHARS))
-    };
-    let stem = sanitize(file.split('.').next()?);
-    (!stem.is_empty()).then(|| format!("{stem}-{}", sanitize(target)))
-}
-
-async fn start(client: &Client, layout: &Layout, mut request: PredictionRequest) -> PageResult {
     request.max_failed = Some(MaxFailed::ANY);
     let prediction = client.create_prediction(&request).await.map_err(layout.error_page())?;
-    Ok(redirect(layout, &format!("predictions/{}", prediction.id)))
+    Ok(redirect(&layout, &format!("predictions/{}", prediction.id)))
 }
 
 pub(super) async fn page(
@@ -184,7 +122,10 @@ pub(super) async fn page(
         true => client.prediction_notes(&id).await.unwrap_or_default(),
         false => Vec::new(),
     };
-    let download = format!("v1/predictions/{id}/results");
+    let task = match query.get("task") {
+        Some(task) => client.task(task, Duration::ZERO).await.ok(),
+        None => None,
+    };
     let is_live = !prediction.state.is_final();
     let summary = match prediction.state {
         State::Succeeded => {
@@ -217,10 +158,7 @@ pub(super) async fn page(
             div.actions {
                 // A download before the end would silently lack rows.
                 @if prediction.state == State::Succeeded {
-                    @if let Some(key) = inputs.as_ref().and_then(|inputs| inputs.key) {
-                        a.button href={ (download) "?escape=formulas&keep=" (escape(key)) } download={ (name) ".csv" } { "Download CSV with " (key) }
-                    }
-                    (format::csv_links(&download, &name))
+                    @if let Some(dataset) = &dataset { (explained_link(&id, &name, dataset)) }
                     @if let Some(model) = prediction.inputs.model_id.map(|id| id.to_string()).or(prediction.inputs.model_name.clone()) {
                         a.button.secondary href={ "models/" (escape(&model)) "#deploy" } { "Deploy the model…" }
                     }
@@ -228,10 +166,40 @@ pub(super) async fn page(
                 (layout::confirm_button(&format!("predictions/{id}/delete"), "Delete", "Delete this prediction and all its names from every node?"))
             }
             (verdict::warnings(&notes))
+            @if prediction.state == State::Succeeded { (csv_downloads(&id, &name, inputs.as_ref().and_then(|inputs| inputs.key))) }
         }
+        @if let Some(task) = &task { (tasks::companion(task)) }
         (tabs::render([("results", "Results", results_tab), ("details", "Details", details_tab)]))
     };
     Ok(layout.page(&name, main))
+}
+
+/// Renders the button for the user's rows with their predictions and reasons. Beyond Excel's limits, the file is CSV.
+fn explained_link(id: &str, name: &str, dataset: &DatasetView) -> Markup {
+    let path = format!("v1/predictions/{id}/explained");
+    html! {
+        @if format::fits_workbook(dataset) {
+            a.button href={ (path) "?format=xlsx" } download={ (name) ".xlsx" } { "Download workbook" }
+        } @else {
+            a.button href={ (path) "?format=csv&escape=formulas" } download={ (name) ".csv" } { "Download CSV with your columns" }
+        }
+    }
+}
+
+/// Renders the links to the predictions alone, or with the column `key`.
+fn csv_downloads(id: &str, name: &str, key: Option<&str>) -> Markup {
+    let path = format!("v1/predictions/{id}/results");
+    html! {
+        details {
+            summary { "Other downloads" }
+            div.actions {
+                @if let Some(key) = key {
+                    a.button.secondary href={ (path) "?escape=formulas&keep=" (escape(key)) } download={ (name) ".csv" } { "Download CSV with " (key) }
+                }
+                (format::csv_links(&path, name))
+            }
+        }
+    }
 }
 
 pub(super) async fn delete(
@@ -241,18 +209,4 @@ pub(super) async fn delete(
 ) -> PageResult {
     client.delete(RecordKind::Prediction, &id).await.map_err(layout.error_page())?;
     Ok(redirect(&layout, "predictions"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_prediction_is_named_after_its_file() {
-        let name =
-            |file: &str| name_after_file(format!("name=\"file\"; filename=\"{file}\"\r\n").as_bytes(), "y?");
-        assert_eq!(name("C:\\in\\new <1>.csv.gz").as_deref(), Some("new1-y"));
-        assert_eq!([name(""), name(".csv")], [None, None]);
-        assert!(name(&"𠀀".repeat(99)).is_some_and(|name| name.len() <= 100));
-    }
 }

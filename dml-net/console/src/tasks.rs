@@ -28,7 +28,7 @@ use crate::{
     upload,
 };
 
-const FORMATS: [&str; 6] = ["csv", "tsv", "json", "ndjson", "parquet", "feather"];
+const FORMATS: [&str; 7] = ["csv", "xlsx", "tsv", "json", "ndjson", "parquet", "feather"];
 
 /// The extensions of the outputs that can be previewed line by line.
 const TEXT_EXTENSIONS: [&str; 3] = [".csv", ".tsv", ".ndjson"];
@@ -41,7 +41,7 @@ pub(super) fn router() -> Router {
         .route("/tasks/{id}/remove", post(remove))
 }
 
-fn task_path(id: &str) -> String {
+pub(super) fn task_path(id: &str) -> String {
     format!("tasks/{}", escape(id))
 }
 
@@ -49,7 +49,7 @@ async fn list(Extension(client): Extension<Client>, layout: Layout, query: ListQ
     let list = List::records(&client, &query, Collection::Tasks, row).await.map_err(layout.error_page())?;
     let main = html! {
         h1 { "Tasks" @if let Some(name) = query.get("deployment") { " of " a href=(deployment_path(name)) { (name) } } }
-        (list.render(html! { "Open a " a href="deployments" { "deployment" } " to submit a batch of queries." }))
+        (list.render(html! { a href="predict" { "Predict" } " a file or a dataset with a deployment." }))
     };
     Ok(layout.page("Tasks", main))
 }
@@ -77,6 +77,17 @@ fn status(task: &TaskView) -> Markup {
     html! {
         (format::badge(task.state.name(), class))
         @if !task.state.is_final() { " " (format::progress(task.queries_done as f64 / task.queries.max(1) as f64)) }
+    }
+}
+
+/// Renders the state of the task that was submitted with a batch prediction.
+pub(super) fn companion(task: &TaskView) -> Markup {
+    html! {
+        div #task data-live[!task.state.is_final()] {
+            p { "The deployment " a href=(deployment_path(&task.deployment)) { (task.deployment) } " monitors these rows as a "
+                a href=(task_path(&task.id)) { "task" } ": " (status(task)) }
+            @if let Some(error) = &task.error { p.bad { (error) } }
+        }
     }
 }
 

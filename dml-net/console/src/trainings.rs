@@ -148,6 +148,7 @@ fn render(
             (leaderboard::periods(training))
             @if let Some(routing) = routing { (progress_section(training, routing)) }
             (verdict::other_notes("Diagnostics", &notes))
+            (out_of_fold_links(training))
         }
     };
     let best_tab = html! {
@@ -220,14 +221,23 @@ fn next_actions(training: &TrainingDetails) -> Markup {
                 a.button href={ "models/" (model) "#deploy" } { "Deploy…" }
             }
         }
-        @if training.state == State::Succeeded && training.validation != NewValidation::Folds(0) && training.model_kind().capabilities().out_of_fold.is_ok() {
-            a.button.secondary href={ "v1/trainings/" (training.id) "/predictions?escape=formulas" } download="out-of-fold.csv"
-                title="In the order of the dataset. The reported score can differ if it is corrected for model selection, or uses a sample." {
-                "Out-of-fold predictions"
-            }
-        }
         @if !training.state.is_final() {
             form method="post" action={ "trainings/" (training.id) "/cancel" } { button.secondary { "Cancel training" } }
+        }
+    }
+}
+
+fn out_of_fold_links(training: &TrainingDetails) -> Markup {
+    let path = format!("v1/trainings/{}/predictions", training.id);
+    let is_validated = training.state == State::Succeeded && training.validation != NewValidation::Folds(0);
+    html! {
+        @if is_validated && training.model_kind().capabilities().out_of_fold.is_ok() {
+            h2 { "Out-of-fold predictions" }
+            p.muted { "In the order of the dataset. The reported score can differ if it is corrected for model selection, or uses a sample." }
+            div.actions {
+                a.button.secondary href={ (path) "?escape=formulas" } download="out-of-fold.csv" { "Download CSV" }
+                a.button.secondary href={ (path) "?format=xlsx&keep=*" } download="out-of-fold.xlsx" { "Download workbook" }
+            }
         }
     }
 }

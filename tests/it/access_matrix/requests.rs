@@ -96,6 +96,9 @@ POST /login/owner owner=<owners>
 POST /models/{id} x=1
 POST /models/{id}/inputs FILE
 POST /models/{id}/threshold name=again
+POST /predict --b|content-disposition: form-data; name="predictor"||model:<models>|FILE
+POST /predict --b|content-disposition: form-data; name="predictor"||deployment:<deployments>|FILE
+POST /predict --b|content-disposition: form-data; name="predictor"||model:<models>|--b|content-disposition: form-data; name="dataset"||<datasets>|--b--|
 POST /predictions model=<models>&dataset=<datasets>
 POST /registry model=<models>&name=<registry>
 POST /registry/{name} description=changed

@@ -27,6 +27,7 @@ use crate::{
     list::List,
     live::Throttle,
     names::{self, deployment_path, model_link},
+    predict::{self, Predictor},
     tabs, tasks,
 };
 
@@ -125,6 +126,8 @@ pub(super) async fn page(
         (forms::rollout(&deployment, &suggestions))
     };
     let tasks_tab = html! {
+        h2 { "Predict a table" }
+        (predict::form_for(&Predictor::Deployment(name.clone()), &datasets, true))
         h2 { "Tasks" }
         div #tasks data-live {
             @match &recent {
@@ -136,7 +139,7 @@ pub(super) async fn page(
                 Err(error) => p.bad { (error) },
             }
         }
-        (tasks::form(name, &datasets))
+        details { summary { "Submit stored files, or choose the output" } (tasks::form(name, &datasets)) }
     };
     let (verdict, alerts) = alerts;
     let main = html! {
@@ -169,6 +172,7 @@ fn next_actions(deployment: &DeploymentView) -> Markup {
     html! {
         @if is_logged { a.button href={ (path) "#outcomes" } { "Add outcomes…" } }
         @else { a.button href={ (path) "#log" } { "Turn on the log…" } }
+        a.button.secondary href={ (path) "#tab-tasks" } { "Predict…" }
         a.button.secondary href={ (path) "#tab-query" } { "Send queries…" }
     }
 }

@@ -28,7 +28,7 @@ use crate::{
 const RESPONSE_NOTES: [&str; 2] = ["trial-ended", "shadow-kept"];
 
 /// Returns the aliases and the newest version of each registered model, for completion in a form.
-pub(super) async fn model_suggestions(client: &Client) -> Vec<String> {
+pub(crate) async fn model_suggestions(client: &Client) -> Vec<String> {
     let query = literal!(NameQuery { stale: true, limit: Some(100), ..NameQuery::default() });
     let mut suggestions = Vec::new();
     for model in client.registered_models(&query).await.map(|page| page.items).unwrap_or_default() {

@@ -100,6 +100,7 @@ fn log(name: &str, settings: &LogSettingsView) -> Markup {
             @else { "Logging is off. " }
             "Outcomes are joined by " code { (settings.id_column.as_deref().unwrap_or("prediction_id")) } ". "
             a href={ "v1/deployments/" (escape(name)) "/log?format=parquet" } download={ (name) "-log.parquet" } { "Download the log" }
+            " as Parquet, or as a " a href={ "v1/deployments/" (escape(name)) "/log?format=xlsx" } download={ (name) "-log.xlsx" } { "workbook" } "."
         }
     }
 }
