@@ -21,6 +21,7 @@ mod training_rows;
 mod usage;
 mod validation;
 mod verbs;
+mod workbooks;
 mod workflows;
 
 use std::{

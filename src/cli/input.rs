@@ -329,7 +329,7 @@ pub(crate) fn table_files(directory: &Path) -> Vec<String> {
     let is_table = |name: &String| {
         // Most `.json` files are not tables.
         format_of(Path::new(name)).is_some_and(|format| format != OutputFormat::Json)
-            || [".xlsx", ".xls", ".ods"].iter().any(|extension| name.ends_with(extension))
+            || [".xls", ".ods"].iter().any(|extension| name.ends_with(extension))
     };
     let files = std::fs::read_dir(directory).into_iter().flatten().flatten();
     let names = files.filter_map(|file| file.file_name().into_string().ok());

@@ -6,7 +6,7 @@ use dml_compute::{
     Registry,
     import::Content,
     model::comparison::unknown_training_data,
-    table::{ChunkSink, ChunkSpool, TableError, TimeSpellings, is_identifier_name},
+    table::{ALL_COLUMNS, ChunkSink, ChunkSpool, TableError, TimeSpellings, is_identifier_name},
 };
 use dml_net::{Problem, sql::FeatureSetVersion};
 use serde_json::json;
@@ -38,7 +38,7 @@ pub(crate) async fn run(
         .map_err(|error| argument_order::explain_unreadable_model(options, error))?;
     let model_notes = std::mem::take(&mut imported.notes);
     console.notes(&model_notes);
-    let predictor = if let Content::Onnx(file) = imported.content {
+    let mut predictor = if let Content::Onnx(file) = imported.content {
         local_prediction::load_onnx(console, file.into(), options.predict_options())?
     } else {
         local_prediction::load(
@@ -47,6 +47,9 @@ pub(crate) async fn run(
             options.predict_options(),
         )?
     };
+    if options.has_reasons() {
+        predictor.add_reasons()?;
+    }
     let model = predictor.model();
     refuse_inside(&options.table, options.output.file())?;
     let file = options.output.file().map(TableFile::create).transpose()?;
@@ -54,7 +57,10 @@ pub(crate) async fn run(
     // A feature set is stored in the cluster, so here the rows must show that it has been applied.
     let feature_set = FeatureSetVersion::of_model(model);
     let marker = feature_set.as_ref().map(FeatureSetVersion::marker);
-    let read_options = options.read.options(&[&options.output.keep[..], marker.as_slice()].concat())?;
+    let download = options.download_options();
+    let keeps_all = download.keep == [ALL_COLUMNS];
+    let named = if keeps_all { &[] } else { &download.keep[..] };
+    let read_options = options.read.options(&[named, marker.as_slice()].concat())?;
     let (input, size) =
         input::open(console, &options.table, &read_options).map_err(|error| match error.is_not_found() {
             true => error.hint(
@@ -65,7 +71,7 @@ pub(crate) async fn run(
     quick_build::note_large_table(console, size.unwrap_or(0));
     let mut reader = predictor.decoder(read_options).reader().assuming_json(input::is_json(&options.table));
     // The column of the segments need not be a feature.
-    if options.by.is_none() {
+    if options.by.is_none() && !keeps_all {
         reader = reader.skipping_unused_columns();
     }
     let mut chunks = ChunkSpool::default();
@@ -97,8 +103,10 @@ pub(crate) async fn run(
         }
     };
 
+    file.iter().try_for_each(|file| file.check_rows(rows))?;
     let failed = predictor.count_failures(&mut chunks)?;
     notes.extend(predictor.check(&mut chunks)?);
+    notes.extend_from_slice(predictor.column_notes());
     console.notes(&notes);
     notes.extend(model_notes);
 
@@ -125,7 +133,6 @@ pub(crate) async fn run(
     // The target column is optional. If present, it is used for evaluation.
     let mut report = None;
     deliver(console, file, &metadata, async |out| {
-        let download = options.output.options();
         report = out
             .fill(console, async |sink| predictor.write(chunks, &spellings, &download, true, sink).await)
             .await?;
@@ -149,6 +156,6 @@ pub(crate) async fn run(
     }
     // The reader skips the columns that the model does not use.
     let mut unused = model.pipeline.ignored().map(|(name, _)| name);
-    suggest_keep(console, &options.output, unused.find(|name| is_identifier_name(name)), false);
+    suggest_keep(console, &download.keep, unused.find(|name| is_identifier_name(name)), false);
     Ok(())
 }

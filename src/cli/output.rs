@@ -1,18 +1,29 @@
 //! Files of predicted rows, in the format that their names indicate.
 
 use std::{
-    io::{self, Write},
+    io::{self, Read, Write},
     path::Path,
 };
 
-use dml_compute::table::OutputFormat;
+use dml_compute::table::{ChunkSpool, Note, OutputFormat, ReadOptions, TableError, TableReader, TableWriter};
+use dml_net::Problem;
 use flate2::{Compression, write::GzEncoder};
 
 use crate::cli::{atomic_file::AtomicFile, error::CliError};
 
 /// Extensions of formats that cannot be written. Any other unknown extension gets CSV.
-const UNWRITABLE: [&str; 13] =
-    ["xlsx", "xlsm", "xls", "ods", "zip", "zst", "zstd", "bz2", "xz", "tar", "orc", "avro", "pkl"];
+const UNWRITABLE: [&str; 12] =
+    ["xlsm", "xls", "ods", "zip", "zst", "zstd", "bz2", "xz", "tar", "orc", "avro", "pkl"];
+
+/// Returns the extension that names a file's format, and `true` if `.gz` follows it.
+fn extension(path: &Path) -> (String, bool) {
+    let last = |path: &Path| path.extension().unwrap_or_default().to_string_lossy().to_ascii_lowercase();
+    if last(path) == "gz" { (last(&path.with_extension("")), true) } else { (last(path), false) }
+}
+
+pub(crate) fn is_workbook(path: &Path) -> bool {
+    OutputFormat::from_extension(&extension(path).0) == Some(OutputFormat::Xlsx)
+}
 
 /// An output file that appears only once it is complete.
 pub(crate) struct TableFile {
@@ -27,13 +38,11 @@ enum Sink {
 
 impl TableFile {
     pub(crate) fn create(path: &Path) -> Result<Self, CliError> {
-        let extension =
-            |path: &Path| path.extension().unwrap_or_default().to_string_lossy().to_ascii_lowercase();
-        let is_gzip = extension(path) == "gz";
-        let extension = if is_gzip { extension(&path.with_extension("")) } else { extension(path) };
+        let (extension, is_gzip) = extension(path);
         if UNWRITABLE.contains(&extension.as_str()) {
-            return Err(CliError::usage(format!("cannot write .{extension} files"))
-                .hint("use .csv, .tsv, .json, .ndjson, .parquet or .arrow, optionally followed by .gz"));
+            return Err(CliError::usage(format!("cannot write .{extension} files")).hint(
+                "use .csv, .tsv, .xlsx, .json, .ndjson, .parquet or .arrow, optionally followed by .gz",
+            ));
         }
         let file = AtomicFile::create(path)?;
         Ok(Self {
@@ -44,6 +53,30 @@ impl TableFile {
                 Sink::Plain(file)
             },
         })
+    }
+
+    /// Fails if the format cannot hold this many rows.
+    pub(crate) fn check_rows(&self, rows: u64) -> Result<(), CliError> {
+        Ok(self.format.check_size(rows, 0).map_err(Problem::from)?)
+    }
+
+    /// Writes a table that DML has written in another format. Returns the warnings from reading it.
+    pub(crate) fn convert(&mut self, table: impl Read) -> Result<Vec<Note>, CliError> {
+        let failed = |error: TableError| CliError::from(Problem::from(error));
+        // Without these options, the reader could take the first rows for a title, or a failed last row for a footer.
+        let options = ReadOptions::from_pairs([("header", "true"), ("skip_rows", "0"), ("skip_footer", "0")]);
+        let mut rows = ChunkSpool::default();
+        let mut summary =
+            TableReader::new(options.map_err(failed)?).read(table, &mut rows).map_err(failed)?;
+        let mut writer = TableWriter::new(self.format);
+        for chunk in rows.chunks() {
+            self.write_all(&writer.write(&chunk.map_err(failed)?).map_err(failed)?)?;
+        }
+        for part in writer.finish_in_parts() {
+            self.write_all(&part.map_err(failed)?)?;
+        }
+        summary.notes.retain(|note| note.warning);
+        Ok(summary.notes)
     }
 
     pub(crate) fn finish(self) -> Result<(), CliError> {

@@ -36,12 +36,20 @@ pub(crate) async fn run(session: &Session<'_>, args: PredictArgs) -> Result<(), 
     let model = select_model(session, &args).await?;
     refuse_inside(&args.table, args.output.file())?;
     let file = args.output.file().map(TableFile::create).transpose()?;
-    let local = match args.by.is_some() || model.needs_download(&options, args.name.is_some()) {
+    let requires = args.requires.requirements();
+    let is_job = !model.is_ensemble && (args.name.is_some() || !requires.is_empty());
+    let has_reasons = args.has_reasons();
+    let is_local = args.by.is_some() || has_reasons && !is_job;
+    let mut local = match is_local || model.needs_download(&options, args.name.is_some()) {
         true => Some(local_prediction::download(session, &model, options.clone()).await?),
         false => None,
     };
+    if let Some((predictor, _)) = local.as_mut().filter(|_| has_reasons) {
+        predictor.add_reasons()?;
+    }
     let read = args.read.options(&args.output.keep)?;
     let dataset = input::prediction_dataset(session, &args.table, model.reader(), &options, read).await?;
+    file.iter().try_for_each(|file| file.check_rows(dataset.rows))?;
 
     let request = TableRequest {
         model: &model,
@@ -50,10 +58,11 @@ pub(crate) async fn run(session: &Session<'_>, args: PredictArgs) -> Result<(), 
         is_decoded: input::is_file(&args.table),
         is_embedded: session.connection.is_embedded(),
         options,
-        download: args.output.options(),
+        download: args.download_options(),
+        has_reasons,
         by: args.by.clone(),
         name: args.name.clone(),
-        requires: args.requires.requirements(),
+        requires,
     };
     let prediction = session.client.predict_table(request, session).await?;
     let summary = prediction.summary.clone();
@@ -115,7 +124,7 @@ async fn print_summary(
         console.eprint(&segments::render(console, &[(None, breakdown)]));
     }
     let columns = Vec::from_iter(dataset.columns.iter().map(|column| column.name.as_str()));
-    suggest_keep(console, &args.output, identifier(session, model, &columns).await, true);
+    suggest_keep(console, &args.download_options().keep, identifier(session, model, &columns).await, true);
 }
 
 /// Returns the column that the model's training left out as an identifier, or else one that is named like one.

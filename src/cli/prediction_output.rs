@@ -11,7 +11,6 @@ use indicatif::ProgressBar;
 use serde_json::Value as Json;
 
 use crate::cli::{
-    args::OutputArgs,
     connect::quote,
     console::{Console, count, counted},
     error::CliError,
@@ -44,13 +43,8 @@ pub(crate) fn predicted_rows(rows: u64, failed: u64, options: &PredictOptions) -
 
 /// Suggests `--keep` for the column that identifies the rows. `is_present` is false if only the training table is known
 /// to have it.
-pub(crate) fn suggest_keep(
-    console: &Console,
-    output: &OutputArgs,
-    identifier: Option<&str>,
-    is_present: bool,
-) {
-    if let Some(column) = identifier.filter(|_| output.keep.is_empty() && !console.json) {
+pub(crate) fn suggest_keep(console: &Console, keep: &[String], identifier: Option<&str>, is_present: bool) {
+    if let Some(column) = identifier.filter(|_| keep.is_empty() && !console.json) {
         let rows = if is_present { "each row's identifier" } else { "the identifier, if the table has it," };
         console.eprint(&format!("note: to copy {rows} to the output, add --keep {}", quote(column)));
     }

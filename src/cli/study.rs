@@ -19,6 +19,7 @@ use crate::cli::{
     features, isolation, leaderboard, listing,
     machine_use::MachineUse,
     moved_name::{NameHolder, default_name},
+    output::{TableFile, is_workbook},
     progress,
     space_spec::ParamSpec,
     training,
@@ -158,6 +159,13 @@ pub(crate) async fn run(session: &Session<'_>, command: StudyCommand) -> Result<
         }
         StudyCommand::Trials { study, output } => {
             let output = output.filter(|file| file.as_os_str() != "-");
+            if let Some(path) = output.as_deref().filter(|path| is_workbook(path)) {
+                let mut file = TableFile::create(path)?;
+                file.convert(&session.client.trials_csv(&study).await?[..])?;
+                file.finish()?;
+                console.eprint(&format!("wrote {}", path.display()));
+                return Ok(());
+            }
             let bytes = if console.json {
                 let trials = session.client.trials(&study).await?;
                 if output.is_none() {

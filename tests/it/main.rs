@@ -82,6 +82,7 @@ mod transfers;
 mod trials;
 mod whole;
 #[cfg(unix)]
+mod workbooks;
 mod workflow_commands;
 mod workflow_definitions;
 mod workflow_gates;

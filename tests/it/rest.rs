@@ -86,6 +86,7 @@ async fn interrupted_downloads_resume_with_range_requests() {
         ("/v1/datasets/penguins/content", arrow),
         ("/v1/datasets/penguins/content", "application/vnd.apache.arrow.file"),
         ("/v1/datasets/penguins/content", parquet),
+        ("/v1/datasets/penguins/content?format=xlsx", "*/*"),
         ("/v1/models/penguins-species/download", "*/*"),
         ("/v1/models/penguins-species/download?format=onnx", "*/*"),
         ("/v1/models/penguins-species/download?format=json", "*/*"),

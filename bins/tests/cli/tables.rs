@@ -117,9 +117,7 @@ fn a_model_file_and_a_cluster_read_and_write_the_same_formats() {
     assert!(bytes.starts_with(b"PAR1") && as_csv(&bytes).starts_with("key,prediction\n007,"));
 
     assert!(
-        dml(here, &["predict", "single", "new.csv", "-o", "out.xlsx"])
-            .failed(2)
-            .contains("cannot write .xlsx")
+        dml(here, &["predict", "single", "new.csv", "-o", "out.ods"]).failed(2).contains("cannot write .ods")
     );
     for model in ["single", "single.dml"] {
         assert!(dml(here, &["predict", model, "new.csv", "--keep", "id"]).failed(4).contains("missing 'id'"));

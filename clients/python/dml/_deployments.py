@@ -171,6 +171,7 @@ class Deployment(LiveResource, Annotated):
     ) -> Task:
         """Starts a task on a table, a dataset or versioned ``files``. The output has the ``keep`` columns.
 
+        ``keep=["*"]`` keeps all columns, as ``format="xlsx"`` does by default.
         The task fails if every row does, or more than the share ``max_failed``. A file is read in the formats
         of the model's training file, unless ``reading`` has options such as ``decimal=","``.
         ``interval`` is as in :meth:`Model.predict`.

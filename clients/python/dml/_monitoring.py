@@ -63,7 +63,8 @@ class PredictionLog(Downloadable):
         """Writes the rows to a file, in the format of its extension or else as CSV."""
         extension = os.path.splitext(path)[1][1:].lower() or "csv"
         route = with_query(self._path, [*self._query.items(), ("format", extension)])
-        with self._workers.send("GET", route) as answer:
+        # A workbook arrives only once it is complete.
+        with self._workers.send("GET", route, timeout=330 if extension == "xlsx" else None) as answer:
             save(answer, path)
             warn(header_notes(answer))
 

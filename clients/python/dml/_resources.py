@@ -362,8 +362,16 @@ class Prediction(Job, Downloadable):
             return []
 
     def download(self, path: str | os.PathLike[str], timeout: float | None = None) -> None:
-        """Waits like :meth:`wait`, and then writes all predictions into a CSV file."""
-        with self._results("text/csv", timeout) as answer:
+        """Waits like :meth:`wait`, and then writes all predictions into a CSV file.
+
+        A name that ends in ``.xlsx`` gets a workbook of the input rows, each with its prediction, its
+        interval or probabilities, and its three main reasons."""
+        if os.path.splitext(path)[1].lower() == ".xlsx":
+            route = f"/v1/predictions/{self.wait(timeout).id}/explained?format=xlsx"
+            answer = self._cluster._workers.send("GET", route, timeout=330)
+        else:
+            answer = self._results("text/csv", timeout)
+        with answer:
             save(answer, path)
 
     def _results(self, accept: str, timeout: float | None = None) -> Answer:

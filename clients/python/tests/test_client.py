@@ -44,6 +44,13 @@ def test_a_life(cluster, training, tmp_path):
     assert training.id in [each.id for each in cluster.trainings()]
 
 
+def test_a_prediction_is_downloaded_as_a_workbook(cluster, training, tmp_path):
+    training.best.predict_dataset("penguins").download(tmp_path / "explained.xlsx", timeout=120)
+    assert (tmp_path / "explained.xlsx").read_bytes().startswith(b"PK")
+    table = cluster.upload(tmp_path / "explained.xlsx", sheet="Table")
+    assert len(table) == 344 and (table.columns[0], table.columns[-1]) == ("species", "reason_3")
+
+
 def test_more_rows_than_a_request_holds(training, monkeypatch):
     rows = [{"bill_length_mm": 30.0 + n, "flipper_length_mm": 180 + 2 * n, "island": "Biscoe"} for n in range(25)]
     whole = training.best.predict(rows)

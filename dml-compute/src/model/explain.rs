@@ -27,6 +27,8 @@ pub struct OutputOptions {
     pub threshold: Option<DecisionThreshold>,
     /// `true` to append the columns of an [`Explanation`].
     pub explain: bool,
+    /// `true` to append `reason_1` to `reason_3`: the largest contributions in words, such as `age is 52 (raises)`.
+    pub reasons: bool,
     /// The index of the class to explain, instead of the positive or the predicted one.
     pub explained_class: Option<usize>,
     /// The coverage of the columns `lower` and `upper`. See [`Model::check_interval`].
@@ -93,11 +95,21 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
             let values = if let Scores::Values(values) = scores { values.to_vec() } else { Vec::new() };
             predicted = append_bounds(&predicted, &self.bounds(batch, &values, coverage)?);
         }
-        if !options.explain {
+        if !options.explain && !options.reasons {
             return Ok(predicted);
         }
-        let positive = options.explained_class.or(threshold.map(|threshold| threshold.positive));
-        Ok(self.explain_scores(batch, scores, positive)?.append_to(&predicted))
+        let explanation = self.explain_scores(batch, scores, self.explained_class(&options))?;
+        if options.reasons {
+            predicted = self.append_reasons(&predicted, batch, &explanation)?;
+        }
+        Ok(if options.explain { explanation.append_to(&predicted) } else { predicted })
+    }
+
+    /// Returns the class that is explained in every row, or `None` if that is each row's predicted class.
+    pub(super) fn explained_class(&self, options: &OutputOptions) -> Option<usize> {
+        let threshold = options.threshold.or_else(|| self.model.threshold());
+        let chosen = options.explained_class.or(threshold.map(|threshold| threshold.positive));
+        chosen.or_else(|| self.model.positive_class())
     }
 
     /// Returns the contribution of each input column to the prediction of each row.
@@ -107,7 +119,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     /// predicted values or probabilities.
     pub fn explain(&self, batch: &RecordBatch) -> Result<Explanation, PredictError> {
         let batch = &*self.decoded(batch)?;
-        self.explain_scores(batch, &self.scores(batch)?, None)
+        self.explain_scores(batch, &self.scores(batch)?, self.model.positive_class())
     }
 
     /// Returns the approximate number of multiplications to explain one row, or the reason why the model has no
@@ -142,7 +154,6 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         // Fail before any work if one member has no explanations.
         self.explanation_cost()?;
         let model = self.model();
-        let positive = positive.or_else(|| model.positive_class());
         let classes: Vec<usize> = match scores {
             Scores::Values(values) => vec![0; values.len()],
             Scores::Probabilities(p) => p

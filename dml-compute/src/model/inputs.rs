@@ -58,7 +58,7 @@ impl Model {
     }
 
     /// Returns each feature that affects predictions, with its categories.
-    fn used_features(&self) -> impl Iterator<Item = (&EncodedFeature, &[String])> {
+    pub(super) fn used_features(&self) -> impl Iterator<Item = (&EncodedFeature, &[String])> {
         let features = self.pipeline.columns().iter().enumerate();
         features
             .filter(|(_, feature)| feature.code.width() > 0)

@@ -43,6 +43,7 @@ mod intervals;
 mod json;
 mod onnx;
 mod ranges;
+mod reasons;
 #[doc(hidden)]
 pub mod segments;
 mod signature;

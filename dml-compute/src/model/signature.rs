@@ -18,7 +18,7 @@ use crate::{
 /// The prefix of the column that marks the output of a feature set. The formats of a model with such a column describe
 /// the raw columns, not its features.
 #[doc(hidden)]
-pub const FEATURE_SET_MARKER: &str = "feature_set:";
+pub const FEATURE_SET_MARKER: &str = crate::table::FEATURE_SET_MARKER;
 
 impl Model {
     /// Returns the formats of the training file. They are empty if it was canonical, or if the model does not record them.

@@ -335,6 +335,13 @@ pub enum TableError {
         /// The limit and the remedy.
         why: String,
     },
+    /// The table exceeds a limit of the output format.
+    #[error("{why}")]
+    #[non_exhaustive]
+    Unwritable {
+        /// The limit and the remedy.
+        why: String,
+    },
     /// A reading option is invalid, or does not fit the file.
     #[error("{why}")]
     BadOption {
@@ -462,6 +469,7 @@ impl TableError {
             Self::BadArchive { .. } => ErrorCode::BadArchive,
             Self::BadCompression { .. } => ErrorCode::BadCompression,
             Self::TooLarge { .. } => ErrorCode::BodyTooLarge,
+            Self::Unwritable { .. } => ErrorCode::NotAcceptable,
             Self::BadOption { .. } => ErrorCode::BadOption,
             Self::AmbiguousDate { .. } => ErrorCode::AmbiguousDate,
             Self::InFile { error, .. } => error.error_code(),
@@ -525,6 +533,7 @@ impl TableError {
             | Self::BadArchive { .. }
             | Self::BadCompression { .. }
             | Self::TooLarge { .. }
+            | Self::Unwritable { .. }
             | Self::BadOption { .. }
             | Self::AmbiguousDate { .. }
             | Self::Io(_)

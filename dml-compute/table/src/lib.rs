@@ -73,7 +73,7 @@ pub use self::{
     options::ReadOptions,
     output::{
         delimited::write_csv,
-        export::{escape_formulas, find_columns, prepend_columns},
+        export::{ALL_COLUMNS, escape_formulas, find_columns, prepend_columns},
         feather::FeatherWriter,
         writer::{OutputFormat, TableWriter},
     },
@@ -107,7 +107,7 @@ pub use self::{
     lookup::{CellMap, StringIndex},
     names::{DATE_INDEX, NameIndex, loose_key, match_names},
     notes::counted,
-    output::export::restore_infinities,
+    output::export::{FEATURE_SET_MARKER, find_kept_columns, restore_infinities},
     reader::{
         decoder::{CategoriesByValue, RowCheck},
         parse_block,

@@ -44,14 +44,28 @@ pub fn apply_options(
 /// Encodes a stream of chunks as one table.
 pub(crate) fn encode_chunks(
     chunks: impl Stream<Item = Result<RecordBatch, Problem>> + Send + 'static,
-    format: OutputFormat,
+    writer: TableWriter,
 ) -> impl Stream<Item = Result<Vec<u8>, Problem>> + Send + 'static {
-    stream::try_unfold(Some((chunks.boxed(), TableWriter::new(format))), async |state| {
-        let Some((mut chunks, mut writer)) = state else { return Ok(None) };
-        let Some(chunk) = chunks.next().await.transpose()? else { return Ok(Some((writer.finish()?, None))) };
-        let write = move || Ok(Some((writer.write(&chunk)?, Some((chunks, writer)))));
-        tokio::task::spawn_blocking(write).await.map_err(internal_error)?
-    })
+    let parts = stream::try_unfold(Some((chunks.boxed(), writer)), async |state| {
+        let Some((mut chunks, mut writer)) = state else { return Ok::<_, Problem>(None) };
+        let Some(chunk) = chunks.next().await.transpose()? else {
+            return Ok(Some((final_parts(writer), None)));
+        };
+        let write = move || (writer.write(&chunk), writer);
+        let (bytes, writer) = tokio::task::spawn_blocking(write).await.map_err(internal_error)?;
+        Ok(Some((stream::iter([Ok(bytes?)]).boxed(), Some((chunks, writer)))))
+    });
+    parts.try_flatten()
+}
+
+fn final_parts(writer: TableWriter) -> BoxStream<'static, Result<Vec<u8>, Problem>> {
+    let parts: Box<dyn Iterator<Item = _> + Send> = Box::new(writer.finish_in_parts());
+    let parts = stream::try_unfold(parts, |mut parts| async move {
+        let next = move || (parts.next(), parts);
+        let (part, parts) = tokio::task::spawn_blocking(next).await.map_err(internal_error)?;
+        Ok::<_, Problem>(part.transpose()?.map(|part| (part, parts)))
+    });
+    parts.boxed()
 }
 
 /// A chunk of a download.
@@ -172,6 +186,7 @@ impl StoredTable {
         options: DownloadOptions,
     ) -> Result<Self, Problem> {
         let dataset = cx.dataset(id).await?;
+        format.check_size(dataset.rows, dataset.columns.len())?;
         let chunks =
             dataset.chunks.iter().map(|chunk| StoredChunk { rows: chunk.digest, inputs: Vec::new() });
         let text_columns = TimeSpellings::default();
@@ -408,24 +423,20 @@ fn slice_stream(
     })
 }
 
-/// Encodes a Feather or Parquet file, with one row group per chunk.
+/// Encodes a format with a footer index. Feather and Parquet get one row group per chunk.
 fn encode_file(worker: Arc<WorkerState>, table: Arc<StoredTable>) -> impl Stream<Item = io::Result<Bytes>> {
-    stream::try_unfold(Some((0, TableWriter::new(table.format))), move |state| {
+    let writer = TableWriter::new(table.format);
+    let chunks = stream::iter(0..table.chunks.len()).then(move |index| {
         let worker = worker.clone();
         let table = table.clone();
         async move {
-            let Some((index, mut writer)) = state else { return Ok(None) };
-            let Some(chunk) = table.chunks.get(index) else {
-                return Ok(Some((writer.finish().map_err(io::Error::other)?.into(), None)));
-            };
-            let load = table.load(&worker, chunk, table.chunks.len()).await?;
-            let write = move || {
-                let group = writer.write(&load()?).map_err(io::Error::other)?;
-                Ok(Some((group.into(), Some((index + 1, writer)))))
-            };
-            tokio::task::spawn_blocking(write).await.map_err(io::Error::other)?
+            let load = table.load(&worker, &table.chunks[index], table.chunks.len()).await?;
+            tokio::task::spawn_blocking(load).await.map_err(io::Error::other)?
         }
-    })
+    });
+    let chunks =
+        chunks.map_err(|error: io::Error| error.downcast::<Problem>().unwrap_or_else(internal_error));
+    encode_chunks(chunks, writer).map_ok(Bytes::from).map_err(io::Error::other)
 }
 
 /// Encoded lengths and checksums, by the digest of what was encoded and how.

@@ -38,10 +38,21 @@ pub(crate) fn negotiate<'a>(headers: &HeaderMap, offers: &[&'a str]) -> Result<&
 
 /// Returns the format that the client prefers. Without a preference, that is `default`.
 pub(crate) fn negotiate_format(headers: &HeaderMap, default: OutputFormat) -> Result<OutputFormat, Problem> {
-    let mut formats = OutputFormat::ALL;
+    let mut formats = [&OutputFormat::ALL[..], &[OutputFormat::Xlsx]].concat();
     formats.sort_by_key(|format| *format != default);
-    let chosen = negotiate(headers, &formats.map(OutputFormat::media_type))?;
+    let chosen = negotiate(headers, &Vec::from_iter(formats.iter().map(|format| format.media_type())))?;
     Ok(formats.into_iter().find(|format| format.media_type() == chosen).unwrap_or(default))
+}
+
+/// Returns the format of a download: that of the parameter `format`, which a link can set, or else the preferred one.
+pub(crate) fn download_format(headers: &HeaderMap, extension: Option<&str>) -> Result<OutputFormat, Problem> {
+    let Some(extension) = extension else { return negotiate_format(headers, OutputFormat::Csv) };
+    OutputFormat::from_extension(extension).ok_or_else(|| {
+        Problem::of(
+            ErrorCode::BadQuery,
+            "the format must be csv, tsv, xlsx, json, ndjson, parquet or feather",
+        )
+    })
 }
 
 /// Parses an element such as `text/csv;q=0.5` into its media range and its weight in thousandths.

@@ -16,12 +16,18 @@ use axum::{
     http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
 };
-use dml_core::{Digest, ErrorCode};
+use dml_compute::table::OutputFormat;
+use dml_core::{Digest, ErrorCode, Note};
 use dml_net_protocol::problem::Problem;
-use dml_net_services::download::{Coding, TableDownload};
+use dml_net_services::{
+    byte_stream::ByteStream,
+    download::{Coding, TableDownload},
+};
 use dml_net_transport::gzip;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use headers::{ETag, Header, HeaderMapExt, IfMatch, IfNoneMatch, IfRange};
+
+use super::note_headers;
 
 /// A downloadable representation of a resource.
 pub(crate) struct Download {
@@ -196,6 +202,17 @@ impl Download {
         self.headers.extend([(header::CONTENT_RANGE, content_range), (header::CONTENT_LENGTH, length)]);
         self.respond(StatusCode::PARTIAL_CONTENT, body)
     }
+}
+
+/// Streams a table that is computed during the download, and so has no ranges.
+pub(crate) async fn computed_table(
+    format: OutputFormat,
+    rows: ByteStream,
+    notes: &[Note],
+) -> Result<Response, Problem> {
+    let head = [(header::CONTENT_TYPE, format.media_type()), (header::VARY, "accept")];
+    let response = (head, Body::from_stream(rows)).into_response();
+    wait_for_first_bytes(note_headers::attach(response, notes)).await
 }
 
 /// Holds a download back until its first bytes are ready, so that a failure to read them becomes an error response. A

@@ -17,9 +17,8 @@ use futures_util::{StreamExt, TryStreamExt};
 use tokio::sync::{mpsc, oneshot};
 
 /// The media types of the formats that are read but not written. The format is always detected from the content.
-pub(crate) const INPUT_MEDIA_TYPES: [&str; 5] = [
+pub(crate) const INPUT_MEDIA_TYPES: [&str; 4] = [
     "application/zip",
-    "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet",
     "application/vnd.ms-excel",
     "application/vnd.oasis.opendocument.spreadsheet",
     "application/octet-stream",
@@ -72,6 +71,7 @@ pub(crate) fn check_media_type(headers: &HeaderMap) -> Result<(), Problem> {
     let written = OutputFormat::ALL.map(OutputFormat::media_type);
     if written
         .iter()
+        .chain(&[OutputFormat::Xlsx.media_type()])
         .chain(&INPUT_MEDIA_TYPES)
         .chain(&ALTERNATIVE_MEDIA_TYPES)
         .any(|known| *known == media_type)

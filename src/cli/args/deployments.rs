@@ -248,7 +248,7 @@ pub(crate) struct SubmitArgs {
     /// Use the rows of this dataset instead of files
     #[arg(long, conflicts_with = "files")]
     pub(crate) dataset: Option<String>,
-    /// Copy these input columns, such as an ID, in front of the predictions
+    /// Copy these input columns, such as an ID, in front of the predictions, or '*' for all [default for xlsx]
     #[arg(long, value_name = "COLUMN,…", value_delimiter = ',')]
     pub(crate) keep: Vec<String>,
     /// The format of the output [default: that of -o, or csv]
@@ -289,6 +289,7 @@ impl SubmitArgs {
 pub(crate) enum TaskFormat {
     Csv,
     Tsv,
+    Xlsx,
     Json,
     Ndjson,
     Parquet,
@@ -300,6 +301,7 @@ impl From<TaskFormat> for OutputFormat {
         match format {
             TaskFormat::Csv => Self::Csv,
             TaskFormat::Tsv => Self::Tsv,
+            TaskFormat::Xlsx => Self::Xlsx,
             TaskFormat::Json => Self::Json,
             TaskFormat::Ndjson => Self::NdJson,
             TaskFormat::Parquet => Self::Parquet,

@@ -118,7 +118,7 @@ pub(crate) enum StudyCommand {
     Trials {
         /// The name or ID of the study
         study: String,
-        /// Write the table to this file instead of stdout
+        /// Write the table to this file instead of stdout, as a workbook if it ends in .xlsx
         #[arg(short, long, value_name = "FILE.csv")]
         output: Option<PathBuf>,
     },

@@ -5,6 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use dml_compute::table::ALL_COLUMNS;
 use dml_net::view::{DownloadOptions, ReadOptions};
 
 use crate::cli::error::CliError;
@@ -61,6 +62,8 @@ pub(crate) struct ReadArgs {
 impl ReadArgs {
     /// Validates the options. `keep` lists the columns that must not be left out.
     pub(crate) fn options(&self, keep: &[String]) -> Result<ReadOptions, CliError> {
+        // The reader would look for a column of that name.
+        let keep = if keep == [ALL_COLUMNS] { &[] } else { keep };
         let lists = [("type", &self.types[..]), ("missing", &self.missing), ("keep", keep)];
         let lists = lists
             .into_iter()
@@ -96,11 +99,11 @@ impl ReadArgs {
 pub(crate) struct OutputArgs {
     /// Write the results to this file instead of stdout, in the format of its extension
     ///
-    /// The extension may be csv, tsv, json, ndjson, jsonl, parquet, arrow, feather or arrows, optionally followed
-    /// by .gz. Spreadsheets cannot be written. A file with an unknown extension gets CSV.
+    /// The extension may be csv, tsv, xlsx, json, ndjson, jsonl, parquet, arrow, feather or arrows, optionally
+    /// followed by .gz. A file with an unknown extension gets CSV.
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// Copy these input columns, such as an ID, in front of the predictions
+    /// Copy these input columns, such as an ID, in front of the predictions, or '*' for all
     #[arg(long, value_name = "COLUMN,…", value_delimiter = ',')]
     pub(crate) keep: Vec<String>,
     /// Put an apostrophe before text that a spreadsheet would run as a formula

@@ -95,7 +95,7 @@ pub(crate) struct DatasetExportArgs {
     /// Let the database round numbers and times to the precision of the table's columns
     #[arg(long, requires = "table")]
     pub(crate) allow_rounding: bool,
-    /// Write csv, tsv, json, ndjson, parquet, arrow or arrows, optionally with .gz [default: the extension, or csv]
+    /// Write csv, tsv, xlsx, json, ndjson, parquet, arrow or arrows, optionally with .gz [default: the extension, or csv]
     #[arg(long, conflicts_with = "table")]
     pub(crate) format: Option<String>,
     // Repeats the hidden global options, to list them in this command's help.

@@ -1,7 +1,7 @@
 //! Downloads a task's output, and summarizes the queries that failed.
 
 use std::{
-    io::{Write, stdout},
+    io::{Seek, Write, stdout},
     path::{Path, PathBuf},
 };
 
@@ -47,9 +47,9 @@ impl Destination {
         }
     }
 
-    /// Fails if the file's name stands for another format than the output's.
+    /// Fails if the file's name stands for another format than the output's. Any output can become a workbook.
     pub(super) fn check_format(&self, format: OutputFormat) -> Result<(), CliError> {
-        if self.format().is_none_or(|named| named == format) {
+        if self.format().is_none_or(|named| named == format || named == OutputFormat::Xlsx) {
             return Ok(());
         }
         let name = extension(format);
@@ -67,11 +67,18 @@ impl Destination {
             return Err(CliError::failed(format!("the output consists of {} files", task.outputs.len()))
                 .hint("`dml task show` lists them, and `dml file get` downloads each"));
         };
-        if let Some(format) = name.rsplit('.').next().and_then(OutputFormat::from_extension) {
-            self.check_format(format)?;
-        }
+        let format = name.rsplit('.').next().and_then(OutputFormat::from_extension);
+        format.into_iter().try_for_each(|format| self.check_format(format))?;
         match self {
             Self::Stdout => download(session, name, &mut stdout()).await.map(|()| None),
+            Self::File(path, mut file) if format.is_some_and(|format| format != file.format) => {
+                file.check_rows(task.queries)?;
+                let mut output = tempfile::tempfile()?;
+                download(session, name, &mut output).await?;
+                output.rewind()?;
+                session.console.notes(&file.convert(output)?);
+                file.finish().map(|()| Some(path))
+            }
             Self::File(path, mut file) => {
                 download(session, name, &mut file).await?;
                 file.finish().map(|()| Some(path))

@@ -1,11 +1,20 @@
 //! Changes to rows on their way out: copying input columns beside predictions, and escaping formulas.
 
-use std::{borrow::Cow, sync::Arc};
+use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 
 use arrow_array::{ArrayRef, RecordBatch, StringArray, cast::AsArray, types::Float64Type};
 use arrow_schema::{Field, Schema};
 
-use crate::{csv::chunks::batch, error::TableError, names::match_names, values::value::SATURATED};
+use crate::{
+    ERROR_COLUMN, csv::chunks::batch, error::TableError, names::match_names, values::value::SATURATED,
+};
+
+/// Stands for all columns of a table if it is the only one to keep, unless a column has this name.
+pub const ALL_COLUMNS: &str = "*";
+
+/// The prefix of the column that marks the output of a feature set.
+#[doc(hidden)]
+pub const FEATURE_SET_MARKER: &str = "feature_set:";
 
 /// Returns the position of each of `names` among a table's `columns`. Names may differ in case and spacing.
 pub fn find_columns(names: &[String], columns: &[&str]) -> Result<Vec<usize>, TableError> {
@@ -22,8 +31,18 @@ pub fn find_columns(names: &[String], columns: &[&str]) -> Result<Vec<usize>, Ta
     Ok(found.into_iter().flatten().collect())
 }
 
-/// Returns the columns `names` of `inputs`, followed by the columns of `output`. The chunks of `inputs` together must
-/// have the rows of `output`. A name that is already in use gets the prefix `input_`.
+/// Like [`find_columns`], for the columns to keep, which may be [`ALL_COLUMNS`].
+#[doc(hidden)]
+pub fn find_kept_columns(names: &[String], columns: &[&str]) -> Result<Vec<usize>, TableError> {
+    if names == [ALL_COLUMNS] && !columns.contains(&ALL_COLUMNS) {
+        let is_internal = |name: &str| name == ERROR_COLUMN || name.starts_with(FEATURE_SET_MARKER);
+        return Ok((0..columns.len()).filter(|at| !is_internal(columns[*at])).collect());
+    }
+    find_columns(names, columns)
+}
+
+/// Returns the columns `names` of `inputs`, or [all](ALL_COLUMNS), followed by the columns of `output`. The chunks of
+/// `inputs` together must have the rows of `output`. A name that is already in use gets the prefix `input_`.
 pub fn prepend_columns(
     inputs: &[RecordBatch],
     names: &[String],
@@ -35,9 +54,11 @@ pub fn prepend_columns(
     let columns: Vec<&str> = schema.fields().iter().map(|field| field.name().as_str()).collect();
     let mut fields: Vec<Arc<Field>> = Vec::new();
     let mut arrays = Vec::new();
-    for at in find_columns(names, &columns)? {
+    let mut taken: BTreeSet<String> =
+        output.schema_ref().fields().iter().map(|field| field.name().clone()).collect();
+    for at in find_kept_columns(names, &columns)? {
         let mut name = columns[at].to_owned();
-        while fields.iter().chain(output.schema_ref().fields()).any(|field| *field.name() == name) {
+        while !taken.insert(name.clone()) {
             name.insert_str(0, "input_");
         }
         let parts: Vec<_> = inputs.iter().map(|input| input.column(at).as_ref()).collect();
@@ -106,5 +127,13 @@ mod tests {
         let joined = prepend_columns(&inputs, &["id".into(), "prediction".into()], &output).unwrap();
         assert_eq!(csv(&joined), "ID,input_prediction,prediction\n7,a,0.5\n8,b,1.5\n");
         assert_eq!(prepend_columns(&inputs, &["key".into()], &output).unwrap_err().code(), "missing-column");
+    }
+
+    #[test]
+    fn a_star_keeps_all_columns_unless_one_has_that_name() {
+        let keep_all =
+            |input| csv(&prepend_columns(&[table(input)], &["*".into()], &table("p\n1\n")).unwrap());
+        assert_eq!(keep_all("b,a,dml.error,feature_set:f\n2,3,x,true\n"), "b,a,p\n2,3,1\n");
+        assert_eq!(keep_all("b,*\n2,3\n"), "*,p\n3,1\n");
     }
 }

@@ -3,4 +3,5 @@
 pub(crate) mod delimited;
 pub(crate) mod export;
 pub(crate) mod feather;
+mod workbook;
 pub(crate) mod writer;

@@ -1,8 +1,19 @@
 //! Export of a table in any output format.
 
-use arrow_array::RecordBatch;
+use std::{
+    fs::File,
+    io::Read,
+    sync::{Mutex, PoisonError},
+};
 
-use super::{delimited::write_delimited, feather::FeatherWriter};
+use arrow_array::RecordBatch;
+use dml_core::Note;
+
+use super::{
+    delimited::write_delimited,
+    feather::FeatherWriter,
+    workbook::{self, WorkbookWriter},
+};
 use crate::{
     TimeSpellings,
     error::TableError,
@@ -10,6 +21,9 @@ use crate::{
     parquet::ParquetWriter,
     storage::codec::{STREAM_END, stream_batch, stream_header},
 };
+
+/// The size of the parts in which a workbook is read from its temporary file.
+const PART_BYTES: u64 = 1 << 20;
 
 /// A format in which tables are exported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,10 +43,12 @@ pub enum OutputFormat {
     Parquet,
     /// Tab-separated values.
     Tsv,
+    /// An Excel workbook, whose [size is limited](Self::check_size).
+    Xlsx,
 }
 
 impl OutputFormat {
-    /// All formats, with the default first.
+    /// All formats that hold any table, with the default first. [`Self::Xlsx`] is not among them.
     pub const ALL: [Self; 7] =
         [Self::Csv, Self::Json, Self::NdJson, Self::Arrow, Self::Feather, Self::Parquet, Self::Tsv];
 
@@ -46,6 +62,7 @@ impl OutputFormat {
             Self::Feather => "application/vnd.apache.arrow.file",
             Self::Parquet => "application/vnd.apache.parquet",
             Self::Tsv => "text/tab-separated-values",
+            Self::Xlsx => "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet",
         }
     }
 
@@ -59,6 +76,7 @@ impl OutputFormat {
             Self::Feather => "feather",
             Self::Parquet => "parquet",
             Self::Tsv => "tsv",
+            Self::Xlsx => "xlsx",
         }
     }
 
@@ -72,13 +90,19 @@ impl OutputFormat {
             "arrows" => Self::Arrow,
             "arrow" | "feather" | "ipc" => Self::Feather,
             "parquet" | "parq" | "pq" => Self::Parquet,
+            "xlsx" => Self::Xlsx,
             _ => return None,
         })
     }
 
     /// Returns true if the file ends with an index, so that its bytes depend on all earlier chunks.
     pub fn has_footer_index(self) -> bool {
-        matches!(self, Self::Feather | Self::Parquet)
+        matches!(self, Self::Feather | Self::Parquet | Self::Xlsx)
+    }
+
+    /// Fails if the format cannot hold a table of this size. A writer checks that too, but only as the rows arrive.
+    pub fn check_size(self, rows: u64, columns: usize) -> Result<(), TableError> {
+        if self == Self::Xlsx { workbook::check_size(rows, columns) } else { Ok(()) }
     }
 
     /// Encodes a table that consists of one batch.
@@ -95,6 +119,9 @@ pub struct TableWriter {
     format: OutputFormat,
     has_started: bool,
     file: Option<IndexedFile>,
+    /// The mutex is never locked. It gives the writer the auto traits that a workbook lacks.
+    workbook: Option<Box<Mutex<WorkbookWriter>>>,
+    notes: Vec<Note>,
 }
 
 enum IndexedFile {
@@ -105,7 +132,13 @@ enum IndexedFile {
 impl TableWriter {
     /// Creates a writer.
     pub fn new(format: OutputFormat) -> Self {
-        Self { format, has_started: false, file: None }
+        Self { format, has_started: false, file: None, workbook: None, notes: Vec::new() }
+    }
+
+    /// Sets the notes that a workbook has on its second sheet. Other formats have no place for them.
+    #[must_use]
+    pub fn with_notes(self, notes: Vec<Note>) -> Self {
+        Self { notes, ..self }
     }
 
     /// Creates a writer that continues after earlier chunks, so that chunks can be encoded independently. The
@@ -148,12 +181,43 @@ impl TableWriter {
                     IndexedFile::Parquet(writer) => writer.write(rows)?,
                 };
             }
+            OutputFormat::Xlsx => {
+                let workbook = match self.workbook.take() {
+                    Some(workbook) => workbook,
+                    None => Box::new(Mutex::new(WorkbookWriter::new(rows)?)),
+                };
+                let workbook = self.workbook.insert(workbook).get_mut();
+                workbook.unwrap_or_else(PoisonError::into_inner).write(rows)?;
+            }
         }
         Ok(out)
     }
 
-    /// Returns the final bytes of the file.
+    /// Returns the final bytes of the file. For a workbook, those are all its bytes.
     pub fn finish(self) -> Result<Vec<u8>, TableError> {
+        Ok(self.finish_in_parts().collect::<Result<Vec<_>, _>>()?.concat())
+    }
+
+    /// Like [`Self::finish`], but never holds a whole workbook in memory. Each step of the iterator may block.
+    pub fn finish_in_parts(mut self) -> impl Iterator<Item = Result<Vec<u8>, TableError>> + Send {
+        let mut workbook = self.workbook.take();
+        let mut notes = std::mem::take(&mut self.notes);
+        let mut other = workbook.is_none().then_some(self);
+        let mut file: Option<File> = None;
+        let mut next = move || -> Result<Option<Vec<u8>>, TableError> {
+            if let Some(workbook) = workbook.take() {
+                let workbook = workbook.into_inner().unwrap_or_else(PoisonError::into_inner);
+                file = Some(workbook.finish(std::mem::take(&mut notes))?);
+            }
+            let Some(file) = &mut file else { return other.take().map(Self::trailer).transpose() };
+            let mut part = Vec::new();
+            file.take(PART_BYTES).read_to_end(&mut part)?;
+            Ok(Some(part).filter(|part| !part.is_empty()))
+        };
+        std::iter::from_fn(move || next().transpose())
+    }
+
+    fn trailer(self) -> Result<Vec<u8>, TableError> {
         Ok(match (self.file, self.format, self.has_started) {
             (Some(IndexedFile::Feather(writer)), ..) => writer.finish(),
             (Some(IndexedFile::Parquet(writer)), ..) => writer.finish()?,

@@ -286,6 +286,7 @@ fn timeout_for(method: &Method, path: &str) -> Duration {
         "?wait=",
         "/content",
         "/results",
+        "/explained",
         "/notes",
         "/v1/models/",
         "/v1/backup/",

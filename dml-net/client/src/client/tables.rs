@@ -117,6 +117,18 @@ impl Client {
         Ok(error_for_status(response).await?.into_body())
     }
 
+    /// Streams the input rows of a prediction, each with its prediction, its probabilities or interval, and its three main
+    /// reasons in words. Also returns the notes on what those mean, or why the model lacks them.
+    pub async fn download_explained(
+        &self,
+        id: &str,
+        media_type: &str,
+        options: &DownloadOptions,
+    ) -> Result<(Body, Vec<Note>), ClientError> {
+        let path = format!("/v1/predictions/{}/explained{}", escape(id), query(options.pairs()));
+        self.download_with_notes(&path, media_type).await
+    }
+
     /// Streams the out-of-fold predictions of a training's selected model, or of `TRAINING/MODEL`, in the order of its
     /// dataset. Also returns a warning for each reason why they do not give the reported scores.
     pub async fn download_training_predictions(
@@ -126,8 +138,16 @@ impl Client {
         options: &DownloadOptions,
     ) -> Result<(Body, Vec<Note>), ClientError> {
         let path = format!("/v1/trainings/{}/predictions{}", escape(id), query(options.pairs()));
+        self.download_with_notes(&path, media_type).await
+    }
+
+    async fn download_with_notes(
+        &self,
+        path: &str,
+        media_type: &str,
+    ) -> Result<(Body, Vec<Note>), ClientError> {
         let response =
-            error_for_status(self.send(Method::GET, &path, Bytes::new(), None, media_type).await?).await?;
+            error_for_status(self.send(Method::GET, path, Bytes::new(), None, media_type).await?).await?;
         let notes = header_notes(&response);
         Ok((response.into_body(), notes))
     }

@@ -138,7 +138,7 @@ impl UploadOptions {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Literal)]
 #[non_exhaustive]
 pub struct DownloadOptions {
-    /// The input columns to copy in front of predictions, such as an ID.
+    /// The input columns to copy in front of predictions, such as an ID, or only `*` for all of a stored table.
     pub keep: Vec<String>,
     /// True to put an apostrophe before strings that a spreadsheet would evaluate as formulas.
     pub escape_formulas: bool,

@@ -35,10 +35,10 @@ pub struct NewTask {
     /// Adds `lower` and `upper`, a prediction interval with this coverage, such as 0.9.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub interval: Option<IntervalCoverage>,
-    /// The input columns to copy to the output, such as an ID.
+    /// The input columns to copy to the output, such as an ID, or `["*"]` for all, which is the default for `xlsx`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub keep: Vec<String>,
-    /// The output's format as a file extension: `csv` (the default), `tsv`, `json`, `ndjson`, `parquet` or `feather`.
+    /// The output's format as a file extension: `csv` (the default), `tsv`, `xlsx`, `json`, `ndjson`, `parquet` or `feather`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub format: Option<String>,
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use arrow_array::{Array, ArrayRef, BooleanArray, RecordBatch, new_empty_array};
 use arrow_select::filter::filter_record_batch;
-use bytes::Bytes;
 use dml_compute::table::{InputFormats, OutputFormat, TableWriter, data_type, restore_infinities};
 use dml_core::{ColumnType, Note, Scope};
 use dml_net_protocol::{
@@ -20,7 +19,7 @@ use dml_net_worker::{
     },
     streams::{Selection, TIME_COLUMN},
 };
-use futures_util::{StreamExt, stream};
+use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::{
     Deployments,
@@ -37,6 +36,7 @@ use crate::{
         dataset_record::{record_formats, record_notes},
         import::TableImport,
     },
+    download::encode_chunks,
     idempotency::IdempotencyKey,
     lookup::{check_name, internal_error},
     registry::contract::Contract,
@@ -128,8 +128,9 @@ async fn encode(
             column.r#type = survey.label_type.unwrap_or(ColumnType::Text);
         }
     }
-    let encoder = Encoder { writer: TableWriter::new(format), columns, is_training, has_rows: false };
-    Ok((stream::try_unfold(Some((join, encoder)), next_bytes).boxed(), survey.notes))
+    let encoder = Encoder { columns, is_training, has_rows: false };
+    let chunks = stream::try_unfold(Some((join, encoder)), next_rows);
+    Ok((encode_chunks(chunks, TableWriter::new(format)).map_ok(Into::into).boxed(), survey.notes))
 }
 
 /// Returns the serving version's classes, and those that it has lost. A rare class can be absent from one training, and must
@@ -150,13 +151,22 @@ async fn known_classes(log: &DeploymentLog, contract: &Contract) -> Result<Vec<S
 
 type Download = Option<(Join, Encoder)>;
 
-async fn next_bytes(state: Download) -> Result<Option<(Bytes, Download)>, Problem> {
+/// Returns the next chunk. It is empty only if the whole table is.
+async fn next_rows(state: Download) -> Result<Option<(RecordBatch, Download)>, Problem> {
     let Some((mut join, mut encoder)) = state else { return Ok(None) };
-    let Some(batch) = join.next_batch().await? else { return Ok(Some((encoder.finish()?.into(), None))) };
-    let (bytes, encoder) = tokio::task::spawn_blocking(move || (encoder.write(&batch), encoder))
-        .await
-        .map_err(internal_error)?;
-    Ok(Some((bytes?.into(), Some((join, encoder)))))
+    while let Some(batch) = join.next_batch().await? {
+        let rows;
+        (rows, encoder) = tokio::task::spawn_blocking(move || (encoder.rows(&batch), encoder))
+            .await
+            .map_err(internal_error)?;
+        let rows = rows?;
+        if rows.num_rows() > 0 {
+            encoder.has_rows = true;
+            return Ok(Some((rows, Some((join, encoder)))));
+        }
+    }
+    let empty = encoder.table(|column| Some(new_empty_array(&data_type(column.r#type))))?;
+    Ok((!encoder.has_rows).then_some((empty, None)))
 }
 
 struct Column {
@@ -207,7 +217,6 @@ fn layout(
 }
 
 struct Encoder {
-    writer: TableWriter,
     columns: Vec<Column>,
     is_training: bool,
     has_rows: bool,
@@ -219,7 +228,7 @@ impl Encoder {
         RecordBatch::try_from_iter_with_nullable(columns).map_err(internal_error)
     }
 
-    fn write(&mut self, batch: &JoinedBatch) -> Result<Vec<u8>, Problem> {
+    fn rows(&self, batch: &JoinedBatch) -> Result<RecordBatch, Problem> {
         let mut rows = self.table(|column| {
             let values = match &column.source {
                 Some(source) => batch.rows.column_by_name(source)?,
@@ -236,18 +245,7 @@ impl Encoder {
                 .collect();
             rows = filter_record_batch(&rows, &is_example).map_err(internal_error)?;
         }
-        if rows.num_rows() == 0 {
-            return Ok(Vec::new());
-        }
-        self.has_rows = true;
-        Ok(self.writer.write(&rows)?)
-    }
-
-    fn finish(mut self) -> Result<Vec<u8>, Problem> {
-        let empty = self.table(|column| Some(new_empty_array(&data_type(column.r#type))))?;
-        let mut bytes = if self.has_rows { Vec::new() } else { self.writer.write(&empty)? };
-        bytes.extend(self.writer.finish()?);
-        Ok(bytes)
+        Ok(rows)
     }
 }
 

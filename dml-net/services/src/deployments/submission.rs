@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use arrow_array::{RecordBatch, new_empty_array};
-use dml_compute::table::{self, OutputFormat, TimeSpellings};
+use dml_compute::table::{self, ALL_COLUMNS, OutputFormat, TimeSpellings};
 use dml_core::{
     Chunk, Dataset, ErrorCode, Feature, Note,
     ledger::{Item, Key, ListFilter, MAX_PARTS, Namespace, TaskChange},
@@ -77,9 +77,9 @@ pub(crate) async fn prepare(
 ) -> Result<(TaskChange, Vec<Note>), Problem> {
     let cx = &ledger.cx;
     let extension = new.format.take().unwrap_or_else(|| "csv".into()).to_ascii_lowercase();
-    if OutputFormat::from_extension(&extension).is_none() {
-        return Err(bad_task("the format must be csv, tsv, json, ndjson, parquet or feather"));
-    }
+    let format = OutputFormat::from_extension(&extension)
+        .ok_or_else(|| bad_task("the format must be csv, tsv, xlsx, json, ndjson, parquet or feather"))?;
+    let is_workbook = format == OutputFormat::Xlsx;
     let sources = [new.dataset.is_some(), !new.files.is_empty(), new.table.is_some()];
     if sources.into_iter().filter(|is_given| *is_given).count() != 1 {
         return Err(bad_task("give either a dataset, files or a table"));
@@ -107,6 +107,15 @@ pub(crate) async fn prepare(
         cx.worker.link.require(Feature::Recipe3).await?;
     }
 
+    // A model that takes its columns by position gets only those that are not kept.
+    let has_names = model.signature().table.is_some();
+    if !has_names && new.keep == [ALL_COLUMNS] {
+        return Err(bad_task("this model has no named columns: list the columns to keep"));
+    }
+    if is_workbook && has_names && new.keep.is_empty() {
+        new.keep.push(ALL_COLUMNS.into());
+    }
+
     let destination = cx.worker.link.begin_upload().await?;
     let mut input = TaskInput::new(None, new.keep, extension, Vec::new());
     input.max_failed = new.max_failed;
@@ -132,11 +141,18 @@ pub(crate) async fn prepare(
         if let Some(name) = &new.table {
             tables.add_only_file(&ledger.resolve(Namespace::File, name).await?, &mut input).await?;
         }
-        for item in find_files(ledger, &new.files, MAX_TABLES).await? {
+        let files = find_files(ledger, &new.files, MAX_TABLES).await?;
+        // The kept columns of files are text, as their types may differ. A workbook of a single file has real types.
+        let is_one_table = is_workbook && files.len() == 1;
+        for item in files {
             let name = item.key.relative_to(ledger.own());
-            let added = tables.add_file(&item, Some(name.clone()), &mut input).await;
+            let added = match is_one_table {
+                true => tables.add_only_file(&item, &mut input).await,
+                false => tables.add_file(&item, Some(name.clone()), &mut input).await,
+            };
             added.map_err(|problem| in_file(problem, &name))?;
         }
+        format.check_size(tables.sources.iter().map(|source| source.table.rows).sum(), input.keep.len())?;
         row_parts(cx, &destination, &model, &tables.sources, &input).await?
     };
     let notes = tables.notes();

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use dml_compute::table::{
-    BadRows, ERROR_COLUMN, InputSignature, ReadOptions, RowDecoder, TableReader, TimeSpellings, condense,
-    find_columns,
+    ALL_COLUMNS, BadRows, ERROR_COLUMN, InputSignature, ReadOptions, RowDecoder, TableReader, TimeSpellings,
+    condense, find_columns, find_kept_columns,
 };
 use dml_core::{Chunk, Dataset, ErrorCode, Note, ledger::Item};
 use dml_net_client::link::Upload;
@@ -64,6 +64,7 @@ impl<'a> TaskTables<'a> {
         let table = self.cx.dataset(details.id).await?;
         mark_used(self.cx, details.id).await?;
         input.dataset = Some(details.id);
+        name_all_columns(input, &table)?;
         input.missing.clone_from(&details.formats.missing);
         let signature = self.model.signature();
         let text_inputs = |model: &InferencePipeline| {
@@ -93,18 +94,21 @@ impl<'a> TaskTables<'a> {
         input: &mut TaskInput,
     ) -> Result<(), Problem> {
         let mut options = self.options.clone();
-        input.keep.iter().try_for_each(|column| options.set("keep", column))?;
+        let keeps_all = input.keep == [ALL_COLUMNS];
+        input.keep.iter().filter(|_| !keeps_all).try_for_each(|column| options.set("keep", column))?;
         let signature = self.model.signature();
         let id_column = input.id_column().filter(|_| signature.table.is_some());
         let mut with_ids = options.clone();
         id_column.into_iter().try_for_each(|column| with_ids.set("keep", column))?;
-        let (table, mut notes, spellings) = match self.store(item, reader(self.model, with_ids)).await {
-            // A missing ID column must not fail the task.
-            Err(problem) if id_column.is_some() && problem.is(ErrorCode::MissingColumn) => {
-                self.store(item, reader(self.model, options.clone())).await?
-            }
-            stored => stored?,
-        };
+        let (table, mut notes, spellings) =
+            match self.store(item, reader(self.model, with_ids, keeps_all)).await {
+                // A missing ID column must not fail the task.
+                Err(problem) if id_column.is_some() && problem.is(ErrorCode::MissingColumn) => {
+                    self.store(item, reader(self.model, options.clone(), keeps_all)).await?
+                }
+                stored => stored?,
+            };
+        name_all_columns(input, &table)?;
         // A spelling applies only if all files have it.
         input.kept_spellings = spellings.restricted_to(|name| {
             let is_common =
@@ -115,7 +119,7 @@ impl<'a> TaskTables<'a> {
         notes.extend(signature.feature_set.and_then(|feature_set| feature_set.warning(names)));
         // A trial may use other columns and formats. A pass of its own also keeps it from affecting the task's rows.
         for (trial, model) in input.trials.iter_mut().zip(self.trials.clone()) {
-            let (chunks, error) = match self.store(item, reader(&model, options.clone())).await {
+            let (chunks, error) = match self.store(item, reader(&model, options.clone(), false)).await {
                 Ok((read, ..)) if read.rows == table.rows => (read.chunks, None),
                 Err(problem) if problem.status == 422 && !problem.is(ErrorCode::NotEnoughMemory) => {
                     (Vec::new(), Some(problem.code))
@@ -130,8 +134,9 @@ impl<'a> TaskTables<'a> {
 
     /// Adds a file that stands in for a dataset. A second pass infers the types of the columns to keep, as an upload would.
     pub(super) async fn add_only_file(&mut self, item: &Item, input: &mut TaskInput) -> Result<(), Problem> {
+        let has_inferred_types = input.keep.is_empty() || input.keep == [ALL_COLUMNS];
         self.add_file(item, None, input).await?;
-        if input.keep.is_empty() {
+        if has_inferred_types {
             return Ok(());
         }
         // The other features identify the header again. A column with a known format is never left to inference.
@@ -206,10 +211,19 @@ impl<'a> TaskTables<'a> {
     }
 }
 
-fn reader(model: &InferencePipeline, options: ReadOptions) -> TableReader {
+/// Replaces [`ALL_COLUMNS`] with the columns of the first table, which any further tables must have too.
+fn name_all_columns(input: &mut TaskInput, table: &Dataset) -> Result<(), Problem> {
+    if input.keep == [ALL_COLUMNS] {
+        let names: Vec<&str> = table.columns.iter().map(|column| column.name.as_str()).collect();
+        input.keep = find_kept_columns(&input.keep, &names)?.into_iter().map(|at| names[at].into()).collect();
+    }
+    Ok(())
+}
+
+fn reader(model: &InferencePipeline, options: ReadOptions, keeps_all: bool) -> TableReader {
     let signature = model.signature();
     let reader = signature.decoder(options).reader();
     // A feature set must see its marker and its optional inputs.
-    let skips_unused = signature.feature_set.is_none() && signature.table.is_some();
+    let skips_unused = !keeps_all && signature.feature_set.is_none() && signature.table.is_some();
     if skips_unused { reader.skipping_unused_columns() } else { reader }
 }

@@ -43,6 +43,9 @@ impl Models<'_> {
                 * u64::from(summary.horizon)
                 * (4 + summary.series.len() + summary.known.len() / 4) as u64
         });
+        if let Some(summary) = predictor.forecast_summary() {
+            format.check_size(summary.series_count * u64::from(summary.horizon), 0)?;
+        }
         Reservation::of_request().grow_to(CELL_BYTES * cells).await?;
         let interval = query.interval;
         let forecast: Forecast = match &query.future {

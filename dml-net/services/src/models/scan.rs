@@ -51,7 +51,7 @@ fn non_numeric_remedy(column: &Column) -> Option<String> {
 /// Checks that the dataset has the columns to copy to the output.
 pub(crate) fn check_kept_columns(dataset: &Dataset, keep: &[String]) -> Result<(), TableError> {
     let names: Vec<&str> = dataset.columns.iter().map(|column| column.name.as_str()).collect();
-    dml_compute::table::find_columns(keep, &names).map(drop)
+    dml_compute::table::find_kept_columns(keep, &names).map(drop)
 }
 
 /// The chunks of a dataset.

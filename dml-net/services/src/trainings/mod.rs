@@ -1,6 +1,7 @@
 //! The services for trainings, studies and batch predictions. [`dml_compute::plan`] validates and plans their requests.
 
 mod admission;
+mod explained_rows;
 mod like;
 pub(super) mod long_running;
 mod moved_name;

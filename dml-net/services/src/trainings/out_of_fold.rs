@@ -7,7 +7,7 @@ use dml_compute::{
     engine::ValidationPredictor,
     model::{PredictError, segments::PredictedBatches},
     plan::internal::{Leaderboard, ranking_metric},
-    table::{OutputFormat, TimeSpellings},
+    table::{OutputFormat, TableWriter, TimeSpellings},
 };
 use dml_core::{Dataset, ErrorCode, Method, Scope, TrainingSpec, capabilities::ModelKind, training::State};
 use dml_net_protocol::{
@@ -67,6 +67,7 @@ impl Trainings<'_> {
         let record = dataset_record::fetch(&cx, spec.problem.dataset).await?;
         let dataset = cx.dataset(spec.problem.dataset).await?;
         check_kept_columns(&dataset, &options.keep)?;
+        format.check_size(dataset.rows, 0)?;
         let (models, mut notes) = match spec.ensemble.filter(|_| *is_whole) {
             Some(_) => self.ensemble_members(user, snapshot).await?,
             None => (vec![(*index, 1.0)], score_notes(spec, snapshot.leaderboard(&cx).await?, *index)),
@@ -108,7 +109,7 @@ impl Trainings<'_> {
             let task = tokio::task::spawn_blocking(propagate(move || predict(slice)));
             async move { task.await.map_err(internal_error)? }
         });
-        Ok((notes, encode_chunks(chunks, format).map_ok(Into::into).boxed()))
+        Ok((notes, encode_chunks(chunks, TableWriter::new(format)).map_ok(Into::into).boxed()))
     }
 
     /// Returns the members of a training with the option `ensemble`, with their weights, and the warning about its score.

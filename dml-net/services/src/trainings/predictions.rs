@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dml_compute::{engine::UnitRows, table::OutputFormat};
 use dml_core::{
-    Body, ErrorCode, Feature, Job, JobSpec, Recipe, Scope, Work,
+    Body, Digest, ErrorCode, Feature, Job, JobSpec, Recipe, Scope, Work,
     record::{Metadata, RecordKind},
     training::State,
 };
@@ -45,7 +45,7 @@ use crate::{
 };
 
 /// Creates and shows batch predictions, and reads their results.
-pub struct Predictions<'a>(&'a Services);
+pub struct Predictions<'a>(pub(super) &'a Services);
 
 impl Services {
     /// Returns the service for batch predictions.
@@ -185,6 +185,12 @@ impl Predictions<'_> {
         let id = resolve_id(&cx, RecordKind::Prediction, id).await?;
         let job = PredictionSnapshot::fetch(&cx, id, 0, 0).await?.into_job()?;
         let units = job.spec.plan.units;
+        // Without its dataset, the writer finds out how many rows there are.
+        if format == OutputFormat::Xlsx
+            && let Ok(dataset) = cx.dataset(job.spec.work.dataset()).await
+        {
+            format.check_size(dataset.rows, 0)?;
+        }
         let mut input_chunks = Vec::new();
         if !options.keep.is_empty() {
             let dataset = cx.dataset(job.spec.work.dataset()).await?;
@@ -245,6 +251,11 @@ pub(crate) struct PredictionSnapshot {
 }
 
 impl PredictionSnapshot {
+    /// Returns the digest of the model's file.
+    pub(super) fn model(&self) -> Digest {
+        self.view.model
+    }
+
     /// Returns the job that holds the results, unless it has failed.
     pub(crate) fn into_job(self) -> Result<Job, Problem> {
         match self.view.prediction.error {

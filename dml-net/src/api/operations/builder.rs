@@ -95,6 +95,15 @@ impl Operation<'_> {
         )
     }
 
+    /// Describes the parameter that selects the format of a download.
+    pub(crate) fn format_option(self) -> Self {
+        self.query(
+            "format",
+            text(),
+            "A file extension such as `xlsx` or `parquet`, instead of the header `Accept`.",
+        )
+    }
+
     /// Describes the parameters of an online prediction that request explanations or intervals, or set a threshold.
     pub(crate) fn output_options(self) -> Self {
         self.query(

@@ -35,7 +35,8 @@ pub(crate) fn json_table() -> Value {
 
 /// Returns the formats of tables in responses, apart from JSON.
 pub(crate) fn table_formats() -> impl Iterator<Item = Content> {
-    OutputFormat::ALL.into_iter().filter(|format| *format != OutputFormat::Json).map(|format| {
+    let formats = OutputFormat::ALL.into_iter().chain([OutputFormat::Xlsx]);
+    formats.filter(|format| *format != OutputFormat::Json).map(|format| {
         let is_binary = format == OutputFormat::Arrow || format.has_footer_index();
         (format.media_type(), if is_binary { binary() } else { text() })
     })

@@ -5,7 +5,6 @@ use axum::{
     http::{HeaderMap, StatusCode, header},
     response::{IntoResponse, Response},
 };
-use dml_compute::table::OutputFormat;
 use dml_core::RecordKind;
 use dml_net_protocol::{
     json::{CachedJson, Json, JsonBody},
@@ -23,7 +22,7 @@ use serde_json::json;
 use crate::api::{
     call::Call,
     extract::{Idempotent, QueryParams},
-    negotiation::negotiate_format,
+    negotiation::download_format,
     operations::{
         Operation, Operations,
         content::{JSON, download_formats, input_formats, json_table, text, upload_form},
@@ -67,6 +66,7 @@ pub(super) fn declare(api: &mut Operations) {
     declare_deletion(api, "/v1/datasets/{id}", RecordKind::Dataset, summary);
     describe_rows(api.get("/v1/datasets/{id}/rows", Read, rows, "Shows a range of rows"));
     api.get("/v1/datasets/{id}/content", Read, download, "Downloads the table")
+        .format_option()
         .escape_option()
         .supports_ranges()
         .response("200", "The whole table.", download_formats());
@@ -231,7 +231,7 @@ async fn download(
     query: TableQuery,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let format = negotiate_format(&headers, OutputFormat::Csv)?;
+    let format = download_format(&headers, query.get("format")?)?;
     let table = services.datasets().download(&user, &id, format, query.download_options()?).await?;
     Download::table(&headers, table, None).await
 }

@@ -30,6 +30,7 @@ use crate::api::{
         Operations,
         content::{input_formats, table_formats, wait},
     },
+    range::wait_for_first_bytes,
     table_query::TableQuery,
 };
 
@@ -159,7 +160,8 @@ async fn predict(
             .predict_dataset(&user, name, dataset, options, query.predict_options()?, format.clone())
             .await?;
         let headers = [(header::CONTENT_TYPE, format?.media_type())];
-        return Ok(note_headers::attach(respond((headers, Body::from_stream(table)), &view), &notes));
+        let response = respond((headers, Body::from_stream(table)), &view);
+        return wait_for_first_bytes(note_headers::attach(response, &notes)).await;
     }
     let input_format = request_format(request.headers())?;
     let format = negotiate_format(request.headers(), OutputFormat::Json)?;

@@ -5,7 +5,7 @@ use axum::{
     http::{HeaderMap, header},
     response::{IntoResponse, Response},
 };
-use dml_compute::table::OutputFormat;
+use dml_core::IntervalCoverage;
 use dml_net_protocol::{
     json::Json,
     permission::Permission::Read,
@@ -18,7 +18,7 @@ use serde_json::json;
 use crate::api::{
     call::Call,
     extract::QueryParams,
-    negotiation::negotiate_format,
+    negotiation::download_format,
     note_headers,
     operations::{
         Operations,
@@ -36,6 +36,7 @@ pub(super) fn declare(api: &mut Operations) {
             json!({ "type": "number", "exclusiveMinimum": 0, "exclusiveMaximum": 1 }),
             "Adds `lower` and `upper`, a prediction interval with this coverage.",
         )
+        .format_option()
         .response_header("DML-Notes", "The notes on the future values, as a JSON array.")
         .response_header("DML-Warnings", "The warnings as text.")
         .response("200", "The series, the time and `forecast`.", table_formats().chain([rows]));
@@ -48,13 +49,24 @@ pub(super) fn declare(api: &mut Operations) {
         .json::<SeriesForecast>("200", "The series with this name, or else the first that matches.");
 }
 
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct DownloadQuery {
+    future: Option<String>,
+    interval: Option<IntervalCoverage>,
+    format: Option<String>,
+}
+
 async fn forecast(
     Call(services, user): Call,
     Path(id): Path<String>,
-    QueryParams(query): QueryParams<ForecastQuery>,
+    QueryParams(DownloadQuery { future, interval, format }): QueryParams<DownloadQuery>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let format = negotiate_format(&headers, OutputFormat::Csv)?;
+    let format = download_format(&headers, format.as_deref())?;
+    let mut query = ForecastQuery::default();
+    query.future = future;
+    query.interval = interval;
     let (rows, notes) = services.models().forecast(&user, &id, query, format).await?;
     let fields = [(header::CONTENT_TYPE, format.media_type()), (header::VARY, "accept")];
     Ok(note_headers::attach((fields, rows).into_response(), &notes))

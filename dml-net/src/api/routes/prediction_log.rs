@@ -1,13 +1,10 @@
 //! The operations on a deployment's prediction log, outcomes, quality and retraining.
 
 use axum::{
-    body::Body,
     extract::Request,
-    http::{HeaderMap, StatusCode, header},
+    http::{HeaderMap, StatusCode},
     response::{IntoResponse, Response},
 };
-use dml_compute::table::OutputFormat;
-use dml_core::ErrorCode;
 use dml_net_protocol::{
     json::{Json, JsonBody},
     literal,
@@ -24,12 +21,12 @@ use serde_json::json;
 use crate::api::{
     call::Call,
     extract::{PathParams, QueryParams},
-    negotiation::negotiate_format,
-    note_headers,
+    negotiation::download_format,
     operations::{
         Operations,
         content::{JSON, download_formats, input_formats, json_table, text, upload_form},
     },
+    range::computed_table,
     responses::JsonResult,
     table_query::TableQuery,
     upload::{byte_stream, receive_table},
@@ -53,7 +50,7 @@ pub(super) fn declare(api: &mut Operations) {
         json!({ "type": "string", "enum": ["predictions", "training", "shadow"] }),
         "The rows and columns.",
     )
-    .query("format", text(), "A file extension such as `parquet`, instead of the header `Accept`.")
+    .format_option()
     .response_header("DML-Notes", "The warnings about the table, as a JSON array.")
     .response("200", "The table.", download_formats());
     api.post(
@@ -125,16 +122,10 @@ async fn download(
     QueryParams(DownloadQuery { since, until, view, format }): QueryParams<DownloadQuery>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let unknown =
-        || Problem::of(ErrorCode::BadQuery, "the format must be csv, tsv, json, ndjson, parquet or feather");
-    let format = match format {
-        Some(extension) => OutputFormat::from_extension(&extension).ok_or_else(unknown)?,
-        None => negotiate_format(&headers, OutputFormat::Csv)?,
-    };
+    let format = download_format(&headers, format.as_deref())?;
     let query = literal!(PredictionLogQuery { since, until, view });
     let (bytes, notes) = services.deployments().prediction_log(&user, &name, &query, format).await?;
-    let response = ([(header::CONTENT_TYPE, format.media_type())], Body::from_stream(bytes)).into_response();
-    Ok(note_headers::attach(response, &notes))
+    computed_table(format, bytes, &notes).await
 }
 
 async fn store(

@@ -5,7 +5,6 @@ use axum::{
     http::{HeaderMap, HeaderName},
     response::Response,
 };
-use dml_compute::table::OutputFormat;
 use dml_core::RecordKind;
 use dml_net_protocol::{
     json::{CachedJson, Json},
@@ -23,17 +22,17 @@ use super::{
 use crate::api::{
     call::Call,
     extract::{Idempotent, QueryParams, WellFormed},
-    negotiation::negotiate_format,
+    negotiation::download_format,
     operations::{
         Operations,
         content::{download_formats, strings, wait},
     },
-    range::Download,
+    range::{Download, computed_table},
     responses::{JsonResult, PageResponse},
     table_query::TableQuery,
 };
 
-const KEEP: &str = "An input column to copy in front of the predictions. Repeatable.";
+const KEEP: &str = "An input column to copy in front of the predictions, or `*` for all. Repeatable.";
 
 pub(super) fn declare(api: &mut Operations) {
     api.post("/v1/predictions", Write, create, "Predicts a whole dataset")
@@ -55,9 +54,20 @@ pub(super) fn declare(api: &mut Operations) {
              whether they are complete.",
         )
         .query("keep", strings(), KEEP)
+        .format_option()
         .escape_option()
         .supports_ranges()
         .response("200", "The rows predicted so far.", download_formats());
+    api.get("/v1/predictions/{id}/explained", Read, explained, "Downloads the input rows with predictions and reasons")
+        .description(
+            "Each row has its prediction, its probabilities or interval, and its three main reasons in words, as far \
+             as the model has them. They are computed during the download. The dataset must still exist, and be readable.",
+        )
+        .query("keep", strings(), "An input column to return, instead of all. Repeatable.")
+        .format_option()
+        .escape_option()
+        .response_header("DML-Notes", "The meaning of the added columns, or why some are absent, as a JSON array.")
+        .response("200", "One row for each row of the dataset, in its order.", download_formats());
     describe_rows(api.get("/v1/predictions/{id}/rows", Read, rows, "Shows a range of the results so far"));
     api.get(
         "/v1/predictions/{id}/notes",
@@ -111,11 +121,24 @@ async fn results(
     query: TableQuery,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let format = negotiate_format(&headers, OutputFormat::Csv)?;
+    let format = download_format(&headers, query.get("format")?)?;
     let (table, is_complete) =
         services.predictions().results(&user, &id, format, query.download_options()?).await?;
     let complete = (HeaderName::from_static("dml-complete"), is_complete.to_string());
     Download::table(&headers, table, Some(complete)).await
+}
+
+async fn explained(
+    Call(services, user): Call,
+    Path(id): Path<String>,
+    query: TableQuery,
+    headers: HeaderMap,
+) -> Result<Response, Problem> {
+    query.allow_only(&["keep", "escape", "format"])?;
+    let format = download_format(&headers, query.get("format")?)?;
+    let (notes, rows) =
+        services.predictions().explained(&user, &id, format, query.download_options()?).await?;
+    computed_table(format, rows, &notes).await
 }
 
 async fn rows(

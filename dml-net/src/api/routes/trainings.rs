@@ -1,12 +1,6 @@
 //! The operations on trainings.
 
-use axum::{
-    body::Body,
-    extract::Path,
-    http::{HeaderMap, header},
-    response::{IntoResponse, Response},
-};
-use dml_compute::table::OutputFormat;
+use axum::{extract::Path, http::HeaderMap, response::Response};
 use dml_core::RecordKind;
 use dml_net_protocol::{
     json::{CachedJson, Json},
@@ -25,13 +19,12 @@ use super::{
 use crate::api::{
     call::Call,
     extract::{Idempotent, QueryParams, WellFormed},
-    negotiation::negotiate_format,
-    note_headers,
+    negotiation::download_format,
     operations::{
         Operations,
         content::{download_formats, strings, wait},
     },
-    range::wait_for_first_bytes,
+    range::computed_table,
     responses::{JsonResult, PageResponse},
     table_query::TableQuery,
 };
@@ -65,7 +58,12 @@ pub(super) fn declare(api: &mut Operations) {
         "Downloads the out-of-fold predictions of a training",
     )
     .description("`id` may also be one of its models. The dataset must still exist, and be readable.")
-    .query("keep", strings(), "A column of the dataset to copy in front of the predictions. Repeatable.")
+    .query(
+        "keep",
+        strings(),
+        "A column of the dataset to copy in front of the predictions, or `*` for all. Repeatable.",
+    )
+    .format_option()
     .escape_option()
     .warnings_header()
     .response("200", "One row for each row of the dataset, in its order.", download_formats());
@@ -120,13 +118,11 @@ async fn predictions(
     query: TableQuery,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    query.allow_only(&["keep", "escape"])?;
-    let format = negotiate_format(&headers, OutputFormat::Csv)?;
+    query.allow_only(&["keep", "escape", "format"])?;
+    let format = download_format(&headers, query.get("format")?)?;
     let (notes, rows) =
         services.trainings().out_of_fold(&user, &id, format, query.download_options()?).await?;
-    let head = [(header::CONTENT_TYPE, format.media_type()), (header::VARY, "accept")];
-    let response = (head, Body::from_stream(rows)).into_response();
-    wait_for_first_bytes(note_headers::attach(response, &notes)).await
+    computed_table(format, rows, &notes).await
 }
 
 async fn request_like(

@@ -53,7 +53,17 @@ pub(super) async fn run(step: &RunningStep) -> Result<(), StepError> {
         .await?;
         output.write(&bytes).await?;
     }
-    output.write(&writer.finish().map_err(StepError::fatal)?).await?;
+    let mut last_parts: Box<dyn Iterator<Item = _> + Send> = Box::new(writer.finish_in_parts());
+    loop {
+        let part;
+        (last_parts, part) = blocking(move || {
+            let part = last_parts.next().transpose().map_err(StepError::fatal)?;
+            Ok((last_parts, part))
+        })
+        .await?;
+        let Some(bytes) = part else { break };
+        output.write(&bytes).await?;
+    }
     output.flush().await?;
     let file = format!("tasks/{}.{extension}", step.grant.step.task.name());
     let notes = failures.into_iter().chain(notes.notes()).collect();

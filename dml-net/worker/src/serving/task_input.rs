@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use dml_compute::table::find_columns;
+use dml_compute::table::{OutputFormat, find_columns};
 use dml_core::{
     Chunk, Digest, IntervalCoverage,
     ledger::{Key, LogSettings},
@@ -14,7 +14,7 @@ use dml_net_protocol::view::{MaxFailed, TimeSpellings};
 use serde::{Deserialize, Serialize};
 
 /// The latest version of the format. An input has the earliest one whose workers treat it correctly.
-const FORMAT: u32 = 3;
+const FORMAT: u32 = 4;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct TaskInput {
@@ -166,6 +166,9 @@ impl TaskInput {
             self.format = 2;
         }
         if !self.text_inputs.is_empty() {
+            self.format = 3;
+        }
+        if OutputFormat::from_extension(&self.extension) == Some(OutputFormat::Xlsx) {
             self.format = FORMAT;
         }
         serde_json::to_vec(&self).expect("a task's input has string keys")
@@ -198,6 +201,7 @@ mod tests {
     const VERSION_1: &str = include_str!("../../tests/fixtures/task-input-1.json");
     const VERSION_2: &str = include_str!("../../tests/fixtures/task-input-2.json");
     const VERSION_3: &str = include_str!("../../tests/fixtures/task-input-3.json");
+    const VERSION_4: &str = include_str!("../../tests/fixtures/task-input-4.json");
 
     #[test]
     fn the_kept_rows_of_a_part_may_span_chunks() {
@@ -221,7 +225,7 @@ mod tests {
         );
         assert_eq!(String::from_utf8(input.clone().encode()).unwrap(), VERSION_1.trim_end());
         assert_eq!(TaskInput::decode(VERSION_1.as_bytes()), Ok(input));
-        assert!(TaskInput::decode(VERSION_1.replace(r#""format":1"#, r#""format":4"#).as_bytes()).is_err());
+        assert!(TaskInput::decode(VERSION_1.replace(r#""format":1"#, r#""format":5"#).as_bytes()).is_err());
     }
 
     #[test]
@@ -254,6 +258,13 @@ mod tests {
         input.text_inputs = serde_json::from_str(r#"{"month": "%Y-%m"}"#).unwrap();
         assert_eq!(String::from_utf8(input.clone().encode()).unwrap(), VERSION_3.trim_end());
         assert_eq!(TaskInput::decode(VERSION_3.as_bytes()), Ok(TaskInput { format: 3, ..input }));
+    }
+
+    #[test]
+    fn version_4_is_written_and_read() {
+        let input = TaskInput::new(None, Vec::new(), "xlsx".into(), Vec::new());
+        assert_eq!(String::from_utf8(input.clone().encode()).unwrap(), VERSION_4.trim_end());
+        assert_eq!(TaskInput::decode(VERSION_4.as_bytes()), Ok(TaskInput { format: 4, ..input }));
     }
 
     #[test]

@@ -76,7 +76,8 @@ impl CommandArguments {
 
     /// Returns the format of the input and output files, unless it is unknown.
     pub(super) fn format(&self) -> Option<OutputFormat> {
-        self.format.as_deref().map_or(Some(OutputFormat::Csv), OutputFormat::from_extension)
+        let format = self.format.as_deref().map_or(Some(OutputFormat::Csv), OutputFormat::from_extension);
+        format.filter(|format| OutputFormat::ALL.contains(format))
     }
 
     /// Returns all errors.

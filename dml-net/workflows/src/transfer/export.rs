@@ -119,7 +119,7 @@ fn format_of(name: &str) -> (Option<OutputFormat>, bool) {
 
 fn unknown_format(format: &str) -> String {
     format!(
-        "unknown format '{format}': use csv, tsv, json, ndjson, parquet, arrow or arrows, optionally with .gz"
+        "unknown format '{format}': use csv, tsv, xlsx, json, ndjson, parquet, arrow or arrows, optionally with .gz"
     )
 }
 

@@ -56,6 +56,7 @@ pub(super) async fn start<'a>(
         (rows, notes) = predictor.decode(rows, dataset)?;
     }
     let rows_failed = predictor.count_failures(&mut rows)?;
+    notes.extend_from_slice(predictor.column_notes());
     let model = &request.model.view;
     Ok(Started {
         method: Box::new(Local {

@@ -21,12 +21,6 @@ use tokio::sync::mpsc;
 
 use super::{RowSink, TablePredictionError};
 
-/// Limits on the rows that are explained at a time: multiplications, which bound the time between two updates of the
-/// progress bar, and contributions.
-const SLICE_COST: u64 = 1 << 31;
-const SLICE_CELLS: usize = 1 << 20;
-const MIN_SLICE_ROWS: usize = 64;
-
 /// Number of predicted slices that may wait to be written.
 const QUEUED_SLICES: usize = 1;
 
@@ -48,6 +42,7 @@ pub struct LocalPredictor {
     output: OutputOptions,
     slice_rows: usize,
     options: PredictOptions,
+    column_notes: Vec<Note>,
 }
 
 impl LocalPredictor {
@@ -64,13 +59,20 @@ impl LocalPredictor {
         let mut output = OutputOptions::default();
         output.explain = options.explain;
         output.interval = options.interval;
-        let mut slice_rows = usize::MAX;
-        if options.explain {
-            let by_cost = SLICE_COST / predictor.explanation_cost()?.max(1);
-            let by_size = SLICE_CELLS / predictor.model().features.len().max(1);
-            slice_rows = by_size.min(by_cost as usize).max(MIN_SLICE_ROWS);
-        }
-        Ok(Self { predictor: predictor.into(), output, slice_rows, options })
+        let slice_rows = predictor.slice_rows(output)?;
+        Ok(Self { predictor: predictor.into(), output, slice_rows, options, column_notes: Vec::new() })
+    }
+
+    /// Adds an interval and the main reasons in words, as far as the model has them.
+    pub fn add_reasons(&mut self) -> Result<(), Problem> {
+        self.column_notes = self.predictor.add_reasons(&mut self.output, u64::MAX);
+        self.slice_rows = self.predictor.slice_rows(self.output)?;
+        Ok(())
+    }
+
+    /// Returns the meaning of the columns that [`Self::add_reasons`] has added, and why any are absent.
+    pub fn column_notes(&self) -> &[Note] {
+        &self.column_notes
     }
 
     /// Returns the model.
@@ -212,7 +214,7 @@ impl LocalPredictor {
             Ok(report.or(forecast_report).and_then(Result::ok))
         };
         let predicting = tokio::task::spawn_blocking(predict);
-        let mut writer = TableWriter::new(sink.format());
+        let mut writer = TableWriter::new(sink.format()).with_notes(self.column_notes.clone());
         let mut written = 0;
         while let Some((slice, output)) = slices.recv().await {
             let kept = table::prepend_columns(&[spellings.apply(&slice)], &download.keep, &output);
@@ -230,7 +232,9 @@ impl LocalPredictor {
         // The channel also closes on an error, which must not complete the output.
         let report =
             predicting.await.map_err(|error| TablePredictionError::Interrupted(error.to_string()))??;
-        sink.write(&writer.finish().map_err(Problem::from)?)?;
+        for part in writer.finish_in_parts() {
+            sink.write(&part.map_err(Problem::from)?)?;
+        }
         Ok(report)
     }
 }

@@ -13,7 +13,7 @@ use std::io;
 
 use dml_compute::{
     metrics::{Breakdown, Report},
-    table::{OutputFormat, find_columns},
+    table::{OutputFormat, find_columns, find_kept_columns},
 };
 use dml_core::{Digest, Recipe};
 use dml_net_protocol::{
@@ -99,6 +99,8 @@ pub struct TableRequest<'a> {
     pub options: PredictOptions,
     /// The columns to copy to the results, and their escaping.
     pub download: DownloadOptions,
+    /// True if a stored prediction is written with its reasons. [`Self::local`] has its own setting.
+    pub has_reasons: bool,
     /// The column to break the scores down by. It needs [`Self::local`].
     pub by: Option<String>,
     /// The name of a stored prediction.
@@ -145,7 +147,7 @@ impl Client {
         let model = &request.model.view;
         let dataset = request.dataset;
         let columns = Vec::from_iter(dataset.columns.iter().map(|column| column.name.as_str()));
-        find_columns(&request.download.keep, &columns).map_err(Problem::from)?;
+        find_kept_columns(&request.download.keep, &columns).map_err(Problem::from)?;
         let started = match request.local.take() {
             Some(predictor) => local::start(self, &request, predictor, monitor).await?,
             None if request.model.is_ensemble => ensemble::start(self, &request, monitor).await?,

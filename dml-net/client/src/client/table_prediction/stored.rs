@@ -16,6 +16,7 @@ struct Stored<'a> {
     cluster: InCluster<'a>,
     id: Digest,
     is_embedded: bool,
+    has_reasons: bool,
     /// The notes of a check, if the evaluation is sure to have found them all. They save a pass over the rows.
     checked: Option<Vec<Note>>,
     /// The result of the evaluation's search for training rows.
@@ -40,6 +41,7 @@ pub(super) async fn start<'a>(
             cluster,
             id: prediction.id,
             is_embedded: request.is_embedded,
+            has_reasons: request.has_reasons,
             checked: None,
             training_note: None,
         }),
@@ -106,6 +108,13 @@ impl Method for Stored<'_> {
         options: &DownloadOptions,
         sink: &mut dyn RowSink,
     ) -> Result<(), TablePredictionError> {
-        write_stored(self.cluster.client, self.id, options, sink).await
+        let InCluster { client, monitor, .. } = self.cluster;
+        if !self.has_reasons {
+            return write_stored(client, self.id, options, sink).await;
+        }
+        let (body, notes) =
+            client.download_explained(&self.id.to_string(), sink.format().media_type(), options).await?;
+        notes.iter().for_each(|note| monitor.warn(&format!("note: {note}")));
+        copy(body, sink).await
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use arrow_array::RecordBatch;
-use dml_compute::table::OutputFormat;
+use dml_compute::table::{OutputFormat, TableWriter};
 use dml_core::dataset::Chunk;
 use dml_net_protocol::{
     problem::Problem,
@@ -45,6 +45,7 @@ impl ResolvedEnsemble {
         let input = ModelInput::resolve(cx, dataset, &reader).await?;
         let dataset = input.dataset.clone();
         check_kept_columns(&dataset, &options.keep)?;
+        format.check_size(dataset.rows, 0)?;
         for member in &members {
             check_columns(member.model.model(), &input)?;
         }
@@ -86,6 +87,6 @@ impl ResolvedEnsemble {
             }
         };
         let parts = stream::iter(dataset.chunks.clone()).map(part).buffered(CHUNK_CONCURRENCY);
-        Ok((view, notes, encode_chunks(parts, format).map_ok(Into::into).boxed()))
+        Ok((view, notes, encode_chunks(parts, TableWriter::new(format)).map_ok(Into::into).boxed()))
     }
 }
