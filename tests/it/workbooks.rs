@@ -17,12 +17,12 @@ fn rows(workbook: &[u8]) -> Value {
 async fn a_link_or_a_header_selects_a_workbook() {
     let cluster = trained().await;
     for path in [
-        "/v1/datasets/penguins/content",
-        "/v1/predictions/all/results",
-        "/v1/predictions/all/explained",
-        "/v1/trainings/penguins-species/predictions",
+        "/v1/datasets/penguins/content?",
+        "/v1/predictions/all/results?",
+        "/v1/predictions/all/explained?",
+        "/v1/trainings/penguins-species/predictions?keep=*&",
     ] {
-        let linked = get(&cluster.api, &format!("{path}?format=xlsx"), &[]).await;
+        let linked = get(&cluster.api, &format!("{path}format=xlsx"), &[]).await;
         assert_eq!(
             (linked.status, linked.header("content-type")),
             (200, OutputFormat::Xlsx.media_type()),
@@ -32,7 +32,7 @@ async fn a_link_or_a_header_selects_a_workbook() {
         assert!(accepted.body == linked.body, "{path}");
         assert_eq!(
             rows(&linked.body),
-            get(&cluster.api, &format!("{path}?format=json"), &[]).await.json(),
+            get(&cluster.api, &format!("{path}format=json"), &[]).await.json(),
             "{path}"
         );
     }

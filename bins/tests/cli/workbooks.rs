@@ -109,7 +109,7 @@ fn every_command_that_writes_a_table_writes_a_workbook() {
         ("prediction get stored --keep *", &*format!("{own},prediction"), 2),
         ("training predictions m --keep *", "plan,noise,size,price,fold,prediction", 300),
         ("dataset sql --query-file all.sql", "size,plan", 300),
-        ("study trials tuned", "trial,", 2),
+        ("study trials tuned", "rank,trial,", 2),
         ("forecast days.csv -t sold --time day --horizon 3", "day,forecast", 3),
         ("deployment log m", "", 2),
         (&format!("task get {}", task["id"].as_str().unwrap()), &format!("{own},file,row,prediction"), 2),
