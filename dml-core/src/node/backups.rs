@@ -51,8 +51,12 @@ impl Node {
 
     /// Returns the speed from which a worker would get a backup of a slot now, if any would.
     fn backup_speed(&self, slot: &Slot) -> Option<u32> {
-        let has_results = self.catalog.job(&slot.job).is_some_and(|job| !job.progress.units.is_empty());
-        self.leases.backup_speed(self.now, slot, has_results)
+        let job = self.catalog.job(&slot.job)?;
+        // A lease can arrive from another owner before the results of the trials that its unit needs.
+        if matches!(slot.piece, WorkUnit::Unit(unit) if unit >= job.window_end()) {
+            return None;
+        }
+        self.leases.backup_speed(self.now, slot, !job.progress.units.is_empty())
     }
 
     /// Returns `true` for a unit of the job that first reads a table.

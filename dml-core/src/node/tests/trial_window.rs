@@ -103,6 +103,29 @@ fn a_finished_trial_wakes_a_claim_that_waits_at_another_node() {
 }
 
 #[test]
+fn an_adopted_trial_gets_no_backup_before_the_trials_that_it_needs() {
+    let (mut net, first) = start(1, tpe_study(5, 13, 12));
+    finish(&mut net, &first[1..]);
+    let resources = WorkerResources { slots: 1, speed: Some(100), ..WorkerResources::default() };
+    let resources = WorkerResources { level: Some(crate::level::FeatureLevel::CURRENT), ..resources };
+    let idle = Extension { resources: Some(resources), takes_backups: true, ..Extension::default() };
+    let ticket = net.send_extended(1, claim("idle", 1, 20_000), idle);
+
+    // Another owner had the result of trial 0, and granted trial 12.
+    let slot = crate::lease::Slot { piece: WorkUnit::Unit(12), ..first[0].lease.slot };
+    let leases = vec![Lease { slot, epoch: u64::MAX, ..first[0].lease }];
+    assert_eq!(net.request(1, Request::Renew { worker: "other".into(), leases }), Response::Lost(vec![]));
+    net.advance(4);
+    assert!(!net.replies.contains_key(&ticket));
+
+    finish(&mut net, &first[..1]);
+    net.advance(4);
+    let backup = granted(&mut net, ticket);
+    assert_units(&backup, 12..13);
+    assert!(backup[0].progress.units.contains_key(&0));
+}
+
+#[test]
 fn recipe_4_waits_for_the_whole_batch() {
     let (mut net, batch) = start(1, tpe_study(4, 30, 4));
     assert_units(&batch, 0..4);
