@@ -110,7 +110,7 @@ impl<'a> Table<'a> {
         self
     }
 
-    /// Overrides what is inferred about the table, as in `option("type", "zip=category")`. See [`ReadOptions::NAMES`].
+    /// Overrides what is inferred about the table, as in `option("type", "zip=category")`. See [`ReadOptions::DESCRIPTIONS`].
     pub fn option(mut self, name: &str, value: &str) -> Self {
         if let Err(error) = self.options.set(name, value) {
             self.source = Err(error.into());

@@ -29,7 +29,7 @@ fn reword(message: &str, remedy: Option<&OptionRemedy>, column: Option<&str>) ->
 }
 
 fn takes_value(flag: &str) -> Option<bool> {
-    let is_known = ReadOptions::NAMES.iter().any(|(name, _)| name.replace('_', "-") == flag);
+    let is_known = ReadOptions::DESCRIPTIONS.iter().any(|(name, _)| name.replace('_', "-") == flag);
     if matches!(flag, "header" | "no-header") { Some(false) } else { is_known.then_some(true) }
 }
 

@@ -2,13 +2,13 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use dml_core::{Column, ColumnType, Note, Summary};
+use dml_core::ColumnType;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 use crate::{
     options::{MAX_MARKERS, ReadOptions},
     values::value::{
-        self, ValueType,
+        self,
         date::{DateFormat, Zone},
         number::DecimalMark,
     },
@@ -124,20 +124,6 @@ impl InputFormats {
             true => self.columns.remove(name),
             false => self.columns.insert(name.into(), format),
         };
-    }
-
-    /// Warns if an uploaded column's minimum or maximum equals a marker. An upload matches markers by their spelling,
-    /// and a prediction by their value.
-    pub(super) fn unmatched_marker(&self, column: &Column) -> Option<Note> {
-        let Summary::Numeric { min, max, .. } = &column.summary else { return None };
-        let marker = self.missing.iter().find(|marker| {
-            value::classify(marker) != ValueType::Code
-                && value::parse_float(marker).is_some_and(|number| [*min, *max].contains(&number))
-        })?;
-        let message =
-            format!("another spelling of '{marker}' was kept as a number, but is missing in predictions");
-        let note = Note::warning("unmatched-marker", message).in_column(&column.name);
-        column.r#type.is_numeric().then(|| note.suggest("; to add that spelling, use", "missing", None))
     }
 
     /// Combines the options of an upload with the formats that its columns turned out to have.

@@ -20,6 +20,9 @@ const MAX_VALUE_BYTES: usize = 2 << 10;
 /// Maximum number of custom missing-value markers.
 pub(super) const MAX_MARKERS: usize = 64;
 
+/// Maximum number of rows from which column names are joined.
+const MAX_HEADER_ROWS: usize = 20;
+
 /// The type that the user chose for a column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct TypeOverride {
@@ -52,7 +55,9 @@ pub struct ReadOptions {
     pub(super) date_format: Option<DateFormat>,
     pub(super) missing: Option<Vec<String>>,
     pub(super) header: Option<bool>,
+    pub(super) header_rows: Option<usize>,
     pub(super) skip_rows: Option<u64>,
+    pub(super) skip_after_header: Option<u64>,
     pub(super) skip_footer: Option<u64>,
     pub(super) sheet: Option<String>,
     pub(super) member: Option<String>,
@@ -61,8 +66,12 @@ pub struct ReadOptions {
 }
 
 impl ReadOptions {
+    /// The first 13 of [`Self::DESCRIPTIONS`].
+    #[deprecated(since = "0.5.0", note = "use `DESCRIPTIONS`, which has all options")]
+    pub const NAMES: [(&str, &str); 13] = *Self::DESCRIPTIONS.first_chunk().expect("there are more");
+
     /// The names that [`Self::set`] accepts, each with a description.
-    pub const NAMES: [(&str, &str); 13] = [
+    pub const DESCRIPTIONS: &[(&str, &str)] = &[
         (
             "type",
             "COLUMN=TYPE, where TYPE is category, integer, float, boolean, date, datetime or text. Repeatable.",
@@ -85,6 +94,8 @@ impl ReadOptions {
             "A column to keep even if it is a row index. A prediction copies it to its output. Repeatable.",
         ),
         ("target", "The column that a model will be trained to predict, in which a frequent NA is a class."),
+        ("header_rows", "The number of rows from which the column names are joined, from 1 to 20."),
+        ("skip_after_header", "The number of lines between the header and the first row."),
     ];
 
     /// The code of the [`Note`] that records the options `decimal`, `date_format` and `missing`.
@@ -119,7 +130,17 @@ impl ReadOptions {
         };
         let layout = note(
             "layout-options",
-            &["delimiter", "encoding", "header", "skip_rows", "skip_footer", "sheet", "member"],
+            &[
+                "delimiter",
+                "encoding",
+                "header",
+                "header_rows",
+                "skip_rows",
+                "skip_after_header",
+                "skip_footer",
+                "sheet",
+                "member",
+            ],
         );
         layout
             .into_iter()
@@ -127,7 +148,7 @@ impl ReadOptions {
             .collect()
     }
 
-    /// Sets one of [`Self::NAMES`], or adds to it if it is repeatable.
+    /// Sets one of [`Self::DESCRIPTIONS`], or adds to it if it is repeatable.
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), TableError> {
         let invalid = |expected: &str| TableError::BadOption {
             why: format!("'{}' is not a valid {}: use {expected}", Truncated(value), flag(name)),
@@ -178,6 +199,12 @@ impl ReadOptions {
                 markers.push(value.trim().into());
             }
             "header" => self.header = Some(value.parse().map_err(|_| invalid("true or false"))?),
+            "header_rows" => {
+                let count = value.parse().ok().filter(|count| (1..=MAX_HEADER_ROWS).contains(count));
+                self.header_rows =
+                    Some(count.ok_or_else(|| invalid(&format!("a number from 1 to {MAX_HEADER_ROWS}")))?);
+            }
+            "skip_after_header" => self.skip_after_header = line_count()?,
             "skip_rows" => self.skip_rows = line_count()?,
             "skip_footer" => self.skip_footer = line_count()?,
             "sheet" => self.sheet = Some(value.into()),
@@ -185,7 +212,7 @@ impl ReadOptions {
             "keep" => self.keep.push(value.into()),
             "target" => self.target = Some(value.into()),
             _ => {
-                let known = Self::NAMES.map(|(name, _)| name).join(", ");
+                let known = Vec::from_iter(Self::DESCRIPTIONS.iter().map(|(name, _)| *name)).join(", ");
                 let why = format!("'{}' is not a reading option: use one of {known}", Truncated(name));
                 return Err(TableError::BadOption { why });
             }

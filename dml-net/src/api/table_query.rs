@@ -50,7 +50,7 @@ impl TableQuery {
     /// Fails if a parameter is neither a reading option nor one of `others`.
     pub(crate) fn deny_unknown(&self, others: &[&str]) -> Result<(), Problem> {
         let known: Vec<&str> =
-            others.iter().copied().chain(ReadOptions::NAMES.map(|(name, _)| name)).collect();
+            others.iter().copied().chain(ReadOptions::DESCRIPTIONS.iter().map(|(name, _)| *name)).collect();
         self.allow_only(&known)
     }
 
@@ -70,7 +70,7 @@ impl TableQuery {
     }
 
     pub(crate) fn read_options(&self) -> Result<ReadOptions, Problem> {
-        let is_option = |name: &str| ReadOptions::NAMES.iter().any(|(option, _)| *option == name);
+        let is_option = |name: &str| ReadOptions::DESCRIPTIONS.iter().any(|(option, _)| *option == name);
         let pairs = self.0.iter().filter(|(name, _)| is_option(name));
         Ok(ReadOptions::from_pairs(pairs.map(|(name, value)| (name, value)))?)
     }

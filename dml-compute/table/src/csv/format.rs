@@ -72,6 +72,9 @@ impl ColumnFormat {
                 return builder.push_field(text, true);
             }
             ColumnType::Text => return builder.push_field(field, quoted),
+            ColumnType::Integer | ColumnType::Float if self.equals_marker(text) => {
+                return builder.push(Cell::Missing);
+            }
             ColumnType::Integer | ColumnType::Float => self.push_number(builder, text),
             ColumnType::Boolean => builder.push_field(text, false).or_else(|error| {
                 let value = parse_yes_or_no(text).ok_or(error)?;
@@ -85,6 +88,21 @@ impl ColumnFormat {
                 || value::classify(text) == value::ValueType::Infinite;
             is_missing.then(|| builder.push_missing()).ok_or(error)
         })
+    }
+
+    /// Returns true if a number is another spelling of a marker, as `-200,0` is of `-200`. A prediction matches it too.
+    #[inline]
+    fn equals_marker(&self, text: &str) -> bool {
+        let markers =
+            self.custom_markers.iter().filter(|marker| value::classify(marker) != value::ValueType::Code);
+        let mut numbers = markers.filter_map(|marker| value::parse_float(marker)).peekable();
+        if numbers.peek().is_none() {
+            return false;
+        }
+        let plain = value::parse_float(text).filter(|_| self.decimal == DecimalMark::Point);
+        let number =
+            plain.or_else(|| value::parse_float(&FormattedNumber::split(text)?.to_plain(self.decimal)?));
+        number.is_some_and(|number| numbers.any(|marker| marker == number))
     }
 
     #[inline]

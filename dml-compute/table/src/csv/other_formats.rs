@@ -2,6 +2,54 @@
 
 use crate::error::TableError;
 
+const DECOMPRESS: &str = "decompress it first, and send the CSV inside";
+const CONVERT: &str = "convert it to CSV first, for example with pandas or DuckDB";
+const EXPORT: &str = "export the table as CSV from the program that wrote it";
+
+/// The name of a format, and the way to get a table out of it.
+type Format = (&'static str, &'static str);
+
+const STATA: Format =
+    ("a Stata dataset", "in Stata, run 'export delimited data.csv', or use pandas.read_stata");
+const SPSS: Format =
+    ("an SPSS data file", "in SPSS, choose File > Export > CSV Data, or use pandas.read_spss");
+const SAS: Format = ("a SAS data set", "in SAS, run PROC EXPORT with DBMS=CSV, or use pandas.read_sas");
+const R: Format = ("an R data file", "load it in R, and save the data frame with write.csv");
+const ACCESS: Format = ("an Access database", "in Access, choose External Data > Export > Excel");
+
+/// The first bytes of formats that DML does not read.
+const SIGNATURES: &[(&[u8], Format)] = &[
+    (b"<stata_dta>", STATA),
+    (b"$FL2@(#)", SPSS),
+    (b"$FL3@(#)", SPSS),
+    (b"\0\0\0\0\0\0\0\0\0\0\0\0\xC2\xEA\x81\x60", SAS),
+    (b"HEADER RECORD*******LIB", SAS),
+    (b"RDX2\n", R),
+    (b"RDX3\n", R),
+    (b"X\n\0\0\0", R),
+    (b"\0\x01\0\0Standard Jet DB", ACCESS),
+    (b"\0\x01\0\0Standard ACE DB", ACCESS),
+    (b"SQLite format 3\0", ("a SQLite database", "export a table with 'sqlite3 -header -csv'")),
+    (b"MATLAB 5.0 MAT-file", ("a MATLAB file", "in MATLAB, save the table with writetable")),
+    (b"\x89HDF\r", ("an HDF5 file", CONVERT)),
+    (b"\x93NUMPY", ("a NumPy array", CONVERT)),
+    (b"Obj\x01", ("an Avro file", CONVERT)),
+    (b"%PDF-", ("a PDF document", EXPORT)),
+    (b"\x89PNG", ("an image", EXPORT)),
+    (b"\xFF\xD8\xFF", ("an image", EXPORT)),
+    (b"7z\xBC\xAF", ("a 7z archive", DECOMPRESS)),
+    (b"Rar!\x1A", ("a RAR archive", DECOMPRESS)),
+];
+
+/// Rejects a file whose first bytes have control characters and are not UTF-8. No encoding would make them text.
+pub(crate) fn reject_binary(prefix: &[u8]) -> Result<(), TableError> {
+    let is_invalid = std::str::from_utf8(prefix).is_err_and(|error| error.error_len().is_some());
+    if is_invalid && prefix.iter().filter(|byte| **byte < b'\t').count() > 3 {
+        return Err(TableError::Compressed { format: "a binary file of an unknown format", mend: EXPORT });
+    }
+    Ok(())
+}
+
 fn is_html(prefix: &[u8]) -> bool {
     let starts_with_tag =
         |tag: &&[u8]| prefix.get(..tag.len()).is_some_and(|start| start.eq_ignore_ascii_case(tag));
@@ -10,8 +58,6 @@ fn is_html(prefix: &[u8]) -> bool {
 
 /// Rejects files whose first bytes identify another format.
 pub(crate) fn reject_other_formats(prefix: &[u8]) -> Result<(), TableError> {
-    const DECOMPRESS: &str = "decompress it first, and send the CSV inside";
-    const CONVERT: &str = "convert it to CSV first, for example with pandas or DuckDB";
     let binary = prefix.iter().take(16).any(|b| *b < 9);
     let (format, remedy) = match prefix {
         [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..] => return Err(TableError::Utf16),
@@ -34,7 +80,12 @@ pub(crate) fn reject_other_formats(prefix: &[u8]) -> Result<(), TableError> {
         [b'P', b'A', b'R', b'1', 0x15, ..] => ("a Parquet file", CONVERT),
         [b'A', b'R', b'R', b'O', b'W', b'1', ..] if binary => ("an Arrow file", CONVERT),
         [0xFF, 0xFF, 0xFF, 0xFF, ..] => ("an Arrow stream", CONVERT),
-        _ => return Ok(()),
+        // Up to release 115, a file starts with its release, its byte order and the constant 1.
+        [102..=115, 1 | 2, 1, ..] => STATA,
+        _ => match SIGNATURES.iter().find(|(signature, _)| prefix.starts_with(signature)) {
+            Some((_, format)) => *format,
+            None => return Ok(()),
+        },
     };
     Err(TableError::Compressed { format, mend: remedy })
 }

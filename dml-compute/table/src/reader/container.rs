@@ -18,7 +18,7 @@ use crate::{
     ndjson::{NdJson, looks_like_json},
     options::flag,
     parquet::{ParquetTable, is_parquet},
-    spreadsheet::{WorkbookFormat, is_compound_file, sheet_to_csv},
+    spreadsheet::{SheetRequest, WorkbookFormat, is_compound_file, sheet_to_csv},
     storage::{
         footprint::{SMALL_TABLE_BYTES, require_buffers},
         temporary::TemporaryFile,
@@ -131,8 +131,10 @@ fn open_workbook<'a>(
     io::copy(&mut workbook, &mut file)?;
     file.rewind()?;
     let mut csv = BufWriter::new(tempfile::tempfile()?);
-    let sheet = context.options.sheet.as_deref();
-    let notes = sheet_to_csv(file, format, sheet, context.limits, context.byte_limit(), &mut csv)?;
+    let features = Vec::from_iter(context.reader.features().map(|column| column.name.as_str()));
+    let request = SheetRequest { sheet: context.options.sheet.as_deref(), features: &features };
+    let choice = &mut context.found.borrow_mut().sheets;
+    let notes = sheet_to_csv(file, format, request, choice, context.limits, context.byte_limit(), &mut csv)?;
     notes.into_iter().for_each(|note| context.note(note));
     let mut csv = csv.into_inner().map_err(io::IntoInnerError::into_error)?;
     csv.rewind()?;

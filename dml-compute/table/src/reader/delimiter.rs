@@ -29,6 +29,7 @@ pub(super) fn detect<'a>(
     source: TextSource,
 ) -> Result<(Sample, Lookahead<'a>), TableError> {
     let chosen = if source == TextSource::Csv { context.options.delimiter } else { Some(b',') };
+    context.found.borrow_mut().delimiter = chosen;
     if chosen == Some(b' ') {
         return split_on_spaces(context, input);
     }
@@ -37,9 +38,11 @@ pub(super) fn detect<'a>(
     let text = input.peek(length)?;
     let is_declared = text.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(text).starts_with(b"sep=");
     if chosen.is_some() || is_declared {
+        context.found.borrow_mut().delimiter = Some(first_guess.delimiter);
         return Ok((first_guess, input));
     }
     let sample = choose(context, first_guess, text, text.len() < length);
+    context.found.borrow_mut().delimiter = Some(sample.delimiter);
     if sample.delimiter == b' ' {
         let note = Note::info("delimiter", "fields are separated by spaces");
         context.note(note.suggest("; if not, use", "delimiter", None));

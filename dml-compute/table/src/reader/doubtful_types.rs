@@ -2,14 +2,14 @@
 
 use std::{collections::BTreeMap, io::BufRead};
 
-use dml_core::{Column, Summary};
+use dml_core::{Column, ColumnType, Summary};
 
 use super::sample::ValueClass;
 use crate::{
     csv::{infer::stray_note, padding::MAX_CODE_BYTES, records::RecordReader},
     error::{TableError, Truncated},
     notes::Note,
-    values::value::{self, ValueType},
+    values::value::{self, ValueType, date::parse_with_pattern},
 };
 
 /// Returns a warning for each of `columns` in which two spellings, such as `1.1` and `1.10`, are the same number.
@@ -97,4 +97,16 @@ pub(super) fn serial_dates(column: &Column) -> Option<Note> {
                    with date('1899-12-30', x || ' days')";
     (column.r#type.is_numeric() && is_date && 20_000.0 <= min && max < 60_000.0)
         .then(|| Note::warning("serial-dates", message).in_column(&column.name))
+}
+
+/// Returns a warning if the least and the greatest integer of a column are dates such as 20230501.
+pub(super) fn integer_dates(column: &Column) -> Option<Note> {
+    let Summary::Numeric { min, max, .. } = column.summary else { return None };
+    let is_date = |number: f64| {
+        (1.8e7..2.2e7).contains(&number) && parse_with_pattern(&number.to_string(), "%Y%m%d").is_some()
+    };
+    (column.r#type == ColumnType::Integer && is_date(min) && is_date(max)).then(|| {
+        let note = Note::warning("integer-dates", format!("read as numbers, but {min} may be a date"));
+        note.in_column(&column.name).suggest("; if so, use", "type", Some("COLUMN=date"))
+    })
 }

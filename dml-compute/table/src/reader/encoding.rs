@@ -1,21 +1,32 @@
 //! Conversion of text to UTF-8 with line feeds.
 
-use std::io::{self, BufRead, Read};
+use std::{
+    collections::BTreeSet,
+    io::{self, BufRead, Read},
+};
 
+use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 
 use super::{ReadContext, lookahead::Lookahead};
-use crate::{csv::other_formats::reject_other_formats, error::TableError, notes::Note};
+use crate::{
+    csv::other_formats::{reject_binary, reject_other_formats},
+    error::TableError,
+    notes::Note,
+};
 
 /// Number of bytes from which the encoding and the line endings are detected.
 const WINDOW_BYTES: usize = 64 << 10;
+
+/// Number of bytes in which a binary format is recognized.
+const SIGNATURE_BYTES: usize = 256;
 
 /// Returns the input as UTF-8, or an error if it is in a binary format.
 pub(super) fn to_utf8<'a>(
     context: &'a ReadContext,
     mut input: Lookahead<'a>,
 ) -> Result<Lookahead<'a>, TableError> {
-    let first = input.peek(256)?;
+    let first = input.peek(SIGNATURE_BYTES)?;
     if first.starts_with(b"\xFF\xFE\0\0") || first.starts_with(b"\0\0\xFE\xFF") {
         return Err(TableError::Compressed { format: "UTF-32 text", mend: "save it as UTF-8" });
     }
@@ -23,11 +34,13 @@ pub(super) fn to_utf8<'a>(
     let encoding = declared.or_else(|| utf16_without_mark(first));
     if encoding != Some(UTF_16LE) && encoding != Some(UTF_16BE) && !first.starts_with(b"[{") {
         reject_other_formats(first)?;
+        reject_binary(first)?;
     }
     let state = match encoding {
         None => State::Ascii,
         Some(encoding) if encoding == UTF_8 => return Ok(input),
         Some(encoding) => {
+            context.found.borrow_mut().encoding = Some(encoding);
             context.note(Note::info("encoding", format!("the text was decoded from {}", encoding.name())));
             State::Decoding(encoding.new_decoder())
         }
@@ -46,8 +59,32 @@ fn utf16_without_mark(first: &[u8]) -> Option<&'static Encoding> {
     }
 }
 
+/// Returns the legacy encoding of a text, and another that is also likely.
+///
+/// A few accented names or symbols can resemble any language, so Windows-1252 yields only to clear evidence.
+fn guess_encoding(text: &[u8]) -> (&'static Encoding, Option<&'static Encoding>) {
+    /// Number of different bytes beyond ASCII that a guess needs.
+    const MIN_BYTES: usize = 4;
+    let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
+    // The text starts within a word, and may end within a character.
+    detector.feed(b" ", false);
+    detector.feed(text, false);
+    let guess = detector.guess(None, Utf8Detection::Deny);
+    let beyond_ascii = text.iter().filter(|byte| !byte.is_ascii()).count();
+    let is_word = |pair: &&[u8]| !pair[0].is_ascii() && !pair[1].is_ascii() && pair[0] != pair[1];
+    let is_other_script = text.windows(2).filter(is_word).count() * 4 >= beyond_ascii;
+    let distinct = BTreeSet::from_iter(text.iter().filter(|byte| !byte.is_ascii())).len();
+    // The detector favors the encodings of a region if it is given a top-level domain.
+    let prevails = || detector.guess(Some(b"fr"), Utf8Detection::Deny) == guess;
+    if distinct >= MIN_BYTES && (is_other_script || guess.is_single_byte() && prevails()) {
+        (guess, None)
+    } else {
+        (WINDOWS_1252, (guess != WINDOWS_1252).then_some(guess))
+    }
+}
+
 enum State {
-    /// All bytes so far are ASCII, and read the same in UTF-8 and Windows-1252.
+    /// All bytes so far are ASCII, and read the same in any encoding that may be detected.
     Ascii,
     /// The bytes pass through. The parser validates them, because it can name the row and the column.
     Utf8,
@@ -72,13 +109,20 @@ impl Utf8Reader<'_> {
             window.utf8_chunks().map(|chunk| chunk.valid().chars().filter(|c| !c.is_ascii()).count()).sum();
         let invalid = window.utf8_chunks().filter(|chunk| !chunk.invalid().is_empty()).count();
         let is_binary = window.iter().any(|byte| *byte < b'\t');
-        // Windows-1252 text is almost never valid UTF-8 by chance. A mixture of both is left to fail.
-        if is_binary || valid * 4 >= invalid {
+        if is_binary || invalid <= 1 && valid > 0 {
             return Ok(State::Utf8);
         }
-        let note = Note::warning("encoding", "the text is not UTF-8, and was decoded from windows-1252");
-        self.context.note(note.suggest("; if letters look wrong, use", "encoding", None));
-        Ok(State::Decoding(WINDOWS_1252.new_decoder_without_bom_handling()))
+        let (encoding, alternative) = guess_encoding(window);
+        // Latin text is almost never valid UTF-8 by chance, and East Asian text only in parts. A mixture is left to fail.
+        if valid >= invalid * 2 || encoding.is_single_byte() && valid * 4 >= invalid {
+            return Ok(State::Utf8);
+        }
+        let message = format!("the text is not UTF-8, and was decoded from {}", encoding.name());
+        let note = Note::warning("encoding", message);
+        let alternative = alternative.map(Encoding::name);
+        self.context.note(note.suggest("; if letters look wrong, use", "encoding", alternative));
+        self.context.found.borrow_mut().encoding = Some(encoding);
+        Ok(State::Decoding(encoding.new_decoder_without_bom_handling()))
     }
 
     /// Refills `decoded`.

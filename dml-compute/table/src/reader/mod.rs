@@ -19,10 +19,13 @@ mod delta;
 mod doubtful_types;
 mod encoding;
 mod footer;
+mod formulas;
+mod found;
 mod in_memory;
 mod input_column;
 mod layout;
 mod lookahead;
+mod markers;
 mod output;
 mod parts;
 mod retype;
@@ -56,6 +59,7 @@ pub use self::{
 };
 use self::{
     decode::{DecodeTask, InputFile},
+    found::FoundLayout,
     lookahead::{Counted, Lookahead},
 };
 use crate::{
@@ -350,6 +354,7 @@ struct ReadContext<'a> {
     options: &'a ReadOptions,
     limits: &'a Limits,
     notes: RefCell<Vec<Note>>,
+    found: RefCell<FoundLayout>,
     /// The number of input bytes read so far.
     stored: Cell<u64>,
     /// The output of all decompressors so far. They share one count, so that nesting cannot multiply the limit.
@@ -369,6 +374,7 @@ impl<'a> ReadContext<'a> {
             options: &reader.options,
             limits: &reader.limits,
             notes: RefCell::default(),
+            found: RefCell::default(),
             stored: Cell::new(0),
             expanded: Cell::new(0),
             text_bytes: Cell::new(0),

@@ -6,6 +6,7 @@ use arrow_array::RecordBatch;
 
 use super::{
     ChunkSink, ReadContext, TableSummary, doubtful_types,
+    markers::NumberCodes,
     retype::Retyper,
     spellings,
     totals::{self, LastRow},
@@ -112,11 +113,21 @@ pub(super) struct Output<'a> {
     rows: u64,
     /// The number of rows without any value, and the position of the first.
     empty_rows: (u64, u64),
+    number_codes: NumberCodes,
 }
 
 impl<'a> Output<'a> {
     pub(super) fn for_text(context: &'a ReadContext, sink: &'a mut dyn ChunkSink) -> Self {
-        Self { context, sink, is_typed: false, retyper: None, last_chunk: None, rows: 0, empty_rows: (0, 0) }
+        Self {
+            context,
+            sink,
+            is_typed: false,
+            retyper: None,
+            last_chunk: None,
+            rows: 0,
+            empty_rows: (0, 0),
+            number_codes: NumberCodes::default(),
+        }
     }
 
     pub(super) fn push(&mut self, mut chunk: RecordBatch) -> Result<(), TableError> {
@@ -127,9 +138,17 @@ impl<'a> Output<'a> {
             chunk = retyper.apply(&chunk, self.rows)?;
         }
         self.count_empty_rows(&chunk);
+        if self.examines_types() {
+            self.number_codes.observe(&chunk);
+        }
         self.rows += chunk.num_rows() as u64;
         self.last_chunk = (chunk.num_rows() > 0).then(|| chunk.clone());
         Ok(self.sink.push(chunk)?)
+    }
+
+    /// Returns true if the types are inferred from text, and so may be wrong.
+    fn examines_types(&self) -> bool {
+        !self.is_typed && !self.context.reader.is_for_prediction()
     }
 
     /// Counts the rows of a text table that may only separate others. One missing value alone is no sign of that.
@@ -158,6 +177,7 @@ impl<'a> Output<'a> {
     pub(super) fn restart(&mut self) {
         self.rows = 0;
         self.empty_rows = (0, 0);
+        self.number_codes = NumberCodes::default();
         self.sink.restart();
     }
 
@@ -191,10 +211,12 @@ impl<'a> Output<'a> {
             notes.push(Note::warning("empty-rows", message));
         }
         let columns = statistics.columns();
-        if !self.is_typed && !self.context.reader.is_for_prediction() {
+        if self.examines_types() {
             let inferred =
                 columns.iter().filter(|column| !self.context.options.types.contains_key(&column.name));
-            notes.extend(inferred.filter_map(doubtful_types::serial_dates));
+            notes.extend(inferred.clone().filter_map(doubtful_types::serial_dates));
+            notes.extend(inferred.filter_map(doubtful_types::integer_dates));
+            notes.extend(self.number_codes.warnings(&columns));
         }
         let last_row = self
             .last_chunk

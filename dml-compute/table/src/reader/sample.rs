@@ -1,6 +1,6 @@
 //! The first records of a text file, and the statistics from which its layout is detected.
 
-use std::collections::BTreeMap;
+use std::{cell::OnceCell, collections::BTreeMap};
 
 use crate::{
     Limits,
@@ -8,7 +8,7 @@ use crate::{
     error::TableError,
     values::value::{
         self, ValueType,
-        date::FormattedDate,
+        date::{FormattedDate, is_quarter, parse_month},
         number::{DecimalMark, FormattedNumber, to_half_width},
     },
 };
@@ -22,11 +22,15 @@ const MAX_COMMENTS: usize = 2_000;
 /// Maximum number of fields in a sample, which bounds its memory for wide tables.
 const MAX_FIELDS: usize = 250_000;
 
+/// Number of adjacent records that are unlikely to agree in their types by chance.
+const MIN_RUN: usize = 3;
+
 /// The class of a value, which is coarser than its type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ValueClass {
     Missing,
     Number,
+    /// A date, a month or a quarter.
     Date,
     Boolean,
     Text,
@@ -49,9 +53,15 @@ impl ValueClass {
                 let is_number = FormattedNumber::split(&to_half_width(text)).is_some_and(|number| {
                     number.is_float(DecimalMark::Point).or(number.is_float(DecimalMark::Comma)).is_some()
                 });
-                match is_number {
-                    true => Self::Number,
-                    false => FormattedDate::parse(text).map_or(Self::Text, |_| Self::Date),
+                if is_number {
+                    Self::Number
+                } else if FormattedDate::parse(text).is_some()
+                    || parse_month(text).is_some()
+                    || is_quarter(text)
+                {
+                    Self::Date
+                } else {
+                    Self::Text
                 }
             }
         }
@@ -68,6 +78,8 @@ pub(super) struct SampledRecord {
     pub(super) end: TextPosition,
     /// True if a blank line or a row of empty fields precedes the record.
     pub(super) follows_gap: bool,
+    /// The class of each field. Found on first use.
+    classes: OnceCell<Vec<ValueClass>>,
 }
 
 impl SampledRecord {
@@ -75,9 +87,56 @@ impl SampledRecord {
         self.fields.len()
     }
 
+    /// Returns the class of a field, which is missing if the record is too short.
+    pub(super) fn class(&self, column: usize) -> ValueClass {
+        let classes = self.classes.get_or_init(|| {
+            let mut classes = Vec::from_iter(self.fields.iter().map(|field| ValueClass::of(field)));
+            // Without any number beside it, `[s]` is more likely a unit than a suppressed value.
+            if !classes.iter().any(|class| is_typed(*class)) {
+                let bracketed = classes
+                    .iter_mut()
+                    .zip(&self.fields)
+                    .filter(|(_, field)| value::is_shorthand(value::trim(field)));
+                bracketed.for_each(|(class, _)| *class = ValueClass::Text);
+            }
+            classes
+        });
+        classes.get(column).copied().unwrap_or(ValueClass::Missing)
+    }
+
+    /// Returns true if a field has several words, or is a key with a colon.
+    pub(super) fn is_phrase(&self, column: usize) -> bool {
+        self.class(column) == ValueClass::Text && self.fields[column].trim().contains([' ', ':'])
+    }
+
+    /// Returns the number of numbers, dates and booleans.
+    pub(super) fn typed(&self) -> usize {
+        (0..self.width()).filter(|column| is_typed(self.class(*column))).count()
+    }
+
+    /// Returns the numbers of values in typed columns that have the class of their column, and that have another.
+    pub(super) fn agreement(&self, classes: &[ValueClass]) -> (usize, usize) {
+        let mut counts = (0, 0);
+        for (column, class) in classes.iter().enumerate().filter(|(_, class)| is_typed(**class)) {
+            match self.class(column) {
+                ValueClass::Missing => {}
+                found if found == *class => counts.0 += 1,
+                ValueClass::Number | ValueClass::Date | ValueClass::Boolean | ValueClass::Text => {
+                    counts.1 += 1
+                }
+            }
+        }
+        counts
+    }
+
     /// Returns the number of fields that are not empty.
     pub(super) fn filled(&self) -> usize {
         self.fields.iter().filter(|field| !value::trim(field).is_empty()).count()
+    }
+
+    /// Returns the first field that is not empty, trimmed.
+    pub(super) fn first_value(&self) -> &str {
+        self.fields.iter().map(|field| value::trim(field)).find(|field| !field.is_empty()).unwrap_or_default()
     }
 
     /// Returns the number of fields up to the last that is not empty.
@@ -87,9 +146,8 @@ impl SampledRecord {
 
     /// Returns true if every field is empty or a word, and none is a number, a date or a boolean.
     pub(super) fn is_all_text(&self) -> bool {
-        self.fields
-            .iter()
-            .all(|field| value::trim(field).is_empty() || ValueClass::of(field) == ValueClass::Text)
+        let is_word = |column: usize| self.class(column) == ValueClass::Text;
+        self.fields.iter().enumerate().all(|(column, field)| value::trim(field).is_empty() || is_word(column))
     }
 
     pub(super) fn is_comment(&self) -> bool {
@@ -103,7 +161,7 @@ impl SampledRecord {
 pub(super) struct Sample {
     pub(super) delimiter: u8,
     pub(super) records: Vec<SampledRecord>,
-    /// The most common number of fields. Ties go to the width that occurs first.
+    /// The number of fields in a row.
     pub(super) width: usize,
     /// True if a parse error or the record limit ended the sample, so that more text would not extend it.
     pub(super) is_final: bool,
@@ -141,11 +199,24 @@ impl Sample {
             comments += usize::from(records.last().is_some_and(SampledRecord::is_comment));
         };
         let mut sample = Self { delimiter: reader.delimiter(), records, width: 0, is_final };
-        let mut counts: BTreeMap<usize, usize> = BTreeMap::new();
-        sample.content().for_each(|record| *counts.entry(record.width()).or_default() += 1);
-        let widths = sample.content().rev().map(SampledRecord::width);
-        sample.width = widths.max_by_key(|width| counts[width]).unwrap_or(0);
+        sample.width = sample.row_width();
         Ok(sample)
+    }
+
+    /// Returns the most common number of fields, or the first of several. Lines of text may outnumber the rows of a short
+    /// table, so a wider run of rows prevails if it has more typed values.
+    fn row_width(&self) -> usize {
+        let mut counts: BTreeMap<usize, usize> = BTreeMap::new();
+        self.content().for_each(|record| *counts.entry(record.width()).or_default() += 1);
+        let widths = self.content().rev().map(SampledRecord::width);
+        let common = widths.max_by_key(|width| counts[width]).unwrap_or(0);
+        if counts.range(common + 1..).all(|(_, count)| *count < MIN_RUN) {
+            return common;
+        }
+        let (others, wider): (Vec<_>, Vec<_>) = self.content().partition(|record| record.width() <= common);
+        let run = longest_run(&wider);
+        let is_body = run.len() >= MIN_RUN && typed_values(run) > 2 * typed_values(&others);
+        if is_body { run[0].width() } else { common }
     }
 
     /// Returns the records that are not comments. If nearly all start with `#`, that is a value, such as a color.
@@ -164,19 +235,39 @@ impl Sample {
         self.regular().len() * 10 >= self.content().count() * 9
     }
 
-    /// Returns the later half of the regular records, which is unlikely to include a title or the header.
+    /// Returns records that are unlikely to include a title, the header or notes: the later half of the regular ones, or the
+    /// longest run of rows if that shows more typed columns.
     pub(super) fn body(&self) -> Vec<&SampledRecord> {
-        let mut regular = self.regular();
-        regular.split_off(regular.len() / 2)
+        let regular = self.regular();
+        // A sheet pads its titles and notes to the width of a row.
+        let fullest = regular.iter().map(|record| record.filled()).max().unwrap_or(0);
+        let is_content = |record: &&SampledRecord| {
+            record.filled() > 2
+                || record.filled() * 2 > fullest
+                || record.typed() > usize::from(record.filled() > 1)
+        };
+        let first = regular.iter().position(is_content).unwrap_or(0);
+        let end = regular.iter().rposition(is_content).map_or(regular.len(), |last| last + 1);
+        let content = if end - first > 1 { &regular[first..end] } else { &regular };
+        let later_half = &content[content.len() / 2..];
+        let run = longest_run(content);
+        let typed_columns = |rows| self.classes_of(rows).into_iter().filter(|class| is_typed(*class)).count();
+        // Part of a column of words may be numeric by chance, so a short run needs more than one.
+        let margin = usize::from(run.len() * 3 < content.len());
+        let prevails = run.len() >= MIN_RUN && typed_columns(run) > typed_columns(later_half) + margin;
+        if prevails { run.to_vec() } else { later_half.to_vec() }
+    }
+
+    pub(super) fn column_classes(&self) -> Vec<ValueClass> {
+        self.classes_of(&self.body())
     }
 
     /// Returns the class that four in five of each column's values have, or `Text` if there is none.
-    pub(super) fn column_classes(&self) -> Vec<ValueClass> {
+    pub(super) fn classes_of(&self, rows: &[&SampledRecord]) -> Vec<ValueClass> {
         /// Number of rows that are classified, which bounds the cost for wide tables.
         const ROWS: usize = 20;
-        let body = self.body();
         let class = |column: usize| {
-            let classes = body.iter().take(ROWS).map(|record| ValueClass::of(&record.fields[column]));
+            let classes = rows.iter().take(ROWS).map(|record| record.class(column));
             let mut classes: Vec<_> = classes.filter(|class| *class != ValueClass::Missing).collect();
             classes.sort_unstable();
             let Some(median) = classes.get(classes.len() / 2) else { return ValueClass::Missing };
@@ -190,6 +281,23 @@ impl Sample {
     pub(super) fn typed_columns(&self) -> usize {
         self.column_classes().into_iter().filter(|class| is_typed(*class)).count()
     }
+}
+
+/// Returns the run of adjacent records with the most typed values in which all agree in their width and their classes.
+fn longest_run<'a, 'r>(records: &'a [&'r SampledRecord]) -> &'a [&'r SampledRecord] {
+    let agree = |upper: &&SampledRecord, lower: &&SampledRecord| {
+        let fits = |column| {
+            let classes = [upper.class(column), lower.class(column)];
+            classes[0] == classes[1] || classes.contains(&ValueClass::Missing)
+        };
+        let is_adjacent = upper.end == lower.start && upper.typed() > 0 && lower.typed() > 0;
+        is_adjacent && upper.width() == lower.width() && (0..upper.width()).all(fits)
+    };
+    records.chunk_by(agree).rev().max_by_key(|run| typed_values(run)).unwrap_or_default()
+}
+
+fn typed_values(records: &[&SampledRecord]) -> usize {
+    records.iter().map(|record| record.typed()).sum()
 }
 
 pub(super) fn is_typed(class: ValueClass) -> bool {
@@ -220,5 +328,6 @@ fn sampled(
         end: TextPosition { lines: reader.lines(), bytes: reader.consumed() },
         follows_gap: previous
             .is_some_and(|previous| start.lines > previous_end.lines || previous.filled() == 0),
+        classes: OnceCell::new(),
     }
 }

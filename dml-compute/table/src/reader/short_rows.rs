@@ -30,8 +30,7 @@ pub(super) fn pad(mut sample: Sample) -> Sample {
         row.fields.iter().enumerate().all(|(column, field)| {
             let class = ValueClass::of(field);
             let fits = |other| other == class || other == ValueClass::Missing;
-            class == ValueClass::Missing
-                || complete.iter().any(|row| fits(ValueClass::of(&row.fields[column])))
+            class == ValueClass::Missing || complete.iter().any(|row| fits(row.class(column)))
         })
     };
     // If the widest record follows a narrower row, it is a row with too many values.

@@ -7,6 +7,7 @@ use super::{
     decode::{RowSource, TextRows},
     doubtful_types, footer,
     layout::{ColumnRole, Layout},
+    markers::LetterMarkers,
     output::Output,
     short_rows,
     text_spool::TextSpool,
@@ -22,6 +23,7 @@ use crate::{
     formats::InputFormats,
     names::index_note,
     notes::Note,
+    options::ReadOptions,
 };
 
 /// Size of the buffer for reading rows from a temporary file.
@@ -53,11 +55,15 @@ pub(super) fn read_from(
         let source = RowSource::new(context, layout, Box::new(|consume| produce(consume)));
         return TextRows { context, layout, decoder, source }.decode(rules, sink);
     }
-    let rules = InferenceRules::new(layout.source, context.options, column_rules(context, layout)?);
-    let new_inference = || TypeInference::new(layout.record_reader(context.limits), rules.clone());
+    let columns = column_rules(context, layout)?;
+    let new_inference = |options: &ReadOptions| {
+        let rules = InferenceRules::new(layout.source, options, columns.clone());
+        TypeInference::new(layout.record_reader(context.limits), rules)
+    };
     let mut spool = TextSpool::new(&*context.reader.temporary_storage, layout.delimiter);
     let mut output = Output::for_text(context, sink);
-    let mut inference = new_inference();
+    let mut options = context.options.clone();
+    let mut inference = new_inference(&options);
     produce(&mut |bytes| {
         inference.push(bytes, &mut spool, &mut |batch| output.parse_blocks(batch))?;
         while let Some((chunk, origin)) = inference.chunk_with_origin() {
@@ -70,31 +76,48 @@ pub(super) fn read_from(
     })?;
     let inferred = inference.finish(&mut spool)?;
     let last_row_ends = inferred.last_row_ends;
-    let (summary, last_row) = finish(inferred, layout.source, &mut spool, &mut output)?;
+    let length = inferred.total.bytes;
+    let mut table = finish(inferred, layout.source, &options, &mut spool, &mut output)?;
 
-    let may_drop_rows = context.options.skip_footer.is_none() && layout.source != TextSource::Json;
-    let (LastRow::Summary(count), true) = (last_row, may_drop_rows) else {
-        output.warn_about(last_row, summary.rows, layout.source != TextSource::Json);
-        return Ok(summary);
+    // Markers and rows of totals show only in the typed table, and change its types. Each takes another pass.
+    let mut read_again = |options: &ReadOptions, length: u64, output: &mut Output| {
+        output.restart();
+        let mut inference = new_inference(options);
+        spool.rewind()?;
+        let mut rows = (&mut spool).take(length);
+        let mut buffer = vec![0; BUFFER_BYTES];
+        while let count @ 1.. = rows.read(&mut buffer)? {
+            inference.push(&buffer[..count], &mut io::sink(), &mut |batch| output.parse_blocks(batch))?;
+            drain(&mut inference, output)?;
+        }
+        finish(inference.finish(&mut io::sink())?, layout.source, options, &mut spool, output)
     };
-    // The row of totals may have changed a column's type, so infer the types again without it.
-    let last = summary.rows;
-    let (rows, remedy) = match count {
-        1 => (format!("row (row {last}), because it holds"), "; to keep it, use"),
+    let is_json = layout.source == TextSource::Json;
+    let LetterMarkers { markers, notes } = std::mem::take(&mut table.letters);
+    if !markers.is_empty() && !is_json {
+        notes.into_iter().for_each(|note| context.note(note));
+        context.found.borrow_mut().missing.clone_from(&markers);
+        options.missing = Some(markers);
+        table = read_again(&options, length, &mut output)?;
+    }
+    let (LastRow::Summary(count), None, false) = (table.last_row, options.skip_footer, is_json) else {
+        output.warn_about(table.last_row, table.summary.rows, !is_json);
+        return Ok(table.summary);
+    };
+    note_totals(context, table.summary.rows, count);
+    Ok(read_again(&options, last_row_ends[count], &mut output)?.summary)
+}
+
+/// Records that the last `count` of `rows` rows are left out.
+fn note_totals(context: &ReadContext, rows: u64, count: usize) {
+    let (subject, remedy) = match count {
+        1 => (format!("row (row {rows}), because it holds"), "; to keep it, use"),
         _ => (format!("{count} rows, because they hold"), "; to keep them, use"),
     };
-    let note = Note::warning("total-row", format!("left out the last {rows} totals or averages"));
+    let note = Note::warning("total-row", format!("left out the last {subject} totals or averages"));
     context.note(note.suggest(remedy, "skip_footer", Some("0")));
-    output.restart();
-    let mut inference = new_inference();
-    spool.rewind()?;
-    let mut rows = (&mut spool).take(last_row_ends[count]);
-    let mut buffer = vec![0; BUFFER_BYTES];
-    while let count @ 1.. = rows.read(&mut buffer)? {
-        inference.push(&buffer[..count], &mut io::sink(), &mut |batch| output.parse_blocks(batch))?;
-        drain(&mut inference, &mut output)?;
-    }
-    Ok(finish(inference.finish(&mut io::sink())?, layout.source, &mut spool, &mut output)?.0)
+    let mut found = context.found.borrow_mut();
+    found.footer_lines = found.last_rows.get(count - 1).copied().unwrap_or(found.footer_lines);
 }
 
 /// Returns the rule for each field, and adds a note for each row index that is left out.
@@ -142,13 +165,21 @@ fn find_losses(
     }
 }
 
+/// The result of one pass.
+struct FinishedTable {
+    summary: TableSummary,
+    last_row: LastRow,
+    letters: LetterMarkers,
+}
+
 /// Passes on the remaining chunks, or all chunks again if the provisional ones turned out to be invalid.
 fn finish(
     mut inferred: InferredTable,
     source: TextSource,
+    options: &ReadOptions,
     spool: &mut TextSpool,
     output: &mut Output,
-) -> Result<(TableSummary, LastRow), TableError> {
+) -> Result<FinishedTable, TableError> {
     inferred.notes.extend(short_rows::note(inferred.total.short_rows));
     if output.context.reader.reports_losses {
         spool.rewind()?;
@@ -162,14 +193,14 @@ fn finish(
         inferred.notes.extend(doubtful_types::merged_numbers(reader, rows, &inferred.irregular_floats)?);
     }
     spool.rewind()?;
-    let formats = InputFormats::new(output.context.options, inferred.formats.clone());
+    let formats = InputFormats::new(options, inferred.formats.clone());
     let time_spellings = inferred.time_spellings.clone();
     let mut table = CsvTable::new(spool, inferred);
     if table.reusable_chunks() == 0 {
         output.restart();
     }
     table.by_ref().try_for_each(|chunk| output.push(chunk?))?;
-    let (mut summary, last_row) = output.summarize(table.statistics(), table.notes());
-    summary.notes.extend(summary.columns.iter().filter_map(|column| formats.unmatched_marker(column)));
-    Ok((TableSummary { formats, time_spellings, ..summary }, last_row))
+    let (summary, last_row) = output.summarize(table.statistics(), table.notes());
+    let letters = LetterMarkers::find(table.statistics(), options);
+    Ok(FinishedTable { summary: TableSummary { formats, time_spellings, ..summary }, last_row, letters })
 }

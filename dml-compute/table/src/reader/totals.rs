@@ -5,6 +5,7 @@ mod summary_rows;
 use arrow_array::RecordBatch;
 use dml_core::{Column, Summary};
 
+pub(super) use self::summary_rows::is_sum_or_mean;
 use crate::{
     names::loose_key,
     notes::{Note, counted},

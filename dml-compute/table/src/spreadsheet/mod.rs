@@ -28,6 +28,7 @@ use std::{
 
 use dml_memory_limit::meter::{Purpose, require};
 
+pub(crate) use self::sheets::{SheetChoice, SheetRequest};
 use self::{grid::SheetGrid, sheets::Workbook};
 use crate::{Limits, error::TableError, notes::Note, storage::expansion::ExpansionLimit};
 
@@ -73,12 +74,12 @@ pub(super) fn is_compound_file(prefix: &[u8]) -> bool {
     prefix.starts_with(b"\xD0\xCF\x11\xE0\xA1\xB1\x1A\xE1")
 }
 
-/// Writes a sheet as CSV. `sheet` is a name or a number from 1, and defaults to the first visible sheet with
-/// values that is not a cover sheet. Nothing is written unless the whole sheet can be read.
+/// Writes a sheet as CSV, and records it in `choice`. Nothing is written unless the whole sheet can be read.
 pub(super) fn sheet_to_csv(
     mut file: File,
     format: WorkbookFormat,
-    sheet: Option<&str>,
+    request: SheetRequest,
+    choice: &mut SheetChoice,
     limits: &Limits,
     expansion: ExpansionLimit,
     out: &mut impl Write,
@@ -94,7 +95,7 @@ pub(super) fn sheet_to_csv(
             WorkbookFormat::Ods => Box::new(ods::OdsWorkbook::open(file, budget)?),
             WorkbookFormat::Xlsb => return Err(refusal("xlsb is not supported: save it as xlsx or CSV")),
         };
-        sheets::read(workbook.as_mut(), sheet, &mut grid)
+        sheets::read(workbook.as_mut(), request, choice, &mut grid)
     });
     let notes = catch_unwind(read).unwrap_or_else(|_| Err(corrupt("a record is malformed")))?;
     grid.write_csv(out)?;

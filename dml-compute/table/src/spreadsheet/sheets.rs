@@ -9,8 +9,24 @@ use crate::{
     notes::{Note, counted},
 };
 
-/// Maximum number of sheets that are passed over in search of a table.
-const MAX_COVER_SHEETS: usize = 4;
+/// Maximum number of sheets after the first that are read in search of a table.
+const MAX_FURTHER_SHEETS: usize = 8;
+
+/// The sheet to read.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct SheetRequest<'a> {
+    /// A name, or a number from 1. The default is the first visible sheet, unless a later one has the table.
+    pub(crate) sheet: Option<&'a str>,
+    /// The columns that a model needs.
+    pub(crate) features: &'a [&'a str],
+}
+
+/// The names of a workbook's visible sheets, and of the one that was read.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct SheetChoice {
+    pub(crate) visible: Vec<String>,
+    pub(crate) chosen: Option<String>,
+}
 
 /// A tab of a workbook.
 #[derive(Debug, Clone)]
@@ -62,7 +78,8 @@ pub(super) trait Workbook {
 /// Reads the requested sheet, or else the default one, into `grid`.
 pub(super) fn read(
     workbook: &mut dyn Workbook,
-    requested: Option<&str>,
+    request: SheetRequest,
+    choice: &mut SheetChoice,
     grid: &mut SheetGrid,
 ) -> Result<Vec<Note>, TableError> {
     let sheets = workbook.sheets();
@@ -73,8 +90,10 @@ pub(super) fn read(
     if sheets.iter().map(|sheet| &sheet.name).collect::<BTreeSet<_>>().len() < sheets.len() {
         return Err(corrupt("two sheets have the same name"));
     }
+    let visible = sheets.iter().filter(|sheet| sheet.visible && sheet.is_worksheet);
+    choice.visible = visible.map(|sheet| sheet.name.clone()).collect();
     let mut notes = Vec::new();
-    let candidates = match requested {
+    let candidates = match request.sheet {
         Some(requested) => vec![find(&sheets, requested, &mut notes)?],
         None => sheets_with_values(workbook, &sheets)?,
     };
@@ -85,12 +104,19 @@ pub(super) fn read(
     };
     let mut chosen = candidates[0];
     let mut formulas = read_sheet(chosen, grid)?;
-    if grid.shape.is_cover(&sheets[chosen].name) {
-        for next in candidates.iter().skip(1).take(MAX_COVER_SHEETS) {
+    let lacks_features = grid.shape.known_names(request.features) < request.features.len();
+    if lacks_features || request.features.is_empty() && grid.shape.may_yield(&sheets[chosen].name) {
+        for next in candidates.iter().skip(1).take(MAX_FURTHER_SHEETS) {
             let mut other = grid.empty_copy();
             // A fault in a later sheet leaves the first one, and the warning names the others.
             let Ok(counts) = read_sheet(*next, &mut other) else { break };
-            if other.shape.outweighs(grid.shape) && !other.shape.is_cover(&sheets[*next].name) {
+            let first_name = &sheets[chosen].name;
+            let has_body = grid.shape.may_yield(first_name)
+                && other.shape.outweighs(&grid.shape, first_name)
+                && !other.shape.is_cover(&sheets[*next].name);
+            // Names that are joined from several rows occur in no cell, and then the body decides.
+            let known = [&grid.shape, &other.shape].map(|shape| shape.known_names(request.features));
+            if known[1] == request.features.len() && lacks_features || has_body && known[1] >= known[0] {
                 chosen = *next;
                 formulas = counts;
                 *grid = other;
@@ -98,6 +124,7 @@ pub(super) fn read(
             }
         }
     }
+    choice.chosen = Some(sheets[chosen].name.clone());
     if grid.is_empty() {
         let name = Truncated(&sheets[chosen].name);
         return Err(refusal(format!("sheet '{name}' has no values: {}", choice_hint(&sheets))));

@@ -28,7 +28,16 @@ fn convert_within(bytes: &[u8], sheet: Option<&str>, expansion: ExpansionLimit) 
     let mut file = tempfile::tempfile()?;
     file.write_all(bytes)?;
     let mut csv = Vec::new();
-    let notes = sheet_to_csv(file, format, sheet, &Limits::default(), expansion, &mut csv)?;
+    let request = SheetRequest { sheet, features: &[] };
+    let notes = sheet_to_csv(
+        file,
+        format,
+        request,
+        &mut SheetChoice::default(),
+        &Limits::default(),
+        expansion,
+        &mut csv,
+    )?;
     Ok((String::from_utf8(csv).unwrap(), notes))
 }
 

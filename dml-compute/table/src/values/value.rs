@@ -90,7 +90,7 @@ pub(super) fn starts_as_decimal(field: &str) -> bool {
 
 /// Returns true if `text` stands for a missing value among numbers or dates. Among strings, it is a string.
 pub(crate) fn is_placeholder(text: &str) -> bool {
-    const WORDS: [&str; 16] = [
+    const WORDS: [&str; 19] = [
         "na",
         "n/a",
         "n.a.",
@@ -107,16 +107,32 @@ pub(crate) fn is_placeholder(text: &str) -> bool {
         "unknown",
         "n.d.",
         "undefined",
+        "n.p.",
+        "(na)",
+        "suppressed",
     ];
-    let is_filler = |c: char| matches!(c, '-' | '–' | '—' | '.' | '…' | '?' | '#' | '*') || c.is_whitespace();
+    let is_filler =
+        |c: char| matches!(c, '-' | '–' | '—' | '.' | '…' | '?' | '#' | '*' | ':' | '/') || c.is_whitespace();
     // Spreadsheet errors in any language, such as `#DIV/0!`, `#NAME?` and `#NV`.
     let is_error =
         text.starts_with('#') && (text.ends_with(['!', '?']) || matches!(text, "#NV" | "#N/D" | "#N/B"));
     let is_calc_error = text.strip_prefix("Err:").is_some_and(|code| code.parse::<u16>().is_ok());
     text.chars().all(is_filler)
+        || is_shorthand(text)
         || is_error
         || is_calc_error
         || WORDS.iter().any(|word| word.eq_ignore_ascii_case(text))
+}
+
+/// Returns true for the shorthand in which official statistics give the reason for a gap, such as `[c]`, `[low]` or `(D)`.
+pub(crate) fn is_shorthand(text: &str) -> bool {
+    match text.as_bytes() {
+        [b'[', letters @ .., b']'] => {
+            (1..=3).contains(&letters.len()) && letters.iter().all(u8::is_ascii_alphabetic)
+        }
+        [b'(', letter, b')'] => letter.is_ascii_uppercase(),
+        _ => false,
+    }
 }
 
 pub(crate) fn classify(text: &str) -> ValueType {

@@ -67,11 +67,14 @@ impl Operation<'_> {
 
     /// Adds a query parameter for each reading option.
     pub(crate) fn read_options(self) -> Self {
-        ReadOptions::NAMES.into_iter().fold(self, |operation, (name, description)| {
+        ReadOptions::DESCRIPTIONS.iter().fold(self, |operation, &(name, description)| {
             let schema = match name {
                 "type" | "missing" | "keep" => strings(),
                 "header" => json!({ "type": "boolean" }),
-                "skip_rows" | "skip_footer" => json!({ "type": "integer", "minimum": 0 }),
+                "header_rows" => json!({ "type": "integer", "minimum": 1, "maximum": 20 }),
+                "skip_rows" | "skip_after_header" | "skip_footer" => {
+                    json!({ "type": "integer", "minimum": 0 })
+                }
                 _ => text(),
             };
             operation.query(name, schema, description)

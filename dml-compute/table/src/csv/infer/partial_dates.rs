@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     TimeSpelling,
     values::value::{
-        date::{parse_month, parse_time_of_day},
+        date::{parse_month, parse_time_of_day, split_short_month},
         midnight,
     },
 };
@@ -26,6 +26,9 @@ pub(crate) struct PartialDateEvidence {
     non_time: bool,
     /// A bit for each [`TimeSpelling`] that some value does not have.
     excluded_spellings: u64,
+    /// For values such as `Feb-19`, a bit for each month, and one for each number up to 31. Bit 0 stands for all others.
+    short_months: u32,
+    short_numbers: u32,
 }
 
 impl PartialDateEvidence {
@@ -37,7 +40,12 @@ impl PartialDateEvidence {
             let is_other = |(spelling, _): &(TimeSpelling, u64)| spelling.format(ms).as_deref() != Some(text);
             self.excluded_spellings |= self.spellings().filter(is_other).map(|(_, bit)| bit).sum::<u64>();
         }
-        self.month |= month.is_some_and(|date| (date.year() + 1) % 100 != date.month() as i32);
+        if let Some((month, number)) = split_short_month(text) {
+            self.short_months |= 1 << month;
+            self.short_numbers |= 1_u32.checked_shl(number).unwrap_or(1);
+        } else {
+            self.month |= month.is_some_and(|date| (date.year() + 1) % 100 != date.month() as i32);
+        }
         self.clock_time |= is_time && text.len() > "1:20".len();
         self.time |= is_time;
         self.non_month |= month.is_none();
@@ -51,6 +59,8 @@ impl PartialDateEvidence {
         self.non_month |= later.non_month;
         self.non_time |= later.non_time;
         self.excluded_spellings |= later.excluded_spellings;
+        self.short_months |= later.short_months;
+        self.short_numbers |= later.short_numbers;
     }
 
     /// Returns the spellings that fit all values, each with its bit.
@@ -68,7 +78,17 @@ impl PartialDateEvidence {
     }
 
     pub(super) fn are_months(self) -> bool {
-        self.month && !self.non_month
+        (self.month || self.has_short_years()) && !self.non_month
+    }
+
+    /// Returns true if the numbers in values such as `Feb-19` are years. Days would be more varied than their months.
+    fn has_short_years(self) -> bool {
+        let months = self.short_months.count_ones();
+        let numbers = self.short_numbers.count_ones();
+        let has_no_day = self.short_numbers & 1 == 1;
+        let are_consecutive =
+            self.short_numbers.leading_zeros() + numbers + self.short_numbers.trailing_zeros() == 32;
+        months > 1 && (has_no_day || are_consecutive && (numbers < months || months == 12 && numbers < 28))
     }
 
     pub(super) fn are_times(self) -> bool {

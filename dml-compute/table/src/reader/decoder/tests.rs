@@ -135,13 +135,11 @@ fn a_marker_matches_by_value_unless_it_is_a_code_or_a_dash() {
 }
 
 #[test]
-fn an_upload_warns_about_another_spelling_of_a_marker() {
-    let warns = |file: &str| {
+fn an_upload_matches_a_marker_by_value_too() {
+    for file in ["x,k\n-999.0,1\n-999,1\n2.5,2\n", "x;k\n-999,00;1\n-999;1\n2,5;2\n"] {
         let (_, summary) = upload(file, &[("missing", "-999")]);
-        summary.notes.iter().any(|note| note.warning && note.code == "unmatched-marker")
-    };
-    assert!(warns("x,k\n-999.0,1\n2.5,2\n"));
-    assert!(!warns("x,k\n-999,1\n2.5,2\n"));
+        assert_eq!(summary.columns[0].nulls, 2, "{file}");
+    }
 }
 
 #[test]

@@ -333,7 +333,7 @@ fn a_header_of_two_rows_is_joined() {
     let complete = format!("Area,a,b,c,d\n{rows}");
     assert_same(format!(",In,,Out,\n{complete}"), &complete, &["skipped-lines"]);
     let known_by_one_row = read_with(format!("Area,Sales,,,\n,a,b,c,d\n{rows}"), &[("target", "d")]);
-    assert!(known_by_one_row.csv().starts_with("a,b,c,d\n"));
+    assert!(known_by_one_row.csv().starts_with("column_1,a,b,c,d\n"));
 }
 
 #[test]

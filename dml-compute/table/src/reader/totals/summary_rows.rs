@@ -91,6 +91,10 @@ fn is_consistent(
     *label == Statistic::Other || matches.iter().filter(|is_match| **is_match).count() * 2 > matches.len()
 }
 
+pub(in crate::reader) fn is_sum_or_mean(label: &str) -> bool {
+    matches!(statistic(label), Some(Statistic::Sum | Statistic::Mean))
+}
+
 /// Returns the statistic that a label names, if it has no other words. `Mean Streets` names none.
 fn statistic(label: &str) -> Option<Statistic> {
     let key = loose_key(label);

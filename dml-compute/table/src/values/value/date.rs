@@ -162,8 +162,30 @@ impl FormattedDate {
     }
 }
 
-/// Parses a month such as `2019-02`, `2019M02`, `02/2019` or `Feb 2019` as its first day.
+/// Returns true for a quarter such as `2019 Q1`, `2019-Q1` or `Q1 2019`.
+pub(crate) fn is_quarter(text: &str) -> bool {
+    let Some((before, after)) = text.split_once('Q') else { return false };
+    let Some(after) = after.strip_prefix(['1', '2', '3', '4']) else { return false };
+    let year = if after.is_empty() { before } else { after };
+    (before.is_empty() || after.is_empty())
+        && year.trim_matches([' ', '-', '/']).parse().is_ok_and(|year| PLAUSIBLE_YEARS.contains(&year))
+}
+
+/// Parses a month as Excel saves it, `Feb-19`, and returns its number and its two digits.
+pub(crate) fn split_short_month(text: &str) -> Option<(u32, u32)> {
+    let (name, digits) =
+        text.split_once('-').filter(|(name, digits)| name.len() == 3 && digits.len() == 2)?;
+    Some((
+        name.parse::<Month>().ok()?.number_from_month(),
+        split_digits(digits).1.is_empty().then_some(digits)?.parse().ok()?,
+    ))
+}
+
+/// Parses a month such as `2019-02`, `2019M02`, `02/2019`, `Feb 2019` or `Feb-19` as its first day.
 pub(crate) fn parse_month(text: &str) -> Option<NaiveDate> {
+    if let Some((month, digits)) = split_short_month(text) {
+        return NaiveDate::from_ymd_opt(full_year(digits), month, 1);
+    }
     let (first, second) = text.split_once(['-', '/', ' ']).or_else(|| text.split_once('M'))?;
     let is_number = |text: &str, digits| text.len() == digits && split_digits(text).1.is_empty();
     let (year, month) = if is_number(first, 4) { (first, second) } else { (second, first) };

@@ -1,0 +1,194 @@
+//! Tells the lines below a table from its rows, by comparing them with the body.
+
+use crate::reader::{
+    layout::Layout,
+    sample::{SampledRecord, ValueClass, is_typed},
+    totals,
+};
+
+/// Words that introduce a remark, if a colon follows them.
+const KEYWORDS: &str = "source|sources|data source|note|notes|footnote|unit|units|updated|last updated|\
+     quelle|anmerkung|fuente|fonte|nota|bron|källa|kilde|lähde";
+
+/// Number of rows that must precede a row of totals.
+const MIN_ROWS: usize = 3;
+
+/// The values of a table's first column, from which a remark below the table must differ.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum FirstColumn {
+    /// Numbers, dates or booleans.
+    Typed,
+    Names,
+    /// Sentences, or any text in a table without typed values.
+    Prose,
+}
+
+impl FirstColumn {
+    /// Classifies the column by the first rows that have typed values.
+    fn of(rows: &[&SampledRecord]) -> Self {
+        let data = Vec::from_iter(rows.iter().filter(|row| (0..8).any(|column| is_typed(row.class(column)))));
+        let is_dated = |row: &&&SampledRecord| is_typed(row.class(0));
+        let is_summary = |row: &SampledRecord| totals::is_sum_or_mean(&row.fields[0]);
+        if data.is_empty() || data.iter().any(|row| is_sentence(&row.fields[0])) {
+            Self::Prose
+        } else if data.iter().any(is_dated) && data.iter().all(|row| is_dated(row) || is_summary(row)) {
+            Self::Typed
+        } else {
+            Self::Names
+        }
+    }
+}
+
+/// The traits of a table's rows, according to the first ones.
+#[derive(Debug, Clone)]
+pub(in crate::reader) struct RowShape {
+    first_column: FirstColumn,
+    classes: Vec<ValueClass>,
+    /// The median number of values in a row.
+    typical_filled: usize,
+}
+
+impl RowShape {
+    pub(in crate::reader) fn new(
+        rows: &[&SampledRecord],
+        classes: Vec<ValueClass>,
+        typical_filled: usize,
+    ) -> Self {
+        Self { first_column: FirstColumn::of(rows), classes, typical_filled }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum LineKind {
+    Blank,
+    /// A row of empty fields.
+    Empty,
+    Row,
+    /// Either a row with few or bad values, or a part of a note.
+    Doubtful,
+    /// A note, if a gap or another note is above it.
+    Remark,
+    /// A comment, a rule or prose.
+    EvidentRemark,
+    /// Totals or averages that need no arithmetic to be told from a row.
+    Totals,
+}
+
+/// Classifies a record near the end of a table. `above` has the preceding lines.
+pub(super) fn classify(
+    record: &SampledRecord,
+    layout: &Layout,
+    is_for_prediction: bool,
+    above: &[&[u8]],
+) -> LineKind {
+    if record.filled() == 0 {
+        return LineKind::Empty;
+    }
+    let shape = &layout.row_shape;
+    let text = record.first_value();
+    let has_width = record.width() == layout.names.len();
+    let is_alone = record.filled() == 1;
+    // In a plain file, each row must get a prediction or an error.
+    let is_strict = is_for_prediction && !layout.is_report;
+    if is_totals(record, layout, is_for_prediction, above) {
+        return LineKind::Totals;
+    }
+    if is_strict && has_width {
+        let is_remark = is_alone && shape.first_column == FirstColumn::Typed && text.contains([' ', ':']);
+        return match is_remark && record.class(0) == ValueClass::Text {
+            true if starts_with_keyword(text) => LineKind::EvidentRemark,
+            true => LineKind::Remark,
+            false => LineKind::Row,
+        };
+    }
+    let may_be_prose = starts_with_keyword(text) || !text.contains('\n') && (!is_strict || is_sentence(text));
+    let is_rule = is_alone && text.len() > 3 && text.chars().all(|c| "_-=*".contains(c));
+    if is_rule
+        || !has_width && is_marked_footnote(record)
+        || may_be_prose && is_prose(record, has_width, shape.first_column)
+    {
+        return LineKind::EvidentRemark;
+    }
+    let starts_as_row = is_typed(record.class(0)) && shape.classes.first() == Some(&record.class(0));
+    if !has_width {
+        let is_remark =
+            !starts_as_row && record.class(0) != ValueClass::Number && !record.fields[0].is_empty();
+        return if is_remark { LineKind::Remark } else { LineKind::Doubtful };
+    }
+    // A single word is more likely a row whose other values are missing.
+    if is_alone && record.is_phrase(0) {
+        return LineKind::Remark;
+    }
+
+    // Only the notes of a report take several cells. The number of a footnote may stand where a row has its year.
+    let (fits, conflicts) = record.agreement(&shape.classes);
+    let has_values = fits > usize::from(starts_as_row);
+    let is_sparse = record.filled() * 2 <= shape.typical_filled;
+    let is_dated = starts_as_row && record.class(0) == ValueClass::Date;
+    let is_complete = !is_sparse && !is_alone && (conflicts == 0 || record.filled() > 2);
+    if !layout.is_report || is_dated || is_complete || has_values && fits > conflicts {
+        return LineKind::Row;
+    }
+    let is_unlike_row = is_alone || conflicts > 0 && (is_sparse || !has_values);
+    match is_unlike_row && (0..record.width()).any(|column| record.is_phrase(column)) {
+        true => LineKind::Remark,
+        false => LineKind::Doubtful,
+    }
+}
+
+/// Returns true if a record is labeled as sums or means, and cannot be meant as a row. An upload verifies other such rows by their
+/// numbers, which a prediction cannot do, because it may skip the columns that have them.
+fn is_totals(record: &SampledRecord, layout: &Layout, is_for_prediction: bool, above: &[&[u8]]) -> bool {
+    let label = record.first_value();
+    if record.typed() == 0 || above.len() < MIN_ROWS || !totals::is_sum_or_mean(label) {
+        return false;
+    }
+    let is_among_dates =
+        layout.row_shape.first_column == FirstColumn::Typed && record.class(0) == ValueClass::Text;
+    let is_category = || above.iter().any(|line| memchr::memmem::find(line, label.as_bytes()).is_some());
+    (is_among_dates || is_for_prediction && layout.is_report) && !is_category()
+}
+
+/// Returns true for a comment, and for the row count that SQL clients print, such as `(120 rows)`.
+fn is_marked_footnote(record: &SampledRecord) -> bool {
+    let first = &record.fields[0];
+    record.is_comment() || record.width() == 1 && first.starts_with('(') && first.contains(" row")
+}
+
+/// Returns true for a remark that cannot be mistaken for a row. `is_row` is set if it has the width of one.
+fn is_prose(record: &SampledRecord, is_row: bool, first_column: FirstColumn) -> bool {
+    let text = record.fields[0].trim();
+    let words = text.split_whitespace().count();
+    // In prose, a space follows a comma or a semicolon.
+    let is_one_text =
+        record.fields[1..].iter().all(|field| field.is_empty() || !is_row && field.starts_with(' '));
+    let is_remark = match first_column {
+        FirstColumn::Typed => {
+            words > 1 && !text.starts_with(|c: char| c.is_ascii_digit()) || is_sentence(text)
+        }
+        // A name may have a colon, as `Alien: Covenant` does.
+        FirstColumn::Names if is_row => is_sentence(&text.replace(':', "")),
+        FirstColumn::Names => is_sentence(text) || words > 3,
+        FirstColumn::Prose => false,
+    };
+    let has_values = first_column == FirstColumn::Names
+        && record.fields[1..].iter().any(|field| !field.starts_with(' ') && is_typed(ValueClass::of(field)));
+    starts_with_keyword(text) && (!is_row || first_column != FirstColumn::Prose && !has_values)
+        || is_one_text && is_remark && ValueClass::of(text) == ValueClass::Text
+}
+
+fn starts_with_keyword(text: &str) -> bool {
+    let is_keyword =
+        |word: &str| KEYWORDS.split('|').any(|keyword| word.trim().eq_ignore_ascii_case(keyword));
+    text.split_once(':').is_some_and(|(word, _)| is_keyword(word))
+}
+
+/// Returns true for text that is unlike even a long name, such as `Saint Vincent and the Grenadines`.
+fn is_sentence(text: &str) -> bool {
+    let words = text.split_whitespace().count();
+    let lowercase = text.split_whitespace().filter(|word| word.starts_with(char::is_lowercase)).count();
+    text.contains(": ")
+        || words > 1 && text.starts_with(['*', '†', '©'])
+        || lowercase > 1 && text.ends_with('.')
+        || lowercase > 4
+}

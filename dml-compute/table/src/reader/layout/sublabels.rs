@@ -1,0 +1,159 @@
+//! Lines between the header and the first row: units, descriptions and the metadata of each column.
+
+use std::collections::BTreeSet;
+
+use super::{
+    body::{Resemblance, year},
+    header::HeaderSearch,
+};
+use crate::{
+    error::Truncated,
+    notes::{Note, counted},
+    reader::sample::{SampledRecord, ValueClass, is_typed},
+};
+
+/// Number of rows needed to tell a line of labels from a row with a few bad values.
+const MIN_ROWS: usize = 5;
+
+/// Maximum number of lines of labels.
+const MAX_LINES: usize = 30;
+
+impl HeaderSearch<'_> {
+    /// Returns the number of records from `at` on that are labels, and notes them. The header starts at `header`.
+    pub(super) fn sublabels(&self, header: usize, at: usize, has_title: bool) -> usize {
+        let Some(record) = self.records.get(at) else { return 0 };
+        let text = Truncated(record.fields.join(" ").trim()).to_string();
+        let warn = |message, words, option, value| {
+            self.context.note(Note::warning("units-row", message).suggest(words, option, Some(value)));
+        };
+        if let Some(count) = self.label_lines(at, has_title) {
+            let lines = counted(count as u64, "line");
+            let message = format!("skipped {lines} of labels below the header, starting with '{text}'");
+            warn(message, "; to keep them, use", "skip_after_header", "0");
+            count
+        } else if self.is_units_row(at, has_title) {
+            let message =
+                format!("skipped the line below the header, which looks like units or labels ('{text}')");
+            match header + 1 == at {
+                true => warn(message, "; to keep it, use", "header", "true"),
+                false => warn(message, "; to keep it, use", "skip_after_header", "0"),
+            }
+            1
+        } else {
+            if !self.context.reader.is_for_prediction() && self.has_unit_above_numbers(at) {
+                let message =
+                    format!("the line below the header looks like units ('{text}'), but was kept as a row");
+                warn(message, "; to leave it out, use", "skip_after_header", "1");
+            }
+            0
+        }
+    }
+
+    /// Returns the number of records from `first` on that describe the columns, if there are several.
+    fn label_lines(&self, first: usize, has_title: bool) -> Option<usize> {
+        let mut lines = (first..self.records.len()).take(MAX_LINES + 1);
+        let first_row = lines.find(|at| self.body.resemblance(*at) == Resemblance::Data)?;
+        let row = &self.records[first_row];
+        let starts_with_time = row.class(0) == ValueClass::Date || year(&row.fields[0]).is_some();
+        // Metadata may be numeric, if its key stands where a row has its time.
+        let has_key = |at: usize| starts_with_time && self.records[at].class(0) == ValueClass::Text;
+        let is_label_line = |at: &usize| {
+            let record = &self.records[*at];
+            let is_own = |column| {
+                record.class(column) != ValueClass::Text || !self.body.recurs(*at, column, first_row)
+            };
+            (has_key(*at) || self.body.labels(*at).is_some()) && (0..record.width()).all(is_own)
+        };
+        let labeled = Vec::from_iter((first..first_row).take_while(is_label_line));
+        let count =
+            labeled.iter().rposition(|at| self.body.labels(*at).is_some_and(|labels| labels > 0))? + 1;
+        // Rows with bad values have single words, or only one in each row.
+        let is_telling = |at: &usize| {
+            let record = &self.records[*at];
+            let is_keyed =
+                has_key(*at) && has_distinct_values(record) && !self.context.reader.is_for_prediction();
+            self.body.labels(*at).is_some_and(|labels| labels > 1)
+                && (has_title || is_keyed || self.has_descriptions(*at))
+        };
+        let has_enough_rows = self.records.len() - first_row >= MIN_ROWS;
+        (count > 1 && has_enough_rows && labeled.iter().any(is_telling)).then_some(count)
+    }
+
+    /// Returns true if a record has several different phrases or units above typed columns.
+    fn has_descriptions(&self, at: usize) -> bool {
+        let record = &self.records[at];
+        let typed = (0..record.width())
+            .filter(|column| self.body.classes.get(*column).is_some_and(|class| is_typed(*class)));
+        let described = typed.filter(|column| record.is_phrase(*column) || is_unit(&record.fields[*column]));
+        BTreeSet::from_iter(described.map(|column| &record.fields[column])).len() > 1
+    }
+
+    /// Returns true if a record has no typed value, and has a known unit in a column that is otherwise numeric.
+    fn has_unit_above_numbers(&self, at: usize) -> bool {
+        let Some((record, rows)) = self.records[at..].split_first() else { return false };
+        let is_numeric = |column: usize| {
+            let classes = rows.iter().map(|row| row.class(column));
+            let mut classes = classes.filter(|class| *class != ValueClass::Missing).peekable();
+            classes.peek().is_some() && classes.all(|class| class == ValueClass::Number)
+        };
+        record.typed() == 0
+            && record.fields.iter().enumerate().any(|(column, field)| is_unit(field) && is_numeric(column))
+    }
+
+    /// Returns true if a record is all that keeps the typed columns from having their types, and has no value that fits
+    /// any of them.
+    fn is_units_row(&self, at: usize, has_title: bool) -> bool {
+        let record = &self.records[at];
+        if record.width() != self.body.sample.width {
+            return false;
+        }
+        let is_remark =
+            |row: &SampledRecord| self.body.is_sparse(row) && row.agreement(&self.body.classes).0 == 0;
+        let below = self.records[at + 1..].iter().filter(|row| row.width() == record.width());
+        let rows = Vec::from_iter(below.filter(|row| !is_remark(row)));
+        let reader = self.context.reader;
+        // Words such as `pending` are a bad row, and skipping it would shift all predictions.
+        let is_evident = self.has_descriptions(at);
+        let may_skip = |field: &str| {
+            !reader.is_for_prediction()
+                || has_title
+                || !reader.marks_bad_rows() && (is_evident || is_unit(field))
+        };
+        let mut units = 0;
+        for (column, (field, class)) in record.fields.iter().zip(&self.body.classes).enumerate() {
+            let fits = match record.class(column) {
+                ValueClass::Missing => true,
+                ValueClass::Text if is_typed(*class) => {
+                    units += 1;
+                    // The last row may be labeled as a total, and a marker may stand for a few numbers.
+                    let is_word = |row: &&&SampledRecord| row.class(column) == ValueClass::Text;
+                    let strays = rows.iter().filter(is_word).count();
+                    let allowed = if has_title { rows.len().div_ceil(5) } else { 0 };
+                    may_skip(field) && strays <= allowed && !self.body.recurs(at, column, at + 1)
+                }
+                ValueClass::Text => rows.iter().all(|row| row.fields[column] != *field),
+                ValueClass::Number | ValueClass::Date | ValueClass::Boolean => false,
+            };
+            if !fits {
+                return false;
+            }
+        }
+        // A prediction must not lose a row that merely has one bad value.
+        let is_lone_unit = units == 1 && record.filled() == 1 && record.width() > 1;
+        rows.len() >= MIN_ROWS && (units > 1 || is_lone_unit && (has_title || !reader.is_for_prediction()))
+    }
+}
+
+fn has_distinct_values(record: &SampledRecord) -> bool {
+    BTreeSet::from_iter(record.fields.iter().filter(|field| !field.is_empty())).len() > 1
+}
+
+/// Returns true for a common unit of measurement, such as `kg`, `[m/s]` or `°C`.
+fn is_unit(field: &str) -> bool {
+    const UNITS: &str = "mm cm m km in ft mi mg g kg t lb lbs oz ml l ms s sec min h hours days years pa hpa kpa bar psi \
+                         v mv a ma w kw mw kwh hz rpm k c f ppm mph usd eur gbp";
+    let text = field.trim().trim_matches(['(', ')', '[', ']']);
+    let base = text.split(['/', '²', '³', '^']).next().unwrap_or_default();
+    text.starts_with(['°', '%', 'µ', '$', '€', '£'])
+        || UNITS.split(' ').any(|unit| unit.eq_ignore_ascii_case(base))
+}
