@@ -48,7 +48,7 @@ def explore(browser: Browser) -> None:
     assert browser.find(".dependence polyline").is_displayed()
     browser.check("dependence")
 
-    browser.navigate("Trainings")
+    browser.open("trainings?search=retyped")
     browser.wait_for("seed 5, ID")
     browser.check("namesakes")
     if not browser.is_phone:

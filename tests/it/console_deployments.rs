@@ -201,8 +201,10 @@ async fn outcomes_appear_as_metrics_and_a_shadow_is_compared_and_removed() {
     assert_shows(&browser.get(&format!("{path}?metric=log_loss")).await, &["log_loss per 1 h"]);
     assert!(!live_update(&browser, path).await.contains("Outcomes for"));
 
-    let comparison = browser.get(&format!("{}&since=", link(&page, "deployments/birds/comparison"))).await;
+    let comparison = browser.get(&format!("{}&since=", link(&page, "deployments/birds/comparison?"))).await;
     assert_shows(&comparison, &["344</strong> compared", ">0%</strong> disagreement", ">undecided<"]);
+    assert_shows(&page, &["see <a href=\"deployments/birds/comparison\">the comparison</a>"]);
+    assert_shows(&browser.get("/deployments/birds/comparison").await, &["344</strong> compared"]);
     let withdraw = action(&page, "/withdraw?model=other%401");
     assert_hides(&submit(&browser, &withdraw, "").await, &["Promote", "Remove shadow"]);
     let stale = browser.post("/deployments", "name=birds&model=other%401&champion=birds%401").await;

@@ -159,7 +159,7 @@ pub(super) async fn page(
                 // A download before the end would silently lack rows.
                 @if prediction.state == State::Succeeded {
                     @if let Some(dataset) = &dataset { (explained_link(&id, &name, dataset)) }
-                    @if let Some(model) = prediction.inputs.model_id.map(|id| id.to_string()).or(prediction.inputs.model_name.clone()) {
+                    @if let Some(model) = prediction.inputs.model_id.map(|id| id.to_string()).or(prediction.inputs.model_name.clone()).filter(|_| task.is_none()) {
                         a.button.secondary href={ "models/" (escape(&model)) "#deploy" } { "Deploy the model…" }
                     }
                 }
