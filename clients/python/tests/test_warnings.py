@@ -195,7 +195,11 @@ def test_an_empty_feature_warns_in_a_cluster_and_in_process(remote):
     empty = X.assign(b=np.nan)
     dataset = remote.upload(empty)
     estimator = DMLRegressor("ridge").fit(X, rows["y"])
-    for predict in (lambda: model.predict(empty), lambda: model.predict(dataset), lambda: estimator.predict(empty)):
+    for predict in (
+        lambda: model.predict(empty),
+        lambda: model.predict_dataset(dataset).wait().to_pandas(),
+        lambda: estimator.predict(empty),
+    ):
         assert [(each.code, each.columns) for each in issued(predict)] == [("empty-feature", ["b"])]
 
 
