@@ -225,7 +225,8 @@ def test_a_program_without_logging_shows_the_leak_that_a_regressor_logs():
         "import numpy as np; from dml.sklearn import DMLRegressor;"
         "X = np.random.default_rng(0).normal(size=(300, 3)); DMLRegressor().fit(X, 2 * X[:, 1] + 1)"
     )
-    printed = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stderr
+    command = [sys.executable, "-c", program]
+    printed = subprocess.run(command, capture_output=True, text=True, check=True).stderr
     assert "'x1'" in printed and "[target-leakage]" in printed
 
 
