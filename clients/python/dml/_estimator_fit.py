@@ -152,7 +152,9 @@ class Job:
                 best = training.wait().best
                 with training._cluster._workers.send("GET", f"/v1/models/{best.id}/download") as answer:
                     file = answer.read()
-        return Trained(file, best.view | {"notes": training.notes, "budget": training.budget})
+        # An estimator's user knows the model by its ID, and has not chosen the training's name.
+        notes = [note for note in training.notes if note["code"] != "name-moved"]
+        return Trained(file, best.view | {"notes": notes, "budget": training.budget})
 
     def _why_dense(self, options: dict[str, Any]) -> str | None:
         """Returns the reason to make a sparse table dense. The extension module knows of further ones."""
