@@ -152,7 +152,11 @@ async fn time_is_suggested_only_where_it_can_be_used() {
             (note_codes(&dated), &dated["notes"][0]["columns"]),
             (vec!["time-suggested"], &json!(["day"]))
         );
-        for request in [json!({"time": "day"}), json!({"group": "amount"}), json!({"features": ["risk"]})] {
+        for request in [
+            json!({"name": "later", "time": "day"}),
+            json!({"name": "grouped", "group": "amount"}),
+            json!({"name": "undated", "features": ["risk"]}),
+        ] {
             let response = submit(&cluster.api, resources, request).await;
             // A study cannot reserve one of four groups.
             assert!(matches!(note_codes(&response)[..], [] | ["no-reserved-rows"]), "{}", response["notes"]);
