@@ -248,7 +248,6 @@ async fn the_training_page_states_the_selection_and_its_notes() {
     for expected in [
         "effort default",
         "refitted on all rows",
-        "expected: ",
         "<td>baseline</td>",
         "the positive class '&lt;sold&gt;'",
         "train again without it among the features",
@@ -256,6 +255,7 @@ async fn the_training_page_states_the_selection_and_its_notes() {
     ] {
         assert!(page.contains(expected), "no '{expected}' in {page}");
     }
+    assert!(!page.contains("expected: "), "a suspected leak leaves no score to expect: {page}");
 
     let fields =
         format!("{fields}&effort=best&kind=logistic&kind=gaussian_nb&time=day&weight=size&positive=kept");
