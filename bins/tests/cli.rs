@@ -11,6 +11,7 @@ mod forecasts;
 mod lineage;
 mod names;
 mod parity;
+mod preview;
 mod prune;
 mod quick_build;
 mod retraining;

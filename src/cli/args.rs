@@ -45,7 +45,7 @@ pub(crate) use self::{
     autoscale::{AutoscaleArgs, KubernetesArgs, PoolCommand, ScalingArgs},
     cluster_changes::ChangeCommand,
     columns::ColumnArgs,
-    datasets::{DatasetAddArgs, DatasetCommand},
+    datasets::{DatasetAddArgs, DatasetCommand, DatasetPreviewArgs},
     deployments::{DeployArgs, DeploymentCommand, SubmitArgs, TaskCommand, VersionComparisonArgs},
     fit::FitArgs,
     forecast::ForecastArgs,

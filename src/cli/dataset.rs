@@ -30,6 +30,8 @@ pub(crate) async fn run(session: &Session<'_>, command: DatasetCommand) -> Resul
     let console = session.console;
     match command {
         DatasetCommand::Add(options) => add(session, *options).await,
+        // It has run without a session.
+        DatasetCommand::Preview(_) => Ok(()),
         DatasetCommand::Import(options) => {
             let dataset = crate::cli::dataset_transfer::import(session, *options).await?;
             console.show(&dataset, || schema_table(console, &dataset).to_string())?;

@@ -29,7 +29,7 @@ use crate::cli::{
     console::{Console, count, counted, name_or_id},
     error::CliError,
     examples::Example,
-    progress, quick_build,
+    preview, progress, quick_build,
     transfer::{self, CHUNK_SIZE},
 };
 
@@ -113,7 +113,21 @@ pub(crate) async fn upload(
     options.name =
         Some(name.map_or_else(|| dataset_name(Path::new(file)), Into::into)).filter(|name| !name.is_empty());
     options.read = read;
-    send(session, file, &options).await
+    let uploaded = send(session, file, &options).await;
+    if session.console.json {
+        return uploaded;
+    }
+    let dataset = uploaded.map_err(|error| {
+        match preview::advice(session.connection, file, [error.message()].into_iter()) {
+            Some(advice) => error.add_hint(&advice),
+            None => error,
+        }
+    })?;
+    let warnings = dataset.notes.iter().filter(|note| note.warning).map(|note| note.message.as_str());
+    if let Some(advice) = preview::advice(session.connection, file, warnings) {
+        session.console.eprint(&format!("note: {advice}"));
+    }
+    Ok(dataset)
 }
 
 /// Like [`upload`], but reads the file with the formats and column types of `model`.

@@ -51,6 +51,7 @@ mod overview;
 mod poll;
 mod predict;
 mod prediction_output;
+mod preview;
 mod progress;
 mod prune;
 mod quick_build;
@@ -93,8 +94,8 @@ use tracing_subscriber::filter::LevelFilter;
 
 use crate::additions::Additions;
 use args::{
-    Args, CertCommand, ClusterCommand, Command, ModelCommand, PredictionCommand, RegistryCommand, RoleArg,
-    WorkflowCommand,
+    Args, CertCommand, ClusterCommand, Command, DatasetCommand, ModelCommand, PredictionCommand,
+    RegistryCommand, RoleArg, WorkflowCommand,
 };
 use connect::Session;
 use console::Console;
@@ -163,6 +164,9 @@ async fn run(
         // These commands do not need a cluster.
         Command::Snapshot(args) if args.verify => snapshot::verify(console, &args).await,
         Command::Snapshot(args) if args.list => snapshot::list(console, &args.directory).await,
+        Command::Dataset { command: DatasetCommand::Preview(args) } => {
+            tokio::task::block_in_place(|| preview::run(console, &connection, &args))
+        }
         Command::Workflow { command: WorkflowCommand::Check(options) } => {
             workflow::definition::check(console, &connection.additions.workflows, &options.file)
         }

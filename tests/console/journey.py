@@ -52,6 +52,8 @@ def checkbox(name):
 def upload_and_train(browser, table):
     browser.open("")
     browser.find("#file").send_keys(str(table))
+    browser.press("Use this table")
+    browser.wait_for("This table has")
     browser.wait_for("344 rows")
     browser.check("dataset")
     browser.click("//tr[td[1]='species']//a")

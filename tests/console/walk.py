@@ -96,6 +96,7 @@ seen("empty")
 # The picker of files is two clicks: to open it, and to choose.
 clicks += 2
 page.find_element(By.ID, "file").send_keys(str(table))
+click(By.ID, "preview-accept")
 until(lambda: "/datasets/" in page.current_url)
 until(lambda: "344 rows" in text())
 seen("dataset")
@@ -304,6 +305,7 @@ drop = """
     form.dispatchEvent(new DragEvent("drop", { dataTransfer: dropped, bubbles: true, cancelable: true }));
 """
 page.execute_script(drop, "x,y\n" + "".join(f"{n},{2 * n}\n" for n in range(20)))
+click(By.ID, "preview-accept")
 until(lambda: "/datasets/" in page.current_url and "20 rows" in text())
 dropped = page.current_url
 
@@ -313,6 +315,7 @@ page.find_element(By.NAME, "read.date_format").send_keys("dmy")
 page.find_element(By.NAME, "read.type").send_keys("zip=category\namount=float")
 seen("reading-options")
 page.execute_script(drop, "Sales\n\n;day;zip;amount\n0;01/02/2026;10115;1,5\n1;03/04/2026;80331;-\n")
+click(By.ID, "preview-accept")
 until(lambda: "How the file was read" in text() and "2026-02-01 to 2026-04-03" in text())
 tab("How the file was read")
 assert "read as text, as “Column types” says" in text(), text()

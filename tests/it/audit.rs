@@ -80,7 +80,8 @@ async fn every_declared_change_and_refusal_is_recorded_once() {
             let method = method.to_uppercase();
             let path = route.replace(['{', '}'], "");
             let action = format!("{method} {route}");
-            let stores_nothing = ["/v1/workflow-checks", "/v1/model-files/predict"].contains(&route.as_str());
+            let stores_nothing = ["/v1/workflow-checks", "/v1/table-previews", "/v1/model-files/predict"]
+                .contains(&route.as_str());
             let (status, _) =
                 send(if scope == "read" { &guarded.api } else { &writer }, &method, &path).await;
             if !stores_nothing {

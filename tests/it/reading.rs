@@ -96,6 +96,40 @@ async fn train(cluster: &TestCluster, dataset: &str, target: &str, algorithm: &s
 const CUSTOMER: &str = "id,zip,member,day,size\nc7,01067,true,2024-03-18,1234.5\n";
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_preview_stores_nothing_and_its_options_give_the_same_dataset() {
+    let cluster = cluster(0, 1);
+    let table = "Report\n\nname;price\na;1,5\nb;2,5\nc;3,5\n\nSource: a shop\n";
+    let preview = post(&cluster, "/v1/table-previews", "text/csv", table).await.json();
+    assert_eq!((&preview["lines"][2]["role"], &preview["rows"]), (&json!("header"), &json!(3)));
+    assert!(preview["notes"].to_string().contains("?skip_rows="), "{preview}");
+    assert_eq!(call(&cluster, "GET", "/v1/datasets", &[], "").await.json()["items"], json!([]));
+
+    let options = preview["options"].as_object().unwrap().iter();
+    let query =
+        Vec::from_iter(options.map(|(name, values)| format!("{name}={}", values[0].as_str().unwrap())));
+    let repeated =
+        post(&cluster, &format!("/v1/datasets?{}", query.join("&")), "text/csv", table).await.json();
+    assert_eq!(repeated["id"], post(&cluster, "/v1/datasets", "text/csv", table).await.json()["id"]);
+
+    let ragged = "x,y\n1,2\n3,4\n5,6,7,8\n9,10\n11,12\n";
+    let failed = post(&cluster, "/v1/table-previews", "text/csv", ragged).await.json();
+    let refused: Value =
+        serde_json::from_slice(&post(&cluster, "/v1/datasets", "text/csv", ragged).await.body).unwrap();
+    assert_eq!(failed["error"], json!({ "code": refused["code"], "detail": refused["detail"], "line": 4 }));
+    assert_eq!(post(&cluster, "/v1/table-previews?name=x", "text/csv", table).await.problem().0, 400);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_preview_in_the_console_keeps_text_as_text() {
+    let cluster = cluster(0, 1);
+    let page = post(&cluster, "/preview", "text/csv", "<b>title\n\n<i>x,y\n<u>,1\n<u>,2\n").await;
+    assert!(page.text().contains("&lt;b&gt;title") && page.text().contains("“Lines above the header”"));
+    assert!(["<b>", "<i>", "<u>"].iter().all(|tag| !page.text().contains(tag)), "{}", page.text());
+    let refused = post(&cluster, "/preview?header_rows=x", "text/csv", "x\n1\n").await;
+    assert!(String::from_utf8(refused.body).unwrap().contains("not a valid “Header rows”"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn stored_notes_and_errors_are_worded_for_each_client() {
     let cluster = cluster(0, 1);
     let table = "Report\nname,price\na,1.5\nb,2.5\n";

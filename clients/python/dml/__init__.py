@@ -12,6 +12,7 @@ from ._loaded_model import LoadedModel, load
 from ._local import LocalCluster, connect, local
 from ._monitoring import PredictionLog, Quality, VersionComparison
 from ._notes import DMLWarning
+from ._preview import Preview
 from ._program import ProgramError
 from ._registry import ModelVersion, RegisteredModel
 from ._resources import Dataset, Prediction, Study, Training, TrainingFailed
@@ -38,6 +39,7 @@ __all__ = [
     "Plot",
     "Prediction",
     "PredictionLog",
+    "Preview",
     "Problem",
     "ProgramError",
     "Quality",

@@ -17,12 +17,13 @@ from ._display import LazyListing, Listing, Plot
 from ._download import save
 from ._files import Files
 from ._forecast import Forecast, column_list, time_dtype
-from ._http import Problem, Workers, encoded, segment, with_query
+from ._http import Body, Problem, Workers, encoded, segment, with_query
 from ._index import for_upload, with_levels, without_index
 from ._login import sign_in
 from ._notes import header_notes, lasting, read_warned, warn, warn_once, warned
 from ._operations import Admin, Logs
 from ._predict import batch_size as _most_rows, predict, require_bounds
+from ._preview import Preview
 from ._progress import Progress
 from ._registry import Registry
 from ._resources import Dataset, Prediction, Stored, Study, Training
@@ -112,6 +113,18 @@ class Cluster:
         table = for_upload(table, named)
         return Dataset(self, self._upload("/v1/datasets", table, name or None, reading))
 
+    def preview(self, file: str | os.PathLike[str] | bytes, **reading: Any) -> Preview:
+        """Shows how :meth:`upload` would read a file of up to 1 GiB, and stores nothing.
+
+        An invalid table also gets a preview, with its ``error``.
+
+        >>> cluster.preview(b"Sales\\n\\nday,amount\\n2026-01-05,12\\n2026-01-06,7\\n").options["skip_rows"]
+        '2'
+        """
+        body, kind, _ = encode_table(file)
+        path = with_query("/v1/table-previews", list(read_options(reading)))
+        return Preview(self._send_table(path, body, kind, "reading the file"))
+
     def _upload(self, route: str, table: Table, name: str | None, reading: Mapping[str, Any]) -> dict[str, Any]:
         """Sends a table to a route that stores it. An empty ``name`` leaves it unnamed."""
         frame = as_frame(table)
@@ -119,10 +132,14 @@ class Cluster:
         name = called if name is None else name or None
         options = [] if frame is None else frame.read_options()
         path = with_query(route, [("name", name), *options, *read_options(reading)])
+        return warned(self._send_table(path, body, kind, f"uploading {name or 'a table'}"))
+
+    def _send_table(self, path: str, body: Body, kind: str, activity: str) -> dict[str, Any]:
+        """Posts a body with a progress bar, and closes it."""
         try:
-            with Progress(f"uploading {name or 'a table'}") as bar:
+            with Progress(activity) as bar:
                 with self._workers.send("POST", path, tracked(body, bar), kind, "application/json") as answer:
-                    return warned(json.loads(answer.read()))
+                    return json.loads(answer.read())
         finally:
             if isinstance(body, io.IOBase):
                 body.close()

@@ -483,6 +483,11 @@ impl TableError {
         self.location().and_then(|place| place.row)
     }
 
+    /// Returns the line that the error refers to, counted from 1.
+    pub(crate) fn line(&self) -> Option<u64> {
+        self.location().and_then(|place| place.line)
+    }
+
     /// Returns the column that the error refers to.
     pub fn column(&self) -> Option<&str> {
         if let Self::DuplicateName { name, .. } | Self::AmbiguousDate { column: name, .. } = self {

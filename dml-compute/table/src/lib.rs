@@ -82,6 +82,7 @@ pub use self::{
         ChunkSink, InputColumn, MAX_FILES, PartsWriter, TableReader, TableSummary, choose_files,
         decoder::{BadRows, DecodedRows, ERROR_COLUMN, RowDecoder, RowErrors},
         is_compressed, logged_table_above, pack_directory,
+        preview::{LineRole, PreviewColumn, PreviewError, PreviewLine, TablePreview},
         signature::{InputSignature, SignatureColumn, ValueRange},
         spool::ChunkSpool,
     },

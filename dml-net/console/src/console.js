@@ -153,21 +153,6 @@ function setUpThreshold() {
   show();
 }
 
-// Derives a dataset name from a file name by removing extensions and characters that names cannot contain.
-function datasetName(file) {
-  const stem = file.name.replace(/(\.(csv|tsv|txt|json|ndjson|jsonl|arrows?|feather|parquet|xlsx?|ods|zip|gz|zst))+$/i, "");
-  return stem.replace(/[^\p{L}\p{N} _.,+()=#@-]/gu, "").replace(/^[. ]+/, "").slice(0, 66) || "table";
-}
-
-// Returns the dataset's name and the form's reading options as query parameters.
-function uploadQuery(form, file) {
-  const query = new URLSearchParams({ name: datasetName(file) });
-  for (const field of form.querySelectorAll("[name^='read.']")) {
-    for (const value of field.value.split("\n").filter(Boolean)) query.append(field.name.slice("read.".length), value);
-  }
-  return query;
-}
-
 // Shows the progress of `request`, which uploads `file`, in `form`.
 function showProgress(form, request, file) {
   const bar = form.querySelector("progress");
@@ -188,32 +173,6 @@ function onDrop(form, receive) {
     form.classList.remove("over");
     if (event.dataTransfer.files[0]) receive(event.dataTransfer.files);
   });
-}
-
-function setUpUploadForm() {
-  const form = document.querySelector("form[data-upload]");
-  if (!form) return;
-  const input = form.querySelector("input[type=file]");
-  const message = form.querySelector("[role=status]");
-  const send = (file) => {
-    const request = new XMLHttpRequest();
-    request.open("POST", "v1/datasets?" + uploadQuery(form, file));
-    request.setRequestHeader("dml-interface", "console");
-    request.setRequestHeader("content-type", /\.(ndjson|jsonl)/.test(file.name) ? "application/x-ndjson" : "application/octet-stream");
-    request.responseType = "json";
-    showProgress(form, request, file);
-    request.onload = () => {
-      // A proxy may respond with an error page that is not JSON, in which case `response` is null.
-      const response = request.response ?? {};
-      if (request.status === 201) location.href = "datasets/" + response.id;
-      else message.textContent = response.detail || "Upload failed with status " + request.status + ".";
-    };
-    request.onerror = () => { message.textContent = "The upload was interrupted and no dataset was created. Try again."; };
-    request.send(file);
-  };
-  form.addEventListener("submit", (event) => { event.preventDefault(); if (input.files[0]) send(input.files[0]); });
-  input.addEventListener("change", () => { if (input.files[0]) send(input.files[0]); });
-  onDrop(form, (files) => send(files[0]));
 }
 
 // Submits the form for a versioned file as the browser would, but with progress.
@@ -253,5 +212,4 @@ setUpTabs();
 setUpSelection();
 setUpDropdowns();
 setUpThreshold();
-setUpUploadForm();
 setUpFileForm();

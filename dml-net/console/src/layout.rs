@@ -115,15 +115,14 @@ impl Layout {
 
     /// Returns a function that converts an API error to an error page.
     pub(super) fn error_page(&self) -> impl Fn(ClientError) -> ErrorPage + '_ {
-        |error| {
-            let problem = match error {
-                ClientError::Problem(problem) => problem,
-                ClientError::NoAnswer(_) | ClientError::Garbled(_) | _ => {
-                    Problem::internal(error.to_string())
-                }
-            };
-            ErrorPage { layout: self.clone(), problem }
-        }
+        |error| ErrorPage { layout: self.clone(), problem: problem_of(error) }
+    }
+}
+
+pub(super) fn problem_of(error: ClientError) -> Problem {
+    match error {
+        ClientError::Problem(problem) => problem,
+        ClientError::NoAnswer(_) | ClientError::Garbled(_) | _ => Problem::internal(error.to_string()),
     }
 }
 

@@ -42,6 +42,7 @@ mod predict;
 mod prediction_order;
 mod prediction_results;
 mod predictions;
+mod preview;
 mod reference;
 mod registration;
 mod registry;
@@ -100,6 +101,7 @@ fn pages() -> Router {
         .route("/datasets/{id}", get(dataset_detail::page))
         .route("/datasets/{id}/delete", post(datasets::delete))
         .route("/datasets/{id}/retype", post(retype::submit))
+        .route("/preview", post(preview::fragment))
         .route("/train", get(training_form::page).merge(post(training_form::submit_training)))
         .route("/train/features", post(training_form::apply_feature_set))
         .route("/tune", get(training_form::tuning_page).merge(post(training_form::submit_study)))
@@ -142,6 +144,8 @@ fn pages() -> Router {
         .route("/console.css", get(async || static_asset("text/css", include_str!("console.css"))))
         .route("/pages.css", get(async || static_asset("text/css", include_str!("pages.css"))))
         .route("/console.js", get(async || static_asset("text/javascript", include_str!("console.js"))))
+        .route("/preview.css", get(async || static_asset("text/css", include_str!("preview/preview.css"))))
+        .route("/upload.js", get(async || static_asset("text/javascript", include_str!("upload.js"))))
         .route("/console.svg", get(async || static_asset("image/svg+xml", include_str!("console.svg"))))
 }
 

@@ -18,7 +18,7 @@ use crate::{
     layout::{Layout, PageResult, redirect},
 };
 
-const TYPES: [&str; 7] = ["category", "integer", "float", "boolean", "date", "datetime", "text"];
+pub(super) const TYPES: [&str; 7] = ["category", "integer", "float", "boolean", "date", "datetime", "text"];
 
 /// The end of the suggested name of a copy.
 const SUFFIX: &str = ".retyped";

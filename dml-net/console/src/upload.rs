@@ -19,12 +19,14 @@ use crate::{
 };
 
 /// The options that take one line of text: name and example.
-const TEXT_OPTIONS: [(&str, &str); 8] = [
+const TEXT_OPTIONS: [(&str, &str); 10] = [
     ("delimiter", "; or tab or space"),
     ("decimal", ". or ,"),
     ("encoding", "windows-1252"),
     ("date_format", "dmy, mdy or %Y%m%d"),
     ("skip_rows", "2"),
+    ("header_rows", "2"),
+    ("skip_after_header", "1"),
     ("skip_footer", "1"),
     ("sheet", "name or number"),
     ("member", "train*.csv"),
@@ -34,7 +36,9 @@ const TEXT_OPTIONS: [(&str, &str); 8] = [
 const LIST_OPTIONS: [(&str, &str, &str); 2] =
     [("type", ", one per line", "zip=category"), ("missing", ", one per line ('' for none)", "-999")];
 
-/// Renders the upload form, which is also a drop target. The options precede the file, because the file is streamed.
+/// Renders the upload form, which is also a drop target, and the place for its preview.
+///
+/// The options precede the file, because the file is streamed.
 pub(super) fn form() -> Markup {
     let field = |name: &str| format!("{OPTION_FIELD_PREFIX}{name}");
     let label = |name: &str, suffix: &str| html! { (form_label(name)) (suffix) " " code { "--" (name.replace('_', "-")) } };
@@ -43,7 +47,7 @@ pub(super) fn form() -> Markup {
             label for="file" { strong { "Upload a dataset." } " Drag and drop or choose a CSV, Excel, ODS, JSON, Parquet, Arrow or zip file." }
             details {
                 summary { "Reading options" }
-                p.muted { "Everything is detected from the file. Set an option before you choose the file if a note asks for it." }
+                p.muted { "Everything is detected from the file. Set an option if a note asks for it." }
                 div.fields {
                     @for (name, example) in TEXT_OPTIONS {
                         label { (label(name, "")) input type="text" name=(field(name)) placeholder=(example); }
@@ -60,9 +64,13 @@ pub(super) fn form() -> Markup {
             }
             input #file type="file" name="file" required;
             button { "Upload" }
+            button.secondary type="button" data-preview hidden { "Preview" }
             progress hidden max="1" value="0" aria-label="Upload progress" {}
             p.muted role="status" {}
         }
+        section #preview hidden aria-labelledby="preview-title" { h2 #preview-title tabindex="-1" {} div {} }
+        link rel="stylesheet" href="preview.css";
+        script src="upload.js" defer {}
     }
 }
 

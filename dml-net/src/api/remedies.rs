@@ -16,7 +16,7 @@ use dml_net_protocol::{
         Syntax,
     },
     routes::INTERFACE_HEADER,
-    view::Note,
+    view::{Note, TablePreview},
 };
 use futures_util::TryStreamExt;
 use memchr::memmem;
@@ -57,6 +57,9 @@ impl Wording {
         }
         let Some(interface) = interface.filter(|_| !is_streamed) else { return response };
         match media_type {
+            b"application/json" if self.uri.path() == "/v1/table-previews" => {
+                rewrite(response, |json| reword_preview(json, interface)).await
+            }
             b"application/json" => rewrite(response, |json| reword_notes(json, interface)).await,
             b"application/problem+json" => rewrite(response, |json| reword_problem(json, interface)).await,
             b"text/event-stream" | b"application/jsonl" => {
@@ -92,9 +95,9 @@ fn route_options(path: &str) -> Option<(Syntax, &'static [OptionGroup])> {
         ["v1", "models", name] if name.ends_with(":predict") => (Syntax::Query, &[]),
         ["v1", "models", _, "compare"] => (Syntax::Json, &[Upload, MaxFailed]),
         ["v2" | "kserve", ..] | ["v1", "deployments", _, "invocations"] => (Syntax::Query, &[]),
-        ["v1", "datasets"] | ["v1", "datasets", _] | ["v1", "deployments", _, "outcomes"] => {
-            (Syntax::Query, &[Reading])
-        }
+        ["v1", "datasets" | "table-previews"]
+        | ["v1", "datasets", _]
+        | ["v1", "deployments", _, "outcomes"] => (Syntax::Query, &[Reading]),
         ["v1", "models" | "deployments", _, "predict" | "inputs"]
         | ["v1", "model-files" | "ml-distributed", "predict"] => (Syntax::Query, &[Reading, MaxFailed]),
         ["v1", "deployments", _, "tasks"] | ["v1", "tasks", ..] => (Syntax::Json, &[Reading, MaxFailed]),
@@ -142,6 +145,15 @@ fn reword_problem(json: &[u8], interface: Interface) -> Option<Vec<u8>> {
     let problem: Problem = serde_json::from_slice(json).ok()?;
     let detail = Some(interface.error(&problem.detail)).filter(|detail| *detail != problem.detail)?;
     serde_json::to_vec(&Problem { detail, ..problem }).ok()
+}
+
+fn reword_preview(json: &[u8], interface: Interface) -> Option<Vec<u8>> {
+    let mut preview: TablePreview = serde_json::from_slice(json).ok()?;
+    preview.notes = interface.notes(&preview.notes);
+    if let Some(error) = &mut preview.error {
+        error.detail = interface.error(&error.detail);
+    }
+    serde_json::to_vec(&preview).ok()
 }
 
 /// Rewords every list of notes, and keeps all other bytes. Returns `None` if nothing changes.

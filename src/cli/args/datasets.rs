@@ -13,6 +13,14 @@ pub(crate) enum DatasetCommand {
   dml dataset add --example penguins
   curl -s https://example.org/t.csv | dml dataset add - --name t")]
     Add(Box<DatasetAddArgs>),
+    /// Show how a file would be read, and store nothing
+    ///
+    /// Prints the file's first and last lines with their numbers and roles, the columns with their types, and the
+    /// options that give this table. It needs no cluster.
+    #[command(after_help = "Examples:
+  dml dataset preview sales.xlsx
+  dml dataset preview sales.xlsx --sheet Orders --skip-rows 3 --header-rows 2")]
+    Preview(Box<DatasetPreviewArgs>),
     /// Import a table from a database, an S3 bucket or an HTTP service
     Import(Box<DatasetImportArgs>),
     /// Write a dataset to a database, an S3 bucket, an HTTP service or a versioned file
@@ -62,6 +70,15 @@ pub(crate) struct DatasetAddArgs {
     /// Name the dataset [default: the file name]
     #[arg(long)]
     pub(crate) name: Option<String>,
+    #[command(flatten)]
+    pub(crate) read: ReadArgs,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct DatasetPreviewArgs {
+    /// A table file, a directory of parts, an s3:// or https:// URL, or - for stdin
+    #[arg(value_name = "FILE")]
+    pub(crate) file: String,
     #[command(flatten)]
     pub(crate) read: ReadArgs,
 }

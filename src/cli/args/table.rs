@@ -48,6 +48,12 @@ pub(crate) struct ReadArgs {
     /// Skip this many lines above the header
     #[arg(long, value_name = "N", help_heading = READING)]
     skip_rows: Option<u64>,
+    /// Join the column names from this many rows
+    #[arg(long, value_name = "N", conflicts_with = "no_header", help_heading = READING)]
+    header_rows: Option<u64>,
+    /// Skip this many lines between the header and the first row
+    #[arg(long, value_name = "N", help_heading = READING)]
+    skip_after_header: Option<u64>,
     /// Skip this many lines below the table; 0 keeps a row of totals
     #[arg(long, value_name = "N", help_heading = READING)]
     skip_footer: Option<u64>,
@@ -75,6 +81,8 @@ impl ReadArgs {
             ("date_format", self.date_format.clone()),
             ("header", (self.header || self.no_header).then(|| self.header.to_string())),
             ("skip_rows", self.skip_rows.map(|lines| lines.to_string())),
+            ("header_rows", self.header_rows.map(|rows| rows.to_string())),
+            ("skip_after_header", self.skip_after_header.map(|lines| lines.to_string())),
             ("skip_footer", self.skip_footer.map(|lines| lines.to_string())),
             ("sheet", self.sheet.clone()),
             ("member", self.member.clone()),

@@ -100,6 +100,7 @@ POST /predict --b|content-disposition: form-data; name="predictor"||model:<model
 POST /predict --b|content-disposition: form-data; name="predictor"||deployment:<deployments>|FILE
 POST /predict --b|content-disposition: form-data; name="predictor"||model:<models>|--b|content-disposition: form-data; name="dataset"||<datasets>|--b--|
 POST /predictions model=<models>&dataset=<datasets>
+POST /preview x|1|2|
 POST /registry model=<models>&name=<registry>
 POST /registry/{name} description=changed
 POST /registry/{name}/aliases alias=changed&version=1
@@ -124,6 +125,7 @@ POST /v1/models/{id}/compare {"challenger": "<models>", "dataset": "<datasets>",
 POST /v1/predictions {"model": "<models>", "dataset": "<datasets>"}
 POST /v1/predictions {"model": "<registry>@1", "dataset": "file:<files>"}
 POST /v1/runs {"workflow": "<workflows>"}
+POST /v1/table-previews x|1|2|
 PUT /v1/deployments/{name} {"model": "<registry>@1"}
 "#;
 

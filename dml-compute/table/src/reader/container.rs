@@ -152,7 +152,7 @@ fn metered<'a>(context: &'a ReadContext, text: impl Read + 'a) -> Lookahead<'a> 
 }
 
 /// Copies the input to a temporary file, for formats whose index is at the end.
-fn spool(context: &ReadContext, mut input: Lookahead) -> io::Result<Box<dyn TemporaryFile>> {
+pub(super) fn spool(context: &ReadContext, mut input: Lookahead) -> io::Result<Box<dyn TemporaryFile>> {
     let mut file = BufWriter::with_capacity(256 << 10, context.temporary_file());
     io::copy(&mut input, &mut file)?;
     let mut file = file.into_inner().map_err(io::IntoInnerError::into_error)?;

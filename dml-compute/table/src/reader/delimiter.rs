@@ -152,7 +152,7 @@ fn is_table_of_words(sample: &Sample) -> bool {
 }
 
 /// A reader that replaces each run of spaces and tabs between fields with one tab.
-struct SpacesToTabs<'a> {
+pub(super) struct SpacesToTabs<'a> {
     input: Lookahead<'a>,
     position: FieldPosition,
 }
@@ -171,7 +171,7 @@ enum FieldPosition {
 }
 
 impl<'a> SpacesToTabs<'a> {
-    fn new(input: Lookahead<'a>) -> Self {
+    pub(super) fn new(input: Lookahead<'a>) -> Self {
         Self { input, position: FieldPosition::LineStart }
     }
 }

@@ -20,6 +20,8 @@ pub(super) struct FoundLayout {
     /// The number of records in those lines.
     pub(super) header_rows: usize,
     pub(super) first_row: u64,
+    /// The column name of each field.
+    pub(super) names: Vec<String>,
     /// The number of lines that were left out at the end, not counting final blank lines.
     pub(super) footer_lines: u64,
     /// For each of the last rows, starting with the very last, the value of `footer_lines` that would leave it out too.
@@ -30,7 +32,6 @@ pub(super) struct FoundLayout {
 
 impl FoundLayout {
     /// Returns the reading options that give the same table.
-    #[allow(dead_code)]
     pub(super) fn options(&self) -> Vec<(String, String)> {
         let mut options = Vec::new();
         let mut add = |name: &str, value: String| options.push((name.to_owned(), value));

@@ -28,6 +28,7 @@ mod lookahead;
 mod markers;
 mod output;
 mod parts;
+pub(crate) mod preview;
 mod retype;
 mod sample;
 mod short_rows;

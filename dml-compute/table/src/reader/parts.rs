@@ -62,6 +62,8 @@ pub(super) fn read(
         let added = archive
             .file(context, index)
             .and_then(|file| context.deduplicating_notes(|| add(context, &mut parts, file, partition(path))));
+        // Each part has a layout of its own.
+        context.found.take();
         match added.map_err(TableError::unwrap_io) {
             // Distributed writers leave an empty part for a task without rows.
             Ok(()) | Err(TableError::EmptyFile | TableError::HeaderOnly { .. }) => {}

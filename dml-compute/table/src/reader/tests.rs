@@ -2,6 +2,7 @@
 
 mod containers;
 mod layout;
+mod preview;
 mod published;
 pub(super) mod remote;
 mod values;

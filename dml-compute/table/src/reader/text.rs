@@ -46,6 +46,7 @@ pub(super) fn read_from(
     sink: &mut dyn ChunkSink,
     produce: impl FnOnce(&mut dyn FnMut(&[u8]) -> Result<(), TableError>) -> Result<(), TableError>,
 ) -> Result<TableSummary, TableError> {
+    context.found.borrow_mut().names.clone_from(&layout.names);
     context.check_required(&layout.source_names, layout.source == TextSource::Json)?;
     if let Some(decoder) = &context.reader.decoder {
         let rules = column_rules(context, layout)?;

@@ -6,8 +6,8 @@ use dml_net_protocol::{
     compile_once, literal,
     routes::{escape, query},
     view::{
-        DatasetDetails, DownloadOptions, InputFormats, MaxFailed, NewEvaluation, Note, NoteList,
-        TimeSpellings, UploadOptions,
+        DatasetDetails, DownloadOptions, InputFormats, MaxFailed, NewEvaluation, Note, NoteList, ReadOptions,
+        TablePreview, TimeSpellings, UploadOptions,
     },
 };
 use futures_util::Stream;
@@ -30,6 +30,17 @@ impl Client {
         chunks: impl Stream<Item = UploadChunk> + Send + 'static,
     ) -> Result<DatasetDetails, ClientError> {
         self.send_stream(Method::POST, &options.path(), content_type, Body::from_stream(chunks)).await
+    }
+
+    /// Shows how a table would be read with these options, and stores nothing.
+    pub async fn preview_table(
+        &self,
+        options: &ReadOptions,
+        content_type: &str,
+        chunks: impl Stream<Item = UploadChunk> + Send + 'static,
+    ) -> Result<TablePreview, ClientError> {
+        let path = format!("/v1/table-previews{}", query(options.pairs()));
+        self.send_stream(Method::POST, &path, content_type, Body::from_stream(chunks)).await
     }
 
     /// Reads a dataset, or `file:NAME[@VERSION]`, by a model's signature. Returns the rows that the model sees, after any

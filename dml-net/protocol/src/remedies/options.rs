@@ -29,7 +29,7 @@ const PLAIN_TABLE: Option<&str> =
     Some("to avoid this, send plain CSV with one header line and only the rows");
 const ONE_TABLE: Option<&str> = Some("to avoid this, send the table in a file of its own");
 
-static OPTIONS: [KnownOption; 15] = [
+static OPTIONS: [KnownOption; 17] = [
     reading("type", ValueKind::Text, "Column types", None),
     reading("delimiter", ValueKind::Text, "Delimiter", PLAIN_TABLE),
     reading(
@@ -49,6 +49,8 @@ static OPTIONS: [KnownOption; 15] = [
     reading("header", ValueKind::Switch(true), "First row", PLAIN_TABLE),
     reading("no-header", ValueKind::Switch(false), "First row", PLAIN_TABLE),
     reading("skip-rows", ValueKind::Number, "Lines above the header", PLAIN_TABLE),
+    reading("header-rows", ValueKind::Number, "Header rows", PLAIN_TABLE),
+    reading("skip-after-header", ValueKind::Number, "Lines below the header", PLAIN_TABLE),
     reading("skip-footer", ValueKind::Number, "Lines below the table", PLAIN_TABLE),
     reading("sheet", ValueKind::Text, "Sheet", ONE_TABLE),
     reading("member", ValueKind::Text, "Files in the archive", ONE_TABLE),

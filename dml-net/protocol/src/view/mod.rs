@@ -160,7 +160,7 @@ pub use space::{OwnerSpace, Space, SpaceItem, SpaceQuery, SpaceView};
 pub use study::{StudyDetails, StudyView, TrialsView};
 #[cfg(feature = "compute")]
 pub use table::{
-    DatasetDetails, DownloadOptions, InputFormats, InputSignature, Note, NoteList, ReadOptions,
+    DatasetDetails, DownloadOptions, InputFormats, InputSignature, Note, NoteList, ReadOptions, TablePreview,
     TimeSpellings, UploadOptions, failed_rows,
 };
 pub use task::{NewTask, TaskQuery, TaskState, TaskView};

@@ -5,7 +5,7 @@ use std::ops::Deref;
 use crate::Literal;
 
 use dml_compute::table::ERROR_COLUMN;
-pub use dml_compute::table::{InputFormats, InputSignature, Note, ReadOptions, TimeSpellings};
+pub use dml_compute::table::{InputFormats, InputSignature, Note, ReadOptions, TablePreview, TimeSpellings};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -5,6 +5,7 @@ mod feature_sets;
 pub(crate) mod import;
 pub(crate) mod model_input;
 pub(crate) mod model_reader;
+mod preview;
 mod retype;
 pub mod rows;
 pub(crate) mod shared_parsing;
@@ -21,7 +22,7 @@ use dml_net_protocol::{
     problem::Problem,
     view::{
         Annotated, DatasetDetails, DatasetView, DownloadOptions, InputFormats, NoteList, Paging,
-        PredictOptions, RetypeRequest, RowsView, TimeSpellings,
+        PredictOptions, RetypeRequest, RowsView, TablePreview, TimeSpellings,
     },
 };
 use futures_util::{StreamExt, TryStreamExt};
@@ -122,6 +123,17 @@ impl Datasets<'_> {
             Some(file) => import.of_file(&cx, file, key).await,
             None => import.of_upload(&cx, bytes, unpack, key).await,
         }
+    }
+
+    /// Shows how [`Self::create`] would read a table, and stores nothing.
+    pub async fn preview<F: Future<Output = Result<TableUpload, Problem>>>(
+        &self,
+        user: &Requester,
+        options: ReadOptions,
+        bytes: ByteStream,
+        unpack: impl FnOnce(ByteStream) -> F,
+    ) -> Result<TablePreview, Problem> {
+        preview::of_upload(&self.0.authorize(user, Scope::Write)?, options, bytes, unpack).await
     }
 
     /// Copies a dataset with another type for one column. The rows stream into an upload, whose memory reservation also

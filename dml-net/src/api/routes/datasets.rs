@@ -12,7 +12,7 @@ use dml_net_protocol::{
     problem::Problem,
     view::{
         Annotated, DatasetDetails, DatasetView, InputFormats, NoteList, Paging, RetypeRequest, RowsView,
-        TimeSpellings,
+        TablePreview, TimeSpellings,
     },
 };
 use dml_net_services::datasets::{NewDataset, rows::RowRange};
@@ -57,6 +57,16 @@ pub(super) fn declare(api: &mut Operations) {
         .request_body(input_formats().chain([(JSON, json_table()), ("multipart/form-data", upload_form())]))
         .optional_body()
         .json::<DatasetDetails>("201", "The dataset.");
+    api.post("/v1/table-previews", Write, preview, "Shows how a table would be read, without storing it")
+        .body_limit(usize::MAX)
+        .audited(false)
+        .description(
+            "Takes the bodies of `POST /v1/datasets`, up to 1 GiB. An invalid table also gets a preview, with \
+             `error`.",
+        )
+        .read_options()
+        .request_body(input_formats().chain([(JSON, json_table()), ("multipart/form-data", upload_form())]))
+        .json::<TablePreview>("200", "The file's lines, the table's columns and the options that give them.");
     api.get("/v1/datasets", Read, list, "Lists datasets, newest first")
         .record_page::<Annotated<DatasetView>>();
     let summary = "Shows a dataset: its columns with types, missing-value counts and statistics, and notes \
@@ -204,6 +214,17 @@ async fn upload(
     let (head, body) = request.into_parts();
     let unpack = |bytes| receive_table(head, bytes);
     services.datasets().create(&user, dataset, byte_stream(body), unpack, &key).await
+}
+
+async fn preview(
+    Call(services, user): Call,
+    query: TableQuery,
+    request: Request,
+) -> JsonResult<TablePreview> {
+    query.deny_unknown(&[])?;
+    let (head, body) = request.into_parts();
+    let unpack = |bytes| receive_table(head, bytes);
+    services.datasets().preview(&user, query.read_options()?, byte_stream(body), unpack).await.map(Json)
 }
 
 async fn list(
