@@ -33,7 +33,11 @@ function postFile(form, url, file, receive) {
     else message.textContent = errorDetail(request) || "Upload failed with status " + request.status + ".";
   };
   // A browser also refuses to send a file that has changed since it was chosen.
-  request.onerror = () => { message.textContent = "The file could not be sent, and no dataset was created. Choose it again."; };
+  request.onerror = () => {
+    message.textContent = "The file could not be sent, and no dataset was created. Choose it again.";
+    form.querySelector("input[type=file]").value = "";
+    document.getElementById("preview").hidden = true;
+  };
   request.onloadend = () => { form.querySelector("progress").hidden = true; };
   request.send(file);
   return request;
@@ -88,11 +92,14 @@ function setUpUploadForm() {
   const corrected = new Set();
   let request;
 
+  const showButtons = (isShown) => form.querySelectorAll("button").forEach((button) => { button.hidden = !isShown; });
   const post = (url, receive) => {
     request?.abort();
     request = postFile(form, url, input.files[0], receive);
     section.ariaBusy = true;
     request.addEventListener("loadend", () => { section.ariaBusy = false; });
+    // After a refusal, such as that of a busy worker, the buttons try again with the same file.
+    request.addEventListener("load", ({ target }) => { if (target.status >= 300) showButtons(true); });
   };
   const store = () => {
     const query = readingOptions(form);
@@ -127,12 +134,12 @@ function setUpUploadForm() {
     section.lastElementChild.replaceChildren();
     message.textContent = "";
     const isLarge = input.files[0]?.size > MAX_AUTOMATIC_PREVIEW_BYTES;
-    form.querySelectorAll("button").forEach((button) => { button.hidden = !isLarge; });
+    showButtons(isLarge);
     if (isLarge) message.textContent = "This file is large, and each preview sends all of it. You can also upload it without one.";
     else if (input.files[0]) preview("preview-title");
   };
 
-  form.querySelector("button").hidden = true;
+  showButtons(false);
   form.querySelector("[data-preview]").addEventListener("click", () => preview("preview-title"));
   form.addEventListener("submit", (event) => {
     event.preventDefault();
