@@ -93,6 +93,9 @@ def correct_a_workbook(browser: Browser, directory: pathlib.Path) -> None:
     browser.wait_for("Found 5 rows and 2 columns")
     browser.press("Orders")
     browser.wait_for("Found 60 rows and 6 columns")
+    use_line(browser, 3, "Header")
+    expect_header(browser, [3])
+    use_line(browser, 4, "Last header line")
     expect_header(browser, [3, 4])
     browser.check("preview")
 
