@@ -2,19 +2,20 @@
 
 use std::io::{self, BufWriter, Write, stdout};
 
-use dml_compute::table::OutputFormat;
+use dml_compute::table::{ALL_COLUMNS, OutputFormat};
 use dml_net::{
     client::table_prediction::{RowSink, TablePredictionError, copy},
-    view::PredictOptions,
+    view::{DownloadOptions, PredictOptions},
 };
 use indicatif::ProgressBar;
 use serde_json::Value as Json;
 
 use crate::cli::{
+    args::PredictArgs,
     connect::quote,
     console::{Console, count, counted},
     error::CliError,
-    output::TableFile,
+    output::{TableFile, is_workbook},
     progress,
 };
 
@@ -24,6 +25,21 @@ pub(crate) enum Encoding {
     File(OutputFormat),
     /// A JSON array with one row per line, for `--json`.
     JsonArray,
+}
+
+// A workbook implies `--reasons`, which implies all input columns.
+impl PredictArgs {
+    pub(crate) fn has_reasons(&self) -> bool {
+        self.reasons || self.output.file().is_some_and(is_workbook)
+    }
+
+    pub(crate) fn download_options(&self) -> DownloadOptions {
+        let mut options = self.output.options();
+        if self.has_reasons() && options.keep.is_empty() {
+            options.keep.push(ALL_COLUMNS.into());
+        }
+        options
+    }
 }
 
 /// Names the target in a summary. An imported model may have no name for it.

@@ -1,14 +1,12 @@
 //! Arguments of `dml predict` and `dml prediction`.
 
 use clap::Subcommand;
-use dml_compute::table::ALL_COLUMNS;
 use dml_net::{
     protocol::literal,
-    view::{DownloadOptions, MaxFailed, PredictOptions},
+    view::{MaxFailed, PredictOptions},
 };
 
 use super::{DeclarationArgs, ListArgs, OutputArgs, ReadArgs, RequirementArgs, ShareArgs};
-use crate::cli::output::is_workbook;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct PredictArgs {
@@ -29,7 +27,7 @@ pub(crate) struct PredictArgs {
     /// The interval covers 90% unless --interval is given. A model gives as much of this as it has. --keep narrows the
     /// input columns. Without --name or a scheduling option, the rows are predicted on this machine, and not stored.
     #[arg(long)]
-    reasons: bool,
+    pub(crate) reasons: bool,
     /// Add each feature's contribution to each prediction
     ///
     /// The column base_value and the columns contribution_FEATURE add up to the model's output, on the scale that
@@ -70,18 +68,6 @@ pub(crate) struct PredictArgs {
 }
 
 impl PredictArgs {
-    pub(crate) fn has_reasons(&self) -> bool {
-        self.reasons || self.output.file().is_some_and(is_workbook)
-    }
-
-    pub(crate) fn download_options(&self) -> DownloadOptions {
-        let mut options = self.output.options();
-        if self.has_reasons() && options.keep.is_empty() {
-            options.keep.push(ALL_COLUMNS.into());
-        }
-        options
-    }
-
     pub(crate) fn predict_options(&self) -> PredictOptions {
         literal!(PredictOptions {
             explain: self.explain,
