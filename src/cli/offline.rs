@@ -6,7 +6,7 @@ use dml_compute::{
     Registry,
     import::Content,
     model::comparison::unknown_training_data,
-    table::{ALL_COLUMNS, ChunkSink, ChunkSpool, TableError, TimeSpellings, is_identifier_name},
+    table::{ChunkSink, ChunkSpool, TableError, TimeSpellings, is_identifier_name},
 };
 use dml_net::{Problem, sql::FeatureSetVersion};
 use serde_json::json;
@@ -19,7 +19,7 @@ use crate::cli::{
     error::CliError,
     input, leaderboard, local_prediction, model_file,
     output::TableFile,
-    prediction_output::{deliver, predicted_rows, suggest_keep, target_name},
+    prediction_output::{deliver, delivered_format, predicted_rows, suggest_keep, target_name},
     quick_build, segments,
 };
 
@@ -58,9 +58,8 @@ pub(crate) async fn run(
     let feature_set = FeatureSetVersion::of_model(model);
     let marker = feature_set.as_ref().map(FeatureSetVersion::marker);
     let download = options.download_options();
-    let keeps_all = download.keep == [ALL_COLUMNS];
-    let named = if keeps_all { &[] } else { &download.keep[..] };
-    let read_options = options.read.options(&[named, marker.as_slice()].concat())?;
+    let mut read_options = options.read_options(delivered_format(console, file.as_ref()))?;
+    marker.iter().try_for_each(|marker| read_options.set("keep", marker)).map_err(Problem::from)?;
     let (input, size) =
         input::open(console, &options.table, &read_options).map_err(|error| match error.is_not_found() {
             true => error.hint(
@@ -71,7 +70,7 @@ pub(crate) async fn run(
     quick_build::note_large_table(console, size.unwrap_or(0));
     let mut reader = predictor.decoder(read_options).reader().assuming_json(input::is_json(&options.table));
     // The column of the segments need not be a feature.
-    if options.by.is_none() && !keeps_all {
+    if options.by.is_none() {
         reader = reader.skipping_unused_columns();
     }
     let mut chunks = ChunkSpool::default();

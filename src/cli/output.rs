@@ -5,7 +5,10 @@ use std::{
     path::Path,
 };
 
-use dml_compute::table::{ChunkSpool, Note, OutputFormat, ReadOptions, TableError, TableReader, TableWriter};
+use dml_compute::table::{
+    ALL_COLUMNS, ChunkSpool, InputSignature, Note, OutputFormat, ReadOptions, RowDecoder, TableError,
+    TableWriter, cast, exact_types,
+};
 use dml_net::Problem;
 use flate2::{Compression, write::GzEncoder};
 
@@ -64,13 +67,17 @@ impl TableFile {
     pub(crate) fn convert(&mut self, table: impl Read) -> Result<Vec<Note>, CliError> {
         let failed = |error: TableError| CliError::from(Problem::from(error));
         // Without these options, the reader could take the first rows for a title, or a failed last row for a footer.
-        let options = ReadOptions::from_pairs([("header", "true"), ("skip_rows", "0"), ("skip_footer", "0")]);
+        let layout = [("header", "true"), ("skip_rows", "0"), ("skip_footer", "0")];
+        let options = ReadOptions::from_pairs(layout.into_iter().chain([("keep", ALL_COLUMNS)]));
+        // Only a reader for prediction copies columns as they are written.
+        let reader = RowDecoder::new(InputSignature::default(), options.map_err(failed)?).reader();
         let mut rows = ChunkSpool::default();
-        let mut summary =
-            TableReader::new(options.map_err(failed)?).read(table, &mut rows).map_err(failed)?;
+        let mut summary = reader.read(table, &mut rows).map_err(failed)?;
+        let columns = exact_types(&mut rows).map_err(failed)?;
         let mut writer = TableWriter::new(self.format);
         for chunk in rows.chunks() {
-            self.write_all(&writer.write(&chunk.map_err(failed)?).map_err(failed)?)?;
+            let typed = chunk.and_then(|chunk| cast(&chunk, &columns)).map_err(failed)?;
+            self.write_all(&writer.write(&typed).map_err(failed)?)?;
         }
         for part in writer.finish_in_parts() {
             self.write_all(&part.map_err(failed)?)?;

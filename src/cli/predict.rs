@@ -25,7 +25,9 @@ use crate::cli::{
     machine_use::MachineUse,
     model_file,
     output::TableFile,
-    prediction_output::{Encoding, RowWriter, deliver, predicted_rows, suggest_keep, target_name},
+    prediction_output::{
+        Encoding, RowWriter, deliver, delivered_format, predicted_rows, suggest_keep, target_name,
+    },
     progress, segments,
 };
 
@@ -47,7 +49,8 @@ pub(crate) async fn run(session: &Session<'_>, args: PredictArgs) -> Result<(), 
     if let Some((predictor, _)) = local.as_mut().filter(|_| has_reasons) {
         predictor.add_reasons()?;
     }
-    let read = args.read.options(&args.output.keep)?;
+    let format = delivered_format(console, file.as_ref());
+    let read = args.read_options(format)?;
     let dataset = input::prediction_dataset(session, &args.table, model.reader(), &options, read).await?;
     file.iter().try_for_each(|file| file.check_rows(dataset.rows))?;
 
@@ -59,7 +62,7 @@ pub(crate) async fn run(session: &Session<'_>, args: PredictArgs) -> Result<(), 
         is_embedded: session.connection.is_embedded(),
         options,
         download: args.download_options(),
-        has_reasons,
+        reasons: has_reasons.then_some(format),
         by: args.by.clone(),
         name: args.name.clone(),
         requires,

@@ -5,7 +5,7 @@ use std::io::{self, BufWriter, Write, stdout};
 use dml_compute::table::{ALL_COLUMNS, OutputFormat};
 use dml_net::{
     client::table_prediction::{RowSink, TablePredictionError, copy},
-    view::{DownloadOptions, PredictOptions},
+    view::{DownloadOptions, PredictOptions, ReadOptions},
 };
 use indicatif::ProgressBar;
 use serde_json::Value as Json;
@@ -40,6 +40,22 @@ impl PredictArgs {
         }
         options
     }
+
+    /// Returns the options that read the table for an output in `format`.
+    pub(crate) fn read_options(&self, format: OutputFormat) -> Result<ReadOptions, CliError> {
+        let keep = self.download_options().keep;
+        let mut options = self.read.options(&keep)?;
+        let keeps_all = keep == [ALL_COLUMNS];
+        let typed = match format == OutputFormat::Xlsx || keeps_all && format.has_types() {
+            true => Some(ALL_COLUMNS),
+            // Segments of numbers and dates are ranges.
+            false => self.by.as_deref().filter(|_| keeps_all),
+        };
+        if let Some(column) = typed {
+            options.set("keep_typed", column).map_err(|error| CliError::usage(error.to_string()))?;
+        }
+        Ok(options)
+    }
 }
 
 /// Names the target in a summary. An imported model may have no name for it.
@@ -64,6 +80,11 @@ pub(crate) fn suggest_keep(console: &Console, keep: &[String], identifier: Optio
         let rows = if is_present { "each row's identifier" } else { "the identifier, if the table has it," };
         console.eprint(&format!("note: to copy {rows} to the output, add --keep {}", quote(column)));
     }
+}
+
+/// Returns the format in which [`deliver`] takes the rows.
+pub(crate) fn delivered_format(console: &Console, file: Option<&TableFile>) -> OutputFormat {
+    file.map_or(if console.json { OutputFormat::NdJson } else { OutputFormat::Csv }, |file| file.format)
 }
 
 /// Calls `write` with a writer for `file` or stdout. With `--json`, also prints `metadata`, which must be an object

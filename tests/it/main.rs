@@ -81,8 +81,8 @@ mod train_like;
 mod transfers;
 mod trials;
 mod whole;
-#[cfg(unix)]
 mod workbooks;
+#[cfg(unix)]
 mod workflow_commands;
 mod workflow_definitions;
 mod workflow_gates;

@@ -39,6 +39,22 @@ async fn a_link_or_a_header_selects_a_workbook() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn routes_that_ignored_the_format_still_ignore_a_bad_one() {
+    let cluster = trained().await;
+    for path in ["/v1/datasets/penguins/content", "/v1/predictions/all/results"] {
+        for query in ["format=html", "format=csv&format=tsv"] {
+            let headers = [("accept", "application/x-ndjson")];
+            let response = get(&cluster.api, &format!("{path}?{query}"), &headers).await;
+            assert_eq!(
+                (response.status, response.header("content-type")),
+                (200, headers[0].1),
+                "{path}?{query}"
+            );
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_reasons_are_the_largest_contributions() {
     let cluster = trained().await;
     let explained = get(&cluster.api, "/v1/predictions/all/explained?format=json", &[]).await;

@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use dml::compute::table::{OutputFormat, ReadOptions, TableReader, to_json_rows};
+use dml::compute::table::{InputSignature, OutputFormat, ReadOptions, RowDecoder, TableReader, to_json_rows};
 use serde_json::{Map, Value, json};
 use tempfile::TempDir;
 
@@ -89,6 +89,9 @@ fn a_model_without_explanations_gives_the_rest_with_a_note() {
     let (header, rows) = read(&at.join("out.xlsx"));
     assert_eq!(header, "id,plan,noise,size,since,remark,prediction,probability_basic,probability_gold,error");
     assert_eq!((&rows[2]["id"], &rows[2]["prediction"]), (&json!("009"), &Value::Null));
+
+    let stored = run(at, "--json predict plain new.csv --max-failed 50% --reasons --name stored").json();
+    assert!(stored["notes"].as_array().unwrap().iter().any(|note| note["code"] == "no-reasons"), "{stored}");
 }
 
 #[test]
@@ -148,4 +151,86 @@ fn a_table_past_excels_limits_is_refused_and_leaves_no_file() {
     for list in ["prediction", "task"] {
         assert_eq!(run(at, &format!("--json {list} ls")).json()["items"], json!([]), "{list}");
     }
+}
+
+/// Returns a column of a workbook. The reader would take text that looks like numbers for those, but not as a kept column.
+fn cells(path: &Path, name: &str) -> Value {
+    let options = ReadOptions::from_pairs([("sheet", "Table"), ("keep", name)]).unwrap();
+    let reader = RowDecoder::new(InputSignature::default(), options).reader();
+    let (rows, _) = reader.read_batch(&fs::read(path).unwrap()[..], 1 << 24).unwrap();
+    to_json_rows(&rows).iter().map(|row| row[name].clone()).collect()
+}
+
+#[test]
+fn kept_columns_keep_their_values() {
+    let directory = trained();
+    let at = directory.path();
+    let table =
+        ",plan,noise,size,version,amount,country\na1,gold,1,90,1.10,2.50,None\na2,basic,2,3,1.1,3.25,Chile\n";
+    fs::write(at.join("new.csv"), table).unwrap();
+    fs::write(at.join("more.csv"), table).unwrap();
+    run(at, "model get m -o m.dml").done();
+    run(at, "deploy m").done();
+    for (command, files) in [
+        ("predict m new.csv --keep *", 1),
+        ("predict m new.csv --reasons", 1),
+        ("predict m.dml new.csv --keep *", 1),
+        ("task submit m new.csv more.csv --keep * -o -", 2),
+    ] {
+        let out = run(at, command).done();
+        assert!(out.starts_with("column_1,plan,noise,size,version,amount,country,"), "{command}: {out}");
+        for row in ["\na1,gold,", ",1.10,2.50,\"None\",", ",1.1,3.25,Chile,"] {
+            assert_eq!(out.matches(row).count(), files, "{command}: {out}");
+        }
+    }
+    let workbook = at.join("out.xlsx");
+    for command in ["predict m new.csv", "predict m.dml new.csv", "task submit m new.csv"] {
+        for keep in ["*", "version,amount,country"] {
+            run(at, &format!("{command} --keep {keep} -o out.xlsx")).done();
+            let found = ["version", "amount", "country"].map(|name| cells(&workbook, name));
+            assert_eq!(
+                json!(found),
+                json!([["1.10", "1.1"], [2.5, 3.25], ["None", "Chile"]]),
+                "{command} {keep}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_converted_output_has_numbers_only_where_they_keep_their_spelling() {
+    let directory = trained();
+    let at = directory.path();
+    fs::write(
+        at.join("new.csv"),
+        "id,code,amount,plan,noise,size\n1.10,1e5,2.5,gold,1,90\n1.2,7,3,basic,2,3\n",
+    )
+    .unwrap();
+    run(at, "deploy m").done();
+    let task = run(at, "--json task submit m new.csv --keep id,code,amount").json();
+    run(at, &format!("task get {} -o out.xlsx", task["id"].as_str().unwrap())).done();
+    let [id, code, amount, predicted] =
+        ["id", "code", "amount", "prediction"].map(|name| cells(&at.join("out.xlsx"), name));
+    assert_eq!(json!([id, code, amount]), json!([["1.10", "1.2"], ["1e5", "7"], [2.5, 3.0]]));
+    assert!(predicted[0].is_number(), "{predicted}");
+}
+
+#[test]
+fn a_task_warns_of_an_empty_feature_only_if_all_its_files_lack_it() {
+    let directory = trained();
+    let at = directory.path();
+    for (name, row, rows) in
+        [("a", "gold,1,", 30), ("b", "gold,1,5", 30), ("c", "gold,2,", 15), ("d", "gold,3,", 15)]
+    {
+        fs::write(
+            at.join(format!("{name}.csv")),
+            format!("plan,noise,size\n{}", format!("{row}\n").repeat(rows)),
+        )
+        .unwrap();
+    }
+    run(at, "deploy m").done();
+    let mixed = run(at, "task submit m a.csv b.csv");
+    assert!(!mixed.err.contains("empty in all"), "{}", mixed.err);
+    mixed.done();
+    assert_contains(&run(at, "task submit m c.csv d.csv").err, &["empty in all 30 rows"]);
 }

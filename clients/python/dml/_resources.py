@@ -16,7 +16,7 @@ from ._download import save
 from ._http import Answer, Problem, left, segment, with_query
 from ._index import index_levels, with_levels
 from ._leaderboard import Leaderboard, leaderboard
-from ._notes import describe, read_warned, warn_once, warned
+from ._notes import describe, header_notes, read_warned, warn, warn_once, warned
 from ._tables import Downloadable, Library, as_frame, read_frame
 from ._types import DataFrame
 from ._upload import json_rows
@@ -365,7 +365,7 @@ class Prediction(Job, Downloadable):
         """Waits like :meth:`wait`, and then writes all predictions into a CSV file.
 
         A name that ends in ``.xlsx`` gets a workbook of the input rows, each with its prediction, its
-        interval or probabilities, and its three main reasons."""
+        interval or probabilities, and its three main reasons. A warning says why if it has no reasons."""
         if os.path.splitext(path)[1].lower() == ".xlsx":
             route = f"/v1/predictions/{self.wait(timeout).id}/explained?format=xlsx"
             answer = self._cluster._workers.send("GET", route, timeout=330)
@@ -373,6 +373,8 @@ class Prediction(Job, Downloadable):
             answer = self._results("text/csv", timeout)
         with answer:
             save(answer, path)
+        notes = header_notes(answer)
+        warn({**note, "warning": True} if note["code"] == "no-reasons" else note for note in notes)
 
     def _results(self, accept: str, timeout: float | None = None) -> Answer:
         self.wait(timeout)

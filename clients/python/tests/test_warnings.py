@@ -246,3 +246,10 @@ def test_an_estimator_takes_the_roles_of_columns(remote, is_remote):
     assert model.metrics_["rows"] < 130
     recorded = " ".join(f"{name}={value}" for name, value in model._fitted_params_.items())
     assert all(value in recorded for value in ("gap=2d", "timezone=Europe/Oslo", "title")), recorded
+
+
+def test_a_workbook_without_reasons_warns(remote, tmp_path):
+    rows = pd.DataFrame({"x": np.arange(100) % 3, "y": ["a", "b"] * 50})
+    model = remote.train(rows, "y", "bernoulli_nb", name="no-reasons").wait().best
+    prediction = model.predict_dataset(remote.upload(rows[["x"]])).wait()
+    assert [each.code for each in issued(lambda: prediction.download(tmp_path / "out.xlsx"))] == ["no-reasons"]

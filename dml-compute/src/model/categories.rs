@@ -107,7 +107,8 @@ fn spelling_key(text: &str) -> String {
 pub struct CategoryReport {
     counts: BTreeMap<String, [ValueCounts; 3]>,
     pub(super) ranges: RangeReport,
-    #[serde(default, skip_serializing_if = "EmptyReport::has_no_rows")]
+    /// Not encoded, because a format without field names would no longer read earlier reports.
+    #[serde(skip)]
     pub(super) empty: EmptyReport,
     /// Set in the report of one chunk, which counts all its values. Lists them in the order of their first rows.
     #[serde(skip)]
@@ -185,6 +186,12 @@ impl CategoryReport {
         }
     }
 
+    /// Returns the part of the report that its encoding leaves out.
+    #[doc(hidden)]
+    pub fn empty_features(&mut self) -> &mut EmptyReport {
+        &mut self.empty
+    }
+
     /// Adds the counts of later rows.
     pub fn merge(&mut self, later: Self) {
         self.ranges.merge(later.ranges);
@@ -242,5 +249,18 @@ impl ValueCounts {
             values.iter().take(LISTED_VALUES).map(|(value, rows)| format!("{value} ({rows})")).collect();
         let more = if values.len() > LISTED_VALUES { " and others" } else { "" };
         format!("{}{more}", listed.join(", "))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_round_trips_in_a_format_without_field_names() {
+        let mut report = CategoryReport::default();
+        report.add("plan", "gold", None, false);
+        let read: CategoryReport = postcard::from_bytes(&postcard::to_allocvec(&report).unwrap()).unwrap();
+        assert_eq!(read.notes(), report.notes());
     }
 }

@@ -44,12 +44,22 @@ pub(super) fn expected_features(model: &Model, loaded: &Loaded) -> Vec<usize> {
 
 /// The expected features that have had no value so far.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(super) struct EmptyReport {
+pub struct EmptyReport {
     rows: u64,
     features: BTreeSet<String>,
 }
 
 impl EmptyReport {
+    /// Returns the report of rows in which every feature has a value.
+    pub fn none_in(rows: u64) -> Self {
+        Self { rows, features: BTreeSet::new() }
+    }
+
+    /// Returns true if any feature is empty, even in too few rows for a warning.
+    pub fn has_features(&self) -> bool {
+        !self.features.is_empty()
+    }
+
     /// Checks the `expected` ones among the columns of a batch, which are in the order of the pipeline's features.
     pub(super) fn check(
         &mut self,
@@ -69,7 +79,7 @@ impl EmptyReport {
         self.merge(Self { rows: rows as u64, features: features.collect() });
     }
 
-    pub(super) fn has_no_rows(&self) -> bool {
+    fn has_no_rows(&self) -> bool {
         self.rows == 0
     }
 

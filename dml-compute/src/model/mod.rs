@@ -55,6 +55,8 @@ mod training_rows;
 pub use categories::CategoryReport;
 pub use coefficients::{Coefficients, LinearEquation, LinearTerm, LinkFunction};
 pub use dependence::PartialDependence;
+#[doc(hidden)]
+pub use empty_features::EmptyReport;
 pub(crate) use empty_features::mostly_missing;
 pub(crate) use ensemble::MAX_MEMBERS;
 pub use evaluate::OTHER_CLASS;

@@ -33,9 +33,10 @@ const MIN_SLICE_ROWS: usize = 64;
 
 impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     /// Adds an interval and the reasons to `options`, as far as the model has them. Returns notes that say what those
-    /// columns mean, or why they are absent. The reasons are left out if a row takes more than `max_cost` multiplications.
+    /// columns mean, or why they are absent. The reasons are left out if a row takes more than `max_cost` multiplications,
+    /// given that it has at most about `text_bytes` of text.
     #[doc(hidden)]
-    pub fn add_reasons(&self, options: &mut OutputOptions, max_cost: u64) -> Vec<Note> {
+    pub fn add_reasons(&self, options: &mut OutputOptions, max_cost: u64, text_bytes: u64) -> Vec<Note> {
         let model = self.model();
         let mut notes = Vec::new();
         if model.task == Task::Regression
@@ -55,7 +56,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         }
         let absent = |why: String| Note::info("no-reasons", format!("the rows have no reasons: {why}"));
         notes.push(match self.explanation_cost() {
-            Ok(cost) if cost <= max_cost => {
+            Ok(cost) if cost.saturating_add(self.top_words_cost(cost, text_bytes)) <= max_cost => {
                 options.reasons = true;
                 let message = format!(
                     "the reasons are the columns that move a row's prediction the most, compared with an average \
@@ -65,7 +66,8 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
                 Note::info("reasons", message)
             }
             Ok(_) => absent(
-                "explaining this many would take too long for a download; `dml predict --reasons` has no limit".into(),
+                "explaining this many would take too long for a download; to explain them on your machine, run `dml \
+                 predict --reasons` without --name and scheduling options".into(),
             ),
             Err(error) => absent(error.to_string()),
         });

@@ -34,6 +34,16 @@ const ERASED: &str = "。";
 /// Smaller effects are rounding errors.
 const MIN_EFFECT: f64 = 1e-12;
 
+/// Rough costs of a variant in multiplications: for each byte of its text, and for each encoded column that is copied.
+const COST_PER_BYTE: u64 = 32;
+const COST_PER_COLUMN: u64 = 4;
+
+/// Scoring a row takes roughly this many times less work than explaining it.
+const SCORES_PER_EXPLANATION: u64 = 32;
+
+/// The usual length of a word with its separator.
+const WORD_BYTES: u64 = 5;
+
 impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     /// Returns [`Explanation::words`](crate::explain::Explanation::words). `classes` has the explained class of each row.
     pub(super) fn top_words(
@@ -55,6 +65,28 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
             by_feature.insert(self.model.features[feature].0.clone(), rows);
         }
         Ok(by_feature)
+    }
+
+    /// Estimates the multiplications of [`Self::top_words`] for a row with `text_bytes` of text, from those of its explanation.
+    pub(super) fn top_words_cost(&self, explanation_cost: u64, text_bytes: u64) -> u64 {
+        let texts =
+            (0..self.model.features.len()).filter(|feature| self.reads_words(*feature)).count() as u64;
+        if texts == 0 {
+            return 0;
+        }
+        let (models, width) = match &self.loaded {
+            Loaded::Ensemble(ensemble) => {
+                let widths = ensemble.members.iter().map(|(member, _)| member.model.pipeline.width());
+                (ensemble.members.len(), widths.sum())
+            }
+            Loaded::Single(_) | Loaded::External(_) | Loaded::Forecaster(_) => {
+                (1, self.model.pipeline.width())
+            }
+        };
+        let bytes = text_bytes / texts;
+        let variants = 1 + (bytes / WORD_BYTES).min(max_tried(bytes as usize) as u64);
+        let encoding = COST_PER_BYTE * bytes * models as u64 + COST_PER_COLUMN * width as u64;
+        (texts * variants).saturating_mul(encoding + explanation_cost / SCORES_PER_EXPLANATION)
     }
 
     fn reads_words(&self, feature: usize) -> bool {
@@ -131,7 +163,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
 /// Every variant ends with a space, so that none is a known category. Otherwise the removal of any word from a text that
 /// occurred in training would also remove the effect of its category.
 fn erase_each_word(text: &str) -> (Vec<&str>, Vec<String>) {
-    let limit = (MAX_VARIANT_BYTES / text.len().max(1)).clamp(1, MAX_TRIED);
+    let limit = max_tried(text.len());
     let parts = split(text);
     let mut words = Vec::new();
     let mut indices: BTreeMap<String, usize> = BTreeMap::new();
@@ -153,6 +185,10 @@ fn erase_each_word(text: &str) -> (Vec<&str>, Vec<String>) {
         variants.push(kept.chain([" "]).collect::<String>());
     }
     (words, variants)
+}
+
+fn max_tried(text_bytes: usize) -> usize {
+    (MAX_VARIANT_BYTES / text_bytes.max(1)).clamp(1, MAX_TRIED)
 }
 
 fn is_separator(character: char) -> bool {

@@ -108,7 +108,10 @@ pub use self::{
     lookup::{CellMap, StringIndex},
     names::{DATE_INDEX, NameIndex, loose_key, match_names},
     notes::counted,
-    output::export::{FEATURE_SET_MARKER, find_kept_columns, restore_infinities},
+    output::{
+        exact_types::exact_types,
+        export::{FEATURE_SET_MARKER, find_kept_columns, restore_infinities},
+    },
     reader::{
         decoder::{CategoriesByValue, RowCheck},
         parse_block,

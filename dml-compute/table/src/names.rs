@@ -87,6 +87,8 @@ pub(super) struct ColumnSelection {
     keys: BTreeSet<String>,
     /// True if all other columns are left out without being parsed.
     exclusive: bool,
+    /// True if a row index is kept without being named.
+    pub(super) keeps_index: bool,
     /// The columns that held integers when a model was trained.
     integers: BTreeSet<String>,
     /// The columns in which an infinity is read as a huge finite number of its sign.

@@ -62,6 +62,7 @@ pub struct ReadOptions {
     pub(super) sheet: Option<String>,
     pub(super) member: Option<String>,
     pub(super) keep: Vec<String>,
+    pub(super) keep_typed: Vec<String>,
     pub(super) target: Option<String>,
 }
 
@@ -91,11 +92,15 @@ impl ReadOptions {
         ("member", "The files to read from a zip archive or a directory. * matches any text."),
         (
             "keep",
-            "A column to keep even if it is a row index. A prediction copies it to its output. Repeatable.",
+            "A column to keep even if it is a row index. A prediction copies it to its output, or all for *. Repeatable.",
         ),
         ("target", "The column that a model will be trained to predict, in which a frequent NA is a class."),
         ("header_rows", "The number of rows from which the column names are joined, from 1 to 20."),
         ("skip_after_header", "The number of lines between the header and the first row."),
+        (
+            "keep_typed",
+            "A kept column, or * for all, whose numbers and dates a prediction copies as such. Repeatable.",
+        ),
     ];
 
     /// The code of the [`Note`] that records the options `decimal`, `date_format` and `missing`.
@@ -210,6 +215,7 @@ impl ReadOptions {
             "sheet" => self.sheet = Some(value.into()),
             "member" => self.member = Some(value.into()),
             "keep" => self.keep.push(value.into()),
+            "keep_typed" => self.keep_typed.push(value.into()),
             "target" => self.target = Some(value.into()),
             _ => {
                 let known = Vec::from_iter(Self::DESCRIPTIONS.iter().map(|(name, _)| *name)).join(", ");

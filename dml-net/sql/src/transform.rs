@@ -55,13 +55,14 @@ impl FeatureTransform {
             needed.flat_map(|(_, dependencies)| &dependencies.inputs).copied().collect();
         let required: Vec<_> = positions.into_iter().map(|position| set.inputs[position].clone()).collect();
         let is_required = |name: &str| required.iter().any(|input| input.name == name);
-        let signature = InputSignature::of_columns(&set.inputs, is_required, formats).into();
+        let mut signature = InputSignature::of_columns(&set.inputs, is_required, formats);
+        signature.parses_optional = true;
         Ok(Self {
             set,
             version,
             dependencies,
             required,
-            signature,
+            signature: signature.into(),
             has_formats: !formats.is_empty(),
             is_for_prediction: used.is_some(),
             target: None,

@@ -7,6 +7,8 @@ use dml_compute::table::OutputFormat;
 use dml_core::ErrorCode;
 use dml_net_protocol::problem::Problem;
 
+use super::table_query::TableQuery;
+
 /// Returns the offered media type that the client prefers (RFC 9110, section 12.5.1).
 ///
 /// Ties go to the type that `Accept` lists first, then to the first offer.
@@ -53,6 +55,15 @@ pub(crate) fn download_format(headers: &HeaderMap, extension: Option<&str>) -> R
             "the format must be csv, tsv, xlsx, json, ndjson, parquet or feather",
         )
     })
+}
+
+/// Like [`download_format`], for a route that has always ignored unknown parameters. Anything but one known `format` is ignored.
+pub(crate) fn lenient_download_format(
+    headers: &HeaderMap,
+    query: &TableQuery,
+) -> Result<OutputFormat, Problem> {
+    let named = query.get("format").ok().flatten().and_then(OutputFormat::from_extension);
+    named.map_or_else(|| negotiate_format(headers, OutputFormat::Csv), Ok)
 }
 
 /// Parses an element such as `text/csv;q=0.5` into its media range and its weight in thousandths.

@@ -5,7 +5,6 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use dml_compute::table::ALL_COLUMNS;
 use dml_net::view::{DownloadOptions, ReadOptions};
 
 use crate::cli::error::CliError;
@@ -68,8 +67,6 @@ pub(crate) struct ReadArgs {
 impl ReadArgs {
     /// Validates the options. `keep` lists the columns that must not be left out.
     pub(crate) fn options(&self, keep: &[String]) -> Result<ReadOptions, CliError> {
-        // The reader would look for a column of that name.
-        let keep = if keep == [ALL_COLUMNS] { &[] } else { keep };
         let lists = [("type", &self.types[..]), ("missing", &self.missing), ("keep", keep)];
         let lists = lists
             .into_iter()

@@ -169,6 +169,21 @@ fn trees_and_linear_models_learn_weekdays_categories_and_words() {
 }
 
 #[test]
+fn the_search_for_words_counts_toward_the_limit_on_reasons() {
+    let mut trainer = Trainer::new(Task::Regression, &mixed_table(2000));
+    let model = trainer.model("ridge", Split::All);
+    let predictor = model.predictor(trainer.fixture.engine.registry()).unwrap();
+    let without_words = predictor.explanation_cost().unwrap();
+    let has_reasons = |max_cost, text_bytes| {
+        let mut options = crate::model::OutputOptions::default();
+        predictor.add_reasons(&mut options, max_cost, text_bytes);
+        options.reasons
+    };
+    assert!(!has_reasons(100 * without_words, 1000));
+    assert!(has_reasons(1 << 20, 50) && !has_reasons(1 << 20, 1000));
+}
+
+#[test]
 fn permutation_moves_all_columns_of_a_feature() {
     let evaluation = Trainer::new(Task::Regression, &mixed_table(2000)).evaluate("gradient_boosting");
     let permutation = evaluation.permutation.unwrap();

@@ -168,6 +168,7 @@ fn candidates(
             has_date_index = true;
             is_index = false;
         }
+        is_index &= !selection.keeps_index;
         // An exported table must be imported with all of its columns.
         if is_index && schema.resembles_export {
             let message = "kept, although it is named like a pandas row index; leave it out of training if it \

@@ -22,9 +22,9 @@ pub(crate) struct ColumnFormat {
     pub(crate) dates: DateFormat,
     /// Built-in missing-value markers that are ordinary strings in this text column.
     #[serde(deserialize_with = "built_in_markers")]
-    pub(super) literal_markers: Vec<&'static str>,
+    pub(crate) literal_markers: Vec<&'static str>,
     /// Further missing-value markers, chosen by the user.
-    pub(super) custom_markers: Arc<[String]>,
+    pub(crate) custom_markers: Arc<[String]>,
 }
 
 impl ColumnFormat {

@@ -33,7 +33,7 @@ pub(super) fn read(
         DocumentLayout::Split { names, rows } => read_split(names, rows, writer, &mut notes)?,
         DocumentLayout::Table { schema, rows } => {
             let mut index = generated_index_names(schema);
-            index.retain(|name| !selection.contains(name));
+            index.retain(|name| !selection.contains(name) && !selection.keeps_index);
             rows.elements().try_for_each(|row| writer.add_row(row, &index))?;
         }
     }

@@ -100,6 +100,12 @@ impl OutputFormat {
         matches!(self, Self::Feather | Self::Parquet | Self::Xlsx)
     }
 
+    /// Returns true if the format tells numbers from text.
+    #[doc(hidden)]
+    pub fn has_types(self) -> bool {
+        !matches!(self, Self::Csv | Self::Tsv)
+    }
+
     /// Fails if the format cannot hold a table of this size. A writer checks that too, but only as the rows arrive.
     pub fn check_size(self, rows: u64, columns: usize) -> Result<(), TableError> {
         if self == Self::Xlsx { workbook::check_size(rows, columns) } else { Ok(()) }
@@ -234,7 +240,7 @@ impl TimeSpellings {
     #[doc(hidden)]
     #[must_use]
     pub fn in_format(&self, format: OutputFormat) -> Self {
-        self.restricted_to(|_| matches!(format, OutputFormat::Csv | OutputFormat::Tsv))
+        self.restricted_to(|_| !format.has_types())
     }
 }
 

@@ -6,7 +6,7 @@ use dml_core::ColumnType;
 
 use super::ReadContext;
 use crate::{
-    MISSING_MARKERS,
+    ALL_COLUMNS, MISSING_MARKERS,
     csv::infer::{ColumnRule, TypeRule},
     error::{NameList, TableError, Truncated},
     names::{ColumnSelection, match_names},
@@ -14,6 +14,12 @@ use crate::{
 };
 
 impl ReadContext<'_> {
+    /// Returns true if a prediction copies all columns. A model that takes its columns by position has no others.
+    fn keeps_all(&self) -> bool {
+        self.reader.decoder.as_ref().is_some_and(|decoder| !decoder.is_positional())
+            && self.options.keep.iter().any(|name| name == ALL_COLUMNS)
+    }
+
     /// Returns the columns that are asked for by name.
     pub(super) fn selection(&self) -> ColumnSelection {
         let expected = self.reader.expected().map(|column| &column.name);
@@ -21,7 +27,10 @@ impl ReadContext<'_> {
             expected.chain(self.options.types.keys()).chain(&self.options.keep).chain(&self.options.target);
         let integers = self.reader.features().filter(|column| column.r#type == ColumnType::Integer);
         let saturating = self.reader.features().filter(|column| column.saturates);
-        ColumnSelection::new(names.map(String::as_str), self.reader.only_expected)
+        let mut selection =
+            ColumnSelection::new(names.map(String::as_str), self.reader.only_expected && !self.keeps_all());
+        selection.keeps_index = self.keeps_all();
+        selection
             .with_saturating(saturating.map(|column| column.name.as_str()))
             .with_integers(integers.map(|column| column.name.as_str()))
     }
@@ -53,7 +62,9 @@ impl ReadContext<'_> {
         let may_omit = is_json && self.reader.fills_absent_features && names.iter().all(is_known);
         let features = self.reader.features().filter(|_| !may_omit);
         let features: Vec<&str> = features.map(|column| column.name.as_str()).collect();
-        for wanted in [features, as_strs(&self.options.keep)] {
+        let mut kept = as_strs(&self.options.keep);
+        kept.retain(|name| *name != ALL_COLUMNS || !self.reader.is_for_prediction());
+        for wanted in [features, kept] {
             let found = match_names(&wanted, &as_strs(names));
             let missing: Vec<String> = wanted
                 .into_iter()
@@ -87,7 +98,16 @@ impl ReadContext<'_> {
         {
             rules[at].is_target = true;
         }
-        if self.reader.is_for_prediction() {
+        if self.keeps_all() {
+            let parsed = self.reader.decoder.iter().filter(|decoder| decoder.signature.parses_optional);
+            let parsed =
+                Vec::from_iter(parsed.flat_map(|decoder| decoder.signature.identify(&as_strs(names))));
+            for (at, rule) in rules.iter_mut().enumerate() {
+                if parsed.get(at).is_none_or(Option::is_none) {
+                    rule.r#type = TypeRule::Verbatim;
+                }
+            }
+        } else if self.reader.is_for_prediction() {
             let kept = match_names(&as_strs(&self.options.keep), &as_strs(names));
             kept.into_iter().flatten().for_each(|at| rules[at].r#type = TypeRule::Verbatim);
         }

@@ -5,6 +5,7 @@
 //! later rows change those.
 
 mod blocks;
+mod copied;
 mod plan;
 mod remote;
 mod scan;

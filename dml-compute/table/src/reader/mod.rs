@@ -324,7 +324,8 @@ impl TableReader {
 
     /// Returns a batch without rows that has the columns which a reader for prediction yields.
     pub fn no_rows(&self) -> RecordBatch {
-        let kept = self.options.keep.iter().map(|name| (name.clone(), ColumnType::Text));
+        let named = self.options.keep.iter().filter(|name| *name != crate::ALL_COLUMNS);
+        let kept = named.map(|name| (name.clone(), ColumnType::Text));
         let kept = kept.chain(self.marks_bad_rows().then(|| (ERROR_COLUMN.into(), ColumnType::Text)));
         self.with_absent_features(&RecordBatch::new_empty(schema_of(&kept.collect::<Vec<_>>())))
     }

@@ -27,6 +27,10 @@ pub struct InputSignature {
     #[serde(skip)]
     #[doc(hidden)]
     pub row_check: Option<RowCheck>,
+    /// True if a feature set reads the optional columns, which `keep=*` then does not copy as text.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub parses_optional: bool,
     #[serde(skip)]
     pub(super) origin: Origin,
     /// True if the spaces around an unquoted field can belong to its category, as they do in pandas.

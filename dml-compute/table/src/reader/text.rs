@@ -131,6 +131,7 @@ fn column_rules(context: &ReadContext, layout: &Layout) -> Result<Vec<ColumnRule
             _ if selection.excludes(name) => Presence::Skipped,
             ColumnRole::Data => Presence::Kept,
             ColumnRole::Unnamed => Presence::KeptUnlessEmpty,
+            ColumnRole::Index if selection.keeps_index => Presence::KeptUnlessEmpty,
             ColumnRole::Index => {
                 context.note(index_note(name));
                 Presence::Skipped

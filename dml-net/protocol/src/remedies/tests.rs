@@ -57,7 +57,7 @@ fn data_commands_and_the_flags_of_nodes_stay() {
 #[test]
 fn a_remedy_names_no_option_that_the_interface_lacks() {
     let names = ReadOptions::DESCRIPTIONS.iter().map(|(name, _)| *name);
-    let names = names.filter(|name| !["keep", "target"].contains(name));
+    let names = names.filter(|name| !["keep", "keep_typed", "target"].contains(name));
     for name in names.chain(["max_failed", "strict_inputs"]) {
         let message = format!("a finding; if not, use --{}; more", name.replace('_', "-"));
         let worded = Interface::new(Syntax::Flags, &[]).error(&message);

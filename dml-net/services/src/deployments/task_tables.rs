@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use dml_compute::table::{
-    ALL_COLUMNS, BadRows, ERROR_COLUMN, InputSignature, ReadOptions, RowDecoder, TableReader, TimeSpellings,
-    condense, find_columns, find_kept_columns,
+    ALL_COLUMNS, BadRows, ERROR_COLUMN, InputSignature, OutputFormat, ReadOptions, RowDecoder, TableReader,
+    TimeSpellings, condense, find_columns, find_kept_columns,
 };
 use dml_core::{Chunk, Dataset, ErrorCode, Note, ledger::Item};
 use dml_net_client::link::Upload;
@@ -41,6 +41,8 @@ pub(super) struct TaskTables<'a> {
     destination: &'a Upload,
     model: &'a InferencePipeline,
     options: ReadOptions,
+    /// True once [`ALL_COLUMNS`] has been asked for. The first table replaces it with names.
+    keeps_all: bool,
     /// The models of [`TaskInput::trials`].
     pub(super) trials: Vec<Arc<InferencePipeline>>,
     pub(super) sources: Vec<Source>,
@@ -55,7 +57,16 @@ impl<'a> TaskTables<'a> {
         model: &'a InferencePipeline,
         options: ReadOptions,
     ) -> Self {
-        Self { cx, destination, model, options, trials: Vec::new(), sources: Vec::new(), chunks: Vec::new() }
+        Self {
+            cx,
+            destination,
+            model,
+            options,
+            keeps_all: false,
+            trials: Vec::new(),
+            sources: Vec::new(),
+            chunks: Vec::new(),
+        }
     }
 
     /// Adds a dataset, which the parts decode.
@@ -94,20 +105,29 @@ impl<'a> TaskTables<'a> {
         input: &mut TaskInput,
     ) -> Result<(), Problem> {
         let mut options = self.options.clone();
-        let keeps_all = input.keep == [ALL_COLUMNS];
-        input.keep.iter().filter(|_| !keeps_all).try_for_each(|column| options.set("keep", column))?;
+        self.keeps_all |= input.keep == [ALL_COLUMNS];
+        if !self.keeps_all {
+            input.keep.iter().try_for_each(|column| options.set("keep", column))?;
+        }
+        let mut own_options = options.clone();
+        if self.keeps_all {
+            own_options.set("keep", ALL_COLUMNS)?;
+        }
+        // The columns that several files keep become text.
+        if file.is_none() && self.has_typed_copies(input) {
+            own_options.set("keep_typed", ALL_COLUMNS)?;
+        }
         let signature = self.model.signature();
         let id_column = input.id_column().filter(|_| signature.table.is_some());
-        let mut with_ids = options.clone();
+        let mut with_ids = own_options.clone();
         id_column.into_iter().try_for_each(|column| with_ids.set("keep", column))?;
-        let (table, mut notes, spellings) =
-            match self.store(item, reader(self.model, with_ids, keeps_all)).await {
-                // A missing ID column must not fail the task.
-                Err(problem) if id_column.is_some() && problem.is(ErrorCode::MissingColumn) => {
-                    self.store(item, reader(self.model, options.clone(), keeps_all)).await?
-                }
-                stored => stored?,
-            };
+        let (table, mut notes, spellings) = match self.store(item, reader(self.model, with_ids)).await {
+            // A missing ID column must not fail the task.
+            Err(problem) if id_column.is_some() && problem.is(ErrorCode::MissingColumn) => {
+                self.store(item, reader(self.model, own_options)).await?
+            }
+            stored => stored?,
+        };
         name_all_columns(input, &table)?;
         // A spelling applies only if all files have it.
         input.kept_spellings = spellings.restricted_to(|name| {
@@ -119,7 +139,7 @@ impl<'a> TaskTables<'a> {
         notes.extend(signature.feature_set.and_then(|feature_set| feature_set.warning(names)));
         // A trial may use other columns and formats. A pass of its own also keeps it from affecting the task's rows.
         for (trial, model) in input.trials.iter_mut().zip(self.trials.clone()) {
-            let (chunks, error) = match self.store(item, reader(&model, options.clone(), false)).await {
+            let (chunks, error) = match self.store(item, reader(&model, options.clone())).await {
                 Ok((read, ..)) if read.rows == table.rows => (read.chunks, None),
                 Err(problem) if problem.status == 422 && !problem.is(ErrorCode::NotEnoughMemory) => {
                     (Vec::new(), Some(problem.code))
@@ -134,9 +154,8 @@ impl<'a> TaskTables<'a> {
 
     /// Adds a file that stands in for a dataset. A second pass infers the types of the columns to keep, as an upload would.
     pub(super) async fn add_only_file(&mut self, item: &Item, input: &mut TaskInput) -> Result<(), Problem> {
-        let has_inferred_types = input.keep.is_empty() || input.keep == [ALL_COLUMNS];
         self.add_file(item, None, input).await?;
-        if has_inferred_types {
+        if input.keep.is_empty() || self.keeps_all || self.has_typed_copies(input) {
             return Ok(());
         }
         // The other features identify the header again. A column with a known format is never left to inference.
@@ -172,6 +191,12 @@ impl<'a> TaskTables<'a> {
             }
         }
         condense(notes)
+    }
+
+    /// Returns true if the output has kept numbers and dates as such, and not as they are written.
+    fn has_typed_copies(&self, input: &TaskInput) -> bool {
+        OutputFormat::from_extension(&input.extension)
+            .is_some_and(|format| format == OutputFormat::Xlsx || self.keeps_all && format.has_types())
     }
 
     fn add(&mut self, mut source: Source, input: &mut TaskInput) {
@@ -220,10 +245,10 @@ fn name_all_columns(input: &mut TaskInput, table: &Dataset) -> Result<(), Proble
     Ok(())
 }
 
-fn reader(model: &InferencePipeline, options: ReadOptions, keeps_all: bool) -> TableReader {
+fn reader(model: &InferencePipeline, options: ReadOptions) -> TableReader {
     let signature = model.signature();
     let reader = signature.decoder(options).reader();
     // A feature set must see its marker and its optional inputs.
-    let skips_unused = !keeps_all && signature.feature_set.is_none() && signature.table.is_some();
+    let skips_unused = signature.feature_set.is_none() && signature.table.is_some();
     if skips_unused { reader.skipping_unused_columns() } else { reader }
 }

@@ -60,10 +60,11 @@ impl Predictions<'_> {
 
         // The first use of a model's explainer builds it.
         let max_cost = MAX_COST / dataset.rows.max(1);
+        let row_bytes = dataset.chunks.iter().map(|chunk| chunk.bytes).sum::<u64>() / dataset.rows.max(1);
         let choose = move || {
             let mut output = OutputOptions::default();
             output.interval = spec.interval();
-            let notes = predictor.add_reasons(&mut output, max_cost);
+            let notes = predictor.add_reasons(&mut output, max_cost, row_bytes);
             let slice_rows = predictor.slice_rows(output)?;
             Ok::<_, Problem>((predictor, output, slice_rows, notes))
         };

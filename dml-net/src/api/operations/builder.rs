@@ -69,7 +69,7 @@ impl Operation<'_> {
     pub(crate) fn read_options(self) -> Self {
         ReadOptions::DESCRIPTIONS.iter().fold(self, |operation, &(name, description)| {
             let schema = match name {
-                "type" | "missing" | "keep" => strings(),
+                "type" | "missing" | "keep" | "keep_typed" => strings(),
                 "header" => json!({ "type": "boolean" }),
                 "header_rows" => json!({ "type": "integer", "minimum": 1, "maximum": 20 }),
                 "skip_rows" | "skip_after_header" | "skip_footer" => {

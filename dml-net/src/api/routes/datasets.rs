@@ -22,7 +22,7 @@ use serde_json::json;
 use crate::api::{
     call::Call,
     extract::{Idempotent, QueryParams},
-    negotiation::download_format,
+    negotiation::lenient_download_format,
     operations::{
         Operation, Operations,
         content::{JSON, download_formats, input_formats, json_table, text, upload_form},
@@ -252,7 +252,7 @@ async fn download(
     query: TableQuery,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let format = download_format(&headers, query.get("format")?)?;
+    let format = lenient_download_format(&headers, &query)?;
     let table = services.datasets().download(&user, &id, format, query.download_options()?).await?;
     Download::table(&headers, table, None).await
 }

@@ -22,7 +22,7 @@ use super::{
 use crate::api::{
     call::Call,
     extract::{Idempotent, QueryParams, WellFormed},
-    negotiation::download_format,
+    negotiation::{download_format, lenient_download_format},
     operations::{
         Operations,
         content::{download_formats, strings, wait},
@@ -121,7 +121,7 @@ async fn results(
     query: TableQuery,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let format = download_format(&headers, query.get("format")?)?;
+    let format = lenient_download_format(&headers, &query)?;
     let (table, is_complete) =
         services.predictions().results(&user, &id, format, query.download_options()?).await?;
     let complete = (HeaderName::from_static("dml-complete"), is_complete.to_string());

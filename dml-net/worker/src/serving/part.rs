@@ -160,9 +160,8 @@ pub(super) async fn run(step: &RunningStep, index: u32) -> Result<(), StepError>
     };
     let upload = serving.link.begin_upload().await?;
     let mut chunks = vec![upload.put(blocking(encode).await?).await?];
-    let found = notes.notes();
-    version.meter.record_warnings(&found);
-    if !found.is_empty() {
+    version.meter.record_warnings(&notes.notes());
+    if notes.has_findings() {
         chunks.push(upload.put(notes.encode()).await?);
     }
     let report = step.report();

@@ -39,9 +39,8 @@ pub(super) async fn run(step: &RunningStep) -> Result<(), StepError> {
     let mut notes = PartNotes::new(Vec::new());
     for result in results {
         let (rows, has_notes) = fetch(link, result).await?;
-        if has_notes {
-            notes.merge(fetch_notes(link, result).await?);
-        }
+        let found = if has_notes { fetch_notes(link, result).await? } else { PartNotes::new(Vec::new()) };
+        notes.merge(found, result.queries.saturating_sub(result.failed));
         let schema = schema.clone();
         let spellings = kept_spellings.in_format(format);
         let bytes;

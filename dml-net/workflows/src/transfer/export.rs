@@ -71,7 +71,7 @@ pub(crate) struct ExportArguments {
     /// Let `replace` delete all rows of a table that the run of a later interval has written, without a warning.
     #[serde(default)]
     allow_older: bool,
-    /// `csv`, `tsv`, `json`, `ndjson`, `parquet`, `arrow` or `arrows`, optionally followed by `.gz`. Defaults to the
+    /// `csv`, `tsv`, `xlsx`, `json`, `ndjson`, `parquet`, `arrow` or `arrows`, optionally followed by `.gz`. Defaults to the
     /// extension of the path, or else to `csv`.
     format: Option<String>,
     /// The method of an HTTP request. Defaults to POST.

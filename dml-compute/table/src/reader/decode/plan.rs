@@ -2,7 +2,7 @@
 
 use dml_core::{ColumnType, sort::SharedSort};
 
-use super::scan::ScannedRows;
+use super::{copied::CopiedColumns, scan::ScannedRows};
 use crate::{
     BadRows, ERROR_COLUMN, Note, ReadOptions, RowDecoder, SignatureColumn, TableError,
     csv::{
@@ -27,6 +27,7 @@ pub(super) struct Planner<'a> {
     layout: &'a Layout,
     known: Vec<ColumnPlan<'a>>,
     inferences: Vec<RecordInference>,
+    copies: CopiedColumns,
 }
 
 impl<'a> Planner<'a> {
@@ -64,9 +65,10 @@ impl<'a> Planner<'a> {
         let inference = |options: &ReadOptions, rules| {
             RecordInference::new(InferenceRules::new(layout.source, options, rules))
         };
+        let copies = CopiedColumns::new(options, layout, &copied);
         let inferences =
             inference(&with_markers, rules).into_iter().chain(inference(options, copied)).collect();
-        Self { layout, known, inferences }
+        Self { layout, known, inferences, copies }
     }
 
     /// Returns true if the plan depends on the rows.
@@ -78,6 +80,7 @@ impl<'a> Planner<'a> {
         for inference in &mut self.inferences {
             rows.for_each_row(|row| inference.observe(|source| row.field(source)));
         }
+        self.copies.observe(rows);
     }
 
     /// Returns the plan and the notes that follow from the rows so far.
@@ -94,6 +97,7 @@ impl<'a> Planner<'a> {
                 assumed: Conventions::default(),
             }));
         }
+        notes.extend(self.copies.revise(self.layout, &mut plan)?);
         plan.shared_sort_by_key(|column| column.source);
         if plan.is_empty() { Err(TableError::EmptyFile) } else { Ok((plan, notes)) }
     }

@@ -14,7 +14,7 @@ impl RowDecoder {
 
     /// Returns a decoder for these columns, if this one reads [by position](Self::by_position) and their number matches.
     pub fn with_names<'a>(&self, names: impl IntoIterator<Item = &'a str>) -> Option<Self> {
-        if self.positions.is_empty() {
+        if !self.is_positional() {
             return None;
         }
         let mut names: Vec<String> =
@@ -26,6 +26,10 @@ impl RowDecoder {
             let signature = InputSignature::declared(names.into_iter().zip(self.positions.iter().copied()));
             Self::new(signature, self.options.clone()).with_bad_rows(self.bad_rows)
         })
+    }
+
+    pub(crate) fn is_positional(&self) -> bool {
+        !self.positions.is_empty()
     }
 
     /// Returns true if the signature names any columns.

@@ -65,7 +65,7 @@ impl LocalPredictor {
 
     /// Adds an interval and the main reasons in words, as far as the model has them.
     pub fn add_reasons(&mut self) -> Result<(), Problem> {
-        self.column_notes = self.predictor.add_reasons(&mut self.output, u64::MAX);
+        self.column_notes = self.predictor.add_reasons(&mut self.output, u64::MAX, 0);
         self.slice_rows = self.predictor.slice_rows(self.output)?;
         Ok(())
     }

@@ -28,6 +28,11 @@ pub(super) trait Method {
     /// Returns notes on the values that are unlike the training data.
     async fn check(&mut self) -> Result<Vec<Note>, TablePredictionError>;
 
+    /// Requests the rows, if only the response has the notes on their columns. Returns those notes.
+    async fn start_download(&mut self, _options: &DownloadOptions) -> Result<Vec<Note>, ClientError> {
+        Ok(Vec::new())
+    }
+
     async fn write(
         self: Box<Self>,
         options: &DownloadOptions,

@@ -99,8 +99,8 @@ pub struct TableRequest<'a> {
     pub options: PredictOptions,
     /// The columns to copy to the results, and their escaping.
     pub download: DownloadOptions,
-    /// True if a stored prediction is written with its reasons. [`Self::local`] has its own setting.
-    pub has_reasons: bool,
+    /// Set to the format of the sink if a stored prediction is written with its reasons. [`Self::local`] has its own setting.
+    pub reasons: Option<OutputFormat>,
     /// The column to break the scores down by. It needs [`Self::local`].
     pub by: Option<String>,
     /// The name of a stored prediction.
@@ -176,10 +176,12 @@ impl Client {
         let training_note = if has_scores {
             method.find_training_rows().await
         } else {
-            let message = "these are the model's training rows, so they are not scored; its scores on held-out rows are those of its training";
+            let message = "these are the model's training rows, so they are not scored; see its training for scores on held-out rows";
             let is_training_table = predicted == model.dataset && model.capabilities().predicts_training_rows;
             is_training_table.then(|| Note::info("training-rows-not-scored", message))
         };
+
+        notes.extend(method.start_download(&request.download).await?);
 
         let mut summary = PredictionSummary {
             predictor,

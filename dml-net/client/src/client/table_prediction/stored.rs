@@ -1,7 +1,8 @@
 //! Prediction by a job of the cluster, which stores its results.
 
 use async_trait::async_trait;
-use dml_compute::{metrics::Report, model::comparison::is_about_training_rows};
+use axum::body::Body;
+use dml_compute::{metrics::Report, model::comparison::is_about_training_rows, table::OutputFormat};
 use dml_core::{Digest, training::State};
 use dml_net_protocol::view::{DownloadOptions, Note, PredictionView};
 use serde_json::json;
@@ -10,13 +11,16 @@ use super::{
     PredictionMonitor, RowSink, TablePredictionError, TableRequest,
     method::{InCluster, Method, Started, copy},
 };
-use crate::Client;
+use crate::{Client, ClientError};
 
 struct Stored<'a> {
     cluster: InCluster<'a>,
     id: Digest,
     is_embedded: bool,
-    has_reasons: bool,
+    /// The format of the rows, if they have reasons.
+    reasons: Option<OutputFormat>,
+    /// Those rows, once they have been requested.
+    explained: Option<Body>,
     /// The notes of a check, if the evaluation is sure to have found them all. They save a pass over the rows.
     checked: Option<Vec<Note>>,
     /// The result of the evaluation's search for training rows.
@@ -41,7 +45,8 @@ pub(super) async fn start<'a>(
             cluster,
             id: prediction.id,
             is_embedded: request.is_embedded,
-            has_reasons: request.has_reasons,
+            reasons: request.reasons,
+            explained: None,
             checked: None,
             training_note: None,
         }),
@@ -103,18 +108,25 @@ impl Method for Stored<'_> {
         }
     }
 
+    async fn start_download(&mut self, options: &DownloadOptions) -> Result<Vec<Note>, ClientError> {
+        let Some(format) = self.reasons else { return Ok(Vec::new()) };
+        let (body, notes) = self
+            .cluster
+            .client
+            .download_explained(&self.id.to_string(), format.media_type(), options)
+            .await?;
+        self.explained = Some(body);
+        Ok(notes)
+    }
+
     async fn write(
         self: Box<Self>,
         options: &DownloadOptions,
         sink: &mut dyn RowSink,
     ) -> Result<(), TablePredictionError> {
-        let InCluster { client, monitor, .. } = self.cluster;
-        if !self.has_reasons {
-            return write_stored(client, self.id, options, sink).await;
+        match self.explained {
+            Some(body) => copy(body, sink).await,
+            None => write_stored(self.cluster.client, self.id, options, sink).await,
         }
-        let (body, notes) =
-            client.download_explained(&self.id.to_string(), sink.format().media_type(), options).await?;
-        notes.iter().for_each(|note| monitor.warn(&format!("note: {note}")));
-        copy(body, sink).await
     }
 }

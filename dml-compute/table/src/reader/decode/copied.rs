@@ -1,0 +1,174 @@
+//! The formats of the columns that a prediction copies because of `keep=*`, or with their types because of `keep_typed`.
+//!
+//! A copy is text as written, even if it is a missing-value marker. A typed copy is a number or a date instead, unless that would
+//! merge two spellings, such as the versions `1.1` and `1.10`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dml_core::ColumnType;
+
+use super::{plan::ColumnPlan, scan::ScannedRows};
+use crate::{
+    ALL_COLUMNS, MISSING_MARKERS, Note, ReadOptions, TableError,
+    csv::{
+        format::ColumnFormat,
+        infer::{ColumnRule, InferenceRules, Presence, RecordInference, TextSource},
+    },
+    names::match_names,
+    reader::layout::Layout,
+    values::value,
+};
+
+/// The number of distinct numbers, in all columns together, with whose spellings the later ones are compared.
+const MAX_SPELLINGS: usize = 1 << 17;
+
+/// The length of the longest spelling that is compared.
+const MAX_SPELLING_BYTES: usize = 64;
+
+pub(super) struct CopiedColumns {
+    /// By their positions in the file.
+    columns: BTreeMap<usize, Evidence>,
+    /// The inference of the typed ones.
+    inference: Option<RecordInference>,
+    max_spellings: usize,
+}
+
+#[derive(Default)]
+struct Evidence {
+    is_typed: bool,
+    has_markers: bool,
+    /// The first spelling of each number, by its bits.
+    spellings: BTreeMap<u64, Box<str>>,
+    has_two_spellings: bool,
+}
+
+impl CopiedColumns {
+    /// `rules` skips all columns but those that are copied.
+    pub(super) fn new(options: &ReadOptions, layout: &Layout, rules: &[ColumnRule]) -> Self {
+        let has_all = |names: &[String]| names.iter().any(|name| name == ALL_COLUMNS);
+        let names = Vec::from_iter(layout.names.iter().map(String::as_str));
+        let wanted = Vec::from_iter(options.keep_typed.iter().map(String::as_str));
+        let named = BTreeSet::from_iter(match_names(&wanted, &names).into_iter().flatten());
+        let mut columns = BTreeMap::new();
+        let mut typed =
+            vec![ColumnRule { presence: Presence::Skipped, ..ColumnRule::default() }; rules.len()];
+        for source in (0..rules.len()).filter(|at| rules[*at].presence != Presence::Skipped) {
+            let is_typed = has_all(&options.keep_typed) || named.contains(&source);
+            if is_typed {
+                typed[source].presence = Presence::Kept;
+            }
+            if is_typed || has_all(&options.keep) {
+                columns.insert(source, Evidence { is_typed, ..Evidence::default() });
+            }
+        }
+        let inference = RecordInference::new(InferenceRules::new(layout.source, options, typed));
+        Self { max_spellings: MAX_SPELLINGS / columns.len().max(1), columns, inference }
+    }
+
+    pub(super) fn observe(&mut self, rows: &ScannedRows) {
+        if self.columns.is_empty() {
+            return;
+        }
+        rows.for_each_row(|row| {
+            if let Some(inference) = &mut self.inference {
+                inference.observe(|source| row.field(source));
+            }
+            for (source, evidence) in &mut self.columns {
+                evidence.observe(value::trim(row.field(*source).0), self.max_spellings);
+            }
+        });
+    }
+
+    /// Replaces the formats of these columns in `plan`. Returns the notes on those that got a type.
+    pub(super) fn revise(&self, layout: &Layout, plan: &mut [ColumnPlan]) -> Result<Vec<Note>, TableError> {
+        let inferred =
+            self.inference.as_ref().map(|inference| inference.plan(&layout.names, layout.delimiter));
+        let (inferred, mut notes) = inferred.transpose()?.unwrap_or_default();
+        let mut formats =
+            BTreeMap::from_iter(inferred.into_iter().map(|column| (column.source, column.format)));
+        // `yes` and `no` would become `true` and `false`.
+        formats.retain(|_, format| !matches!(format.r#type, ColumnType::Text | ColumnType::Boolean));
+        let mut typed = BTreeSet::new();
+        for column in plan {
+            let Some(evidence) = self.columns.get(&column.source) else { continue };
+            if let Some(format) = formats.remove(&column.source).filter(|_| !evidence.has_two_spellings) {
+                column.format = format;
+                typed.insert(&layout.names[column.source]);
+            } else if evidence.has_markers && layout.source != TextSource::Json {
+                column.format = ColumnFormat {
+                    custom_markers: column.format.custom_markers.clone(),
+                    literal_markers: MISSING_MARKERS.to_vec(),
+                    ..ColumnFormat::new(ColumnType::Text)
+                };
+            }
+        }
+        notes.retain(|note| note.columns.iter().any(|name| typed.contains(name)));
+        Ok(notes)
+    }
+}
+
+impl Evidence {
+    fn observe(&mut self, text: &str, max_spellings: usize) {
+        self.has_markers |= !text.is_empty() && value::is_missing(text);
+        if !self.is_typed || self.has_two_spellings || text.len() > MAX_SPELLING_BYTES {
+            return;
+        }
+        let Some(number) = value::parse_float(text) else { return };
+        if let Some(first) = self.spellings.get(&number.to_bits()) {
+            self.has_two_spellings = **first != *text;
+        } else if self.spellings.len() < max_spellings {
+            self.spellings.insert(number.to_bits(), text.into());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::{InputSignature, RowDecoder, to_json_rows};
+
+    const FILE: &str = ",x,version,amount,count,day,country,flag\n\
+                        a1,1,1.10,2.50,1,31/01/2026,None,yes\n\
+                        a2,2,1.1,3.25,NA,01/02/2026,Chile,no\n";
+
+    fn columns(options: &[(&str, &str)]) -> Value {
+        let signature = InputSignature::declared([("x".to_owned(), ColumnType::Float)]);
+        let decoder = RowDecoder::new(signature, ReadOptions::from_pairs(options.iter().copied()).unwrap());
+        let (rows, _) =
+            decoder.reader().skipping_unused_columns().read_batch(FILE.as_bytes(), 1 << 20).unwrap();
+        let rows = to_json_rows(&rows);
+        let names = ["column_1", "version", "amount", "count", "day", "country", "flag"];
+        json!(names.map(|name| [rows[0].get(name), rows[1].get(name)]))
+    }
+
+    #[test]
+    fn all_columns_are_copied_as_written() {
+        let expected = json!([
+            ["a1", "a2"],
+            ["1.10", "1.1"],
+            ["2.50", "3.25"],
+            ["1", "NA"],
+            ["31/01/2026", "01/02/2026"],
+            ["None", "Chile"],
+            ["yes", "no"]
+        ]);
+        assert_eq!(columns(&[("keep", "*")]), expected);
+    }
+
+    #[test]
+    fn typed_copies_are_numbers_and_dates_unless_spellings_would_merge() {
+        let expected = json!([
+            ["a1", "a2"],
+            ["1.10", "1.1"],
+            [2.5, 3.25],
+            [1, null],
+            ["2026-01-31", "2026-02-01"],
+            ["None", "Chile"],
+            ["yes", "no"]
+        ]);
+        assert_eq!(columns(&[("keep", "*"), ("keep_typed", "*")]), expected);
+        assert_eq!(columns(&[("keep", "amount"), ("keep_typed", "amount")])[2], json!([2.5, 3.25]));
+    }
+}
