@@ -16,6 +16,7 @@ mod datasets;
 mod dependence;
 mod deployments;
 mod extract;
+mod fields;
 mod file_upload;
 mod files;
 mod forecast;

@@ -6,10 +6,9 @@ use axum::{
     Form,
     extract::{Extension, Path},
 };
-use dml_core::{ErrorCode, IntervalCoverage, RecordKind, training::State};
+use dml_core::{RecordKind, training::State};
 use dml_net_client::Client;
 use dml_net_protocol::{
-    problem::Problem,
     routes::escape,
     view::{Collection, DatasetView, MaxFailed, PredictionDetails, PredictionRequest},
 };
@@ -17,7 +16,9 @@ use maud::{Markup, html};
 use serde::Deserialize;
 
 use crate::{
-    annotations, format,
+    annotations,
+    fields::parse_interval,
+    format,
     layout::{self, Layout, PageResult, redirect},
     list::{List, ListQuery, Row},
     names,
@@ -58,19 +59,6 @@ fn model_link(prediction: &PredictionDetails) -> Markup {
 
 fn status(prediction: &PredictionDetails) -> Markup {
     html! { (format::state(prediction.state)) @if !prediction.state.is_final() { " " (format::progress(prediction.progress)) } }
-}
-
-/// Renders the field for the coverage of prediction intervals.
-pub(super) fn interval_field() -> Markup {
-    html! {
-        label { "Prediction interval " input type="number" name="interval" min="0.01" max="0.999" step="any" placeholder="0.9"; }
-    }
-}
-
-/// Parses the value of [`interval_field`].
-pub(super) fn parse_interval(text: &str) -> Result<Option<IntervalCoverage>, Problem> {
-    let coverage = (!text.is_empty()).then(|| text.parse::<IntervalCoverage>()).transpose();
-    coverage.map_err(|why| Problem::of(ErrorCode::BadQuery, format!("the interval is invalid: {why}")))
 }
 
 #[derive(Deserialize)]

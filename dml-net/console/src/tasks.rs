@@ -19,13 +19,13 @@ use maud::{Markup, html};
 use serde::Deserialize;
 
 use crate::{
-    annotations, format,
+    annotations,
+    fields::{interval_field, parse_interval},
+    format,
     layout::{self, Layout, PageResult, redirect},
     list::{List, ListQuery, Row},
     names::{deployment_path, file_path, model_link},
-    prediction_results,
-    predictions::{interval_field, parse_interval},
-    upload,
+    prediction_results, upload,
 };
 
 const FORMATS: [&str; 7] = ["csv", "xlsx", "tsv", "json", "ndjson", "parquet", "feather"];

@@ -81,7 +81,7 @@ pub(super) async fn page(
         client.drift(name),
         client.tasks(&task_query),
         client.datasets(&dataset_query),
-        forms::model_suggestions(&client),
+        crate::fields::model_suggestions(&client),
         histories,
     );
     let datasets = datasets.map(|page| page.items).unwrap_or_default();

@@ -12,7 +12,7 @@ use dml_net_protocol::{
     literal,
     problem::Problem,
     routes::escape,
-    view::{DeploymentView, NameQuery, NewDeployment, NewWithdrawal},
+    view::{DeploymentView, NewDeployment, NewWithdrawal},
 };
 use maud::{Markup, html};
 use serde::Deserialize;
@@ -26,17 +26,6 @@ use crate::{
 
 /// The codes of the notes that only the response to a rollout has. The deployment's page shows the others.
 const RESPONSE_NOTES: [&str; 2] = ["trial-ended", "shadow-kept"];
-
-/// Returns the aliases and the newest version of each registered model, for completion in a form.
-pub(crate) async fn model_suggestions(client: &Client) -> Vec<String> {
-    let query = literal!(NameQuery { stale: true, limit: Some(100), ..NameQuery::default() });
-    let mut suggestions = Vec::new();
-    for model in client.registered_models(&query).await.map(|page| page.items).unwrap_or_default() {
-        suggestions.push(format!("{}@{}", model.name, model.latest.version));
-        suggestions.extend(model.aliases.keys().map(|alias| format!("{}@{alias}", model.name)));
-    }
-    suggestions
-}
 
 fn model_field(suggestions: &[String]) -> Markup {
     html! {

@@ -65,7 +65,7 @@ async fn list(
     };
     let list =
         List::records(&client, &query, Collection::Deployments, to_row).await.map_err(layout.error_page())?;
-    let suggestions = forms::model_suggestions(&client).await;
+    let suggestions = crate::fields::model_suggestions(&client).await;
     let main = html! {
         h1 { "Deployments" }
         (list.render(html! {

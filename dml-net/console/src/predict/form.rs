@@ -3,7 +3,7 @@
 use dml_net_protocol::view::DatasetView;
 use maud::{Markup, html};
 
-use crate::{format, predictions::interval_field};
+use crate::{fields::interval_field, format};
 
 /// A model or a deployment, by the text that refers to it in the API.
 pub(crate) enum Predictor {

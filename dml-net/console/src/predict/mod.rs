@@ -19,7 +19,7 @@ use maud::html;
 use self::form::{Choice, form_among};
 pub(super) use self::form::{Predictor, form_for};
 use crate::{
-    deployments::forms::model_suggestions,
+    fields::model_suggestions,
     format,
     layout::{Layout, PageResult},
     list::List,

@@ -20,10 +20,10 @@ use dml_net_protocol::{
 
 use super::Predictor;
 use crate::{
+    fields::parse_interval,
     file_upload::{bad_form, forward, read_text},
     format,
     layout::{Layout, PageResult, redirect},
-    predictions::parse_interval,
     tasks::task_path,
 };
 
