@@ -329,8 +329,9 @@ async fn the_console_offers_csv_with_formulas_escaped() {
     let cluster = cluster(0, 1);
     let id = upload(&cluster.client, "t", b"text,n\n=1+1,-2\n".to_vec()).await.id;
     let page = get(&cluster, "/datasets/t").await;
-    let first_link = page.text().split("href=\"").find(|link| link.starts_with("v1/datasets/")).unwrap();
-    let first_link = first_link.split('"').next().unwrap();
+    let links = page.text().split("href=\"").map(|link| link.split('"').next().unwrap());
+    let first_link =
+        links.filter(|link| link.starts_with("v1/datasets/")).find(|link| !link.ends_with("xlsx")).unwrap();
     assert_eq!(first_link, format!("v1/datasets/{id}/content?escape=formulas"));
     let escaped = get(&cluster, &format!("/{first_link}")).await;
     let exact = get(&cluster, "/v1/datasets/t/content").await;
