@@ -69,7 +69,7 @@ pub(crate) async fn dataset_using(
             .hint(format!("`{} dataset ls` lists datasets", session.connection.command_prefix())),
         false => error,
     })?;
-    if read.pairs().any(|(name, _)| !matches!(name, "keep" | "target")) {
+    if read.pairs().any(|(name, _)| !matches!(name, "keep" | "keep_typed" | "target")) {
         return Err(CliError::usage(format!("reading options apply to a file, but '{table}' is a dataset"))
             .hint("pass the file that it was uploaded from"));
     }

@@ -62,6 +62,13 @@ async fn a_model_predicts_a_file_or_a_dataset_into_a_workbook() {
         "{table}"
     );
 
+    // Columns that the model does not use return as they were written.
+    let extended = ROWS.lines().zip([",phone,version", "a,+4412,1.10", "b,+4413,1.1", "c,+4414,2"]);
+    let extended = String::from_iter(extended.map(|(row, before)| format!("{before},{row}\n")));
+    let page = result(&browser, &predict(&browser, &model, "", ("april.csv", &extended)).await).await;
+    let table = browser.get(&link(&page, "v1/predictions/").replace("xlsx", "csv")).await.text;
+    assert!(table.contains("+4412,1.10,007,") && table.contains("\nb,"), "{table}");
+
     // The training file neither replaces nor renames the training data.
     let trained_on = client.dataset("penguins").await.unwrap().id;
     let file = String::from_utf8(penguins()).unwrap();

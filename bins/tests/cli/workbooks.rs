@@ -36,6 +36,13 @@ fn read(path: &Path) -> (String, Vec<Map<String, Value>>) {
 }
 
 #[test]
+fn a_stored_dataset_is_predicted_into_a_workbook() {
+    let directory = trained();
+    run(directory.path(), "predict m sales -o out.xlsx").done();
+    assert_eq!(read(&directory.path().join("out.xlsx")).1.len(), 300);
+}
+
+#[test]
 fn a_workbook_has_the_users_rows_with_intervals_and_reasons() {
     let directory = trained();
     let at = directory.path();

@@ -182,7 +182,7 @@ fn effective_options(given: &ReadOptions, found: &FoundLayout) -> BTreeMap<Strin
     }
     for (name, value) in given.pairs() {
         let values = options.entry(name.into()).or_default();
-        let is_repeatable = matches!(name, "type" | "missing" | "keep");
+        let is_repeatable = matches!(name, "type" | "missing" | "keep" | "keep_typed");
         if values.is_empty() || is_repeatable && !values.iter().any(|known| known == value) {
             values.push(value.into());
         }

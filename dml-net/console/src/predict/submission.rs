@@ -201,11 +201,16 @@ async fn dataset_of(
     let file_name = base_name(file.file_name().unwrap_or_default());
     let is_ndjson = file_name.split('.').skip(1).any(|extension| ["ndjson", "jsonl"].contains(&extension));
     let content_type = if is_ndjson { "application/x-ndjson" } else { "application/octet-stream" };
+    // The workbook returns all of the user's columns, which must not change on the way.
+    let mut read = settings.read.clone();
+    for option in ["keep", "keep_typed"] {
+        read.set(option, "*").expect("the option takes any name");
+    }
     let options = literal!(UploadOptions {
         // Without the suffix, it would replace the training data of the same file name.
         name: stem(file_name).map(|stem| format!("{stem}.input")),
         model: Some(model.into()),
-        read: settings.read.clone(),
+        read,
         max_failed: Some(MaxFailed::ANY),
         ..UploadOptions::default()
     });
@@ -234,7 +239,12 @@ fn base_name(path: &str) -> &str {
 
 /// Returns the part of a name before its extensions, if anything of it is valid in a name.
 fn stem(name: &str) -> Option<String> {
-    Some(name_part(name.split('.').next()?)).filter(|stem| !stem.is_empty())
+    // A part such as `2026-01` tells files apart.
+    let is_extension = |part: &&str| part.len() <= "parquet".len() && part.chars().all(char::is_alphabetic);
+    let mut parts = Vec::from_iter(name.split('.'));
+    let extensions = parts[1..].iter().rev().take_while(|part| is_extension(part)).count();
+    parts.truncate(parts.len() - extensions);
+    Some(name_part(&parts.join("-"))).filter(|stem| !stem.is_empty())
 }
 
 fn name_part(text: &str) -> String {
@@ -249,6 +259,7 @@ mod tests {
     #[test]
     fn any_file_name_gives_a_valid_stem_or_none() {
         assert_eq!(stem(base_name("C:\\in\\new <1>.csv.gz")).as_deref(), Some("new1"));
+        assert_eq!(stem("sales.2026-01.csv").as_deref(), Some("sales-2026-01"));
         assert_eq!([stem(""), stem(".csv")], [None, None]);
         assert!(stem(&"𠀀".repeat(99)).is_some_and(|stem| stem.len() < 100));
     }

@@ -115,7 +115,9 @@ impl<'a> TaskTables<'a> {
         }
         // The columns that several files keep become text.
         if file.is_none() && self.has_typed_copies(input) {
-            own_options.set("keep_typed", ALL_COLUMNS)?;
+            // The log needs the IDs as written.
+            let mut typed = input.keep.iter().filter(|column| Some(column.as_str()) != input.id_column());
+            typed.try_for_each(|column| own_options.set("keep_typed", column))?;
         }
         let signature = self.model.signature();
         let id_column = input.id_column().filter(|_| signature.table.is_some());

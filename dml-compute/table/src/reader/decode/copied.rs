@@ -1,7 +1,8 @@
 //! The formats of the columns that a prediction copies because of `keep=*`, or with their types because of `keep_typed`.
 //!
 //! A copy is text as written, even if it is a missing-value marker. A typed copy is a number or a date instead, unless that would
-//! merge two spellings, such as the versions `1.1` and `1.10`.
+//! merge two spellings, such as the versions `1.1` and `1.10`, or lose the plus sign of a phone number. With `keep=*`, a column that
+//! `keep` also names is an ID, and gets no type.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,6 +41,7 @@ struct Evidence {
     /// The first spelling of each number, by its bits.
     spellings: BTreeMap<u64, Box<str>>,
     has_two_spellings: bool,
+    has_phone_number: bool,
 }
 
 impl CopiedColumns {
@@ -49,11 +51,13 @@ impl CopiedColumns {
         let names = Vec::from_iter(layout.names.iter().map(String::as_str));
         let wanted = Vec::from_iter(options.keep_typed.iter().map(String::as_str));
         let named = BTreeSet::from_iter(match_names(&wanted, &names).into_iter().flatten());
+        let ids = Vec::from_iter(options.keep.iter().map(String::as_str).filter(|_| has_all(&options.keep)));
+        let ids = BTreeSet::from_iter(match_names(&ids, &names).into_iter().flatten());
         let mut columns = BTreeMap::new();
         let mut typed =
             vec![ColumnRule { presence: Presence::Skipped, ..ColumnRule::default() }; rules.len()];
         for source in (0..rules.len()).filter(|at| rules[*at].presence != Presence::Skipped) {
-            let is_typed = has_all(&options.keep_typed) || named.contains(&source);
+            let is_typed = has_all(&options.keep_typed) && !ids.contains(&source) || named.contains(&source);
             if is_typed {
                 typed[source].presence = Presence::Kept;
             }
@@ -91,7 +95,8 @@ impl CopiedColumns {
         let mut typed = BTreeSet::new();
         for column in plan {
             let Some(evidence) = self.columns.get(&column.source) else { continue };
-            if let Some(format) = formats.remove(&column.source).filter(|_| !evidence.has_two_spellings) {
+            let needs_spelling = evidence.has_two_spellings || evidence.has_phone_number;
+            if let Some(format) = formats.remove(&column.source).filter(|_| !needs_spelling) {
                 column.format = format;
                 typed.insert(&layout.names[column.source]);
             } else if evidence.has_markers && layout.source != TextSource::Json {
@@ -114,6 +119,7 @@ impl Evidence {
             return;
         }
         let Some(number) = value::parse_float(text) else { return };
+        self.has_phone_number |= text.starts_with('+') && !text.contains('.');
         if let Some(first) = self.spellings.get(&number.to_bits()) {
             self.has_two_spellings = **first != *text;
         } else if self.spellings.len() < max_spellings {
@@ -170,5 +176,7 @@ mod tests {
         ]);
         assert_eq!(columns(&[("keep", "*"), ("keep_typed", "*")]), expected);
         assert_eq!(columns(&[("keep", "amount"), ("keep_typed", "amount")])[2], json!([2.5, 3.25]));
+        let with_id = columns(&[("keep", "*"), ("keep", "amount"), ("keep_typed", "*")]);
+        assert_eq!(with_id[2], json!(["2.50", "3.25"]));
     }
 }
