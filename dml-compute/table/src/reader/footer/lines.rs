@@ -101,7 +101,8 @@ pub(super) fn classify(
             false => LineKind::Row,
         };
     }
-    let may_be_prose = starts_with_keyword(text) || !text.contains('\n') && (!is_strict || is_sentence(text));
+    let may_be_note = layout.is_report || !text.contains('\n');
+    let may_be_prose = starts_with_keyword(text) || may_be_note && (!is_strict || is_sentence(text));
     let is_rule = is_alone && text.len() > 3 && text.chars().all(|c| "_-=*".contains(c));
     if is_rule
         || !has_width && is_marked_footnote(record)

@@ -115,6 +115,7 @@ fn notes_of_any_form_below_a_gap_or_a_rule_are_skipped() {
         "\n1,Figures are provisional,\n2,Rounded to five,\n",
         "\nLatest update:,,\n20240101,,\n\nUnits:,,\ntonnes,,\n",
         "\nNotes,,\na. Refers to March,,\n",
+        "\"These figures are not advice.\nNobody is liable for them.\",,\n",
         ",,\n,Compiled by the office,\n",
     ] {
         assert_read_as(format!("Output\n{}{below}", clean()), &clean(), &["skipped-lines", "skipped-footer"]);
