@@ -252,4 +252,5 @@ def test_a_workbook_without_reasons_warns(remote, tmp_path):
     rows = pd.DataFrame({"x": np.arange(100) % 3, "y": ["a", "b"] * 50})
     model = remote.train(rows, "y", "bernoulli_nb", name="no-reasons").wait().best
     prediction = model.predict_dataset(remote.upload(rows[["x"]])).wait()
-    assert [each.code for each in issued(lambda: prediction.download(tmp_path / "out.xlsx"))] == ["no-reasons"]
+    warned = issued(lambda: prediction.download(tmp_path / "out.xlsx"))
+    assert [each.code for each in warned] == ["no-reasons"]
