@@ -29,7 +29,7 @@ use crate::cli::{
     console::{Console, count, counted, name_or_id},
     error::CliError,
     examples::Example,
-    preview, progress, quick_build,
+    preview_advice, progress, quick_build,
     transfer::{self, CHUNK_SIZE},
 };
 
@@ -118,13 +118,13 @@ pub(crate) async fn upload(
         return uploaded;
     }
     let dataset = uploaded.map_err(|error| {
-        match preview::advice(session.connection, file, [error.message()].into_iter()) {
+        match preview_advice::advice(session.connection, file, [error.message()].into_iter()) {
             Some(advice) => error.add_hint(&advice),
             None => error,
         }
     })?;
     let warnings = dataset.notes.iter().filter(|note| note.warning).map(|note| note.message.as_str());
-    if let Some(advice) = preview::advice(session.connection, file, warnings) {
+    if let Some(advice) = preview_advice::advice(session.connection, file, warnings) {
         session.console.eprint(&format!("note: {advice}"));
     }
     Ok(dataset)

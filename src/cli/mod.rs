@@ -52,6 +52,7 @@ mod poll;
 mod predict;
 mod prediction_output;
 mod preview;
+mod preview_advice;
 mod progress;
 mod prune;
 mod quick_build;

@@ -34,6 +34,7 @@ mod compat;
 mod convert;
 mod csv;
 mod error;
+mod exact_types;
 mod formats;
 mod json;
 mod lookup;
@@ -105,13 +106,11 @@ pub use self::{
         remote::{BlockBatch, parse_locally},
     },
     error::Truncated,
+    exact_types::exact_types,
     lookup::{CellMap, StringIndex},
     names::{DATE_INDEX, NameIndex, loose_key, match_names},
     notes::counted,
-    output::{
-        exact_types::exact_types,
-        export::{FEATURE_SET_MARKER, find_kept_columns, restore_infinities},
-    },
+    output::export::{FEATURE_SET_MARKER, find_kept_columns, restore_infinities},
     reader::{
         decoder::{CategoriesByValue, RowCheck},
         parse_block,

@@ -22,10 +22,6 @@ use crate::cli::{
 /// Number of values that are shown per column.
 const FIRST_VALUES: usize = 3;
 
-/// The starts of the flags that say where a table is in its file.
-const LAYOUT_FLAGS: [&str; 6] =
-    ["--skip-", "--header", "--no-header", "--sheet", "--delimiter", "--encoding"];
-
 pub(crate) fn run(
     console: &Console,
     connection: &ConnectOptions,
@@ -54,22 +50,6 @@ fn read(console: &Console, file: &str, options: ReadOptions) -> Result<TablePrev
         false => reader.preview_stream(&mut stream),
     };
     preview.map_err(|error| CliError::from(Problem::from(error)).with_input_name(input::display_name(file)))
-}
-
-/// Returns the advice to preview `file`, if one of the messages of its upload doubts its layout.
-pub(crate) fn advice<'a>(
-    connection: &ConnectOptions,
-    file: &str,
-    mut messages: impl Iterator<Item = &'a str>,
-) -> Option<String> {
-    let is_doubted = messages.any(|message| LAYOUT_FLAGS.iter().any(|flag| message.contains(flag)));
-    (is_doubted && Path::new(file).is_file()).then(|| {
-        format!(
-            "to see which lines are read, run `{} dataset preview {}`",
-            connection.command_prefix(),
-            quote(file)
-        )
-    })
 }
 
 fn describe(console: &Console, dml: &str, file: &str, preview: &TablePreview) -> String {

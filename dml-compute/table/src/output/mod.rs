@@ -1,7 +1,6 @@
 //! Writing tables in each output format.
 
 pub(crate) mod delimited;
-pub(crate) mod exact_types;
 pub(crate) mod export;
 pub(crate) mod feather;
 mod workbook;

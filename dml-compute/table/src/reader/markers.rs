@@ -47,7 +47,7 @@ impl LetterMarkers {
         }
         let is_word = |text: &str| words.iter().any(|counts| counts.contains_key(text));
         let recurs =
-            |text: &str| numeric.iter().any(|(_, counts, _)| counts.get(text).is_some_and(|rows| *rows > 1));
+            |text: &str| numeric.iter().filter_map(|(_, counts, _)| counts.get(text)).sum::<u64>() > 1;
         let mut markers = BTreeSet::new();
         let mut notes = Vec::new();
         for (name, _, letters) in &numeric {

@@ -23,7 +23,7 @@ const LABEL_BYTES: usize = 1 << 20;
 
 /// Names that announce a cover sheet.
 const NAMES: &str = "about|contents|cover|cover page|cover sheet|description|index|info|information|instructions|intro|\
-                     introduction|legend|metadata|notes|read me|readme|table of contents|title|definitions|inhalt|sommaire";
+                     introduction|legend|metadata|notes|read me|readme|table of contents|title|definitions|summary|inhalt|sommaire";
 
 /// Counts of the cells of a sheet.
 #[derive(Debug, Default)]

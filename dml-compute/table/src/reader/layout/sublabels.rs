@@ -23,7 +23,7 @@ impl HeaderSearch<'_> {
     pub(super) fn sublabels(&self, header: usize, at: usize, has_title: bool) -> usize {
         let Some(record) = self.records.get(at) else { return 0 };
         let text = Truncated(record.fields.join(" ").trim()).to_string();
-        let warn = |message, words, option, value| {
+        let warn = |message, words, option, value: &str| {
             self.context.note(Note::warning("units-row", message).suggest(words, option, Some(value)));
         };
         if let Some(count) = self.label_lines(at, has_title) {
@@ -44,6 +44,13 @@ impl HeaderSearch<'_> {
                 let message =
                     format!("the line below the header looks like units ('{text}'), but was kept as a row");
                 warn(message, "; to leave it out, use", "skip_after_header", "1");
+            } else if let Some(count) =
+                self.lines_of_words(at).filter(|_| !self.context.reader.is_for_prediction())
+            {
+                let lines = counted(count as u64, "line");
+                let message = format!("kept {lines} of words above numbers, starting with '{text}'");
+                let last = self.records[at + count - 1].end.lines - self.records[at - 1].end.lines;
+                warn(message, "; if they are labels, use", "skip_after_header", &last.to_string());
             }
             0
         }
@@ -77,6 +84,20 @@ impl HeaderSearch<'_> {
         };
         let has_enough_rows = self.records.len() - first_row >= MIN_ROWS;
         (count > 1 && has_enough_rows && labeled.iter().any(is_telling)).then_some(count)
+    }
+
+    /// Returns the number of records from `first` on that have a word in several columns whose other values are all typed. It
+    /// needs no body, so it also works for a table of one row.
+    fn lines_of_words(&self, first: usize) -> Option<usize> {
+        const MIN_COLUMNS: usize = 3;
+        let count = self.records[first..].iter().take(MAX_LINES).position(|record| record.typed() > 0)?;
+        let (lines, rows) = self.records[first..].split_at(count);
+        let is_labeled = |column: &usize| {
+            is_typed(rows[0].class(*column))
+                && lines.iter().all(|line| line.class(*column) == ValueClass::Text)
+                && rows.iter().all(|row| row.class(*column) != ValueClass::Text)
+        };
+        (count > 0 && (0..rows[0].width()).filter(is_labeled).count() >= MIN_COLUMNS).then_some(count)
     }
 
     /// Returns true if a record has several different phrases or units above typed columns.

@@ -62,6 +62,13 @@ fn several_lines_below_the_header_are_skipped() {
 }
 
 #[test]
+fn labels_above_a_single_row_get_advice_that_works() {
+    let file = "start,age,score\nWhen?,How old?,How good?\nQ1,Q2,Q3\n2025-01-02,31,4\n";
+    assert!(read(file).note("units-row").ends_with("--skip-after-header 2"));
+    assert_eq!(read_with(file, &[("skip_after_header", "2")]).csv(), "start,age,score\n2025-01-02,31,4\n");
+}
+
+#[test]
 fn rows_with_bad_values_below_the_header_are_kept() {
     for rows in ["1988,late,1\n1989,lost,2\n", "open,open,open\nlate,late,late\n"] {
         assert_eq!(read(format!("year,output,staff\n{rows}{}", years())).summary.rows, 32, "{rows}");
@@ -174,6 +181,8 @@ fn suppressed_numbers_are_missing() {
     for marker in ["[c]", "[low]", "(D)", ":", "x", "ND"] {
         assert_read_as(with(marker), &with(""), &["missing-marker"]);
     }
+    let once_per_column = read(format!("{}2020,ND,ND\n2021,7,7\n", clean()));
+    assert_eq!(Vec::from_iter(once_per_column.summary.columns.iter().map(|column| column.nulls)), [0, 1, 1]);
     assert_eq!(read(with("x")).summary.formats.missing, ["x"]);
     assert_eq!(read_with(with("x"), &[("type", "output=text")]).summary.columns[1].nulls, 0);
     assert_eq!(read(with("<5")).summary.columns[1].r#type, ColumnType::Text);
