@@ -243,11 +243,13 @@ impl<'a> Output<'a> {
     pub(super) fn warn_about(&self, last_row: LastRow, rows: u64, can_skip: bool) {
         if last_row != LastRow::Ordinary && self.context.options.skip_footer.is_none() {
             let message = format!("the last row (row {rows}) may hold totals or averages, but was kept");
+            // The option counts any notes below that row too.
+            let lines = self.context.found.borrow().last_rows.first().map_or(1, |lines| *lines).to_string();
             self.context.note(match can_skip {
                 true => Note::warning("total-row", message).suggest(
                     "; to leave it out, use",
                     "skip_footer",
-                    Some("1"),
+                    Some(&lines),
                 ),
                 false => Note::warning("total-row", message + "; to leave it out, remove it from the file"),
             });

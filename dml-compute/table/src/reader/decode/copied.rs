@@ -2,7 +2,7 @@
 //!
 //! A copy is text as written, even if it is a missing-value marker. A typed copy is a number or a date instead, unless that would
 //! merge two spellings, such as the versions `1.1` and `1.10`, or lose the plus sign of a phone number. With `keep=*`, a column that
-//! `keep` also names is an ID, and gets no type.
+//! `keep` also names is an ID, and gets no type. Nor does one that was text in training.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use dml_core::ColumnType;
 
 use super::{plan::ColumnPlan, scan::ScannedRows};
 use crate::{
-    ALL_COLUMNS, MISSING_MARKERS, Note, ReadOptions, TableError,
+    ALL_COLUMNS, InputSignature, MISSING_MARKERS, Note, ReadOptions, TableError,
     csv::{
         format::ColumnFormat,
         infer::{ColumnRule, InferenceRules, Presence, RecordInference, TextSource},
@@ -46,13 +46,23 @@ struct Evidence {
 
 impl CopiedColumns {
     /// `rules` skips all columns but those that are copied.
-    pub(super) fn new(options: &ReadOptions, layout: &Layout, rules: &[ColumnRule]) -> Self {
+    pub(super) fn new(
+        options: &ReadOptions,
+        layout: &Layout,
+        signature: &InputSignature,
+        rules: &[ColumnRule],
+    ) -> Self {
         let has_all = |names: &[String]| names.iter().any(|name| name == ALL_COLUMNS);
         let names = Vec::from_iter(layout.names.iter().map(String::as_str));
         let wanted = Vec::from_iter(options.keep_typed.iter().map(String::as_str));
         let named = BTreeSet::from_iter(match_names(&wanted, &names).into_iter().flatten());
         let ids = Vec::from_iter(options.keep.iter().map(String::as_str).filter(|_| has_all(&options.keep)));
-        let ids = BTreeSet::from_iter(match_names(&ids, &names).into_iter().flatten());
+        let mut ids = BTreeSet::from_iter(match_names(&ids, &names).into_iter().flatten());
+        for (source, trained) in signature.identify(&names).into_iter().enumerate() {
+            if trained.is_some_and(|column| column.r#type == ColumnType::Text) {
+                ids.insert(source);
+            }
+        }
         let mut columns = BTreeMap::new();
         let mut typed =
             vec![ColumnRule { presence: Presence::Skipped, ..ColumnRule::default() }; rules.len()];
@@ -133,7 +143,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::{InputSignature, RowDecoder, to_json_rows};
+    use crate::{RowDecoder, to_json_rows};
 
     const FILE: &str = ",x,version,amount,count,day,country,flag\n\
                         a1,1,1.10,2.50,1,31/01/2026,None,yes\n\
@@ -161,6 +171,17 @@ mod tests {
             ["yes", "no"]
         ]);
         assert_eq!(columns(&[("keep", "*")]), expected);
+    }
+
+    #[test]
+    fn a_column_that_was_text_in_training_is_copied_as_text() {
+        let columns = [("x".to_owned(), ColumnType::Float), ("amount".to_owned(), ColumnType::Text)];
+        let mut signature = InputSignature::declared(columns);
+        signature.columns[1].required = false;
+        let options = ReadOptions::from_pairs([("keep", "*"), ("keep_typed", "*")]).unwrap();
+        let (rows, _) =
+            RowDecoder::new(signature, options).reader().read_batch(FILE.as_bytes(), 1 << 20).unwrap();
+        assert_eq!(to_json_rows(&rows)[0]["amount"], "2.50");
     }
 
     #[test]

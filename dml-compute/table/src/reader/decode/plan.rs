@@ -65,7 +65,7 @@ impl<'a> Planner<'a> {
         let inference = |options: &ReadOptions, rules| {
             RecordInference::new(InferenceRules::new(layout.source, options, rules))
         };
-        let copies = CopiedColumns::new(options, layout, &copied);
+        let copies = CopiedColumns::new(options, layout, &decoder.signature, &copied);
         let inferences =
             inference(&with_markers, rules).into_iter().chain(inference(options, copied)).collect();
         Self { layout, known, inferences, copies }

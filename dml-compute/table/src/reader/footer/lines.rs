@@ -10,7 +10,7 @@ use crate::reader::{
 const KEYWORDS: &str = "source|sources|data source|note|notes|footnote|unit|units|updated|last updated|\
      quelle|anmerkung|fuente|fonte|nota|bron|källa|kilde|lähde";
 
-/// Number of rows that must precede a row of totals.
+/// Number of rows that must precede a row of totals. A report to predict may have only one.
 const MIN_ROWS: usize = 3;
 
 /// The values of a table's first column, from which a remark below the table must differ.
@@ -141,7 +141,8 @@ pub(super) fn classify(
 /// numbers, which a prediction cannot do, because it may skip the columns that have them.
 fn is_totals(record: &SampledRecord, layout: &Layout, is_for_prediction: bool, above: &[&[u8]]) -> bool {
     let label = record.first_value();
-    if record.typed() == 0 || above.len() < MIN_ROWS || !totals::is_sum_or_mean(label) {
+    let min_rows = if is_for_prediction && layout.is_report { 1 } else { MIN_ROWS };
+    if record.typed() == 0 || above.len() < min_rows || !totals::is_sum_or_mean(label) {
         return false;
     }
     let is_among_dates =

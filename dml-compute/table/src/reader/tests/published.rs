@@ -163,6 +163,19 @@ fn totals_below_dates_need_not_add_up() {
 }
 
 #[test]
+fn the_advice_on_doubtful_totals_counts_the_notes_below_them() {
+    let file = format!("{CLEAN}Total,89.25,2\n\nSource: a survey\n");
+    assert!(read(&file).note("total-row").ends_with("--skip-footer 3"));
+    assert_eq!(read_with(&file, &[("skip_footer", "3")]).csv(), CLEAN);
+}
+
+#[test]
+fn the_totals_of_a_short_report_get_no_prediction() {
+    let file = "Rents\n\ncity,size,rooms\nLima,95.5,4\nTotal,95.5,4\n";
+    assert_eq!(predicted_rows(&read(CLEAN), &["city", "size"], file.as_bytes()), 1);
+}
+
+#[test]
 fn section_headings_get_a_warning() {
     let file = format!("Rents\n\n{CLEAN}Asia,,\nPune,70.5,2\n");
     assert!(read(file).note("section-headings").contains("'Asia'"));
