@@ -128,7 +128,8 @@ def correct_a_workbook(browser: Browser, directory: pathlib.Path) -> None:
     [dataset] = stored(browser, name)
     columns = {column["name"]: column for column in dataset["columns"]}
     assert (columns["Store"]["type"], columns["Units"]["type"]) == ("text", "integer"), columns
-    assert (columns["Units"]["summary"]["min"], columns["Units"]["summary"]["max"]) == (2, 58), columns
+    units = columns["Units"]["summary"]["numeric"]
+    assert (units["min"], units["max"]) == (2, 58), columns
 
 
 def choose_another_file(browser: Browser, directory: pathlib.Path) -> None:

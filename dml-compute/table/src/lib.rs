@@ -69,6 +69,7 @@ pub use self::{
     error::{Location, TableError},
     formats::{InputFormats, ValueFormat},
     json::{from_json_rows, to_json_rows, write_ndjson},
+    names::ERROR_COLUMN,
     ndjson::{NdJson, NdJsonAsCsv, is_ndjson},
     notes::{Note, condense, omission_note},
     options::ReadOptions,
@@ -81,7 +82,7 @@ pub use self::{
     parquet::{ParquetTable, ParquetWriter, is_parquet, read_parquet},
     reader::{
         ChunkSink, InputColumn, MAX_FILES, PartsWriter, TableReader, TableSummary, choose_files,
-        decoder::{BadRows, DecodedRows, ERROR_COLUMN, RowDecoder, RowErrors},
+        decoder::{BadRows, DecodedRows, RowDecoder, RowErrors},
         is_compressed, logged_table_above, pack_directory,
         preview::{LineRole, PreviewColumn, PreviewError, PreviewLine, TablePreview},
         signature::{InputSignature, SignatureColumn, ValueRange},

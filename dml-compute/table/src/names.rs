@@ -15,6 +15,9 @@ use crate::{
 #[doc(hidden)]
 pub const DATE_INDEX: &str = "__index__";
 
+/// The text column in which [`BadRows::Mark`](crate::BadRows::Mark) puts the error of each row that has one.
+pub const ERROR_COLUMN: &str = "dml.error";
+
 /// Returns a key that is equal for strings that differ only in case, spacing or Unicode form.
 pub fn loose_key(text: &str) -> String {
     let folded = if text.is_ascii() {

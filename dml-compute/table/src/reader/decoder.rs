@@ -22,7 +22,7 @@ use dml_core::ColumnType;
 
 pub use self::categories::CategoriesByValue;
 pub use self::row_check::RowCheck;
-pub use self::row_errors::{ERROR_COLUMN, RowErrors};
+pub use self::row_errors::RowErrors;
 pub(crate) use self::{
     cell::{CellDecoder, CellError, Dialect},
     dates::{missing_offset_note, unexpected_offset_note},
@@ -30,7 +30,7 @@ pub(crate) use self::{
     numbers::evident_mark,
     plain::PlainCells,
 };
-use crate::{InputSignature, Note, ReadOptions, TableReader};
+use crate::{ERROR_COLUMN, InputSignature, Note, ReadOptions, TableReader};
 
 /// The treatment of a row that cannot be decoded.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -9,10 +9,7 @@ use arrow_schema::{DataType, Field, Schema};
 use arrow_select::{filter::filter_record_batch, take::take};
 
 use super::BadRows;
-use crate::{TableError, csv::chunks::batch};
-
-/// The text column in which [`BadRows::Mark`] puts the error of each row that has one.
-pub const ERROR_COLUMN: &str = "dml.error";
+use crate::{ERROR_COLUMN, TableError, csv::chunks::batch};
 
 /// The rows of a batch that could not be decoded.
 #[derive(Debug, Clone, Default)]
