@@ -10,7 +10,8 @@ cluster "$url"
 cd "$work"
 # What a schema cannot say is refused, too: tables that are not there, targets without columns.
 # Schemathesis discards generated names that cannot be a path segment, for some operations more than its health check allows.
-"$venv/bin/schemathesis" run "$url/openapi.json" --max-examples "${1:-40}" --seed 1 --generation-database none \
+"$venv/bin/schemathesis" --config-file "$root/tests/openapi/previews.toml" run "$url/openapi.json" --max-examples "${1:-40}" \
+    --seed 1 --generation-database none \
     --checks all --exclude-checks positive_data_acceptance --suppress-health-check filter_too_much \
     --exclude-path /v1/trainings/{id}/events
 

@@ -62,7 +62,17 @@ fn the_form_has_a_field_for_every_option() {
         assert!(options.len() > 20, "{help}");
         // The dataset's page chooses the target, and --kind is a form of --model.
         let exempt = ["--target", "--kind", "--help"];
-        let is_missing = |option: &&str| !labeled.contains(option) && !exempt.contains(option);
+        // The main fields show no flags.
+        let main_fields = [
+            ("--task", "Switch to regression"),
+            ("--effort", "name=\"effort\""),
+            ("--features", "name=\"feature\""),
+            ("--without", "name=\"feature\""),
+        ];
+        let is_main =
+            |option: &str| main_fields.iter().any(|(flag, field)| *flag == option && form.contains(field));
+        let is_missing =
+            |option: &&str| !labeled.contains(option) && !is_main(option) && !exempt.contains(option);
         assert_eq!(options.into_iter().filter(is_missing).collect::<Vec<_>>(), [""; 0], "dml {command}");
     }
 }
