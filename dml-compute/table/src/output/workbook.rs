@@ -71,7 +71,7 @@ pub(super) struct WorkbookWriter {
     max_xml_bytes: u64,
 }
 
-/// What is known about a column from the rows so far.
+/// The width and cell format of a column, according to the rows written so far.
 struct Column {
     name: String,
     width: usize,
