@@ -25,10 +25,12 @@ mod sql;
 mod study;
 mod table;
 mod train;
+mod trainings;
 mod transfers;
+mod up;
 mod workflows;
 
-use std::{convert::Infallible, net::SocketAddr, path::PathBuf};
+use std::{convert::Infallible, path::PathBuf};
 
 use clap::{ArgAction, Parser, Subcommand};
 use dml_net::{
@@ -36,7 +38,7 @@ use dml_net::{
     view::Paging,
 };
 
-use program::{node::ServerArgs, steps::StepArgs};
+use program::steps::StepArgs;
 
 use self::groups::Grouped;
 pub(crate) use self::{
@@ -62,7 +64,9 @@ pub(crate) use self::{
     study::{StudyCommand, TuneArgs},
     table::{OutputArgs, ReadArgs},
     train::TrainArgs,
+    trainings::TrainingCommand,
     transfers::{DatasetExportArgs, DatasetImportArgs},
+    up::{LocalUsers, UpArgs},
     workflows::{BackfillArgs, RunCommand, StartArgs, StepUse, WorkflowCommand, parse_assignment},
 };
 
@@ -503,52 +507,6 @@ impl ListArgs {
     }
 }
 
-#[derive(Debug, Subcommand)]
-pub(crate) enum TrainingCommand {
-    /// List trainings
-    #[command(visible_alias = "list")]
-    Ls(ListArgs),
-    /// Show a training's leaderboard
-    #[command(after_help = "Example:\n  dml training show penguins-species")]
-    Show {
-        /// The name or ID of the training
-        training: String,
-    },
-    /// Show a training's progress until it finishes
-    #[command(after_help = "Example:\n  dml training watch penguins-species")]
-    Watch {
-        /// The name or ID of the training
-        training: String,
-    },
-    /// Write a training's out-of-fold predictions, in the order of its table
-    ///
-    /// Each row has its fold, and the prediction of a model that was not trained on it. A row that was in no validation
-    /// set has missing values.
-    #[command(
-        after_help = "Example:\n  dml training predictions penguins-species --keep species -o out-of-fold.csv"
-    )]
-    Predictions {
-        /// The name or ID of the training, or TRAINING/MODEL for another model than the selected one
-        training: String,
-        #[command(flatten)]
-        output: OutputArgs,
-    },
-    /// Cancel a training, keeping finished work; repeat `dml train` to resume
-    #[command(after_help = "Example:\n  dml training cancel penguins-species")]
-    Cancel {
-        /// The name or ID of the training
-        training: String,
-    },
-    /// Let another owner read a training and its models, as OWNER:NAME
-    Share(ShareArgs),
-    /// Remove a training and its models
-    #[command(after_help = "Example:\n  dml training rm penguins-species")]
-    Rm {
-        /// The name or ID of the training
-        training: String,
-    },
-}
-
 #[derive(Debug, clap::Args)]
 pub(crate) struct TopArgs {
     /// Print one frame and exit
@@ -557,59 +515,4 @@ pub(crate) struct TopArgs {
     /// Refresh every N seconds
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=3600))]
     pub(crate) every: u16,
-}
-
-#[derive(Debug, clap::Args)]
-#[command(arg = machines::no_discovery())]
-pub(crate) struct UpArgs {
-    /// Number of db nodes; with three or more, any two can fail
-    #[arg(long, value_name = "N", env = "DML_DBS", hide_env_values = true, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=16))]
-    pub(crate) dbs: u16,
-    /// Number of workers
-    #[arg(long, value_name = "N", env = "DML_WORKERS", hide_env_values = true, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
-    pub(crate) workers: u16,
-    /// Concurrent work units per worker [default: CPU cores / workers]
-    #[arg(long, value_name = "N", env = "DML_SLOTS", hide_env_values = true, value_parser = clap::value_parser!(u16).range(1..=1024))]
-    pub(crate) slots: Option<u16>,
-    #[command(flatten)]
-    pub(crate) resources: program::resources::ResourceArgs,
-    /// Let other machines join, with TLS; by default on all addresses, on ports 7300 and 7301
-    #[arg(long)]
-    pub(crate) share: bool,
-    /// Listen on this address [default: 127.0.0.1:7300]
-    #[arg(long, value_name = "ADDR", env = "DML_LISTEN", hide_env_values = true)]
-    pub(crate) listen: Option<SocketAddr>,
-    /// When shared: tell the other machines this address, or this machine's address in this subnet
-    #[arg(long, value_name = "ADDR", env = "DML_ADVERTISE", hide_env_values = true)]
-    pub(crate) advertise: Option<program::advertise::Advertise>,
-    #[command(flatten)]
-    pub(crate) server: ServerArgs,
-    /// Keep all data in memory instead of --data, and discard it on exit
-    #[arg(long)]
-    pub(crate) in_memory: bool,
-    /// Stop when standard input ends, so that the cluster never outlives the program that started it
-    #[arg(long)]
-    pub(crate) exit_with_stdin: bool,
-    /// Allow listening on a non-loopback address without --identity
-    #[arg(long, env = "DML_INSECURE", hide_env_values = true)]
-    pub(crate) insecure: bool,
-    /// Users of this machine to admit without authentication; except on Linux, owner adds a secret to the URL
-    #[arg(long, value_name = "WHO", env = "DML_LOCAL_USERS", hide_env_values = true, default_value = "all")]
-    pub(crate) local_users: LocalUsers,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum LocalUsers {
-    All,
-    Owner,
-    // What `Owner` becomes where the system cannot identify users. With it, tests cover that on Linux.
-    #[value(hide = true)]
-    SecretUrl,
-}
-
-impl UpArgs {
-    /// Returns the address on which a directory that is not shared is served.
-    pub(crate) fn local_address(&self) -> SocketAddr {
-        self.listen.unwrap_or(SocketAddr::from(([127, 0, 0, 1], 7300)))
-    }
 }
