@@ -1,8 +1,8 @@
 //! The formats of the columns that a prediction copies because of `keep=*`, or with their types because of `keep_typed`.
 //!
-//! A copy is text as written, even if it is a missing-value marker. A typed copy is a number or a date instead, unless that would
-//! merge two spellings, such as the versions `1.1` and `1.10`, or lose the plus sign of a phone number. With `keep=*`, a column that
-//! `keep` also names is an ID, and gets no type. Nor does one that was text in training.
+//! A copy is text as written, even if it is a missing-value marker. A typed copy is a number or a date instead, unless its spelling
+//! matters: that of versions such as `1.9` and `1.10`, of phone numbers, of codes such as `12E3`, and of a sheet's strings. With
+//! `keep=*`, a column that `keep` also names is an ID, and gets no type. Nor does one that was text in training.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,6 +32,7 @@ pub(super) struct CopiedColumns {
     /// The inference of the typed ones.
     inference: Option<RecordInference>,
     max_spellings: usize,
+    is_sheet: bool,
 }
 
 #[derive(Default)]
@@ -40,8 +41,10 @@ struct Evidence {
     has_markers: bool,
     /// The first spelling of each number, by its bits.
     spellings: BTreeMap<u64, Box<str>>,
-    has_two_spellings: bool,
-    has_phone_number: bool,
+    /// The digits of the shortest fraction, and of the longest that ends in 0.
+    shortest_fraction: Option<usize>,
+    longest_padded_fraction: usize,
+    needs_spelling: bool,
 }
 
 impl CopiedColumns {
@@ -76,7 +79,8 @@ impl CopiedColumns {
             }
         }
         let inference = RecordInference::new(InferenceRules::new(layout.source, options, typed));
-        Self { max_spellings: MAX_SPELLINGS / columns.len().max(1), columns, inference }
+        let is_sheet = layout.source == TextSource::Spreadsheet;
+        Self { max_spellings: MAX_SPELLINGS / columns.len().max(1), columns, inference, is_sheet }
     }
 
     pub(super) fn observe(&mut self, rows: &ScannedRows) {
@@ -88,7 +92,8 @@ impl CopiedColumns {
                 inference.observe(|source| row.field(source));
             }
             for (source, evidence) in &mut self.columns {
-                evidence.observe(value::trim(row.field(*source).0), self.max_spellings);
+                let (field, is_quoted) = row.field(*source);
+                evidence.observe(value::trim(field), self.is_sheet && is_quoted, self.max_spellings);
             }
         });
     }
@@ -105,8 +110,7 @@ impl CopiedColumns {
         let mut typed = BTreeSet::new();
         for column in plan {
             let Some(evidence) = self.columns.get(&column.source) else { continue };
-            let needs_spelling = evidence.has_two_spellings || evidence.has_phone_number;
-            if let Some(format) = formats.remove(&column.source).filter(|_| !needs_spelling) {
+            if let Some(format) = formats.remove(&column.source).filter(|_| !evidence.needs_spelling) {
                 column.format = format;
                 typed.insert(&layout.names[column.source]);
             } else if evidence.has_markers && layout.source != TextSource::Json {
@@ -115,6 +119,8 @@ impl CopiedColumns {
                     literal_markers: MISSING_MARKERS.to_vec(),
                     ..ColumnFormat::new(ColumnType::Text)
                 };
+            } else if evidence.needs_spelling && layout.source == TextSource::Spreadsheet {
+                column.format.r#type = ColumnType::Text;
             }
         }
         notes.retain(|note| note.columns.iter().any(|name| typed.contains(name)));
@@ -123,18 +129,35 @@ impl CopiedColumns {
 }
 
 impl Evidence {
-    fn observe(&mut self, text: &str, max_spellings: usize) {
+    fn observe(&mut self, text: &str, is_string_cell: bool, max_spellings: usize) {
         self.has_markers |= !text.is_empty() && value::is_missing(text);
-        if !self.is_typed || self.has_two_spellings || text.len() > MAX_SPELLING_BYTES {
+        if !self.is_typed || self.needs_spelling || text.len() > MAX_SPELLING_BYTES {
             return;
         }
         let Some(number) = value::parse_float(text) else { return };
-        self.has_phone_number |= text.starts_with('+') && !text.contains('.');
+        self.needs_spelling = match text.split_once('.') {
+            _ if is_string_cell => true,
+            Some((_, fraction)) => self.is_version(fraction),
+            None => text.starts_with('+') || text.contains(['e', 'E']) && !text.contains(['+', '-']),
+        };
         if let Some(first) = self.spellings.get(&number.to_bits()) {
-            self.has_two_spellings = **first != *text;
+            self.needs_spelling |= **first != *text;
         } else if self.spellings.len() < max_spellings {
             self.spellings.insert(number.to_bits(), text.into());
         }
+    }
+
+    /// Returns true once a fraction has a final zero that is no padding, because another is shorter.
+    fn is_version(&mut self, fraction: &str) -> bool {
+        if !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
+            return false;
+        }
+        let shortest = self.shortest_fraction.unwrap_or(usize::MAX).min(fraction.len());
+        self.shortest_fraction = Some(shortest);
+        if fraction.ends_with('0') {
+            self.longest_padded_fraction = self.longest_padded_fraction.max(fraction.len());
+        }
+        self.longest_padded_fraction > shortest
     }
 }
 
@@ -143,7 +166,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::{RowDecoder, to_json_rows};
+    use crate::{OutputFormat, RowDecoder, TableReader, to_json_rows};
 
     const FILE: &str = ",x,version,amount,count,day,country,flag\n\
                         a1,1,1.10,2.50,1,31/01/2026,None,yes\n\
@@ -182,6 +205,39 @@ mod tests {
         let (rows, _) =
             RowDecoder::new(signature, options).reader().read_batch(FILE.as_bytes(), 1 << 20).unwrap();
         assert_eq!(to_json_rows(&rows)[0]["amount"], "2.50");
+    }
+
+    fn typed_copy(file: &[u8]) -> Value {
+        let signature = InputSignature::declared([("x".to_owned(), ColumnType::Float)]);
+        let options = ReadOptions::from_pairs([("keep", "*"), ("keep_typed", "*")]).unwrap();
+        let (rows, _) = RowDecoder::new(signature, options).reader().read_batch(file, 1 << 20).unwrap();
+        to_json_rows(&rows).iter().map(|row| row["copy"].clone()).collect()
+    }
+
+    #[test]
+    fn versions_and_codes_keep_their_spelling() {
+        for (values, expected) in [
+            (["1.9", "1.10"], json!(["1.9", "1.10"])),
+            (["12E3", "7"], json!(["12E3", "7"])),
+            (["2.0", "3.25"], json!([2.0, 3.25])),
+            (["2.50", "3.125"], json!([2.5, 3.125])),
+            (["1e-05", "1.5e-10"], json!([1e-5, 1.5e-10])),
+        ] {
+            let file = format!("x,copy\n1,{}\n2,{}\n", values[0], values[1]);
+            assert_eq!(typed_copy(file.as_bytes()), expected);
+        }
+    }
+
+    #[test]
+    fn strings_of_a_sheet_stay_text() {
+        let workbook = |r#type: &str| {
+            let options = ReadOptions::from_pairs([("type", format!("copy={type}"))]).unwrap();
+            let (rows, _) =
+                TableReader::new(options).read_batch(&b"x,copy\n1,15\n2,16\n"[..], 1 << 20).unwrap();
+            OutputFormat::Xlsx.encode(&rows).unwrap()
+        };
+        assert_eq!(typed_copy(&workbook("text")), json!(["15", "16"]));
+        assert_eq!(typed_copy(&workbook("integer")), json!([15, 16]));
     }
 
     #[test]
