@@ -10,7 +10,7 @@ use crate::values::{
     value::{
         self,
         date::{DateFormat, DateOrder, parse_with_pattern},
-        number::{DecimalMark, FormattedNumber, to_half_width},
+        number::{DecimalMark, FormattedNumber, to_half_width, without_footnote},
     },
 };
 
@@ -112,6 +112,9 @@ impl ColumnFormat {
             DecimalMark::Comma | DecimalMark::Point => builder.push_field(text, false),
         };
         plain.or_else(|error| {
+            if let Some(number) = without_footnote(text) {
+                return self.push(builder, number, false);
+            }
             let text = to_half_width(text);
             let rewritten = FormattedNumber::split(&text).and_then(|number| number.to_plain(self.decimal));
             builder.push_field(&rewritten.ok_or(error)?, false)

@@ -10,6 +10,7 @@ use super::{
     ReadContext,
     layout::Layout,
     sample::{Sample, SampledRecord},
+    sections::SectionFilter,
 };
 use crate::{
     csv::infer::{MAX_SUMMARY_ROWS, TextSource},
@@ -33,11 +34,13 @@ pub(super) fn read_rows(
     mut body: impl Read,
     mut consume: impl FnMut(&[u8]) -> Result<(), TableError>,
 ) -> Result<(), TableError> {
+    let mut sections = SectionFilter::new(context, layout);
+    let mut consume = |rows: &[u8], is_last| consume(&sections.apply(rows, is_last));
     let mut buffer = Vec::new();
     let mut is_whole_body = true;
     while body.by_ref().take(READ_BYTES as u64).read_to_end(&mut buffer)? == READ_BYTES {
         let passed = buffer.len() - MAX_FOOTER_BYTES;
-        consume(&buffer[..passed])?;
+        consume(&buffer[..passed], false)?;
         buffer.drain(..passed);
         is_whole_body = false;
     }
@@ -55,7 +58,7 @@ pub(super) fn read_rows(
     };
     record_extent(context, &lines, kept);
     let footer_bytes: usize = lines[kept..].iter().map(|line| line.len()).sum();
-    consume(&buffer[..buffer.len() - footer_bytes])
+    consume(&buffer[..buffer.len() - footer_bytes], true)
 }
 
 /// Records the extent of the footer, and of the rows that may turn out to be totals.
@@ -97,12 +100,15 @@ fn detect(context: &ReadContext, layout: &Layout, lines: &[&[u8]]) -> usize {
     // A doubtful line belongs to the footer only if a remark is above it.
     let mut has_doubtful_line = false;
     let mut uncertain_lines = 0;
-    let mut has_totals = false;
+    // The number of lines below the totals, if there are any.
+    let mut below_totals = None;
+    // The number of lines from the first row that resembles a note.
+    let mut unkeyed = None;
     let mut at = lines.len();
     while layout.names.len() > 1
         && let Some((start, record)) = last_record(context, layout, &lines[..at])
     {
-        at = start;
+        let end = std::mem::replace(&mut at, start);
         let mut kind = record.as_ref().map_or(LineKind::Blank, |record| {
             lines::classify(record, layout, is_for_prediction, &lines[..start])
         });
@@ -114,10 +120,18 @@ fn detect(context: &ReadContext, layout: &Layout, lines: &[&[u8]]) -> usize {
         }
         let is_wide =
             record.as_ref().is_some_and(|record| record.width() == layout.names.len() && record.filled() > 1);
-        uncertain_lines += usize::from(kind == LineKind::Doubtful || kind == LineKind::Remark && is_wide);
+        let is_numbered = layout.is_report && record.as_ref().is_some_and(lines::is_numbered_footnote);
+        let may_be_row = kind == LineKind::Remark && is_wide && !is_numbered;
+        uncertain_lines += usize::from(kind == LineKind::Doubtful || may_be_row);
         match kind {
-            _ if uncertain_lines > MAX_UNCERTAIN_LINES => break,
+            _ if uncertain_lines > MAX_UNCERTAIN_LINES || unkeyed.is_some() && kind != LineKind::Unkeyed => {
+                break;
+            }
             LineKind::Row => break,
+            LineKind::Unkeyed => {
+                unkeyed = Some(content_end(lines) - start);
+                continue;
+            }
             // In a plain file, a row of missing values gets a prediction.
             LineKind::Empty if is_for_prediction && !layout.is_report && unconfirmed_footnote.is_none() => {
                 break;
@@ -130,7 +144,7 @@ fn detect(context: &ReadContext, layout: &Layout, lines: &[&[u8]]) -> usize {
                 unconfirmed_footnote = record.map(|record| record.first_value().to_owned());
             }
             LineKind::Totals if has_doubtful_line => break,
-            LineKind::Totals => has_totals = true,
+            LineKind::Totals => below_totals = below_totals.or(Some(content_end(lines) - end)),
         }
         if kind != LineKind::Remark && !has_doubtful_line {
             footnote = unconfirmed_footnote.take().or(footnote);
@@ -151,12 +165,17 @@ fn detect(context: &ReadContext, layout: &Layout, lines: &[&[u8]]) -> usize {
             format!("skipped {} at the end", counted(empty_rows, "empty row")),
         ));
     }
-    if has_totals {
+    if let Some(count) = unkeyed {
+        let note =
+            Note::warning("unkeyed-rows", "the last rows lack most values and may be notes, but were kept");
+        context.note(note.suggest("; to leave them out, use", "skip_footer", Some(&count.to_string())));
+    }
+    if let Some(count) = below_totals {
         let note = Note::warning(
             "total-row",
             "left out the end of the table, which is labeled as totals or averages",
         );
-        context.note(note.suggest("; to keep it, use", "skip_footer", Some("0")));
+        context.note(note.suggest("; to keep it, use", "skip_footer", Some(&count.to_string())));
     }
     kept
 }

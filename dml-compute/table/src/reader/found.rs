@@ -26,6 +26,8 @@ pub(super) struct FoundLayout {
     pub(super) footer_lines: u64,
     /// For each of the last rows, starting with the very last, the value of `footer_lines` that would leave it out too.
     pub(super) last_rows: Vec<u64>,
+    /// The first lines within the body that were left out.
+    pub(super) headings: Vec<u64>,
     /// The missing-value markers that were detected.
     pub(super) missing: Vec<String>,
 }

@@ -23,6 +23,7 @@ use super::{
     formulas,
     lookahead::Lookahead,
     sample::{Sample, SampledRecord},
+    sections,
     short_rows::{self, MAX_OMITTED_FIELDS},
 };
 use crate::{
@@ -63,6 +64,9 @@ pub(super) struct Layout {
     pub(super) row_shape: RowShape,
     /// True if the file was laid out for people: it is a sheet, or has a title.
     pub(super) is_report: bool,
+    pub(super) has_title: bool,
+    /// True if a report has headings between its rows, which are [left out](super::sections).
+    pub(super) has_sections: bool,
     /// True if the header has quotes that it does not need, so that the writer evidently quotes every string.
     pub(super) quotes_strings: bool,
 }
@@ -120,7 +124,8 @@ impl Layout {
             false => short_rows::required_fields(&rows, names.len()),
         };
         let is_report = has_title || source == TextSource::Spreadsheet;
-        if let Some(heading) = body.section_heading(&rows).filter(|_| is_report) {
+        let has_sections = is_report && sections::are_evident(&rows, &body.classes, has_title);
+        if let Some(heading) = body.section_heading(&rows).filter(|_| is_report && !has_sections) {
             let message = format!(
                 "kept rows that have only a label, such as '{}'; remove those that are section headings",
                 Truncated(heading)
@@ -142,6 +147,8 @@ impl Layout {
             required_fields,
             row_shape: RowShape::new(&rows, body.classes, body.typical_filled),
             is_report,
+            has_title,
+            has_sections,
             quotes_strings,
         };
         Ok((layout, input))

@@ -20,6 +20,10 @@ use crate::{
 /// Strings that publishers write for a number that is suppressed or not available. Any of them could also be a category.
 const LETTERS: &str = "x X xx XX c w W z F D ND NR NS NP NC nd nr ns np nc n.a n.d n.p n.v. k.A. s.o.";
 
+/// The same in words, in any letter case.
+const PHRASES: [&str; 6] =
+    ["confidential", "no data", "not applicable", "not available", "not reported", "unreliable"];
+
 /// Numbers that instruments and surveys write for a missing value.
 const CODES: [f64; 21] = [
     -9.0, -99.0, -99.9, -99.99, -200.0, -999.0, -999.25, -999.9, -999.99, -9999.0, -9999.9, -32768.0,
@@ -100,14 +104,17 @@ fn letters_among_numbers(counts: &BTreeMap<String, u64>) -> Option<Vec<String>> 
                 // Small integers beside letters may be codes, as chromosomes and playing cards are.
                 has_measurement |= text.len() > 2;
             }
-            ValueClass::Text if LETTERS.split(' ').any(|known| known == text) => {
-                letters.push(text.clone());
-            }
+            ValueClass::Text if is_marker(text) => letters.push(text.clone()),
             ValueClass::Number | ValueClass::Date | ValueClass::Boolean | ValueClass::Text => return None,
         }
     }
     let marked: u64 = letters.iter().map(|text| counts[text]).sum();
     (marked * 2 <= counts.values().sum() && numbers >= MIN_NUMBERS && has_measurement).then_some(letters)
+}
+
+fn is_marker(text: &str) -> bool {
+    LETTERS.split(' ').any(|known| known == text)
+        || PHRASES.iter().any(|known| known.eq_ignore_ascii_case(text))
 }
 
 /// A sample of a column's numbers.

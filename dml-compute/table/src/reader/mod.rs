@@ -31,6 +31,7 @@ mod parts;
 pub(crate) mod preview;
 mod retype;
 mod sample;
+mod sections;
 mod short_rows;
 pub(crate) mod signature;
 mod spellings;

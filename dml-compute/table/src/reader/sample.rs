@@ -106,7 +106,8 @@ impl SampledRecord {
 
     /// Returns true if a field has several words, or is a key with a colon.
     pub(super) fn is_phrase(&self, column: usize) -> bool {
-        self.class(column) == ValueClass::Text && self.fields[column].trim().contains([' ', ':'])
+        self.class(column) == ValueClass::Text
+            && (self.fields[column].contains([':', '：']) || word_count(&self.fields[column]) > 1)
     }
 
     /// Returns the number of numbers, dates and booleans.
@@ -298,6 +299,12 @@ fn longest_run<'a, 'r>(records: &'a [&'r SampledRecord]) -> &'a [&'r SampledReco
 
 fn typed_values(records: &[&SampledRecord]) -> usize {
     records.iter().map(|record| record.typed()).sum()
+}
+
+/// Estimates the number of words. Chinese and Japanese have no spaces, and a name there has up to about six characters.
+pub(super) fn word_count(text: &str) -> usize {
+    let unspaced = text.chars().filter(|c| ('\u{3040}'..='\u{9fff}').contains(c)).count();
+    text.split_whitespace().count().max(unspaced / 4)
 }
 
 pub(super) fn is_typed(class: ValueClass) -> bool {

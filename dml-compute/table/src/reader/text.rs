@@ -101,6 +101,10 @@ pub(super) fn read_from(
         options.missing = Some(markers);
         table = read_again(&options, length, &mut output)?;
     }
+    // The totals of a report may be rates, or include suppressed values.
+    if table.last_row == LastRow::Labeled && layout.has_title && table.summary.rows > 1 {
+        table.last_row = LastRow::Summary(1);
+    }
     let (LastRow::Summary(count), None, false) = (table.last_row, options.skip_footer, is_json) else {
         output.warn_about(table.last_row, table.summary.rows, !is_json);
         return Ok(table.summary);
@@ -116,8 +120,9 @@ fn note_totals(context: &ReadContext, rows: u64, count: usize) {
         _ => (format!("{count} rows, because they hold"), "; to keep them, use"),
     };
     let note = Note::warning("total-row", format!("left out the last {subject} totals or averages"));
-    context.note(note.suggest(remedy, "skip_footer", Some("0")));
     let mut found = context.found.borrow_mut();
+    // The option counts the notes below the totals.
+    context.note(note.suggest(remedy, "skip_footer", Some(&found.footer_lines.to_string())));
     found.footer_lines = found.last_rows.get(count - 1).copied().unwrap_or(found.footer_lines);
 }
 

@@ -118,7 +118,7 @@ pub(super) fn labeled_rows(statistics: &Statistics, rows: u64) -> Option<Note> {
 }
 
 /// Returns true for labels such as `Total`, `TOTAL:` and `Grand total`.
-fn is_label(text: &str) -> bool {
+pub(super) fn is_label(text: &str) -> bool {
     let key = loose_key(text);
     let mut words = key.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty());
     words.clone().count() <= 3 && words.any(|word| LABELS.contains(&word))

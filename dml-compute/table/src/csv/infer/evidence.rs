@@ -17,7 +17,7 @@ use crate::{
     values::value::{
         self, ValueType,
         date::{DateFormat, DateOrder, FormattedDate, Zone, parse_with_pattern},
-        number::{DecimalMark, FormattedNumber, may_have_thousands_point, to_half_width},
+        number::{DecimalMark, FormattedNumber, may_have_thousands_point, to_half_width, without_footnote},
     },
 };
 
@@ -71,6 +71,8 @@ pub(super) struct ColumnEvidence {
     /// Values such as `-` and `#DIV/0!`, which are missing unless the column is text.
     pub(super) placeholders: Occurrences,
     pub(super) infinities: Occurrences,
+    /// Numbers with a footnote mark. They also count as numbers.
+    pub(super) footnoted: Occurrences,
 }
 
 #[derive(Debug, Default, Clone, Serialize, Deserialize)]
@@ -143,6 +145,7 @@ impl ColumnEvidence {
             &mut next.padded_decimals,
             &mut next.placeholders,
             &mut next.infinities,
+            &mut next.footnoted,
             &mut next.numbers.long_integers,
             &mut next.numbers.formatted,
             &mut next.numbers.separated,
@@ -256,6 +259,10 @@ impl ColumnEvidence {
                 self.is_settled = true;
             }
             ValueType::Text if value::is_placeholder(text) => self.placeholders.add(text),
+            ValueType::Text if let Some(number) = without_footnote(text) => {
+                self.footnoted.add(text);
+                self.classify(number, true, rules);
+            }
             ValueType::Text => {
                 if !self.numbers.observe_formatted(text) && !self.dates.observe_formatted(text) {
                     self.strays.add(text);
@@ -285,6 +292,7 @@ impl ColumnEvidence {
         self.padded_decimals.merge(later.padded_decimals);
         self.placeholders.merge(later.placeholders);
         self.infinities.merge(later.infinities);
+        self.footnoted.merge(later.footnoted);
         self.settle();
     }
 }

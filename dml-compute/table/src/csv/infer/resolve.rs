@@ -118,7 +118,7 @@ impl<'a> TableEvidence<'a> {
             markers: [false; 2],
         };
         for column in evidence {
-            let Some(family) = family(column) else { continue };
+            let Some(family) = family(column, rows) else { continue };
             if family == ColumnType::Float && column.numbers.excluded[0] != column.numbers.excluded[1] {
                 table.marks[usize::from(column.numbers.excluded[0])] = true;
             }
@@ -135,8 +135,10 @@ impl<'a> TableEvidence<'a> {
 
 /// Returns `Float` for a column of numbers, `Date` for one of dates or date-times, `Boolean` for one of booleans, and
 /// `None` for any other.
-fn family(evidence: &ColumnEvidence) -> Option<ColumnType> {
-    if evidence.is_settled || evidence.strays.any() {
+fn family(evidence: &ColumnEvidence, rows: u64) -> Option<ColumnType> {
+    // In ratings such as `4*` and citations such as `12(3)`, most values have a mark.
+    let has_own_marks = evidence.footnoted.count * 4 > rows.saturating_sub(evidence.strings.missing());
+    if evidence.is_settled || evidence.strays.any() || has_own_marks {
         return None;
     }
     let has_placeholders = evidence.placeholders.any() || evidence.infinities.any();
@@ -185,18 +187,18 @@ impl ColumnResolver<'_> {
         if format.r#type == ColumnType::Text {
             format.literal_markers = self.literal_markers();
         } else {
-            self.note_placeholders();
+            self.note_changed_values();
         }
         Ok(format)
     }
 
     /// Returns true if the column's values would be written out as they are in the file.
     fn is_lossless(&self, inferred: ColumnType) -> bool {
-        let ColumnEvidence { numbers, placeholders, strings, .. } = self.evidence;
+        let ColumnEvidence { numbers, placeholders, strings, footnoted, .. } = self.evidence;
         let has_no_strings = self.table.rules.source != TextSource::Csv && !strings.quoted;
         let are_plain_integers =
             inferred == ColumnType::Integer && !numbers.formatted.any() && !numbers.has_plus_sign;
-        (has_no_strings || are_plain_integers) && !placeholders.any()
+        (has_no_strings || are_plain_integers) && !placeholders.any() && !footnoted.any()
     }
 
     /// Returns the format for a given type. Values that do not fit it become errors when they are parsed.
@@ -247,7 +249,7 @@ impl ColumnResolver<'_> {
                 ..ColumnFormat::new(date_type(dates.pattern_has_time))
             };
         }
-        let typed = match family(self.evidence) {
+        let typed = match family(self.evidence, self.table.rows) {
             Some(ColumnType::Float) => self.infer_numbers(),
             Some(ColumnType::Date) => self.infer_dates(),
             Some(other) => Some(ColumnFormat::new(other)),
@@ -294,7 +296,9 @@ impl ColumnResolver<'_> {
             self.note_codes(&format!("'{}' has a leading zero", padded_decimals.example()));
         }
         let values = self.table.rows.saturating_sub(strings.missing());
-        let has_few_strays = strays.any() && !self.evidence.is_settled && strays.count * 10 <= values;
+        // Codes mix words with integers, but rarely with decimals.
+        let min_ratio = if numbers.plain_decimal { 3 } else { 10 };
+        let has_few_strays = strays.any() && !self.evidence.is_settled && strays.count * min_ratio <= values;
         if has_few_strays && numbers.any() != dates.any() {
             let expected = if numbers.any() { "a number" } else { "a date" };
             self.notes.push(stray_note(strays.example(), expected, strays.count));
@@ -471,14 +475,19 @@ impl ColumnResolver<'_> {
         Some(order)
     }
 
-    /// Adds notes for the values of a typed column that became missing.
-    fn note_placeholders(&mut self) {
-        for (gaps, code) in
-            [(&self.evidence.placeholders, "missing-marker"), (&self.evidence.infinities, "infinite")]
-        {
-            if gaps.any() {
-                let message =
-                    format!("{} such as '{}' read as missing", counted(gaps.count, "value"), gaps.example());
+    /// Adds notes for the values of a typed column that became missing, or lost a mark.
+    fn note_changed_values(&mut self) {
+        for (values, code, change) in [
+            (&self.evidence.placeholders, "missing-marker", "as missing"),
+            (&self.evidence.infinities, "infinite", "as missing"),
+            (&self.evidence.footnoted, "footnote-marks", "without the footnote mark"),
+        ] {
+            if values.any() {
+                let message = format!(
+                    "{} such as '{}' read {change}",
+                    counted(values.count, "value"),
+                    values.example()
+                );
                 let note = Note::warning(code, message);
                 self.notes.push(note.suggest(
                     "; to keep the column as written, use",

@@ -39,6 +39,7 @@ pub(crate) struct Findings {
     pub(super) has_unquoted_category_marker: bool,
     pub(super) placeholders: Occurrences,
     pub(super) infinities: Occurrences,
+    pub(super) footnoted: Occurrences,
     /// The invalid values of an optional column.
     pub(super) strays: Occurrences,
 }
@@ -75,6 +76,7 @@ impl Findings {
             has_unquoted_category_marker,
             placeholders,
             infinities,
+            footnoted,
             strays,
         } = later;
         merge_flags(&mut self.marks, marks);
@@ -92,6 +94,7 @@ impl Findings {
         self.has_unquoted_category_marker |= has_unquoted_category_marker;
         self.placeholders.merge(placeholders);
         self.infinities.merge(infinities);
+        self.footnoted.merge(footnoted);
         self.strays.merge(strays);
     }
 }
@@ -220,15 +223,14 @@ impl CellDecoder<'_> {
             let message = format!("{} read as numbers", such(&findings.formatted));
             notes.push(Note::info("number-format", message).counting(findings.formatted.count));
         }
-        let gaps = [
-            (&findings.placeholders, "missing-marker"),
-            (&findings.infinities, "infinite"),
-            (&findings.strays, "stray-values"),
+        let changes = [
+            (&findings.placeholders, "missing-marker", "as missing"),
+            (&findings.infinities, "infinite", "as missing"),
+            (&findings.strays, "stray-values", "as missing"),
+            (&findings.footnoted, "footnote-marks", "without the footnote mark"),
         ];
-        for (values, code) in gaps.into_iter().filter(|(values, _)| values.any()) {
-            notes.push(
-                Note::warning(code, format!("{} read as missing", such(values))).counting(values.count),
-            );
+        for (values, code, change) in changes.into_iter().filter(|(values, ..)| values.any()) {
+            notes.push(Note::warning(code, format!("{} read {change}", such(values))).counting(values.count));
         }
         notes.into_iter().map(|note| note.in_column(&self.column.name)).collect()
     }

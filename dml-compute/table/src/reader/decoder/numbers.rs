@@ -11,7 +11,7 @@ use crate::{
             self, ValueType,
             number::{
                 DecimalMark::{self, Comma, Point},
-                FormattedNumber, may_have_thousands_point, to_half_width,
+                FormattedNumber, may_have_thousands_point, to_half_width, without_footnote,
             },
         },
     },
@@ -122,6 +122,10 @@ impl CellDecoder<'_> {
     }
 
     fn push_formatted(&mut self, builder: &mut ColumnBuilder, text: &str) -> Result<(), CellError> {
+        if let Some(number) = without_footnote(text) {
+            self.findings.footnoted.add(text);
+            return self.push_number(builder, number, true);
+        }
         let text = &*to_half_width(text);
         let Some(number) = FormattedNumber::split(text) else { return self.push_other(builder, text) };
         let evident = evident_mark(text);

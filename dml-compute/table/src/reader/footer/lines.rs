@@ -2,7 +2,7 @@
 
 use crate::reader::{
     layout::Layout,
-    sample::{SampledRecord, ValueClass, is_typed},
+    sample::{SampledRecord, ValueClass, is_typed, word_count},
     totals,
 };
 
@@ -27,12 +27,16 @@ impl FirstColumn {
     /// Classifies the column by the first rows that have typed values.
     fn of(rows: &[&SampledRecord]) -> Self {
         let data = Vec::from_iter(rows.iter().filter(|row| (0..8).any(|column| is_typed(row.class(column)))));
-        let is_dated = |row: &&&SampledRecord| is_typed(row.class(0));
+        let is_dated = |row: &SampledRecord| is_typed(row.class(0));
         let is_summary = |row: &SampledRecord| totals::is_sum_or_mean(&row.fields[0]);
-        if data.is_empty() || data.iter().any(|row| is_sentence(&row.fields[0])) {
-            Self::Prose
-        } else if data.iter().any(is_dated) && data.iter().all(|row| is_dated(row) || is_summary(row)) {
+        // The first rows of a short table include its notes.
+        let (rows, notes) =
+            data.split_at(data.iter().rposition(|row| is_dated(row)).map_or(0, |last| last + 1));
+        let has_few_notes = notes.iter().filter(|row| !is_summary(row)).count() * 4 <= rows.len();
+        if !rows.is_empty() && has_few_notes && rows.iter().all(|row| is_dated(row) || is_summary(row)) {
             Self::Typed
+        } else if data.is_empty() || data.iter().any(|row| is_sentence(&row.fields[0])) {
+            Self::Prose
         } else {
             Self::Names
         }
@@ -56,6 +60,10 @@ impl RowShape {
     ) -> Self {
         Self { first_column: FirstColumn::of(rows), classes, typical_filled }
     }
+
+    pub(in crate::reader) fn classes(&self) -> &[ValueClass] {
+        &self.classes
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,6 +74,8 @@ pub(super) enum LineKind {
     Row,
     /// Either a row with few or bad values, or a part of a note.
     Doubtful,
+    /// A row of a plain file that resembles a note, because it lacks its date or number and most other values.
+    Unkeyed,
     /// A note, if a gap or another note is above it.
     Remark,
     /// A comment, a rule or prose.
@@ -103,8 +113,14 @@ pub(super) fn classify(
     }
     let may_be_note = layout.is_report || !text.contains('\n');
     let may_be_prose = starts_with_keyword(text) || may_be_note && (!is_strict || is_sentence(text));
-    let is_rule = is_alone && text.len() > 3 && text.chars().all(|c| "_-=*".contains(c));
+    let is_rule =
+        is_alone && text.len() + usize::from(!has_width) > 3 && text.chars().all(|c| "_-=*".contains(c));
+    // No part of a row has a word in the place of its date or number.
+    let is_keyed = shape.first_column == FirstColumn::Typed
+        && record.class(0) == ValueClass::Text
+        && (!has_width && !is_strict || layout.is_report && is_alone);
     if is_rule
+        || is_keyed
         || !has_width && is_marked_footnote(record)
         || may_be_prose && is_prose(record, has_width, shape.first_column)
     {
@@ -127,11 +143,21 @@ pub(super) fn classify(
     let is_sparse = record.filled() * 2 <= shape.typical_filled;
     let is_dated = starts_as_row && record.class(0) == ValueClass::Date;
     let is_complete = !is_sparse && !is_alone && (conflicts == 0 || record.filled() > 2);
+    let has_phrase = (0..record.width()).any(|column| record.is_phrase(column));
+    let lacks_key = shape.first_column == FirstColumn::Typed && !is_typed(record.class(0));
+    if lacks_key && is_sparse && has_phrase {
+        return if layout.is_report { LineKind::EvidentRemark } else { LineKind::Unkeyed };
+    }
+    if lacks_key && record.class(0) == ValueClass::Text
+        || layout.is_report && !has_values && is_numbered_footnote(record)
+    {
+        return LineKind::Remark;
+    }
     if !layout.is_report || is_dated || is_complete || has_values && fits > conflicts {
         return LineKind::Row;
     }
     let is_unlike_row = is_alone || conflicts > 0 && (is_sparse || !has_values);
-    match is_unlike_row && (0..record.width()).any(|column| record.is_phrase(column)) {
+    match is_unlike_row && has_phrase {
         true => LineKind::Remark,
         false => LineKind::Doubtful,
     }
@@ -141,6 +167,9 @@ pub(super) fn classify(
 /// numbers, which a prediction cannot do, because it may skip the columns that have them.
 fn is_totals(record: &SampledRecord, layout: &Layout, is_for_prediction: bool, above: &[&[u8]]) -> bool {
     let label = record.first_value();
+    if layout.is_report && record.width() != layout.names.len() && totals::is_label(label) {
+        return true;
+    }
     let min_rows = if is_for_prediction && layout.is_report { 1 } else { MIN_ROWS };
     if record.typed() == 0 || above.len() < min_rows || !totals::is_sum_or_mean(label) {
         return false;
@@ -149,6 +178,11 @@ fn is_totals(record: &SampledRecord, layout: &Layout, is_for_prediction: bool, a
         layout.row_shape.first_column == FirstColumn::Typed && record.class(0) == ValueClass::Text;
     let is_category = || above.iter().any(|line| memchr::memmem::find(line, label.as_bytes()).is_some());
     (is_among_dates || is_for_prediction && layout.is_report) && !is_category()
+}
+
+/// Returns true for a mark such as `12` or `a)` in one cell, and the text of its footnote in the next.
+pub(super) fn is_numbered_footnote(record: &SampledRecord) -> bool {
+    record.filled() == 2 && record.first_value().len() <= 3 && record.is_phrase(record.filled_width() - 1)
 }
 
 /// Returns true for a comment, and for the row count that SQL clients print, such as `(120 rows)`.
@@ -160,7 +194,7 @@ fn is_marked_footnote(record: &SampledRecord) -> bool {
 /// Returns true for a remark that cannot be mistaken for a row. `is_row` is set if it has the width of one.
 fn is_prose(record: &SampledRecord, is_row: bool, first_column: FirstColumn) -> bool {
     let text = record.fields[0].trim();
-    let words = text.split_whitespace().count();
+    let words = word_count(text);
     // In prose, a space follows a comma or a semicolon.
     let is_one_text =
         record.fields[1..].iter().all(|field| field.is_empty() || !is_row && field.starts_with(' '));
@@ -190,6 +224,7 @@ fn is_sentence(text: &str) -> bool {
     let words = text.split_whitespace().count();
     let lowercase = text.split_whitespace().filter(|word| word.starts_with(char::is_lowercase)).count();
     text.contains(": ")
+        || text.ends_with('。')
         || words > 1 && text.starts_with(['*', '†', '©'])
         || lowercase > 1 && text.ends_with('.')
         || lowercase > 4

@@ -28,7 +28,8 @@ use crate::{
 const MAX_METADATA_RECORDS: usize = 20;
 
 /// Words that name a column of dates or years.
-const TIME_NAMES: &str = "date|dates|day|month|period|quarter|time|time period|timestamp|week|year|années|année|año|datum|fecha|jahr";
+const TIME_NAMES: &str =
+    "date|dates|day|month|period|quarter|time|timestamp|week|year|années|année|año|datum|fecha|jahr";
 
 pub(super) struct Header {
     /// One cell per field of a row, or `None` if the file has no header.
@@ -232,7 +233,8 @@ impl<'a> HeaderSearch<'a> {
             // Metadata consists of keys and values.
             let is_metadata = earlier.filled_width() <= 2 && (names_periods || is_long);
             let is_fuller = later.filled() > earlier.filled() + usize::from(!is_metadata);
-            let is_more_specific = is_long && self.specificity(later) > self.specificity(earlier);
+            let is_more_specific =
+                (is_long || at > best + 1) && self.specificity(later) > self.specificity(earlier);
             let has_names = names_periods || later.is_all_text();
             if has_names && (is_fuller || is_more_specific) { at } else { best }
         })
@@ -242,7 +244,9 @@ impl<'a> HeaderSearch<'a> {
     fn specificity(&self, record: &SampledRecord) -> (usize, bool) {
         let names = record.fields[1..].iter().map(|field| value::trim(field)).filter(|name| !name.is_empty());
         let key = loose_key(&record.fields[0]);
-        let names_time = is_typed(self.body.classes[0]) && TIME_NAMES.split('|').any(|name| name == key);
+        let last_word = key.rsplit(|c: char| !c.is_alphabetic()).next().unwrap_or_default();
+        let names_time =
+            is_typed(self.body.classes[0]) && TIME_NAMES.split('|').any(|name| name == last_word);
         (BTreeSet::from_iter(names).len(), names_time)
     }
 

@@ -166,7 +166,11 @@ impl<'a> LabelPair<'a> {
     fn needs_lower(&self, has_date_index: bool) -> bool {
         // An index of dates is kept without a name.
         let added_names = self.columns.iter().filter(|(group, name)| group.is_empty() && !name.is_empty());
+        let is_one_group = self.columns.len() > 2
+            && self.columns[0].0.is_empty()
+            && self.columns[2..].iter().all(|(group, _)| !group.is_empty() && *group == self.columns[1].0);
         self.has_upper_gap
+            || is_one_group
             || added_names.count() > usize::from(has_date_index)
             || self.groups() > usize::from(!self.columns[0].1.is_empty())
     }

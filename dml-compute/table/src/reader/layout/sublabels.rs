@@ -31,7 +31,7 @@ impl HeaderSearch<'_> {
             let message = format!("skipped {lines} of labels below the header, starting with '{text}'");
             warn(message, "; to keep them, use", "skip_after_header", "0");
             count
-        } else if self.is_units_row(at, has_title) {
+        } else if self.is_units_row(at, has_title) || self.numbers_columns(at, has_title) {
             let message =
                 format!("skipped the line below the header, which looks like units or labels ('{text}')");
             match header + 1 == at {
@@ -82,8 +82,11 @@ impl HeaderSearch<'_> {
             self.body.labels(*at).is_some_and(|labels| labels > 1)
                 && (has_title || is_keyed || self.has_descriptions(*at))
         };
+        // A key without values heads the column of times.
+        let names_times = |at: usize| has_key(at) && self.records[at].filled() == 1;
+        let is_metadata = labeled.iter().all(|at| has_key(*at)) && names_times(first + count - 1);
         let has_enough_rows = self.records.len() - first_row >= MIN_ROWS;
-        (count > 1 && has_enough_rows && labeled.iter().any(is_telling)).then_some(count)
+        (count > 1 && has_enough_rows && (is_metadata || labeled.iter().any(is_telling))).then_some(count)
     }
 
     /// Returns the number of records from `first` on that have a word in several columns whose other values are all typed. It
@@ -98,6 +101,27 @@ impl HeaderSearch<'_> {
                 && rows.iter().all(|row| row.class(*column) != ValueClass::Text)
         };
         (count > 0 && (0..rows[0].width()).filter(is_labeled).count() >= MIN_COLUMNS).then_some(count)
+    }
+
+    /// Returns true if a record of a report numbers the columns, as `1,2,3,4` or `A,(1),(2),(3)` does, and the next does not.
+    fn numbers_columns(&self, at: usize, has_title: bool) -> bool {
+        const MIN_NUMBERS: usize = 3;
+        let counts_up = |record: &SampledRecord| {
+            let labels = record.fields.iter().map(|field| field.trim_matches([' ', '(', ')', '[', ']', '-']));
+            let numbers =
+                labels.filter(|label| !label.is_empty()).skip_while(|label| label.parse::<usize>().is_err());
+            let numbers = Vec::from_iter(numbers.map(|label| label.parse::<usize>().ok()));
+            numbers.len() >= MIN_NUMBERS
+                && numbers.into_iter().zip(1..).all(|(found, wanted)| found == Some(wanted))
+        };
+        // The name of a row is longer than the letter of a column.
+        let has_name = self.records[at]
+            .fields
+            .iter()
+            .any(|field| field.chars().filter(|c| c.is_alphabetic()).count() > 1);
+        let has_own_label = self.body.classes.iter().any(|class| *class != ValueClass::Number);
+        let is_alone = self.records.get(at + 1).is_some_and(|next| !counts_up(next));
+        has_title && has_own_label && !has_name && is_alone && counts_up(&self.records[at])
     }
 
     /// Returns true if a record has several different phrases or units above typed columns.
@@ -125,12 +149,15 @@ impl HeaderSearch<'_> {
     /// any of them.
     fn is_units_row(&self, at: usize, has_title: bool) -> bool {
         let record = &self.records[at];
-        if record.width() != self.body.sample.width {
+        // A short line is otherwise reported as a bad row.
+        if record.width() > self.body.sample.width
+            || record.width() < self.body.sample.width && record.filled() < 3
+        {
             return false;
         }
         let is_remark =
             |row: &SampledRecord| self.body.is_sparse(row) && row.agreement(&self.body.classes).0 == 0;
-        let below = self.records[at + 1..].iter().filter(|row| row.width() == record.width());
+        let below = self.records[at + 1..].iter().filter(|row| row.width() == self.body.sample.width);
         let rows = Vec::from_iter(below.filter(|row| !is_remark(row)));
         let reader = self.context.reader;
         // Words such as `pending` are a bad row, and skipping it would shift all predictions.
@@ -160,7 +187,10 @@ impl HeaderSearch<'_> {
             }
         }
         // A prediction must not lose a row that merely has one bad value.
-        let is_lone_unit = units == 1 && record.filled() == 1 && record.width() > 1;
+        let has_values = |column: &usize| self.body.classes[*column] != ValueClass::Missing;
+        let labels =
+            (0..record.width()).filter(has_values).filter(|column| !record.fields[*column].is_empty());
+        let is_lone_unit = units == 1 && labels.count() == 1 && record.width() > 1;
         rows.len() >= MIN_ROWS && (units > 1 || is_lone_unit && (has_title || !reader.is_for_prediction()))
     }
 }

@@ -43,7 +43,7 @@ pub enum LineRole {
     Above,
     /// Holds column names.
     Header,
-    /// Left out between the header and the first row.
+    /// Left out between the header and the last row.
     Skipped,
     /// In the table's body.
     Row,
@@ -206,6 +206,7 @@ impl Selection<'_> {
                 index if index < found.header.start => LineRole::Above,
                 index if index < found.header.end => LineRole::Header,
                 index if index < found.first_row => LineRole::Skipped,
+                index if found.headings.binary_search(&index).is_ok() => LineRole::Skipped,
                 index if index < last_row => LineRole::Row,
                 _ => LineRole::Below,
             };

@@ -191,7 +191,7 @@ fn an_unnamed_column_of_labels_is_kept() {
 #[test]
 fn suppressed_numbers_are_missing() {
     let with = |marker: &str| format!("{}2020,{marker},5\n2021,{marker},6\n", clean());
-    for marker in ["[c]", "[low]", "(D)", ":", "x", "ND"] {
+    for marker in ["[c]", "[low]", "(D)", ":", "x", "ND", "Not Applicable"] {
         assert_read_as(with(marker), &with(""), &["missing-marker"]);
     }
     let once_per_column = read(format!("{}2020,ND,ND\n2021,7,7\n", clean()));
@@ -328,4 +328,133 @@ fn a_model_finds_the_sheet_and_the_header_that_it_was_trained_on() {
     let file = format!("Region,north,south\n{second}");
     let training = read_with(&file, &[("skip_rows", "0"), ("header_rows", "3")]);
     assert_eq!(predicted_rows(&training, &["north out put"], file.as_bytes()), 30);
+}
+
+#[test]
+fn the_advice_to_keep_totals_still_skips_the_notes_below_them() {
+    for (rows, totals) in [(CLEAN.to_owned(), "Total,357,10\n"), (clean(), "Total,17,4\n")] {
+        let file = format!("{rows}{totals}\nSource: a survey\n");
+        assert!(read(&file).note("total-row").ends_with("--skip-footer 2"), "{totals}");
+        assert_eq!(
+            read_with(&file, &[("skip_footer", "2")]).csv(),
+            read_with(rows + totals, &[("skip_footer", "0")]).csv()
+        );
+    }
+}
+
+#[test]
+fn the_totals_of_a_titled_report_need_not_add_up() {
+    for totals in ["Account total,89.25,\n", "Account total,357,10,\n"] {
+        assert_read_as(format!("Rents\n\n{CLEAN}{totals}"), CLEAN, &["skipped-lines", "total-row"]);
+    }
+}
+
+#[test]
+fn evident_section_headings_are_left_out() {
+    let rows: String = (0..6).map(|n| format!("shop {n},{n}.5,7\n")).collect();
+    let header = "name,sales,staff\n";
+    let expected = format!("{header}{rows}{rows}{rows}");
+    for heading in ["of which:,,\n", ",,\nOverseas,,\n"] {
+        let file = format!("Sales\n\n{header}{rows}{heading}{rows}Online,,\n{rows}");
+        assert_read_as(&file, &expected, &["skipped-lines", "section-headings"]);
+        assert_read_as(workbook(&[("Sales", &file)]), &expected, &["skipped-lines", "section-headings"]);
+        assert_eq!(predicted_rows(&read(&file), &["sales", "staff"], file.as_bytes()), 18);
+        let preview = TableReader::new(ReadOptions::default()).preview(io::Cursor::new(&file)).unwrap();
+        let online =
+            preview.lines.iter().find(|line| line.cells.first().is_some_and(|cell| cell == "Online"));
+        assert_eq!(online.unwrap().role, crate::LineRole::Skipped);
+    }
+    // A line within a quoted value is no heading, wherever a buffer ends.
+    let long = format!("{header}{rows}Online:,,\n{}", "\"a\nb,,\nc\",1.5,2\nRetail,,\n".repeat(50_000));
+    let table = read(format!("Sales\n\n{long}last,1,1\n"));
+    assert_eq!((table.summary.rows, table.csv().matches("\nb,,\n").count()), (50_007, 50_000));
+}
+
+#[test]
+fn a_few_footnote_marks_are_removed_from_numbers() {
+    let with = |mark: &str| format!("{}2020,548.95{mark},5\n", clean());
+    for mark in ["*", "(1)", " [p]", " e", "²"] {
+        assert_read_as(with(mark), &with(""), &["footnote-marks"]);
+        assert_eq!(predicted_rows(&read(clean()), &["output"], with(mark).as_bytes()), 31);
+    }
+    assert_eq!(read("hotel,stars\nA,3*\nB,4*\nC,2\n").summary.columns[1].r#type, ColumnType::Text);
+}
+
+#[test]
+fn notes_need_no_gap_if_they_cannot_be_rows() {
+    let numbered: String = (1..=20).map(|n| format!("{n},Excludes the islands.,\n")).collect();
+    for below in [
+        "Closing balance,1250.75\n",
+        "以上数据仅供参考具体内容以柜台为准,,\n",
+        "---\nDataset: deaths\n",
+        "\nunit,tonnes,persons\nmultiplier,100,1\n",
+        &format!("\nFootnotes:,,\n{numbered}"),
+    ] {
+        assert_read_as(format!("Output\n{}{below}", clean()), &clean(), &["skipped-lines", "skipped-footer"]);
+    }
+    assert_read_as(format!("{CLEAN}---\nDataset: rents\n"), CLEAN, &["skipped-footer"]);
+}
+
+#[test]
+fn metadata_and_labels_above_few_columns_are_skipped() {
+    let months: String = (1..=9).map(|n| format!("2021-0{n},{n}.5,A\n")).collect();
+    let header = "label,index,code\n";
+    assert_read_as(
+        format!("{header}id,0105,\nPeriod,,\n{months}"),
+        &format!("{header}{months}"),
+        &["units-row", "date-format"],
+    );
+    let days: String = (1..=9).map(|n| format!("2021-01-0{n},{n}.5,\n")).collect();
+    let header = "day,debit,credit\n";
+    assert_read_as(format!("{header},Inwards,Outwards\n{days}"), &format!("{header}{days}"), &["units-row"]);
+}
+
+#[test]
+fn tabs_within_the_values_of_a_statement_are_no_delimiter() {
+    let rows: String = (10..20).map(|n| format!("2024-12-{n}\t,shop,{n}.5,A{n}\t,\n")).collect();
+    let table = read(format!("Statement\n\nday,payee,amount,order\n{rows}"));
+    assert!(table.csv().starts_with("day,payee,amount,order\n2024-12-10,shop,10.5,A10\n"), "{}", table.csv());
+}
+
+#[test]
+fn a_line_that_numbers_the_columns_is_skipped() {
+    for numbers in ["1,2,3,4", "A,(1),(2),(3)"] {
+        let rows = "north,7,3,9\nsouth,4,8,1\n".repeat(3);
+        let file = format!("Output\n\narea,a,b,c\n{numbers}\n{rows}");
+        assert_read_as(file, &format!("area,a,b,c\n{rows}"), &["skipped-lines", "units-row"]);
+    }
+    assert_eq!(read("Output\n\narea,a,b,c\neast,1,2,3\nnorth,7,3,9\nsouth,4,8,1\n").summary.rows, 3);
+}
+
+#[test]
+fn the_header_is_told_from_the_description_of_its_series() {
+    let rows: String = (1..=9).map(|n| format!("2021-01-0{n},{n}.5\n")).collect();
+    let clean = format!("observation_date,RATE\n{rows}");
+    assert_read_as(
+        format!("Rates,\n\nRATE,Effective rate\n\nFrequency: Daily,\n{clean}"),
+        &clean,
+        &["skipped-lines"],
+    );
+}
+
+#[test]
+fn one_group_above_all_columns_is_joined() {
+    let rows: String = (1..=9).map(|n| format!("2021-01-0{n},{n}.5,8\n")).collect();
+    let file = format!(",Tokyo,Tokyo\nday,heat,rain\n{rows}");
+    assert_read_as(file, &format!("day,Tokyo heat,Tokyo rain\n{rows}"), &["two-row-header"]);
+}
+
+#[test]
+fn last_rows_that_resemble_notes_get_advice_that_works() {
+    let rows: String = (1..=9).map(|n| format!("{n},deposit,{n}.5,8,9\n")).collect();
+    let clean = format!("id,kind,amount,fee,balance\n{rows}");
+    let file = format!("{clean},Opening balance,,,\n,Closing balance,,,9\n");
+    assert!(read(&file).note("unkeyed-rows").ends_with("--skip-footer 2"));
+    assert_eq!(read_with(&file, &[("skip_footer", "2")]).csv(), read(&clean).csv());
+    assert_read_as(format!("Statement\n\n{file}"), &clean, &["skipped-lines", "skipped-footer"]);
+}
+
+#[test]
+fn a_word_among_few_decimals_gets_a_warning() {
+    assert!(read("a,rate\n1,1.38\n2,pending\n3,1.37\n").note("stray-values").contains("'pending'"));
 }

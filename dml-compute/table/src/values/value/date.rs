@@ -34,6 +34,22 @@ const NAMED_MONTH_PATTERNS: [(&str, bool); 7] = [
 
 const TIME_PATTERNS: [&str; 4] = ["%I:%M:%S%.f %p", "%I:%M %p", "%H:%M:%S%.f", "%H:%M"];
 
+/// The zone names of RFC 5322 and those of continental Europe, with their offsets in hours.
+const ZONE_NAMES: [(&str, i32); 12] = [
+    ("EST", -5),
+    ("EDT", -4),
+    ("CST", -6),
+    ("CDT", -5),
+    ("MST", -7),
+    ("MDT", -6),
+    ("PST", -8),
+    ("PDT", -7),
+    ("CET", 1),
+    ("CEST", 2),
+    ("EET", 2),
+    ("EEST", 3),
+];
+
 /// The order of the fields of a numeric date.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum DateOrder {
@@ -225,6 +241,7 @@ impl Zone {
     /// Returns the zone of a valid time.
     pub(crate) fn of(text: &str) -> Self {
         match zone(text) {
+            _ if ZONE_NAMES.iter().any(|(name, _)| text.ends_with(name)) => Self::Local,
             None => Self::Absent,
             Some(offset) if offset.bytes().any(|byte| matches!(byte, b'1'..=b'9')) => Self::Local,
             Some(_) => Self::Utc,
@@ -246,13 +263,26 @@ fn parse_time(text: &str) -> Option<i64> {
         TIME_PATTERNS.iter().find_map(|pattern| NaiveTime::parse_and_remainder(text, pattern).ok())?;
     let offset_seconds = match zone.trim_start() {
         "" | "Z" | "UTC" | "GMT" => 0,
-        zone => {
-            let mut parsed = Parsed::new();
-            format::parse(&mut parsed, zone, StrftimeItems::new("%#z")).ok()?;
-            parsed.offset()?
-        }
+        zone => parse_offset(zone)?,
     };
     Some(milliseconds(time) - i64::from(offset_seconds) * 1000)
+}
+
+/// Parses a zone such as `+02:00`, `GMT+2` or `CEST` as seconds east of UTC.
+fn parse_offset(zone: &str) -> Option<i32> {
+    if let Some((_, hours)) = ZONE_NAMES.iter().find(|(name, _)| *name == zone) {
+        return Some(hours * 3600);
+    }
+    let offset = match zone.strip_prefix("GMT").or_else(|| zone.strip_prefix("UTC")) {
+        Some(offset) => match offset.split_at_checked(1)? {
+            (sign, time) if split_digits(time).0.len() == 1 => &format!("{sign}0{time}"),
+            _ => offset,
+        },
+        None => zone,
+    };
+    let mut parsed = Parsed::new();
+    format::parse(&mut parsed, offset, StrftimeItems::new("%#z")).ok()?;
+    parsed.offset()
 }
 
 fn milliseconds(time: NaiveTime) -> i64 {
@@ -310,6 +340,9 @@ mod tests {
             ("18MAY2004", ["2004-05-18"; 3]),
             ("Tuesday, May 18, 2004", ["2004-05-18"; 3]),
             ("Tue, 18 May 2004 12:00:00 +0200", ["2004-05-18T10:00:00"; 3]),
+            ("2021/02/19 12:09:45 AM PST", ["2021-02-19T08:09:45"; 3]),
+            ("2021/02/19 6:00:00 PM GMT+5:30", ["2021-02-19T12:30:00"; 3]),
+            ("2021/02/19 18:00 UTC-11", ["2021-02-20T05:00:00"; 3]),
             ("18/May/2004:00:30:00 GMT", ["2004-05-18T00:30:00"; 3]),
         ] {
             let date = FormattedDate::parse(text).unwrap_or_else(|| panic!("{text}"));

@@ -83,9 +83,10 @@ impl<'a> FormattedNumber<'a> {
         };
         // Without a space, `USD100` may be a product code.
         let is_spaced = prefix.contains(char::is_whitespace) || suffix.contains(char::is_whitespace);
+        let has_cents = mantissa.len() > 3 && matches!(mantissa.as_bytes()[mantissa.len() - 3], b'.' | b',');
         let is_known = matches!(unit, "" | "%")
             || is_currency_symbol(unit)
-            || is_spaced && CURRENCY_WORDS.contains(&unit);
+            || (is_spaced || has_cents) && CURRENCY_WORDS.contains(&unit);
         let negative = parenthesized || leading_minus + trailing_minus > 0;
         is_known.then_some(Self { negative, parenthesized, mantissa, exponent, unit })
     }
@@ -139,6 +140,22 @@ impl<'a> FormattedNumber<'a> {
             && (fraction.is_some() || !integer.is_empty());
         is_valid.then_some((integer, fraction))
     }
+}
+
+/// Returns a number without its footnote mark or status flag, as in `12.5*`, `548(1)`, `7 [p]` and `3.2 e`.
+pub(crate) fn without_footnote(text: &str) -> Option<&str> {
+    let is_symbol = |c: char| matches!(c, '*' | '†' | '‡' | '¹' | '²' | '³' | '⁰'..='⁹' | '⁾' | '⁽');
+    let bracketed = || {
+        let (number, mark) = text.strip_suffix([')', ']'])?.rsplit_once(['(', '['])?;
+        ((1..=2).contains(&mark.len()) && mark.bytes().all(|byte| byte.is_ascii_alphanumeric()))
+            .then_some(number)
+    };
+    // Break, estimate, provisional and revised.
+    let flagged = || text.strip_suffix(['b', 'e', 'p', 'r', 'E', 'P', 'R'])?.strip_suffix(' ');
+    let number = Some(text.trim_end_matches(is_symbol)).filter(|number| number.len() < text.len());
+    let number = number.or_else(bracketed).or_else(flagged)?.trim_end();
+    let parts = FormattedNumber::split(number)?;
+    parts.is_float(DecimalMark::Point).or(parts.is_float(DecimalMark::Comma)).map(|_| number)
 }
 
 /// Replaces the full-width digits and signs of East Asian text with ASCII.
@@ -220,6 +237,7 @@ mod tests {
             ("12.50-", Some(-12.5), None),
             ("\u{2212}7", Some(-7.0), Some(-7.0)),
             ("CHF 1'234.50", Some(1234.5), None),
+            ("-CHF2'000.50", Some(-2000.5), None),
             ("₹12,34,567", Some(1_234_567.0), None),
             ("R$ 5", Some(5.0), Some(5.0)),
             ("0.07%", Some(0.0007), None),
