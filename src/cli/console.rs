@@ -158,7 +158,11 @@ pub(crate) fn terminal_width() -> Option<usize> {
 
 /// Formats a note with its severity, and with the remedies that the running command accepts.
 pub(crate) fn labeled_note(note: &Note) -> String {
-    let note = remedies::COMMAND.note(note);
+    let mut note = remedies::COMMAND.note(note);
+    if let [column] = &note.columns[..] {
+        note.message =
+            note.message.replace("--type COLUMN=", &format!("--type {}=", super::shell::quote(column)));
+    }
     format!("{}: {note}", if note.warning { "warning" } else { "note" })
 }
 

@@ -50,12 +50,11 @@ pub(crate) async fn run(
     if options.has_reasons() {
         predictor.add_reasons()?;
     }
-    let model = predictor.model();
     refuse_inside(&options.table, options.output.file())?;
     let file = options.output.file().map(TableFile::create).transpose()?;
 
     // A feature set is stored in the cluster, so here the rows must show that it has been applied.
-    let feature_set = FeatureSetVersion::of_model(model);
+    let feature_set = FeatureSetVersion::of_model(predictor.model());
     let marker = feature_set.as_ref().map(FeatureSetVersion::marker);
     let download = options.download_options();
     let mut read_options = options.read_options(delivered_format(console, file.as_ref()))?;
@@ -105,6 +104,8 @@ pub(crate) async fn run(
     file.iter().try_for_each(|file| file.check_rows(rows))?;
     let failed = predictor.count_failures(&mut chunks)?;
     notes.extend(predictor.check(&mut chunks)?);
+    predictor.add_warnings(&notes);
+    let model = predictor.model();
     notes.extend_from_slice(predictor.column_notes());
     console.notes(&notes);
     notes.extend(model_notes);

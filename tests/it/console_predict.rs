@@ -69,6 +69,13 @@ async fn a_model_predicts_a_file_or_a_dataset_into_a_workbook() {
     let table = browser.get(&link(&page, "v1/predictions/").replace("xlsx", "csv")).await.text;
     assert!(table.contains("+4412,1.10,007,") && table.contains("\nb,"), "{table}");
 
+    // A reading option corrects the file.
+    assert_shows(&form, &["name=\"read.missing\""]);
+    let with_marker = "\r\n--b\r\ncontent-disposition: form-data; name=\"read.missing\"\r\n\r\nlong";
+    let page = result(&browser, &predict(&browser, &model, with_marker, ("may.csv", ROWS)).await).await;
+    let table = browser.get(&link(&page, "v1/predictions/").replace("xlsx", "csv")).await.text;
+    assert!(table.contains("\n009,Biscoe,,") && !table.contains("long"), "{table}");
+
     // The training file neither replaces nor renames the training data.
     let trained_on = client.dataset("penguins").await.unwrap().id;
     let file = String::from_utf8(penguins()).unwrap();

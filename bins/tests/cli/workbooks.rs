@@ -85,6 +85,30 @@ fn a_workbook_has_the_users_rows_with_intervals_and_reasons() {
 }
 
 #[test]
+fn a_workbook_repeats_the_warnings_of_its_prediction() {
+    let directory = trained();
+    let at = directory.path();
+    run(at, "model get m -o m.dml").done();
+    let rows = String::from_iter((0..30).map(|n| format!("gold,{},\n", if n == 0 { "[c]" } else { "1" })));
+    fs::write(at.join("new.csv"), format!("plan,noise,size\n{rows}")).unwrap();
+    for command in ["predict m new.csv", "predict m.dml new.csv", "predict m new.csv --name stored"] {
+        run(at, &format!("{command} -o out.xlsx")).done();
+        let options =
+            ReadOptions::from_pairs([("sheet", "Notes"), ("header", "false"), ("skip_rows", "0")]).unwrap();
+        let bytes = fs::read(at.join("out.xlsx")).unwrap();
+        let (notes, _) = TableReader::new(options).read_batch(&bytes[..], 1 << 24).unwrap();
+        assert_contains(&json!(to_json_rows(&notes)).to_string(), &["empty in all 30 rows", "[c]"]);
+    }
+}
+
+#[test]
+fn advice_on_one_column_names_it() {
+    let directory = tempfile::tempdir().unwrap();
+    fs::write(directory.path().join("a.csv"), "x,net sales\n1,5\n2,-\n3,7\n").unwrap();
+    assert_contains(&run(directory.path(), "dataset add a.csv").err, &["use --type 'net sales'=text"]);
+}
+
+#[test]
 fn a_model_without_explanations_gives_the_rest_with_a_note() {
     let directory = trained();
     let at = directory.path();
@@ -122,6 +146,7 @@ fn every_command_that_writes_a_table_writes_a_workbook() {
         ("study trials tuned", "rank,trial,", 2),
         ("forecast days.csv -t sold --time day --horizon 3", "day,forecast", 3),
         ("deployment log m", "", 2),
+        ("deployment query m new.csv", "prediction", 2),
         (&format!("task get {}", task["id"].as_str().unwrap()), &format!("{own},file,row,prediction"), 2),
         ("task submit m new.csv", &format!("{own},row,prediction"), 2),
     ] {

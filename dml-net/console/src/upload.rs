@@ -40,28 +40,10 @@ const LIST_OPTIONS: [(&str, &str, &str); 2] =
 ///
 /// The options precede the file, because the file is streamed.
 pub(super) fn form() -> Markup {
-    let field = |name: &str| format!("{OPTION_FIELD_PREFIX}{name}");
-    let label = |name: &str, suffix: &str| html! { (form_label(name)) (suffix) " " code { "--" (name.replace('_', "-")) } };
     html! {
         form #upload.drop method="post" action="datasets" enctype="multipart/form-data" data-upload {
             label for="file" { strong { "Upload a dataset." } " Drag and drop or choose a CSV, Excel, ODS, JSON, Parquet, Arrow or zip file." }
-            details {
-                summary { "Reading options" }
-                p.muted { "Everything is detected from the file. Set an option if a note asks for it." }
-                div.fields {
-                    @for (name, example) in TEXT_OPTIONS {
-                        label { (label(name, "")) input type="text" name=(field(name)) placeholder=(example); }
-                    }
-                    label { (form_label("header")) " " code { "--no-header" }
-                        select name=(field("header")) {
-                            option value="" { "Detect" } option value="true" { "Column names" } option value="false" { "Data" }
-                        }
-                    }
-                    @for (name, text, example) in LIST_OPTIONS {
-                        label { (label(name, text)) textarea name=(field(name)) rows="2" placeholder=(example) {} }
-                    }
-                }
-            }
+            (reading_options())
             input #file type="file" name="file" required;
             button { "Upload" }
             button.secondary type="button" data-preview hidden { "Preview" }
@@ -71,6 +53,31 @@ pub(super) fn form() -> Markup {
         section #preview hidden aria-labelledby="preview-title" { h2 #preview-title tabindex="-1" {} div {} }
         link rel="stylesheet" href="preview.css";
         script src="upload.js" defer {}
+    }
+}
+
+/// Renders the fields that correct how a file is read.
+pub(super) fn reading_options() -> Markup {
+    let field = |name: &str| format!("{OPTION_FIELD_PREFIX}{name}");
+    let label = |name: &str, suffix: &str| html! { (form_label(name)) (suffix) " " code { "--" (name.replace('_', "-")) } };
+    html! {
+        details {
+            summary { "Reading options" }
+            p.muted { "Everything is detected from the file. Set an option if a note asks for it." }
+            div.fields {
+                @for (name, example) in TEXT_OPTIONS {
+                    label { (label(name, "")) input type="text" name=(field(name)) placeholder=(example); }
+                }
+                label { (form_label("header")) " " code { "--no-header" }
+                    select name=(field("header")) {
+                        option value="" { "Detect" } option value="true" { "Column names" } option value="false" { "Data" }
+                    }
+                }
+                @for (name, text, example) in LIST_OPTIONS {
+                    label { (label(name, text)) textarea name=(field(name)) rows="2" placeholder=(example) {} }
+                }
+            }
+        }
     }
 }
 

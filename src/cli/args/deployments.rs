@@ -111,6 +111,9 @@ pub(crate) enum DeploymentCommand {
         /// Its bounds are the columns lower and upper.
         #[arg(long, value_name = "COVERAGE")]
         interval: Option<dml_core::IntervalCoverage>,
+        /// Write the predictions to this file instead of stdout, in the format of its extension
+        #[arg(short, long, value_name = "FILE")]
+        output: Option<std::path::PathBuf>,
         #[command(flatten)]
         read: Box<super::table::ReadArgs>,
     },

@@ -71,9 +71,10 @@ pub(crate) async fn run(session: &Session<'_>, command: DeploymentCommand) -> Re
             })
         }
         DeploymentCommand::Show { name } => show(session, &name).await,
-        DeploymentCommand::Query { name, files, max_failed, interval, read } => {
+        DeploymentCommand::Query { name, files, max_failed, interval, output, read } => {
             let options = literal!(PredictOptions { max_failed, interval, ..PredictOptions::default() });
-            query::run(session, &name, &files, &options, &read.options(&[])?).await
+            let output = output.filter(|file| file.as_os_str() != "-");
+            query::run(session, &name, &files, &options, &read.options(&[])?, output.as_deref()).await
         }
         DeploymentCommand::Drift { name, history: Some(days), .. } => {
             drift::history(session, &name, days).await

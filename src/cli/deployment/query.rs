@@ -15,7 +15,9 @@ use crate::cli::{
     connect::Session,
     console::{count, counted, labeled_note, size},
     error::CliError,
-    input, progress,
+    input,
+    output::TableFile,
+    progress,
 };
 
 /// The largest request body that a worker accepts.
@@ -34,8 +36,10 @@ pub(super) async fn run(
     files: &[String],
     options: &PredictOptions,
     reading: &ReadOptions,
+    output: Option<&Path>,
 ) -> Result<(), CliError> {
     let console = session.console;
+    let output_file = output.map(TableFile::create).transpose()?;
     let mut results = Vec::new();
     let mut failures = Vec::new();
     let bar = progress::files(console, "querying", files.len());
@@ -66,6 +70,10 @@ pub(super) async fn run(
         let origin = if files.len() > 1 { format!(" (in {file})") } else { String::new() };
         response.notes.iter().for_each(|note| console.eprint(&format!("{}{origin}", labeled_note(note))));
     }
+    if let Some(mut file) = output_file.filter(|_| !results.is_empty()) {
+        file.convert(to_csv(&results, files.len() > 1)?.as_bytes())?;
+        file.finish()?;
+    }
     if console.json {
         let failures = failures.iter().map(|(file, error)| json!({ "file": file, "error": error.message() }));
         console
@@ -73,7 +81,9 @@ pub(super) async fn run(
     } else {
         failures.iter().for_each(|(_, error)| console.eprint(&format!("failed: {}", error.message())));
         if !results.is_empty() {
-            console.text(&to_csv(&results, files.len() > 1)?)?;
+            if output.is_none() {
+                console.text(&to_csv(&results, files.len() > 1)?)?;
+            }
             console.eprint(&summary(&results));
         }
     }

@@ -3,7 +3,7 @@
 use dml_net_protocol::view::DatasetView;
 use maud::{Markup, html};
 
-use crate::{fields::interval_field, format};
+use crate::{fields::interval_field, format, upload::reading_options};
 
 /// A model or a deployment, by the text that refers to it in the API.
 pub(crate) enum Predictor {
@@ -72,6 +72,7 @@ fn render(predictor_field: &Markup, datasets: &[DatasetView], offers_interval: b
             @if offers_interval {
                 details { summary { "Options" } (interval_field()) small.muted { "The share of true values that it should cover, for a numeric target." } }
             }
+            (reading_options())
             label { "File" input type="file" name="file"; }
             button { "Predict" }
         }

@@ -1,6 +1,6 @@
 //! Handles the form that predicts a table: stores its file, and starts a batch prediction, a deployment's task, or both.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use axum::{
     extract::{
@@ -93,6 +93,11 @@ async fn respond(
                     "there are no rows to predict: go back, and choose a file or a dataset",
                 ));
             }
+            Some(_) | None if settings.read.pairs().next().is_some() => {
+                return Err(bad_choice(
+                    "reading options apply only to a file: go back, and clear them or choose a file",
+                ));
+            }
             Some(_) | None => Rows::Dataset(settings.dataset.clone()),
         };
         return Ok(redirect(layout, &start(client, &settings, rows).await?));
@@ -150,6 +155,9 @@ async fn start_on_deployment(
             Rows::Dataset(dataset) => new.dataset = Some(dataset),
             Rows::File(file) => new.files.push(store_input(client, *file).await?),
         }
+        let mut lists = BTreeMap::<_, Vec<_>>::new();
+        settings.read.pairs().for_each(|(option, value)| lists.entry(option).or_default().push(value));
+        new.read = lists.into_iter().map(|(option, values)| (option.into(), values.into())).collect();
         new.format = Some("xlsx".into());
         return Ok(task_path(&client.submit_task(name, &new).await?.id));
     };

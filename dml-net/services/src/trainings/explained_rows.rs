@@ -5,10 +5,10 @@ use std::sync::Arc;
 use arrow_array::RecordBatch;
 use dml_compute::{
     model::OutputOptions,
-    table::{ALL_COLUMNS, OutputFormat, RowErrors, TableWriter},
+    table::{ALL_COLUMNS, OutputFormat, RowErrors, TableWriter, condense},
 };
 use dml_core::{Chunk, Note, RecordKind, Scope};
-use dml_net_protocol::{compile_once, problem::Problem, view::DownloadOptions};
+use dml_net_protocol::{compile_once, problem::Problem, remedies::Interface, view::DownloadOptions};
 use dml_net_transport::{memory::Reservation, telemetry::trace::propagate};
 use dml_net_worker::BlockingInputs;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -54,6 +54,12 @@ impl Predictions<'_> {
         }
         scan::check_kept_columns(&dataset, &options.keep)?;
         format.check_size(dataset.rows, 0)?;
+        let mut warnings = Vec::new();
+        // A workbook is passed on without the page or the terminal that showed them.
+        if format == OutputFormat::Xlsx {
+            warnings = [record.notes.clone(), self.notes(user, &id.to_string()).await?.notes].concat();
+            warnings.retain(|note| note.warning);
+        }
         let predictor = model_loader::load(&cx, model).await?;
         let memory = Reservation::of_request();
         memory.grow_toward(scan::working_bytes(&dataset.chunks)).await?;
@@ -93,7 +99,8 @@ impl Predictions<'_> {
             stream::iter(dataset.chunks.clone()).then(move |chunk| call_blocking(read.clone(), chunk));
         let slices = chunks.map_ok(|slices| stream::iter(slices).map(Ok::<_, Problem>)).try_flatten();
         let predicted = slices.and_then(move |rows| call_blocking(predict.clone(), rows));
-        let writer = TableWriter::new(format).with_notes(notes.clone());
+        let warnings = Interface::without_options().notes(&condense(warnings));
+        let writer = TableWriter::new(format).with_notes([warnings, notes.clone()].concat());
         Ok((notes, encode_chunks(predicted, writer).map_ok(Into::into).boxed()))
     }
 }

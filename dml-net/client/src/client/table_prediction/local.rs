@@ -44,7 +44,7 @@ impl Local<'_> {
 pub(super) async fn start<'a>(
     client: &'a Client,
     request: &TableRequest<'a>,
-    (predictor, description): (LocalPredictor, String),
+    (mut predictor, description): (LocalPredictor, String),
     monitor: &dyn PredictionMonitor,
 ) -> Result<Started<'a>, TablePredictionError> {
     let dataset = request.dataset;
@@ -56,6 +56,8 @@ pub(super) async fn start<'a>(
         (rows, notes) = predictor.decode(rows, dataset)?;
     }
     let rows_failed = predictor.count_failures(&mut rows)?;
+    predictor.add_warnings(&dataset.notes);
+    predictor.add_warnings(&notes);
     notes.extend_from_slice(predictor.column_notes());
     let model = &request.model.view;
     Ok(Started {
@@ -97,7 +99,9 @@ impl Method for Local<'_> {
     }
 
     async fn check(&mut self) -> Result<Vec<Note>, TablePredictionError> {
-        Ok(self.predictor.check(&mut self.rows)?)
+        let notes = self.predictor.check(&mut self.rows)?;
+        self.predictor.add_warnings(&notes);
+        Ok(notes)
     }
 
     async fn write(

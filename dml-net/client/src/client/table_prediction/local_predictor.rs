@@ -14,6 +14,7 @@ use dml_compute::{
 use dml_core::ErrorCode;
 use dml_net_protocol::{
     problem::Problem,
+    remedies::Interface,
     view::{DatasetDetails, DownloadOptions, Note, PredictOptions, TimeSpellings},
 };
 use dml_net_sql::FeatureSetVersion;
@@ -43,6 +44,7 @@ pub struct LocalPredictor {
     slice_rows: usize,
     options: PredictOptions,
     column_notes: Vec<Note>,
+    warnings: Vec<Note>,
 }
 
 impl LocalPredictor {
@@ -60,7 +62,8 @@ impl LocalPredictor {
         output.explain = options.explain;
         output.interval = options.interval;
         let slice_rows = predictor.slice_rows(output)?;
-        Ok(Self { predictor: predictor.into(), output, slice_rows, options, column_notes: Vec::new() })
+        let predictor = predictor.into();
+        Ok(Self { predictor, output, slice_rows, options, column_notes: Vec::new(), warnings: Vec::new() })
     }
 
     /// Adds an interval and the main reasons in words, as far as the model has them.
@@ -73,6 +76,11 @@ impl LocalPredictor {
     /// Returns the meaning of the columns that [`Self::add_reasons`] has added, and why any are absent.
     pub fn column_notes(&self) -> &[Note] {
         &self.column_notes
+    }
+
+    /// Repeats the warnings among `notes` in a workbook.
+    pub fn add_warnings(&mut self, notes: &[Note]) {
+        self.warnings.extend(notes.iter().filter(|note| note.warning).cloned());
     }
 
     /// Returns the model.
@@ -214,7 +222,9 @@ impl LocalPredictor {
             Ok(report.or(forecast_report).and_then(Result::ok))
         };
         let predicting = tokio::task::spawn_blocking(predict);
-        let mut writer = TableWriter::new(sink.format()).with_notes(self.column_notes.clone());
+        let mut notes = Interface::without_options().notes(&condense(self.warnings.clone()));
+        notes.extend_from_slice(&self.column_notes);
+        let mut writer = TableWriter::new(sink.format()).with_notes(notes);
         let mut written = 0;
         while let Some((slice, output)) = slices.recv().await {
             let kept = table::prepend_columns(&[spellings.apply(&slice)], &download.keep, &output);
