@@ -24,13 +24,20 @@ const MAX_RECORDED_LINES: usize = 10_000;
 /// Returns true if the first rows of a report, whose columns have these classes, are evidently divided into sections.
 pub(super) fn are_evident(rows: &[&SampledRecord], classes: &[ValueClass], has_title: bool) -> bool {
     let divides = |(at, row): (usize, &&SampledRecord)| {
-        let is_set_off =
-            row.follows_gap || row.first_value().ends_with([':', '：']) || row.agreement(classes).1 > 0;
-        let opens_table = at == 0 && has_title && word_count(row.first_value()) > 1;
-        has_title && row.filled() == 0 || is_label(row, classes) && (is_set_off || opens_table)
+        let is_set_off = has_title && row.follows_gap
+            || row.first_value().ends_with([':', '：'])
+            || row.agreement(classes).1 > 0;
+        let label = row.first_value();
+        let is_in_capitals = word_count(label) > 1 && label.split(' ').next().is_some_and(is_capitals);
+        let opens_table = at == 0 && has_title && is_in_capitals && !is_capitals(rows[1].first_value());
+        is_label(row, classes) && (is_set_off || opens_table)
     };
     let last = rows.iter().rposition(|row| row.agreement(classes).0 > 1);
     rows[..last.unwrap_or(0)].iter().enumerate().any(divides)
+}
+
+fn is_capitals(text: &str) -> bool {
+    text.chars().filter(|c| c.is_uppercase()).count() > 2 && !text.contains(char::is_lowercase)
 }
 
 /// Returns true if a record has one string, which is not within the values of a row.
@@ -99,7 +106,7 @@ impl<'a> SectionFilter<'a> {
             Some(heading) => {
                 Note::warning("section-headings", format!("{message}, such as '{}'", Truncated(heading)))
             }
-            None => Note::info("empty-rows", message),
+            None => Note::warning("empty-rows", message),
         }
     }
 

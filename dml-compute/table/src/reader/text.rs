@@ -102,7 +102,7 @@ pub(super) fn read_from(
         table = read_again(&options, length, &mut output)?;
     }
     // The totals of a report may be rates, or include suppressed values.
-    if table.last_row == LastRow::Labeled && layout.has_title && table.summary.rows > 1 {
+    if table.last_row == LastRow::LabeledTotal && layout.has_title && table.summary.rows > 1 {
         table.last_row = LastRow::Summary(1);
     }
     let (LastRow::Summary(count), None, false) = (table.last_row, options.skip_footer, is_json) else {

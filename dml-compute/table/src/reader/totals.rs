@@ -46,6 +46,8 @@ pub(super) enum LastRow {
     Ordinary,
     /// It is labeled as a total or an average, but its numbers do not confirm that.
     Labeled,
+    /// The same, but its label is no name, or it lacks a value.
+    LabeledTotal,
     /// It ends a block of this many rows of totals or other statistics.
     Summary(usize),
 }
@@ -61,6 +63,7 @@ pub(super) fn examine(last_chunk: &RecordBatch, columns: &[Column], rows: u64) -
 fn examine_sums(last_chunk: &RecordBatch, columns: &[Column], rows: u64) -> LastRow {
     let row = last_chunk.num_rows() - 1;
     let mut is_labeled = false;
+    let mut is_plain_label = false;
     let mut has_missing = false;
     // For each number, its relative difference from the sum of the others, and whether that alone is telling.
     let mut numbers: Vec<(f64, bool)> = Vec::new();
@@ -70,6 +73,7 @@ fn examine_sums(last_chunk: &RecordBatch, columns: &[Column], rows: u64) -> Last
             Cell::Float(number) => number,
             Cell::Text(text) => {
                 is_labeled |= is_label(text) && occurs_once(column, text);
+                is_plain_label |= is_sum_or_mean(text);
                 continue;
             }
             Cell::Missing => {
@@ -89,7 +93,8 @@ fn examine_sums(last_chunk: &RecordBatch, columns: &[Column], rows: u64) -> Last
     };
     // Displayed values are rounded, so their sum may differ a little from the displayed total.
     if is_labeled {
-        return if has_sum(1e-2) { LastRow::Summary(1) } else { LastRow::Labeled };
+        let unverified = if is_plain_label || has_missing { LastRow::LabeledTotal } else { LastRow::Labeled };
+        return if has_sum(1e-2) { LastRow::Summary(1) } else { unverified };
     }
     let are_all_sums = has_sum(1e-4) && numbers.iter().all(|(difference, _)| *difference <= 1e-4);
     let is_totals = are_all_sums && rows >= MIN_UNLABELED_ROWS && (numbers.len() > 1 || has_missing);

@@ -74,7 +74,7 @@ pub(super) enum LineKind {
     Row,
     /// Either a row with few or bad values, or a part of a note.
     Doubtful,
-    /// A row of a plain file that resembles a note, because it lacks its date or number and most other values.
+    /// A row that resembles a note, because it lacks its date or number and most other values.
     Unkeyed,
     /// A note, if a gap or another note is above it.
     Remark,
@@ -118,7 +118,8 @@ pub(super) fn classify(
     // No part of a row has a word in the place of its date or number.
     let is_keyed = shape.first_column == FirstColumn::Typed
         && record.class(0) == ValueClass::Text
-        && (!has_width && !is_strict || layout.is_report && is_alone);
+        && (!has_width && (layout.has_title || record.typed() == 0 && !is_strict)
+            || layout.has_title && is_alone);
     if is_rule
         || is_keyed
         || !has_width && is_marked_footnote(record)
@@ -145,16 +146,22 @@ pub(super) fn classify(
     let is_complete = !is_sparse && !is_alone && (conflicts == 0 || record.filled() > 2);
     let has_phrase = (0..record.width()).any(|column| record.is_phrase(column));
     let lacks_key = shape.first_column == FirstColumn::Typed && !is_typed(record.class(0));
-    if lacks_key && is_sparse && has_phrase {
-        return if layout.is_report { LineKind::EvidentRemark } else { LineKind::Unkeyed };
+    let resembles_note = lacks_key && is_sparse && has_phrase;
+    if resembles_note && layout.has_title && !has_values {
+        return LineKind::EvidentRemark;
     }
-    if lacks_key && record.class(0) == ValueClass::Text
-        || layout.is_report && !has_values && is_numbered_footnote(record)
-    {
+    let is_footnote = layout.is_report && !starts_as_row && is_numbered_footnote(record);
+    if !has_values && (is_footnote || lacks_key && conflicts > 2) {
         return LineKind::Remark;
     }
     if !layout.is_report || is_dated || is_complete || has_values && fits > conflicts {
-        return LineKind::Row;
+        // A legend may have numbers.
+        let may_be_legend = lacks_key && record.class(0) == ValueClass::Text;
+        return match resembles_note {
+            true => LineKind::Unkeyed,
+            false if may_be_legend => LineKind::Doubtful,
+            false => LineKind::Row,
+        };
     }
     let is_unlike_row = is_alone || conflicts > 0 && (is_sparse || !has_values);
     match is_unlike_row && has_phrase {

@@ -106,22 +106,19 @@ impl HeaderSearch<'_> {
     /// Returns true if a record of a report numbers the columns, as `1,2,3,4` or `A,(1),(2),(3)` does, and the next does not.
     fn numbers_columns(&self, at: usize, has_title: bool) -> bool {
         const MIN_NUMBERS: usize = 3;
+        let is_letter = |label: &str| label.chars().count() == 1 && label.starts_with(char::is_alphabetic);
         let counts_up = |record: &SampledRecord| {
             let labels = record.fields.iter().map(|field| field.trim_matches([' ', '(', ')', '[', ']', '-']));
-            let numbers =
-                labels.filter(|label| !label.is_empty()).skip_while(|label| label.parse::<usize>().is_err());
+            let numbers = labels.filter(|label| !label.is_empty()).skip_while(|label| is_letter(label));
             let numbers = Vec::from_iter(numbers.map(|label| label.parse::<usize>().ok()));
             numbers.len() >= MIN_NUMBERS
                 && numbers.into_iter().zip(1..).all(|(found, wanted)| found == Some(wanted))
         };
-        // The name of a row is longer than the letter of a column.
-        let has_name = self.records[at]
-            .fields
-            .iter()
-            .any(|field| field.chars().filter(|c| c.is_alphabetic()).count() > 1);
         let has_own_label = self.body.classes.iter().any(|class| *class != ValueClass::Number);
-        let is_alone = self.records.get(at + 1).is_some_and(|next| !counts_up(next));
-        has_title && has_own_label && !has_name && is_alone && counts_up(&self.records[at])
+        // The rows themselves may be named by letters.
+        let is_row = |next: &SampledRecord| !counts_up(next) && !is_letter(&next.fields[0]);
+        let is_alone = self.records.get(at + 1).is_some_and(is_row);
+        has_title && has_own_label && is_alone && counts_up(&self.records[at])
     }
 
     /// Returns true if a record has several different phrases or units above typed columns.

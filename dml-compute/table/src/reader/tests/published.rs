@@ -451,10 +451,37 @@ fn last_rows_that_resemble_notes_get_advice_that_works() {
     let file = format!("{clean},Opening balance,,,\n,Closing balance,,,9\n");
     assert!(read(&file).note("unkeyed-rows").ends_with("--skip-footer 2"));
     assert_eq!(read_with(&file, &[("skip_footer", "2")]).csv(), read(&clean).csv());
-    assert_read_as(format!("Statement\n\n{file}"), &clean, &["skipped-lines", "skipped-footer"]);
+    let titled = format!("Statement\n\n{clean},End of statement,,,\n");
+    assert_read_as(titled, &clean, &["skipped-lines", "skipped-footer"]);
 }
 
 #[test]
 fn a_word_among_few_decimals_gets_a_warning() {
     assert!(read("a,rate\n1,1.38\n2,pending\n3,1.37\n").note("stray-values").contains("'pending'"));
+}
+
+#[test]
+fn rows_that_only_resemble_notes_or_labels_are_kept() {
+    let people: String = (101..131).map(|n| format!("{n},Person {n},{n}.5,7,8\n")).collect();
+    let header = "id,name,a,b,c\n";
+    for (title, before, after) in [
+        ("", "", ",New Person,,,\n"),
+        ("", "", "\nA131,New Person,1,2,3\n"),
+        ("", "", "\n131,New Person,,,\n"),
+        ("Staff\n\n", ",Zed Moe,,,\n", ""),
+        ("Staff\n\n", "", "131,Total Wine,3,4,5\n"),
+        ("Staff\n\n", "", "131,Average,3,4,5\n"),
+        ("Staff\n\n", ",Q1,1,2,3\n", ""),
+    ] {
+        let file = format!("{title}{header}{before}{people}{after}");
+        assert_eq!(read(&file).summary.rows, 31, "{before}{after}");
+        assert_eq!(read(workbook(&[("Staff", &file)])).summary.rows, 31, "{before}{after}");
+    }
+    assert!(try_read(format!("{header}{people}A131,Bob,1,2\n"), &[]).is_err());
+    for code in ["401(k)", "12 b", "10³"] {
+        assert_eq!(
+            read(format!("{header}{people}{code},Bob,1,2,3\n")).summary.columns[0].r#type,
+            ColumnType::Text
+        );
+    }
 }

@@ -34,12 +34,10 @@ const NAMED_MONTH_PATTERNS: [(&str, bool); 7] = [
 
 const TIME_PATTERNS: [&str; 4] = ["%I:%M:%S%.f %p", "%I:%M %p", "%H:%M:%S%.f", "%H:%M"];
 
-/// The zone names of RFC 5322 and those of continental Europe, with their offsets in hours.
-const ZONE_NAMES: [(&str, i32); 12] = [
+/// The zone names of RFC 5322 and of continental Europe, with their offsets in hours. `CST` is also China's, so it is absent.
+const ZONE_NAMES: [(&str, i32); 10] = [
     ("EST", -5),
     ("EDT", -4),
-    ("CST", -6),
-    ("CDT", -5),
     ("MST", -7),
     ("MDT", -6),
     ("PST", -8),
@@ -352,7 +350,7 @@ mod tests {
 
     #[test]
     fn other_text_is_not_a_date() {
-        let texts = "1.2.10|10.10.10.10|31/02/2004|May 2004|1/2|1/2-2004|18/05/2004 noon|18/05/2004 25:00|123-45-6789";
+        let texts = "1.2.10|10.10.10.10|31/02/2004|May 2004|1/2|1/2-2004|18/05/2004 noon|18/05/2004 25:00|18/05/2004 8:00 CST|123-45-6789";
         for text in texts.split('|') {
             assert!(FormattedDate::parse(text).is_none(), "{text}");
         }
