@@ -107,7 +107,7 @@ pub(super) fn labeled_rows(statistics: &Statistics, rows: u64) -> Option<Note> {
     const MAX_ROWS: u64 = 100;
     statistics.string_counts().find_map(|(name, counts)| {
         let is_total = |value: &str| {
-            let word = value.trim_end_matches(':');
+            let word = value.split(':').next().unwrap_or_default();
             ["total", "totals", "subtotal", "grand total"]
                 .iter()
                 .any(|label| word.eq_ignore_ascii_case(label))

@@ -109,7 +109,9 @@ impl<'a> Body<'a> {
     /// Returns the first label that stands alone above further rows, in a table whose rows otherwise have several values.
     pub(super) fn section_heading(&self, rows: &[&'a SampledRecord]) -> Option<&'a str> {
         let last = rows.iter().rposition(|row| row.agreement(&self.classes).0 > 1)?;
-        rows[..last].iter().find(|row| row.filled() == 1 && row.is_all_text()).map(|row| row.first_value())
+        // A year may head the rows of its months.
+        let is_label = |row: &&&SampledRecord| row.filled() == 1 && row.agreement(&self.classes).0 == 0;
+        rows[..last].iter().find(is_label).map(|row| row.first_value())
     }
 }
 

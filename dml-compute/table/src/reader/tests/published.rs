@@ -178,7 +178,15 @@ fn the_totals_of_a_short_report_get_no_prediction() {
 #[test]
 fn section_headings_get_a_warning() {
     let file = format!("Rents\n\n{CLEAN}Asia,,\nPune,70.5,2\n");
-    assert!(read(file).note("section-headings").contains("'Asia'"));
+    assert!(read(&file).note("section-headings").contains("'Asia'"));
+    assert!(read(file.replace("Asia", "2019")).note("section-headings").contains("'2019'"));
+}
+
+#[test]
+fn several_rows_of_named_totals_get_a_warning() {
+    let file =
+        format!("{CLEAN}{}Total: Campaign,1,2\nTotal: Campaign,3,4\nOslo,1,1\n", "Bern,1,1\n".repeat(9));
+    assert!(read(file).note("total-row").contains("'Total: Campaign'"));
 }
 
 #[test]
