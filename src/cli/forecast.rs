@@ -1,6 +1,6 @@
 //! `dml forecast`: trains a forecaster, describes it, and writes its forecasts.
 
-use std::path::Path;
+use std::{io::Write, path::Path};
 
 use dml_compute::table::{ChunkSpool, InputSignature, NameIndex, RowDecoder, SignatureColumn};
 use dml_core::{ForecastOptions, Metric, training::State};
@@ -8,7 +8,7 @@ use dml_net::{
     Problem,
     protocol::{
         format::metric_mean,
-        leaderboard::{NAME_MOVED, forecast_facts},
+        leaderboard::{NAME_MOVED, backtest_facts, forecast_facts, forecast_verdict},
     },
     view::{
         DatasetDetails, ForecastQuery, ForecastSummary, PredictOptions, ReadOptions, TrainingDetails,
@@ -26,7 +26,7 @@ use crate::cli::{
     input,
     moved_name::{NameHolder, default_name},
     output::TableFile,
-    prediction_output::deliver,
+    prediction_output::{Encoding, RowWriter, deliver},
     training,
 };
 
@@ -41,7 +41,15 @@ pub(crate) async fn run(session: &Session<'_>, args: ForecastArgs) -> Result<(),
         return Err(CliError::usage("a forecast needs the future values of the --known columns")
             .hint("pass them with --future"));
     }
+    if args.lead_time.is_some_and(|steps| steps > args.horizon) {
+        return Err(CliError::usage("the lead time is longer than the horizon").hint("raise --horizon"));
+    }
+    if args.backtest.is_some() && args.backtest.as_deref() == args.file() {
+        return Err(CliError::usage("--backtest and --output name the same file").hint("give each its own"));
+    }
+    refuse_inside(&args.table, args.backtest.as_deref())?;
     let file = args.file().map(TableFile::create).transpose()?;
+    let backtest_file = args.backtest.as_deref().map(TableFile::create).transpose()?;
     let read = args.read.options(&[])?;
     let shared = ReadOptions::from_pairs(read.pairs().filter(|(name, _)| SHARED_READ_OPTIONS.contains(name)))
         .map_err(Problem::from)?;
@@ -73,6 +81,12 @@ pub(crate) async fn run(session: &Session<'_>, args: ForecastArgs) -> Result<(),
     console.notes(&training.notes);
     let name = name_or_id(training.name.as_ref(), &training.id);
     let mut metadata = json!({ "training": training.id, "name": name, "model": model, "forecast": summary, "notes": training.notes });
+    if let Some(mut file) = backtest_file {
+        let rows = session.client.backtest(&model, file.format.media_type()).await?;
+        let encoding = Encoding::File(file.format);
+        RowWriter::new(&mut file as &mut dyn Write, encoding).copy(rows).await?;
+        file.finish()?;
+    }
     if only_trains {
         console.eprint(&format!("trained {name}, which `dml predict` and `dml deploy` accept"));
         return if console.json { console.show(&metadata, String::new) } else { Ok(()) };
@@ -87,6 +101,8 @@ pub(crate) async fn run(session: &Session<'_>, args: ForecastArgs) -> Result<(),
     let mut query = ForecastQuery::default();
     query.future = future.map(|future| future.id.to_string());
     query.interval = args.interval;
+    query.total = args.total;
+    query.lead_time = args.lead_time;
     let format = match &file {
         Some(file) => file.format,
         None if console.json => dml_compute::table::OutputFormat::NdJson,
@@ -117,7 +133,12 @@ async fn inspect_future(
         return Ok((Some(dataset), names));
     }
     let columns = history.columns.iter().map(|column| {
-        SignatureColumn::new(&column.name, column.r#type, column.name == time, &history.formats)
+        SignatureColumn::new(
+            &column.name,
+            column.r#type,
+            time_columns(time, history).contains(&&*column.name),
+            &history.formats,
+        )
     });
     let decoder = RowDecoder::new(InputSignature::trained(columns.collect(), &history.formats), read.clone());
     let (content, _) = input::open(session.console, table, read)?;
@@ -126,12 +147,21 @@ async fn inspect_future(
     Ok((None, summary.columns.into_iter().map(|column| column.name).collect()))
 }
 
+/// Returns the one or two names in `--time`.
+fn time_columns<'a>(time: &'a str, dataset: &DatasetDetails) -> Vec<&'a str> {
+    match time.split_once(',').filter(|_| dataset.columns.iter().all(|column| column.name != time)) {
+        Some((date, time_of_day)) => vec![date.trim(), time_of_day.trim()],
+        None => vec![time],
+    }
+}
+
 fn request(args: &ForecastArgs, dataset: &DatasetDetails, future_columns: &[String]) -> TrainingRequest {
     let mut options = ForecastOptions::new(args.horizon).series(&args.series).known(&args.known);
     if args.known.is_empty() {
         let index = NameIndex::new(dataset.columns.iter().map(|column| column.name.as_str()));
+        let names = [&args.target].into_iter().chain(&args.series).map(String::as_str);
         let roles = Vec::from_iter(
-            [&args.target, &args.time].into_iter().chain(&args.series).filter_map(|name| index.find(name)),
+            names.chain(time_columns(&args.time, dataset)).filter_map(|name| index.find(name)),
         );
         let given = Vec::from_iter(future_columns.iter().filter_map(|name| index.find(name)));
         let known = (0..dataset.columns.len()).filter(|at| given.contains(at) && !roles.contains(at));
@@ -140,6 +170,8 @@ fn request(args: &ForecastArgs, dataset: &DatasetDetails, future_columns: &[Stri
     options.frequency = args.frequency;
     options.season = args.season;
     options.gaps = args.gaps;
+    options.aggregate = args.aggregate;
+    options.until.clone_from(&args.until);
     options.timezone.clone_from(&args.timezone);
     let mut request =
         TrainingRequest::new(dataset.id.to_string(), &args.target).time(&args.time).forecast(options);
@@ -176,8 +208,10 @@ async fn train(
 
 /// Formats the facts of a forecast, and its backtest beside the seasonal naive forecast.
 fn describe(console: &Console, target: &str, summary: &ForecastSummary) -> String {
-    let facts = forecast_facts(target, summary).into_iter().map(|(label, fact)| format!("{label:11}{fact}"));
-    let facts = Vec::from_iter(facts).join("\n");
+    let lines = |facts: Vec<(&str, String)>| {
+        Vec::from_iter(facts.into_iter().map(|(label, fact)| format!("{label:11}{fact}"))).join("\n")
+    };
+    let facts = lines(forecast_facts(target, summary));
     let Some(backtest) = &summary.backtest else { return facts };
     let metrics = [Metric::Mase, Metric::Mae, Metric::Rmse];
     let mut table = console.table(&[&["model"][..], &metrics.map(Metric::label)].concat());
@@ -185,5 +219,11 @@ fn describe(console: &Console, target: &str, summary: &ForecastSummary) -> Strin
         let scores = metrics.map(|metric| right_aligned(metric_mean(report, metric.name())));
         table.add_row([comfy_table::Cell::new(name)].into_iter().chain(scores));
     }
-    format!("{facts}\n\n{table}")
+    let parts = [
+        facts,
+        table.to_string(),
+        forecast_verdict(summary).unwrap_or_default(),
+        lines(backtest_facts(summary)),
+    ];
+    Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join("\n\n")
 }

@@ -194,6 +194,7 @@ where
             .replace(", `monotone`, `gap`, `timezone`, `text`", "")
             .replace(", `time_limit`", "")
             .replace(", `horizon`, `series`, `known`, `frequency`, `season`, `gaps`", "")
+            .replace(", `aggregate`, `until`, `time_of_day`", "")
             .replace(", `invitation`", "")
             .replace(", `max_failed`", "")
             .replace(", `interval`", "");

@@ -14,9 +14,12 @@ use dml_core::{
 use super::{Assessment, Evaluation, Inputs, RoundOutcome, Survey, read_chunk};
 use crate::{
     Model, Reduced, WorkError,
-    forecast::{self, Division, Job, MAX_COVARIATES, MAX_FORECASTS, MAX_SERIES, MAX_VALUES, Trained},
+    forecast::{
+        self, Division, Job, MAX_COVARIATES, MAX_FORECASTS, MAX_SERIES, MAX_VALUES, Notation, Trained,
+    },
     model::FEATURE_SET_MARKER,
     pipeline::{EncodedFeature, FeatureEncoding, Pipeline},
+    table::InputFormats,
 };
 
 /// With fewer rows, the boosters get a smaller sample, and are too quick to divide.
@@ -88,7 +91,12 @@ pub(super) fn with_division<T>(
     let (options, time) = recipe.forecast.as_ref().zip(recipe.time.as_ref()).ok_or_else(corrupt_job)?;
     let size = Size::estimate(dataset, problem, &recipe).ok_or_else(corrupt_job)?;
     let is_other = |name: &&String| !is_input(name, time, options) && !name.starts_with(FEATURE_SET_MARKER);
+    let is_adjusted = recipe.rules().adjusts_forecasts;
+    let formats = recipe.formats.as_deref().and_then(InputFormats::from_json).unwrap_or_default();
+    let notation = is_adjusted.then(|| Notation::of_table(dataset, time, options, &formats.column(time)));
     let forecast = Job {
+        is_adjusted,
+        notation: notation.transpose().map_err(WorkError::Input)?.unwrap_or_default(),
         dataset,
         read_chunk: &|chunk| read_chunk(dataset, chunk, inputs),
         interrupt: &|| inputs.check_interrupt(),
@@ -103,7 +111,10 @@ pub(super) fn with_division<T>(
 }
 
 fn is_input(name: &String, time: &str, options: &ForecastOptions) -> bool {
-    name == time || options.series.contains(name) || options.known.contains(name)
+    name == time
+        || options.time_of_day.as_ref() == Some(name)
+        || options.series.contains(name)
+        || options.known.contains(name)
 }
 
 fn model_file(job: &JobSpec, forecast: &Job, mut trained: Trained) -> Result<Vec<u8>, WorkError> {
@@ -210,10 +221,12 @@ impl Size {
         let span =
             time.filter(|_| options.gaps == Some(Gaps::Zero)).map(|time| max_steps(time, options.frequency));
         let steps = (keys.min(rows) * span.unwrap_or(0.0)).min(MAX_VALUES as f64).max(1.25 * rows);
-        let history = steps * (9.0 + 4.0 * known);
+        let responses = if recipe.rules().adjusts_forecasts && known > 0.0 { 8.0 } else { 0.0 };
+        let history = steps * (9.0 + 4.0 * known + responses);
         let attributes = problem.features.len().min(MAX_COVARIATES + options.series.len()) as f64;
         // The model exists as values, as the learner's bytes and as a file.
-        let model = 3.0 * forecasts * if known > 0.0 { 80.0 + 4.0 * known } else { 40.0 };
+        let adjustments = if recipe.rules().adjusts_forecasts { 16.0 } else { 0.0 };
+        let model = 3.0 * forecasts * (adjustments + if known > 0.0 { 80.0 + 4.0 * known } else { 40.0 });
         let booster = 3.0 * (8.0 * rows).min(40_000.0) * 8.0 * (32.0 + attributes + 4.0 * known);
         let chunk = dataset.chunks.iter().map(|chunk| chunk.bytes).max().unwrap_or(0) as f64;
         let loaded = history + series * (400.0 + 24.0 * attributes);

@@ -4,6 +4,7 @@
 
 use std::ops::Range;
 
+use arrow_array::Float64Array;
 use dml_core::{Metric, Task, rng};
 use ndarray::aview1;
 use rayon::prelude::*;
@@ -12,13 +13,20 @@ use serde::{Deserialize, Serialize};
 use super::{
     Backtest, Job,
     booster::Booster,
+    breakdown::{self, PastForecast},
+    effects::Effect,
     features::{Context, Layout},
+    outlook::{Facts, Outlook},
     panel::Panel,
 };
 use crate::{
     Scores, WorkError,
     metrics::{Metrics, Report, Tally},
-    preprocess::calibration::{Intervals, SpreadInput, ValidationRow},
+    preprocess::{
+        calibration::{Intervals, SpreadInput, ValidationRow},
+        prepare::ColumnValues,
+    },
+    table::ColumnView,
 };
 
 /// The number of forecasts of a whole horizon that suffices.
@@ -40,14 +48,17 @@ const WEIGHT_STEPS: usize = 10;
 const DEFAULT_WEIGHT: f64 = 0.8;
 const DEFAULT_WEIGHT_FORECASTS: f64 = 50.0;
 
+/// A total is compared only if negative values leave this share of the sum of the absolute ones.
+const MIN_NET_SHARE: f64 = 0.8;
+
 /// The results of a backtest.
 pub(super) struct Outcome {
     pub(super) summary: Backtest,
     /// The share of the booster's correction that did best, or `None` if there were too few values to fit one.
     pub(super) weight: Option<f64>,
     pub(super) intervals: Option<Intervals>,
-    /// For each series, the forecast of the last horizon, if there is one.
-    pub(super) latest: Vec<Vec<f64>>,
+    /// The single forecasts, ordered by origin, and then by series.
+    pub(super) past: Vec<PastForecast>,
 }
 
 /// The forecast of one series from one origin.
@@ -57,13 +68,43 @@ pub(super) struct Trial {
     origin: i64,
     context: Context,
     corrections: Vec<f64>,
-    /// The lowest forecast.
-    floor: f64,
+    facts: Facts,
+    /// The known effect at each step, or none if the series has none.
+    effects: Vec<Effect>,
 }
 
 impl Trial {
     fn forecast(&self, index: usize, weight: f64) -> f64 {
-        (self.context.base[index] + weight * self.corrections.get(index).unwrap_or(&0.0)).max(self.floor)
+        let adjusted = self.context.base[index] + weight * self.corrections.get(index).unwrap_or(&0.0);
+        self.facts.floor(self.effect(index).apply(adjusted))
+    }
+
+    fn effect(&self, index: usize) -> Effect {
+        self.effects.get(index).copied().unwrap_or(Effect::NONE)
+    }
+
+    /// Returns the size of a typical error at a step.
+    fn scale(&self, index: usize) -> f64 {
+        self.effect(index).error_scale(self.context.scale)
+    }
+
+    fn into_past(self, panel: &Panel, intervals: Option<&Intervals>) -> PastForecast {
+        let steps = || 0..panel.horizon;
+        let forecasts = Vec::from_iter(steps().map(|index| self.forecast(index, 0.0)));
+        let mut actuals = vec![f64::NAN; panel.horizon];
+        self.actuals(panel).for_each(|(index, actual)| actuals[index] = actual);
+        let inputs = [0, 1, 2].map(|at| {
+            Float64Array::from_iter_values(
+                steps().map(|index| self.context.spread_inputs(index, self.effect(index))[at]),
+            )
+        });
+        let inputs = inputs.each_ref().map(|values| Some(ColumnValues::Column(ColumnView::Float(values))));
+        let scaled = Vec::from_iter(steps().map(|index| forecasts[index] / self.scale(index)));
+        let spreads = intervals.into_iter().flat_map(|intervals| intervals.spreads(&scaled, &inputs));
+        let spreads =
+            spreads.enumerate().map(|(index, spread)| (spread * self.scale(index)) as f32).collect();
+        let Self { series, origin, facts, .. } = self;
+        PastForecast { series, origin, forecasts, actuals, spreads, mase_scale: facts.mase_scale }
     }
 
     /// Returns the index and the value of each step that has one.
@@ -71,6 +112,8 @@ impl Trial {
         let series = &panel.series[self.series];
         let first = self.origin + 1;
         (0..panel.horizon)
+            // A series has no forecast outside its opening hours, unless it is 0 there.
+            .filter(move |index| panel.zeros > 0 || !series.hours.is_closed(first + *index as i64))
             .map(move |index| (index, series.value(first + index as i64)))
             .filter(|(_, value)| !value.is_nan())
     }
@@ -125,17 +168,24 @@ pub(super) fn trials(
         let origin = origins[pair / panel.series.len()];
         let index = pair % panel.series.len();
         let series = &panel.series[index];
-        let Some(mut context) = Context::new(panel, &layout, series, origin, &steps) else { return Ok(None) };
+        let Some(Outlook { mut context, facts }) = Outlook::new(panel, &layout, series, origin, &steps)
+        else {
+            return Ok(None);
+        };
         let rows = (0..panel.horizon).map(|index| (index, series.known_at(origin + 1 + index as i64)));
         let corrections = booster.map(|booster| booster.corrections(&layout, &context, origin, rows));
         context.inputs = None;
-        let floor = if origin < panel.first_negative { 0.0 } else { f64::NEG_INFINITY };
+        let fitted = panel.effects(cutoff).filter(|effects| effects.affects(series));
+        let effects = fitted
+            .iter()
+            .flat_map(|effects| steps.iter().map(|step| effects.at(series, origin + *step as i64)));
         Ok(Some(Trial {
             series: index,
             origin,
             context,
             corrections: corrections.unwrap_or_default(),
-            floor,
+            facts,
+            effects: effects.collect(),
         }))
     };
     let trials = pairs.into_par_iter().map(forecast).collect::<Result<Vec<_>, WorkError>>()?;
@@ -149,28 +199,40 @@ pub(super) fn score(job: &Job, panel: &Panel, mut trials: Vec<Trial>, has_booste
     let weight = has_booster.then(|| apply_weights(job, panel, &mut trials));
     let mut own = Errors::default();
     let mut naive = Errors::default();
-    let mut latest = vec![Vec::new(); panel.series.len()];
     for trial in &trials {
         for (index, actual) in trial.actuals(panel) {
-            own.push(trial.forecast(index, 0.0), actual, &trial.context);
-            naive.push(trial.context.naive[index], actual, &trial.context);
-        }
-        if Some(&trial.origin) == origins.last() {
-            latest[trial.series] = (0..panel.horizon).map(|index| trial.forecast(index, 0.0)).collect();
+            own.push(trial.forecast(index, 0.0), actual, trial.facts.mase_scale);
+            naive.push(trial.context.naive[index], actual, trial.facts.mase_scale);
         }
     }
     if own.actuals.is_empty() {
         return None;
     }
     let total = own.forecasts.iter().sum::<f64>() / own.actuals.iter().sum::<f64>();
-    let summary = Backtest {
+    let are_amounts = match panel.is_adjusted {
+        true => {
+            own.actuals.iter().sum::<f64>()
+                >= MIN_NET_SHARE * own.actuals.iter().map(|value| value.abs()).sum::<f64>()
+        }
+        false => panel.first_negative == i64::MAX,
+    };
+    let mut summary = Backtest {
         origins: origins.len() as u32,
         from: panel.text(cutoff + 1),
         metrics: own.report(),
         seasonal_naive: naive.report(),
-        total_ratio: Some(total).filter(|total| total.is_finite() && panel.first_negative == i64::MAX),
+        total_ratio: Some(total).filter(|total| total.is_finite() && are_amounts),
+        bias: None,
+        by_step: Vec::new(),
+        worst: Vec::new(),
     };
-    Some(Outcome { summary, weight, intervals: calibrate(job, panel, &trials), latest })
+    let intervals = calibrate(job, panel, &trials);
+    let past: Vec<_> =
+        trials.into_par_iter().map(|trial| trial.into_past(panel, intervals.as_ref())).collect();
+    if panel.is_adjusted {
+        breakdown::describe(panel, &past, &mut summary);
+    }
+    Some(Outcome { summary, weight, intervals, past })
 }
 
 /// Corrects each trial with the weight that did best on the trials that had ended by its origin. Returns the best on all.
@@ -197,23 +259,24 @@ fn apply_weights(job: &Job, panel: &Panel, trials: &mut [Trial]) -> f64 {
     best_until(panel.origin)
 }
 
-/// Calibrates symmetric intervals on the scaled errors. Their width may depend on the forecast, the step and the volatility.
+/// Calibrates symmetric intervals on the scaled errors. Their width may depend on the forecast, the step, the volatility
+/// and the known effects.
 fn calibrate(job: &Job, panel: &Panel, trials: &[Trial]) -> Option<Intervals> {
     let share = CALIBRATION_ROWS / (trials.len() * panel.horizon) as f64;
     let has_spread = trials.len() >= MIN_FORECASTS_FOR_SPREAD;
-    let mut inputs = [0, 1].map(|feature| SpreadInput { feature, categories: None, values: Vec::new() });
+    let mut inputs = [0, 1, 2].map(|feature| SpreadInput { feature, categories: None, values: Vec::new() });
     let mut rows = Vec::new();
     for (number, trial) in (0_u64..).zip(trials).filter(|(_, trial)| !trial.context.is_constant) {
         let seed = rng::draw(job.seed, number);
-        for (index, actual) in
-            trial.actuals(panel).filter(|(index, _)| rng::uniform(seed, *index as u64) < share)
-        {
-            let forecast = trial.forecast(index, 0.0) / trial.context.scale;
+        for (index, actual) in trial.actuals(panel).filter(|(index, _)| {
+            rng::uniform(seed, *index as u64) < share && trial.effect(*index) != Effect::CLOSED
+        }) {
+            let forecast = trial.forecast(index, 0.0) / trial.scale(index);
             let prediction = if has_spread { forecast } else { 0.0 };
-            let truth = prediction + (actual / trial.context.scale - forecast);
+            let truth = prediction + (actual / trial.scale(index) - forecast);
             rows.push(ValidationRow { prediction, truth, weight: 1.0, split_key: number });
-            inputs[0].values.push((trial.context.staleness + index) as f64);
-            inputs[1].values.push(trial.context.volatility);
+            let values = trial.context.spread_inputs(index, trial.effect(index));
+            inputs.iter_mut().zip(values).for_each(|(input, value)| input.values.push(value));
         }
     }
     if rows.is_empty() && trials.iter().all(|trial| trial.context.is_constant) {
@@ -233,7 +296,7 @@ fn calibrate(job: &Job, panel: &Panel, trials: &[Trial]) -> Option<Intervals> {
         }
         return Intervals::fit(&rows, &[], true);
     }
-    Intervals::fit(&rows, &inputs[..if has_spread { 2 } else { 1 }], true)
+    Intervals::fit(&rows, &inputs[..if has_spread { 2 + usize::from(panel.is_adjusted) } else { 1 }], true)
 }
 
 /// Forecasts and the values that occurred.
@@ -246,11 +309,11 @@ pub(super) struct Errors {
 }
 
 impl Errors {
-    pub(super) fn push(&mut self, forecast: f64, actual: f64, context: &Context) {
+    pub(super) fn push(&mut self, forecast: f64, actual: f64, mase_scale: Option<f64>) {
         self.forecasts.push(forecast);
         self.actuals.push(actual);
-        if !context.is_constant {
-            self.scaled_sum += (actual - forecast).abs() / context.scale;
+        if let Some(scale) = mase_scale {
+            self.scaled_sum += (actual - forecast).abs() / scale;
             self.scaled_count += 1.0;
         }
     }

@@ -134,8 +134,11 @@ impl<'a> Examples<'a> {
             let horizon = panel.horizon as u64;
             let steps =
                 (0..horizon.min(STEPS_PER_ORIGIN)).map(|at| 1 + rng::permute(seed, at, horizon) as usize);
+            let adjusted = |time: i64| panel.effect(cutoff, series, time).remove(series.value(time));
+            let extremes = panel.effects(cutoff).map_or(&[][..], |effects| &effects.extremes[series.index]);
             let has_target = |step: &usize| {
-                origin + *step as i64 <= cutoff && !series.value(origin + *step as i64).is_nan()
+                let time = origin + *step as i64;
+                time <= cutoff && !adjusted(time).is_nan() && !extremes.contains(&time)
             };
             let steps = Vec::from_iter(steps.filter(has_target));
             let mut cells = Vec::new();
@@ -146,7 +149,7 @@ impl<'a> Examples<'a> {
                 for (index, &step) in steps.iter().enumerate() {
                     let time = origin + step as i64;
                     context.write_features(layout, origin, (index, step), series.known_at(time), &mut cells);
-                    targets.push(((series.value(time) - context.base[index]) / context.scale, context.scale));
+                    targets.push(((adjusted(time) - context.base[index]) / context.scale, context.scale));
                 }
             }
             Ok((cells, targets))

@@ -1,6 +1,6 @@
 //! The regular times of a table, numbered as consecutive steps.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use chrono::{Datelike, NaiveDate};
 use dml_core::recipe::Frequency;
@@ -24,6 +24,8 @@ pub(super) enum Calendar {
     Weekdays { days: u8, time: i64 },
     /// One day of every few months. A `day` beyond a month's end is its last, and `None` is any.
     Months { every: i64, phase: i64, day: Option<u32>, time: i64 },
+    /// Two days of every month, in ascending order. The 31st is a month's last day.
+    HalfMonths { days: [u32; 2], time: i64 },
 }
 
 impl Calendar {
@@ -64,8 +66,67 @@ impl Calendar {
         candidates.iter().copied().find(|calendar| calendar.fits(times)).unwrap_or(candidates[0])
     }
 
-    fn fits(&self, times: &[i64]) -> bool {
+    pub(super) fn fits(&self, times: &[i64]) -> bool {
         times.iter().all(|time| self.step(*time).is_some())
+    }
+
+    /// Returns the calendar of times that fall on two days of the month, such as the 1st and the 15th.
+    pub(super) fn half_months(times: &[i64]) -> Option<Self> {
+        let day = |time: &i64| {
+            let date = date_of(time.div_euclid(DAY));
+            if date.day() == u32::from(date.num_days_in_month()) { 31 } else { date.day() }
+        };
+        let days = Vec::from_iter(BTreeSet::from_iter(times.iter().map(day)));
+        let calendar = Self::HalfMonths { days: days.try_into().ok()?, time: times[0].rem_euclid(DAY) };
+        // Monthly rows with one mistyped day also have two days.
+        let steps = calendar.step(times[times.len() - 1])? - calendar.step(times[0])?;
+        (calendar.fits(times) && times.len() >= 4 && 4 * times.len() as i64 > 3 * steps).then_some(calendar)
+    }
+
+    /// Returns the calendar whose steps are the starts of whole hours, days, weeks from Monday, or months.
+    pub(super) fn of_periods(frequency: Frequency) -> Self {
+        let months = |every| Self::Months { every, phase: 0, day: None, time: 0 };
+        match frequency {
+            Frequency::Hourly => Self::Fixed { length: HOUR, phase: 0 },
+            Frequency::Weekdays => Self::Weekdays { days: WORKING_DAYS, time: 0 },
+            Frequency::Weekly => Self::Weekdays { days: 1, time: 0 },
+            Frequency::Monthly => months(1),
+            Frequency::Quarterly => months(3),
+            Frequency::Yearly => months(12),
+            Frequency::Daily | _ => Self::Weekdays { days: ALL_DAYS, time: 0 },
+        }
+    }
+
+    /// Returns the number of the period that contains a local time.
+    pub(super) fn period(&self, local: i64) -> Option<i64> {
+        let day = local.div_euclid(DAY);
+        match *self {
+            Self::Fixed { length, phase } => Some((local - phase).div_euclid(length)),
+            Self::Weekdays { time, .. } | Self::HalfMonths { time, .. } => {
+                (0..31).find_map(|back| self.step((day - back) * DAY + time))
+            }
+            Self::Months { every, phase, .. } => Some((month_number(date_of(day)) - phase).div_euclid(every)),
+        }
+    }
+
+    /// Returns the step of a local time or, if rows are aggregated, that of its period.
+    pub(super) fn locate(&self, local: i64, is_aggregated: bool) -> Option<i64> {
+        // For periods that start at midnight, 23:00 is not the next day an hour early.
+        let starts_at_midnight = matches!(self, Self::Weekdays { time: 0, .. });
+        match is_aggregated {
+            true if starts_at_midnight => self.period(local),
+            true => self.step(local).or_else(|| self.period(local)),
+            false => self.step(local),
+        }
+    }
+
+    /// Returns the number of steps in a week, if it has several.
+    pub(super) fn week(&self) -> Option<usize> {
+        match *self {
+            Self::Fixed { .. } => self.seasons().get(1).copied(),
+            Self::Weekdays { days, .. } => Some(days.count_ones() as usize).filter(|days| *days > 1),
+            Self::Months { .. } | Self::HalfMonths { .. } => None,
+        }
     }
 
     /// Returns a daily calendar without the days of the week that were absent at least twice, and never present.
@@ -121,6 +182,12 @@ impl Calendar {
                     && date.day() == day.min(date.num_days_in_month().into());
                 is_due.then(|| month.div_euclid(every))
             }
+            Self::HalfMonths { days, time } => {
+                let date = date_of(nearest_day(local, time)?);
+                let half =
+                    days.iter().position(|day| date.day() == (*day).min(date.num_days_in_month().into()))?;
+                Some(2 * month_number(date) + half as i64)
+            }
         }
     }
 
@@ -142,6 +209,10 @@ impl Calendar {
                 let day = day.unwrap_or(1).min(first.num_days_in_month().into());
                 (i64::from(first.to_epoch_days()) + i64::from(day) - 1) * DAY + time
             }
+            Self::HalfMonths { days, time } => {
+                let day = Some(days[step.rem_euclid(2) as usize]);
+                Self::Months { every: 1, phase: 0, day, time }.time(step.div_euclid(2))
+            }
         }
     }
 
@@ -150,6 +221,7 @@ impl Calendar {
             Self::Fixed { length, .. } => length > 0,
             Self::Weekdays { days, .. } => (1..=ALL_DAYS).contains(&days),
             Self::Months { every, .. } => every > 0,
+            Self::HalfMonths { days: [first, second], .. } => 0 < first && first < second,
         }
     }
 
@@ -170,8 +242,33 @@ impl Calendar {
             Self::Weekdays { days, .. } if days.count_ones() == 1 => vec![52],
             Self::Weekdays { days, .. } => vec![days.count_ones() as usize, 52 * days.count_ones() as usize],
             Self::Months { every, .. } if 12 % every == 0 => vec![(12 / every) as usize],
+            Self::HalfMonths { .. } => vec![24],
             Self::Fixed { .. } | Self::Months { .. } => vec![1],
         }
+    }
+
+    /// Returns the word for one step, if there is one.
+    pub(super) fn period_name(&self) -> Option<&'static str> {
+        match *self {
+            Self::Fixed { length: HOUR, .. } => Some("hour"),
+            Self::Weekdays { days, .. } => Some(if days.count_ones() == 1 { "week" } else { "day" }),
+            Self::Months { every: 1, .. } => Some("month"),
+            Self::Months { every: 3, .. } => Some("quarter"),
+            Self::Months { every: 12, .. } => Some("year"),
+            Self::HalfMonths { .. } => Some("half-month"),
+            Self::Fixed { .. } | Self::Months { .. } => None,
+        }
+    }
+
+    /// Returns the words for the latest cycle of a season, if it is the calendar's main one.
+    pub(super) fn cycle_name(&self, season: usize) -> Option<&'static str> {
+        let has_cycle = season > 1 || self.period_name() == Some("year");
+        let name = match self.week() {
+            _ if self.is_intraday() => "the last day",
+            Some(_) => "last week",
+            None => "last year",
+        };
+        (has_cycle && season == self.seasons()[0]).then_some(name)
     }
 
     /// Returns a description such as `weekly, on Monday`.
@@ -191,6 +288,12 @@ impl Calendar {
                 let names =
                     Vec::from_iter((0..7).filter(|day| days & 1 << day != 0).map(|day| DAY_NAMES[day]));
                 format!("{}, on {}", if names.len() == 1 { "weekly" } else { "daily" }, names.join(", "))
+            }
+            Self::HalfMonths { days: [first, 31], .. } => {
+                format!("twice a month, on day {first} and at its end")
+            }
+            Self::HalfMonths { days: [first, second], .. } => {
+                format!("twice a month, on days {first} and {second}")
             }
             Self::Months { every, day, .. } => {
                 let period = match every {

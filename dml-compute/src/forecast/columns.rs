@@ -12,6 +12,7 @@ pub(super) const KEY_END: char = '\0';
 pub(crate) struct Columns<'a> {
     pub(super) series: Vec<ColumnView<'a>>,
     pub(super) time: ColumnView<'a>,
+    pub(super) time_of_day: Option<ColumnView<'a>>,
     pub(super) known: Vec<ColumnView<'a>>,
     pub(super) rows: usize,
 }
@@ -25,7 +26,14 @@ impl<'a> Columns<'a> {
         find: &dyn Fn(&str) -> Option<ColumnView<'a>>,
     ) -> Option<Self> {
         let all = |names: &[String]| names.iter().map(|name| find(name)).collect::<Option<Vec<_>>>();
-        Some(Self { series: all(&options.series)?, time: find(time)?, known: all(&options.known)?, rows })
+        let time_of_day = all(options.time_of_day.as_slice())?.pop();
+        Some(Self {
+            series: all(&options.series)?,
+            time: find(time)?,
+            time_of_day,
+            known: all(&options.known)?,
+            rows,
+        })
     }
 
     /// Like [`Self::new`], for the columns of a batch.

@@ -48,8 +48,8 @@ impl Division<'_> {
     /// Estimates the size of all partial results of a round.
     pub(crate) fn partial_bytes(series: f64, forecasts: f64, known: f64, attributes: f64) -> f64 {
         match known > 0.0 {
-            true => forecasts * (80.0 + 4.0 * known) + series * (128.0 + 8.0 * known + 4.0 * attributes),
-            false => forecasts * 48.0 + series * 64.0,
+            true => forecasts * (96.0 + 4.0 * known) + series * (160.0 + 16.0 * known + 4.0 * attributes),
+            false => forecasts * 64.0 + series * 96.0,
         }
     }
 
@@ -125,7 +125,9 @@ impl Division<'_> {
     }
 
     fn panel(&self, prepared: &[u8]) -> Result<Panel, WorkError> {
-        Ok(Panel { clock: self.job.clock()?, ..decode(prepared)? })
+        let mut panel: Panel = decode(prepared)?;
+        panel.clock = self.job.clock()?;
+        Ok(panel)
     }
 }
 

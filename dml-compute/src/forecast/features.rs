@@ -6,15 +6,17 @@ use serde::{Deserialize, Serialize};
 use super::{
     calendar::{Calendar, weekday},
     clock::{DAY, date_of},
+    effects::{Effect, FittedEffects},
+    extremes,
     panel::{Panel, Series},
     theta::{Theta, mean, running_totals, tail},
 };
 
 /// The number of seasons over which a series is scaled.
-const SCALE_SEASONS: usize = 30;
+pub(super) const SCALE_SEASONS: usize = 30;
 
 /// The number of cycles over which a seasonal feature is averaged.
-const CYCLES: usize = 4;
+pub(super) const CYCLES: usize = 4;
 
 /// The mean change, relative to the largest value, up to which a series differs only by rounding errors.
 const ROUNDING: f64 = 1e-13;
@@ -28,6 +30,9 @@ pub(super) struct Layout {
     has_years: bool,
     /// The indices of the attributes that are constant within each series.
     attributes: Vec<usize>,
+    /// Only a training needs it.
+    #[serde(skip)]
+    pub(super) cutoff: i64,
 }
 
 impl Layout {
@@ -38,6 +43,7 @@ impl Layout {
             has_dates: panel.clock.has_dates(),
             has_years: span >= 2 * 365 * DAY,
             attributes: (0..panel.attributes.len()).filter(|at| panel.attributes[*at].1 > cutoff).collect(),
+            cutoff,
         }
     }
 
@@ -49,7 +55,7 @@ impl Layout {
         let time = self.calendar.time(step);
         let day = time.div_euclid(DAY);
         let date = date_of(day);
-        let is_monthly = matches!(self.calendar, Calendar::Months { .. });
+        let is_monthly = matches!(self.calendar, Calendar::Months { .. } | Calendar::HalfMonths { .. });
         let has_days = self.has_years && !is_monthly && !self.calendar.is_intraday();
         [
             time.rem_euclid(DAY) as f64,
@@ -60,7 +66,7 @@ impl Layout {
     }
 }
 
-/// The state of one series at an origin, for some of the steps that follow.
+/// The state of one series at an origin, for some of the steps that follow. Known effects have been removed from it.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Context {
     /// The mean absolute seasonal difference or, for a constant series, the mean change if it had risen from 0.
@@ -104,36 +110,30 @@ impl Context {
         steps: &[usize],
     ) -> Option<Self> {
         let season = panel.seasons[0];
-        let longest = panel.seasons.iter().max().unwrap_or(&season);
-        let length = (SCALE_SEASONS * season).max(60).max((CYCLES + 1) * longest + panel.horizon);
-        let first = series.start.max(origin + 1 - length as i64);
-        let observed = Vec::from_iter(
-            (first..=origin).map(|step| series.value(step)).skip_while(|value| value.is_nan()),
-        );
-        if tail(&observed, panel.silence()).iter().all(|value| value.is_nan()) {
+        let mut observed = observed(panel, series, origin);
+        if tail(&observed, panel.silence(series)).iter().all(|value| value.is_nan()) {
             return None;
         }
+        if let Some(effects) = panel.effects(layout.cutoff) {
+            if effects.affects(series) {
+                remove_effects(&mut observed, effects, series, origin, season);
+            }
+            extremes::limit(&mut observed, &panel.seasons);
+        }
         let values = fill_gaps(&observed, season);
-        let scaled = tail(&observed, SCALE_SEASONS * season);
-        let magnitude = values.iter().fold(0.0, |largest, value| value.abs().max(largest));
-        let changes = [mean_change(scaled, season), mean_change(&values, 1)]
-            .into_iter()
-            .find(|change| change.is_normal() && *change > ROUNDING * magnitude);
+        let Changes { change: changes, magnitude } = Changes::new(&observed, &values, season);
         let scale = changes.unwrap_or(magnitude / values.len() as f64);
         let staleness = observed.iter().rev().take_while(|value| value.is_nan()).count();
-        let theta = Theta::fit(&values[..values.len() - staleness], season);
+        let theta = Theta::fit(&values[..values.len() - staleness], season, panel.is_adjusted);
         let latest = tail(&values, (2 * season).max(8));
         let volatility = if changes.is_some() { mean_change(latest, 1) / scale } else { 0.0 };
-        let last = values.len() - 1;
-        let naive =
-            |step: &usize| values[(last + step).checked_sub(step.div_ceil(season) * season).unwrap_or(last)];
         let mut context = Self {
             scale,
             is_constant: changes.is_none(),
             volatility,
             staleness,
             base: steps.iter().map(|step| theta.forecast(staleness + step)).collect(),
-            naive: steps.iter().map(naive).collect(),
+            naive: naive_forecast(&values, season, steps),
             inputs: None,
         };
         if context.is_constant {
@@ -203,6 +203,11 @@ impl Context {
         }
     }
 
+    /// Returns the numbers on which the width of a step's interval may depend.
+    pub(super) fn spread_inputs(&self, index: usize, effect: Effect) -> [f64; 3] {
+        [(self.staleness + index) as f64, self.volatility, effect.strength(self.scale)]
+    }
+
     /// Returns the covariates a season before the step with this index.
     pub(super) fn earlier_known(&self, index: usize) -> &[f32] {
         self.inputs.as_ref().map_or(&[], |inputs| self.part(&inputs.known_earlier, index))
@@ -268,8 +273,64 @@ impl History {
     }
 }
 
+/// Returns the latest values of a series up to `origin`, from the first that is present.
+pub(super) fn observed(panel: &Panel, series: &Series, origin: i64) -> Vec<f64> {
+    let first = series.start.max(origin + 1 - panel.context_length() as i64);
+    (first..=origin).map(|step| series.value(step)).skip_while(|value| value.is_nan()).collect()
+}
+
+/// Removes the known effects from the values up to `origin`. A step that they silence gets the recent mean of the others.
+fn remove_effects(values: &mut [f64], effects: &FittedEffects, series: &Series, origin: i64, season: usize) {
+    let first = origin + 1 - values.len() as i64;
+    let mut is_silenced = vec![false; values.len()];
+    for ((value, is_silenced), step) in values.iter_mut().zip(&mut is_silenced).zip(first..) {
+        let is_due = !value.is_nan() || series.hours.is_closed(step);
+        *value = effects.at(series, step).remove(*value);
+        *is_silenced = is_due && value.is_nan();
+    }
+    let window = season.max(4);
+    let opening = Vec::from_iter(values.iter().copied().filter(|value| !value.is_nan()).take(window));
+    let mut recent = if opening.is_empty() { 0.0 } else { mean(&opening) };
+    // The last steps stay gaps, so that they do not slow the smoothing of the level.
+    let end = values.iter().rposition(|value| !value.is_nan()).unwrap_or(values.len());
+    for (value, is_silenced) in values[..end].iter_mut().zip(is_silenced) {
+        if is_silenced {
+            *value = recent;
+        } else if !value.is_nan() {
+            recent += (*value - recent) / window as f64;
+        }
+    }
+}
+
+/// The size of a series' changes.
+pub(super) struct Changes {
+    /// The mean absolute seasonal difference or else the mean change, unless both are rounding errors.
+    pub(super) change: Option<f64>,
+    magnitude: f64,
+}
+
+impl Changes {
+    /// `values` are the `observed` ones with their gaps filled.
+    pub(super) fn new(observed: &[f64], values: &[f64], season: usize) -> Self {
+        let magnitude = values.iter().fold(0.0, |largest, value| value.abs().max(largest));
+        let change = [mean_change(tail(observed, SCALE_SEASONS * season), season), mean_change(values, 1)]
+            .into_iter()
+            .find(|change| change.is_normal() && *change > ROUNDING * magnitude);
+        Self { change, magnitude }
+    }
+}
+
+/// Repeats the last season of values without gaps.
+pub(super) fn naive_forecast(values: &[f64], season: usize, steps: &[usize]) -> Vec<f64> {
+    let last = values.len() - 1;
+    steps
+        .iter()
+        .map(|step| values[(last + step).checked_sub(step.div_ceil(season) * season).unwrap_or(last)])
+        .collect()
+}
+
 /// Replaces each gap with the value a season earlier or, in the first season, with the previous one.
-fn fill_gaps(observed: &[f64], season: usize) -> Vec<f64> {
+pub(super) fn fill_gaps(observed: &[f64], season: usize) -> Vec<f64> {
     let mut values = observed.to_vec();
     for at in 1..values.len() {
         if values[at].is_nan() {

@@ -1,7 +1,7 @@
 //! Forecasts of one time series or many.
 //!
-//! A forecaster is a regression model whose inputs are a series, a time and the covariates that are known in advance. The
-//! Theta method forecasts each series, and one gradient-boosted model for all series corrects its errors. The model stores
+//! A forecaster is a regression model whose inputs are a series, a time and the covariates that are known in advance. Known
+//! effects are removed from each series, the Theta method forecasts the rest, and one gradient-boosted model for all series corrects its errors. The model stores
 //! the recent state of each series, so each row is predicted alone.
 //!
 //! The *origin* of a forecast is the last time that it sees, and the *horizon* is the number of steps that follow.
@@ -20,25 +20,39 @@
 
 mod backtest;
 mod booster;
+mod breakdown;
 mod calendar;
 mod clock;
 mod columns;
 mod division;
+mod effects;
+mod extents;
+mod extremes;
 mod features;
 mod forecaster;
+mod hours;
+mod last_step;
+mod notation;
 mod notes;
+mod outlook;
 mod panel;
 mod results;
 #[cfg(test)]
 mod tests;
 mod theta;
 mod train;
+mod window;
 
 pub(crate) use clock::Clock;
+#[doc(hidden)]
+pub use clock::ZoneStyle;
 pub(crate) use columns::Columns;
 pub(crate) use division::Division;
 pub(crate) use forecaster::{Forecaster, ScoredRows};
-pub use results::{Backtest, Forecast, ForecastSummary, SeriesForecast, SeriesPoint};
+pub(crate) use notation::Notation;
+pub use results::{
+    Backtest, Forecast, ForecastSummary, ForecastView, SeriesError, SeriesForecast, SeriesPoint, StepError,
+};
 pub(crate) use train::{Job, Trained, train};
 
 /// The maximum number of steps to forecast.

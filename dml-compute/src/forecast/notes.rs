@@ -1,10 +1,12 @@
 //! The notes on a forecast's table and on its backtest.
 
 use dml_core::{Metric, Note};
+use serde::{Deserialize, Serialize};
 
 use super::{
     Backtest, ForecastSummary, Job,
     columns::describe_series,
+    effects::FittedEffects,
     forecaster::StoredSeries,
     panel::{Panel, Series},
 };
@@ -16,6 +18,38 @@ const MANY_GAPS: f64 = 0.2;
 /// The error of the backtest's total from which it gets a warning.
 const MAX_BIAS: f64 = 0.2;
 
+/// A missing row is likely to mean 0 if counts as small as this occur.
+const SMALL_COUNT: f64 = 5.0;
+
+pub(super) const STRAY_DATES: &str = "stray-dates";
+pub(super) const LAST_PERIOD_INCOMPLETE: &str = "last-period-incomplete";
+
+/// The codes of the warnings that need a person's decision.
+pub(super) const FAILED_CHECKS: [&str; 2] = [STRAY_DATES, LAST_PERIOD_INCOMPLETE];
+
+/// A note on the table that arises while it is read. Unlike a [`Note`], it can be stored without field names.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Finding {
+    code: String,
+    is_warning: bool,
+    message: String,
+}
+
+impl Finding {
+    pub(super) fn warning(code: &str, message: String) -> Self {
+        Self { code: code.into(), is_warning: true, message }
+    }
+
+    pub(super) fn info(code: &str, message: String) -> Self {
+        Self { code: code.into(), is_warning: false, message }
+    }
+
+    fn note(&self) -> Note {
+        let Self { code, is_warning, message } = self;
+        if *is_warning { Note::warning(code, message) } else { Note::info(code, message) }
+    }
+}
+
 /// Returns all notes, with the warnings first.
 pub(super) fn collect(
     job: &Job,
@@ -23,18 +57,20 @@ pub(super) fn collect(
     stored: &[StoredSeries],
     summary: &ForecastSummary,
 ) -> Vec<Note> {
-    let mut notes = Vec::from_iter(gaps(job, panel));
+    let effects = panel.effects(panel.origin);
+    let mut notes = Vec::from_iter(panel.findings.iter().map(Finding::note).chain(gaps(job, panel)));
+    notes.extend(effects.into_iter().flat_map(|effects| effect_notes(job, panel, effects)));
     notes.extend(clock_notes(job, panel));
-    let ended = Vec::from_iter(stored.iter().filter(|series| series.context.is_none()));
+    let ended = Vec::from_iter(panel.series.iter().filter(|series| stored[series.index].context.is_none()));
     if let Some(first) = ended.first() {
         let message = format!(
             "{} of {} series had no value in the last {} and got no forecast, such as {}, which ended at {}; if absent rows \
              mean 0, use --gaps zero",
             ended.len(),
             stored.len(),
-            counted(panel.silence() as u64, "step"),
+            counted(panel.silence(first) as u64, "step"),
             describe_series(&first.key),
-            panel.text(first.end)
+            panel.text(first.end())
         );
         notes.push(Note::warning("series-ended", message));
     }
@@ -48,9 +84,20 @@ pub(super) fn collect(
     }
     let is_short = |series: &&Series| panel.origin - series.start + 1 < (2 * panel.seasons[0]).max(4) as i64;
     let short = Vec::from_iter(panel.series.iter().filter(is_short));
-    if let Some(first) = short.first() {
+    let knows_year = effects.is_some_and(|fitted| fitted.effects.knows_year());
+    let lacks_year =
+        !knows_year && short.len() == stored.len() && summary.cycle.as_deref() == Some("last year");
+    if lacks_year && panel.seasons[0] > 1 {
+        let message = "the forecast has no yearly season, because that needs two years of one series, or one year of three; add \
+                       history or similar series";
+        notes.push(Note::warning("season-unknown", message));
+    } else if let Some(first) = short.first() {
+        let consequence = match knows_year && summary.cycle.as_deref() == Some("last year") {
+            true => " of their own, so they take the one that the series share",
+            false => ", so their forecasts are less reliable",
+        };
         let message = format!(
-            "{} of {} series began too recently to show a season, so their forecasts are less reliable, such as {} at {}",
+            "{} of {} series began too recently to show a season{consequence}, such as {} at {}",
             short.len(),
             stored.len(),
             describe_series(&first.key),
@@ -65,7 +112,8 @@ pub(super) fn collect(
         note.more_columns = (summary.ignored.len() - note.columns.len()) as _;
         notes.push(note);
     }
-    if !summary.known.is_empty() && summary.boosting_weight == 0.0 {
+    let has_effects = effects.is_some_and(|fitted| fitted.effects.uses_covariates());
+    if !summary.known.is_empty() && summary.boosting_weight == 0.0 && !has_effects {
         let message = "the history is too short to learn the effect of the known covariates, so the forecast ignores them";
         notes.push(Note::warning("covariates-unused", message));
     } else if !summary.known.is_empty() && panel.zeros > 0 {
@@ -94,10 +142,16 @@ fn gaps(job: &Job, panel: &Panel) -> Option<Note> {
     }
     // A series that has ended has no gap after its last value.
     let last = |series: &Series| {
-        if panel.origin - series.end() < panel.silence() as i64 { panel.origin } else { series.end() }
+        if panel.origin - series.end() < panel.silence(series) as i64 { panel.origin } else { series.end() }
     };
+    let is_set_aside = panel.findings.iter().any(|finding| finding.code == LAST_PERIOD_INCOMPLETE);
     let is_gap = |series: &Series, step: i64| {
-        series.value(step).is_nan() && !panel.clock.is_skipped(panel.calendar.time(step))
+        let is_expected = || {
+            series.hours.is_closed(step)
+                || is_set_aside && step == panel.origin
+                || panel.clock.is_skipped(panel.calendar.time(step))
+        };
+        series.value(step).is_nan() && !is_expected()
     };
     let all =
         panel.series.iter().flat_map(|series| (series.start..=last(series)).map(move |step| (series, step)));
@@ -110,8 +164,10 @@ fn gaps(job: &Job, panel: &Panel) -> Option<Note> {
         describe_series(&series.key),
         panel.text(step)
     );
-    let mut values = panel.series.iter().flat_map(|series| &series.values).filter(|value| !value.is_nan());
-    let are_counts = job.options.gaps.is_none() && values.all(|value| *value > 0.0 && value.fract() == 0.0);
+    let values = || panel.series.iter().flat_map(|series| &series.values).filter(|value| !value.is_nan());
+    let are_counts = job.options.gaps.is_none()
+        && values().all(|value| *value > 0.0 && value.fract() == 0.0)
+        && (!panel.is_adjusted || values().any(|value| *value <= SMALL_COUNT));
     if are_counts {
         message
             .push_str(", but the values are counts that are never 0: if absent rows mean 0, use --gaps zero");
@@ -120,10 +176,60 @@ fn gaps(job: &Job, panel: &Panel) -> Option<Note> {
     Some(if is_doubtful { Note::warning("series-gaps", message) } else { Note::info("series-gaps", message) })
 }
 
+fn effect_notes(job: &Job, panel: &Panel, fitted: &FittedEffects) -> Vec<Note> {
+    let mut notes = Vec::new();
+    let extremes = panel
+        .series
+        .iter()
+        .zip(&fitted.extremes)
+        .flat_map(|(series, steps)| steps.iter().map(move |step| (series, *step)));
+    if let Some((series, step)) = extremes.clone().max_by_key(|(_, step)| *step) {
+        let message = format!(
+            "limited the effect of {}, such as {} in {} at {}; correct a mistake, or mark a planned event with a known covariate",
+            counted(extremes.count() as u64, "extreme value"),
+            series.value(step),
+            describe_series(&series.key),
+            panel.text(step)
+        );
+        // Later values show that an old one was an exception.
+        let is_recent = panel.origin - step < panel.horizon as i64;
+        notes.push(if is_recent {
+            Note::warning("extreme-values", message)
+        } else {
+            Note::info("extreme-values", message)
+        });
+    }
+    let closing = Vec::from_iter(panel.series.iter().filter(|series| series.hours.cycle() > 0));
+    if let Some(first) = closing.first() {
+        let closed =
+            (panel.origin + 1..).find(|step| first.hours.is_closed(*step)).expect("some step is closed");
+        let message = format!(
+            "{} of {} series have no rows at some times of the week, which get {}, such as {} at {}",
+            closing.len(),
+            panel.series.len(),
+            if panel.zeros > 0 { "a forecast of 0" } else { "no forecast" },
+            describe_series(&first.key),
+            panel.text(closed)
+        );
+        notes.push(Note::info("opening-hours", message));
+    }
+    let is_planned =
+        panel.series.iter().any(|series| series.is_planned_until(panel.origin + panel.horizon as i64));
+    if let Some(covariate) = fitted.effects.event_covariates().next().filter(|_| !is_planned) {
+        let message = "its events also affect the steps around them, which a forecast of all steps includes; for predictions of \
+                       single rows to do so too, append the future rows to the history, with an empty target";
+        notes.push(Note::info("nearby-events", message).in_column(&job.options.known[covariate]));
+    }
+    notes
+}
+
 fn clock_notes(job: &Job, panel: &Panel) -> Vec<Note> {
     let mut notes = Vec::new();
     if let Some(zone) = &job.options.timezone {
-        let message = format!("times are read and written in UTC, and follow the days and hours of {zone}");
+        let message = match panel.is_adjusted {
+            true => format!("times follow the days and hours of {zone}"),
+            false => format!("times are read and written in UTC, and follow the days and hours of {zone}"),
+        };
         notes.push(Note::info("forecast-timezone", message));
     }
     if let Some(time) = panel.shifted.filter(|_| !panel.clock.has_zone()) {
@@ -159,7 +265,8 @@ fn backtest_notes(job: &Job, backtest: &Backtest) -> Vec<Note> {
         notes.push(Note::warning("no-better-than-baseline", message));
     }
     if let Some(ratio) = backtest.total_ratio.filter(|ratio| (ratio - 1.0).abs() > MAX_BIAS) {
-        let remedy = match job.fits_mean {
+        // Medians fall short of the total, so they explain no excess.
+        let remedy = match job.fits_mean || job.is_adjusted && ratio > 1.0 {
             true => "check for a recent change of level",
             false => "forecasts are medians, so use --metric rmse for means, which add up",
         };

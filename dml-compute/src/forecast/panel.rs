@@ -1,25 +1,30 @@
-//! Arranges the rows of a table as series on one calendar. The order of the rows does not affect the result.
+//! Arranges the rows of a table as series on one calendar. The order of the rows affects only the rounding of aggregates.
 
 use std::{collections::BTreeSet, ops::RangeInclusive};
 
-use arrow_array::RecordBatch;
-use dml_core::{recipe::Gaps, sort::SharedSort};
+use dml_core::{
+    recipe::{Aggregate, Gaps},
+    sort::SharedSort,
+};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Columns, Job, MAX_COVARIATES, MAX_FORECASTS, MAX_SERIES, MAX_VALUES,
+    Columns, Job, MAX_COVARIATES, MAX_FORECASTS, MAX_VALUES,
     calendar::Calendar,
     clock::{Clock, DAY},
     columns::{KEY_END, describe_series, find_column, number},
+    effects::{EVENT_REACH, Effect, FittedEffects},
+    extents::{Chunk, refuse},
+    features::{CYCLES, SCALE_SEASONS},
+    hours::OpeningHours,
+    notes::Finding,
+    window::{Slack, Window},
 };
 use crate::{
     WorkError,
     pipeline::MAX_CODES,
-    table::{Cell, CellMap, ColumnView, Truncated},
+    table::{Cell, CellMap, ColumnView},
 };
-
-/// The maximum number of distinct times.
-const MAX_TIMES: usize = 5_000_000;
 
 /// Below this number of series, the booster may also tell them apart by a single key.
 const FEW_SERIES: usize = 50;
@@ -31,16 +36,23 @@ const END_OF_TIME: i64 = 2_932_897 * DAY;
 #[derive(Serialize, Deserialize)]
 pub(super) struct Series {
     pub(super) key: String,
+    /// The position in the panel.
+    pub(super) index: usize,
     /// The step of the first value.
     pub(super) start: i64,
     /// The values up to the last one, with NaN in gaps.
     pub(super) values: Vec<f64>,
     /// The known covariates of each of those steps.
     pub(super) known: Vec<f32>,
+    /// The known covariates of later steps, from rows without a target.
+    plan: Vec<f32>,
+    pub(super) hours: OpeningHours,
     /// The first value of each possible attribute.
     pub(super) attributes: Vec<Attribute>,
     /// The number of rows at each step. It is emptied once the table is read.
     row_counts: Vec<u8>,
+    /// The number of values that each step has aggregated. It is emptied too.
+    value_counts: Vec<u32>,
 }
 
 impl Series {
@@ -62,7 +74,26 @@ impl Series {
     pub(super) fn known_at(&self, step: i64) -> &[f32] {
         let count = self.known.len() / self.values.len();
         let at = usize::try_from(step - self.start).ok();
-        at.and_then(|at| self.known.get(at * count..(at + 1) * count)).unwrap_or_default()
+        let (all, at) = match at {
+            Some(at) if at >= self.values.len() => (&self.plan, at - self.values.len()),
+            Some(at) => (&self.known, at),
+            None => return &[],
+        };
+        all.get(at * count..(at + 1) * count).unwrap_or_default()
+    }
+
+    /// Returns `true` if rows without a target give the known covariates up to `step`.
+    pub(super) fn is_planned_until(&self, step: i64) -> bool {
+        !self.known_at(step).is_empty()
+    }
+
+    fn store_plan(&mut self, step: i64, columns: &Columns, row: usize) {
+        let count = columns.known.len();
+        let at = (step - self.end() - 1) as usize * count;
+        self.plan.resize(self.plan.len().max(at + count), f32::NAN);
+        for (stored, column) in self.plan[at..].iter_mut().zip(&columns.known) {
+            *stored = stored.min(number(column.cell(row)) as f32);
+        }
     }
 }
 
@@ -116,128 +147,26 @@ pub(super) struct Panel {
     /// The number of gaps that were filled with zeros.
     pub(super) zeros: u64,
     pub(super) rows: u64,
-}
-
-/// The rows of a chunk, and the number of the first.
-struct Chunk<'a> {
-    columns: Columns<'a>,
-    target: ColumnView<'a>,
-    batch: &'a RecordBatch,
-    first_row: u64,
-}
-
-impl Job<'_> {
-    fn for_each_chunk(
-        &self,
-        visit: &mut dyn FnMut(&Chunk) -> Result<(), WorkError>,
-    ) -> Result<(), WorkError> {
-        let mut first_row = 1;
-        for index in 0..self.dataset.chunks.len() {
-            let batch = &(self.read_chunk)(index)?;
-            let found =
-                Columns::of_batch(self.time, self.options, batch).zip(find_column(batch, self.target));
-            let (columns, target) =
-                found.ok_or_else(|| WorkError::Input("the table lacks a column of the forecast".into()))?;
-            visit(&Chunk { columns, target, batch, first_row })?;
-            first_row += batch.num_rows() as u64;
-        }
-        Ok(())
-    }
-}
-
-/// The result of the first pass, over the rows that have a target.
-#[derive(Default)]
-struct Extents {
-    /// The first and the last time of each series.
-    series: CellMap<String, [i64; 2]>,
-    /// The first row with each time.
-    times: CellMap<i64, u64>,
-}
-
-impl Extents {
-    fn read(job: &Job, clock: &Clock) -> Result<Self, WorkError> {
-        let mut extents = Self::default();
-        let mut key = String::new();
-        job.for_each_chunk(&mut |Chunk { columns, target, first_row, .. }| {
-            for row in (0..columns.rows).filter(|row| !number(target.cell(*row)).is_nan()) {
-                let place = first_row + row as u64;
-                let time = clock
-                    .read(columns.time.cell(row))
-                    .ok_or_else(|| invalid_time(job, place, columns.time.cell(row)))?;
-                if let Some(at) = columns.series.iter().position(|column| column.cell(row) == Cell::Missing) {
-                    let name = &job.options.series[at];
-                    return refuse(format!(
-                        "row {place} has no '{name}', so its series is unknown: fill it in, or remove the row"
-                    ));
-                }
-                extents.times.entry(time).or_insert(place);
-                columns.write_key(row, &mut key);
-                match extents.series.get_mut(&key) {
-                    Some([first, last]) => [*first, *last] = [time.min(*first), time.max(*last)],
-                    None if key.matches(KEY_END).count() > columns.series.len() => {
-                        return refuse(format!(
-                            "row {place} has a NUL character in the name of its series: remove the character"
-                        ));
-                    }
-                    None => drop(extents.series.insert(key.clone(), [time, time])),
-                }
-            }
-            if extents.series.len() > MAX_SERIES {
-                return refuse(format!(
-                    "the table has more than {MAX_SERIES} series: check --series, or split the table"
-                ));
-            }
-            if extents.times.len() > MAX_TIMES {
-                return refuse(format!(
-                    "the table has more than {MAX_TIMES} distinct times: aggregate it with SQL"
-                ));
-            }
-            Ok(())
-        })?;
-        Ok(extents)
-    }
-
-    /// Returns the calendar of the ascending `times`, or an error with two rows that break it.
-    fn calendar(&self, times: &[i64], job: &Job, clock: &Clock) -> Result<Calendar, WorkError> {
-        let name = job.time;
-        if !clock.has_dates() && are_compact_dates(times) {
-            return refuse(format!(
-                "the times in '{name}' are integers that look like dates, such as {}: read them as dates with \
-                 --type {name}=date and a --date-format such as %Y%m, or number the steps from 1",
-                times[0]
-            ));
-        }
-        if clock.has_dates() && times.len() == 1 && job.options.frequency.is_none() {
-            return refuse(format!("all values have the same time in '{name}': state the --frequency"));
-        }
-        let calendar = Calendar::infer(times, clock.has_dates(), job.options.frequency);
-        let Some(at) = times.iter().rposition(|time| calendar.step(*time).is_none()) else {
-            return Ok(calendar);
-        };
-        let neighbor = times.get(at + 1).unwrap_or(&times[at.saturating_sub(1)]);
-        let [odd, other] =
-            [&times[at], neighbor].map(|time| format!("{} in row {}", clock.text(*time), self.times[time]));
-        refuse(format!(
-            "the times in '{name}' are irregular: the series should be {}, but {odd} does not fit {other}; state the \
-             --frequency, or aggregate the rows with SQL",
-            calendar.describe(clock.has_dates())
-        ))
-    }
+    pub(super) is_adjusted: bool,
+    /// Set if a row stands for the period that contains its time.
+    is_aggregated: bool,
+    pub(super) slack: Option<Slack>,
+    /// The effects that the history shows up to the backtest's first origin, and up to its end. Empty unless it is adjusted.
+    effects: Vec<FittedEffects>,
+    pub(super) findings: Vec<Finding>,
 }
 
 impl Panel {
     /// Reads the table twice: for the extent of each series, and for its values.
     pub(super) fn read(job: &Job) -> Result<Self, WorkError> {
         let clock = job.clock()?;
-        let extents = Extents::read(job, &clock)?;
-        let mut times = Vec::from_iter(extents.times.keys().copied());
-        times.sort_unstable();
-        let (Some(&first), Some(&last)) = (times.first(), times.last()) else {
-            return refuse(format!("no row has a value of '{}'", job.target));
-        };
-        let calendar = extents.calendar(&times, job, &clock)?;
-        let step = |time| calendar.step(time).expect("the calendar has every time with a value");
-        let is_shifted = |time: &i64| (calendar.time(step(*time)) - time).abs() == super::clock::HOUR;
+        let Window { range, extents, times, calendar, slack, findings } = Window::find(job, &clock)?;
+        let [first, last] = [times[0], times[times.len() - 1]];
+        let is_aggregated = job.options.aggregate.is_some();
+        let step =
+            |time| calendar.locate(time, is_aggregated).expect("the calendar has every time with a value");
+        let is_shifted =
+            |time: &i64| slack.is_none() && (calendar.time(step(*time)) - time).abs() == super::clock::HOUR;
         let default_seasons = if clock.has_dates() { calendar.seasons() } else { vec![1] };
         // The parts of a key tell the booster what series have in common.
         let key_parts = job
@@ -261,19 +190,27 @@ impl Panel {
             valueless: None,
             zeros: 0,
             rows: 0,
+            is_adjusted: job.is_adjusted,
+            is_aggregated,
+            slack,
+            effects: Vec::new(),
+            findings,
             clock,
         };
         let fills = job.options.gaps == Some(Gaps::Zero);
         let span = |[first, last]: [i64; 2]| step(first)..=if fills { panel.origin } else { step(last) };
         let spans = extents.series.into_iter().map(|(key, extent)| (key, span(extent))).collect();
         panel.allocate(spans)?;
-        panel.read_values(job)?;
+        panel.read_values(job, &range)?;
         // Integer times have no frequency that could be stated.
         let is_sparse = !panel.clock.has_dates() && (fills || panel.series.len() == 1);
         if job.options.frequency.is_none() && !is_sparse {
             panel.check_shared_calendar()?;
         }
         panel.finish(fills);
+        if job.is_adjusted {
+            panel.adjust(job, fills)?;
+        }
         Ok(panel)
     }
 
@@ -306,19 +243,23 @@ impl Panel {
             );
         }
         spans.shared_sort_by(|a, b| key_order(&a.0).cmp(key_order(&b.0)));
-        let allocate = |(key, span): (String, RangeInclusive<i64>)| Series {
+        let allocate = |(index, (key, span)): (usize, (String, RangeInclusive<i64>))| Series {
             key,
+            index,
+            plan: Vec::new(),
+            hours: OpeningHours::default(),
+            value_counts: vec![0; if self.is_aggregated { length(&span) } else { 0 }],
             start: *span.start(),
             values: vec![f64::NAN; length(&span)],
             known: vec![f32::NAN; length(&span) * known],
             attributes: vec![Attribute::UNSEEN; self.attributes.len()],
             row_counts: vec![0; length(&span)],
         };
-        self.series = spans.into_iter().map(allocate).collect();
+        self.series = spans.into_iter().enumerate().map(allocate).collect();
         Ok(())
     }
 
-    fn read_values(&mut self, job: &Job) -> Result<(), WorkError> {
+    fn read_values(&mut self, job: &Job, window: &RangeInclusive<i64>) -> Result<(), WorkError> {
         let indices: CellMap<String, usize> =
             self.series.iter().map(|series| series.key.clone()).zip(0..).collect();
         let mut key = String::new();
@@ -330,21 +271,30 @@ impl Panel {
                 columns.write_key(row, &mut key);
                 let Some(&index) = indices.get(&key) else {
                     let has_key = columns.series.iter().all(|column| column.cell(row) != Cell::Missing);
-                    if has_key && self.valueless.as_ref().is_none_or(|lowest| key < *lowest) {
+                    let is_empty = number(chunk.target.cell(row)).is_nan();
+                    if has_key && is_empty && self.valueless.as_ref().is_none_or(|lowest| key < *lowest) {
                         self.valueless = Some(key.clone());
                     }
                     continue;
                 };
                 // A row without a target still gives the covariates of a gap.
-                let Some(step) = self.step_of(columns, row) else { continue };
+                let Some(time) = self.clock.read_row(columns, row) else { continue };
+                let Some(step) = self.calendar.locate(time, self.is_aggregated) else { continue };
                 let series = &mut self.series[index];
-                if !(series.start..=series.end()).contains(&step) {
+                let planned = series.end() + 1..=self.origin + (self.horizon + EVENT_REACH) as i64;
+                if self.is_adjusted
+                    && planned.contains(&step)
+                    && self.origin - series.end() <= self.horizon as i64
+                {
+                    series.store_plan(step, columns, row);
+                }
+                if !(series.start..=series.end()).contains(&step) || !window.contains(&time) {
                     continue;
                 }
                 let at = (step - series.start) as usize;
-                series.row_counts[at] += 1;
+                series.row_counts[at] = series.row_counts[at].saturating_add(1);
                 let count = series.row_counts[at];
-                if count > 1 {
+                if count > 1 && !self.is_aggregated {
                     if count > 2
                         || !self.calendar.is_intraday()
                         || !self.clock.is_repeated(self.calendar.time(step))
@@ -353,23 +303,40 @@ impl Panel {
                     }
                     self.repeated.insert((index, step));
                 }
-                self.store(index, step, chunk, &attributes, row);
+                self.store(index, step, chunk, &attributes, row, job.options.aggregate);
             }
             Ok(())
         })
     }
 
     fn step_of(&self, columns: &Columns, row: usize) -> Option<i64> {
-        self.calendar.step(self.clock.read(columns.time.cell(row))?)
+        self.calendar.step(self.clock.read_row(columns, row)?)
     }
 
     /// Stores a row. The two rows of a repeated hour give the same result in either order.
-    fn store(&mut self, index: usize, step: i64, chunk: &Chunk, attributes: &[ColumnView], row: usize) {
+    fn store(
+        &mut self,
+        index: usize,
+        step: i64,
+        chunk: &Chunk,
+        attributes: &[ColumnView],
+        row: usize,
+        aggregate: Option<Aggregate>,
+    ) {
         let series = &mut self.series[index];
         let at = (step - series.start) as usize;
+        let value = number(chunk.target.cell(row));
+        let count = series.value_counts.get_mut(at).filter(|_| !value.is_nan()).map(|count| {
+            *count = count.saturating_add(1);
+            *count
+        });
         let known = series.known.iter_mut().skip(at * self.categories.len());
         for ((stored, column), categories) in known.zip(&chunk.columns.known).zip(&mut self.categories) {
-            *stored = stored.min(number(column.cell(row)) as f32);
+            let given = number(column.cell(row)) as f32;
+            *stored = match count.filter(|_| !matches!(column.cell(row), Cell::Text(_))) {
+                Some(count) if !(given - *stored).is_nan() => *stored + (given - *stored) / count as f32,
+                Some(_) | None => stored.min(given),
+            };
             if let Cell::Text(text) = column.cell(row)
                 && categories.len() <= MAX_CODES
                 && !categories.contains(text)
@@ -377,12 +344,15 @@ impl Panel {
                 categories.insert(text.into());
             }
         }
-        let value = number(chunk.target.cell(row));
         if value.is_nan() {
             return;
         }
         let stored = &mut series.values[at];
-        *stored = if stored.is_nan() { value } else { stored.midpoint(value) };
+        *stored = match aggregate.zip(count) {
+            Some((aggregate, count)) => combine(aggregate, *stored, value, count),
+            None if stored.is_nan() => value,
+            None => stored.midpoint(value),
+        };
         for (attribute, column) in series.attributes.iter_mut().zip(attributes) {
             attribute.observe(step, number(column.cell(row)));
         }
@@ -417,6 +387,7 @@ impl Panel {
     fn finish(&mut self, fills: bool) {
         let known = self.categories.len();
         for series in &mut self.series {
+            series.value_counts = Vec::new();
             for (at, rows) in std::mem::take(&mut series.row_counts).into_iter().enumerate() {
                 if !fills || rows > 0 {
                     continue;
@@ -435,6 +406,31 @@ impl Panel {
         }
     }
 
+    /// Finds the opening hours and the known effects, and sets an incomplete last step aside.
+    fn adjust(&mut self, job: &Job, fills: bool) -> Result<(), WorkError> {
+        if let Some(week) = self.calendar.week().filter(|_| self.clock.has_dates()) {
+            let day = self.calendar.is_intraday().then(|| self.calendar.seasons()[0]);
+            self.series
+                .iter_mut()
+                .for_each(|series| series.hours = OpeningHours::find(series, week, day, fills));
+        }
+        // The effects of the whole history would absorb the step that is checked.
+        let cutoff = super::backtest::cutoff(self).unwrap_or(self.start);
+        self.effects = vec![FittedEffects::fit(job, self, cutoff)?];
+        if let Some(finding) = super::last_step::check(self, cutoff).filter(|_| job.options.until.is_none()) {
+            self.findings.push(finding);
+            let origin = self.origin;
+            for series in
+                self.series.iter_mut().filter(|series| series.start < origin && series.end() == origin)
+            {
+                *series.values.last_mut().expect("a series has a value") = f64::NAN;
+            }
+        }
+        let effects = FittedEffects::fit(job, self, self.origin)?;
+        self.effects.push(effects);
+        Ok(())
+    }
+
     /// Returns the error for a series that has several rows at a step. Their numbers take another pass.
     fn duplicate(&self, job: &Job, wanted: &str, step: i64) -> WorkError {
         let mut rows = Vec::new();
@@ -449,12 +445,28 @@ impl Panel {
             Ok(())
         });
         search.err().unwrap_or(WorkError::Input(format!(
-            "rows {} both belong to {} at {}: name all columns that identify a series with --series, or aggregate the \
-             rows with SQL",
+            "rows {} both belong to {} at {}: name all columns that identify a series with --series, or combine \
+             such rows with --aggregate sum",
             rows.join(" and "),
             describe_series(wanted),
             self.text(step)
         )))
+    }
+
+    /// Returns the effects that were fitted up to the backtest's cutoff, or up to the origin.
+    pub(super) fn effects(&self, cutoff: i64) -> Option<&FittedEffects> {
+        if cutoff < self.origin { self.effects.first() } else { self.effects.last() }
+    }
+
+    /// Returns the known effect at a step of a series.
+    pub(super) fn effect(&self, cutoff: i64, series: &Series, step: i64) -> Effect {
+        self.effects(cutoff).map_or(Effect::NONE, |effects| effects.at(series, step))
+    }
+
+    /// Returns the number of a series' latest steps that a forecast reads.
+    pub(super) fn context_length(&self) -> usize {
+        let longest = self.seasons.iter().max().unwrap_or(&1);
+        (SCALE_SEASONS * self.seasons[0]).max(60).max((CYCLES + 1) * longest + self.horizon)
     }
 
     /// Formats the time of a step.
@@ -463,42 +475,22 @@ impl Panel {
     }
 
     /// Returns the number of steps without a value after which a series has ended.
-    pub(super) fn silence(&self) -> usize {
-        self.horizon.max(self.seasons[0])
+    pub(super) fn silence(&self, series: &Series) -> usize {
+        self.horizon.max(self.seasons[0]).max(series.hours.cycle())
     }
 }
 
-fn refuse<T>(message: String) -> Result<T, WorkError> {
-    Err(WorkError::Input(message))
-}
-
-fn invalid_time(job: &Job, row: u64, cell: Cell) -> WorkError {
-    let mut text = String::new();
-    cell.write(&mut text);
-    WorkError::Input(match cell == Cell::Missing {
-        true => format!("row {row} has no '{}': fill in the time, or remove the row", job.time),
-        false => format!(
-            "row {row} has '{}' in '{}', which is no date, quarter or integer: fix it, or state the --date-format",
-            Truncated(&text),
-            job.time
-        ),
-    })
+/// Returns the aggregate of `count` values, given that of all but the last.
+pub(super) fn combine(aggregate: Aggregate, earlier: f64, last: f64, count: u32) -> f64 {
+    match aggregate {
+        Aggregate::Count => count.into(),
+        _ if count == 1 => last,
+        Aggregate::Mean => earlier + (last - earlier) / f64::from(count),
+        Aggregate::Sum | _ => earlier + last,
+    }
 }
 
 /// Orders the parts of keys, and those that are integers by their value.
 fn key_order(key: &str) -> impl Iterator<Item = (Option<i64>, &str)> {
     key.split(KEY_END).map(|part| (part.parse().ok(), part))
-}
-
-/// Returns `true` if all integers are a year followed by a quarter, a month or a week, or by a month, a day and any hour.
-fn are_compact_dates(times: &[i64]) -> bool {
-    let is_year = |year: i64| (1800..2200).contains(&year);
-    let is_date = |time: i64| {
-        is_year(time / 10_000) && (1..=12).contains(&(time / 100 % 100)) && (1..=31).contains(&(time % 100))
-    };
-    let all = |test: &dyn Fn(i64) -> bool| times.iter().all(|time| test(*time));
-    all(&|time| is_year(time / 10) && (1..=4).contains(&(time % 10)))
-        || all(&|time| is_year(time / 100) && (0..=53).contains(&(time % 100)))
-        || all(&is_date)
-        || all(&|time| is_date(time / 100) && (0..=24).contains(&(time % 100)))
 }

@@ -1,9 +1,10 @@
 //! The result types of a forecaster: its summary, its backtest and its forecasts.
 
 use arrow_array::RecordBatch;
-use dml_core::Note;
+use dml_core::{IntervalCoverage, Note};
 use serde::{Deserialize, Serialize};
 
+use super::{ZoneStyle, notes::FAILED_CHECKS};
 use crate::metrics::Report;
 
 /// How a forecaster has read its table, and how well it has done. Times are local.
@@ -45,6 +46,22 @@ pub struct ForecastSummary {
     /// Notes on the table and the backtest.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<Note>,
+    /// The column with the time of day, if `time` has only the date.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time_of_day: Option<String>,
+    /// The word for one step, such as `month`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub period: Option<String>,
+    /// The words for the season that the seasonal naive forecast repeats, such as `last year`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cycle: Option<String>,
+}
+
+impl ForecastSummary {
+    /// Returns the warnings that the end of the table is doubtful. An unattended run does not deploy such a model.
+    pub fn failed_checks(&self) -> impl Iterator<Item = &Note> {
+        self.notes.iter().filter(|note| FAILED_CHECKS.contains(&note.code.as_str()))
+    }
 }
 
 /// The scores of forecasts from earlier origins, for values that they have not seen.
@@ -60,9 +77,61 @@ pub struct Backtest {
     pub metrics: Report,
     /// The same for repeating the last season.
     pub seasonal_naive: Report,
-    /// The sum of the forecasts, divided by that of the values. Absent if some values are negative.
+    /// The sum of the forecasts, divided by that of the values. Absent if negative values make it meaningless.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub total_ratio: Option<f64>,
+    /// The mean of the forecast minus the value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bias: Option<f64>,
+    /// The errors at each step after the origin.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub by_step: Vec<StepError>,
+    /// The ten series with the largest MAE, in descending order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub worst: Vec<SeriesError>,
+}
+
+/// The errors of a backtest at one step after the origin.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct StepError {
+    /// The step, from 1.
+    pub step: u32,
+    /// The mean absolute error.
+    pub mae: f64,
+    /// The mean of the forecast minus the value.
+    pub bias: f64,
+}
+
+/// The errors of a backtest in one series.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct SeriesError {
+    /// The values that identify the series, separated by commas.
+    pub name: String,
+    /// The mean absolute error.
+    pub mae: f64,
+    /// The mean of the forecast minus the value.
+    pub bias: f64,
+    /// The mean absolute scaled error. Absent for a constant series.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mase: Option<f64>,
+}
+
+/// The rows and columns that a forecast has. The default is a row for each series and step, without an interval.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+#[non_exhaustive]
+pub struct ForecastView {
+    /// The coverage of the columns `lower` and `upper`.
+    pub interval: Option<IntervalCoverage>,
+    /// Adds up all series.
+    pub total: bool,
+    /// Adds up this many first steps. The columns `from` and `until` replace the time.
+    pub lead_time: Option<u32>,
+    #[doc(hidden)]
+    pub zones: ZoneStyle,
 }
 
 /// The forecasts for all series and steps.

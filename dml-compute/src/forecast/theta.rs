@@ -24,10 +24,11 @@ pub(super) struct Theta {
 }
 
 impl Theta {
-    /// Fits the latest of `values`, which must be finite and not empty.
-    pub(super) fn fit(values: &[f64], period: usize) -> Self {
+    /// Fits the latest of `values`, which must be finite and not empty. With `tests_season`, two cycles suffice to estimate
+    /// the noise in the season, because the trend is continued to both ends.
+    pub(super) fn fit(values: &[f64], period: usize, tests_season: bool) -> Self {
         let values = tail(values, (12 * period).clamp(60, 336).max(3 * period));
-        let season = Season::fit(values, period);
+        let season = Season::fit(values, period, tests_season && values.len() < 3 * period);
         let adjusted = values
             .iter()
             .enumerate()
@@ -58,7 +59,7 @@ struct Season {
 }
 
 impl Season {
-    fn fit(values: &[f64], period: usize) -> Self {
+    fn fit(values: &[f64], period: usize, uses_ends: bool) -> Self {
         let is_multiplicative = values.iter().all(|value| *value > 0.0);
         if period < 2 || values.len() < 2 * period {
             return Self { indices: vec![0.0], is_multiplicative };
@@ -67,11 +68,21 @@ impl Season {
         let mut sums = vec![[0.0; 4]; period];
         let half = period / 2;
         let totals = running_totals(values);
-        let mut weight = 1.0;
-        for (age, at) in (half..values.len() - half).rev().enumerate() {
+        let centered = |at: usize| {
             let ends =
                 if period.is_multiple_of(2) { (values[at - half] + values[at + half]) / 2.0 } else { 0.0 };
-            let trend = (totals[at + half + 1] - totals[at - half] - ends) / period as f64;
+            (totals[at + half + 1] - totals[at - half] - ends) / period as f64
+        };
+        let [first, last] = [half, values.len() - half - 1];
+        let slope = (centered(last) - centered(first)) / (last - first) as f64;
+        let mut weight = 1.0;
+        for (age, at) in if uses_ends { 0..values.len() } else { first..last + 1 }.rev().enumerate() {
+            let nearest = at.clamp(first, last);
+            let mut trend = centered(nearest);
+            if at != nearest {
+                let continued = trend + slope * (at as f64 - nearest as f64);
+                trend = if is_multiplicative { continued.max(trend / 2.0) } else { continued };
+            }
             let deviation = if is_multiplicative { values[at] / trend - 1.0 } else { values[at] - trend };
             if age > 0 && age % period == 0 {
                 weight *= CYCLE_DECAY;

@@ -11,13 +11,16 @@ use rayon::prelude::*;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Clock, ForecastSummary, Interrupt,
+    Clock, ForecastSummary, Interrupt, Notation,
     backtest::{self, Outcome},
     booster::Booster,
+    breakdown::PastForecast,
     columns::KEY_END,
-    features::{Context, Layout},
-    forecaster::{Stored, StoredSeries},
+    effects::{EVENT_REACH, Effects},
+    features::Layout,
+    forecaster::{Adjustments, SeriesAdjustments, Stored, StoredSeries},
     notes,
+    outlook::{Facts, Outlook},
     panel::{Panel, Series},
 };
 use crate::{WorkError, pipeline::MAX_CODES, preprocess::calibration::Intervals};
@@ -38,15 +41,19 @@ pub(crate) struct Job<'a> {
     /// Set to forecast the mean instead of the median.
     pub(crate) fits_mean: bool,
     pub(crate) seed: u64,
+    /// Set to check the table and to remove known effects, as recipe 5 does.
+    pub(crate) is_adjusted: bool,
+    pub(crate) notation: Notation,
 }
 
 impl Job<'_> {
-    fn type_of(&self, name: &str) -> ColumnType {
+    pub(super) fn type_of(&self, name: &str) -> ColumnType {
         self.dataset.column(name).map_or(ColumnType::Text, |column| column.r#type)
     }
 
     pub(super) fn clock(&self) -> Result<Clock, WorkError> {
-        Clock::new(self.type_of(self.time), self.options.timezone.as_deref()).map_err(WorkError::Input)
+        Clock::new(self.type_of(self.time), self.options.timezone.as_deref(), self.notation.clone())
+            .map_err(WorkError::Input)
     }
 }
 
@@ -54,7 +61,7 @@ impl Job<'_> {
 #[derive(Serialize, Deserialize)]
 pub(super) struct Draft {
     /// `None` if the series has ended.
-    context: Option<Context>,
+    outlook: Option<Outlook>,
     corrections: Vec<f64>,
 }
 
@@ -94,15 +101,15 @@ pub(super) fn drafts(
     let steps = Vec::from_iter(1..=panel.horizon);
     let draft = |series: &Series| {
         (job.interrupt)()?;
-        let mut context = Context::new(panel, &layout, series, panel.origin, &steps);
+        let mut outlook = Outlook::new(panel, &layout, series, panel.origin, &steps);
         let mut corrections = None;
         // Without covariates, the forecasts are final, and much smaller than the booster's inputs.
-        if let Some(context) = context.as_mut().filter(|_| !needs_booster) {
+        if let Some(Outlook { context, .. }) = outlook.as_mut().filter(|_| !needs_booster) {
             let rows = (0..panel.horizon).map(|index| (index, &[][..]));
             corrections = booster.map(|booster| booster.corrections(&layout, context, panel.origin, rows));
             context.inputs = None;
         }
-        Ok(Draft { context, corrections: corrections.unwrap_or_default() })
+        Ok(Draft { outlook, corrections: corrections.unwrap_or_default() })
     };
     panel.series[series].par_iter().map(draft).collect()
 }
@@ -125,7 +132,9 @@ pub(super) fn finish(
 
     let wanted = (6 * panel.horizon).max(4 * panel.seasons[0]);
     let plotted = wanted.min(PLOTTED_VALUES / panel.series.len()).max(2 * panel.horizon);
-    let store = |(series, Draft { mut context, corrections }): (&Series, Draft)| {
+    let facts = Vec::from_iter(drafts.iter().map(|draft| Some(draft.outlook.as_ref()?.facts)));
+    let store = |(series, Draft { outlook, corrections }): (&Series, Draft)| {
+        let mut context = outlook.map(|outlook| outlook.context);
         if let Some(context) = context.as_mut().filter(|_| !needs_booster) {
             context.apply(if booster.is_some() { &corrections } else { &[] }, weight);
         }
@@ -145,15 +154,24 @@ pub(super) fn finish(
         })
     };
     let mut series = panel.series.iter().zip(drafts).map(store).collect::<Result<Vec<_>, WorkError>>()?;
-    for (series, latest) in
-        series.iter_mut().zip(outcome.iter_mut().flat_map(|outcome| outcome.latest.drain(..)))
-    {
-        series.backtest = latest;
-    }
+    let past = outcome.as_mut().map(|outcome| std::mem::take(&mut outcome.past)).unwrap_or_default();
+    let is_nonnegative = match panel.is_adjusted {
+        true => facts.iter().flatten().all(|facts| facts.is_floored),
+        false => panel.first_negative == i64::MAX,
+    };
+    let adjustments = match panel.effects(panel.origin) {
+        Some(fitted) => Some(adjustments(job, &panel, fitted.after(panel.origin), facts, past, &series)),
+        None => {
+            let latest = past.into_iter().filter(|past| past.origin == panel.origin - panel.horizon as i64);
+            latest.for_each(|past| series[past.series].backtest = past.forecasts);
+            None
+        }
+    };
 
     let is_attribute =
         |name: &String| panel.attributes.iter().any(|(found, change)| found == name && *change == i64::MAX);
     let (attributes, ignored): (Vec<_>, Vec<_>) = job.others.iter().cloned().partition(is_attribute);
+    let has_words = panel.is_adjusted && panel.clock.has_dates();
     let mut summary = ForecastSummary {
         time: job.time.into(),
         series: job.options.series.clone(),
@@ -171,6 +189,9 @@ pub(super) fn finish(
         boosting_weight: weight,
         backtest: outcome.as_ref().map(|outcome| outcome.summary.clone()),
         notes: Vec::new(),
+        time_of_day: job.options.time_of_day.clone(),
+        period: has_words.then(|| panel.calendar.period_name()).flatten().map(Into::into),
+        cycle: has_words.then(|| panel.calendar.cycle_name(panel.seasons[0])).flatten().map(Into::into),
     };
     summary.notes = notes::collect(job, &panel, &series, &summary);
 
@@ -185,7 +206,6 @@ pub(super) fn finish(
         categories.filter(|(name, values)| type_of(name) == ColumnType::Text && values.len() <= MAX_CODES);
     let categories: BTreeMap<_, _> =
         categories.map(|(name, values)| (name.clone(), Vec::from_iter(values))).collect();
-    let is_nonnegative = panel.first_negative == i64::MAX;
     let stored = Stored {
         summary: serde_json::to_string(&summary).expect("a summary is plain data"),
         time_type: type_of(job.time),
@@ -203,12 +223,42 @@ pub(super) fn finish(
         weight,
         series,
     };
+    let bytes = postcard::to_allocvec(&stored)
+        .and_then(|bytes| adjustments.iter().try_fold(bytes, |bytes, more| postcard::to_extend(more, bytes)));
     Ok(Trained {
-        bytes: postcard::to_allocvec(&stored).expect("a forecaster is plain data"),
+        bytes: bytes.expect("a forecaster is plain data"),
         attributes,
         intervals: outcome.and_then(|outcome| outcome.intervals),
         is_nonnegative,
         categories,
         rows: panel.rows,
     })
+}
+
+fn adjustments(
+    job: &Job,
+    panel: &Panel,
+    effects: Effects,
+    facts: Vec<Option<Facts>>,
+    mut backtest: Vec<PastForecast>,
+    stored: &[StoredSeries],
+) -> Adjustments {
+    for past in &mut backtest {
+        let in_history = (past.origin + 1..).map(|step| stored[past.series].value(step));
+        if past.actuals.iter().zip(in_history).all(|(a, b)| *a == b || a.is_nan() && b.is_nan()) {
+            past.actuals = Vec::new();
+        }
+    }
+    let has_events = effects.event_covariates().next().is_some();
+    let of_series = |(series, facts): (&Series, Option<Facts>)| {
+        let steps =
+            panel.origin + 1 - EVENT_REACH as i64..=panel.origin + (panel.horizon + EVENT_REACH) as i64;
+        let steps =
+            steps.filter(|step| has_events && (*step <= panel.origin || series.is_planned_until(*step)));
+        let padded = |step| series.known_at(step).iter().copied().chain([f32::NAN].into_iter().cycle());
+        let nearby = steps.flat_map(|step| padded(step).take(job.options.known.len())).collect();
+        SeriesAdjustments { facts, hours: series.hours.clone(), nearby }
+    };
+    let series = panel.series.iter().zip(facts).map(of_series).collect();
+    Adjustments { notation: job.notation.clone(), slack: panel.slack, effects, series, backtest }
 }

@@ -18,7 +18,9 @@ const FORMATS_VERSION: u16 = 5;
 /// The version of a model or ensemble with recipe 3 or optional sections.
 const SECTIONS_VERSION: u16 = 6;
 /// The version of a model or ensemble with recipe 4 or 5.
-const LATEST_VERSION: u16 = 7;
+const FOURTH_RECIPE_VERSION: u16 = 7;
+/// The version of a forecaster with recipe 5.
+const LATEST_VERSION: u16 = 8;
 /// The algorithms whose models can have compact trees.
 const COMPACT_ALGORITHMS: [&str; 3] = ["decision_tree", "extra_trees", "random_forest"];
 pub(super) const HEADER_LEN: usize = MAGIC.len() + 2;
@@ -48,8 +50,10 @@ impl Model {
         };
         let is_extended =
             |model: &Self| model.params.rules().has_model_sections || !model.pipeline.sections.is_empty();
-        if members.clone().chain([self]).any(|model| model.params.rules().needs_model_file_7) {
+        if self.is_forecaster() && self.params.rules().adjusts_forecasts {
             LATEST_VERSION
+        } else if members.clone().chain([self]).any(|model| model.params.rules().needs_model_file_7) {
+            FOURTH_RECIPE_VERSION
         } else if members.clone().chain([self]).any(is_extended) {
             SECTIONS_VERSION
         } else if self.params.formats().is_some() {

@@ -8,7 +8,9 @@ use dml_core::{IntervalCoverage, Note, Recipe};
 use super::{CategoryReport, Loaded, Model, PredictError, Predictor};
 use crate::{
     WorkError,
-    forecast::{Columns, Forecast, ForecastSummary, Forecaster, ScoredRows, SeriesForecast},
+    forecast::{
+        Columns, Forecast, ForecastSummary, ForecastView, Forecaster, ScoredRows, SeriesForecast, ZoneStyle,
+    },
     metrics::Report,
     preprocess::prepare::ColumnValues,
     table::{RowCheck, RowErrors},
@@ -65,8 +67,13 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         future: Batches,
         interval: Option<IntervalCoverage>,
     ) -> Result<Forecast, PredictError> {
+        self.forecast_view(future, ForecastView { interval, ..ForecastView::default() })
+    }
+
+    /// Like [`Self::forecast`], and can add up the series, or the steps of a lead time.
+    pub fn forecast_view(&self, future: Batches, view: ForecastView) -> Result<Forecast, PredictError> {
         let forecaster = self.require_forecaster()?;
-        if let Some(coverage) = interval {
+        if let Some(coverage) = view.interval {
             self.model.check_interval(coverage)?;
         }
         let mut values = forecaster.empty_future();
@@ -79,7 +86,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
             })?
             .map_err(refusal)?;
         }
-        let mut forecast = forecaster.forecast(&values, interval).map_err(refusal)?;
+        let mut forecast = forecaster.forecast(&values, view).map_err(refusal)?;
         if is_unused {
             let message = "the model has no known covariates, so it ignores the future values; name them when you train it";
             forecast.notes.push(Note::warning("covariates-unused", message));
@@ -89,6 +96,16 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
             |note: &Note| note.columns.iter().any(|name| forecaster.options.known.contains(name));
         forecast.notes.extend(categories.notes().into_iter().filter(is_on_covariate));
         Ok(forecast)
+    }
+
+    /// Returns the forecasts of the backtest: the series, `origin`, `step`, the time, `forecast` and `actual`.
+    pub fn backtest(&self) -> Result<RecordBatch, PredictError> {
+        self.backtest_in(ZoneStyle::default())
+    }
+
+    #[doc(hidden)]
+    pub fn backtest_in(&self, zones: ZoneStyle) -> Result<RecordBatch, PredictError> {
+        self.require_forecaster()?.backtest(zones).map_err(refusal)
     }
 
     /// Returns the history, the backtest and the forecast of the series named `search`, or of the first whose name contains it.

@@ -14,7 +14,8 @@
 //! trained with a [`Recipe`](dml_core::Recipe): its pipeline may have derived columns, and its `params` and `learner` may hold what
 //! earlier versions would ignore. Version 5 also has [input formats](Model::formats) in `params`.
 //! Version 6 is any model or ensemble of recipe 3, or with optional named sections in `pipeline`. Version 7 is that of
-//! recipe 4, including a [forecaster](crate::forecast), whose `learner` has recent values of its series. Any other model is written as version 1.
+//! recipe 4, including a [forecaster](crate::forecast), whose `learner` has recent values of its series.
+//! Version 8 is a forecaster of recipe 5, which also has its known effects and its backtest. Any other model is written as version 1.
 //!
 //! Adding a field or changing its meaning requires a new version. [`Model::to_json`] exports the same content
 //! in readable form, which cannot be imported.

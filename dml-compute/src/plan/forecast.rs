@@ -4,14 +4,14 @@ use dml_core::{
     Column, ColumnType, Dataset, Digest, Effort, ErrorCode, ForecastOptions, Metric, ModelSpec, Params, Plan,
     Recipe, Summary, Task, TrainingSpec, Validation,
     job::LearningProblem,
-    recipe::{FORECASTER, RecipeFields},
+    recipe::{Aggregate, FORECASTER, Frequency, Gaps, RecipeFields},
 };
 
 use super::{FitOptions, NewValidation, PlanError, TrainingRequest, options::used_formats};
 use crate::{
     engine::{ProblemError, check_problem, missing_column_hint, plan_forecast},
-    forecast::{Clock, MAX_COVARIATES, MAX_HORIZON, MAX_SEASON},
-    table::{Cell, NameIndex},
+    forecast::{Clock, MAX_COVARIATES, MAX_HORIZON, MAX_SEASON, Notation},
+    table::{Cell, InputFormats, NameIndex, ValueFormat},
 };
 
 /// The validation that a forecast states. Its backtest covers at most this share of the history, or else one horizon.
@@ -37,6 +37,7 @@ pub(super) fn plan(
     let mut recipe = recipe.ok_or_else(|| invalid("a forecast needs recipe 4: set recipe to 4"))?.clone();
     check_other_options(request, &recipe)?;
     options.timezone = recipe.timezone.take().or(options.timezone);
+    let is_adjusted = recipe.rules().adjusts_forecasts;
     if !(1..=MAX_HORIZON).contains(&options.horizon) {
         return Err(invalid(format!("a forecast needs a horizon from 1 to {MAX_HORIZON} steps")));
     }
@@ -58,10 +59,37 @@ pub(super) fn plan(
         }
     };
     let mut time = recipe.time.clone().ok_or_else(|| invalid("a forecast needs a time column: name it"))?;
+    if let Some((date, time_of_day)) = time.split_once(',').filter(|_| dataset.column(&time).is_none()) {
+        options.time_of_day = Some(time_of_day.trim().into());
+        time = date.trim().into();
+    }
+    if !is_adjusted
+        && (options.aggregate.is_some() || options.until.is_some() || options.time_of_day.is_some())
+    {
+        return Err(invalid("aggregate, until and a time in two columns need recipe 5: remove the recipe"));
+    }
+    if matches!(options.aggregate, Some(Aggregate::Sum | Aggregate::Count)) {
+        options.gaps.get_or_insert(Gaps::Zero);
+    }
     let roles = resolve_roles(dataset, &request.target, &mut time, &mut options)?;
-    check_time(dataset.column(&time).expect("the roles are columns"), &options)?;
+    let time_format = time_format(request, &recipe, &time);
+    let notation = match is_adjusted {
+        true => Notation::of_table(dataset, &time, &options, &time_format).map_err(invalid)?,
+        false => Notation::default(),
+    };
+    let column = dataset.column(&time).expect("the roles are columns");
+    if is_adjusted && options.timezone.is_none() && column.r#type == ColumnType::DateTime {
+        options.timezone = time_format.time_zone().map(Into::into);
+    }
+    check_time(column, &options, notation)?;
 
     let listed = request.options.features.as_ref().map(|features| [&features[..], &roles].concat());
+    let all_features = || {
+        let all = dataset.columns.iter().map(|column| column.name.clone());
+        listed.clone().unwrap_or_else(|| all.filter(|name| *name != request.target).collect())
+    };
+    let counts_text = options.aggregate == Some(Aggregate::Count)
+        && dataset.column(&request.target).is_some_and(|target| !target.r#type.is_numeric());
     let features = match check_problem(dataset, Task::Regression, &request.target, listed.as_deref()) {
         Ok(problem) => problem.features,
         // One value is enough for a forecast.
@@ -69,10 +97,8 @@ pub(super) fn plan(
             ProblemError::TargetConstant { .. }
             | ProblemError::TooFewRows { .. }
             | ProblemError::NoFeatures { .. },
-        ) => {
-            let all = dataset.columns.iter().map(|column| column.name.clone());
-            listed.unwrap_or_else(|| all.filter(|name| *name != request.target).collect())
-        }
+        ) => all_features(),
+        Err(_) if counts_text => all_features(),
         Err(error) => return Err(error.into()),
     };
     let names = dataset.columns.iter().map(|column| column.name.clone());
@@ -86,10 +112,16 @@ pub(super) fn plan(
     };
 
     recipe.effort = Effort::Fast;
-    recipe.time = Some(time);
+    recipe.time = Some(time.clone());
     recipe.metric = (metric == Metric::Rmse).then(|| metric.name().into());
     recipe.forecast = Some(options);
     recipe.formats = used_formats(&recipe, dataset, &problem)?;
+    if is_adjusted && time_format.has_zone() && !time_format.has_utc_offsets() {
+        // Other models store no format for UTC, but a forecaster must tell it from local time.
+        let mut formats = recipe.formats.as_deref().and_then(InputFormats::from_json).unwrap_or_default();
+        formats.set_column(&time, column.r#type, ValueFormat::in_utc());
+        recipe.formats = Some(formats.to_json());
+    }
     let plan = plan_forecast(dataset, &problem, &recipe);
     Ok(TrainingSpec {
         problem,
@@ -101,6 +133,13 @@ pub(super) fn plan(
         ensemble: None,
         metric: Some(metric.name().into()),
     })
+}
+
+/// Returns the format of the time column. The formats of a recipe omit UTC, unless a forecast has stored them.
+fn time_format(request: &TrainingRequest, recipe: &Recipe, time: &str) -> ValueFormat {
+    let stored = recipe.formats.as_deref().and_then(InputFormats::from_json).unwrap_or_default().column(time);
+    let given = request.options.formats.as_ref().unwrap_or(&request.options.default_formats);
+    if stored.is_empty() { given.column(time) } else { stored }
 }
 
 /// Rejects the options that a forecast would ignore. A repeated request states the forecast's own model and validation.
@@ -181,7 +220,8 @@ fn resolve_roles(
     let series = options.series.iter_mut().map(|name| ("series", name));
     let known = options.known.iter_mut().map(|name| ("known", name));
     let mut all: Vec<String> = Vec::new();
-    for (role, name) in [("time", time)].into_iter().chain(series).chain(known) {
+    let time_of_day = options.time_of_day.iter_mut().map(|name| ("time", name));
+    for (role, name) in [("time", time)].into_iter().chain(time_of_day).chain(series).chain(known) {
         let found = index.find(name).map(|at| &dataset.columns[at].name);
         let defect = match found {
             None => format!("was not found; {}", missing_column_hint(dataset, name)),
@@ -202,23 +242,25 @@ fn resolve_roles(
     Ok(all)
 }
 
-fn check_time(column: &Column, options: &ForecastOptions) -> Result<(), PlanError> {
+fn check_time(column: &Column, options: &ForecastOptions, notation: Notation) -> Result<(), PlanError> {
     let name = &column.name;
-    let clock = Clock::new(column.r#type, options.timezone.as_deref()).map_err(invalid)?;
-    let is_hourly = options.frequency == Some(dml_core::recipe::Frequency::Hourly);
+    let (periods, period) =
+        if notation.has_weeks() { ("weeks", Frequency::Weekly) } else { ("quarters", Frequency::Quarterly) };
+    let clock = Clock::new(column.r#type, options.timezone.as_deref(), notation).map_err(invalid)?;
+    if let Some(until) = &options.until {
+        clock.parse_end(until).map_err(invalid)?;
+    }
+    let is_hourly = options.frequency == Some(Frequency::Hourly) && options.time_of_day.is_none();
     let defect = match &column.summary {
         Summary::Blank => "is missing in every row".into(),
         Summary::Categories { top, .. } => {
             match top.iter().find(|count| clock.read(Cell::Text(&count.value)).is_none()) {
                 Some(count) => format!(
-                    "has text such as '{}', which is no date or quarter: state its --date-format",
+                    "has text such as '{}', which is no date, quarter or ISO week: correct it, or read the file with a --date-format",
                     count.value
                 ),
-                None if options
-                    .frequency
-                    .is_some_and(|frequency| frequency != dml_core::recipe::Frequency::Quarterly) =>
-                {
-                    "has quarters: remove the frequency".into()
+                None if options.frequency.is_some_and(|frequency| frequency != period) => {
+                    format!("has {periods}: remove the frequency")
                 }
                 None => return Ok(()),
             }

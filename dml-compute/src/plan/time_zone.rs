@@ -17,7 +17,11 @@ pub(super) fn time_zone_notes(dataset: &Dataset, problem: &LearningProblem, reci
     let datetimes = dataset.columns.iter().filter(|column| column.r#type == ColumnType::DateTime);
     let mut notes = Vec::new();
     for column in datetimes.filter(|column| problem.features.contains(&column.name)) {
-        let note = match (zones.get(&column.name), formats.column(&column.name).has_utc_offsets()) {
+        let forecast_zone = recipe.forecast.as_ref().map(|options| options.timezone.as_ref());
+        let zone = forecast_zone.unwrap_or_else(|| zones.get(&column.name));
+        let note = match (zone, formats.column(&column.name).has_utc_offsets()) {
+            // A forecast reads such times as local.
+            (Some(_), false) if recipe.forecast.is_some() => continue,
             (None, true) => Note::warning(
                 "timezone-unknown",
                 "the times have offsets but no known zone, so hours and weekdays are those of UTC, and shift with daylight \

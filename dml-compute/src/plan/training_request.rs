@@ -3,7 +3,7 @@
 use dml_core::{
     Effort, ForecastOptions, Gap, Method, Metric, Monotone, Params, Task, Validation, Value,
     capabilities::ModelKind,
-    recipe::{Frequency, Gaps},
+    recipe::{Aggregate, Frequency, Gaps},
 };
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -242,6 +242,9 @@ crate::with_recipe_fields! {
         frequency: Option<Frequency>,
         season: Option<u32>,
         gaps: Option<Gaps>,
+        aggregate: Option<Aggregate>,
+        until: Option<String>,
+        time_of_day: Option<String>,
     }
 }
 
@@ -259,6 +262,9 @@ macro_rules! forecast_options {
             season: $fields.season,
             gaps: $fields.gaps,
             timezone: None,
+            aggregate: $fields.aggregate,
+            until: $fields.until.clone(),
+            time_of_day: $fields.time_of_day.clone(),
         });
         let is_set = $fields.horizon.is_some() || options != dml_core::ForecastOptions::default();
         options.horizon = $fields.horizon.unwrap_or(0);

@@ -31,9 +31,19 @@ crate::with_exhaustive_fields! {
         /// The meaning of a time step for which a series has no row. Defaults to `missing`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub gaps: Option<Gaps>,
-        /// The IANA time zone, such as `Europe/Oslo`, whose days and hours a forecast's times in UTC stand for.
+        /// The IANA time zone, such as `Europe/Oslo`, whose days and hours a forecast follows. Times without an offset are
+        /// local, or with recipe 4 in UTC.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub timezone: Option<String>,
+        /// Combines the rows of each series and period, and leaves out an incomplete first or last period.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub aggregate: Option<Aggregate>,
+        /// The last time that counts as history, such as `2026-11-30`. It turns off the checks of the table's end.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub until: Option<String>,
+        /// The column with the time of day or the hour, if `time` has only the date. `time` may also name both, as `DATE,TIME`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub time_of_day: Option<String>,
     }
 }
 
@@ -88,4 +98,18 @@ pub enum Gaps {
     Missing,
     /// The value is 0, from the series' first row on.
     Zero,
+}
+
+/// The way in which the rows of one series and period are combined.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Aggregate {
+    /// The sum of the target. By default, a period without a row is 0.
+    Sum,
+    /// The mean of the target.
+    Mean,
+    /// The number of rows that have a target. By default, a period without a row is 0.
+    Count,
 }

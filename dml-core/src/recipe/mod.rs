@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 
 #[doc(hidden)]
 pub use forecast::ForecastFields;
-pub use forecast::{FORECASTER, ForecastOptions, Frequency, Gaps};
+pub use forecast::{Aggregate, FORECASTER, ForecastOptions, Frequency, Gaps};
 pub use gap::{Gap, InvalidGap};
 pub use monotone::Monotone;
 pub use race::Race;

@@ -12,6 +12,8 @@ pub struct RecipeRules {
     pub divides_races: bool,
     /// The fit of a forecast is divided into work units, unless its table is small.
     pub divides_forecasts: bool,
+    /// A forecast reads raw tables, checks their end, and removes known effects before Theta. Its model needs file version 8.
+    pub adjusts_forecasts: bool,
     /// The work of the portfolio grows with the rows of a large table.
     pub scales_with_rows: bool,
     /// The cluster shards boosting by itself, so the hyperparameter `shards` is always 1.
@@ -107,6 +109,7 @@ impl RecipeRules {
             races: since(3),
             divides_races: since(5),
             divides_forecasts: since(5),
+            adjusts_forecasts: since(5),
             scales_with_rows: since(5),
             ignores_shards: since(5),
             has_trial_window: since(5),

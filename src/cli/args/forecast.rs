@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use dml_core::{
     IntervalCoverage,
-    recipe::{Frequency, Gaps},
+    recipe::{Aggregate, Frequency, Gaps},
 };
 use serde::de::DeserializeOwned;
 
@@ -15,13 +15,13 @@ const CALENDAR: &str = "Calendar options";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ForecastArgs {
-    /// The history, with one row per series and time: a table file or URL, a dataset, file:NAME, or - for stdin
+    /// The history, such as a list of orders: a table file or URL, a dataset, file:NAME, or - for stdin
     #[arg(value_name = "FILE-or-DATASET")]
     pub(crate) table: String,
     /// The numeric column to forecast
     #[arg(short, long, value_name = "COLUMN")]
     pub(crate) target: String,
-    /// The column of dates, times, quarters or integers
+    /// The column of dates, times, ISO weeks, quarters or integers, or two columns as DATE,TIME
     #[arg(long, value_name = "COLUMN")]
     pub(crate) time: String,
     /// The number of time steps to forecast, up to 1,000
@@ -41,6 +41,15 @@ pub(crate) struct ForecastArgs {
     /// Add a prediction interval with this coverage, such as 0.8, as the columns lower and upper
     #[arg(long, value_name = "COVERAGE")]
     pub(crate) interval: Option<IntervalCoverage>,
+    /// Write the total of all series
+    #[arg(long)]
+    pub(crate) total: bool,
+    /// Write the total of this many first steps, such as the demand until an order arrives
+    #[arg(long, value_name = "STEPS", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) lead_time: Option<u32>,
+    /// Write the backtest to this file: series, origin, step, time, forecast and actual
+    #[arg(long, value_name = "FILE")]
+    pub(crate) backtest: Option<PathBuf>,
     /// Forecast the median (mase), or the mean (rmse), whose totals are right for intermittent demand [default: mase]
     #[arg(long)]
     pub(crate) metric: Option<String>,
@@ -60,13 +69,19 @@ pub(crate) struct ForecastArgs {
         help_heading = CALENDAR
     )]
     pub(crate) frequency: Option<Frequency>,
+    /// Combine the rows of each series and period, and leave out an incomplete first or last period
+    #[arg(long, value_parser = one_of::<Aggregate>(&["sum", "mean", "count"]), help_heading = CALENDAR)]
+    pub(crate) aggregate: Option<Aggregate>,
+    /// The last time that counts as history, such as 2026-11-30 [default: the end of the table, which is checked]
+    #[arg(long, value_name = "DATE", help_heading = CALENDAR)]
+    pub(crate) until: Option<String>,
     /// The number of time steps in a seasonal cycle [default: that of the frequency]
     #[arg(long, value_name = "STEPS", help_heading = CALENDAR)]
     pub(crate) season: Option<u32>,
-    /// Meaning of a time step without a row [default: missing]
+    /// Meaning of a time step without a row [default: zero for sums and counts, otherwise missing]
     #[arg(long, value_parser = one_of::<Gaps>(&["missing", "zero"]), help_heading = CALENDAR)]
     pub(crate) gaps: Option<Gaps>,
-    /// Follow the days and hours of this time zone, such as Europe/Oslo; times without an offset count as UTC
+    /// Follow the days and hours of this time zone, such as Europe/Oslo; times without an offset are local
     #[arg(long, value_name = "ZONE", help_heading = CALENDAR)]
     pub(crate) timezone: Option<String>,
     #[command(flatten)]

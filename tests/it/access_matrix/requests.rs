@@ -73,6 +73,7 @@ GET /v1/lineage?deployment=<deployments>
 GET /v1/lineage?model=<registry>@1
 GET /v1/models/{id}/dependence
 GET /v1/models/{id}/dependence?feature=x&dataset=<datasets>
+GET /v1/models/{id}/backtest
 GET /v1/models/{id}/forecast
 GET /v1/models/{id}/forecast?future=<datasets>
 GET /v1/models/{id}/segments?by=x

@@ -52,6 +52,7 @@ const NOT_STATE: &[&str] = &[
     "/v1/models/{id}/report",
     "/v1/models/{id}/segments",
     // These derive from the model file, which is compared. The tests of `dml forecast` restore a forecaster.
+    "/v1/models/{id}/backtest",
     "/v1/models/{id}/forecast",
     "/v1/models/{id}/series",
     // It needs a challenger, and derives from the log, which is compared.

@@ -27,9 +27,9 @@ impl ScoredRows {
     }
 
     fn push(&mut self, forecaster: &Forecaster, slot: Slot, forecast: f64, actual: f64) {
-        let context = forecaster.context(slot);
-        self.own.push(forecast, actual, context);
-        self.naive.push(context.naive[slot.index], actual, context);
+        let scale = forecaster.facts(slot).mase_scale;
+        self.own.push(forecast, actual, scale);
+        self.naive.push(forecaster.context(slot).naive[slot.index], actual, scale);
     }
 }
 
@@ -54,8 +54,8 @@ impl Forecaster {
             if let Some(slot) = slot {
                 scored.has_row[series][slot.index] = true;
             }
-            let time = self.clock.read(columns.time.cell(row));
-            let Some(step) = time.and_then(|time| self.stored.layout.calendar.step(time)) else {
+            let time = self.clock.read_row(columns, row);
+            let Some(step) = time.and_then(|time| self.step_of(time)) else {
                 // The row may be meant for any step, unless its time is clearly outside the horizon.
                 let horizon = self.time(self.stored.origin)..self.time_of(self.horizon());
                 if time.is_none_or(|time| horizon.contains(&time)) {

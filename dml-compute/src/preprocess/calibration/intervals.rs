@@ -112,6 +112,19 @@ impl Intervals {
         bounds.collect()
     }
 
+    /// Returns the spread of each row, of which symmetric bounds are a [multiple](Self::multiple) away.
+    pub(crate) fn spreads(
+        &self,
+        predictions: &[f64],
+        columns: &[Option<ColumnValues>],
+    ) -> impl Iterator<Item = f64> {
+        predictions.iter().enumerate().map(|(row, prediction)| self.spread.of_row(*prediction, columns, row))
+    }
+
+    pub(crate) fn multiple(&self, coverage: IntervalCoverage) -> f64 {
+        self.quantile((1.0 + coverage.share()) / 2.0).max(0.0)
+    }
+
     pub(super) fn quantile(&self, probability: f64) -> f64 {
         let above = self.quantiles.partition_point(|point| point.0 < probability);
         let (from, low) = self.quantiles[above.saturating_sub(1)];

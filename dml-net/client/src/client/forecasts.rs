@@ -22,13 +22,26 @@ impl Client {
         media_type: &str,
     ) -> Result<(Body, Vec<Note>), ClientError> {
         let interval = query.interval.map(|coverage| coverage.share().to_string());
-        let future = Some("future").zip(query.future.as_deref());
-        let query = routes::query(future.into_iter().chain(Some("interval").zip(interval.as_deref())));
+        let lead_time = query.lead_time.map(|steps| steps.to_string());
+        let options = [
+            ("future", query.future.as_deref()),
+            ("interval", interval.as_deref()),
+            ("total", query.total.then_some("true")),
+            ("lead_time", lead_time.as_deref()),
+        ];
+        let query = routes::query(options.into_iter().filter_map(|(name, value)| Some((name, value?))));
         let path = format!("/v1/models/{}/forecast{query}", escape(model));
         let response =
             error_for_status(self.send(Method::GET, &path, Bytes::new(), None, media_type).await?).await?;
         let notes = header_notes(&response);
         Ok((response.into_body(), notes))
+    }
+
+    /// Downloads the forecasts of a forecaster's backtest with the actual values, as a table of this media type.
+    pub async fn backtest(&self, model: &str, media_type: &str) -> Result<Body, ClientError> {
+        let path = format!("/v1/models/{}/backtest", escape(model));
+        let response = self.send(Method::GET, &path, Bytes::new(), None, media_type).await?;
+        Ok(error_for_status(response).await?.into_body())
     }
 
     /// Returns the history, the backtest and the forecast of the series named `search`, or of the first whose name contains it.

@@ -1,10 +1,10 @@
 //! States in words how a forecaster has read its table, and how it has done.
 
-use dml_compute::table::counted;
+use dml_compute::table::{Truncated, counted};
 use dml_core::Metric;
 
 use crate::{
-    format::{count, metric_mean},
+    format::{count, rate},
     view::ForecastSummary,
 };
 
@@ -23,7 +23,7 @@ pub fn forecast_facts(target: &str, summary: &ForecastSummary) -> Vec<(&'static 
         ("history", format!("{start} to {origin}")),
         ("forecast", format!("{from} to {until}: {steps} of {} series", count(summary.series_count))),
         ("target", target.into()),
-        ("time", summary.time.clone()),
+        ("time", Vec::from_iter([&summary.time].into_iter().chain(&summary.time_of_day).cloned()).join(", ")),
     ];
     let roles = [
         ("series", &summary.series),
@@ -54,14 +54,65 @@ pub fn forecast_facts(target: &str, summary: &ForecastSummary) -> Vec<(&'static 
     facts
 }
 
-/// Compares the backtest with the seasonal naive forecast.
-pub(super) fn verdict(summary: &ForecastSummary) -> Option<String> {
+/// Compares the backtest with the seasonal naive forecast, in the units of the target.
+pub fn forecast_verdict(summary: &ForecastSummary) -> Option<String> {
     let backtest = summary.backtest.as_ref()?;
-    let metric = if backtest.metrics.score(Metric::Mase).is_some() { Metric::Mase } else { Metric::Mae };
-    let [own, naive] =
-        [&backtest.metrics, &backtest.seasonal_naive].map(|report| metric_mean(report, metric.name()));
-    Some(format!(
-        "In its backtest, the forecaster has a {} of {own}, against {naive} for repeating the last season.",
-        metric.label()
-    ))
+    let own = backtest.metrics.score(Metric::Mae)?;
+    let naive = backtest.seasonal_naive.score(Metric::Mae)?;
+    let period = match summary.period.as_deref() {
+        Some("hour") => "an hour".into(),
+        period => format!("a {}", period.unwrap_or("step")),
+    };
+    let subject = if summary.series_count > 1 { "a series' forecast" } else { "the forecast" };
+    let usual = if summary.seasons.first().is_some_and(|season| *season > 1) {
+        "the last season"
+    } else {
+        "the last value"
+    };
+    let cycle = summary.cycle.as_deref().unwrap_or(usual);
+    let percent = (100.0 * (own / naive - 1.0)).round();
+    let comparison = match percent {
+        _ if percent == 0.0 || own == naive => format!("as much as repeating {cycle}"),
+        ..0.0 => format!("{} % less than repeating {cycle}", -percent),
+        ..=100.0 => format!("{percent} % more than repeating {cycle}"),
+        _ => format!("against {} for repeating {cycle}", amount(naive)),
+    };
+    Some(format!("In the backtest, {subject} was off by {} {period}, {comparison}.", amount(own)))
+}
+
+/// Formats an error in the units of the target.
+fn amount(value: f64) -> String {
+    match value.abs() {
+        100.0..1e15 => count(value.abs().round() as u64),
+        1.0..100.0 => rate(value.abs()),
+        other => crate::format::number(other),
+    }
+}
+
+/// Returns labeled statements on the backtest's bias, on its errors by step and on its worst series.
+pub fn backtest_facts(summary: &ForecastSummary) -> Vec<(&'static str, String)> {
+    /// The number of series that are named.
+    const WORST: usize = 3;
+    let Some(backtest) = &summary.backtest else { return Vec::new() };
+    let mut facts = Vec::new();
+    if let Some(bias) = backtest.bias.filter(|bias| *bias != 0.0) {
+        let total = backtest
+            .total_ratio
+            .map(|ratio| format!("; the forecasts add up to {:.1} % of the total", 100.0 * ratio));
+        let direction = if bias > 0.0 { "high" } else { "low" };
+        facts.push(("bias", format!("{} too {direction}{}", amount(bias), total.unwrap_or_default())));
+    }
+    if let [first, .., last] = &backtest.by_step[..] {
+        let errors = [first, last].map(|error| format!("{} at step {}", amount(error.mae), error.step));
+        facts.push(("by step", format!("off by {}", errors.join(", and by "))));
+    }
+    if backtest.worst.len() > 1 {
+        let named = backtest
+            .worst
+            .iter()
+            .take(WORST)
+            .map(|series| format!("'{}' by {}", Truncated(&series.name), amount(series.mae)));
+        facts.push(("worst", Vec::from_iter(named).join("; ")));
+    }
+    facts
 }

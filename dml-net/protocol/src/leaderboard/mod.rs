@@ -19,7 +19,7 @@ use crate::{
     view::{ModelDetails, NewValidation, StudyDetails, TrainedView, TrainingDetails, report},
 };
 
-pub use forecast::forecast_facts;
+pub use forecast::{backtest_facts, forecast_facts, forecast_verdict};
 pub use leak::{leak_verdict, leak_warning, suspected_leak, unsuspected_features};
 pub(crate) use notes::without_remedy;
 pub use notes::{NAME_MOVED, metric_notes, training_notes, with_remedy};

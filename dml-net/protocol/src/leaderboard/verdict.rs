@@ -26,7 +26,7 @@ const MIN_FLAGGED_ROWS: u64 = 10;
 /// A [suspected leak](super::suspected_leak) is shown in its place.
 pub fn verdict(training: &TrainingDetails, best: Option<&ModelDetails>) -> Option<String> {
     if let Some(summary) = &training.forecast {
-        return super::forecast::verdict(summary);
+        return super::forecast_verdict(summary);
     }
     let winner = training.models.iter().find(|model| Some(model.id) == training.best)?;
     let scores = report(winner.metrics.as_ref()).filter(|_| training.state == State::Succeeded)?;
@@ -88,7 +88,7 @@ pub fn verdict(training: &TrainingDetails, best: Option<&ModelDetails>) -> Optio
 /// States the scores of any model beside those of the baseline, without claiming that the difference is significant.
 pub fn model_verdict(model: &ModelDetails, baseline: Option<&Report>) -> Option<String> {
     if let Some(summary) = &model.forecast {
-        return super::forecast::verdict(summary);
+        return super::forecast_verdict(summary);
     }
     let scores = report(model.metrics.as_ref())?;
     let (_, figures) = figures(model.task, &scores, baseline)?;

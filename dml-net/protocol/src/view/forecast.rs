@@ -12,4 +12,9 @@ pub struct ForecastQuery {
     pub future: Option<String>,
     /// The coverage of the columns `lower` and `upper`.
     pub interval: Option<IntervalCoverage>,
+    /// Adds up all series.
+    #[serde(default)]
+    pub total: bool,
+    /// Adds up this many first steps. The columns `from` and `until` replace the time.
+    pub lead_time: Option<u32>,
 }

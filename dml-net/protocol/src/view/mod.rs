@@ -91,7 +91,9 @@ pub use deployment::{
     VersionStats,
 };
 #[cfg(feature = "compute")]
-pub use dml_compute::forecast::{Backtest, ForecastSummary, SeriesForecast, SeriesPoint};
+pub use dml_compute::forecast::{
+    Backtest, ForecastSummary, SeriesError, SeriesForecast, SeriesPoint, StepError,
+};
 #[cfg(feature = "compute")]
 pub use dml_compute::plan::{
     FitOptions, NewEnsemble, NewModel, NewRequirements, NewSpace, NewStudy, NewTraining, NewValidation,

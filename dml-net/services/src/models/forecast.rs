@@ -2,8 +2,10 @@
 
 use bytes::Bytes;
 use dml_compute::{
-    forecast::Forecast,
-    table::{DATE_INDEX, ERROR_COLUMN, NameIndex, OutputFormat, condense},
+    Model,
+    arrow_array::RecordBatch,
+    forecast::{Forecast, ForecastSummary, ForecastView, ZoneStyle},
+    table::{DATE_INDEX, ERROR_COLUMN, NameIndex, OutputFormat, TableWriter, TimeSpellings, condense},
 };
 use dml_core::{Dataset, Scope};
 use dml_net_protocol::{
@@ -18,7 +20,7 @@ use super::{
 };
 use crate::{
     Context, Requester,
-    datasets::{model_input::ModelInput, model_reader::ModelReader},
+    datasets::{dataset_record::fetch, model_input::ModelInput, model_reader::ModelReader},
     lookup::internal_error,
 };
 
@@ -43,11 +45,18 @@ impl Models<'_> {
                 * u64::from(summary.horizon)
                 * (4 + summary.series.len() + summary.known.len() / 4) as u64
         });
-        if let Some(summary) = predictor.forecast_summary() {
+        let has_all_rows = !query.total && query.lead_time.is_none();
+        if let Some(summary) = predictor.forecast_summary().filter(|_| has_all_rows) {
             format.check_size(summary.series_count * u64::from(summary.horizon), 0)?;
         }
         Reservation::of_request().grow_to(CELL_BYTES * cells).await?;
-        let interval = query.interval;
+        let output =
+            Output::new(&cx, &resolved, predictor.model(), predictor.forecast_summary(), format).await;
+        let mut view = ForecastView::default();
+        view.interval = query.interval;
+        view.total = query.total;
+        view.lead_time = query.lead_time;
+        view.zones = output.zones();
         let forecast: Forecast = match &query.future {
             Some(future) => {
                 let input =
@@ -56,21 +65,39 @@ impl Models<'_> {
                 let unused = unmatched_columns(&cx, &resolved, &input.dataset).await;
                 scan::run(&cx, input.id, input.dataset.clone(), move |batches| {
                     let mut forecast = predictor
-                        .forecast(&mut batches.map(|batch| Ok(input.valid_rows(&batch?)?.0)), interval)?;
+                        .forecast_view(&mut batches.map(|batch| Ok(input.valid_rows(&batch?)?.0)), view)?;
                     forecast.notes.extend(input.notes.into_iter().chain(unused));
                     Ok(forecast)
                 })
                 .await?
             }
             None => {
-                let forecast = move || predictor.forecast(&mut std::iter::empty(), interval);
+                let forecast = move || predictor.forecast_view(&mut std::iter::empty(), view);
                 tokio::task::spawn_blocking(forecast).await.map_err(internal_error)??
             }
         };
         let Forecast { rows, notes, .. } = forecast;
-        let encoded =
-            tokio::task::spawn_blocking(move || format.encode(&rows)).await.map_err(internal_error)??;
-        Ok((encoded.into(), notes))
+        Ok((output.encode(rows, &notes).await?, notes))
+    }
+
+    /// Returns the forecasts of the backtest, with the actual values.
+    pub async fn backtest(&self, user: &Requester, id: &str, format: OutputFormat) -> Result<Bytes, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let resolved = resolve_native(&cx, id).await?;
+        let predictor = load(&cx, resolved.digest).await?;
+        if let Some(ForecastSummary { backtest: Some(backtest), series, .. }) = predictor.forecast_summary() {
+            format.check_size(backtest.metrics.rows, 0)?;
+            Reservation::of_request()
+                .grow_to(CELL_BYTES * backtest.metrics.rows * (6 + series.len()) as u64)
+                .await?;
+        }
+        let output =
+            Output::new(&cx, &resolved, predictor.model(), predictor.forecast_summary(), format).await;
+        let zones = output.zones();
+        let rows = tokio::task::spawn_blocking(move || predictor.backtest_in(zones))
+            .await
+            .map_err(internal_error)??;
+        output.encode(rows, &[]).await
     }
 
     /// Returns the history, the backtest and the forecast of one series.
@@ -85,6 +112,70 @@ impl Models<'_> {
         Ok(tokio::task::spawn_blocking(move || predictor.forecast_series(&search))
             .await
             .map_err(internal_error)??)
+    }
+}
+
+/// The way in which a forecaster's table is written.
+struct Output {
+    format: OutputFormat,
+    spellings: TimeSpellings,
+    /// The model's warnings, which a workbook repeats.
+    warnings: Vec<Note>,
+}
+
+impl Output {
+    /// Without access to the history, months and times of day have their standard spelling.
+    async fn new(
+        cx: &Context,
+        resolved: &ResolvedModel,
+        model: &Model,
+        summary: Option<&ForecastSummary>,
+        format: OutputFormat,
+    ) -> Self {
+        let is_spelled =
+            matches!(format, OutputFormat::Csv | OutputFormat::Tsv) && model.params.rules().adjusts_forecasts;
+        let mut spellings = TimeSpellings::default();
+        if let Some((history, summary)) = resolved.training_dataset().zip(summary).filter(|_| is_spelled)
+            && let Ok(history) = fetch(cx, history).await
+        {
+            let own = history.time_spellings.column(&summary.time).filter(|_| summary.time_of_day.is_none());
+            let is_new = |name: &&str| !summary.series.iter().any(|key| key == name);
+            let other_times = ["origin", "from", "until"]
+                .into_iter()
+                .filter(is_new)
+                .filter_map(|name| Some((name.into(), own?)));
+            let is_written = |name: &str| {
+                summary
+                    .series
+                    .iter()
+                    .chain([&summary.time])
+                    .chain(&summary.time_of_day)
+                    .any(|column| column == name)
+            };
+            spellings =
+                history.time_spellings.restricted_to(is_written).into_iter().chain(other_times).collect();
+        }
+        let warnings =
+            summary.iter().flat_map(|summary| &summary.notes).filter(|note| note.warning).cloned().collect();
+        Self { format, spellings, warnings }
+    }
+
+    fn zones(&self) -> ZoneStyle {
+        match self.format {
+            OutputFormat::Xlsx => ZoneStyle::WallClock,
+            OutputFormat::Arrow | OutputFormat::Feather | OutputFormat::Parquet => ZoneStyle::Instant,
+            _ => ZoneStyle::Text,
+        }
+    }
+
+    async fn encode(self, rows: RecordBatch, notes: &[Note]) -> Result<Bytes, Problem> {
+        let mut writer = TableWriter::new(self.format).with_notes([&self.warnings[..], notes].concat());
+        let encode = move || {
+            let mut bytes = writer.write(&self.spellings.apply(&rows))?;
+            bytes.extend(writer.finish()?);
+            Ok::<_, Problem>(bytes.into())
+        };
+        tokio::task::spawn_blocking(encode).await.map_err(internal_error)?
     }
 }
 

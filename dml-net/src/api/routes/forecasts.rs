@@ -5,6 +5,7 @@ use axum::{
     http::{HeaderMap, header},
     response::{IntoResponse, Response},
 };
+use dml_compute::forecast::MAX_HORIZON;
 use dml_core::IntervalCoverage;
 use dml_net_protocol::{
     json::Json,
@@ -36,10 +37,24 @@ pub(super) fn declare(api: &mut Operations) {
             json!({ "type": "number", "exclusiveMinimum": 0, "exclusiveMaximum": 1 }),
             "Adds `lower` and `upper`, a prediction interval with this coverage.",
         )
+        .query("total", json!({ "type": "boolean" }), "Adds up all series.")
+        .query(
+            "lead_time",
+            json!({ "type": "integer", "minimum": 1, "maximum": MAX_HORIZON }),
+            "Adds up this many first steps. The columns `from` and `until` replace the time.",
+        )
         .format_option()
         .response_header("DML-Notes", "The notes on the future values, as a JSON array.")
         .response_header("DML-Warnings", "The warnings as text.")
-        .response("200", "The series, the time and `forecast`.", table_formats().chain([rows]));
+        .response("200", "The series, the time and `forecast`.", table_formats().chain([rows.clone()]));
+    api.get("/v1/models/{id}/backtest", Read, backtest, "Downloads the forecasts of a forecaster's backtest")
+        .description("`Accept` selects the format, which is CSV by default.")
+        .format_option()
+        .response(
+            "200",
+            "The series, `origin`, `step`, the time, `forecast` and `actual`.",
+            table_formats().chain([rows]),
+        );
     api.get("/v1/models/{id}/series", Read, series, "Shows the history, backtest and forecast of one series")
         .query(
             "search",
@@ -54,22 +69,44 @@ pub(super) fn declare(api: &mut Operations) {
 struct DownloadQuery {
     future: Option<String>,
     interval: Option<IntervalCoverage>,
+    #[serde(default)]
+    total: bool,
+    lead_time: Option<u32>,
     format: Option<String>,
 }
 
 async fn forecast(
     Call(services, user): Call,
     Path(id): Path<String>,
-    QueryParams(DownloadQuery { future, interval, format }): QueryParams<DownloadQuery>,
+    QueryParams(DownloadQuery { future, interval, total, lead_time, format }): QueryParams<DownloadQuery>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let format = download_format(&headers, format.as_deref())?;
     let mut query = ForecastQuery::default();
     query.future = future;
     query.interval = interval;
+    query.total = total;
+    query.lead_time = lead_time;
     let (rows, notes) = services.models().forecast(&user, &id, query, format).await?;
     let fields = [(header::CONTENT_TYPE, format.media_type()), (header::VARY, "accept")];
     Ok(note_headers::attach((fields, rows).into_response(), &notes))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct BacktestQuery {
+    format: Option<String>,
+}
+
+async fn backtest(
+    Call(services, user): Call,
+    Path(id): Path<String>,
+    QueryParams(query): QueryParams<BacktestQuery>,
+    headers: HeaderMap,
+) -> Result<Response, Problem> {
+    let format = download_format(&headers, query.format.as_deref())?;
+    let rows = services.models().backtest(&user, &id, format).await?;
+    Ok(([(header::CONTENT_TYPE, format.media_type()), (header::VARY, "accept")], rows).into_response())
 }
 
 #[derive(Deserialize)]

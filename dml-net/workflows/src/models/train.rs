@@ -67,6 +67,12 @@ dml_compute::with_recipe_fields! {
         season: Option<u32>,
         /// The meaning of a time step without a row. Defaults to `missing`.
         gaps: Option<dml_core::recipe::Gaps>,
+        /// Combines the rows of each series and period of a forecast.
+        aggregate: Option<dml_core::recipe::Aggregate>,
+        /// The last time that counts as history.
+        until: Option<String>,
+        /// The column with the time of day, if `time` has only the date.
+        time_of_day: Option<String>,
     } .. {
         /// The random seed. Defaults to 0.
         seed: Option<u64>,

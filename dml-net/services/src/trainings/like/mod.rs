@@ -169,6 +169,10 @@ fn merge_forecast(given: ForecastOptions, own: ForecastOptions) -> ForecastOptio
         season: given.season.or(own.season),
         gaps: given.gaps.or(own.gaps),
         timezone: given.timezone.or(own.timezone),
+        aggregate: given.aggregate.or(own.aggregate),
+        // It would hide the new rows.
+        until: given.until,
+        time_of_day: given.time_of_day.or(own.time_of_day),
     })
 }
 

@@ -1,0 +1,140 @@
+//! The way in which a table writes its times, which a forecast repeats.
+
+use chrono::{Datelike, NaiveDate, Weekday};
+use dml_core::{ColumnType, Dataset, ForecastOptions, Summary};
+use serde::{Deserialize, Serialize};
+
+use crate::table::ValueFormat;
+
+/// The spelling of a table's times. The default is that of recipe 4.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Notation {
+    pub(super) offsets: Offsets,
+    pub(super) time_of_day: Option<TimeOfDay>,
+    pub(super) periods: PeriodSpelling,
+}
+
+/// The zone that times of day are written in.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Offsets {
+    /// They are in UTC, and are written without saying so.
+    #[default]
+    Implied,
+    /// They are local, and have no offset.
+    Absent,
+    Utc,
+    Local,
+}
+
+/// The content of a separate column for the time of day.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) enum TimeOfDay {
+    /// Times on 1970-01-01.
+    Time,
+    /// The numbers of the hours, of which this is the first: 0 or 1.
+    Hour(i64),
+}
+
+/// The spelling of quarters or ISO weeks, such as `2025Q1`, `Q1 2025` or `2025-W01`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct PeriodSpelling {
+    is_week: bool,
+    is_year_last: bool,
+    separator: Option<char>,
+}
+
+impl Notation {
+    /// Describes the time columns of a table, which must exist. `format` is that of `time`.
+    pub(crate) fn of_table(
+        dataset: &Dataset,
+        time: &str,
+        options: &ForecastOptions,
+        format: &ValueFormat,
+    ) -> Result<Self, String> {
+        let offsets = match format.has_zone() {
+            true if format.has_utc_offsets() => Offsets::Local,
+            true => Offsets::Utc,
+            false => Offsets::Absent,
+        };
+        let periods = match dataset.column(time).map(|column| &column.summary) {
+            Some(Summary::Categories { top, .. }) => {
+                PeriodSpelling::common(top.iter().map(|count| &*count.value))
+            }
+            Some(_) | None => PeriodSpelling::default(),
+        };
+        let time_of_day = options.time_of_day.as_ref().map(|name| TimeOfDay::of_table(dataset, time, name));
+        Ok(Self { offsets, time_of_day: time_of_day.transpose()?, periods })
+    }
+
+    pub(crate) fn has_weeks(&self) -> bool {
+        self.periods.is_week
+    }
+}
+
+impl TimeOfDay {
+    fn of_table(dataset: &Dataset, date: &str, name: &str) -> Result<Self, String> {
+        if dataset.column(date).is_none_or(|column| column.r#type != ColumnType::Date) {
+            return Err(format!(
+                "the column '{date}' must have dates without times: name the date first, then the time"
+            ));
+        }
+        match dataset.column(name).map(|column| (column.r#type, &column.summary)) {
+            Some((ColumnType::DateTime, Summary::Numeric { min, max, .. }))
+                if *min >= 0.0 && *max < 86_400_000.0 =>
+            {
+                Ok(Self::Time)
+            }
+            Some((ColumnType::Integer, Summary::Numeric { min, max, .. })) if *min >= 0.0 && *max <= 24.0 => {
+                Ok(Self::Hour(i64::from(*max == 24.0)))
+            }
+            Some(_) | None => Err(format!(
+                "the column '{name}' must have times of day such as 08:30, or hours up to 24: read it with --type \
+                 {name}=datetime"
+            )),
+        }
+    }
+}
+
+impl PeriodSpelling {
+    /// Returns the spelling that all values have, or else the plain one of the first.
+    fn common<'a>(values: impl Iterator<Item = &'a str>) -> Self {
+        let spellings = Vec::from_iter(values.map(|text| Self {
+            is_week: text.contains(['W', 'w']),
+            is_year_last: text.starts_with(char::is_alphabetic),
+            separator: text.chars().find(|c| " -/".contains(*c)),
+        }));
+        match spellings.first() {
+            Some(first) if spellings.iter().all(|other| other == first) => first.clone(),
+            first => Self { is_week: first.is_some_and(|first| first.is_week), ..Self::default() },
+        }
+    }
+
+    /// Returns the first day of a period, which may have any spelling.
+    pub(super) fn parse(&self, text: &str) -> Option<NaiveDate> {
+        let (before, after) = text.split_once(if self.is_week { ['W', 'w'] } else { ['Q', 'q'] })?;
+        let digits = after.bytes().take_while(u8::is_ascii_digit).count();
+        let (number, rest) = after.split_at(digits.min(if self.is_week { 2 } else { 1 }));
+        let year = if before.is_empty() { rest } else { rest.is_empty().then_some(before)? };
+        let year =
+            year.trim_matches([' ', '-', '/']).parse().ok().filter(|year| (1000..10_000).contains(year))?;
+        let number: u32 = number.parse().ok().filter(|number| *number > 0)?;
+        match self.is_week {
+            true => NaiveDate::from_isoywd_opt(year, number, Weekday::Mon),
+            false => NaiveDate::from_ymd_opt(year, 3 * number - 2, 1),
+        }
+    }
+
+    /// Returns the name of the period that contains a date.
+    pub(super) fn write(&self, date: NaiveDate) -> String {
+        let (year, period) = match self.is_week {
+            true => (date.iso_week().year(), format!("W{:02}", date.iso_week().week())),
+            false => (date.year(), format!("Q{}", date.month0() / 3 + 1)),
+        };
+        let separator = String::from_iter(self.separator);
+        if self.is_year_last {
+            format!("{period}{separator}{year}")
+        } else {
+            format!("{year}{separator}{period}")
+        }
+    }
+}
