@@ -11,6 +11,8 @@ pub(crate) enum Example {
     Houses,
     /// Monthly road casualties in Great Britain (Harvey and Durbin 1986), 3 series; forecast `casualties`
     Casualties,
+    /// Simulated orders of three products, up to the middle of a month; forecast `units`
+    Orders,
 }
 
 impl Example {
@@ -20,6 +22,7 @@ impl Example {
             Self::Penguins => "penguins",
             Self::Houses => "houses",
             Self::Casualties => "casualties",
+            Self::Orders => "orders",
         }
     }
 
@@ -29,6 +32,7 @@ impl Example {
             Self::Penguins => ("train", "--target species"),
             Self::Houses => ("train", "--target price"),
             Self::Casualties => ("forecast", "--target casualties --time month --series seat --horizon 12"),
+            Self::Orders => ("forecast", "--target units --time date --series product --aggregate sum --frequency monthly --horizon 12"),
         }
     }
 
@@ -38,6 +42,7 @@ impl Example {
             Self::Penguins => include_bytes!("../../data/penguins.csv"),
             Self::Houses => include_bytes!("../../data/houses.csv"),
             Self::Casualties => include_bytes!("../../data/casualties.csv"),
+            Self::Orders => include_bytes!("../../data/orders.csv"),
         }
     }
 }

@@ -1,3 +1,7 @@
+mod effects;
+mod raw_tables;
+mod totals;
+
 use std::{fmt::Write, io::Cursor};
 
 use arrow_array::{cast::AsArray, types::Float64Type};

@@ -48,6 +48,11 @@ pub(crate) struct PredictArguments {
     dataset: Option<String>,
     /// For a forecaster without `dataset`, the dataset with the future values of its known covariates.
     future: Option<String>,
+    /// For a forecaster without `dataset`, adds up all series.
+    #[serde(default)]
+    total: bool,
+    /// For a forecaster without `dataset`, adds up this many first steps.
+    lead_time: Option<u32>,
     /// The input columns to copy in front of the predictions, such as an ID.
     #[serde(default)]
     keep: Vec<String>,
@@ -100,6 +105,8 @@ impl Step for Predict {
             check.error("requires", "a forecast of all series has no work units: remove requires");
         } else if arguments.dataset.is_some() && arguments.future.is_some() {
             check.error("future", "the dataset has the known covariates of its rows: remove future");
+        } else if arguments.dataset.is_some() && (arguments.total || arguments.lead_time.is_some()) {
+            check.error("", "total and lead_time add up a forecast of all series: remove dataset");
         }
         check.read_options(&arguments.read);
     }
@@ -148,6 +155,8 @@ async fn forecast(arguments: PredictArguments, context: &StepContext) -> Result<
     let mut query = ForecastQuery::default();
     query.future = arguments.future;
     query.interval = arguments.interval;
+    query.total = arguments.total;
+    query.lead_time = arguments.lead_time;
     let arrow = OutputFormat::Arrow.media_type();
     let model = model.reference();
     let (rows, notes) = client.forecast(&model, &query, arrow).await?;
