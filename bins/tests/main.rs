@@ -18,6 +18,7 @@ mod docs;
 mod duckdb;
 mod expulsion;
 mod faults;
+mod forecast_replay;
 #[path = "../../tests/support/generated.rs"]
 mod generated;
 mod help;

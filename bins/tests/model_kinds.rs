@@ -193,7 +193,7 @@ fn try_capabilities(subject: &Subject) {
         combination,
         stored_predictions,
         out_of_fold,
-        retraining_from_log,
+        retraining,
         training_form,
         explains,
         forecasts,
@@ -245,7 +245,7 @@ fn try_capabilities(subject: &Subject) {
         assert_near(&column(&rows, "prediction"), &history);
     }
 
-    if let Some(workflows) = expect(retraining_from_log, subject.run("deployment retrain m --print")) {
+    if let Some(workflows) = expect(retraining, subject.run("deployment retrain m --print")) {
         assert!(workflows.contains("like"), "{workflows}");
     }
 

@@ -49,8 +49,8 @@ pub struct Capabilities {
     /// Batch predictions that the cluster computes in work units, and stores.
     pub stored_predictions: Support,
     pub out_of_fold: Support,
-    /// Training a successor on a deployment's prediction log.
-    pub retraining_from_log: Support,
+    /// Workflows that train a successor, on a deployment's prediction log or on a newer history.
+    pub retraining: Support,
     /// Editing and repeating the request in the console's form.
     pub training_form: Support,
     /// The model gives the contribution of each column to a prediction.
@@ -112,7 +112,7 @@ impl ModelKind {
                 combination: YES,
                 stored_predictions: YES,
                 out_of_fold: YES,
-                retraining_from_log: YES,
+                retraining: YES,
                 training_form: YES,
                 explains: true,
                 forecasts: false,
@@ -127,7 +127,7 @@ impl ModelKind {
                 combination: no(BadEnsemble, "is itself an ensemble, and ensembles cannot be nested"),
                 stored_predictions: YES,
                 out_of_fold: YES,
-                retraining_from_log: YES,
+                retraining: YES,
                 training_form: YES,
                 explains: true,
                 forecasts: false,
@@ -142,7 +142,7 @@ impl ModelKind {
                 combination: IMPORTED_MEMBER,
                 stored_predictions: YES,
                 out_of_fold: IMPORTED_FOLDS,
-                retraining_from_log: YES,
+                retraining: YES,
                 training_form: YES,
                 explains: true,
                 forecasts: false,
@@ -164,7 +164,7 @@ impl ModelKind {
                     "an ONNX model has no stored predictions: use `dml predict`, or `dml deploy` and `dml task submit`",
                 ),
                 out_of_fold: IMPORTED_FOLDS,
-                retraining_from_log: YES,
+                retraining: YES,
                 training_form: YES,
                 explains: false,
                 forecasts: false,
@@ -182,11 +182,7 @@ impl ModelKind {
                     BadForecast,
                     "a forecaster has no out-of-fold predictions: see the backtest of a series in its plot",
                 ),
-                retraining_from_log: no(
-                    BadForecast,
-                    "a forecaster needs its whole history, which the log lacks: schedule a workflow that trains on the \
-                     current table, and deploys the result",
-                ),
+                retraining: YES,
                 training_form: no(BadForecast, "this form cannot train a forecaster: use `dml forecast`"),
                 explains: false,
                 forecasts: true,

@@ -117,6 +117,8 @@ pub enum Feature {
     Recipe5,
     /// Workers that assist with each other's fits, and fits that keep their rows on disk.
     Assistance,
+    /// The errors of deployed forecasters on actual values, and the retraining of forecasters.
+    Actuals,
 }
 
 impl Feature {
@@ -148,7 +150,7 @@ impl Feature {
             Self::OutcomeTimes | Self::DecisionRules | Self::Retraining | Self::Recipe4 | Self::Forecasts => {
                 FeatureLevel(4)
             }
-            Self::Recipe5 | Self::Assistance => FeatureLevel(5),
+            Self::Recipe5 | Self::Assistance | Self::Actuals => FeatureLevel(5),
         }
     }
 }
@@ -162,6 +164,7 @@ impl fmt::Display for Feature {
             Self::Assistance => "fits on several workers or on disk",
             Self::Recipe5 => "recipe 5 and its options",
             Self::Forecasts => "forecasts",
+            Self::Actuals => "actual values and retraining for forecasters",
             Self::ObjectStorage => "tables in an object store",
             Self::Annotations => "descriptions and tags",
             Self::Restore => "restores from snapshots",

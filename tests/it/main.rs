@@ -34,6 +34,7 @@ mod exhaustive_types;
 mod explanations;
 mod feature_sets;
 mod files;
+mod forecast_actuals;
 mod forecasts;
 mod formats;
 #[path = "../support/generated.rs"]

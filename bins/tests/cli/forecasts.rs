@@ -59,12 +59,21 @@ fn a_forecaster_is_stored_deployed_and_restored_like_any_model() {
     assert!(!deployed.err.contains("drift"), "{}", deployed.err);
     deployed.done();
     assert_eq!(column(&run(at, "deployment query road late.csv").done(), 0), expected);
-    assert_contains(&run(at, "deployment retrain road").failed(4), &["whole history"]);
+    let workflow = run(at, "deployment retrain road --print").done();
+    assert!(workflow.contains("file:road-history") && !workflow.contains("predict"), "{workflow}");
+    assert_contains(&run(at, "deployment outcomes road all.csv").done(), &["added 36 outcomes"]);
     run(at, "snapshot backup").done();
     let restored = tempfile::tempdir().unwrap();
     write_tables(restored.path());
     run(restored.path(), &format!("restore {}", at.join("backup").display())).done();
     assert_eq!(column(&run(restored.path(), "predict road@1 late.csv").done(), 0), expected);
+    // The forecasts are those for the covariates that occurred.
+    let quality = run(restored.path(), "--json deployment quality road").json();
+    let actuals = column(&fs::read_to_string(at.join("late.csv")).unwrap(), 2);
+    let bias = (expected.iter().sum::<f64>() - actuals.iter().sum::<f64>()) / 36.0;
+    assert!((quality["versions"][0]["metrics"]["bias"].as_f64().unwrap() - bias).abs() < 1e-6, "{quality}");
+    let printed = run(at, "deployment quality road --history").done();
+    assert_contains(&printed, &["MASE", "bias", "1984-01-01 to 1984-12-01", "step 12"]);
 
     let retrained = run(at, "--json train all.csv --like road@1 --name again").json();
     assert_eq!(

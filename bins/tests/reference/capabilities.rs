@@ -22,7 +22,7 @@ fn the_page_is_current() {
         row("[Export](model-export.md) to ONNX", |can| can.onnx_export.is_ok()),
         row("Export to JSON", |can| can.json_export.is_ok()),
         row("Member of an [ensemble](ensembles.md)", |can| can.combination.is_ok()),
-        row("`dml deployment retrain`", |can| can.retraining_from_log.is_ok()),
+        row("`dml deployment retrain`", |can| can.retraining.is_ok()),
         row("[Forecasts](forecasting.md)", |can| can.forecasts),
     ];
     generated::check("docs/reference/predictions.md", "capabilities", &table(headings, rows));

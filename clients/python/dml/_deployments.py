@@ -220,6 +220,8 @@ class Deployment(LiveResource, Annotated):
 
         The table has the ID column, and the model's target or ``column``. ``reading`` is as for an upload.
         If IDs repeat, ``time`` names the column with the time or the UTC date of each outcome's query.
+
+        A forecaster needs no IDs: a table like its history replaces the periods that it covers completely.
         """
         path = with_query(f"{_path(self.name)}/outcomes", [("column", column), ("time", time)])
         if (dataset := self._cluster._stored(table)) is not None:
@@ -253,14 +255,19 @@ class Deployment(LiveResource, Annotated):
         return self._report("alerts")
 
     def retrain(
-        self, every: str | datetime.timedelta | None = None, *, dry_run: bool = False
+        self,
+        every: str | datetime.timedelta | None = None,
+        *,
+        dry_run: bool = False,
+        history: str | None = None,
     ) -> Listing[View]:
         """Applies the workflows that retrain on drift or decay, and promote a shadow that is better.
 
         ``every`` also retrains at an interval. Returns each workflow's ``name`` and its ``source`` in TOML.
-        With ``dry_run``, nothing is applied.
+        With ``dry_run``, nothing is applied. A forecaster is retrained on each new version of the versioned
+        file ``history``, by default ``NAME-history``, and replaced unless the result fails its checks.
         """
-        return self._retraining("POST", given(every=time_text(every), dry_run=dry_run))
+        return self._retraining("POST", given(every=time_text(every), dry_run=dry_run, history=history))
 
     def stop_retraining(self) -> Listing[View]:
         """Pauses the workflows of :meth:`retrain`, and returns them."""

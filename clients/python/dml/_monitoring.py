@@ -105,6 +105,15 @@ class Quality(Resource):
         ]
         return Listing(rows, ("model", "shadow", "start_ms", "predictions", "outcomes", "metrics"))
 
+    def steps(self) -> Listing[View]:
+        """Returns each forecaster's ``mase``, ``bias`` and other metrics at each time with actual values."""
+        rows = [
+            {"model": version["model"], **step}
+            for version in self.versions
+            for step in version.get("steps", [])
+        ]
+        return Listing(rows, ("model", "step", "time", "outcomes", "metrics"))
+
     def _title(self) -> str:
         return ", ".join(version["model"] for version in self.versions) or "of no predictions"
 

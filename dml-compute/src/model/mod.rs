@@ -20,6 +20,8 @@
 //! Adding a field or changing its meaning requires a new version. [`Model::to_json`] exports the same content
 //! in readable form, which cannot be imported.
 
+#[doc(hidden)]
+pub mod actuals;
 pub(crate) mod batches;
 #[doc(hidden)]
 pub mod boosting;

@@ -44,6 +44,9 @@ pub(super) fn level_of(kind: &str, arguments: &Value) -> Option<FeatureLevel> {
             return Some(recipe.apply(&Params::default()).feature_level());
         }
     }
+    if is_used((OutcomesStep::NAME, "require_history")) {
+        return Some(Feature::Actuals.level());
+    }
     if kind == Predict::NAME && arguments.get("dataset").is_none() {
         return Some(Feature::Forecasts.level());
     }

@@ -55,14 +55,18 @@ pub(crate) struct PredictionRange {
 ///
 /// List every outcome that is known, of all classes. Each replaces any earlier outcome of its query, so a table
 /// can be sent again or corrected.
+///
+/// A forecaster needs neither IDs nor a log. Give it the newest export, with the columns of its history. The table
+/// replaces the actual values of the periods that it covers completely.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   dml deployment outcomes churn outcomes.csv                    Who stayed, and who left
-  dml deployment outcomes churn outcomes.csv --time scored_on   If a customer is scored repeatedly")]
+  dml deployment outcomes churn outcomes.csv --time scored_on   If a customer is scored repeatedly
+  dml deployment outcomes sales orders.csv                      A forecaster's actual values")]
 pub(crate) struct OutcomesArgs {
     /// The deployment
     pub(crate) name: String,
-    /// A file, a URL, a dataset or - for stdin, with the ID column and the target
+    /// A file, a URL, a dataset or - for stdin, with the ID column and the target, or like a forecaster's history
     pub(crate) table: String,
     /// Read the true values from this column [default: the model's target, or outcome]
     #[arg(long)]
@@ -82,7 +86,7 @@ pub(crate) struct QualityArgs {
     pub(crate) name: String,
     #[command(flatten)]
     pub(crate) range: PredictionRange,
-    /// Also show the metrics of each hour or day
+    /// Also show the metrics of each hour or day, or of each step of a forecast
     #[arg(long)]
     pub(crate) history: bool,
 }
@@ -92,10 +96,15 @@ pub(crate) struct QualityArgs {
 /// Applies two ordinary workflows. NAME-retrain trains like the serving version on the logged outcomes, and deploys
 /// the result as a shadow. NAME-review promotes the shadow if its outcomes are better. The deployment needs a
 /// prediction log.
+///
+/// A forecaster needs no log, and gets only NAME-retrain. For each new version of the file with its history, that adds
+/// the actual values, trains like the serving version, deploys the result unless it fails its checks, and stores the
+/// forecast.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   dml deployment retrain churn
   dml deployment retrain churn --every 7d
+  dml deployment retrain sales --history orders.csv    Then `dml file put` each export as orders.csv
   dml deployment retrain churn --print > loop.toml     Edit it, then `dml workflow apply loop.toml`")]
 pub(crate) struct RetrainArgs {
     /// The deployment
@@ -103,10 +112,13 @@ pub(crate) struct RetrainArgs {
     /// Also retrain at this interval, such as 7d
     #[arg(long, value_name = "DURATION")]
     pub(crate) every: Option<String>,
+    /// Retrain a forecaster on each new version of this versioned file [default: NAME-history]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) history: Option<String>,
     /// Print the definitions instead of applying them
     #[arg(long)]
     pub(crate) print: bool,
     /// Pause the workflows
-    #[arg(long, conflicts_with_all = ["every", "print"])]
+    #[arg(long, conflicts_with_all = ["every", "history", "print"])]
     pub(crate) off: bool,
 }

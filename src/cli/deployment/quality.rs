@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use comfy_table::Cell;
-use dml_compute::metrics::heading;
+use dml_compute::{metrics::heading, model::actuals::{BIAS, NAIVE_MASE}};
 use dml_core::Metric;
 use dml_net::{
     protocol::format::{span, utc_time},
@@ -32,8 +32,11 @@ pub(super) async fn run(session: &Session<'_>, args: QualityArgs) -> Result<(), 
     drop(spinner);
     console.notes(&report.notes);
     console.show(&report, || {
-        let mut parts =
-            Vec::from_iter(report.versions.iter().map(|version| describe(console, version, args.history)));
+        let (forecasters, logged): (Vec<_>, Vec<_>) = report.versions.iter().partition(|version| version.steps.is_some());
+        let mut parts = Vec::from_iter(logged.into_iter().map(|version| describe(console, version, args.history)));
+        if !forecasters.is_empty() {
+            parts.push(describe_forecasters(console, &forecasters, args.history));
+        }
         if parts.is_empty() {
             parts.push("there are no logged predictions".into());
         }
@@ -101,6 +104,32 @@ fn describe(console: &Console, version: &VersionQuality, with_history: bool) -> 
         lines.push(format!("\n{}", history(console, version)));
     }
     lines.join("\n")
+}
+
+/// Lists the versions that are scored on actual values, each in one row, or in one row per step.
+fn describe_forecasters(console: &Console, versions: &[&VersionQuality], with_steps: bool) -> String {
+    if versions.iter().all(|version| version.outcomes == 0) {
+        return "no forecast has an actual value yet; `dml deployment outcomes` adds them from the newest export".into();
+    }
+    let headings = ["version", "scored", "values", "MASE", "in backtest", "seasonal naive", "bias", "MAE"];
+    let mut table = console.table(&headings).optional(&["values", "seasonal naive"]);
+    let mut add_row = |model: &str, times: String, outcomes: u64, live: &BTreeMap<String, f64>, expected| {
+        let mase = Metric::Mase.name();
+        let values = [(live, mase), (live, NAIVE_MASE), (live, BIAS), (live, Metric::Mae.name())];
+        let mut values = Vec::from(values.map(|(metrics, name)| metrics.get(name).copied()));
+        values.insert(1, expected);
+        let mut cells = vec![Cell::new(model), Cell::new(times), right_aligned(count(outcomes))];
+        cells.extend(values.into_iter().map(|value| right_aligned(value.map_or_else(|| "-".into(), number))));
+        table.add_row(cells);
+    };
+    for version in versions {
+        let expected = version.expected.get(Metric::Mase.name()).copied();
+        add_row(&version.model, version.scored_times(), version.outcomes, &version.metrics, expected);
+        for step in version.steps.iter().flatten().filter(|_| with_steps) {
+            add_row(&format!("  step {}", step.step), step.time.clone(), step.outcomes, &step.metrics, None);
+        }
+    }
+    format!("{table}\nthe bias is the mean of the forecast minus the actual value")
 }
 
 fn history(console: &Console, version: &VersionQuality) -> String {

@@ -10,9 +10,9 @@ use crate::cli::{
 };
 
 pub(super) async fn run(session: &Session<'_>, args: RetrainArgs) -> Result<(), CliError> {
-    let RetrainArgs { name, every, print, off } = args;
+    let RetrainArgs { name, every, history, print, off } = args;
     let console = session.console;
-    let new = literal!(NewRetraining { every, dry_run: print, ..NewRetraining::default() });
+    let new = literal!(NewRetraining { every, history, dry_run: print });
     let view = match off {
         true => session.client.stop_retraining(&name).await?,
         false => session.client.retrain(&name, &new).await?,
@@ -34,9 +34,19 @@ pub(super) async fn run(session: &Session<'_>, args: RetrainArgs) -> Result<(), 
         }
         let mut lines = vec![format!("applied {names}")];
         lines.extend(workflows.map(|each| format!("{}: {}", each.name, each.description)));
+        let [add, watch] = match &view.history {
+            Some(file) => [
+                format!("Store each export:    {dml} file put TABLE {}", quote(file)),
+                format!("Live quality:         {dml} deployment quality {quoted}"),
+            ],
+            None => [
+                format!("Keep adding outcomes: {dml} deployment outcomes {quoted} TABLE"),
+                format!("Alerts and the trial: {dml} deployment show {quoted}"),
+            ],
+        };
         let commands = [
-            format!("Keep adding outcomes: {dml} deployment outcomes {quoted} TABLE"),
-            format!("Alerts and the trial: {dml} deployment show {quoted}"),
+            add,
+            watch,
             format!("Triggers and runs:    {dml} workflow show {}", quote(first)),
         ];
         format!("{}\n\n{}", console.wrap(&lines.join("\n")), commands.join("\n"))

@@ -65,14 +65,15 @@ pub(super) async fn page(
     let task_query =
         literal!(TaskQuery { limit: Some(RECENT_TASKS), deployment: Some(name.clone()), cursor: None });
     let dataset_query = Paging::newest(100);
+    let forecasts = !is_live_update(&headers) && super::actuals::serves_forecaster(&client, &deployment).await;
     let histories = async {
         if is_live_update(&headers) {
             return Default::default();
         }
         tokio::join!(
-            quality::section(&client, &deployment, query.metric.as_deref()),
+            quality::section(&client, &deployment, forecasts, query.metric.as_deref()),
             drift::history(&client, name, DRIFT_DAYS),
-            retraining::section(&client, name)
+            retraining::section(&client, name, forecasts)
         )
     };
     // The page is still useful if any of these fail.
@@ -108,8 +109,8 @@ pub(super) async fn page(
         h2 #quality { "Quality" }
         (quality)
         (super::log_switch::form(&deployment))
-        (super::outcomes::form(&deployment))
-        @if deployment.log.is_some() { h2 #retraining { "Retraining" } (retraining) }
+        (super::outcomes::form(&deployment, forecasts))
+        @if deployment.log.is_some() || forecasts { h2 #retraining { "Retraining" } (retraining) }
     };
     let drift_tab = html! {
         h2 { "Drift" }

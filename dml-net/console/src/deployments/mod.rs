@@ -1,5 +1,6 @@
 //! The list of deployments, with their rates and workers, and the routes of all pages about deployments.
 
+mod actuals;
 mod charts;
 mod comparison;
 mod detail;

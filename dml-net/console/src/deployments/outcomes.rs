@@ -10,7 +10,7 @@ use dml_net_client::{Client, ClientError};
 use dml_net_protocol::view::{DeploymentView, OutcomesQuery, OutcomesView, ReadOptions};
 use maud::{Markup, html};
 
-use super::quality;
+use super::{actuals, quality};
 use crate::{
     file_upload::{bad_form, forward, read_text},
     format,
@@ -19,14 +19,25 @@ use crate::{
     upload,
 };
 
-/// Renders the form, if the deployment has a log. The columns precede the file, because the file is streamed.
-pub(super) fn form(deployment: &DeploymentView) -> Markup {
+/// Renders the form, if the deployment has a log or `forecasts`. The columns precede the file, because the file is streamed.
+pub(super) fn form(deployment: &DeploymentView, forecasts: bool) -> Markup {
+    let action = format!("{}/outcomes", deployment_path(&deployment.name));
+    if forecasts {
+        return html! {
+            h3 { "Add actual values" }
+            p.muted { "Upload the newest export, with the columns of the history. It replaces the values of the periods that it covers completely." }
+            form #outcomes.inline method="post" action=(action) enctype="multipart/form-data" {
+                input type="file" name="file" aria-label="Table of actual values" required;
+                button { "Add actual values" }
+            }
+        };
+    }
     let Some(log) = &deployment.log else { return html! {} };
     html! {
         h3 { "Add outcomes" }
         p.muted { "Upload a table with the column " code { (log.id_column.as_deref().unwrap_or("prediction_id")) }
             " and the true values. If an ID was queried more than once, also name the column with the time of each query." }
-        form #outcomes.inline method="post" action={ (deployment_path(&deployment.name)) "/outcomes" } enctype="multipart/form-data" {
+        form #outcomes.inline method="post" action=(action) enctype="multipart/form-data" {
             label { "True values " input type="text" name="column" placeholder="the model's target"; }
             label { "Time column " input type="text" name="time" placeholder="none"; }
             input type="file" name="file" aria-label="Table of outcomes" required;
@@ -51,7 +62,7 @@ pub(super) async fn submit(
         (upload::notes("Warnings", &added.notes))
         @if let Some(deployment) = &deployment {
             h2 #quality { "Quality" }
-            @let (headline, details) = quality::section(&client, deployment, None).await;
+            @let (headline, details) = quality::section(&client, deployment, actuals::serves_forecaster(&client, deployment).await, None).await;
             (headline)
             (details)
         }

@@ -13,6 +13,7 @@ use dml_net_protocol::{
 use maud::{Markup, html};
 
 use super::{
+    actuals,
     charts::{COLORS, swatch},
     history::{self, Point, Series},
 };
@@ -31,24 +32,30 @@ const FEW_OUTCOMES: u64 = 100;
 pub(super) async fn section(
     client: &Client,
     deployment: &DeploymentView,
+    forecasts: bool,
     metric: Option<&str>,
 ) -> (Markup, Markup) {
-    let Some(settings) = &deployment.log else {
+    if deployment.log.is_none() && !forecasts {
         return (
             html! { p { "Its quality on real outcomes is unknown, because the prediction log is off." } },
             html! { p.muted { "To measure metrics on real outcomes, turn on the prediction log." } },
         );
-    };
+    }
     let query = literal!(QualityQuery { stale: true, ..QualityQuery::default() });
-    let quality = client.deployment_quality(&deployment.name, &query).await;
+    let mut quality = client.deployment_quality(&deployment.name, &query).await;
+    let is_scored = |version: &mut VersionQuality| version.steps.is_some();
+    let scored = Vec::from_iter(quality.iter_mut().flat_map(|quality| quality.versions.extract_if(.., is_scored)));
+    let scored = Vec::from_iter(&scored);
     let details = html! {
-        (log(&deployment.name, settings))
+        @if !scored.is_empty() { (actuals::table(&scored)) }
+        @if let Some(settings) = &deployment.log { (log(&deployment.name, settings)) }
         @match &quality {
-            Ok(quality) => (report(deployment, quality, metric)),
+            Ok(quality) => { @if scored.is_empty() || !quality.versions.is_empty() { (report(deployment, quality, metric)) } }
             Err(error) => p.bad { (error) },
         }
     };
-    (quality.map(|quality| headline(deployment, &quality)).unwrap_or_default(), details)
+    let logged = || quality.map(|quality| headline(deployment, &quality)).unwrap_or_default();
+    (actuals::headline(&scored).unwrap_or_else(logged), details)
 }
 
 /// States the serving version's main metric. The sentence names the version, because a rollout does not update it.

@@ -1,5 +1,7 @@
 //! The form that turns a deployment's automatic retraining on or off, and its handlers.
 
+use std::time::Duration;
+
 use axum::{
     Form,
     extract::{Extension, Path},
@@ -33,16 +35,22 @@ async fn workflows(client: &Client, name: &str) -> Result<Vec<WorkflowView>, Cli
     Ok(found)
 }
 
-pub(super) async fn section(client: &Client, name: &str) -> Markup {
+pub(super) async fn section(client: &Client, name: &str, forecasts: bool) -> Markup {
     let workflows = match workflows(client, name).await {
         Ok(workflows) => workflows,
         Err(error) => return html! { p.bad { (error) } },
     };
-    let is_on = workflows.iter().filter(|workflow| !workflow.paused).count() == 2;
+    let needed = if forecasts { 1 } else { 2 };
+    let is_on = workflows.iter().filter(|workflow| !workflow.paused).count() >= needed;
     let action = format!("{}/retraining", deployment_path(name));
     html! {
-        p.muted { "Retrains on the log when the queries drift or the quality falls, tries the result as a shadow, \
-            and promotes it if its outcomes are better." }
+        @if forecasts {
+            p.muted { "For each new version of the file with the history, adds the actual values, trains like the serving version, \
+                and deploys the result unless it fails its checks." }
+        } @else {
+            p.muted { "Retrains on the log when the queries drift or the quality falls, tries the result as a shadow, \
+                and promotes it if its outcomes are better." }
+        }
         @for workflow in &workflows {
             p {
                 a href={ "workflows/" (escape(&workflow.name)) } { (workflow.name) } ": "
@@ -51,7 +59,10 @@ pub(super) async fn section(client: &Client, name: &str) -> Markup {
         }
         @if !is_on {
             form.inline method="post" action=(action) {
-                @if workflows.len() < 2 { label { "Also every " input type="text" name="every" placeholder="7d"; } }
+                @if forecasts && workflows.is_empty() {
+                    label { "File " input type="text" name="history" placeholder={ (name) "-history" }; }
+                }
+                @if workflows.len() < needed { label { "Also every " input type="text" name="every" placeholder="7d"; } }
                 button { "Turn retraining on" }
             }
         }
@@ -65,6 +76,8 @@ pub(super) async fn section(client: &Client, name: &str) -> Markup {
 pub(super) struct StartForm {
     #[serde(default)]
     every: String,
+    #[serde(default)]
+    history: String,
 }
 
 pub(super) async fn start(
@@ -76,14 +89,17 @@ pub(super) async fn start(
     let path = format!("{}#retraining", deployment_path(&name));
     let every = Some(form.every.trim().to_string()).filter(|every| !every.is_empty());
     let existing = workflows(&client, &name).await.map_err(layout.error_page())?;
+    let history = Some(form.history.trim().to_string()).filter(|history| !history.is_empty());
+    let deployment = client.deployment(&name, Duration::ZERO).await.map_err(layout.error_page())?;
+    let needed = if super::actuals::serves_forecaster(&client, &deployment).await { 1 } else { 2 };
     // Applying them again would undo their interval and any edits.
-    if existing.len() == 2 && every.is_none() {
+    if existing.len() >= needed && every.is_none() && history.is_none() {
         for workflow in &existing {
             client.resume_workflow(&workflow.name).await.map_err(layout.error_page())?;
         }
         return Ok(redirect(&layout, &path));
     }
-    let new = literal!(NewRetraining { every, dry_run: false });
+    let new = literal!(NewRetraining { every, history, dry_run: false });
     let view = client.retrain(&name, &new).await.map_err(layout.error_page())?;
     if view.notes.is_empty() {
         return Ok(redirect(&layout, &path));

@@ -136,7 +136,7 @@ pub use prediction::{
 };
 pub use prediction_log::{
     Decay, LogSettingsView, NewLogDataset, OutcomesQuery, OutcomesView, PeriodQuality, PredictionLogQuery,
-    PredictionLogView, QualityQuery, QualityView, VersionQuality,
+    PredictionLogView, QualityQuery, QualityView, StepQuality, VersionQuality,
 };
 pub use promotion::{
     ComparisonVerdict, MetricComparison, NewWithdrawal, VersionComparison, VersionComparisonQuery,

@@ -107,8 +107,12 @@ pub struct OutcomesQuery {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
 #[non_exhaustive]
 pub struct OutcomesView {
-    /// The number of rows that were stored. Each replaces any earlier outcome of its query.
+    /// The number of rows that were stored. Each replaces any earlier outcome of its query. For a forecaster's actual values, the
+    /// number of scored values by series and time.
     pub outcomes: u64,
+    /// For a forecaster's actual values, the reason why the table cannot replace the serving version's history. Absent if it can.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history_gap: Option<String>,
     /// Warnings. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<Note>,
@@ -166,7 +170,7 @@ pub struct VersionQuality {
     pub model: String,
     /// True for the predictions that the version made as a shadow, which are reported separately.
     pub shadow: bool,
-    /// The number of logged predictions.
+    /// The number of logged predictions or, once `steps` has an entry, the number of series times the horizon.
     pub predictions: u64,
     /// The number of those that have an outcome.
     pub outcomes: u64,
@@ -190,6 +194,36 @@ pub struct VersionQuality {
     /// Set if the recent quality is clearly worse than expected.
     #[serde(default)]
     pub decay: Option<Decay>,
+    /// Present for a forecaster that is scored on actual values by series and time: the steps that have such values. Its metrics are
+    /// `mase`, `seasonal_naive_mase`, `bias`, `mae` and `rmse`, without intervals.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub steps: Option<Vec<StepQuality>>,
+}
+
+impl VersionQuality {
+    /// Describes the times of [`Self::steps`].
+    #[doc(hidden)]
+    pub fn scored_times(&self) -> String {
+        match self.steps.as_deref().unwrap_or_default() {
+            [] => "nothing yet".into(),
+            [only] => only.time.clone(),
+            [first, .., last] => format!("{} to {}", first.time, last.time),
+        }
+    }
+}
+
+/// The quality of one version's forecasts for one time, over all series.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
+#[non_exhaustive]
+pub struct StepQuality {
+    /// The step after the end of the version's history, from 1.
+    pub step: u32,
+    /// The local time, or the start of the period.
+    pub time: String,
+    /// The number of series that have an actual value.
+    pub outcomes: u64,
+    /// The metrics. `bias` is the mean of the forecast minus the actual value. An undefined metric is absent.
+    pub metrics: BTreeMap<String, f64>,
 }
 
 /// A loss that is significantly more than a tenth above the expected one.

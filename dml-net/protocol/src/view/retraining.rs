@@ -19,6 +19,10 @@ pub struct NewRetraining {
     /// Return the definitions without applying them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
+    /// For a forecaster, the versioned file with the whole history. Each new version of it starts a retraining. Defaults to
+    /// `NAME-history`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history: Option<String>,
 }
 
 /// The workflows that retrain a deployment, as they were applied or paused.
@@ -27,6 +31,9 @@ pub struct NewRetraining {
 pub struct RetrainingView {
     /// The workflows.
     pub workflows: Vec<RetrainingWorkflow>,
+    /// For a forecaster, the versioned file on which it is retrained. Absent for other models, and when pausing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history: Option<String>,
     /// Warnings. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<Note>,

@@ -33,6 +33,12 @@ impl DeploymentLog {
     pub(crate) async fn open(ledger: &UserLedger, name: &str) -> Result<Self, Problem> {
         let key = own_key(ledger, Namespace::Deployment, name)?;
         let deployment = status::deployment(ledger, &key, false).await?.deployment;
+        Self::of(ledger, key, deployment)
+    }
+
+    /// Like [`Self::open`], for a deployment that has been read.
+    pub(super) fn of(ledger: &UserLedger, key: Key, deployment: Deployment) -> Result<Self, Problem> {
+        let name = key.relative_to(ledger.own());
         let no_log =
             || Problem::not_found(format!("the deployment '{name}' has no prediction log: {TURN_ON}"));
         let settings = deployment.log.as_deref().cloned().ok_or_else(no_log)?;

@@ -2,7 +2,6 @@
 
 use dml_core::{
     Scope,
-    capabilities::ModelKind,
     ledger::{Deployment, Key, LogSettings, Namespace},
 };
 use dml_net_protocol::{
@@ -17,7 +16,6 @@ use dml_net_worker::streams::now_ms;
 use super::{
     Deployments,
     decay::MIN_OUTCOMES,
-    retraining::serving_kind,
     status::{self, own_key, version_name},
 };
 use crate::Requester;
@@ -46,14 +44,8 @@ impl Deployments<'_> {
         let observation = self.observe(user, name).await?;
         let drift = self.drift(user, name).await?.items.into_iter().next();
         let decay = observation.serving().and_then(|version| version.decay.clone());
-        let ledger = self.0.ledger(user, Scope::Read)?;
-        // Only the alert on a decay needs this read.
-        let kind = match decay {
-            Some(_) => serving_kind(&ledger, &observation.key, &observation.deployment).await?,
-            None => ModelKind::Single,
-        };
         Ok(literal!(DeploymentHealth {
-            alerts: observation.alerts(drift.as_ref(), kind, now_ms() as u64),
+            alerts: observation.alerts(drift.as_ref(), now_ms() as u64),
             trial: observation.trial(),
             decay,
             changed_ms: observation
@@ -70,7 +62,7 @@ impl Deployments<'_> {
             Observation { key, own: ledger.own().into(), deployment, report: QualityView::default() };
         if observation.log().is_some() {
             let query = literal!(QualityQuery { since: None, until: None, stale: true });
-            observation.report = self.quality(user, name, &query).await?;
+            observation.report = self.logged_quality(user, name, &query).await?;
         }
         Ok(observation)
     }
@@ -156,7 +148,7 @@ impl Observation {
         Some(literal!(TrialView { challenger, since_ms: *updated_ms, predictions, outcomes, message }))
     }
 
-    fn alerts(&self, drift: Option<&DriftView>, kind: ModelKind, now_ms: u64) -> Vec<Alert> {
+    fn alerts(&self, drift: Option<&DriftView>, now_ms: u64) -> Vec<Alert> {
         let name = self.name();
         let drifted = drift.filter(|drift| drift.alarm).map(|drift| {
             let columns = Vec::from_iter(drift.columns().filter(|column| column.alarm).map(|column| column.name.as_str()));
@@ -170,7 +162,6 @@ impl Observation {
             let decay = describe_decay(&version.model, version.decay.as_ref()?);
             let next = match self.trial() {
                 Some(trial) => format!("{} is on trial", trial.challenger),
-                None if let Err(refusal) = kind.capabilities().retraining_from_log => refusal.reason.into(),
                 None => "see `dml deployment retrain`".into(),
             };
             Some(format!("the quality of '{name}' has fallen, as {decay}: {next}"))
@@ -255,40 +246,4 @@ pub(crate) fn describe_decay(model: &str, decay: &Decay) -> String {
         number(*expected),
         utc_time(*since_ms)
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn the_decay_of_a_forecaster_does_not_suggest_retraining_on_the_log() {
-        let mut observation = Observation {
-            key: Key::parse(Namespace::Deployment, "road", "team").unwrap(),
-            own: "team".into(),
-            deployment: Deployment::default(),
-            report: QualityView::default(),
-        };
-        observation.deployment.serving =
-            serde_json::from_value(json!({"name": "road", "number": 1})).unwrap();
-        let model = observation.serving_name().unwrap();
-        let decay = Some(Decay::default());
-        observation.report.versions.push(literal!(VersionQuality {
-            model,
-            decay,
-            ..VersionQuality::default()
-        }));
-        assert!(
-            observation.alerts(None, ModelKind::Single, 0)[0]
-                .message
-                .ends_with("see `dml deployment retrain`")
-        );
-        assert!(
-            observation.alerts(None, ModelKind::Forecaster, 0)[0]
-                .message
-                .ends_with("schedule a workflow that trains on the current table, and deploys the result")
-        );
-    }
 }

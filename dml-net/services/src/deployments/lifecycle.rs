@@ -22,7 +22,7 @@ use dml_net_protocol::{
 use dml_net_worker::audit;
 
 use super::{
-    Deployments,
+    Deployments, actual_scores,
     displaced_trials::{Role, Trials},
     log_settings,
     review::Review,
@@ -219,6 +219,7 @@ impl Deployments<'_> {
         if let Some(settings) = &before.log {
             log_settings::discard(&ledger, &key, settings).await;
         }
+        actual_scores::discard(&ledger.cx, &key).await;
         Ok(())
     }
 }

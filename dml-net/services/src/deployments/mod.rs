@@ -1,5 +1,7 @@
 //! Deployments and their tasks.
 
+mod actual_scores;
+mod actuals;
 mod bin_labels;
 mod class_delays;
 mod class_index;

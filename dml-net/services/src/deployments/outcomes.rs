@@ -1,6 +1,6 @@
 //! Adding the true values of logged predictions. A table is checked as a whole before any of it is stored.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, io::{self, Read, Seek}, sync::Arc};
 
 use arrow_array::{
     Array, ArrayRef, BooleanArray, RecordBatch, StringArray,
@@ -10,7 +10,7 @@ use arrow_array::{
 use arrow_select::filter::filter_record_batch;
 use dml_compute::{
     metrics::matching_class,
-    table::{self, ChunkSpool, InputSignature, OutputFormat, ReadOptions, RowDecoder, TableError},
+    table::{self, ChunkSpool, InputSignature, OutputFormat, ReadOptions, RowDecoder, TableError, TableReader},
 };
 use dml_core::{ColumnType, ErrorCode, Feature, Note, Scope, ledger::Namespace};
 use dml_net_protocol::{
@@ -30,8 +30,11 @@ use tokio::runtime::Handle;
 
 use super::{
     DAY_MS, Deployments,
+    actuals::ActualsTable,
     deployment_log::DeploymentLog,
     outcome_index::{LABEL, QUERY_TIME, VALUE},
+    retraining::serving_kind,
+    status::{self, own_key},
 };
 use crate::{
     Requester,
@@ -46,7 +49,7 @@ use crate::{
 };
 
 /// The size from which a table waits in a temporary file until it has been checked.
-const SPOOL_BYTES: usize = 4 << 20;
+pub(super) const SPOOL_BYTES: usize = 4 << 20;
 
 /// The memory for the spool, and for storing one of its chunks.
 const WORKING_BYTES: u64 = 2 * table::CHUNK_BYTES;
@@ -59,7 +62,7 @@ const MAX_LABEL_BYTES: usize = 1024;
 const MISSING: [&str; 6] = ["", "na", "n/a", "nan", "null", "none"];
 
 impl Deployments<'_> {
-    /// Adds a table of outcomes. Once the upload is admitted, `unpack` finds the table in `bytes`.
+    /// Adds a table of outcomes or, for a forecaster and a table without IDs, of actual values. Once the upload is admitted, `unpack` finds the table in `bytes`.
     pub async fn add_outcomes<F: Future<Output = Result<TableUpload, Problem>>>(
         &self,
         user: &Requester,
@@ -70,22 +73,84 @@ impl Deployments<'_> {
         unpack: impl FnOnce(ByteStream) -> F,
     ) -> Result<OutcomesView, Problem> {
         let ledger = self.0.ledger(user, Scope::Write)?;
-        let log = DeploymentLog::open(&ledger, name).await?;
-        let table = OutcomeTable::new(log.id_column(), &query, log.serving_contract().await?)?;
-        if query.time.is_some() {
-            log.cx.worker.link.require(Feature::OutcomeTimes).await?;
+        let key = own_key(&ledger, Namespace::Deployment, name)?;
+        let deployment = status::deployment(&ledger, &key, false).await?.deployment;
+        let forecasts = serving_kind(&ledger, &key, &deployment).await?.capabilities().forecasts;
+        let mut by_id = None;
+        if deployment.log.is_some() || !forecasts {
+            let log = DeploymentLog::of(&ledger, key.clone(), deployment.clone())?;
+            by_id = Some((OutcomeTable::new(log.id_column(), &query, log.serving_contract().await?)?, log));
         }
-        let permit = log.cx.upload_permits.acquire().await?;
+        let actuals = match forecasts {
+            true => Some(Box::pin(ActualsTable::new(&ledger, key, deployment, query.clone())).await?),
+            false => None,
+        };
+        if query.time.is_some() {
+            ledger.cx.worker.link.require(Feature::OutcomeTimes).await?;
+        }
+        let permit = ledger.cx.upload_permits.acquire().await?;
         let upload = match &query.dataset {
             Some(dataset) => TableUpload::new(stored_table(&ledger, dataset).await?, false),
             None => unpack(permit.preemptible(bytes)).await?,
         };
         upload.options.iter().try_for_each(|(name, value)| options.set(name, value))?;
-        let add = move || permit.read_table(WORKING_BYTES, || table.add(&log, options, upload));
+        let working_bytes = WORKING_BYTES + actuals.as_ref().map_or(0, |actuals| actuals.working_bytes);
+        let add = move || permit.read_table(working_bytes, || add_table(&ledger, by_id, actuals, options, upload));
         let view = tokio::task::spawn_blocking(add).await.map_err(internal_error)??;
         audit::note("outcomes", view.outcomes);
         Ok(view)
     }
+}
+
+/// Adds a table in the way that the deployment offers. If it offers both, the ID column decides. Blocks.
+fn add_table(
+    ledger: &UserLedger,
+    by_id: Option<(OutcomeTable, DeploymentLog)>,
+    actuals: Option<ActualsTable>,
+    options: ReadOptions,
+    upload: TableUpload,
+) -> Result<OutcomesView, Problem> {
+    let TableUpload { mut body, is_json, .. } = upload;
+    match (by_id, actuals) {
+        (Some((table, log)), None) => table.add(&log, options, body, is_json),
+        (None, Some(actuals)) => actuals.add(ledger, options, body, is_json),
+        (Some((table, log)), Some(actuals)) => {
+            let mut file = tempfile::tempfile().map_err(internal_error)?;
+            io::copy(&mut body, &mut file).map_err(TableError::from)?;
+            file.rewind().map_err(internal_error)?;
+            match table.add(&log, options.clone(), &file, is_json) {
+                Err(problem)
+                    if problem.is(ErrorCode::MissingColumn) && problem.column.as_deref() == Some(log.id_column()) =>
+                {
+                    file.rewind().map_err(internal_error)?;
+                    actuals.add(ledger, options, file, is_json)
+                }
+                added => added,
+            }
+        }
+        (None, None) => Err(Problem::internal("the deployment takes neither outcomes nor actual values")),
+    }
+}
+
+/// Reads a table that may be empty into `spool`, and returns the warnings. Blocks.
+pub(super) fn read_rows(
+    reader: TableReader,
+    body: impl Read,
+    is_json: bool,
+    spool: &mut ChunkSpool,
+) -> Result<Vec<Note>, Problem> {
+    let mut notes = match reader.allowing_no_rows().assuming_json(is_json).read(body, spool) {
+        Ok(summary) => summary.notes,
+        Err(TableError::HeaderOnly { .. }) if spool.rows() == 0 => Vec::new(),
+        Err(TableError::EmptyFile) if spool.rows() == 0 => {
+            // Empty JSON has no header, but any other table without one may come from a failed export.
+            let message = "the table has neither rows nor columns: if you expected outcomes, check its source";
+            Vec::from_iter((!is_json).then(|| Note::warning("empty-outcomes", message)))
+        }
+        Err(error) => return Err(error.into()),
+    };
+    notes.retain(|note| note.warning);
+    Ok(notes)
 }
 
 /// Streams a dataset, or a versioned file that is given as `file:NAME`.
@@ -140,25 +205,14 @@ impl OutcomeTable {
         mut self,
         log: &DeploymentLog,
         options: ReadOptions,
-        upload: TableUpload,
+        body: impl Read,
+        is_json: bool,
     ) -> Result<OutcomesView, Problem> {
         let mut signature = InputSignature::declared(self.columns.clone());
         signature.missing.clone_from(&self.contract.missing);
-        let reader =
-            RowDecoder::new(signature, options).reader().skipping_unused_columns().allowing_no_rows();
+        let reader = RowDecoder::new(signature, options).reader().skipping_unused_columns();
         let mut spool = ChunkSpool::within(SPOOL_BYTES);
-        let mut notes = match reader.assuming_json(upload.is_json).read(upload.body, &mut spool) {
-            Ok(summary) => summary.notes,
-            Err(TableError::HeaderOnly { .. }) if spool.rows() == 0 => Vec::new(),
-            Err(TableError::EmptyFile) if spool.rows() == 0 => {
-                // Empty JSON has no header, but any other table without one may come from a failed export.
-                let message =
-                    "the table has neither rows nor columns: if you expected outcomes, check its source";
-                Vec::from_iter((!upload.is_json).then(|| Note::warning("empty-outcomes", message)))
-            }
-            Err(error) => return Err(error.into()),
-        };
-        notes.retain(|note| note.warning);
+        let mut notes = read_rows(reader, body, is_json, &mut spool)?;
         let mut outcomes = 0;
         let mut times = QueryTimes::default();
         for chunk in spool.chunks() {
@@ -176,7 +230,7 @@ impl OutcomeTable {
         if outcomes > 0 {
             self.store(log, &mut spool, outcomes)?;
         }
-        Ok(literal!(OutcomesView { outcomes, notes }))
+        Ok(literal!(OutcomesView { outcomes, notes, history_gap: None }))
     }
 
     fn store(&mut self, log: &DeploymentLog, spool: &mut ChunkSpool, outcomes: u64) -> Result<(), Problem> {

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use arrow_array::{ArrayRef, RecordBatch, StringArray};
-use dml_core::{Digest, Note, Scope};
+use dml_core::{Digest, Note, Scope, ledger::Namespace};
 use dml_net_protocol::{
     compile_once,
     format::{counted, span},
+    literal,
     problem::Problem,
     view::{QualityQuery, QualityView},
 };
@@ -18,11 +19,14 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     DAY_MS, Deployments, HOUR_MS,
+    actual_scores::ActualScores,
     deployment_log::DeploymentLog,
     join::{Join, JoinOptions, update},
     log_outputs::{Side, strings, text},
     positive_class,
     quality_tally::{QualityTally, VersionTally},
+    retraining::serving_kind,
+    status::{self, own_key},
 };
 use crate::{Requester, audit::time_range, lookup::internal_error};
 
@@ -60,8 +64,34 @@ struct Extent {
 
 #[compile_once]
 impl Deployments<'_> {
-    /// Returns each version's metrics on the logged predictions that have an outcome.
+    /// Returns each version's metrics on the logged predictions that have an outcome, or a forecaster's on actual values.
     pub async fn quality(
+        &self,
+        user: &Requester,
+        name: &str,
+        query: &QualityQuery,
+    ) -> Result<QualityView, Problem> {
+        let ledger = self.0.ledger(user, Scope::Read)?;
+        let key = own_key(&ledger, Namespace::Deployment, name)?;
+        let deployment = status::deployment(&ledger, &key, false).await?.deployment;
+        let forecasts = serving_kind(&ledger, &key, &deployment).await?.capabilities().forecasts;
+        let Some(serving) = deployment.serving.as_ref().filter(|_| forecasts) else {
+            return self.logged_quality(user, name, query).await;
+        };
+        let mut report = match deployment.log {
+            Some(_) => self.logged_quality(user, name, query).await?,
+            None => literal!(QualityView { computed_ms: now_ms() as u64, ..QualityView::default() }),
+        };
+        let range = time_range(query.since.as_deref(), query.until.as_deref())?;
+        let owner = if key.owner() == ledger.own() { String::new() } else { format!("{}:", key.owner()) };
+        let mut scores = ActualScores::load(&ledger.cx, &key).await?;
+        scores.versions.iter_mut().for_each(|version| version.model.insert_str(0, &owner));
+        scores.add_to(&mut report, format!("{owner}{serving}"), range);
+        Ok(report)
+    }
+
+    /// Like [`Self::quality`], without actual values. Alerts and triggers follow this report.
+    pub(crate) async fn logged_quality(
         &self,
         user: &Requester,
         name: &str,

@@ -271,6 +271,7 @@ impl VersionTally {
             ambiguous: self.ambiguous,
             recent,
             decay,
+            steps: None,
         })
     }
 }

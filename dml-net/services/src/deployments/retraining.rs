@@ -1,7 +1,7 @@
-//! Writes the two workflows that keep a deployment current.
+//! Writes the workflows that keep a deployment current.
 
 use dml_core::{
-    ErrorCode, Feature, Metric, Note, Scope,
+    ErrorCode, Feature, Metric, Note, Recipe, Scope,
     capabilities::ModelKind,
     ledger::{Deployment, Key, Namespace, Selector},
 };
@@ -10,6 +10,7 @@ use dml_net_protocol::{
     format::{abbreviate, parse_duration},
     literal,
     problem::Problem,
+    routes::FILE_PREFIX,
     view::{Lineage, NewRetraining, NewWorkflow, RetrainingView, RetrainingWorkflow, WorkflowVersionView},
 };
 
@@ -18,7 +19,7 @@ use super::{
     deployment_log::DeploymentLog,
     drift::has_baseline,
     log_settings::TURN_ON,
-    status::{if_found, own_key},
+    status::{self, if_found, own_key},
 };
 use crate::{
     Requester,
@@ -31,12 +32,16 @@ use crate::{
 const TEMPLATES: [(&str, &str); 2] =
     [("retrain", include_str!("retrain.toml")), ("review", include_str!("review.toml"))];
 
+/// The definition that replaces both for a forecaster. A successor cannot be tried first, because its steps have no values yet.
+const FORECASTER_TEMPLATE: &str = include_str!("retrain-forecaster.toml");
+
 /// The keys of the lines that depend on the serving version.
 const VARIABLE_KEYS: [&str; 2] = ["drift", "metric"];
 
 #[compile_once]
 impl Deployments<'_> {
-    /// Applies and resumes the workflows that retrain a deployment, try the result as a shadow, and promote it.
+    /// Applies and resumes the workflows that retrain a deployment, try the result as a shadow, and promote it. A forecaster is
+    /// retrained on a file instead, and replaced at once.
     pub async fn retrain(
         &self,
         user: &Requester,
@@ -44,7 +49,17 @@ impl Deployments<'_> {
         new: NewRetraining,
     ) -> Result<RetrainingView, Problem> {
         let ledger = self.0.ledger(user, Scope::Write)?;
-        let log = DeploymentLog::open(&ledger, name).await?;
+        let key = own_key(&ledger, Namespace::Deployment, name)?;
+        let deployment = status::deployment(&ledger, &key, false).await?.deployment;
+        let lineage = serving_lineage(&ledger, &key, &deployment).await?;
+        if let Some(lineage) = lineage.filter(|lineage| lineage.model_kind().capabilities().forecasts) {
+            return Box::pin(self.retrain_forecaster(user, &key, &lineage, new)).await;
+        }
+        if new.history.is_some() {
+            let detail = "only a forecaster is retrained on a history, and other models on their log: remove the option";
+            return Err(Problem::of(ErrorCode::BadField, detail));
+        }
+        let log = DeploymentLog::of(&ledger, key, deployment)?;
         let contract = log.serving_contract().await?;
         let serving = log.deployment.serving.as_ref().map(ToString::to_string).unwrap_or_default();
         if log.contract(&serving).await?.is_some_and(|declared| declared.target.is_empty()) {
@@ -52,7 +67,7 @@ impl Deployments<'_> {
                 format!("{serving} was imported without a target: deploy its file again with --target");
             return Err(Problem::of(ErrorCode::TargetMissing, detail));
         }
-        serving_kind(&ledger, &log.key, &log.deployment).await?.capabilities().retraining_from_log?;
+        serving_kind(&ledger, &log.key, &log.deployment).await?.capabilities().retraining?;
         check(&log, &contract, &new)?;
         let has_baseline = has_baseline(&ledger, &log.key, &log.deployment).await?;
         let mut view = RetrainingView::default();
@@ -69,16 +84,65 @@ impl Deployments<'_> {
             let source =
                 render(template, log.key.name(), new.every.as_deref(), has_baseline, metric(&contract));
             let workflow = workflow_name(&log.key, suffix, ledger.own());
-            let description = match new.dry_run {
-                true => dml_net_workflows::check(&source)
-                    .definition
-                    .map(|found| found.description)
-                    .unwrap_or_default(),
-                false => self.apply(user, &log.key, &workflow, &source, &mut view.notes).await?,
-            };
-            view.workflows.push(literal!(RetrainingWorkflow { name: workflow, description, source }));
+            self.add_workflow(user, &log.key, (workflow, source), new.dry_run, &mut view).await?;
         }
         Ok(view)
+    }
+
+    async fn retrain_forecaster(
+        &self,
+        user: &Requester,
+        key: &Key,
+        serving: &Lineage,
+        new: NewRetraining,
+    ) -> Result<RetrainingView, Problem> {
+        let ledger = self.0.ledger(user, Scope::Write)?;
+        check_interval(&new)?;
+        let history = new.history.unwrap_or_else(|| format!("{}-history", key.name()));
+        let history = history.strip_prefix(FILE_PREFIX).unwrap_or(&history);
+        // The name becomes part of a definition, where a trailing slash would make it a prefix.
+        let is_plain = |c: char| c.is_alphanumeric() || "-_./".contains(c);
+        if !history.chars().all(is_plain) || history.ends_with('/') || ledger.key(Namespace::File, history).is_err() {
+            let detail = format!(
+                "history must name a versioned file without an owner or a version, such as exports/orders.csv, not {:?}",
+                abbreviate(history, 80)
+            );
+            return Err(Problem::of(ErrorCode::BadField, detail));
+        }
+        if !new.dry_run {
+            ledger.cx.worker.link.require(Feature::Actuals).await?;
+        }
+        let mut view = RetrainingView::default();
+        let options = Recipe::from_params(&serving.params).and_then(|recipe| recipe.forecast);
+        let mut template = FORECASTER_TEMPLATE;
+        if options.is_some_and(|options| !options.known.is_empty()) {
+            template = template.split("\n[steps.forecast]").next().unwrap_or(template);
+            let message = "the workflow stores no forecast, because that needs the future values of the known covariates: add a \
+                           predict step with `future`";
+            view.notes.push(Note::info("future-needed", message));
+        }
+        let source = render(template, key.name(), new.every.as_deref(), false, Metric::Mase).replace("<history>", history);
+        let workflow = workflow_name(key, "retrain", ledger.own());
+        self.add_workflow(user, key, (workflow, source), new.dry_run, &mut view).await?;
+        view.history = Some(history.into());
+        Ok(view)
+    }
+
+    /// Adds a named definition to `view`, and applies it unless this is a dry run.
+    async fn add_workflow(
+        &self,
+        user: &Requester,
+        deployment: &Key,
+        (name, source): (String, String),
+        dry_run: bool,
+        view: &mut RetrainingView,
+    ) -> Result<(), Problem> {
+        let description = match dry_run {
+            true => dml_net_workflows::check(&source).definition.map(|found| found.description).unwrap_or_default(),
+            false => self.apply(user, deployment, &name, &source, &mut view.notes).await?,
+        };
+        view.workflows.push(literal!(RetrainingWorkflow { name, description, source }));
+        Ok(())
     }
 
     /// Pauses the workflows of [`Self::retrain`].
@@ -151,13 +215,18 @@ fn workflow_name(deployment: &Key, suffix: &str, own: &str) -> String {
     format!("{}-{suffix}", deployment.relative_to(own))
 }
 
+fn check_interval(new: &NewRetraining) -> Result<(), Problem> {
+    let Some(every) = new.every.as_ref().filter(|every| parse_duration(every).is_none()) else { return Ok(()) };
+    let detail = format!("every must be a duration such as 7d, not {:?}", abbreviate(every, 40));
+    Err(Problem::of(ErrorCode::BadField, detail))
+}
+
 /// Refuses a deployment whose log cannot give training rows.
 fn check(log: &DeploymentLog, contract: &Contract, new: &NewRetraining) -> Result<(), Problem> {
     let is_used =
         |name: &&String| contract.columns.iter().any(|column| column.name == **name && !column.is_unused);
-    let detail = if let Some(every) = new.every.as_ref().filter(|every| parse_duration(every).is_none()) {
-        format!("every must be a duration such as 7d, not {:?}", abbreviate(every, 40))
-    } else if !log.settings.enabled {
+    check_interval(new)?;
+    let detail = if !log.settings.enabled {
         format!("retraining needs the prediction log, which is off: {TURN_ON}")
     } else if contract.columns.is_empty() {
         "the serving version's inputs have no column names, so its log has no training rows: declare its columns".into()
@@ -204,10 +273,14 @@ pub(super) async fn serving_kind(
     key: &Key,
     deployment: &Deployment,
 ) -> Result<ModelKind, Problem> {
-    let Some(serving) = &deployment.serving else { return Ok(ModelKind::Single) };
-    let item = ledger.get(serving.key(key), Selector::Number(serving.number)).await?;
-    let lineage = serde_json::from_str::<Lineage>(&item.version.details);
+    let lineage = serving_lineage(ledger, key, deployment).await?;
     Ok(lineage.map_or(ModelKind::Single, |lineage| lineage.model_kind()))
+}
+
+async fn serving_lineage(ledger: &UserLedger, key: &Key, deployment: &Deployment) -> Result<Option<Lineage>, Problem> {
+    let Some(serving) = &deployment.serving else { return Ok(None) };
+    let item = ledger.get(serving.key(key), Selector::Number(serving.number)).await?;
+    Ok(serde_json::from_str(&item.version.details).ok())
 }
 
 #[cfg(test)]

@@ -106,7 +106,7 @@ pub(super) async fn evaluate(
         }
         (Cause::Quality, _, Some(trigger)) => {
             let report =
-                services.deployments().quality(user, &name, &window(trigger, seen.report.mature_ms)).await?;
+                services.deployments().logged_quality(user, &name, &window(trigger, seen.report.mature_ms)).await?;
             let version =
                 report.versions.into_iter().find(|version| version.model == model && !version.shadow);
             let VersionQuality { outcomes, metrics, intervals, .. } = version.unwrap_or_default();

@@ -94,7 +94,7 @@ pub(super) fn declare(api: &mut Operations) {
     api.get("/v1/deployments/{name}/alerts", Read, health, "Shows a deployment's alerts and its trial")
         .json::<DeploymentHealth>("200", "The alerts and the trial.");
     api.post("/v1/deployments/{name}/retraining", Write, retrain, "Applies the workflows that retrain a deployment")
-        .description("They retrain on drift, decay or a schedule, try the result as a shadow, and promote it if it is better.")
+        .description("They retrain on drift, decay or a schedule, try the result as a shadow, and promote it if it is better. A forecaster is retrained on each new version of a file.")
         .json_request::<NewRetraining>()
         .json::<RetrainingView>("200", "The workflows.");
     api.delete(

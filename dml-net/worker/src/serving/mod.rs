@@ -48,7 +48,7 @@ pub use self::{
     mirror_queue::{MirrorLane, MirrorPermit, MirrorQueue},
     model_cache::{LOADED_SIZE_FACTOR, ModelCache, ModelOrigin, loaded_bytes},
     pipeline::{InferencePipeline, Invocation, VersionDetails},
-    prediction_log::{LogPart, LoggedRows, PredictionLog, log_columns},
+    prediction_log::{LogPart, LoggedRows, PredictionLog, actuals_stream_name, log_columns},
     request_ids::REQUEST_ID_COLUMN,
     routes::{OnlineRoute, ServedVersion},
     runtime::{LoadedModel, ModelSignature, Predictions, Queries},

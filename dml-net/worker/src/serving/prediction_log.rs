@@ -78,6 +78,12 @@ impl LogPart {
     }
 }
 
+/// Returns the name of the stream with a forecaster's errors on actual values, which exists without a log.
+#[doc(hidden)]
+pub fn actuals_stream_name(deployment: &Key) -> String {
+    format!("deployments/{}/actuals", deployment.name())
+}
+
 /// The stored columns for one shape of queries. Deriving them would cost more than predicting a row.
 struct Layout {
     version: ModelVersion,

@@ -4,7 +4,8 @@ use async_trait::async_trait;
 use dml_net_protocol::{
     format::counted,
     literal,
-    view::{NewLogDataset, OutcomesQuery, PredictionLogView},
+    routes::FILE_PREFIX,
+    view::{NameQuery, NewLogDataset, OutcomesQuery, PredictionLogView},
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -63,24 +64,31 @@ impl Step for LogStep {
 /// Adds outcomes.
 pub(crate) struct OutcomesStep;
 
-/// Adds the true values of a deployment's logged predictions. Each replaces any earlier outcome of its query.
+/// Adds the true values of a deployment's logged predictions. Each replaces any earlier outcome of its query. For a forecaster, a
+/// table without IDs has actual values, which are matched by series and time.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct OutcomesArguments {
     /// The deployment's name.
     deployment: String,
-    /// A table with the ID column and the target: a dataset's ID or name, or a versioned file as `file:NAME[@VERSION]`.
+    /// A table with the ID column and the target, or one like a forecaster's history: a dataset's ID or name, or a versioned file as `file:NAME[@VERSION]`.
     dataset: String,
     /// The column with the true values. Defaults to the model's target, or to `outcome`.
     column: Option<String>,
     /// The column with the time or the date of the query that each outcome answers. Repeated IDs need it.
     time: Option<String>,
+    /// After adding a forecaster's actual values, fail if the table ends before the serving version's history, or has less than
+    /// half of its steps or series.
+    #[serde(default)]
+    require_history: bool,
 }
 
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct OutcomesOutputs {
     /// The number of outcomes that were added.
     outcomes: u64,
+    /// The table. With `require_history`, a file has the version that was checked.
+    dataset: String,
 }
 
 #[async_trait]
@@ -94,12 +102,22 @@ impl Step for OutcomesStep {
         arguments: OutcomesArguments,
         context: &StepContext,
     ) -> Result<OutcomesOutputs, StepError> {
-        let OutcomesArguments { deployment, dataset, column, time } = arguments;
-        let query = literal!(OutcomesQuery { column, dataset: Some(dataset), time });
+        let OutcomesArguments { deployment, mut dataset, column, time, require_history } = arguments;
+        if let Some(file) = dataset.strip_prefix(FILE_PREFIX).filter(|file| require_history && !file.contains('@')) {
+            let newest = literal!(NameQuery { limit: Some(1), ..NameQuery::default() });
+            let versions = context.client().file_versions(file, &newest).await?;
+            dataset.extend(versions.items.first().map(|newest| format!("@{}", newest.version)));
+        }
+        let query = literal!(OutcomesQuery { column, dataset: Some(dataset.clone()), time });
         context.progress(format!("adding outcomes to {deployment}"));
         let added = context.client().add_outcomes(&deployment, &query, Default::default()).await?;
         context.add_notes(&added.notes);
         context.log(format!("added {} to {deployment}", counted(added.outcomes, "outcome")));
-        Ok(OutcomesOutputs { outcomes: added.outcomes })
+        if let Some(gap) = added.history_gap.filter(|_| require_history) {
+            return Err(StepError::permanent(format!(
+                "{dataset} is not the whole history, because {gap}: give a table with all rows, or remove require_history"
+            )));
+        }
+        Ok(OutcomesOutputs { outcomes: added.outcomes, dataset })
     }
 }

@@ -1,0 +1,288 @@
+//! Turns the rows of a later table into actual values by series and step, under the rules of training.
+//!
+//! Rows are combined as the model's `aggregate` says. Stray dates and an incomplete first or last period are left out. If gaps
+//! are zeros, a step without a row is 0 for every series, including those that the table lacks.
+
+use std::ops::{Range, RangeInclusive};
+
+use dml_core::{
+    Note,
+    recipe::{Frequency, Gaps},
+};
+
+use super::{Forecaster, Slot};
+use crate::{
+    forecast::{
+        Columns,
+        clock::HOUR,
+        columns::describe_series,
+        extents::{Extents, MAX_TIMES, Rows},
+        panel::combine,
+        window::{Slack, without_strays},
+    },
+    table::{Cell, RowErrors, counted},
+};
+
+/// The rows of one series and step.
+#[derive(Clone, Copy, Default)]
+struct Entry {
+    rows: u32,
+    /// The number of rows with a value.
+    count: u32,
+    value: f64,
+    /// Set if a row has failed, so that the value is unknown.
+    has_failed: bool,
+}
+
+/// The steps of one series within the horizon. It is empty until the series has a row at any time.
+#[derive(Clone, Default)]
+struct SeriesEntries {
+    steps: Vec<Entry>,
+    /// The known covariates of each step.
+    known: Vec<f32>,
+}
+
+/// The rows that have been read, combined by series and step.
+pub(crate) struct Actuals<'a> {
+    forecaster: &'a Forecaster,
+    series: Vec<SeriesEntries>,
+    /// The times of the rows that have a value.
+    extents: Extents,
+    rows: u64,
+    /// The number of rows within the horizon whose series has no forecast, and the lowest of their keys.
+    unknown: Option<(u64, String)>,
+    /// The error for the first row that training would refuse. Such rows are skipped.
+    pub(crate) invalid: Option<String>,
+}
+
+/// A forecast and the value that occurred.
+pub(super) struct Pair {
+    pub(super) slot: Slot,
+    pub(super) forecast: f64,
+    pub(super) actual: f64,
+    /// Set if the value is 0 because the table has no row for it.
+    pub(super) is_gap: bool,
+}
+
+/// The actual values of a table.
+pub(super) struct Matched {
+    /// The pairs, ordered by series and step.
+    pub(super) pairs: Vec<Pair>,
+    /// The steps that the table covers completely, including those outside the horizon.
+    pub(super) steps: Range<i64>,
+    /// Notes on the rows that were left out.
+    pub(super) notes: Vec<Note>,
+}
+
+impl<'a> Actuals<'a> {
+    pub(crate) fn new(forecaster: &'a Forecaster) -> Self {
+        let series = vec![SeriesEntries::default(); forecaster.stored.series.len()];
+        Self { forecaster, series, extents: Extents::default(), rows: 0, unknown: None, invalid: None }
+    }
+
+    /// Adds rows, whose targets are `values`. The step of a row with `errors` gets no value.
+    pub(crate) fn add(&mut self, columns: &Columns, values: &[f64], errors: &RowErrors) {
+        let mut failed = errors.iter().map(|(row, _)| row).peekable();
+        let mut key = String::new();
+        for (row, value) in values.iter().enumerate() {
+            self.rows += 1;
+            columns.write_key(row, &mut key);
+            let has_failed = failed.next_if_eq(&row).is_some();
+            if let Err(reason) = self.add_row(columns, row, &key, *value, has_failed) {
+                let place = self.rows;
+                self.invalid.get_or_insert_with(|| format!("row {place} {reason}"));
+            }
+        }
+    }
+
+    fn add_row(
+        &mut self,
+        columns: &Columns,
+        row: usize,
+        key: &str,
+        value: f64,
+        has_failed: bool,
+    ) -> Result<(), String> {
+        let forecaster = self.forecaster;
+        let Forecaster { stored, options, summary, clock, .. } = forecaster;
+        let width = options.known.len();
+        let series = forecaster.indices.get(key).copied();
+        if let Some(entries) = series.map(|series| &mut self.series[series]) {
+            entries.steps.resize(forecaster.horizon(), Entry::default());
+            entries.known.resize(forecaster.horizon() * width, f32::NAN);
+        }
+        let has_value = value.is_finite();
+        let time = clock.read_row(columns, row);
+        let Some((time, step)) = time.and_then(|time| Some((time, forecaster.step_of(time)?))) else {
+            let horizon = forecaster.time(stored.origin)..forecaster.time_of(forecaster.horizon());
+            return match time {
+                _ if !has_value => Ok(()),
+                Some(time) if !horizon.contains(&time) => Ok(()),
+                Some(time) => Err(format!(
+                    "has the time {}, but the series are {}: correct the time, or train with --aggregate",
+                    clock.text(time),
+                    summary.frequency
+                )),
+                None => Err(format!("has no valid '{}': fill it in, or remove the row", summary.time)),
+            };
+        };
+        if has_value {
+            self.count_time(time)?;
+        }
+        let index = usize::try_from(step - stored.origin - 1).ok();
+        let Some(index) = index.filter(|index| *index < forecaster.horizon()) else { return Ok(()) };
+        let Some(series) = series.filter(|series| stored.series[*series].context.is_some()) else {
+            let missing = columns.series.iter().position(|column| column.cell(row) == Cell::Missing);
+            if let Some(at) = missing.filter(|_| has_value) {
+                let name = &options.series[at];
+                return Err(format!("has no '{name}', so its series is unknown: fill it in, or remove the row"));
+            }
+            if has_value {
+                let (count, lowest) = self.unknown.get_or_insert_with(|| (0, key.into()));
+                *count += 1;
+                if key < lowest.as_str() {
+                    *lowest = key.into();
+                }
+            }
+            return Ok(());
+        };
+
+        let SeriesEntries { steps, known } = &mut self.series[series];
+        let entry = &mut steps[index];
+        entry.rows = entry.rows.saturating_add(1);
+        entry.has_failed |= has_failed;
+        if entry.rows > 1 && options.aggregate.is_none() {
+            let is_repeated = stored.layout.calendar.is_intraday() && clock.is_repeated(forecaster.time(step));
+            if entry.rows > 2 || !is_repeated {
+                return Err(format!(
+                    "is a second row of {} at {}: remove it, or train with --aggregate",
+                    describe_series(key),
+                    clock.text(time)
+                ));
+            }
+        }
+        if !has_value {
+            return Ok(());
+        }
+        entry.count = entry.count.saturating_add(1);
+        entry.value = match options.aggregate {
+            Some(aggregate) => combine(aggregate, entry.value, value, entry.count),
+            None if entry.count == 1 => value,
+            None => entry.value.midpoint(value),
+        };
+        let given = forecaster.known(columns, row).zip(&columns.known);
+        for (stored, (given, column)) in known[index * width..].iter_mut().zip(given) {
+            let is_number = options.aggregate.is_some() && !matches!(column.cell(row), Cell::Text(_));
+            *stored = match is_number && !(given - *stored).is_nan() {
+                true => *stored + (given - *stored) / entry.count as f32,
+                false => stored.min(given),
+            };
+        }
+        Ok(())
+    }
+
+    fn count_time(&mut self, time: i64) -> Result<(), String> {
+        let options = &self.forecaster.options;
+        // A list of orders may have as many times as rows.
+        let resolution = match options.frequency.filter(|_| options.aggregate.is_some()) {
+            Some(Frequency::Hourly) => HOUR / 60,
+            Some(_) => HOUR,
+            None => 1,
+        };
+        if self.extents.times.len() > MAX_TIMES {
+            return Err(format!("exceeds the limit of {MAX_TIMES} distinct times: leave out the earliest rows"));
+        }
+        let rows = Rows { first: self.rows, count: 0 };
+        self.extents.times.entry(time - time.rem_euclid(resolution)).or_insert(rows).count += 1;
+        Ok(())
+    }
+
+    /// Returns `true` if the table has a row of the series, at any time.
+    pub(super) fn has_series(&self, series: usize) -> bool {
+        !self.series[series].steps.is_empty()
+    }
+
+    /// Returns the steps that the table covers completely, and notes on the times beyond those.
+    fn complete_steps(&self) -> Option<(RangeInclusive<i64>, Vec<Note>)> {
+        let forecaster = self.forecaster;
+        let Forecaster { stored, options, clock, .. } = forecaster;
+        let calendar = &stored.layout.calendar;
+        let all = self.extents.sorted_times();
+        let times = without_strays(&self.extents, &all, false);
+        let ends = [*times.first()?, *times.last()?];
+        let mut notes = Vec::new();
+        if let Some(stray) = all.last().filter(|last| **last > ends[1]) {
+            let message = format!(
+                "left out the rows after {}, whose times are far from all others, such as {} in row {}; correct the time",
+                clock.text(ends[1]),
+                clock.text(*stray),
+                self.extents.times[stray].first
+            );
+            notes.push(Note::warning("stray-dates", message));
+        }
+        let [first, last] = [forecaster.step_of(ends[0])?, forecaster.step_of(ends[1])?];
+        // The training table may have had one row per period, and so no slack.
+        let is_within_periods = || {
+            options.aggregate.is_some()
+                && options.frequency.is_some()
+                && times.iter().any(|time| calendar.period(*time).map(|at| calendar.time(at)) != Some(*time))
+        };
+        let slack = forecaster.adjustments.slack;
+        let Some(slack) = slack.or_else(|| is_within_periods().then(|| Slack::of(calendar, times))) else {
+            return Some((first..=last, notes));
+        };
+        let complete = slack.complete_periods(calendar, ends);
+        let horizon = stored.origin + 1..=stored.origin + forecaster.horizon() as i64;
+        let sides = [(first, *complete.start() > first, "start", ends[0]), (last, *complete.end() < last, "end", ends[1])];
+        for (step, _, verb, time) in sides.into_iter().filter(|side| side.1 && horizon.contains(&side.0)) {
+            let message = format!(
+                "the period from {} is not scored, because the rows {verb} at {}",
+                clock.text(forecaster.time(step)),
+                clock.text(time)
+            );
+            notes.push(Note::info("period-dropped", message));
+        }
+        Some((complete, notes))
+    }
+
+    /// Pairs the value of each series and complete step with its forecast, given the covariates that the table has.
+    pub(super) fn matched(&self) -> Matched {
+        let forecaster = self.forecaster;
+        let Some((complete, mut notes)) = self.complete_steps() else {
+            return Matched { pairs: Vec::new(), steps: 0..0, notes: Vec::new() };
+        };
+        let width = forecaster.options.known.len();
+        let is_complete = |slot: &Slot| complete.contains(&(forecaster.stored.origin + 1 + slot.index as i64));
+        let mut given = Vec::new();
+        let mut known = Vec::new();
+        let mut gaps = Vec::new();
+        for (series, entries) in self.series.iter().enumerate() {
+            for slot in forecaster.slots(series).filter(is_complete) {
+                let entry = entries.steps.get(slot.index).copied().unwrap_or_default();
+                if entry.count > 0 && !entry.has_failed {
+                    given.push(slot);
+                    known.extend_from_slice(&entries.known[slot.index * width..][..width]);
+                } else if entry.rows == 0 && forecaster.options.gaps == Some(Gaps::Zero) {
+                    gaps.push(slot);
+                }
+            }
+        }
+        let with_value = given.iter().zip(forecaster.values(&given, &known)).map(|(slot, forecast)| {
+            let actual = self.series[slot.series].steps[slot.index].value;
+            Pair { slot: *slot, forecast, actual, is_gap: false }
+        });
+        let zeros = gaps.iter().zip(forecaster.assumed_values(&gaps));
+        let zeros = zeros.map(|(slot, forecast)| Pair { slot: *slot, forecast, actual: 0.0, is_gap: true });
+        let mut pairs = Vec::from_iter(with_value.chain(zeros));
+        pairs.sort_unstable_by_key(|pair| (pair.slot.series, pair.slot.index));
+        notes.extend(self.unknown.iter().map(|(count, key)| {
+            let message = format!(
+                "left out {} of series that are new or had ended, such as {}",
+                counted(*count, "row"),
+                describe_series(key)
+            );
+            Note::info("series-unknown", message)
+        }));
+        Matched { pairs, steps: *complete.start()..complete.end() + 1, notes }
+    }
+}

@@ -1,0 +1,230 @@
+//! Adding actual values to a deployed forecaster. They need no log, because each version holds its own forecast.
+
+use std::{collections::BTreeMap, io::Read, sync::Arc};
+
+use dml_compute::{
+    forecast::ForecastSummary,
+    model::{
+        PredictError,
+        actuals::{BIAS, NAIVE_MASE, TableErrors},
+    },
+    table::{ChunkSpool, InputSignature, ReadOptions, RowDecoder},
+};
+use dml_core::{
+    Digest, ErrorCode, Feature, Metric, Note,
+    ledger::{Deployment, Key, Namespace, Selector},
+};
+use dml_net_protocol::{
+    format::counted,
+    literal,
+    problem::Problem,
+    view::{OutcomesQuery, OutcomesView},
+};
+use dml_net_worker::serving::LoadedModel;
+use tokio::runtime::Handle;
+
+use super::{
+    actual_scores::{ActualScores, VersionErrors},
+    outcomes::{SPOOL_BYTES, read_rows},
+    status::{self, if_found},
+};
+use crate::{
+    Context, content::ContentReader, datasets::model_reader::ModelReader, ledger::UserLedger,
+    lookup::internal_error, models::model_loader::load, registry::versions::version_view,
+};
+
+/// The number of the latest versions that a table scores.
+const MAX_VERSIONS: usize = 32;
+
+/// The memory for the actual value of one series and step, and for its forecast.
+const SLOT_BYTES: u64 = 128;
+
+/// A registered forecaster.
+struct Version {
+    /// `NAME@NUMBER`.
+    name: String,
+    digest: Digest,
+    blob: Digest,
+}
+
+impl Version {
+    /// Returns `None` if the version has been purged, or is no forecaster.
+    async fn find(ledger: &UserLedger, deployment: &Key, name: String) -> Result<Option<Self>, Problem> {
+        let Some((model, number)) = name.rsplit_once('@') else { return Ok(None) };
+        let key = ledger.key(Namespace::Model, &format!("{}:{model}", deployment.owner()))?;
+        let selector = Selector::Number(number.parse().map_err(internal_error)?);
+        let Some(item) = if_found(ledger.get(key, selector).await)? else { return Ok(None) };
+        let view = version_view(&item, "")?;
+        if !view.lineage.model_kind().capabilities().forecasts {
+            return Ok(None);
+        }
+        let blob = ContentReader::open(&ledger.cx, &item).await?.model_blob()?;
+        Ok(Some(Self { name, digest: view.digest, blob }))
+    }
+}
+
+/// Scores the versions of a deployment that serves a forecaster.
+pub(super) struct ActualsTable {
+    cx: Context,
+    key: Key,
+    deployment: Deployment,
+    query: OutcomesQuery,
+    pub(super) working_bytes: u64,
+    serving: Arc<LoadedModel>,
+}
+
+impl ActualsTable {
+    pub(super) async fn new(
+        ledger: &UserLedger,
+        key: Key,
+        deployment: Deployment,
+        query: OutcomesQuery,
+    ) -> Result<Self, Problem> {
+        let name = deployment.serving.as_ref().map(ToString::to_string).unwrap_or_default();
+        let version = Version::find(ledger, &key, name).await?;
+        let version = version.ok_or_else(|| status::undeployed(&key, ledger.own()))?;
+        let serving = load(&ledger.cx, version.blob).await?;
+        let working_bytes = SLOT_BYTES * serving.forecast_summary().map_or(0, forecast_count);
+        Ok(Self { cx: ledger.cx.clone(), key, deployment, query, working_bytes, serving })
+    }
+
+    /// Reads a table as the serving version does, and stores the errors of each version on it. Blocks.
+    pub(super) fn add(
+        &self,
+        ledger: &UserLedger,
+        options: ReadOptions,
+        body: impl Read,
+        is_json: bool,
+    ) -> Result<OutcomesView, Problem> {
+        let runtime = Handle::current();
+        runtime.block_on(self.cx.worker.link.require(Feature::Actuals))?;
+        let (mut spool, mut notes) = self.read(options, body, is_json)?;
+        let stored = runtime.block_on(ActualScores::load(&self.cx, &self.key))?;
+        let serving = self.deployment.serving.as_ref().map(ToString::to_string);
+        let mut scored = Vec::new();
+        let mut history_gap = None;
+        // The serving version comes first, so that its wording of a note is kept.
+        for name in self.version_names(&stored).into_iter().rev() {
+            let Some(version) = runtime.block_on(Version::find(ledger, &self.key, name))? else { continue };
+            let model = runtime.block_on(load(&self.cx, version.blob))?;
+            let Some(summary) = model.forecast_summary() else { continue };
+            let is_serving = serving.as_ref() == Some(&version.name);
+            let errors = match self.score(&model, &mut spool) {
+                Err(problem) if !is_serving && problem.status < 500 => {
+                    let message = format!("{} cannot be scored on this table: {}", version.name, problem.detail);
+                    notes.push(Note::warning("version-not-scored", message));
+                    continue;
+                }
+                errors => errors?,
+            };
+            if is_serving {
+                history_gap = errors.history_gap;
+            }
+            for note in errors.notes {
+                if (is_serving || note.warning) && notes.iter().all(|other| other.code != note.code) {
+                    notes.push(note);
+                }
+            }
+            scored.push(VersionErrors {
+                model: version.name,
+                digest: version.digest,
+                forecasts: forecast_count(summary),
+                expected: expected(summary),
+                steps: errors.steps,
+            });
+        }
+        scored.reverse();
+        notes.extend(shrinkage_warning(&stored, &scored));
+        let outcomes = count_values(&scored);
+        if let Some(ForecastSummary { from, until, .. }) = self.serving.forecast_summary().filter(|_| outcomes == 0) {
+            let message = format!("nothing is scored, because the table completes no step of the forecast from {from} to {until}");
+            notes.push(Note::warning("no-actuals", message));
+        }
+        runtime.block_on(stored.store(&self.cx, &self.key, scored))?;
+        Ok(literal!(OutcomesView { outcomes, notes, history_gap }))
+    }
+
+    fn read(&self, options: ReadOptions, body: impl Read, is_json: bool) -> Result<(ChunkSpool, Vec<Note>), Problem> {
+        let own_time = self.serving.forecast_summary().map(|summary| &summary.time);
+        if let Some((given, own)) = self.query.time.as_ref().zip(own_time).filter(|(given, own)| given != own) {
+            let detail = format!("a forecaster finds the times in {own:?}, not in {given:?}: rename the column");
+            return Err(Problem::of(ErrorCode::BadQuery, detail));
+        }
+        let reader = Handle::current().block_on(ModelReader::new(&self.cx, &[&self.serving]))?;
+        let mut signature = InputSignature::clone(&reader.signature);
+        if let Some((target, column)) = signature.outcomes.first_mut().zip(self.query.column.as_ref()) {
+            target.name.clone_from(column);
+        }
+        let mut spool = ChunkSpool::within(SPOOL_BYTES);
+        let notes = read_rows(RowDecoder::new(signature, options).reader(), body, is_json, &mut spool)?;
+        Ok((spool, notes))
+    }
+
+    /// Returns the latest versions that have been scored or deployed, with the serving one last.
+    fn version_names(&self, stored: &ActualScores) -> Vec<String> {
+        let deployment = &self.deployment;
+        let mut names = Vec::from_iter(stored.versions.iter().map(|version| version.model.clone()));
+        let canary = deployment.canary.iter().map(|(model, _)| model);
+        for model in deployment.history.iter().chain(canary).chain(&deployment.shadow).chain(&deployment.serving) {
+            let name = model.to_string();
+            names.retain(|other| *other != name);
+            names.push(name);
+        }
+        names.split_off(names.len().saturating_sub(MAX_VERSIONS))
+    }
+
+    fn score(&self, model: &LoadedModel, spool: &mut ChunkSpool) -> Result<TableErrors, Problem> {
+        let feature_set = Handle::current().block_on(ModelReader::new(&self.cx, &[model]))?.feature_set;
+        let mut derived = ChunkSpool::within(SPOOL_BYTES);
+        if let Some(feature_set) = &feature_set {
+            let mut rows_before = 0;
+            for chunk in spool.chunks() {
+                let chunk = chunk?;
+                let rows = feature_set.apply(&chunk, rows_before)?;
+                dml_compute::table::ChunkSink::push(&mut derived, rows).map_err(internal_error)?;
+                rows_before += chunk.num_rows() as u64;
+            }
+        }
+        let rows = if feature_set.is_some() { &mut derived } else { spool };
+        let column = self.query.column.as_ref().unwrap_or(&model.model().target);
+        Ok(model.errors_on_actuals(&mut rows.chunks().map(|chunk| chunk.map_err(PredictError::from)), column)?)
+    }
+}
+
+fn forecast_count(summary: &ForecastSummary) -> u64 {
+    summary.series_count * u64::from(summary.horizon)
+}
+
+/// Returns the metrics of a backtest under the names of the live ones.
+fn expected(summary: &ForecastSummary) -> BTreeMap<String, f64> {
+    let Some(backtest) = &summary.backtest else { return BTreeMap::new() };
+    let mut metrics = backtest.metrics.values.clone();
+    metrics.extend(backtest.bias.map(|bias| (BIAS.into(), bias)));
+    metrics.extend(backtest.seasonal_naive.values.get(Metric::Mase.name()).map(|mase| (NAIVE_MASE.into(), *mase)));
+    metrics
+}
+
+/// Counts the values by series and time, each once however many versions have forecast it.
+fn count_values(versions: &[VersionErrors]) -> u64 {
+    let mut counts = BTreeMap::<&str, u64>::new();
+    for step in versions.iter().flat_map(|version| &version.steps) {
+        let count = counts.entry(&step.time).or_default();
+        *count = step.sums.count.max(*count);
+    }
+    counts.values().sum()
+}
+
+/// Warns if a table replaces the values of a step by fewer.
+fn shrinkage_warning(stored: &ActualScores, versions: &[VersionErrors]) -> Option<Note> {
+    let mut steps = versions.iter().flat_map(|version| version.steps.iter().map(move |step| (version, step)));
+    steps.find_map(|(version, step)| {
+        let earlier = stored.earlier(version, step.step).filter(|earlier| earlier.sums.count > step.sums.count)?;
+        let message = format!(
+            "the table has {} for {}, and replaces {}; to keep the others, add a table with all series",
+            counted(step.sums.count, "value"),
+            step.time,
+            earlier.sums.count
+        );
+        Some(Note::warning("partial-actuals", message))
+    })
+}
