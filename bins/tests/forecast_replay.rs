@@ -10,7 +10,7 @@ use crate::{
     deployments::get,
     ledger::{wait_for_voters, worker},
     support::{
-        checks::until,
+        checks::{nodes, until},
         cluster::{DbCluster, program},
         machine::Machine,
     },
@@ -169,7 +169,7 @@ fn twelve_monthly_exports_keep_a_forecaster_current_and_its_live_figures_right()
         planner.ok("file put orders.csv orders.csv");
         let run = finished_run(api, count);
         assert_eq!(run.summary.state, RunState::Succeeded, "{run:#?}");
-        planner.ok("dataset export sales-retrain.forecast forecast.csv");
+        planner.ok("file get sales-forecast.csv -o forecast.csv");
         let forecast = stored_forecast();
         // The forecast starts with the unfinished month, and has each item that has sold before it.
         let items = (0..).zip(ITEMS).filter(|(_, (first, _))| *first < month);
@@ -178,7 +178,7 @@ fn twelve_monthly_exports_keep_a_forecaster_current_and_its_live_figures_right()
         versions.push((month, forecast));
         if count == 9 {
             let leader = wait_for_voters(api, 3);
-            let is_follower = |n: &usize| crate::support::checks::nodes(cluster.dbs[*n]).unwrap()[0].id != leader;
+            let is_follower = |n: &usize| nodes(cluster.dbs[*n]).unwrap()[0].id != leader;
             let follower = (0..3).find(is_follower).unwrap();
             cluster.kill(follower);
         }

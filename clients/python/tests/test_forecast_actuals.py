@@ -9,7 +9,7 @@ def test_a_forecaster_is_scored_on_a_frame_without_ids(remote):
     rows = pd.DataFrame({"day": days, "units": 50.0 + days.day_of_week + days.day_of_year * 7919 % 5})
     model = remote.train(rows[:100], "units", time="day", horizon=7).wait().best
     errors = model.forecast().to_pandas().forecast[:3] - rows.units[100:].to_numpy()
-    deployment = remote.deploy(model, name="daily-units")
+    deployment = remote.deployments.deploy("daily-units", model).wait()
     assert deployment.add_outcomes(rows) == 3
     quality = deployment.quality()
     assert quality.versions[0]["metrics"]["bias"] == pytest.approx(errors.mean())

@@ -161,18 +161,17 @@ impl<'a> Actuals<'a> {
                 ));
             }
         }
-        if !has_value {
-            return Ok(());
+        if has_value {
+            entry.count = entry.count.saturating_add(1);
+            entry.value = match options.aggregate {
+                Some(aggregate) => combine(aggregate, entry.value, value, entry.count),
+                None if entry.count == 1 => value,
+                None => entry.value.midpoint(value),
+            };
         }
-        entry.count = entry.count.saturating_add(1);
-        entry.value = match options.aggregate {
-            Some(aggregate) => combine(aggregate, entry.value, value, entry.count),
-            None if entry.count == 1 => value,
-            None => entry.value.midpoint(value),
-        };
         let given = forecaster.known(columns, row).zip(&columns.known);
         for (stored, (given, column)) in known[index * width..].iter_mut().zip(given) {
-            let is_number = options.aggregate.is_some() && !matches!(column.cell(row), Cell::Text(_));
+            let is_number = has_value && options.aggregate.is_some() && !matches!(column.cell(row), Cell::Text(_));
             *stored = match is_number && !(given - *stored).is_nan() {
                 true => *stored + (given - *stored) / entry.count as f32,
                 false => stored.min(given),
@@ -256,7 +255,12 @@ impl<'a> Actuals<'a> {
         let mut given = Vec::new();
         let mut known = Vec::new();
         let mut gaps = Vec::new();
+        let mut future = forecaster.empty_future();
         for (series, entries) in self.series.iter().enumerate() {
+            // An event also affects the steps around it, which need not be complete.
+            for (index, _) in entries.steps.iter().enumerate().filter(|(_, entry)| entry.rows > 0) {
+                forecaster.set_future(&mut future, Slot { series, index }, &entries.known[index * width..][..width]);
+            }
             for slot in forecaster.slots(series).filter(is_complete) {
                 let entry = entries.steps.get(slot.index).copied().unwrap_or_default();
                 if entry.count > 0 && !entry.has_failed {
@@ -267,7 +271,8 @@ impl<'a> Actuals<'a> {
                 }
             }
         }
-        let with_value = given.iter().zip(forecaster.values(&given, &known)).map(|(slot, forecast)| {
+        let (forecasts, _) = forecaster.values_and_effects(&given, &known, Some(&future));
+        let with_value = given.iter().zip(forecasts).map(|(slot, forecast)| {
             let actual = self.series[slot.series].steps[slot.index].value;
             Pair { slot: *slot, forecast, actual, is_gap: false }
         });

@@ -109,17 +109,17 @@ impl Forecaster {
 
         let mut sums = vec![ErrorSums::default(); self.horizon()];
         for Pair { slot, forecast, actual, .. } in pairs {
-            let outlook = self.outlook(slot);
-            let scale = |error: f64| outlook.mase_scale.map_or(0.0, |scale| error.abs() / scale);
+            let mase_scale = self.facts(slot).mase_scale;
+            let scale = |error: f64| mase_scale.map_or(0.0, |scale| error.abs() / scale);
             let error = forecast - actual;
             sums[slot.index].merge(&ErrorSums {
                 count: 1,
                 error,
                 absolute: error.abs(),
                 squared: error * error,
-                scaled_count: outlook.mase_scale.is_some().into(),
+                scaled_count: mase_scale.is_some().into(),
                 scaled: scale(error),
-                naive_scaled: scale(outlook.naive[slot.index] - actual),
+                naive_scaled: scale(self.context(slot).naive[slot.index] - actual),
             });
         }
         if sums.iter().any(|sums| !(sums.squared + sums.scaled + sums.naive_scaled).is_finite()) {
