@@ -53,7 +53,13 @@ fn export(month: u64) -> Vec<Order> {
                 // Returns are booked late, so each export corrects a month that has been scored.
                 let booked = sold + if is_return { 2 } else { 0 };
                 let day = 1 + draw(2, days[sold as usize % 12]);
-                orders.push(Order { item, month: sold, day, units: if is_return { -units } else { units }, booked });
+                orders.push(Order {
+                    item,
+                    month: sold,
+                    day,
+                    units: if is_return { -units } else { units },
+                    booked,
+                });
             }
         }
     }
@@ -94,7 +100,8 @@ fn scale(item: u64, exported: u64) -> Option<f64> {
 fn forecasts(csv: &str) -> Monthly {
     let row = |line: &str| {
         let fields = Vec::from_iter(line.split(','));
-        let [item, year, month] = [&fields[0][5..], &fields[1][..4], &fields[1][5..7]].map(|text| text.parse::<u64>().unwrap());
+        let [item, year, month] =
+            [&fields[0][5..], &fields[1][..4], &fields[1][5..7]].map(|text| text.parse::<u64>().unwrap());
         ((item, 12 * (year - 2021) + month - 1), fields[2].parse().unwrap())
     };
     csv.lines().skip(1).map(row).collect()
@@ -136,7 +143,10 @@ fn check_quality(quality: &QualityView, versions: &[(u64, Monthly)], exported: u
             ("rmse", mean(&|_, error| Some(error * error)).sqrt()),
             ("mase", mean(&|item, error| Some(error.abs() / scales[item as usize]?))),
         ] {
-            assert!((live.metrics[name] - expected).abs() < 1e-9, "{name} in month {exported} is not {expected}: {live:?}");
+            assert!(
+                (live.metrics[name] - expected).abs() < 1e-9,
+                "{name} in month {exported} is not {expected}: {live:?}"
+            );
         }
         assert!(!live.metrics.contains_key("r2"));
     }

@@ -70,7 +70,8 @@ async fn a_table_without_ids_is_matched_by_series_and_time_beside_a_log() {
     let training = start(client).await;
     let (_, rows) = results(client, &training).await;
     let rows = String::from_utf8_lossy(&rows);
-    let forecast = |key: &str| rows.lines().find_map(|line| line.strip_prefix(key)).unwrap().parse::<f64>().unwrap();
+    let forecast =
+        |key: &str| rows.lines().find_map(|line| line.strip_prefix(key)).unwrap().parse::<f64>().unwrap();
     deploy(client, &training.id.to_string(), json!({"log_predictions": true, "id_column": "id"})).await;
     client.query_file("d", "text/csv", "id,shop,month\na,north,2025-02-01\n").await.unwrap();
     let waiting = quality(client).await;
@@ -128,7 +129,10 @@ async fn the_console_takes_actual_values_and_shows_the_scaled_error_and_the_bias
     let form = format!(
         "--x\r\ncontent-disposition: form-data; name=\"file\"; filename=\"a.csv\"\r\n\r\n{HEADER}north,2025-01-01,90\n\r\n--x--\r\n"
     );
-    let page = browser.send("POST", "/deployments/d/outcomes", "multipart/form-data; boundary=x", form.into()).await.text;
+    let page = browser
+        .send("POST", "/deployments/d/outcomes", "multipart/form-data; boundary=x", form.into())
+        .await
+        .text;
     let metrics = quality(&cluster.client).await.metrics;
     for name in ["mase", "bias"] {
         let value = dml::net::protocol::format::number(metrics[name]);
@@ -157,7 +161,8 @@ async fn retrain_on(client: &Client, rows: String) -> RunView {
     let runs = async || client.runs(&RunQuery::default()).await.unwrap().items;
     let before = runs().await.len();
     client.put_file("d-history", format!("{HEADER}{rows}"), None).await.unwrap();
-    let started = until("the file starts a run", async || Some(runs().await).filter(|runs| runs.len() > before));
+    let started =
+        until("the file starts a run", async || Some(runs().await).filter(|runs| runs.len() > before));
     workflow_support::wait(client, &started.await[0].summary.id).await
 }
 

@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// The maximum number of distinct times.
-const MAX_TIMES: usize = 5_000_000;
+pub(super) const MAX_TIMES: usize = 5_000_000;
 
 /// The rows of a chunk, and the number of the first.
 pub(super) struct Chunk<'a> {

@@ -1,8 +1,10 @@
 //! A trained forecaster, and its forecasts of single rows.
 
+mod actuals;
 mod future;
 mod plot;
 mod scores;
+pub(crate) mod step_errors;
 mod stored;
 mod tables;
 mod totals;
@@ -11,6 +13,7 @@ use arrow_array::Float64Array;
 use dml_core::{ForecastOptions, IntervalCoverage, recipe::Gaps};
 use rayon::prelude::*;
 
+pub(crate) use self::actuals::Actuals;
 use self::future::FutureValues;
 pub(crate) use self::scores::ScoredRows;
 pub(super) use self::stored::{Adjustments, SeriesAdjustments, Stored, StoredSeries};

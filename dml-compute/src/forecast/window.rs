@@ -80,7 +80,7 @@ impl Window {
 }
 
 /// Returns the ascending `times` without a few at either end that a long gap separates from the others.
-fn without_strays<'a>(extents: &Extents, times: &'a [i64], keeps_end: bool) -> &'a [i64] {
+pub(super) fn without_strays<'a>(extents: &Extents, times: &'a [i64], keeps_end: bool) -> &'a [i64] {
     if times.len() < MIN_TIMES_FOR_STRAYS {
         return times;
     }
@@ -147,7 +147,7 @@ pub(super) struct Slack([i64; 2]);
 
 impl Slack {
     /// Takes the times that suffice for nine in ten of the inner periods.
-    fn of(calendar: &Calendar, times: &[i64]) -> Self {
+    pub(super) fn of(calendar: &Calendar, times: &[i64]) -> Self {
         let periods = Vec::from_iter(times.chunk_by(|a, b| calendar.period(*a) == calendar.period(*b)));
         let inner = periods.get(1..periods.len() - 1).unwrap_or_default();
         let longest_gap = times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(0);

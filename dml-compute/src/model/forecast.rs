@@ -51,7 +51,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         if let Loaded::Forecaster(forecaster) = &self.loaded { Some(forecaster) } else { None }
     }
 
-    fn require_forecaster(&self) -> Result<&Forecaster, PredictError> {
+    pub(super) fn require_forecaster(&self) -> Result<&Forecaster, PredictError> {
         self.forecaster().ok_or_else(|| refusal("the model is no forecaster: train one with a horizon"))
     }
 

@@ -121,7 +121,11 @@ impl Selection {
                 self.items
                     .extend(deployment.models().chain(&deployment.history).map(|model| model.key(&item.key)));
                 logs.extend(deployment.log.as_ref().map(|log| log_prefix(&item.key, log)));
-                logs.push(format!("{}:{}", item.key.owner(), dml_net_worker::serving::actuals_stream_name(&item.key)));
+                logs.push(format!(
+                    "{}:{}",
+                    item.key.owner(),
+                    dml_net_worker::serving::actuals_stream_name(&item.key)
+                ));
             } else if matches!(&item.state, SavedState::Run(run) if named.iter().any(|key| is_workflow_of(key, run)))
             {
                 self.items.insert(item.key.clone());

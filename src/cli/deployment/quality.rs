@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use comfy_table::Cell;
-use dml_compute::{metrics::heading, model::actuals::{BIAS, NAIVE_MASE}};
+use dml_compute::{
+    metrics::heading,
+    model::actuals::{BIAS, NAIVE_MASE},
+};
 use dml_core::Metric;
 use dml_net::{
     protocol::format::{span, utc_time},
@@ -32,8 +35,10 @@ pub(super) async fn run(session: &Session<'_>, args: QualityArgs) -> Result<(), 
     drop(spinner);
     console.notes(&report.notes);
     console.show(&report, || {
-        let (forecasters, logged): (Vec<_>, Vec<_>) = report.versions.iter().partition(|version| version.steps.is_some());
-        let mut parts = Vec::from_iter(logged.into_iter().map(|version| describe(console, version, args.history)));
+        let (forecasters, logged): (Vec<_>, Vec<_>) =
+            report.versions.iter().partition(|version| version.steps.is_some());
+        let mut parts =
+            Vec::from_iter(logged.into_iter().map(|version| describe(console, version, args.history)));
         if !forecasters.is_empty() {
             parts.push(describe_forecasters(console, &forecasters, args.history));
         }

@@ -44,11 +44,7 @@ pub(super) async fn run(session: &Session<'_>, args: RetrainArgs) -> Result<(), 
                 format!("Alerts and the trial: {dml} deployment show {quoted}"),
             ],
         };
-        let commands = [
-            add,
-            watch,
-            format!("Triggers and runs:    {dml} workflow show {}", quote(first)),
-        ];
+        let commands = [add, watch, format!("Triggers and runs:    {dml} workflow show {}", quote(first))];
         format!("{}\n\n{}", console.wrap(&lines.join("\n")), commands.join("\n"))
     })?;
     if !print && !off {

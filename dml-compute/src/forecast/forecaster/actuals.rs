@@ -135,7 +135,9 @@ impl<'a> Actuals<'a> {
             let missing = columns.series.iter().position(|column| column.cell(row) == Cell::Missing);
             if let Some(at) = missing.filter(|_| has_value) {
                 let name = &options.series[at];
-                return Err(format!("has no '{name}', so its series is unknown: fill it in, or remove the row"));
+                return Err(format!(
+                    "has no '{name}', so its series is unknown: fill it in, or remove the row"
+                ));
             }
             if has_value {
                 let (count, lowest) = self.unknown.get_or_insert_with(|| (0, key.into()));
@@ -152,7 +154,8 @@ impl<'a> Actuals<'a> {
         entry.rows = entry.rows.saturating_add(1);
         entry.has_failed |= has_failed;
         if entry.rows > 1 && options.aggregate.is_none() {
-            let is_repeated = stored.layout.calendar.is_intraday() && clock.is_repeated(forecaster.time(step));
+            let is_repeated =
+                stored.layout.calendar.is_intraday() && clock.is_repeated(forecaster.time(step));
             if entry.rows > 2 || !is_repeated {
                 return Err(format!(
                     "is a second row of {} at {}: remove it, or train with --aggregate",
@@ -171,7 +174,8 @@ impl<'a> Actuals<'a> {
         }
         let given = forecaster.known(columns, row).zip(&columns.known);
         for (stored, (given, column)) in known[index * width..].iter_mut().zip(given) {
-            let is_number = has_value && options.aggregate.is_some() && !matches!(column.cell(row), Cell::Text(_));
+            let is_number =
+                has_value && options.aggregate.is_some() && !matches!(column.cell(row), Cell::Text(_));
             *stored = match is_number && !(given - *stored).is_nan() {
                 true => *stored + (given - *stored) / entry.count as f32,
                 false => stored.min(given),
@@ -189,7 +193,9 @@ impl<'a> Actuals<'a> {
             None => 1,
         };
         if self.extents.times.len() > MAX_TIMES {
-            return Err(format!("exceeds the limit of {MAX_TIMES} distinct times: leave out the earliest rows"));
+            return Err(format!(
+                "exceeds the limit of {MAX_TIMES} distinct times: leave out the earliest rows"
+            ));
         }
         let rows = Rows { first: self.rows, count: 0 };
         self.extents.times.entry(time - time.rem_euclid(resolution)).or_insert(rows).count += 1;
@@ -232,7 +238,10 @@ impl<'a> Actuals<'a> {
         };
         let complete = slack.complete_periods(calendar, ends);
         let horizon = stored.origin + 1..=stored.origin + forecaster.horizon() as i64;
-        let sides = [(first, *complete.start() > first, "start", ends[0]), (last, *complete.end() < last, "end", ends[1])];
+        let sides = [
+            (first, *complete.start() > first, "start", ends[0]),
+            (last, *complete.end() < last, "end", ends[1]),
+        ];
         for (step, _, verb, time) in sides.into_iter().filter(|side| side.1 && horizon.contains(&side.0)) {
             let message = format!(
                 "the period from {} is not scored, because the rows {verb} at {}",
@@ -251,7 +260,8 @@ impl<'a> Actuals<'a> {
             return Matched { pairs: Vec::new(), steps: 0..0, notes: Vec::new() };
         };
         let width = forecaster.options.known.len();
-        let is_complete = |slot: &Slot| complete.contains(&(forecaster.stored.origin + 1 + slot.index as i64));
+        let is_complete =
+            |slot: &Slot| complete.contains(&(forecaster.stored.origin + 1 + slot.index as i64));
         let mut given = Vec::new();
         let mut known = Vec::new();
         let mut gaps = Vec::new();
@@ -259,7 +269,11 @@ impl<'a> Actuals<'a> {
         for (series, entries) in self.series.iter().enumerate() {
             // An event also affects the steps around it, which need not be complete.
             for (index, _) in entries.steps.iter().enumerate().filter(|(_, entry)| entry.rows > 0) {
-                forecaster.set_future(&mut future, Slot { series, index }, &entries.known[index * width..][..width]);
+                forecaster.set_future(
+                    &mut future,
+                    Slot { series, index },
+                    &entries.known[index * width..][..width],
+                );
             }
             for slot in forecaster.slots(series).filter(is_complete) {
                 let entry = entries.steps.get(slot.index).copied().unwrap_or_default();

@@ -25,6 +25,12 @@ impl Forecaster {
         }
     }
 
+    pub(super) fn set_future(&self, future: &mut FutureValues, slot: Slot, known: &[f32]) {
+        let at = self.position(slot);
+        future.is_given[at] = true;
+        future.known[at * known.len()..][..known.len()].copy_from_slice(known);
+    }
+
     /// Adds rows of future values. Those outside the forecast are skipped.
     pub(crate) fn read_future(&self, columns: &Columns, future: &mut FutureValues) -> Result<(), String> {
         let mut key = String::new();

@@ -53,7 +53,10 @@ impl ErrorSums {
             (Metric::Mae.name(), self.absolute / count),
             (Metric::Rmse.name(), (self.squared / count).sqrt()),
         ];
-        all.into_iter().filter(|(_, value)| value.is_finite()).map(|(name, value)| (name.into(), value)).collect()
+        all.into_iter()
+            .filter(|(_, value)| value.is_finite())
+            .map(|(name, value)| (name.into(), value))
+            .collect()
     }
 }
 
@@ -147,9 +150,15 @@ impl Forecaster {
         if covered == 0 || steps.end <= self.stored.origin {
             Some(format!("the model's history ends at {}, and the table ends earlier", summary.origin))
         } else if 2 * covered < history {
-            Some(format!("the model's history has {history} steps from {} on, and the table only {covered}", summary.start))
+            Some(format!(
+                "the model's history has {history} steps from {} on, and the table only {covered}",
+                summary.start
+            ))
         } else if 2 * series < summary.series_count {
-            Some(format!("the model has {} series, and the table only {series} of them", summary.series_count))
+            Some(format!(
+                "the model has {} series, and the table only {series} of them",
+                summary.series_count
+            ))
         } else {
             None
         }

@@ -12,10 +12,14 @@ const MASE: &str = Metric::Mase.name();
 
 /// Returns `true` if the serving version is known to be a forecaster.
 pub(super) async fn serves_forecaster(client: &Client, deployment: &DeploymentView) -> bool {
-    let Some((name, number)) = deployment.serving.as_deref().and_then(|serving| serving.rsplit_once('@')) else {
+    let Some((name, number)) = deployment.serving.as_deref().and_then(|serving| serving.rsplit_once('@'))
+    else {
         return false;
     };
-    client.model_version(name, number).await.is_ok_and(|version| version.lineage.model_kind().capabilities().forecasts)
+    client
+        .model_version(name, number)
+        .await
+        .is_ok_and(|version| version.lineage.model_kind().capabilities().forecasts)
 }
 
 /// States the quality of the latest version that has actual values. A new version has none for a whole period.

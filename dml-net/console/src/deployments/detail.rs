@@ -65,7 +65,8 @@ pub(super) async fn page(
     let task_query =
         literal!(TaskQuery { limit: Some(RECENT_TASKS), deployment: Some(name.clone()), cursor: None });
     let dataset_query = Paging::newest(100);
-    let forecasts = !is_live_update(&headers) && super::actuals::serves_forecaster(&client, &deployment).await;
+    let forecasts =
+        !is_live_update(&headers) && super::actuals::serves_forecaster(&client, &deployment).await;
     let histories = async {
         if is_live_update(&headers) {
             return Default::default();

@@ -44,7 +44,8 @@ pub(super) async fn section(
     let query = literal!(QualityQuery { stale: true, ..QualityQuery::default() });
     let mut quality = client.deployment_quality(&deployment.name, &query).await;
     let is_scored = |version: &mut VersionQuality| version.steps.is_some();
-    let scored = Vec::from_iter(quality.iter_mut().flat_map(|quality| quality.versions.extract_if(.., is_scored)));
+    let scored =
+        Vec::from_iter(quality.iter_mut().flat_map(|quality| quality.versions.extract_if(.., is_scored)));
     let scored = Vec::from_iter(&scored);
     let details = html! {
         @if !scored.is_empty() { (actuals::table(&scored)) }

@@ -86,7 +86,8 @@ impl ActualScores {
 
     /// Returns the stored errors of the same version at the same step.
     pub(super) fn earlier(&self, version: &VersionErrors, step: u32) -> Option<&StepErrors> {
-        let is_same = |stored: &&VersionErrors| stored.model == version.model && stored.digest == version.digest;
+        let is_same =
+            |stored: &&VersionErrors| stored.model == version.model && stored.digest == version.digest;
         let steps = &self.versions.iter().rfind(is_same)?.steps;
         steps.get(steps.binary_search_by_key(&step, |stored| stored.step).ok()?)
     }
@@ -103,7 +104,9 @@ impl ActualScores {
             let mut steps = std::mem::take(&mut version.steps);
             steps.retain(|step| self.earlier(&version, step.step) != Some(step));
             if !steps.is_empty() {
-                rows.push(serde_json::to_string(&VersionErrors { steps, ..version }).map_err(internal_error)?);
+                rows.push(
+                    serde_json::to_string(&VersionErrors { steps, ..version }).map_err(internal_error)?,
+                );
             }
         }
         let json: ArrayRef = Arc::new(StringArray::from(rows));
@@ -117,17 +120,22 @@ impl ActualScores {
     pub(super) fn add_to(self, report: &mut QualityView, serving: String, range: Selection) {
         report.last_outcome_ms = report.last_outcome_ms.max(self.latest_ms.map(|time_ms| time_ms as u64));
         let skipped = self.versions.len().saturating_sub(MAX_REPORTED_VERSIONS);
-        let mut scored = Vec::from_iter(self.versions.into_iter().skip(skipped).map(|version| view(version, range)));
+        let mut scored =
+            Vec::from_iter(self.versions.into_iter().skip(skipped).map(|version| view(version, range)));
         let has_outcomes = |version: &VersionQuality| version.model == serving && version.outcomes > 0;
         let is_logged = |version: &&VersionQuality| version.model == serving && !version.shadow;
-        if !scored.iter().any(|version| version.model == serving) && !report.versions.iter().any(has_outcomes) {
+        if !scored.iter().any(|version| version.model == serving) && !report.versions.iter().any(has_outcomes)
+        {
             let mut waiting = report.versions.iter().find(is_logged).cloned().unwrap_or_default();
             waiting.model = serving;
             waiting.steps = Some(Vec::new());
             scored.push(waiting);
         }
-        report.versions.retain(|logged| logged.shadow || scored.iter().all(|version| version.model != logged.model));
-        let shadows = report.versions.iter().position(|version| version.shadow).unwrap_or(report.versions.len());
+        report
+            .versions
+            .retain(|logged| logged.shadow || scored.iter().all(|version| version.model != logged.model));
+        let shadows =
+            report.versions.iter().position(|version| version.shadow).unwrap_or(report.versions.len());
         report.versions.splice(shadows..shadows, scored);
     }
 }

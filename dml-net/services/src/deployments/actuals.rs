@@ -111,7 +111,8 @@ impl ActualsTable {
             let is_serving = serving.as_ref() == Some(&version.name);
             let errors = match self.score(&model, &mut spool) {
                 Err(problem) if !is_serving && problem.status < 500 => {
-                    let message = format!("{} cannot be scored on this table: {}", version.name, problem.detail);
+                    let message =
+                        format!("{} cannot be scored on this table: {}", version.name, problem.detail);
                     notes.push(Note::warning("version-not-scored", message));
                     continue;
                 }
@@ -136,18 +137,29 @@ impl ActualsTable {
         scored.reverse();
         notes.extend(shrinkage_warning(&stored, &scored));
         let outcomes = count_values(&scored);
-        if let Some(ForecastSummary { from, until, .. }) = self.serving.forecast_summary().filter(|_| outcomes == 0) {
-            let message = format!("nothing is scored, because the table completes no step of the forecast from {from} to {until}");
+        if let Some(ForecastSummary { from, until, .. }) =
+            self.serving.forecast_summary().filter(|_| outcomes == 0)
+        {
+            let message = format!(
+                "nothing is scored, because the table completes no step of the forecast from {from} to {until}"
+            );
             notes.push(Note::warning("no-actuals", message));
         }
         runtime.block_on(stored.store(&self.cx, &self.key, scored))?;
         Ok(literal!(OutcomesView { outcomes, notes, history_gap }))
     }
 
-    fn read(&self, options: ReadOptions, body: impl Read, is_json: bool) -> Result<(ChunkSpool, Vec<Note>), Problem> {
+    fn read(
+        &self,
+        options: ReadOptions,
+        body: impl Read,
+        is_json: bool,
+    ) -> Result<(ChunkSpool, Vec<Note>), Problem> {
         let own_time = self.serving.forecast_summary().map(|summary| &summary.time);
-        if let Some((given, own)) = self.query.time.as_ref().zip(own_time).filter(|(given, own)| given != own) {
-            let detail = format!("a forecaster finds the times in {own:?}, not in {given:?}: rename the column");
+        if let Some((given, own)) = self.query.time.as_ref().zip(own_time).filter(|(given, own)| given != own)
+        {
+            let detail =
+                format!("a forecaster finds the times in {own:?}, not in {given:?}: rename the column");
             return Err(Problem::of(ErrorCode::BadQuery, detail));
         }
         let reader = Handle::current().block_on(ModelReader::new(&self.cx, &[&self.serving]))?;
@@ -165,7 +177,9 @@ impl ActualsTable {
         let deployment = &self.deployment;
         let mut names = Vec::from_iter(stored.versions.iter().map(|version| version.model.clone()));
         let canary = deployment.canary.iter().map(|(model, _)| model);
-        for model in deployment.history.iter().chain(canary).chain(&deployment.shadow).chain(&deployment.serving) {
+        for model in
+            deployment.history.iter().chain(canary).chain(&deployment.shadow).chain(&deployment.serving)
+        {
             let name = model.to_string();
             names.retain(|other| *other != name);
             names.push(name);
@@ -187,7 +201,8 @@ impl ActualsTable {
         }
         let rows = if feature_set.is_some() { &mut derived } else { spool };
         let column = self.query.column.as_ref().unwrap_or(&model.model().target);
-        Ok(model.errors_on_actuals(&mut rows.chunks().map(|chunk| chunk.map_err(PredictError::from)), column)?)
+        Ok(model
+            .errors_on_actuals(&mut rows.chunks().map(|chunk| chunk.map_err(PredictError::from)), column)?)
     }
 }
 
@@ -200,7 +215,9 @@ fn expected(summary: &ForecastSummary) -> BTreeMap<String, f64> {
     let Some(backtest) = &summary.backtest else { return BTreeMap::new() };
     let mut metrics = backtest.metrics.values.clone();
     metrics.extend(backtest.bias.map(|bias| (BIAS.into(), bias)));
-    metrics.extend(backtest.seasonal_naive.values.get(Metric::Mase.name()).map(|mase| (NAIVE_MASE.into(), *mase)));
+    metrics.extend(
+        backtest.seasonal_naive.values.get(Metric::Mase.name()).map(|mase| (NAIVE_MASE.into(), *mase)),
+    );
     metrics
 }
 
@@ -218,7 +235,8 @@ fn count_values(versions: &[VersionErrors]) -> u64 {
 fn shrinkage_warning(stored: &ActualScores, versions: &[VersionErrors]) -> Option<Note> {
     let mut steps = versions.iter().flat_map(|version| version.steps.iter().map(move |step| (version, step)));
     steps.find_map(|(version, step)| {
-        let earlier = stored.earlier(version, step.step).filter(|earlier| earlier.sums.count > step.sums.count)?;
+        let earlier =
+            stored.earlier(version, step.step).filter(|earlier| earlier.sums.count > step.sums.count)?;
         let message = format!(
             "the table has {} for {}, and replaces {}; to keep the others, add a table with all series",
             counted(step.sums.count, "value"),

@@ -1,6 +1,10 @@
 //! Adding the true values of logged predictions. A table is checked as a whole before any of it is stored.
 
-use std::{collections::BTreeMap, io::{self, Read, Seek}, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    io::{self, Read, Seek},
+    sync::Arc,
+};
 
 use arrow_array::{
     Array, ArrayRef, BooleanArray, RecordBatch, StringArray,
@@ -10,7 +14,9 @@ use arrow_array::{
 use arrow_select::filter::filter_record_batch;
 use dml_compute::{
     metrics::matching_class,
-    table::{self, ChunkSpool, InputSignature, OutputFormat, ReadOptions, RowDecoder, TableError, TableReader},
+    table::{
+        self, ChunkSpool, InputSignature, OutputFormat, ReadOptions, RowDecoder, TableError, TableReader,
+    },
 };
 use dml_core::{ColumnType, ErrorCode, Feature, Note, Scope, ledger::Namespace};
 use dml_net_protocol::{
@@ -95,7 +101,8 @@ impl Deployments<'_> {
         };
         upload.options.iter().try_for_each(|(name, value)| options.set(name, value))?;
         let working_bytes = WORKING_BYTES + actuals.as_ref().map_or(0, |actuals| actuals.working_bytes);
-        let add = move || permit.read_table(working_bytes, || add_table(&ledger, by_id, actuals, options, upload));
+        let add =
+            move || permit.read_table(working_bytes, || add_table(&ledger, by_id, actuals, options, upload));
         let view = tokio::task::spawn_blocking(add).await.map_err(internal_error)??;
         audit::note("outcomes", view.outcomes);
         Ok(view)
@@ -120,7 +127,8 @@ fn add_table(
             file.rewind().map_err(internal_error)?;
             match table.add(&log, options.clone(), &file, is_json) {
                 Err(problem)
-                    if problem.is(ErrorCode::MissingColumn) && problem.column.as_deref() == Some(log.id_column()) =>
+                    if problem.is(ErrorCode::MissingColumn)
+                        && problem.column.as_deref() == Some(log.id_column()) =>
                 {
                     file.rewind().map_err(internal_error)?;
                     actuals.add(ledger, options, file, is_json)
@@ -144,7 +152,8 @@ pub(super) fn read_rows(
         Err(TableError::HeaderOnly { .. }) if spool.rows() == 0 => Vec::new(),
         Err(TableError::EmptyFile) if spool.rows() == 0 => {
             // Empty JSON has no header, but any other table without one may come from a failed export.
-            let message = "the table has neither rows nor columns: if you expected outcomes, check its source";
+            let message =
+                "the table has neither rows nor columns: if you expected outcomes, check its source";
             Vec::from_iter((!is_json).then(|| Note::warning("empty-outcomes", message)))
         }
         Err(error) => return Err(error.into()),

@@ -102,7 +102,10 @@ impl Deployments<'_> {
         let history = history.strip_prefix(FILE_PREFIX).unwrap_or(&history);
         // The name becomes part of a definition, where a trailing slash would make it a prefix.
         let is_plain = |c: char| c.is_alphanumeric() || "-_./".contains(c);
-        if !history.chars().all(is_plain) || history.ends_with('/') || ledger.key(Namespace::File, history).is_err() {
+        if !history.chars().all(is_plain)
+            || history.ends_with('/')
+            || ledger.key(Namespace::File, history).is_err()
+        {
             let detail = format!(
                 "history must name a versioned file without an owner or a version, such as exports/orders.csv, not {:?}",
                 abbreviate(history, 80)
@@ -121,7 +124,8 @@ impl Deployments<'_> {
                            predict step with `future`";
             view.notes.push(Note::info("future-needed", message));
         }
-        let source = render(template, key.name(), new.every.as_deref(), false, Metric::Mase).replace("<history>", history);
+        let source = render(template, key.name(), new.every.as_deref(), false, Metric::Mase)
+            .replace("<history>", history);
         let workflow = workflow_name(key, "retrain", ledger.own());
         self.add_workflow(user, key, (workflow, source), new.dry_run, &mut view).await?;
         view.history = Some(history.into());
@@ -138,7 +142,10 @@ impl Deployments<'_> {
         view: &mut RetrainingView,
     ) -> Result<(), Problem> {
         let description = match dry_run {
-            true => dml_net_workflows::check(&source).definition.map(|found| found.description).unwrap_or_default(),
+            true => dml_net_workflows::check(&source)
+                .definition
+                .map(|found| found.description)
+                .unwrap_or_default(),
             false => self.apply(user, deployment, &name, &source, &mut view.notes).await?,
         };
         view.workflows.push(literal!(RetrainingWorkflow { name, description, source }));
@@ -216,7 +223,9 @@ fn workflow_name(deployment: &Key, suffix: &str, own: &str) -> String {
 }
 
 fn check_interval(new: &NewRetraining) -> Result<(), Problem> {
-    let Some(every) = new.every.as_ref().filter(|every| parse_duration(every).is_none()) else { return Ok(()) };
+    let Some(every) = new.every.as_ref().filter(|every| parse_duration(every).is_none()) else {
+        return Ok(());
+    };
     let detail = format!("every must be a duration such as 7d, not {:?}", abbreviate(every, 40));
     Err(Problem::of(ErrorCode::BadField, detail))
 }
@@ -277,7 +286,11 @@ pub(super) async fn serving_kind(
     Ok(lineage.map_or(ModelKind::Single, |lineage| lineage.model_kind()))
 }
 
-async fn serving_lineage(ledger: &UserLedger, key: &Key, deployment: &Deployment) -> Result<Option<Lineage>, Problem> {
+async fn serving_lineage(
+    ledger: &UserLedger,
+    key: &Key,
+    deployment: &Deployment,
+) -> Result<Option<Lineage>, Problem> {
     let Some(serving) = &deployment.serving else { return Ok(None) };
     let item = ledger.get(serving.key(key), Selector::Number(serving.number)).await?;
     Ok(serde_json::from_str(&item.version.details).ok())

@@ -105,8 +105,10 @@ pub(super) async fn evaluate(
             on_quality(trigger, &model, &recent.unwrap_or_default(), &seen.delay_remark())
         }
         (Cause::Quality, _, Some(trigger)) => {
-            let report =
-                services.deployments().logged_quality(user, &name, &window(trigger, seen.report.mature_ms)).await?;
+            let report = services
+                .deployments()
+                .logged_quality(user, &name, &window(trigger, seen.report.mature_ms))
+                .await?;
             let version =
                 report.versions.into_iter().find(|version| version.model == model && !version.shadow);
             let VersionQuality { outcomes, metrics, intervals, .. } = version.unwrap_or_default();

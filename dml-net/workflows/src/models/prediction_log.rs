@@ -103,7 +103,9 @@ impl Step for OutcomesStep {
         context: &StepContext,
     ) -> Result<OutcomesOutputs, StepError> {
         let OutcomesArguments { deployment, mut dataset, column, time, require_history } = arguments;
-        if let Some(file) = dataset.strip_prefix(FILE_PREFIX).filter(|file| require_history && !file.contains('@')) {
+        if let Some(file) =
+            dataset.strip_prefix(FILE_PREFIX).filter(|file| require_history && !file.contains('@'))
+        {
             let newest = literal!(NameQuery { limit: Some(1), ..NameQuery::default() });
             let versions = context.client().file_versions(file, &newest).await?;
             dataset.extend(versions.items.first().map(|newest| format!("@{}", newest.version)));
