@@ -12,7 +12,7 @@ use crate::cli::{
 pub(super) async fn run(session: &Session<'_>, args: RetrainArgs) -> Result<(), CliError> {
     let RetrainArgs { name, every, history, print, off } = args;
     let console = session.console;
-    let new = literal!(NewRetraining { every, history, dry_run: print });
+    let new = literal!(NewRetraining { every, history, dry_run: print, ..NewRetraining::default() });
     let view = match off {
         true => session.client.stop_retraining(&name).await?,
         false => session.client.retrain(&name, &new).await?,
