@@ -189,7 +189,7 @@ The final training has the study's name, so you can pass that name to `dml predi
     /// Trains a forecaster, compares its backtest with repeating the last season, and writes the forecasts for all series.
     /// The forecaster is stored under the training's name, and can be registered and deployed like any other model.
     #[command(after_help = "Examples:
-  dml forecast casualties --target casualties --time month --series seat --horizon 12
+  dml forecast orders --target units --time date --series product --aggregate sum --frequency monthly --horizon 12
   dml forecast sales.csv --target units --time day --series store,item --horizon 28 --future plan.csv -o out.csv")]
     Forecast(ForecastArgs),
     /// Predict a table with a model, which need not be deployed
