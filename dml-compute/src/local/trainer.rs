@@ -95,6 +95,7 @@ impl<'a> Trainer<'a> {
         let engine = Engine::new(registry);
         let mut runner = Runner { engine: &engine, cancelled, on_progress: &mut on_progress };
         let model = table.and_then(|mut table| {
+            table.lengthen(&request)?;
             if let Some(validation) = validation {
                 let rows = validation.read_like(&table, &request)?;
                 table.append_validation(rows, &mut request)?;

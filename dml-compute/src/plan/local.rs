@@ -23,6 +23,7 @@ use super::{
     own_validation::{JoinedTable, table_signature},
     training::NO_VALIDATION,
     type_notes::type_notes,
+    wide_table::{ForecastColumns, WideTable},
 };
 use crate::{
     Engine, Inputs, MemoryInputs, Model,
@@ -45,7 +46,8 @@ pub fn train(
     mut table: impl Read,
 ) -> Result<LocalTraining, PlanError> {
     let read: ReadTable<'_> = &mut |reader, sink| reader.read(&mut table, sink);
-    let table = LocalTable::read(ReadOptions::default(), &request.target, &NEVER_CANCELLED, read)?;
+    let mut table = LocalTable::read(ReadOptions::default(), &request.target, &NEVER_CANCELLED, read)?;
+    table.lengthen(request)?;
     let mut runner = Runner { engine, cancelled: &NEVER_CANCELLED, on_progress: &mut |_| () };
     let mut training = table.train(request.clone(), &mut runner)?;
     training.notes = table.with_notes(training.notes);
@@ -101,6 +103,25 @@ impl LocalTable {
         let columns = Vec::from_iter(self.summary.columns.iter().map(|column| column.name.as_str()));
         let mut chunks = self.chunks.iter().map(|(_, bytes)| Ok(decode_shared(bytes.clone())?));
         predictor.index_training_rows(&columns, self.summary.rows, &mut chunks)
+    }
+
+    /// Turns the columns into rows, if they are the periods of a forecast.
+    pub(crate) fn lengthen(&mut self, request: &TrainingRequest) -> Result<(), PlanError> {
+        let Some(wanted) = ForecastColumns::of_request(request) else { return Ok(()) };
+        let dataset = Dataset { rows: self.summary.rows, columns: self.summary.columns.clone(), chunks: Vec::new() };
+        let Some(mut wide) = WideTable::new(&dataset, &wanted)? else { return Ok(()) };
+        for (_, bytes) in std::mem::take(&mut self.chunks) {
+            wide.convert(&decode_shared(bytes)?, &mut |chunk| {
+                self.chunks.push((chunk.num_rows() as u64, encode(&chunk).into()));
+                Ok::<_, PlanError>(())
+            })?;
+        }
+        let long = wide.finish(std::mem::take(&mut self.summary.time_spellings));
+        self.summary.rows = long.rows;
+        self.summary.columns = long.columns;
+        self.summary.time_spellings = long.time_spellings;
+        self.summary.notes.extend(long.notes);
+        Ok(())
     }
 
     /// Appends the chunks of a validation table with the notes of its reading, and makes `request` validate on them.

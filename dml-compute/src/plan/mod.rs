@@ -32,6 +32,7 @@ mod time_zone;
 mod training;
 mod training_request;
 mod type_notes;
+mod wide_table;
 
 pub use dml_compute_learners::{Range, SearchDomain};
 pub use error::PlanError;
@@ -66,6 +67,7 @@ pub mod internal {
         runner::Runner,
         training::MAX_MEMBERS,
         type_notes::{inferred_task_note, numeric_text_notes, type_notes},
+        wide_table::{ForecastColumns, LongTable, WideTable},
     };
     pub use crate::engine::Watcher;
     pub use crate::engine::selection::race::validated_params;

@@ -115,13 +115,15 @@ pub use self::{
     reader::{
         decoder::{CategoriesByValue, RowCheck},
         parse_block,
+        totals::names_total,
     },
     storage::{sparse_blob::SparseBlob, temporary::StoredChunk},
     values::{
         column::{Cell, ColumnView},
         identifier::is_identifier_name,
+        period::{Period, PeriodKind, UnclearPeriods, period_columns},
         time_spelling::TimeSpelling,
-        value::{MISSING_MARKERS, is_missing},
+        value::{MISSING_MARKERS, is_missing, is_placeholder},
     },
 };
 

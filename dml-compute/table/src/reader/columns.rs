@@ -61,7 +61,10 @@ impl ReadContext<'_> {
             |name: &String| selection.contains(name) || inputs().any(|column| column.name == *name);
         let may_omit = is_json && self.reader.fills_absent_features && names.iter().all(is_known);
         let features = self.reader.features().filter(|_| !may_omit);
-        let features: Vec<&str> = features.map(|column| column.name.as_str()).collect();
+        let mut features: Vec<&str> = features.map(|column| column.name.as_str()).collect();
+        if let Some(time) = self.reader.period_feature.as_ref().filter(|_| !crate::period_columns(names).is_empty()) {
+            features.retain(|name| name != time);
+        }
         let mut kept = as_strs(&self.options.keep);
         kept.retain(|name| *name != ALL_COLUMNS || !self.reader.is_for_prediction());
         for wanted in [features, kept] {

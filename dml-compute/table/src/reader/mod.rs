@@ -38,7 +38,7 @@ mod spellings;
 pub(crate) mod spool;
 mod text;
 mod text_spool;
-mod totals;
+pub(crate) mod totals;
 
 #[cfg(test)]
 mod tests;
@@ -173,6 +173,8 @@ pub struct TableReader {
     fills_absent_features: bool,
     allows_no_rows: bool,
     reports_losses: bool,
+    /// The feature that a table may lack if its columns are periods.
+    period_feature: Option<String>,
     temporary_storage: Arc<dyn TemporaryStorage>,
 }
 
@@ -189,6 +191,7 @@ impl TableReader {
             fills_absent_features: false,
             allows_no_rows: false,
             reports_losses: false,
+            period_feature: None,
             temporary_storage: Arc::new(LocalStorage),
         }
     }
@@ -235,6 +238,13 @@ impl TableReader {
     #[must_use]
     pub fn reporting_losses(self, reports_losses: bool) -> Self {
         Self { reports_losses, ..self }
+    }
+
+    /// Accepts a table without a forecaster's column `time`, if it has [periods as columns](crate::period_columns).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn accepting_periods_for(self, time: Option<String>) -> Self {
+        Self { period_feature: time, ..self }
     }
 
     /// Sets the treatment of rows that cannot be decoded. It has no effect unless the rows are for prediction.

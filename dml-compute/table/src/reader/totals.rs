@@ -129,6 +129,12 @@ pub(super) fn is_label(text: &str) -> bool {
     words.clone().count() <= 3 && words.any(|word| LABELS.contains(&word))
 }
 
+/// Returns true for the name of a column of totals or averages, such as `Total 2024` or `YTD`.
+pub fn names_total(name: &str) -> bool {
+    let is_to_date = |word: &str| ["ytd", "qtd", "mtd", "fy"].iter().any(|known| word.eq_ignore_ascii_case(known));
+    is_label(name) || is_sum_or_mean(name) || name.split(|c: char| !c.is_alphabetic()).any(is_to_date)
+}
+
 fn occurs_once(column: &Column, text: &str) -> bool {
     let Summary::Categories { top, .. } = &column.summary else { return true };
     top.iter().all(|count| count.value != text || count.rows == 1)

@@ -3,6 +3,8 @@
 pub(crate) mod column;
 pub(crate) mod decimal;
 pub(crate) mod identifier;
+pub(crate) mod month_sequence;
+pub(crate) mod period;
 pub(crate) mod statistics;
 pub(crate) mod time_spelling;
 pub(crate) mod value;

@@ -65,6 +65,11 @@ impl TimeSpelling {
         Self::all().find(|spelling| spelling.0 == pattern)
     }
 
+    /// Returns the first spelling that writes each of these times as its text.
+    pub fn of_texts(times: &[(i64, &str)]) -> Option<Self> {
+        Self::all().find(|spelling| times.iter().all(|(ms, text)| spelling.write(*ms).as_deref() == Some(*text)))
+    }
+
     /// Returns the `strftime` pattern.
     pub fn pattern(self) -> &'static str {
         self.0

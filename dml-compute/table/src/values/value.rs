@@ -89,7 +89,7 @@ pub(super) fn starts_as_decimal(field: &str) -> bool {
 }
 
 /// Returns true if `text` stands for a missing value among numbers or dates. Among strings, it is a string.
-pub(crate) fn is_placeholder(text: &str) -> bool {
+pub fn is_placeholder(text: &str) -> bool {
     const WORDS: [&str; 19] = [
         "na",
         "n/a",

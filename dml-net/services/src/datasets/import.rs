@@ -133,7 +133,10 @@ impl TableImport {
         let stem = stem.map(upload::stem).filter(|_| self.takes_file_name());
         let name = self.name.or_else(|| stem.and_then(|stem| check_name(stem).ok()));
         let reader = match &self.model {
-            Some(model) => model.decoder(self.options.clone()).reader(),
+            Some(model) => {
+                let time = model.forecast.as_ref().map(|columns| columns.time.clone());
+                model.decoder(self.options.clone()).reader().accepting_periods_for(time)
+            }
             None => TableReader::new(self.options.clone()),
         };
         let reader = reader.reporting_losses(self.strict || self.report_losses);
@@ -143,7 +146,7 @@ impl TableImport {
         let chunks_to = destination.clone();
         let import = propagate(move || {
             // The thread keeps running if the client disconnects, so it must own the permit.
-            let uploader = ChunkUploader { quota, ..ChunkUploader::new(&importer, &runtime, &chunks_to) };
+            let uploader = ChunkUploader::new(&importer, &runtime, &chunks_to).within(quota);
             permit
                 .read_table(source_bytes, || uploader.read(reader.assuming_json(upload.is_json), upload.body))
         });
@@ -388,6 +391,11 @@ impl<'a> ChunkUploader<'a> {
             quota: None,
             parsing: SharedParsing::new(&cx.worker, runtime),
         }
+    }
+
+    /// Fails once the chunks exceed `quota`.
+    pub(super) fn within(self, quota: Option<StorageQuota>) -> Self {
+        Self { quota, ..self }
     }
 
     fn read(mut self, reader: TableReader, body: impl Read) -> Result<(Dataset, TableSummary), Problem> {

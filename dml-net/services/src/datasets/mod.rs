@@ -12,6 +12,7 @@ pub(crate) mod shared_parsing;
 pub(crate) mod training_rows;
 pub mod upload;
 pub(crate) mod validation_table;
+pub(crate) mod wide_table;
 
 use dml_compute::table::{OutputFormat, ReadOptions};
 use dml_core::{ErrorCode, Scope, record::RecordKind};

@@ -19,6 +19,7 @@ use super::{
     feature_sets,
     import::{self, ChunkUploader, resolve_dataset},
     model_reader::ModelReader,
+    wide_table,
 };
 use crate::{
     Context,
@@ -56,7 +57,8 @@ impl ModelInput {
     /// Resolves a dataset or `file:NAME[@VERSION]` for a request that scans it. Rows are decoded as they are read if
     /// possible, because storing them needs the scope `write`.
     pub(crate) async fn resolve(cx: &Context, text: &str, reader: &ModelReader) -> Result<Self, Problem> {
-        let details = resolve_dataset(cx, text, Some(reader)).await?;
+        let mut details = resolve_dataset(cx, text, Some(reader)).await?;
+        let conversion_notes = wide_table::lengthen(cx, &mut details, reader.forecast.as_deref()).await?;
         let id = details.id;
         let is_file = text.starts_with(FILE_PREFIX);
         let text_columns = match reader.feature_set {
@@ -66,12 +68,15 @@ impl ModelInput {
         let spelled_source =
             (!details.time_spellings.is_empty()).then(|| (id, details.time_spellings.clone()));
         let mut notes = if is_file { details.notes } else { upload_warnings(&details, &reader.signature) };
+        // The reader has not seen the times of a wide file.
+        let is_read = is_file && conversion_notes.is_empty();
+        notes.extend(conversion_notes);
         notes.retain(|note| note.warning);
         let mut input =
             Self { id, dataset: cx.dataset(id).await?, notes, decoder: None, text_columns, spelled_source };
         let names = input.dataset.columns.iter().map(|column| column.name.as_str());
         let is_derived = reader.feature_set.as_ref().map_or(Ok(false), |set| set.is_applied(names))?;
-        let columns = if is_file || is_derived {
+        let columns = if is_read || is_derived {
             Vec::new()
         } else {
             matched_columns(&input.dataset.columns, &reader.signature)

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use dml_compute::{
-    plan::internal::table_signature,
+    plan::internal::{ForecastColumns, table_signature},
     table::{ERROR_COLUMN, InputFormats, InputSignature, Note, ReadOptions, RowDecoder},
 };
-use dml_core::{Column, Dataset, Summary};
+use dml_core::{Column, Dataset, Recipe, Summary};
 use dml_net_protocol::{problem::Problem, view::PredictOptions};
 use dml_net_sql::{FeatureSetVersion, FeatureTransform};
 use dml_net_worker::serving::LoadedModel;
@@ -19,6 +19,8 @@ pub(crate) struct ModelReader {
     /// The signature of the raw rows.
     pub(crate) signature: Arc<InputSignature>,
     pub(crate) feature_set: Option<Arc<FeatureTransform>>,
+    /// The columns of a forecaster, which also reads a table with periods as columns.
+    pub(super) forecast: Option<Arc<ForecastColumns>>,
     pub(super) options: PredictOptions,
 }
 
@@ -31,7 +33,12 @@ impl ModelReader {
             (None, [only]) => only.signature().clone(),
             (None, _) => InputSignature::union(models.iter().map(|model| &**model.signature())).into(),
         };
-        Ok(Self { signature, feature_set, options: PredictOptions::default() })
+        let forecaster = trained.first().filter(|model| model.is_forecaster() && feature_set.is_none());
+        let forecast = forecaster.and_then(|model| {
+            let recipe = Recipe::from_params(&model.params)?;
+            Some(ForecastColumns { time: recipe.time?, target: model.target.clone(), options: recipe.forecast? }.into())
+        });
+        Ok(Self { signature, feature_set, forecast, options: PredictOptions::default() })
     }
 
     /// Returns the reader for further rows of a training table. If a feature set derived that, it reads and transforms raw rows.
@@ -45,12 +52,13 @@ impl ModelReader {
             return Ok(Self {
                 signature: table_signature(columns, formats).into(),
                 feature_set: None,
+                forecast: None,
                 options,
             });
         };
         let transform = cx.worker.serving.feature_sets().for_training(version, formats.clone()).await?;
         let signature = InputSignature::of_columns(transform.inputs(), |_| true, formats).into();
-        Ok(Self { signature, feature_set: Some(transform.into()), options })
+        Ok(Self { signature, feature_set: Some(transform.into()), forecast: None, options })
     }
 
     pub(crate) fn with_options(self, options: PredictOptions) -> Self {

@@ -18,7 +18,7 @@ pub(super) mod training_status;
 
 use std::{sync::Arc, time::Duration};
 
-use dml_compute::plan::internal::{type_notes, warnings_first};
+use dml_compute::plan::internal::{ForecastColumns, type_notes, warnings_first};
 use dml_core::{Body, Dataset, Digest, ErrorCode, JobRequirements, Recipe, RecordKind, Scope, Training};
 use dml_net_protocol::{
     compile_once,
@@ -34,7 +34,7 @@ use self::{
 };
 use crate::{
     Context, Listing, Requester, Services,
-    datasets::{dataset_record::record_notes, import::resolve_dataset, validation_table},
+    datasets::{dataset_record::record_notes, import::resolve_dataset, validation_table, wide_table},
     idempotency::IdempotencyKey,
     lookup::{check_name, fetch_family, internal_error, is_outage, resolve_id},
 };
@@ -152,11 +152,12 @@ pub(super) async fn start(
     key: &IdempotencyKey,
     mut request: TrainingRequest,
 ) -> Result<StartedTraining, Problem> {
+    let wide = lengthen(cx, &mut request).await?;
     let original = request.clone();
     let (dataset_id, mut body, mut notes) = build(cx, &mut request).await?;
     let name = match &request.name {
         Some(name) => check_name(name)?,
-        None => default_name(cx, dataset_id, &request.target).await?,
+        None => default_name(cx, wide.as_ref().map_or(dataset_id, |wide| wide.id), &request.target).await?,
     };
     // The request is registered as planned, because admission may adapt it to the current workers.
     let mut planned_id = body.id();
@@ -170,17 +171,34 @@ pub(super) async fn start(
         notes = fallback.notes;
         admitted = Ok(fallback.admitted);
     }
-    let (requirements, warnings) = admitted?;
+    let (requirements, mut lasting_notes) = admitted?;
+    lasting_notes.extend(wide.into_iter().flat_map(|wide| wide.notes));
     cx.idempotency.register(key, &("training", planned_id, &name))?;
     let shard_warning = shard_warning(cx, &body, &requirements).await?;
     let is_joined = request.options.budget.is_some() && is_submitted(cx, &body).await?;
     let earlier = moved_name::holder(cx, RecordKind::Training, &name).await;
     let (id, replicas) = long_running::create(cx, body, name.clone(), &requirements).await?;
     notes.extend(moved_name::note("training", &name, earlier, id));
-    if !warnings.is_empty() {
-        record_notes(cx, id, &warnings).await?;
+    if !lasting_notes.is_empty() {
+        record_notes(cx, id, &lasting_notes).await?;
     }
     Ok(StartedTraining { id, replicas, notes, shard_warning, is_joined })
+}
+
+/// A dataset with periods as columns, and the notes on turning those into rows.
+struct WideSource {
+    id: Digest,
+    notes: Vec<Note>,
+}
+
+/// Makes a request for a forecast name the long form of its dataset, if that is wide.
+async fn lengthen(cx: &Context, request: &mut TrainingRequest) -> Result<Option<WideSource>, Problem> {
+    let Some(wanted) = ForecastColumns::of_request(request) else { return Ok(None) };
+    let mut table = resolve_dataset(cx, &request.dataset, None).await?;
+    let id = table.id;
+    let notes = wide_table::lengthen(cx, &mut table, Some(&wanted)).await?;
+    request.dataset = table.id.to_string();
+    Ok((table.id != id).then_some(WideSource { id, notes }))
 }
 
 /// A training that was admitted in place of one that needs more memory.

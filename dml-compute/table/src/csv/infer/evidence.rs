@@ -14,11 +14,11 @@ use super::{
 use crate::{
     csv::padding::ZeroPadding,
     error::Truncated,
-    values::value::{
+    values::{month_sequence::MonthSequence, value::{
         self, ValueType,
         date::{DateFormat, DateOrder, FormattedDate, Zone, parse_with_pattern},
         number::{DecimalMark, FormattedNumber, may_have_thousands_point, to_half_width, without_footnote},
-    },
+    }},
 };
 
 /// Number of untyped values after which a column is text beyond doubt, and its values are no longer classified.
@@ -114,6 +114,8 @@ pub(super) struct DateEvidence {
     pub(super) excluded: [bool; 3],
     /// True if some date depends on the order.
     pub(super) order_matters: bool,
+    /// The months of the formatted dates in each [`DateOrder`].
+    pub(super) months: [MonthSequence; 3],
     pub(super) separator: Option<char>,
     pub(super) has_short_year: bool,
     /// Values that match the user's pattern, and whether any other value was seen.
@@ -380,6 +382,7 @@ impl DateEvidence {
         let readings = DateOrder::ALL.map(|order| date.timestamp(order));
         merge_flags(&mut self.excluded, readings.map(|reading| reading.is_none()));
         self.order_matters |= readings[0] != readings[1] || date.has_short_year && readings[0] != readings[2];
+        self.months.iter_mut().zip(DateOrder::ALL).for_each(|(months, order)| months.observe(date.date(order)));
         self.has_time |= date.time.is_some();
         self.zone = self.zone.max(Zone::of(text));
         self.has_short_year |= date.has_short_year;
@@ -395,6 +398,7 @@ impl DateEvidence {
         self.formatted.merge(later.formatted);
         merge_flags(&mut self.excluded, later.excluded);
         self.order_matters |= later.order_matters;
+        self.months.iter_mut().zip(later.months).for_each(|(months, later)| months.merge(later));
         self.separator = self.separator.or(later.separator);
         self.has_short_year |= later.has_short_year;
         self.pattern_match |= later.pattern_match;

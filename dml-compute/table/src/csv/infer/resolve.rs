@@ -448,6 +448,7 @@ impl ColumnResolver<'_> {
         let orders = candidate_orders(dates);
         let used_elsewhere: Vec<_> =
             orders.iter().filter(|order| self.table.orders[**order as usize]).collect();
+        let mut reason = "";
         let order = match (&orders[..], &self.table.rules.date_format, &used_elsewhere[..]) {
             (_, Some(DateFormat::Order(chosen)), _) if !dates.excluded[*chosen as usize] => *chosen,
             ([], ..) => return None,
@@ -456,11 +457,16 @@ impl ColumnResolver<'_> {
             (.., [common]) => **common,
             // No locale writes the month first with points.
             ([DateOrder::Dmy, ..], ..) if dates.separator == Some('.') => DateOrder::Dmy,
-            _ => return None,
+            _ => {
+                let monthly = orders.iter().filter(|order| dates.months[**order as usize].spans_years());
+                let [order] = Vec::from_iter(monthly)[..] else { return None };
+                reason = ", because they are then evenly spaced months";
+                *order
+            }
         };
         if dates.formatted.any() {
             let description = if dates.order_matters { order.description() } else { "" };
-            let message = format!("read as {description} dates").replace("  ", " ");
+            let message = format!("read as {description} dates{reason}").replace("  ", " ");
             self.notes.push(Note::info("date-format", message));
         }
         if dates.has_short_year {

@@ -99,6 +99,33 @@ fn the_order_of_day_and_month_is_decided_over_the_column() {
     assert_eq!(read("a,b\n01/02/2004,12/31/2004\n").csv(), "a,b\n2004-01-02,2004-12-31\n");
 }
 
+/// Returns every `step`th month from January 2019, separated by `|`. `pattern` has `M` for the month and `Y` for the year.
+fn months(pattern: &str, range: std::ops::Range<u32>, step: usize) -> String {
+    let write = |month: u32| {
+        pattern.replace('M', &format!("{:02}", month % 12 + 1)).replace('Y', &(2019 + month / 12).to_string())
+    };
+    Vec::from_iter(range.step_by(step).map(write)).join("|")
+}
+
+#[test]
+fn one_day_of_each_month_shows_the_order_of_day_and_month() {
+    for (pattern, iso) in [("01/M/Y", "Y-M-01"), ("M/01/Y", "Y-M-01"), ("12-M-Y", "Y-M-12"), ("M/5/Y", "Y-M-05")] {
+        for (range, step) in [(0..48, 1), (10..14, 1), (0..24, 3), (2..36, 3), (0..36, 6)] {
+            assert_values(&months(pattern, range.clone(), step), &months(iso, range, step), &["date-format"]);
+        }
+    }
+    let with_gap = |pattern| format!("{}|{}", months(pattern, 20..30, 1), months(pattern, 0..15, 1));
+    assert_values(&with_gap("01/M/Y"), &with_gap("Y-M-01"), &["date-format"]);
+
+    let first_weeks = format!("{}|{}", months("01/M/Y", 0..7, 1), months("01/M/Y", 12..19, 1));
+    let with_other_day = months("01/M/Y", 0..24, 1) + "|02/03/2020";
+    for values in [months("01/M/Y", 0..12, 1), months("01/M/Y", 6..60, 12), first_weeks, with_other_day] {
+        assert_text(&values, &["ambiguous-date"]);
+    }
+    let stated = read_with(column(&months("01/M/Y", 0..24, 1)), &[("date_format", "mdy")]);
+    assert_eq!(first_column(&stated).1, months("Y-01-M", 0..24, 1));
+}
+
 #[test]
 fn ambiguous_dates_stay_text_until_an_option_settles_them() {
     let file = column("01/02/2004|03/04/2004");

@@ -129,6 +129,11 @@ impl FormattedDate {
         DateOrder::ALL.iter().any(|order| date.timestamp(*order).is_some()).then_some(date)
     }
 
+    /// Returns the date as it is written, or `None` if it is invalid in this order.
+    pub(crate) fn date(&self, order: DateOrder) -> Option<NaiveDate> {
+        self.dates[order as usize]
+    }
+
     /// Returns milliseconds since 1970-01-01T00:00 UTC, or `None` if the date is invalid in this order.
     pub(crate) fn timestamp(&self, order: DateOrder) -> Option<i64> {
         let ms = midnight(self.dates[order as usize]?.to_epoch_days()) + self.time.unwrap_or(0);

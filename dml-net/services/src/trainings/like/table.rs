@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use dml_compute::{
     metrics::matching_class,
     model::FEATURE_SET_MARKER,
+    plan::internal::ForecastColumns,
     table::{DATE_INDEX, InputFormats, ValueFormat, match_names},
 };
 use dml_core::{Column, ColumnType, Dataset, ErrorCode, Gap, Note, Summary};
@@ -21,7 +22,7 @@ use crate::{
     Context,
     datasets::{
         dataset_record::record_formats, import::resolve_dataset, model_input::ModelInput,
-        model_reader::ModelReader,
+        model_reader::ModelReader, wide_table,
     },
     trainings::default_name,
 };
@@ -34,7 +35,10 @@ pub(super) async fn adapt(
     request: &mut TrainingRequest,
     notes: &mut Vec<Note>,
 ) -> Result<Option<String>, Problem> {
-    let (raw, reader) = resolve(cx, champion, given, request, notes).await?;
+    let (mut raw, reader) = resolve(cx, champion, given, request, notes).await?;
+    let given_id = raw.id;
+    notes.extend(wide_table::lengthen(cx, &mut raw, ForecastColumns::of_request(request).as_ref()).await?);
+    request.dataset = raw.id.to_string();
     let dataset = match &reader {
         Some(reader) => {
             let mut input = ModelInput::stored(cx, &raw.id.to_string(), reader).await?;
@@ -61,7 +65,7 @@ pub(super) async fn adapt(
     }
     request.options.match_columns(&mut request.target, &dataset.columns);
     if request.name.is_none() {
-        request.name = Some(default_name(cx, raw.id, &request.target).await?);
+        request.name = Some(default_name(cx, given_id, &request.target).await?);
     }
     drop_absent_roles(given, &mut request.options, &dataset, notes);
     let feature_set = FeatureSetVersion::find(names(&dataset.columns));

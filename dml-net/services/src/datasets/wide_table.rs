@@ -1,0 +1,61 @@
+//! Derives a dataset with one row per series and period from one that has its periods as columns.
+
+use dml_compute::{
+    plan::internal::{ForecastColumns, WideTable},
+    table::Note,
+};
+use dml_core::{Dataset, Scope, node::Response};
+use dml_net_protocol::{problem::Problem, view::DatasetDetails};
+use tokio::runtime::Handle;
+
+use super::{
+    dataset_record::{fetch, record_formats, record_time_spellings},
+    import::{self, ChunkUploader},
+};
+use crate::{
+    Context,
+    lookup::unexpected_response,
+    models::scan::{self, Batches},
+    quotas::admission::StorageQuota,
+};
+
+/// Replaces `table` with an unnamed long dataset, if its columns are the periods of a forecast. That dataset has the notes and
+/// the formats of the upload. Returns the notes of the conversion, which are empty only if there was none.
+pub(crate) async fn lengthen(
+    cx: &Context,
+    table: &mut DatasetDetails,
+    wanted: Option<&ForecastColumns>,
+) -> Result<Vec<Note>, Problem> {
+    let Some(wanted) = wanted else { return Ok(Vec::new()) };
+    let dataset = cx.dataset(table.id).await?;
+    let Some(mut wide) = WideTable::new(&dataset, wanted)? else { return Ok(Vec::new()) };
+    cx.user.require(Scope::Write)?;
+    let destination = cx.worker.link.begin_upload().await?;
+    let quota = StorageQuota::of_new_records(cx).await?;
+    let writer = cx.clone();
+    let chunks_to = destination.clone();
+    let spellings = table.time_spellings.clone();
+    let write = move |chunks: Batches| {
+        let runtime = Handle::current();
+        let mut uploader = ChunkUploader::new(&writer, &runtime, &chunks_to).within(quota);
+        for chunk in chunks {
+            wide.convert(&chunk?, &mut |long| uploader.put(&long))?;
+        }
+        Ok::<_, Problem>((wide.finish(spellings), uploader.finish()?))
+    };
+    let (long, chunks) = scan::run(cx, table.id, dataset, move |chunks| Ok(write(chunks))).await??;
+    let dataset = Dataset { rows: long.rows, columns: long.columns, chunks };
+    let Response::Created { id, .. } = import::create(cx, &destination, &dataset, None).await? else {
+        return Err(unexpected_response());
+    };
+    let stored = fetch(cx, id).await?;
+    if stored.formats.is_empty() && !table.formats.is_empty() {
+        record_formats(cx, id, &table.formats).await?;
+    }
+    if stored.time_spellings != long.time_spellings && !long.time_spellings.is_empty() {
+        record_time_spellings(cx, id, &long.time_spellings).await?;
+    }
+    table.view = stored.view;
+    table.time_spellings = long.time_spellings;
+    Ok(long.notes)
+}
