@@ -76,6 +76,9 @@ pub(crate) fn evaluation_summary(task: Task, target: &str, report: &Report) -> S
 pub(crate) fn scored_steps(params: &Params, report: &Report, rows: u64) -> String {
     let steps = counted(report.rows, "step");
     match Recipe::from_params(params).and_then(|recipe| recipe.forecast) {
+        Some(options) if options.aggregate.is_some() => {
+            format!("\nthe scores cover {steps}, each with the rows of one series and complete period")
+        }
         Some(options) if options.gaps == Some(Gaps::Zero) => {
             format!("\nthe scores cover {steps}, with gaps as zeros; series without any row are left out")
         }

@@ -11,7 +11,7 @@ use dml_compute::{
         PredictError, Predictor,
         comparison::{self, CHAMPION_TRAINING_ROWS, Contender, TRAINING_DATA, UNKNOWN_TRAINING_DATA},
     },
-    table::{ChunkSpool, ReadOptions, RowDecoder, RowErrors},
+    table::{ChunkSpool, ReadOptions, RowDecoder},
 };
 use dml_net::{
     Problem,
@@ -212,9 +212,7 @@ impl LocalModel {
         Contender {
             name: &self.name,
             predictor: &self.predictor,
-            batches: Box::new(
-                self.rows.chunks().map(|chunk| Ok::<_, PredictError>(RowErrors::split(&chunk?))),
-            ),
+            batches: Box::new(self.rows.chunks().map(|chunk| chunk.map_err(PredictError::from))),
             notes: &self.notes,
             training_notes: self.training.as_ref().map(|found| &found.notes[..]),
             is_training_data: self.training.as_ref().is_some_and(|found| found.is_whole_dataset),

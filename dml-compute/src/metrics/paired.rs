@@ -11,7 +11,7 @@ use super::interval::t_quantile;
 pub const PAIRED_BLOCKS: usize = 40;
 
 /// With fewer blocks, their skew makes Student's t too narrow.
-const MIN_BLOCKS: usize = 10;
+pub(super) const MIN_BLOCKS: usize = 10;
 
 /// One metric of two models.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -30,6 +30,15 @@ pub struct PairedDifference {
 /// metrics on all blocks but the given one.
 pub fn paired_differences(
     blocks: usize,
+    metrics_without: impl FnMut(Option<usize>) -> [BTreeMap<String, f64>; 2],
+) -> BTreeMap<String, PairedDifference> {
+    jackknife(blocks, MIN_BLOCKS, metrics_without)
+}
+
+/// Like [`paired_differences`], with an interval from `min_blocks` on, which must be at least 2.
+pub(super) fn jackknife(
+    blocks: usize,
+    min_blocks: usize,
     mut metrics_without: impl FnMut(Option<usize>) -> [BTreeMap<String, f64>; 2],
 ) -> BTreeMap<String, PairedDifference> {
     let [first, second] = metrics_without(None);
@@ -43,7 +52,7 @@ pub fn paired_differences(
             let deviation = second.get(&name)? - first.get(&name)? - difference;
             Some(deviation * deviation)
         });
-        let sum = squares.sum::<Option<f64>>().filter(|sum| blocks >= MIN_BLOCKS && sum.is_finite());
+        let sum = squares.sum::<Option<f64>>().filter(|sum| blocks >= min_blocks && sum.is_finite());
         let half = sum.map(|sum| t_quantile(count - 1.0) * (sum * (count - 1.0) / count).sqrt());
         let interval = half.map(|half| [difference - half, difference + half]);
         differences.insert(name, PairedDifference { values: [value, other], difference, interval });

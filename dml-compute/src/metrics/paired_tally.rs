@@ -1,4 +1,4 @@
-//! The statistics of two models on the same rows, in the blocks of [`paired_differences`].
+//! The statistics of two models on the same rows, in the blocks of [`paired_differences`](super::paired_differences).
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use dml_core::{Params, Task, rng};
 
 use super::{
     MAX_AUC_CLASSES, PAIRED_BLOCKS, PairedDifference, PartTally, Scoring, Weight, jackknife::leave_each_out,
-    objective::ObjectiveLoss, paired_differences,
+    objective::ObjectiveLoss, paired::{MIN_BLOCKS, jackknife},
 };
 use crate::learner::Scores;
 
@@ -46,6 +46,11 @@ impl PairedTally {
         // Shuffling each round keeps the blocks equal in size, and independent of any period in the table.
         let count = PAIRED_BLOCKS as u64;
         let block = rng::permute(self.rows / count, self.rows % count, count) as usize;
+        self.record_in(block, outputs, truth, weight);
+    }
+
+    /// Like [`Self::record`], in a given block below [`PAIRED_BLOCKS`].
+    pub(super) fn record_in(&mut self, block: usize, outputs: [(&Scores, usize, usize); 2], truth: f64, weight: Weight) {
         self.rows += 1;
         for (blocks, (scores, row, decision)) in self.blocks.iter_mut().zip(outputs) {
             if let (Some(statistics), Scores::Probabilities(p)) = (blocks[block].class_statistics(), scores) {
@@ -58,6 +63,11 @@ impl PairedTally {
 
     /// Compares the models. At least one row must have been recorded.
     pub(crate) fn differences(self, unknown_label: Option<&str>) -> BTreeMap<String, PairedDifference> {
+        self.differences_from(MIN_BLOCKS, unknown_label)
+    }
+
+    /// Like [`Self::differences`], with intervals from `min_blocks` on.
+    pub(super) fn differences_from(self, min_blocks: usize, unknown_label: Option<&str>) -> BTreeMap<String, PairedDifference> {
         let mut scoring = self.scoring;
         scoring.labels.extend(unknown_label.map(String::from));
         let sides = self.blocks.map(|mut blocks| {
@@ -66,7 +76,7 @@ impl PairedTally {
             leave_each_out(&scoring, &blocks, PartTally::new(&scoring), &mut replicates);
             (PartTally::new(&scoring).with_all(&blocks).metrics(&scoring), replicates)
         });
-        paired_differences(sides[0].1.len(), |omitted| {
+        jackknife(sides[0].1.len(), min_blocks, |omitted| {
             sides
                 .each_ref()
                 .map(|(all, replicates)| omitted.map_or(all, |block| &replicates[block]).values.clone())

@@ -1,7 +1,9 @@
 //! Scores two models on the same rows. Each decodes the table in its own way, so their batches need not line up.
 
+mod forecasts;
 mod row_index;
 
+pub use forecasts::{forecast_bytes, is_by_step};
 pub(super) use row_index::MatchCounts;
 pub use row_index::{RowIndex, RowOverlap, TrainingLabel, row_hashes};
 
@@ -36,9 +38,11 @@ pub const UNKNOWN_TRAINING_DATA: &str = "unknown-training-data";
 pub const VALIDATION_ROWS: &str = "scored-on-validation-rows";
 /// The code of the warning that the table's labels cannot tell which model is better.
 pub const UNUSABLE_LABELS: &str = "unusable-labels";
+/// The code of the note that forecasts have no verdict.
+const CORRELATED_ERRORS: &str = "correlated-errors";
 
-/// The valid rows of each chunk, and the errors of the others.
-pub type DecodedBatches<'a> = Box<dyn Iterator<Item = Result<(RecordBatch, RowErrors), PredictError>> + 'a>;
+/// The chunks of a table, in which a row may be marked as [failed](RowErrors).
+pub type DecodedBatches<'a> = Box<dyn Iterator<Item = Result<RecordBatch, PredictError>> + 'a>;
 
 /// One of the models, with its rows.
 pub struct Contender<'a> {
@@ -122,6 +126,8 @@ pub fn has_same_statistics(first: &[Column], second: &[Column]) -> bool {
 
 /// Compares the models on the rows that have a target, and that both can read. Each labels rows by its own threshold.
 /// The scores are also broken down `by` a column, as the first model reads it.
+///
+/// Forecasters of [the same series](is_by_step) are compared on the steps that both forecast.
 pub fn compare(
     contenders: [Contender<'_>; 2],
     target: Option<&str>,
@@ -138,6 +144,16 @@ pub fn compare(
         target: target.into(),
         ..Comparison::default()
     };
+    if is_by_step(models) {
+        return forecasts::compare(contenders, by, result);
+    }
+    if let Some(contender) = contenders.iter().find(|contender| contender.predictor.aggregates_rows()) {
+        return Err(refusal(format!(
+            "{} forecasts the combined rows of each series and period: compare it with a forecaster that has the same series, \
+             time and aggregate",
+            contender.name
+        )));
+    }
     let (classes, positions) = merge_classes(models);
     result.notes.extend(check_classes(models, classes.len())?);
     let recipes = models.map(|model| Recipe::from_params(&model.params).unwrap_or_default());
@@ -250,9 +266,9 @@ pub fn compare(
     result.notes.extend(cursors.iter().find_map(Cursor::check_zeros));
     if models.iter().any(|model| !model.capabilities().has_independent_rows) {
         result.metrics.values_mut().for_each(|metric| metric.interval = None);
-        let message =
-            "the errors of a forecast are correlated, so the differences have no interval and no verdict";
-        result.notes.push(Note::info("correlated-errors", message));
+        let message = "the errors of a forecast are correlated, so the differences have an interval and a verdict only \
+                       between forecasters with the same series and time";
+        result.notes.push(Note::info(CORRELATED_ERRORS, message));
     }
     for cursor in cursors {
         cursor.finish(&mut result);
@@ -277,6 +293,16 @@ fn check_labels(target: &str, classes: &[String], class_rows: &[u64], unknown_ro
         return None;
     };
     Some(Note::warning(UNUSABLE_LABELS, message))
+}
+
+/// Warns if the scores lack steps that a forecaster takes for zeros. The other rows favor the higher forecast.
+fn zeros_note(name: &str, zeros: usize) -> Option<Note> {
+    let message = format!(
+        "the scores leave out {} without a valid row, which {name} takes for zeros, so there is no verdict; add or correct \
+         those rows, or evaluate each model",
+        counted(zeros as u64, "step"),
+    );
+    (zeros > 0).then(|| Note::warning(UNUSABLE_LABELS, message))
 }
 
 fn common_target(models: [&Model; 2]) -> Result<&str, PredictError> {
@@ -347,7 +373,7 @@ struct Cursor<'a, 'b> {
     weights: WeightReader<'b>,
     categories: CategoryReport,
     /// The part of a forecast that the rows cover.
-    steps: Option<ScoredRows>,
+    steps: Option<ScoredRows<'a>>,
     scores: Scores,
     pending: std::vec::IntoIter<Result<ScoredRow, String>>,
     /// The column of the segments, if this cursor reads it, and its values in the current batch.
@@ -362,7 +388,8 @@ impl Cursor<'_, '_> {
     /// Returns the next row, or the reason that it failed.
     fn advance(&mut self) -> Result<Option<Result<ScoredRow, String>>, PredictError> {
         while self.pending.as_slice().is_empty() {
-            let Some((valid, errors)) = self.contender.batches.next().transpose()? else { break };
+            let Some(batch) = self.contender.batches.next().transpose()? else { break };
+            let (valid, errors) = RowErrors::split(&batch);
             let mut scored = self.score(&valid)?.into_iter();
             let failures = BTreeMap::from_iter(errors.iter());
             let rows = (0..errors.rows()).filter_map(|row| match failures.get(&row) {
@@ -387,11 +414,8 @@ impl Cursor<'_, '_> {
         }
         let truth = model.truth_in(batch, columns[target])?;
         let scores = predictor.scores_with_report(batch, Some(&mut self.categories))?;
-        if let Some((forecaster, steps)) = predictor.forecaster().zip(self.steps.as_mut()) {
-            let errors = RowErrors::default();
-            predictor.with_series(batch, None, |columns| {
-                forecaster.score(columns, &truth.to_vec(), &errors, steps)
-            })?;
+        if let Some(steps) = &mut self.steps {
+            predictor.with_series(batch, None, |columns| steps.add(columns, &truth.to_vec(), &RowErrors::default()))?;
         }
         let threshold = model.threshold();
         let mut rows = Vec::new();
@@ -450,16 +474,8 @@ impl Cursor<'_, '_> {
         }
     }
 
-    /// Warns if the table lacks steps that a forecaster takes for zeros. The other rows favor the higher forecast.
     fn check_zeros(&self) -> Option<Note> {
-        let zeros = self.contender.predictor.forecaster()?.count_zeros(self.steps.as_ref()?);
-        let message = format!(
-            "the scores leave out {} without a valid row, which {} takes for zeros, so there is no verdict; add or correct \
-             those rows, or evaluate each model",
-            counted(zeros, "step"),
-            self.contender.name
-        );
-        (zeros > 0).then(|| Note::warning(UNUSABLE_LABELS, message))
+        zeros_note(self.contender.name, self.steps.as_ref()?.steps().0.iter().filter(|step| step.is_gap).count())
     }
 
     /// Adds this model's notes. On its training data, also removes the intervals, which would not cover the bias.

@@ -44,7 +44,8 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     ///
     /// The notes of [`Self::evaluate_and_check`] are logged with `tracing`, such as the warning that these are training rows.
     ///
-    /// A forecaster is evaluated on the rows within its horizon, and reports `mase` and `seasonal_naive_mase`.
+    /// A forecaster is evaluated on the steps of its horizon, and reports `mase` and `seasonal_naive_mase`. It combines the
+    /// rows of a period as its training did, and leaves out an incomplete period.
     ///
     /// [Failed rows](RowErrors) are skipped. Leave them in the batches, or a forecaster whose gaps are zeros takes them for gaps.
     pub fn evaluate(
@@ -66,7 +67,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         batches: impl IntoIterator<Item = Result<RecordBatch, PredictError>>,
     ) -> Result<(Report, Vec<Note>), PredictError> {
         if let Some(forecaster) = self.forecaster() {
-            return Ok((self.evaluate_forecaster(forecaster, &mut batches.into_iter())?, Vec::new()));
+            return self.evaluate_forecaster(forecaster, &mut batches.into_iter());
         }
         let mut matches = MatchCounts::default();
         let mut scored = batches.into_iter().map(|batch| {

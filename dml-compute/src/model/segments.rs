@@ -61,6 +61,11 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         batches: PredictedBatches<'_>,
         options: &SegmentOptions,
     ) -> Result<SegmentScores, PredictError> {
+        if options.by.is_some() && self.aggregates_rows() {
+            let reason = "the model forecasts the combined rows of each series and period, so a single row has no error: \
+                          break down a comparison instead, which may be of the model with itself";
+            return Err(PredictError::Forecast { reason: reason.into() });
+        }
         let model = self.model();
         let coverage = options.interval.or_else(|| model.default_coverage());
         let weight_column = Recipe::from_params(&model.params).and_then(|recipe| recipe.weight);

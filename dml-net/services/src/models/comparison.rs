@@ -38,8 +38,13 @@ pub(super) async fn compute(
     let first = PreparedModel::new(cx, id, &dataset, &options).await?;
     let second =
         PreparedModel::new(cx, &challenger, &challenger_dataset.unwrap_or(dataset), &options).await?;
-    let first_overlap = first.search.find_overlap(cx, target.as_deref()).await;
-    let second_overlap = match first.search.key() == second.search.key() {
+    // Steps after the history are held out, whatever else the table has.
+    let is_by_step = comparison::is_by_step([&first.predictor, &second.predictor].map(|loaded| loaded.model()));
+    let first_overlap = match is_by_step {
+        true => Overlap::Negligible,
+        false => first.search.find_overlap(cx, target.as_deref()).await,
+    };
+    let second_overlap = match is_by_step || first.search.key() == second.search.key() {
         true => first_overlap.clone(),
         false => second.search.find_overlap(cx, target.as_deref()).await,
     };
@@ -48,7 +53,9 @@ pub(super) async fn compute(
     let second_notes = second_overlap.notes(&second.name, TRAINING_DATA);
     let chunks = first.input.dataset.chunks.clone();
     let segments = if by.is_some() { SegmentOptions::WORKING_BYTES } else { 0 };
+    let forecasts = [&first, &second].into_iter().filter_map(|model| model.predictor.forecast_summary());
     let tallies = segments
+        + forecasts.map(comparison::forecast_bytes).sum::<u64>()
         + comparison::working_bytes(
             [first.predictor.model(), second.predictor.model()],
             first.input.dataset.rows,
@@ -130,7 +137,7 @@ impl PreparedModel {
         Contender {
             name: &self.name,
             predictor: &self.predictor,
-            batches: Box::new(chunks.map(|chunk| self.input.valid_rows(&chunk?).map_err(PredictError::from))),
+            batches: Box::new(chunks.map(|chunk| self.input.decode(&chunk?).map_err(PredictError::from))),
             notes: &self.input.notes,
             training_notes,
             is_training_data,

@@ -3,6 +3,7 @@
 use std::{io, sync::Arc};
 
 use bytes::Bytes;
+use dml_compute::model::comparison::is_about_training_rows;
 use dml_compute::{
     metrics::Report,
     model::{CategoryReport, PredictError, unknown_class_note},
@@ -65,32 +66,32 @@ pub(super) async fn evaluate(
 ) -> Result<(Report, Vec<Note>), Problem> {
     let input_notes = input.notes.clone();
     let mut values = CategoryReport::default();
-    let (report, values) = match SharedChecks::start(cx, model, &predictor, &input, true).await? {
+    let (report, values, own_notes) = match SharedChecks::start(cx, model, &predictor, &input, true).await? {
         Some(checks) => {
             let tally = move |checks: Checks| {
                 let model = predictor.model();
                 let mut merged =
                     checks.filter_map(|check| model.merge_check(&check, &mut values).transpose());
                 let report = model.evaluate_scored(&mut merged)?;
-                Ok((report, values))
+                Ok((report, values, Vec::new()))
             };
             checks.consume(tally).await?
         }
         None => {
             scan::run(cx, input.id, input.dataset.clone(), move |batches| {
                 // The route searches the training dataset, and so has a better note than the predictor.
-                let (report, _) = predictor.evaluate_and_check(batches.map(|batch| {
+                let (report, notes) = predictor.evaluate_and_check(batches.map(|batch| {
                     let rows = input.decode(&batch?)?;
                     let (valid, _) = RowErrors::split(&rows);
                     predictor.check_categories(&valid, &mut values)?;
                     Ok(rows)
                 }))?;
-                Ok((report, values))
+                Ok((report, values, notes.into_iter().filter(|note| !is_about_training_rows(note)).collect()))
             })
             .await?
         }
     };
-    let notes = [input_notes, values.notes(), Vec::from_iter(unknown_class_note(&report))].concat();
+    let notes = [input_notes, own_notes, values.notes(), Vec::from_iter(unknown_class_note(&report))].concat();
     Ok((report, notes))
 }
 

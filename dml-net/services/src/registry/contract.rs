@@ -13,6 +13,9 @@ use serde::{Deserialize, Serialize};
 use super::{decision_rule::DecisionRule, registration::load_imported, versions::version_view};
 use crate::{Context, content::ContentReader, models::model_loader::load};
 
+/// The code of the warning about a forecaster that no workflow would release.
+pub(crate) const FAILED_CHECK: &str = "failed-check";
+
 /// The most categories of a column that are compared. A column with more, such as an ID, changes with every training.
 const MAX_CATEGORIES: usize = 16;
 
@@ -42,7 +45,7 @@ pub(crate) struct Contract {
     pub(crate) classes: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) graph: Option<GraphContract>,
-    /// The warnings from importing the model.
+    /// The warnings from importing the model, or the checks that a forecaster has failed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) warnings: Vec<Note>,
     /// `None` for a version from before feature level 4. It is stored beside the contract, which may be too large to store.
@@ -119,11 +122,16 @@ impl Contract {
             }
             None => Self::of_inputs(loaded.signature()),
         };
+        let failed_checks = loaded.forecast_summary().into_iter().flat_map(|summary| summary.failed_checks());
+        let warning = |note: &Note| {
+            Note::warning(FAILED_CHECK, format!("the forecaster's table failed a check: {}", note.message))
+        };
         Ok(Self {
             is_classifier: model.task == Task::Classification,
             target: model.target.clone(),
             classes: model.classes.clone(),
             rule: Some(DecisionRule::of_native(model)),
+            warnings: failed_checks.map(warning).collect(),
             ..inputs
         })
     }

@@ -5,7 +5,7 @@ use dml_core::ledger::{Reference, check_alias};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::{once::once, recency::NewerVersion, register::VersionOutputs};
+use super::{checks, if_found, once::once, recency::NewerVersion, register::VersionOutputs};
 use crate::{Step, StepCheck, StepContext, StepError};
 
 /// Points an alias to a registered version.
@@ -55,6 +55,11 @@ impl Step for Alias {
             return Ok(newer.keep(context, &target).into());
         }
         let number = version.version;
+        // A person may have accepted the alias's version.
+        let current = if_found(context.client().model_version(name, alias).await)?;
+        if current.is_none_or(|current| current.version != number) {
+            checks::require_passed(context, &format!("{name}@{number}")).await?;
+        }
         let request = (name, alias, number, expect);
         let moved = once(context, &request, |client| async move {
             Ok(client.set_alias(name, alias, number, *expect).await?)

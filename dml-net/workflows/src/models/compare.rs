@@ -38,7 +38,7 @@ pub(crate) struct CompareArguments {
     deployment: Option<String>,
     /// The ID or name of a dataset that has the target, and on which neither model was trained.
     dataset: String,
-    /// The metric that decides, such as `roc_auc` or `rmse`.
+    /// The metric that decides, such as `roc_auc`, `rmse`, or `mase` for forecasters.
     metric: String,
     /// The challenger must be better by more than this, in the metric's units. Defaults to 0.
     #[serde(default)]
@@ -76,7 +76,7 @@ impl Step for Compare {
         if arguments.champion.is_some() == arguments.deployment.is_some() {
             check.error("", CHAMPION_ERROR);
         }
-        let known = metric_names();
+        let known = [metric_names(), vec![Metric::Mase.name()]].concat();
         if !arguments.metric.contains(PLACEHOLDER) && !known.contains(&arguments.metric.as_str()) {
             check.error("metric", format!("the metric must be one of {}", known.join(", ")));
         }
@@ -138,14 +138,17 @@ impl CompareArguments {
         let client = context.client();
         let reference = single_model(client, text).await?;
         let model = client.model(&reference).await?;
-        if is_trained_on(context, &model, dataset).await? {
+        let forecasts = model.capabilities().forecasts;
+        // A forecaster is scored only on the steps after its history.
+        if !forecasts && is_trained_on(context, &model, dataset).await? {
             return Err(StepError::permanent(format!(
                 "{} was trained on this dataset: compare the models on held-out rows, such as later ones",
                 model.name
             )));
         }
         let metric = self.metric.as_str();
-        let known = ranking_metrics(model.task, 2, []);
+        let mut known = ranking_metrics(model.task, 2, []);
+        known.extend(forecasts.then_some(Metric::Mase.name()));
         let is_objective =
             model.task == Task::Regression && [OBJECTIVE_METRICS, DEVIANCES].concat().contains(&metric);
         if !is_objective && !known.contains(&metric) {
@@ -199,6 +202,11 @@ impl CompareArguments {
         context.log(comparison.summary());
         for (name, scores) in &comparison.metrics {
             context.log(format!("{name} {} against {}", number(scores.challenger), number(scores.champion)));
+        }
+        if champion.capabilities().forecasts && comparison.rows < min_rows {
+            let steps = counted(comparison.rows, "value");
+            let reason = format!("the dataset has {steps} within both horizons, but min_rows is {min_rows}");
+            return Ok(without_comparison(context, champion, false, &reason));
         }
         for (code, reason) in
             [(TRAINING_DATA, "the rows are not held out"), (UNUSABLE_LABELS, "the labels support no verdict")]

@@ -13,7 +13,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    if_found,
+    checks, if_found,
     once::{ChangeError, once},
     recency::NewerVersion,
     register::{VersionOutputs, register_once},
@@ -102,10 +102,19 @@ impl Step for Deploy {
         }
         let (version, reference) = match own_version(context.client(), &model).await? {
             Some(version) => (version, Some(model)),
-            None => (register_once(context, &name, NewModelVersion::new(model)).await?, None),
+            None => {
+                // A refused model should not become the latest version.
+                checks::require_passed(context, &model).await?;
+                (register_once(context, &name, NewModelVersion::new(model)).await?, None)
+            }
         };
         let number = version.version;
         let VersionOutputs { model, .. } = version.into();
+        let current = if_found(context.client().deployment(&name, Duration::ZERO).await)?;
+        // A person may have accepted the serving version.
+        if current.and_then(|deployment| deployment.serving).as_ref() != Some(&model) {
+            checks::require_passed(context, &model).await?;
+        }
         // An alias is passed on as it is, so that the deployment follows it.
         let new = literal!(NewDeployment {
             model: reference.unwrap_or_else(|| model.clone()),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 use dml_compute::{
+    forecast::UNSCORED_ROWS,
     metrics::Report,
     model::{comparison::is_about_training_rows, unknown_class_note},
 };
@@ -71,7 +72,7 @@ async fn evaluate(context: &StepContext, model: &str, dataset: &str) -> Result<R
     context.progress(format!("evaluating {model}"));
     let (report, mut notes) = context.client().evaluate_and_check(model, dataset).await?;
     // The other notes of the evaluation may be incomplete, because they come from a header.
-    notes.retain(is_about_training_rows);
+    notes.retain(|note| is_about_training_rows(note) || UNSCORED_ROWS.contains(&note.code.as_str()));
     context.add_notes(&notes);
     context.add_notes(&context.client().check_categories(model, dataset).await?);
     context.add_notes(unknown_class_note(&report).as_slice());

@@ -1,6 +1,7 @@
 //! The steps that train, evaluate, register and deploy models. They call the REST API, as a user would.
 
 mod alias;
+mod checks;
 mod compare;
 mod deploy;
 mod deployment;

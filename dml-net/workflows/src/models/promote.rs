@@ -16,7 +16,7 @@ use dml_net_protocol::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{deploy::roll_out, metric_names, once::once};
+use super::{checks, deploy::roll_out, metric_names, once::once};
 use crate::{PLACEHOLDER, Step, StepCheck, StepContext, StepError};
 
 const DEFAULT_MIN_OUTCOMES: u64 = 100;
@@ -240,6 +240,7 @@ impl PromoteArguments {
         comparison: &VersionComparison,
     ) -> Result<DeploymentView, StepError> {
         let VersionComparison { champion, challenger, .. } = comparison;
+        checks::require_passed(context, challenger).await?;
         let name = self.deployment.as_str();
         let current = context.client().deployment(name, Duration::ZERO).await?;
         let reached =
