@@ -5,7 +5,7 @@ from ._cluster import Cluster, Model
 from ._deployments import Deployment, Task
 from ._display import LazyListing, Listing, Plot
 from ._files import File
-from ._forecast import Forecast
+from ._forecast import Backtest, Forecast
 from ._http import NoAnswer, Problem
 from ._leaderboard import Leaderboard
 from ._loaded_model import LoadedModel, load
@@ -21,6 +21,7 @@ from .workflow import Workflow
 
 __all__ = [
     "AppliedWorkflow",
+    "Backtest",
     "Cluster",
     "DMLWarning",
     "Dataset",

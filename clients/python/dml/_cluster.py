@@ -7,7 +7,7 @@ import functools
 import io
 import json
 import os
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, TypeVar
 
 from ._address import default_address
@@ -16,7 +16,8 @@ from ._deployments import Deployments, Tasks
 from ._display import LazyListing, Listing, Plot
 from ._download import save
 from ._files import Files
-from ._forecast import Forecast, column_list, time_dtype
+from ._forecast import Backtest, Forecast, column_list
+from ._forecast_times import declared_types, time_columns, time_examples, until_field, zone_name
 from ._http import Body, Problem, Workers, encoded, segment, with_query
 from ._index import for_upload, with_levels, without_index
 from ._login import sign_in
@@ -195,7 +196,7 @@ class Cluster:
         budget: float | None = None,
         time_limit: float | str | datetime.timedelta | None = None,
         weight: str | None = None,
-        time: str | None = None,
+        time: str | Sequence[str] | None = None,
         gap: float | str | datetime.timedelta | None = None,
         text: str | Iterable[str] | None = None,
         fold_column: str | None = None,
@@ -213,6 +214,8 @@ class Cluster:
         season: int | None = None,
         gaps: str | None = None,
         timezone: str | None = None,
+        aggregate: str | None = None,
+        until: str | int | datetime.date | None = None,
     ) -> Training:
         """Starts a training. An identical request returns the same training.
 
@@ -232,7 +235,8 @@ class Cluster:
 
         ``gap`` is the time until a label is known, as in ``"56d"``, or a number for a numeric ``time``. The rows of that time
         before each validation period are not trained on. ``text`` names the columns that are free text, however often their values
-        repeat. ``timezone`` is the zone of hours and weekdays, by default each column's own. Naive times then count as UTC.
+        repeat. ``timezone`` is the zone of hours and weekdays, by default each column's own. Naive times then count as UTC,
+        except in a forecast, where they are local.
 
         Each value of the column ``fold_column`` is one fold, and a row without a value is always a training row. With the table
         ``validate_on``, models are validated on its rows, and the best is refitted on both tables unless the effort is fast.
@@ -243,7 +247,9 @@ class Cluster:
 
         With ``horizon`` and ``time``, it trains a forecaster for that many steps: see :meth:`Model.forecast`. The columns ``series``
         identify a series, and ``known`` are the covariates whose future values are known. ``frequency``, ``season`` and
-        ``timezone`` override the inferred calendar, and ``gaps="zero"`` makes a step without a row 0.
+        ``timezone`` override the inferred calendar, and ``gaps="zero"`` makes a step without a row 0. ``aggregate`` (sum, mean or
+        count) combines the rows of each series and period, and ``until`` is the last time that counts as history. ``time`` may name
+        two columns, the date and the time of day. If the columns are periods, ``time`` and ``target`` are new names.
 
         ``like`` is a model, a training, a registered version or a deployment's name. Its request is repeated on the new
         rows, including its target, feature set and threshold. The other arguments override it.
@@ -255,23 +261,31 @@ class Cluster:
         seconds = None if time_limit is None else to_seconds(time_limit)
         features = None if features is None else list(features)
         series, known, text = column_list(series), column_list(known), column_list(text)
-        wanted = [group, weight, time, fold_column, *(features or ()), *(series or ()), *(known or ()), *(text or ())]
-        champion = None
+        times = time_columns(time, dataset)
+        time = time if isinstance(time, str) else ",".join(times) or None
+        wanted = [group, weight, time, *times, fold_column, *(features or ()), *(series or ()), *(known or ()), *(text or ())]
+        champion, zone = None, timezone
         if like is not None:
             reference = like if isinstance(like, str) else like._reference
             champion = warned(request_like(self._workers, reference, {"target": None if target is None else str(target)}))
             own = champion["request"]
             target = own["target"]
             wanted += [own.get("group"), own.get("weight"), own.get("time"), own.get("fold_column")]
-            wanted += [*own.get("features", ()), *own.get("series", ()), *own.get("known", ())]
+            wanted += [*own.get("features", ()), *own.get("series", ()), *own.get("known", ()), own.get("time_of_day")]
+            times = times or [own[key] for key in ("time", "time_of_day") if own.get(key)]
+            zone = zone or own.get("timezone")
         if target is None:
             raise TypeError("Cluster.train() missing 1 required positional argument: 'target'")
         dataset = for_upload(dataset, [target, *wanted])
-        dtype = time_dtype(dataset, time or (own.get("time") if champion else None))
+        examples = time_examples(dataset, times)
+        if horizon is not None and zone is None and (recipe is None or recipe >= 5):
+            timezone = zone = zone_name(examples)
         dataset, task = with_task(dataset, target, task)
         # A frame has its own types.
         if champion and features is None and as_frame(dataset) is None and self._stored(dataset) is None:
             dataset = self.upload(dataset, model=champion["model"], target=target)
+        elif types := declared_types(times, examples):
+            dataset = self.upload(dataset, type=types)
         new = common_fields(self, dataset, target, models, features, holdout, folds, group)
         if without is not None:
             columns = self.dataset(new["dataset"]).columns
@@ -284,6 +298,7 @@ class Cluster:
         new |= own_validation(self, new, fold_column, validate_on, wanted)
         new |= {"horizon": horizon, "series": series, "known": known}
         new |= {"frequency": frequency, "season": season, "gaps": gaps}
+        new |= {"aggregate": aggregate, "until": until_field(until, zone)}
         new["ensemble"] = None if ensemble is None else {"method": ensemble, "min_members": min_members}
         if champion:
             repeated = request_like(self._workers, champion["model"], {**new, "budget": budget, "formats": None})
@@ -302,7 +317,7 @@ class Cluster:
             limited = train_limited(self, _given({**new, "budget": budget, "name": name}), seconds)
             return limited or train_within(start, 1 if budget is None else budget, seconds)
         training = start(budget)
-        training._time_dtype = dtype
+        training._time_examples = dict(examples)
         warn_once(training, training.notes)
         return training
 
@@ -531,12 +546,26 @@ class Model(Stored):
         """
         return self.predict(table, explain=True, **options)
 
-    def forecast(self, future: Dataset | Table | None = None, *, interval: float | None = None, **reading: Any) -> Forecast:
+    def forecast(
+        self,
+        future: Dataset | Table | None = None,
+        *,
+        interval: float | None = None,
+        total: bool = False,
+        lead_time: int | None = None,
+        **reading: Any,
+    ) -> Forecast:
         """Returns a forecaster's forecasts for all series and steps.
 
-        ``future`` has the known covariates for each of those. ``interval=0.8`` adds ``lower`` and ``upper``.
+        ``future`` has the known covariates for each of those. ``interval=0.8`` adds ``lower`` and ``upper``. ``total`` adds up
+        all series, and ``lead_time`` that many first steps. The interval is then that of the sum.
         """
-        return Forecast(self, None if future is None else self._input(future, reading), interval, future)
+        stored = None if future is None else self._input(future, reading)
+        return Forecast(self, stored, interval, future, total, lead_time)
+
+    def backtest(self) -> Backtest:
+        """Returns a forecaster's forecasts from earlier origins, with the actual values."""
+        return Backtest(self)
 
     def evaluate(self, dataset: Dataset | Table, **reading: Any) -> dict[str, Any]:
         """Evaluates the model on all rows of a table that contains the target. Warns if it was trained on them."""

@@ -35,8 +35,8 @@ class Stored(Annotated):
     """A resource with an ID, as of its last request."""
 
     _kind: str
-    # For a training on a pandas frame and its best model, the dtype of the time column.
-    _time_dtype: object = None
+    # For a training on a pandas frame and its best model, an example of each time column.
+    _time_examples: dict[str, Any] | None = None
 
     def __init__(self, cluster: Cluster, view: dict[str, Any]) -> None:
         self._cluster, self.view = cluster, view
@@ -188,7 +188,7 @@ class Training(Job):
         if self._current()["best"] is None:
             raise TrainingFailed(self._why() or "no model is finished yet: wait()")
         model = self._cluster.model(self.view["best"])
-        model._time_dtype = self._time_dtype
+        model._time_examples = self._time_examples
         return model
 
     @property

@@ -3,10 +3,9 @@
 use std::{io, sync::Arc};
 
 use bytes::Bytes;
-use dml_compute::model::comparison::is_about_training_rows;
 use dml_compute::{
     metrics::Report,
-    model::{CategoryReport, PredictError, unknown_class_note},
+    model::{CategoryReport, PredictError, comparison::is_about_training_rows, unknown_class_note},
     table::RowErrors,
 };
 use dml_core::{Chunk, Digest, Note};
