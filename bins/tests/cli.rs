@@ -7,6 +7,7 @@ mod commands;
 mod comparison;
 mod deployments;
 mod explanations;
+mod forecast_release;
 mod forecasts;
 mod lineage;
 mod names;
@@ -22,6 +23,7 @@ mod training_rows;
 mod usage;
 mod validation;
 mod verbs;
+mod wide_tables;
 mod workbooks;
 mod workflows;
 

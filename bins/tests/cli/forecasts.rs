@@ -108,7 +108,7 @@ fn a_workflow_scores_the_last_forecaster_and_trains_the_next() {
 }
 
 #[test]
-fn a_comparison_of_forecasters_has_no_intervals() {
+fn a_comparison_of_forecasters_has_intervals() {
     let directory = tempfile::tempdir().unwrap();
     let at = directory.path();
     write_tables(at);
@@ -116,7 +116,7 @@ fn a_comparison_of_forecasters_has_no_intervals() {
     run(at, &format!("{FORECAST}-yearless --season 1")).done();
     let compared = run(at, "--json model compare road road-yearless --on late.csv").json();
     let mae = &compared["metrics"]["mae"];
-    assert!(mae["difference"].as_f64().unwrap() != 0.0 && mae["interval"].is_null(), "{compared}");
+    assert!(mae["difference"].as_f64().unwrap() != 0.0 && mae["interval"].is_array(), "{compared}");
 }
 
 #[test]

@@ -15,7 +15,8 @@ use rayon::prelude::*;
 
 pub(crate) use self::actuals::Actuals;
 use self::future::FutureValues;
-pub(crate) use self::scores::ScoredRows;
+pub use self::scores::UNSCORED_ROWS;
+pub(crate) use self::scores::{ScoredRows, ScoredStep};
 pub(super) use self::stored::{Adjustments, SeriesAdjustments, Stored, StoredSeries};
 use super::{
     Clock, Columns, ForecastSummary,

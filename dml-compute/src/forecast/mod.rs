@@ -48,7 +48,9 @@ pub(crate) use clock::Clock;
 pub use clock::ZoneStyle;
 pub(crate) use columns::Columns;
 pub(crate) use division::Division;
-pub(crate) use forecaster::{Actuals, Forecaster, ScoredRows, step_errors};
+#[doc(hidden)]
+pub use forecaster::UNSCORED_ROWS;
+pub(crate) use forecaster::{Actuals, Forecaster, ScoredRows, ScoredStep, step_errors};
 pub(crate) use notation::Notation;
 pub use results::{
     Backtest, Forecast, ForecastSummary, ForecastView, SeriesError, SeriesForecast, SeriesPoint, StepError,

@@ -19,22 +19,23 @@ const MAX_RUNS: usize = 6;
 
 /// An actual value, and two forecasts of it.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct PanelValue {
-    pub(crate) series: usize,
-    pub(crate) time: i64,
-    pub(crate) forecasts: [f64; 2],
-    pub(crate) actual: f64,
+pub struct PanelValue {
+    pub series: usize,
+    pub time: i64,
+    pub forecasts: [f64; 2],
+    pub actual: f64,
 }
 
 /// Compares the regression metrics of the two forecasts.
-pub(crate) fn panel_differences(values: &[PanelValue]) -> BTreeMap<String, PairedDifference> {
+pub fn panel_differences(values: &[PanelValue]) -> BTreeMap<String, PairedDifference> {
     if values.is_empty() {
         return BTreeMap::new();
     }
     let series = Vec::from_iter(BTreeSet::from_iter(values.iter().map(|value| value.series)));
     let times = Vec::from_iter(BTreeSet::from_iter(values.iter().map(|value| value.time)));
     let runs = times.len().min(MAX_RUNS);
-    let scores = [0, 1].map(|side| Scores::Values(values.iter().map(|value| value.forecasts[side]).collect()));
+    let scores =
+        [0, 1].map(|side| Scores::Values(values.iter().map(|value| value.forecasts[side]).collect()));
     let jackknife = |min_blocks: usize, block: &dyn Fn(&PanelValue) -> usize| {
         let mut tally = PairedTally::new(Task::Regression, &[], None, [&Params::default(); 2]);
         for (row, value) in values.iter().enumerate() {
@@ -43,8 +44,10 @@ pub(crate) fn panel_differences(values: &[PanelValue]) -> BTreeMap<String, Paire
         }
         tally.differences_from(min_blocks, None)
     };
-    let mut metrics = jackknife(MIN_PANEL[0], &|value| series.partition_point(|at| *at < value.series) % PAIRED_BLOCKS);
-    let by_run = jackknife(MIN_PANEL[1], &|value| times.partition_point(|at| *at < value.time) * runs / times.len());
+    let mut metrics =
+        jackknife(MIN_PANEL[0], &|value| series.partition_point(|at| *at < value.series) % PAIRED_BLOCKS);
+    let by_run =
+        jackknife(MIN_PANEL[1], &|value| times.partition_point(|at| *at < value.time) * runs / times.len());
     for (name, metric) in &mut metrics {
         let intervals = metric.interval.zip(by_run.get(name).and_then(|other| other.interval));
         let half = intervals.map(|(a, b)| libm::hypot(a[1] - a[0], b[1] - b[0]) / 2.0);
@@ -88,7 +91,8 @@ mod tests {
                     let noise = |part: u64, at: u64| rng::uniform(8 * trial + 4 * side + part, at) - 0.5;
                     own * noise(0, series) + shared * noise(1, period) + noise(2, 1000 * series + period)
                 };
-                let errors = |series, period| [error(0, series, period), second_scale * error(1, series, period)];
+                let errors =
+                    |series, period| [error(0, series, period), second_scale * error(1, series, period)];
                 interval(shape, errors).is_some_and(|[low, high]| low > 0.0 || high < 0.0)
             };
             (0..200).filter(has_verdict).count()

@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 use dml_core::{Params, Task, rng};
 
 use super::{
-    MAX_AUC_CLASSES, PAIRED_BLOCKS, PairedDifference, PartTally, Scoring, Weight, jackknife::leave_each_out,
-    objective::ObjectiveLoss, paired::{MIN_BLOCKS, jackknife},
+    MAX_AUC_CLASSES, PAIRED_BLOCKS, PairedDifference, PartTally, Scoring, Weight,
+    jackknife::leave_each_out,
+    objective::ObjectiveLoss,
+    paired::{MIN_BLOCKS, jackknife},
 };
 use crate::learner::Scores;
 
@@ -50,7 +52,13 @@ impl PairedTally {
     }
 
     /// Like [`Self::record`], in a given block below [`PAIRED_BLOCKS`].
-    pub(super) fn record_in(&mut self, block: usize, outputs: [(&Scores, usize, usize); 2], truth: f64, weight: Weight) {
+    pub(super) fn record_in(
+        &mut self,
+        block: usize,
+        outputs: [(&Scores, usize, usize); 2],
+        truth: f64,
+        weight: Weight,
+    ) {
         self.rows += 1;
         for (blocks, (scores, row, decision)) in self.blocks.iter_mut().zip(outputs) {
             if let (Some(statistics), Scores::Probabilities(p)) = (blocks[block].class_statistics(), scores) {
@@ -67,7 +75,11 @@ impl PairedTally {
     }
 
     /// Like [`Self::differences`], with intervals from `min_blocks` on.
-    pub(super) fn differences_from(self, min_blocks: usize, unknown_label: Option<&str>) -> BTreeMap<String, PairedDifference> {
+    pub(super) fn differences_from(
+        self,
+        min_blocks: usize,
+        unknown_label: Option<&str>,
+    ) -> BTreeMap<String, PairedDifference> {
         let mut scoring = self.scoring;
         scoring.labels.extend(unknown_label.map(String::from));
         let sides = self.blocks.map(|mut blocks| {

@@ -415,7 +415,9 @@ impl Cursor<'_, '_> {
         let truth = model.truth_in(batch, columns[target])?;
         let scores = predictor.scores_with_report(batch, Some(&mut self.categories))?;
         if let Some(steps) = &mut self.steps {
-            predictor.with_series(batch, None, |columns| steps.add(columns, &truth.to_vec(), &RowErrors::default()))?;
+            predictor.with_series(batch, None, |columns| {
+                steps.add(columns, &truth.to_vec(), &RowErrors::default())
+            })?;
         }
         let threshold = model.threshold();
         let mut rows = Vec::new();
@@ -475,7 +477,10 @@ impl Cursor<'_, '_> {
     }
 
     fn check_zeros(&self) -> Option<Note> {
-        zeros_note(self.contender.name, self.steps.as_ref()?.steps().0.iter().filter(|step| step.is_gap).count())
+        zeros_note(
+            self.contender.name,
+            self.steps.as_ref()?.steps().0.iter().filter(|step| step.is_gap).count(),
+        )
     }
 
     /// Adds this model's notes. On its training data, also removes the intervals, which would not cover the bias.

@@ -55,6 +55,11 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         self.forecaster().ok_or_else(|| refusal("the model is no forecaster: train one with a horizon"))
     }
 
+    /// Returns `true` for a forecaster of the combined rows of each period, to which a single row cannot be compared.
+    pub(super) fn aggregates_rows(&self) -> bool {
+        self.forecaster().is_some_and(|forecaster| forecaster.options.aggregate.is_some())
+    }
+
     /// Returns how a forecaster has read its table and has done in its backtest, or `None` for any other model.
     pub fn forecast_summary(&self) -> Option<&ForecastSummary> {
         Some(&self.forecaster()?.summary)
@@ -118,28 +123,29 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         })
     }
 
-    /// Scores a forecaster on the rows within its horizon, so that the table may also have the history.
+    /// Scores a forecaster on the steps of its horizon, so that the table may also have the history.
     pub(super) fn evaluate_forecaster(
         &self,
         forecaster: &Forecaster,
         batches: Batches,
-    ) -> Result<Report, PredictError> {
+    ) -> Result<(Report, Vec<Note>), PredictError> {
         let mut scored = ScoredRows::new(forecaster);
         for batch in batches {
             let batch = batch?;
             let actuals = self.model.truth(&batch)?.to_vec();
             let (_, errors) = RowErrors::split(&batch);
-            self.with_series(&batch, None, |columns| {
-                forecaster.score(columns, &actuals, &errors, &mut scored)
-            })?;
+            self.with_series(&batch, None, |columns| scored.add(columns, &actuals, &errors))?;
         }
-        let ForecastSummary { from, until, .. } = &forecaster.summary;
-        let none = || {
-            refusal(format!(
-                "the table has no value from {from} to {until} of a series that the model forecasts"
-            ))
-        };
-        Some(forecaster.report(scored)).filter(|report| report.rows > 0).ok_or_else(none)
+        let warning = scored.check(self.model.params.rules()).map_err(refusal)?;
+        let (report, notes) = scored.report();
+        if report.rows == 0 {
+            let ForecastSummary { from, until, .. } = &forecaster.summary;
+            let reasons = String::from_iter(notes.iter().map(|note| format!("; {}", note.message)));
+            return Err(refusal(format!(
+                "the table has no value from {from} to {until} of a series that the model forecasts{reasons}"
+            )));
+        }
+        Ok((report, warning.into_iter().chain(notes).collect()))
     }
 
     /// Like [`Self::with_columns`], with the columns in their roles.

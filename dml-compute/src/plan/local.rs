@@ -108,7 +108,8 @@ impl LocalTable {
     /// Turns the columns into rows, if they are the periods of a forecast.
     pub(crate) fn lengthen(&mut self, request: &TrainingRequest) -> Result<(), PlanError> {
         let Some(wanted) = ForecastColumns::of_request(request) else { return Ok(()) };
-        let dataset = Dataset { rows: self.summary.rows, columns: self.summary.columns.clone(), chunks: Vec::new() };
+        let dataset =
+            Dataset { rows: self.summary.rows, columns: self.summary.columns.clone(), chunks: Vec::new() };
         let Some(mut wide) = WideTable::new(&dataset, &wanted)? else { return Ok(()) };
         for (_, bytes) in std::mem::take(&mut self.chunks) {
             wide.convert(&decode_shared(bytes)?, &mut |chunk| {

@@ -53,6 +53,8 @@ pub(crate) struct Actuals<'a> {
     unknown: Option<(u64, String)>,
     /// The error for the first row that training would refuse. Such rows are skipped.
     pub(crate) invalid: Option<String>,
+    /// The error for the first of them that repeats a series and step.
+    pub(super) duplicate: Option<String>,
 }
 
 /// A forecast and the value that occurred.
@@ -77,7 +79,15 @@ pub(super) struct Matched {
 impl<'a> Actuals<'a> {
     pub(crate) fn new(forecaster: &'a Forecaster) -> Self {
         let series = vec![SeriesEntries::default(); forecaster.stored.series.len()];
-        Self { forecaster, series, extents: Extents::default(), rows: 0, unknown: None, invalid: None }
+        Self {
+            forecaster,
+            series,
+            extents: Extents::default(),
+            rows: 0,
+            unknown: None,
+            invalid: None,
+            duplicate: None,
+        }
     }
 
     /// Adds rows, whose targets are `values`. The step of a row with `errors` gets no value.
@@ -157,11 +167,13 @@ impl<'a> Actuals<'a> {
             let is_repeated =
                 stored.layout.calendar.is_intraday() && clock.is_repeated(forecaster.time(step));
             if entry.rows > 2 || !is_repeated {
-                return Err(format!(
+                let reason = format!(
                     "is a second row of {} at {}: remove it, or train with --aggregate",
                     describe_series(key),
                     clock.text(time)
-                ));
+                );
+                self.duplicate.get_or_insert_with(|| format!("row {} {reason}", self.rows));
+                return Err(reason);
             }
         }
         if has_value {
@@ -205,6 +217,12 @@ impl<'a> Actuals<'a> {
     /// Returns `true` if the table has a row of the series, at any time.
     pub(super) fn has_series(&self, series: usize) -> bool {
         !self.series[series].steps.is_empty()
+    }
+
+    /// Returns the known covariates of a step that has a row.
+    pub(super) fn known(&self, slot: Slot) -> &[f32] {
+        let width = self.forecaster.options.known.len();
+        &self.series[slot.series].known[slot.index * width..][..width]
     }
 
     /// Returns the steps that the table covers completely, and notes on the times beyond those.

@@ -1,107 +1,154 @@
 //! Scores a forecaster and the seasonal naive forecast on later values.
 
-use dml_core::{Metric, recipe::Gaps};
+use arrow_array::ArrayRef;
+use dml_core::{IntervalCoverage, Metric, Note, recipe::RecipeRules};
 
-use super::{Forecaster, Slot};
+use super::{
+    Forecaster, Slot,
+    actuals::{Actuals, Matched, Pair},
+};
 use crate::{
-    forecast::{Columns, backtest::Errors},
+    forecast::{Columns, ZoneStyle, backtest::Errors, clock::LocalTime},
     metrics::Report,
     table::RowErrors,
 };
 
-/// The errors on the rows that have been read, and the part of the forecast that those rows cover.
-pub(crate) struct ScoredRows {
-    own: Errors,
-    naive: Errors,
-    /// For each series with a row at any time, the steps of the horizon that have one. Otherwise it is empty.
-    has_row: Vec<Vec<bool>>,
-    /// The first and the last step with a value.
-    first: i64,
-    last: i64,
+/// The codes of an evaluation's notes on the rows that it has left out, or has taken for zeros.
+#[doc(hidden)]
+pub const UNSCORED_ROWS: [&str; 5] =
+    ["invalid-rows", "partial-actuals", "period-dropped", "series-unknown", "stray-dates"];
+
+/// The rows of a table that a forecaster is scored on.
+pub(crate) struct ScoredRows<'a> {
+    forecaster: &'a Forecaster,
+    actuals: Actuals<'a>,
 }
 
-impl ScoredRows {
-    pub(crate) fn new(forecaster: &Forecaster) -> Self {
-        let has_row = vec![Vec::new(); forecaster.stored.series.len()];
-        Self { own: Errors::default(), naive: Errors::default(), has_row, first: i64::MAX, last: i64::MIN }
+/// The forecast and the actual value of one series and step.
+pub(crate) struct ScoredStep {
+    /// The index of the series in its model.
+    pub(crate) series: usize,
+    index: usize,
+    /// The local time.
+    pub(crate) time: i64,
+    pub(crate) forecast: f64,
+    pub(crate) actual: f64,
+    pub(crate) mase_scale: Option<f64>,
+    /// Set if the value is 0 because the table has no row for it.
+    pub(crate) is_gap: bool,
+}
+
+impl ScoredStep {
+    fn slot(&self) -> Slot {
+        Slot { series: self.series, index: self.index }
+    }
+}
+
+impl<'a> ScoredRows<'a> {
+    pub(crate) fn new(forecaster: &'a Forecaster) -> Self {
+        Self { forecaster, actuals: Actuals::new(forecaster) }
     }
 
-    fn push(&mut self, forecaster: &Forecaster, slot: Slot, forecast: f64, actual: f64) {
-        let scale = forecaster.facts(slot).mase_scale;
-        self.own.push(forecast, actual, scale);
-        self.naive.push(forecaster.context(slot).naive[slot.index], actual, scale);
+    /// Adds rows, whose targets are `values`. Those with `errors` are not scored, but their steps are no gaps.
+    pub(crate) fn add(&mut self, columns: &Columns, values: &[f64], errors: &RowErrors) {
+        self.actuals.add(columns, values, errors);
+    }
+
+    /// Fails if a row that training would refuse makes a value wrong, and warns if it only leaves one out.
+    pub(crate) fn check(&self, rules: RecipeRules) -> Result<Option<Note>, String> {
+        let duplicate = self.actuals.duplicate.as_ref().filter(|_| rules.adjusts_forecasts);
+        match duplicate.or(self.actuals.invalid.as_ref()) {
+            Some(reason) if duplicate.is_some() || self.forecaster.options.aggregate.is_some() => {
+                Err(reason.clone())
+            }
+            Some(reason) => {
+                Ok(Some(Note::warning("invalid-rows", format!("some rows are not scored: {reason}"))))
+            }
+            None => Ok(None),
+        }
+    }
+
+    /// Returns the steps that have a value, by series and time, and notes on the other rows.
+    pub(crate) fn steps(&self) -> (Vec<ScoredStep>, Vec<Note>) {
+        let forecaster = self.forecaster;
+        let Matched { mut pairs, mut notes, .. } = self.actuals.matched();
+        let is_absent = |pair: &Pair| !self.actuals.has_series(pair.slot.series);
+        // A list of orders lacks the series that sold nothing, whereas a table of steps may be about some series only.
+        let counts_absent = forecaster.options.aggregate.is_some() && !pairs.iter().all(is_absent);
+        // An invalid row may be meant for any step.
+        pairs.retain(|pair| {
+            !pair.is_gap || self.actuals.invalid.is_none() && (counts_absent || !is_absent(pair))
+        });
+        let excess = |pair: &Pair| if is_absent(pair) { pair.forecast.abs() } else { -pair.forecast.abs() };
+        if pairs.iter().map(excess).sum::<f64>() > 0.0 {
+            let message = "the series with most of the forecast have no row, and count as 0; if the table has only some \
+                           series, use one that has all";
+            notes.push(Note::warning("partial-actuals", message));
+        }
+        let step = |Pair { slot, forecast, actual, is_gap }| ScoredStep {
+            series: slot.series,
+            index: slot.index,
+            time: forecaster.time_of(slot.index),
+            forecast,
+            actual,
+            mase_scale: forecaster.facts(slot).mase_scale,
+            is_gap,
+        };
+        (pairs.into_iter().map(step).collect(), notes)
+    }
+
+    /// Returns the forecaster's metrics, with the other's MASE as `seasonal_naive_mase`, and the notes of [`Self::steps`].
+    pub(crate) fn report(&self) -> (Report, Vec<Note>) {
+        let (steps, notes) = self.steps();
+        let [mut own, mut naive] = [Errors::default(), Errors::default()];
+        for step in steps {
+            own.push(step.forecast, step.actual, step.mase_scale);
+            naive.push(self.forecaster.context(step.slot()).naive[step.index], step.actual, step.mase_scale);
+        }
+        let mut report = own.report();
+        let naive = naive.report().score(Metric::Mase);
+        report.values.extend(naive.map(|mase| ("seasonal_naive_mase".into(), mase)));
+        (report, notes)
+    }
+
+    /// Returns the key of a step's series, which is the same in every model with these series columns.
+    pub(crate) fn key(&self, step: &ScoredStep) -> &'a str {
+        &self.forecaster.stored.series[step.series].key
+    }
+
+    /// Returns the series of each row if the model has it, with the time of the row's step if that has a forecast.
+    pub(crate) fn places(&self, columns: &Columns) -> Vec<Option<(usize, Option<i64>)>> {
+        let mut key = String::new();
+        let place = |row| {
+            let slot = self.forecaster.locate(columns, row, &mut key).ok();
+            Some((*self.forecaster.indices.get(&key)?, slot.map(|slot| self.forecaster.time_of(slot.index))))
+        };
+        (0..columns.rows).map(place).collect()
+    }
+
+    /// Returns the prediction interval of each step. The model must have intervals.
+    pub(crate) fn bounds(&self, steps: &[&ScoredStep], coverage: IntervalCoverage) -> Vec<[f64; 2]> {
+        let forecaster = self.forecaster;
+        let slots = Vec::from_iter(steps.iter().map(|step| step.slot()));
+        let effect = |step: &&ScoredStep| match step.is_gap {
+            true => forecaster.effect(step.slot(), &forecaster.assumed_known(&[step.slot()]), None),
+            false => forecaster.effect(step.slot(), self.actuals.known(step.slot()), None),
+        };
+        let values = Vec::from_iter(steps.iter().map(|step| step.forecast));
+        forecaster.bounds(&slots, &values, &Vec::from_iter(steps.iter().map(effect)), coverage)
     }
 }
 
 impl Forecaster {
-    /// Scores the forecasts of the rows that have one and a value in `actuals`. Other rows, and those with `errors`, are
-    /// skipped, but their steps are no gaps.
-    pub(crate) fn score(
-        &self,
-        columns: &Columns,
-        actuals: &[f64],
-        errors: &RowErrors,
-        scored: &mut ScoredRows,
-    ) {
-        let mut failed = errors.iter().map(|(row, _)| row).peekable();
-        let mut key = String::new();
-        let mut found = Vec::new();
-        for (row, actual) in actuals.iter().enumerate() {
-            let has_failed = failed.next_if_eq(&row).is_some();
-            let slot = self.locate(columns, row, &mut key).ok();
-            let Some(&series) = self.indices.get(&key) else { continue };
-            scored.has_row[series].resize(self.horizon(), false);
-            if let Some(slot) = slot {
-                scored.has_row[series][slot.index] = true;
-            }
-            let time = self.clock.read_row(columns, row);
-            let Some(step) = time.and_then(|time| self.step_of(time)) else {
-                // The row may be meant for any step, unless its time is clearly outside the horizon.
-                let horizon = self.time(self.stored.origin)..self.time_of(self.horizon());
-                if time.is_none_or(|time| horizon.contains(&time)) {
-                    scored.has_row[series].fill(true);
-                }
-                continue;
-            };
-            if actual.is_finite() {
-                scored.first = scored.first.min(step);
-                scored.last = scored.last.max(step);
-                found.extend(slot.filter(|_| !has_failed).map(|slot| (row, slot)));
-            }
-        }
-        let known = Vec::from_iter(found.iter().flat_map(|(row, _)| self.known(columns, *row)));
-        let values = self.values(&Vec::from_iter(found.iter().map(|(_, slot)| *slot)), &known);
-        for ((row, slot), value) in found.into_iter().zip(values) {
-            scored.push(self, slot, value, actuals[row]);
-        }
+    /// Formats a local time.
+    pub(crate) fn time_text(&self, time: i64) -> String {
+        self.clock.text(time)
     }
 
-    /// Returns the steps that are zeros, because the rows that have been read lack them.
-    fn zeros(&self, scored: &ScoredRows) -> Vec<Slot> {
-        if self.options.gaps != Some(Gaps::Zero) {
-            return Vec::new();
-        }
-        let is_gap = |slot: &Slot| {
-            scored.has_row[slot.series].get(slot.index) == Some(&false)
-                && (scored.first..=scored.last).contains(&(self.stored.origin + 1 + slot.index as i64))
-        };
-        (0..self.stored.series.len()).flat_map(|series| self.slots(series)).filter(is_gap).collect()
-    }
-
-    /// Returns the number of steps without a row that a [report](Self::report) would include.
-    pub(crate) fn count_zeros(&self, scored: &ScoredRows) -> u64 {
-        self.zeros(scored).len() as u64
-    }
-
-    /// Returns the forecaster's metrics, with the other's MASE as `seasonal_naive_mase`.
-    pub(crate) fn report(&self, mut scored: ScoredRows) -> Report {
-        let zeros = self.zeros(&scored);
-        for (slot, value) in zeros.iter().zip(self.assumed_values(&zeros)) {
-            scored.push(self, *slot, value, 0.0);
-        }
-        let mut report = scored.own.report();
-        let naive = scored.naive.report().score(Metric::Mase);
-        report.values.extend(naive.map(|mase| ("seasonal_naive_mase".into(), mase)));
-        report
+    /// Returns the local times of the horizon, and the same as a column.
+    pub(crate) fn horizon_times(&self) -> (Vec<i64>, ArrayRef) {
+        let times = Vec::from_iter((0..self.horizon()).map(|index| self.time_of(index)));
+        let local = Vec::from_iter(times.iter().map(|time| LocalTime { local: *time, is_repetition: false }));
+        (times, self.clock.column(&local, ZoneStyle::default()))
     }
 }

@@ -129,12 +129,15 @@ impl<'a> Side<'a> {
             }
         }
         result.table_rows = table_rows as u64;
-        let warning = rows.check(model.params.rules()).map_err(|reason| refusal(format!("for {name}, {reason}")))?;
+        let warning =
+            rows.check(model.params.rules()).map_err(|reason| refusal(format!("for {name}, {reason}")))?;
         let (steps, step_notes) = rows.steps();
-        let on_covariates = |note: &Note| note.columns.iter().any(|name| forecaster.options.known.contains(name));
+        let on_covariates =
+            |note: &Note| note.columns.iter().any(|name| forecaster.options.known.contains(name));
         let read_notes = notes.iter().filter(|note| note.code != "failed-rows").cloned();
         let unusable = warning.map(|note| Note::warning(UNUSABLE_LABELS, note.message));
-        for mut note in read_notes.chain(categories.notes().into_iter().filter(on_covariates)).chain(unusable) {
+        for mut note in read_notes.chain(categories.notes().into_iter().filter(on_covariates)).chain(unusable)
+        {
             note.message = format!("for {name}, {}", note.message);
             result.notes.push(note);
         }
@@ -180,8 +183,10 @@ fn coverage_note(pairs: &[[&ScoredStep; 2]], forecaster: &Forecaster) -> Note {
     let series = BTreeSet::from_iter(pairs.iter().map(|[step, _]| step.series)).len();
     let times = Vec::from_iter(BTreeSet::from_iter(pairs.iter().map(|[step, _]| step.time)));
     let [from, until] = [times[0], times[times.len() - 1]].map(|time| forecaster.time_text(time));
-    let scored =
-        format!("the scores cover {series} series and {}, from {from} to {until}", counted(times.len() as u64, "step"));
+    let scored = format!(
+        "the scores cover {series} series and {}, from {from} to {until}",
+        counted(times.len() as u64, "step")
+    );
     let [min_series, min_steps] = MIN_PANEL;
     if series >= min_series && times.len() >= min_steps {
         return Note::info("compared-steps", scored);
@@ -209,14 +214,20 @@ impl<'a> Labels<'a> {
     }
 
     /// Keeps the first value for each of the rows' [places](ScoredRows::places).
-    fn add(&mut self, batch: &RecordBatch, places: &[Option<(usize, Option<i64>)>]) -> Result<(), PredictError> {
+    fn add(
+        &mut self,
+        batch: &RecordBatch,
+        places: &[Option<(usize, Option<i64>)>],
+    ) -> Result<(), PredictError> {
         let names = column_names(batch);
         let at = find_columns(&[self.column.into()], &names)?[0];
         let ForecastSummary { time, series, attributes, .. } = &self.forecaster.summary;
-        let is_column = |name: &String| find_columns(std::slice::from_ref(name), &names).is_ok_and(|it| it[0] == at);
+        let is_column =
+            |name: &String| find_columns(std::slice::from_ref(name), &names).is_ok_and(|it| it[0] == at);
         if is_column(time) {
             let (times, values) = self.forecaster.horizon_times();
-            self.positions = times.into_iter().enumerate().map(|(row, time)| ((0, Some(time)), (0, row))).collect();
+            self.positions =
+                times.into_iter().enumerate().map(|(row, time)| ((0, Some(time)), (0, row))).collect();
             self.arrays = vec![values];
             self.is_time = true;
             return Ok(());
@@ -245,8 +256,10 @@ impl<'a> Labels<'a> {
 
     fn of(&self, step: &ScoredStep) -> Cell<'_> {
         let series = if self.is_time { 0 } else { step.series };
-        let position = [Some(step.time), None].into_iter().find_map(|time| self.positions.get(&(series, time)));
-        let cell = position.and_then(|(array, row)| Some(ColumnView::new(self.arrays[*array].as_ref())?.cell(*row)));
+        let position =
+            [Some(step.time), None].into_iter().find_map(|time| self.positions.get(&(series, time)));
+        let cell =
+            position.and_then(|(array, row)| Some(ColumnView::new(self.arrays[*array].as_ref())?.cell(*row)));
         cell.unwrap_or(Cell::Missing)
     }
 }

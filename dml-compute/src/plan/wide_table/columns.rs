@@ -19,6 +19,8 @@ pub(super) struct WideColumns {
     pub(super) periods: Vec<(usize, Period)>,
     /// The keys and the attributes.
     pub(super) kept: Vec<usize>,
+    /// The sum of all values in the periods.
+    pub(super) grand_total: f64,
     pub(super) notes: Vec<Note>,
 }
 
@@ -38,7 +40,9 @@ impl WideColumns {
     pub(super) fn of(dataset: &Dataset, options: &ForecastOptions) -> Result<Self, PlanError> {
         let names = Vec::from_iter(dataset.columns.iter().map(|column| column.name.as_str()));
         let index = NameIndex::new(names.iter().copied());
-        let named = BTreeSet::from_iter(options.series.iter().chain(&options.known).filter_map(|name| index.find(name)));
+        let named = BTreeSet::from_iter(
+            options.series.iter().chain(&options.known).filter_map(|name| index.find(name)),
+        );
         let mut parsed = parse_names(&names, options)?;
         named.iter().for_each(|at| parsed[*at] = None);
         let all = Vec::from_iter(parsed.iter().enumerate().filter_map(|(at, period)| Some((at, (*period)?))));
@@ -47,7 +51,9 @@ impl WideColumns {
         let kind = all.iter().map(|(_, period)| period.kind).min_by_key(|kind| (count(*kind) < 2, *kind));
         let mut periods = Vec::from_iter(all.iter().copied().filter(|(_, period)| Some(period.kind) == kind));
         if periods.len() < 2 {
-            return Err(invalid("the columns that are periods differ in length: keep only those of one length"));
+            return Err(invalid(
+                "the columns that are periods differ in length: keep only those of one length",
+            ));
         }
         let span = periods[0].0..periods[periods.len() - 1].0;
         let shapes = BTreeSet::from_iter(periods.iter().map(|(at, _)| shape(names[*at])));
@@ -57,7 +63,8 @@ impl WideColumns {
         for (at, column) in dataset.columns.iter().enumerate() {
             let name = names[at];
             let is_grand_total = (sum(column, dataset.rows) - grand_total).abs() < 1e-9 * grand_total.abs();
-            let has_words = matches!(column.summary, Summary::Categories { strays: None, .. }) && !is_empty(column);
+            let has_words =
+                matches!(column.summary, Summary::Categories { strays: None, .. }) && !is_empty(column);
             let other = match parsed[at] {
                 Some(period) if Some(period.kind) == kind => continue,
                 Some(period) if periods.iter().any(|(_, part)| period.contains(part)) => Other::Total,
@@ -76,19 +83,23 @@ impl WideColumns {
         periods.sort_by_key(|(_, period)| period.timestamp());
         if let Some(pair) = periods.windows(2).find(|pair| pair[0].1 == pair[1].1) {
             let [first, second] = [0, 1].map(|at| Truncated(names[pair[at].0]));
-            return Err(invalid(format!("the columns '{first}' and '{second}' are the same period: remove one")));
+            return Err(invalid(format!(
+                "the columns '{first}' and '{second}' are the same period: remove one"
+            )));
         }
         let last = periods.iter().rposition(|(at, _)| !is_empty(&dataset.columns[*at]));
-        let last = last.ok_or_else(|| invalid("the columns that are periods have no value: fill in the history"))?;
+        let last =
+            last.ok_or_else(|| invalid("the columns that are periods have no value: fill in the history"))?;
         let empty = Vec::from_iter(periods.drain(last + 1..).map(|(at, _)| at));
         let kept = others.remove(&Other::Kept).unwrap_or_default();
-        let mut notes = Vec::from_iter(others.iter().map(|(other, positions)| other.note(&list(&names, positions))));
+        let mut notes =
+            Vec::from_iter(others.iter().map(|(other, positions)| other.note(&list(&names, positions))));
         if !empty.is_empty() {
             let message = format!("the history ends before the empty {}", list(&names, &empty));
             notes.push(Note::info("periods-empty", message));
         }
         notes.extend(final_zeros(dataset, &periods).filter(|_| options.until.is_none()));
-        Ok(Self { periods, kept, notes })
+        Ok(Self { periods, kept, grand_total, notes })
     }
 }
 
@@ -97,10 +108,12 @@ impl Other {
         let warning = |reason| Note::warning("period-unclear", format!("left out the {columns}: {reason}"));
         match self {
             Self::Total => Note::info("period-totals", format!("left out the totals in the {columns}")),
-            Self::OtherLength => warning("the other periods have another length; make them alike, or remove these"),
-            Self::Doubtful | Self::Kept => {
-                warning("no period has such a name; if the values are history, name the column like the others")
+            Self::OtherLength => {
+                warning("the other periods have another length; make them alike, or remove these")
             }
+            Self::Doubtful | Self::Kept => warning(
+                "no period has such a name; if the values are history, name the column like the others",
+            ),
         }
     }
 }
@@ -108,7 +121,8 @@ impl Other {
 fn parse_names(names: &[&str], options: &ForecastOptions) -> Result<Vec<Option<Period>>, PlanError> {
     // Days may be aggregated to months, so the frequency then says nothing about the columns.
     let frequency = options.frequency.filter(|_| options.aggregate.is_none());
-    let are_months = frequency.map(|it| matches!(it, Frequency::Monthly | Frequency::Quarterly | Frequency::Yearly));
+    let are_months =
+        frequency.map(|it| matches!(it, Frequency::Monthly | Frequency::Quarterly | Frequency::Yearly));
     Period::of_names(names, are_months).map_err(|unclear| {
         let reason = match unclear {
             UnclearPeriods::Order if options.frequency.is_none() => {
@@ -136,7 +150,8 @@ fn shape(name: &str) -> Vec<char> {
 
 /// Returns `true` for a name that is written like a period, or that the reader gave to the repetition of one.
 fn is_mistyped(name: &str, shapes: &BTreeSet<Vec<char>>, names: &[&str]) -> bool {
-    let original = name.rsplit_once('_').map(|(original, _)| original).filter(|original| names.contains(original));
+    let original =
+        name.rsplit_once('_').map(|(original, _)| original).filter(|original| names.contains(original));
     shapes.contains(&shape(original.unwrap_or(name)))
 }
 
@@ -173,7 +188,8 @@ fn is_empty(column: &Column) -> bool {
 
 /// Warns if the last periods have only zeros, as formulas give for months that have not come yet.
 fn final_zeros(dataset: &Dataset, periods: &[(usize, Period)]) -> Option<Note> {
-    let is_zero = |at: &usize| matches!(dataset.columns[*at].summary, Summary::Numeric { min: 0.0, max: 0.0, .. });
+    let is_zero =
+        |at: &usize| matches!(dataset.columns[*at].summary, Summary::Numeric { min: 0.0, max: 0.0, .. });
     let last = periods.iter().rposition(|(at, _)| !is_zero(at))?;
     let zeros = periods.len() - 1 - last;
     // In a table of rare sales, such periods are usual.
@@ -183,7 +199,9 @@ fn final_zeros(dataset: &Dataset, periods: &[(usize, Period)]) -> Option<Note> {
     let (at, period) = periods[last];
     let until = match period.kind {
         PeriodKind::Year => dataset.columns[at].name.clone(),
-        PeriodKind::Date | PeriodKind::Week | PeriodKind::Month | PeriodKind::Quarter => period.date.to_string(),
+        PeriodKind::Date | PeriodKind::Week | PeriodKind::Month | PeriodKind::Quarter => {
+            period.date.to_string()
+        }
     };
     let message = format!(
         "the last {} have only zeros, which count as history; if they have not come yet, use --until {until}",

@@ -7,7 +7,8 @@ mod tests;
 use std::sync::Arc;
 
 use arrow_array::{
-    ArrayRef, Date32Array, Float64Array, Int64Array, RecordBatch, StringArray, TimestampMillisecondArray, UInt32Array,
+    ArrayRef, Date32Array, Float64Array, Int64Array, RecordBatch, StringArray, TimestampMillisecondArray,
+    UInt32Array,
 };
 use arrow_select::take::take;
 use chrono::Datelike;
@@ -16,8 +17,8 @@ use dml_core::{Column, ColumnType, Dataset, ErrorCode, ForecastOptions, Note, Su
 use self::columns::WideColumns;
 use super::{PlanError, TrainingRequest};
 use crate::table::{
-    CHUNK_BYTES, CHUNK_CELLS, Cell, ColumnView, NameIndex, Period, PeriodKind, Statistics, TimeSpelling, TimeSpellings,
-    Truncated, cast, column_type, counted, is_placeholder, period_columns,
+    CHUNK_BYTES, CHUNK_CELLS, Cell, ColumnView, NameIndex, Period, PeriodKind, Statistics, TimeSpelling,
+    TimeSpellings, Truncated, cast, column_type, counted, is_placeholder, names_total, period_columns,
 };
 
 /// The maximum size of the long table, which repeats the keys and the attributes for every period.
@@ -58,6 +59,8 @@ pub struct WideTable {
     statistics: Statistics,
     wide_rows: u64,
     empty_rows: u64,
+    /// The number of the row that has the totals of the others.
+    total_row: Option<u64>,
     long_rows: u64,
     long_bytes: u64,
 }
@@ -117,7 +120,8 @@ impl WideTable {
             Summary::Blank => true,
             Summary::Categories { .. } => false,
         };
-        let target_type = if period_columns().all(is_integer) { ColumnType::Integer } else { ColumnType::Float };
+        let target_type =
+            if period_columns().all(is_integer) { ColumnType::Integer } else { ColumnType::Float };
         let times = times(&columns.periods, &names);
         let time_type = column_type(times.data_type()).expect("the times have a column type");
         let kept = columns.kept.iter().map(|at| (names[*at].clone(), dataset.columns[*at].r#type));
@@ -131,6 +135,7 @@ impl WideTable {
             types,
             wide_rows: 0,
             empty_rows: 0,
+            total_row: None,
             long_rows: 0,
             long_bytes: 0,
         }))
@@ -142,14 +147,30 @@ impl WideTable {
         chunk: &RecordBatch,
         put: &mut dyn FnMut(RecordBatch) -> Result<(), E>,
     ) -> Result<(), E> {
-        let views = chunk.columns().iter().map(|values| ColumnView::new(values.as_ref())).collect::<Option<Vec<_>>>();
+        let views =
+            chunk.columns().iter().map(|values| ColumnView::new(values.as_ref())).collect::<Option<Vec<_>>>();
         let views = views.ok_or_else(|| PlanError::internal("a stored column has an unknown type"))?;
         let mut cells = Cells::default();
         for row in 0..chunk.num_rows() {
             self.wide_rows += 1;
             let values = self.values(&views, row)?;
-            self.empty_rows += u64::from(values.is_empty());
-            let text_bytes = |at: &usize| if let Cell::Text(text) = views[*at].cell(row) { text.len() } else { 0 };
+            if values.is_empty() {
+                self.empty_rows += 1;
+                continue;
+            }
+            if self.total_row.is_none() && self.has_totals(&views, row, &values) {
+                self.total_row = Some(self.wide_rows);
+                continue;
+            }
+            if let Some(at) = self.keys.iter().find(|at| views[**at].cell(row) == Cell::Missing) {
+                let (row, name) = (self.wide_rows, &self.names[*at]);
+                let message = format!(
+                    "row {row} has no '{name}', so its series is unknown: fill it in, or remove the row"
+                );
+                return Err(invalid(message).in_column(name).into());
+            }
+            let text_bytes =
+                |at: &usize| if let Cell::Text(text) = views[*at].cell(row) { text.len() } else { 0 };
             let row_bytes = self.columns.kept.iter().map(text_bytes).sum::<usize>() + 8 * self.types.len();
             for (period, value) in values {
                 cells.rows.push(row as u32);
@@ -184,14 +205,17 @@ impl WideTable {
             };
             values.push((period, number));
         }
-        match self.keys.iter().find(|at| views[**at].cell(row) == Cell::Missing && !values.is_empty()) {
-            Some(at) => {
-                let (row, name) = (self.wide_rows, &self.names[*at]);
-                let message = format!("row {row} has no '{name}', so its series is unknown: fill it in, or remove the row");
-                Err(invalid(message).in_column(name))
-            }
-            None => Ok(values),
-        }
+        Ok(values)
+    }
+
+    /// Returns `true` if a row is labeled as a total, and has as much as all others. A model's reader keeps such a row.
+    fn has_totals(&self, views: &[ColumnView], row: usize, values: &[(u32, f64)]) -> bool {
+        /// Allows for rounded values.
+        const TOLERANCE: f64 = 0.005;
+        let sum: f64 = values.iter().map(|(_, value)| value).sum();
+        let is_label = |at: &usize| matches!(views[*at].cell(row), Cell::Text(text) if names_total(text));
+        (2.0 * sum - self.columns.grand_total).abs() < TOLERANCE * sum.abs()
+            && self.columns.kept.iter().any(is_label)
     }
 
     fn long_chunk(&mut self, chunk: &RecordBatch, cells: Cells) -> Result<RecordBatch, PlanError> {
@@ -208,9 +232,13 @@ impl WideTable {
         let kept = self.columns.kept.iter().map(|at| take(chunk.column(*at), &rows, None));
         let times = take(&self.times, &UInt32Array::from(cells.periods), None);
         let values: ArrayRef = Arc::new(Float64Array::from(cells.values));
-        let arrays = kept.chain([times, Ok(values)]).collect::<Result<Vec<_>, _>>().map_err(PlanError::internal)?;
+        let arrays =
+            kept.chain([times, Ok(values)]).collect::<Result<Vec<_>, _>>().map_err(PlanError::internal)?;
         let named = self.types.iter().zip(arrays).map(|((name, _), values)| (name, values, true));
-        let long = cast(&RecordBatch::try_from_iter_with_nullable(named).map_err(PlanError::internal)?, &self.types)?;
+        let long = cast(
+            &RecordBatch::try_from_iter_with_nullable(named).map_err(PlanError::internal)?,
+            &self.types,
+        )?;
         self.statistics.update(&long);
         Ok(long)
     }
@@ -218,7 +246,8 @@ impl WideTable {
     /// Describes the converted chunks. `spellings` are those of the wide table.
     pub fn finish(self, spellings: TimeSpellings) -> LongTable {
         let [(time, _), (target, _)] = self.types.last_chunk().expect("the time and the target are columns");
-        let periods = self.columns.periods.iter().map(|(at, period)| (period.timestamp(), self.names[*at].as_str()));
+        let periods =
+            self.columns.periods.iter().map(|(at, period)| (period.timestamp(), self.names[*at].as_str()));
         let periods = Vec::from_iter(periods);
         let message = format!(
             "the {} from '{}' to '{}' became rows, with the period in '{}' and the value in '{}'",
@@ -230,9 +259,14 @@ impl WideTable {
         );
         let mut notes = vec![Note::info("periods-as-columns", message)];
         if self.empty_rows > 0 {
-            let message = format!("left out {} without a value in any period", counted(self.empty_rows, "row"));
+            let message =
+                format!("left out {} without a value in any period", counted(self.empty_rows, "row"));
             notes.push(Note::warning("series-empty", message));
         }
+        let totals = |row| {
+            Note::info("period-totals", format!("left out row {row}, which has the totals of the others"))
+        };
+        notes.extend(self.total_row.map(totals));
         let spelling = TimeSpelling::of_texts(&periods).map(|spelling| (time.clone(), spelling));
         notes.extend(self.columns.notes);
         LongTable {
@@ -251,7 +285,9 @@ fn times(periods: &[(usize, Period)], names: &[String]) -> ArrayRef {
         PeriodKind::Week | PeriodKind::Quarter => {
             Arc::new(StringArray::from_iter_values(periods.iter().map(|(at, _)| &names[*at])))
         }
-        PeriodKind::Year => Arc::new(Int64Array::from_iter_values(all().map(|period| period.date.year().into()))),
+        PeriodKind::Year => {
+            Arc::new(Int64Array::from_iter_values(all().map(|period| period.date.year().into())))
+        }
         PeriodKind::Date if all().any(|period| period.time != 0) => {
             Arc::new(TimestampMillisecondArray::from_iter_values(all().map(Period::timestamp)))
         }

@@ -53,8 +53,14 @@ fn totals_and_empty_periods_are_no_history() {
     let csv = "item,Dec-23,2023,Jan-24,Feb-24,2024Q1,Mar-24,Apr-24,Total 2024,All\n\
                a,1,1,2,3,5,-,,5,6\nb,4,4,5,7,12,-,,12,16\nc,,,,,,-,,,\n";
     let (rows, codes) = long(csv, by_item());
-    assert_eq!(rows, "item,t,y a,2023-12-01,1 a,2024-01-01,2 a,2024-02-01,3 b,2023-12-01,4 b,2024-01-01,5 b,2024-02-01,7");
+    assert_eq!(
+        rows,
+        "item,t,y a,2023-12-01,1 a,2024-01-01,2 a,2024-02-01,3 b,2023-12-01,4 b,2024-01-01,5 b,2024-02-01,7"
+    );
     assert_eq!(codes, ["series-empty", "period-totals", "periods-empty"]);
+    let rows = "item,t,y a,2024-01-01,1 a,2024-02-01,2 Total Wine,2024-01-01,3 Total Wine,2024-02-01,5";
+    let found = long("item,Jan-24,Feb-24\nTotal,4,7\na,1,2\nTotal Wine,3,5\n", by_item());
+    assert_eq!(found, (rows.into(), vec!["period-totals".into()]));
     assert_eq!(long("item,Jan-24,Feb-24,Mar-24\na,1,0,0\nb,2,0,0\n", by_item()).1, ["periods-zero"]);
 }
 

@@ -131,7 +131,8 @@ pub(super) fn is_label(text: &str) -> bool {
 
 /// Returns true for the name of a column of totals or averages, such as `Total 2024` or `YTD`.
 pub fn names_total(name: &str) -> bool {
-    let is_to_date = |word: &str| ["ytd", "qtd", "mtd", "fy"].iter().any(|known| word.eq_ignore_ascii_case(known));
+    let is_to_date =
+        |word: &str| ["ytd", "qtd", "mtd", "fy"].iter().any(|known| word.eq_ignore_ascii_case(known));
     is_label(name) || is_sum_or_mean(name) || name.split(|c: char| !c.is_alphabetic()).any(is_to_date)
 }
 

@@ -11,7 +11,10 @@ pub(crate) enum MonthSequence {
     #[default]
     Empty,
     /// `years` has a bit for each month.
-    OnDay { day: u32, years: BTreeMap<i32, u16> },
+    OnDay {
+        day: u32,
+        years: BTreeMap<i32, u16>,
+    },
     Irregular,
 }
 
@@ -27,7 +30,9 @@ impl MonthSequence {
     pub(crate) fn merge(&mut self, other: Self) {
         match other {
             Self::Empty => {}
-            Self::OnDay { day, years } => years.into_iter().for_each(|(year, months)| self.add(day, year, months)),
+            Self::OnDay { day, years } => {
+                years.into_iter().for_each(|(year, months)| self.add(day, year, months))
+            }
             Self::Irregular => *self = Self::Irregular,
         }
     }

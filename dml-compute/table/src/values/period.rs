@@ -97,8 +97,10 @@ impl Period {
     fn parse(name: &str, order: DateOrder) -> Option<Self> {
         let period = |kind, date: Option<NaiveDate>| Some(Self { kind, date: date?, time: 0 });
         let numbered = |letter| split_numbered(name, letter);
-        let week = || numbered('W').and_then(|(year, week)| NaiveDate::from_isoywd_opt(year, week, Weekday::Mon));
-        let quarter = || numbered('Q').and_then(|(year, number)| NaiveDate::from_ymd_opt(year, 3 * number - 2, 1));
+        let week =
+            || numbered('W').and_then(|(year, week)| NaiveDate::from_isoywd_opt(year, week, Weekday::Mon));
+        let quarter =
+            || numbered('Q').and_then(|(year, number)| NaiveDate::from_ymd_opt(year, 3 * number - 2, 1));
         Self::parse_date(name, order)
             .or_else(|| period(PeriodKind::Month, month(name)))
             .or_else(|| period(PeriodKind::Week, week()))
@@ -152,7 +154,8 @@ fn split_numbered(name: &str, letter: char) -> Option<(i32, u32)> {
 fn date_order(names: &[&str], are_months: Option<bool>) -> Result<DateOrder, UnclearPeriods> {
     let dates = Vec::from_iter(names.iter().filter_map(|name| FormattedDate::parse(name)));
     let read = |order| dates.iter().map(|date| date.date(order)).collect::<Option<Vec<_>>>();
-    let mut readings = Vec::from_iter(DateOrder::ALL.into_iter().filter_map(|order| Some((order, read(order)?))));
+    let mut readings =
+        Vec::from_iter(DateOrder::ALL.into_iter().filter_map(|order| Some((order, read(order)?))));
     let has = |separator| dates.iter().any(|date| date.separator == Some(separator));
     if readings.len() > 1 && !has('-') {
         readings.retain(|(order, _)| *order != DateOrder::Ymd);
@@ -167,7 +170,9 @@ fn date_order(names: &[&str], are_months: Option<bool>) -> Result<DateOrder, Unc
         dates.iter().for_each(|date| months.observe(Some(*date)));
         match are_months {
             Some(true) => dates.iter().all(|date| date.day() == dates[0].day()),
-            Some(false) => dates.iter().all(|date| (date.year(), date.month()) == (dates[0].year(), dates[0].month())),
+            Some(false) => {
+                dates.iter().all(|date| (date.year(), date.month()) == (dates[0].year(), dates[0].month()))
+            }
             None => months.spans_years(),
         }
     };
@@ -183,19 +188,26 @@ mod tests {
 
     fn starts(names: &str, are_months: Option<bool>) -> Result<String, UnclearPeriods> {
         let periods = Period::of_names(&Vec::from_iter(names.split('|')), are_months)?;
-        let text = |period: &Option<Period>| period.map_or("-".into(), |it| format!("{:?} {}", it.kind, it.date));
+        let text =
+            |period: &Option<Period>| period.map_or("-".into(), |it| format!("{:?} {}", it.kind, it.date));
         Ok(Vec::from_iter(periods.iter().map(text)).join("|"))
     }
 
     #[test]
     fn each_spelling_gives_its_period() {
         for (names, expected) in [
-            ("Sep-24|2024-09|Sept 24|September 2024|2024 Sep|sep'24|Sep2024|202409|09/2024", "Month 2024-09-01"),
+            (
+                "Sep-24|2024-09|Sept 24|September 2024|2024 Sep|sep'24|Sep2024|202409|09/2024",
+                "Month 2024-09-01",
+            ),
             ("2024-01-31|2024-01-31 00:00:00|31/01/2024|1/31/24|31-Jan-24|20240131", "Date 2024-01-31"),
             ("2024Q2|Q2 2024|2024-q2", "Quarter 2024-04-01"),
             ("2025-W01|W1 2025|2025W01", "Week 2024-12-30"),
             ("2024", "Year 2024-01-01"),
-            ("item|Total|2024-13|2024Q5|2024-W54|Q1|Jan|7|Jan-24_2|2024 Total|2024-01-01T00:00+01:00|月份月份", "-"),
+            (
+                "item|Total|2024-13|2024Q5|2024-W54|Q1|Jan|7|Jan-24_2|2024 Total|2024-01-01T00:00+01:00|月份月份",
+                "-",
+            ),
         ] {
             for name in names.split('|') {
                 assert_eq!(starts(name, None).unwrap(), expected, "{name}");

@@ -67,7 +67,8 @@ impl TimeSpelling {
 
     /// Returns the first spelling that writes each of these times as its text.
     pub fn of_texts(times: &[(i64, &str)]) -> Option<Self> {
-        Self::all().find(|spelling| times.iter().all(|(ms, text)| spelling.write(*ms).as_deref() == Some(*text)))
+        Self::all()
+            .find(|spelling| times.iter().all(|(ms, text)| spelling.write(*ms).as_deref() == Some(*text)))
     }
 
     /// Returns the `strftime` pattern.

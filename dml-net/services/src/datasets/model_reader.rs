@@ -20,7 +20,7 @@ pub(crate) struct ModelReader {
     pub(crate) signature: Arc<InputSignature>,
     pub(crate) feature_set: Option<Arc<FeatureTransform>>,
     /// The columns of a forecaster, which also reads a table with periods as columns.
-    pub(super) forecast: Option<Arc<ForecastColumns>>,
+    pub(crate) forecast: Option<Arc<ForecastColumns>>,
     pub(super) options: PredictOptions,
 }
 
@@ -36,7 +36,14 @@ impl ModelReader {
         let forecaster = trained.first().filter(|model| model.is_forecaster() && feature_set.is_none());
         let forecast = forecaster.and_then(|model| {
             let recipe = Recipe::from_params(&model.params)?;
-            Some(ForecastColumns { time: recipe.time?, target: model.target.clone(), options: recipe.forecast? }.into())
+            Some(
+                ForecastColumns {
+                    time: recipe.time?,
+                    target: model.target.clone(),
+                    options: recipe.forecast?,
+                }
+                .into(),
+            )
         });
         Ok(Self { signature, feature_set, forecast, options: PredictOptions::default() })
     }

@@ -2,7 +2,7 @@
 
 use dml_compute::{
     plan::internal::{ForecastColumns, WideTable},
-    table::Note,
+    table::{ChunkSink, ChunkSpool, Note, Statistics, TimeSpellings, column_type, period_columns},
 };
 use dml_core::{Dataset, Scope, node::Response};
 use dml_net_protocol::{problem::Problem, view::DatasetDetails};
@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     Context,
-    lookup::unexpected_response,
+    lookup::{internal_error, unexpected_response},
     models::scan::{self, Batches},
     quotas::admission::StorageQuota,
 };
@@ -58,4 +58,31 @@ pub(crate) async fn lengthen(
     table.view = stored.view;
     table.time_spellings = long.time_spellings;
     Ok(long.notes)
+}
+
+/// Like [`lengthen`], for rows that are no dataset. `long` is an empty spool, which replaces them if they are wide. Blocks.
+pub(crate) fn lengthen_spool(
+    rows: &mut ChunkSpool,
+    mut long: ChunkSpool,
+    wanted: &ForecastColumns,
+) -> Result<Vec<Note>, Problem> {
+    let Some(first) = rows.chunks().next().transpose()? else { return Ok(Vec::new()) };
+    let fields = first.schema_ref().fields().iter();
+    let types = Vec::from_iter(
+        fields.filter_map(|field| Some((field.name().clone(), column_type(field.data_type())?))),
+    );
+    if period_columns(&Vec::from_iter(types.iter().map(|(name, _)| name))).is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut statistics = Statistics::new(&types);
+    for chunk in rows.chunks() {
+        statistics.update(&chunk?);
+    }
+    let dataset = Dataset { rows: rows.rows(), columns: statistics.columns(), chunks: Vec::new() };
+    let Some(mut wide) = WideTable::new(&dataset, wanted)? else { return Ok(Vec::new()) };
+    for chunk in rows.chunks() {
+        wide.convert(&chunk?, &mut |chunk| long.push(chunk).map_err(internal_error))?;
+    }
+    *rows = long;
+    Ok(wide.finish(TimeSpellings::default()).notes)
 }

@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     DAY_MS,
+    forecast_comparison::StoredComparison,
     log_outputs::{strings, text},
 };
 use crate::{Context, lookup::internal_error};
@@ -45,6 +46,9 @@ pub(super) struct VersionErrors {
     /// The metrics of its backtest.
     pub(super) expected: BTreeMap<String, f64>,
     pub(super) steps: Vec<StepErrors>,
+    /// Present if the version was on trial when a table was added.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) comparison: Option<StoredComparison>,
 }
 
 /// The errors of all versions of a deployment.
@@ -80,6 +84,7 @@ impl ActualScores {
             later.steps.append(&mut earlier.steps);
             later.steps.sort_by_key(|step| step.step);
             later.steps.dedup_by_key(|step| step.step);
+            later.comparison = later.comparison.or(earlier.comparison.take());
         }
         *earlier = later;
     }
@@ -103,7 +108,10 @@ impl ActualScores {
         for mut version in versions {
             let mut steps = std::mem::take(&mut version.steps);
             steps.retain(|step| self.earlier(&version, step.step) != Some(step));
-            if !steps.is_empty() {
+            let stored = self.versions.iter().rfind(|stored| stored.model == version.model);
+            let is_compared_anew = version.comparison.is_some()
+                && stored.is_none_or(|stored| stored.comparison != version.comparison);
+            if !steps.is_empty() || is_compared_anew {
                 rows.push(
                     serde_json::to_string(&VersionErrors { steps, ..version }).map_err(internal_error)?,
                 );

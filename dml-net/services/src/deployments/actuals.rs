@@ -7,6 +7,7 @@ use dml_compute::{
     model::{
         PredictError,
         actuals::{BIAS, NAIVE_MASE, TableErrors},
+        comparison::forecast_bytes,
     },
     table::{ChunkSpool, InputSignature, ReadOptions, RowDecoder},
 };
@@ -25,12 +26,18 @@ use tokio::runtime::Handle;
 
 use super::{
     actual_scores::{ActualScores, VersionErrors},
+    forecast_comparison::StoredComparison,
     outcomes::{SPOOL_BYTES, read_rows},
     status::{self, if_found},
 };
 use crate::{
-    Context, content::ContentReader, datasets::model_reader::ModelReader, ledger::UserLedger,
-    lookup::internal_error, models::model_loader::load, registry::versions::version_view,
+    Context,
+    content::ContentReader,
+    datasets::{model_reader::ModelReader, wide_table},
+    ledger::UserLedger,
+    lookup::internal_error,
+    models::model_loader::load,
+    registry::versions::version_view,
 };
 
 /// The number of the latest versions that a table scores.
@@ -40,16 +47,20 @@ const MAX_VERSIONS: usize = 32;
 const SLOT_BYTES: u64 = 128;
 
 /// A registered forecaster.
-struct Version {
+pub(super) struct Version {
     /// `NAME@NUMBER`.
-    name: String,
-    digest: Digest,
-    blob: Digest,
+    pub(super) name: String,
+    pub(super) digest: Digest,
+    pub(super) blob: Digest,
 }
 
 impl Version {
     /// Returns `None` if the version has been purged, or is no forecaster.
-    async fn find(ledger: &UserLedger, deployment: &Key, name: String) -> Result<Option<Self>, Problem> {
+    pub(super) async fn find(
+        ledger: &UserLedger,
+        deployment: &Key,
+        name: String,
+    ) -> Result<Option<Self>, Problem> {
         let Some((model, number)) = name.rsplit_once('@') else { return Ok(None) };
         let key = ledger.key(Namespace::Model, &format!("{}:{model}", deployment.owner()))?;
         let selector = Selector::Number(number.parse().map_err(internal_error)?);
@@ -84,7 +95,10 @@ impl ActualsTable {
         let version = Version::find(ledger, &key, name).await?;
         let version = version.ok_or_else(|| status::undeployed(&key, ledger.own()))?;
         let serving = load(&ledger.cx, version.blob).await?;
-        let working_bytes = SLOT_BYTES * serving.forecast_summary().map_or(0, forecast_count);
+        let mut working_bytes = SLOT_BYTES * serving.forecast_summary().map_or(0, forecast_count);
+        if deployment.canary.is_some() || deployment.shadow.is_some() {
+            working_bytes += 2 * serving.forecast_summary().map_or(0, forecast_bytes);
+        }
         Ok(Self { cx: ledger.cx.clone(), key, deployment, query, working_bytes, serving })
     }
 
@@ -103,6 +117,7 @@ impl ActualsTable {
         let serving = self.deployment.serving.as_ref().map(ToString::to_string);
         let mut scored = Vec::new();
         let mut history_gap = None;
+        let mut champion = None;
         // The serving version comes first, so that its wording of a note is kept.
         for name in self.version_names(&stored).into_iter().rev() {
             let Some(version) = runtime.block_on(Version::find(ledger, &self.key, name))? else { continue };
@@ -126,13 +141,33 @@ impl ActualsTable {
                     notes.push(note);
                 }
             }
+            let mut comparison = None;
+            if let Some(champion) =
+                champion.as_ref().filter(|_| self.is_on_trial(&version) && !errors.steps.is_empty())
+            {
+                let versions = [(champion, &*self.serving), (&version, &*model)];
+                match StoredComparison::compute(versions, &mut spool, self.query.column.as_deref()) {
+                    Err(problem) if problem.status < 500 => {
+                        let message = format!(
+                            "{} is not compared with {}: {}",
+                            version.name, champion.name, problem.detail
+                        );
+                        notes.push(Note::warning("not-compared", message));
+                    }
+                    compared => comparison = Some(compared?),
+                }
+            }
             scored.push(VersionErrors {
-                model: version.name,
+                model: version.name.clone(),
                 digest: version.digest,
                 forecasts: forecast_count(summary),
                 expected: expected(summary),
                 steps: errors.steps,
+                comparison,
             });
+            if is_serving {
+                champion = Some(version);
+            }
         }
         scored.reverse();
         notes.extend(shrinkage_warning(&stored, &scored));
@@ -168,8 +203,25 @@ impl ActualsTable {
             target.name.clone_from(column);
         }
         let mut spool = ChunkSpool::within(SPOOL_BYTES);
-        let notes = read_rows(RowDecoder::new(signature, options).reader(), body, is_json, &mut spool)?;
+        let time = reader.forecast.as_ref().map(|columns| columns.time.clone());
+        let table = RowDecoder::new(signature, options).reader().accepting_periods_for(time);
+        let mut notes = read_rows(table, body, is_json, &mut spool)?;
+        if let Some(mut wanted) = reader.forecast.as_deref().cloned() {
+            wanted.target = self.query.column.clone().unwrap_or(wanted.target);
+            let long = ChunkSpool::within(SPOOL_BYTES);
+            notes.extend(
+                wide_table::lengthen_spool(&mut spool, long, &wanted)?
+                    .into_iter()
+                    .filter(|note| note.warning),
+            );
+        }
         Ok((spool, notes))
+    }
+
+    /// Returns `true` if a version is the canary or the shadow.
+    fn is_on_trial(&self, version: &Version) -> bool {
+        let canary = self.deployment.canary.iter().map(|(model, _)| model);
+        canary.chain(&self.deployment.shadow).any(|model| model.to_string() == version.name)
     }
 
     /// Returns the latest versions that have been scored or deployed, with the serving one last.

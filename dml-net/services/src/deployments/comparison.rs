@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use dml_compute::metrics::{LiveTally, PAIRED_BLOCKS, paired_differences};
-use dml_core::{ErrorCode, Note, Scope, ledger::ModelVersion};
+use dml_core::{
+    ErrorCode, Note, Scope,
+    ledger::{Deployment, Key, ModelVersion, Namespace},
+};
 use dml_net_protocol::{
     compile_once,
     format::counted,
@@ -21,11 +24,12 @@ use super::{
     Deployments,
     class_index::ClassIndex,
     deployment_log::DeploymentLog,
+    forecast_comparison::{Forecasters, LoggedPanel},
     join::{Join, JoinOptions, update},
     log_outputs::{Outputs, Side, strings, text},
     outcome_index::{JoinedBatch, Match},
     positive_class,
-    status::parse_version,
+    status::{self, own_key, parse_version},
 };
 use crate::{
     Requester,
@@ -56,13 +60,33 @@ impl Deployments<'_> {
         query: &VersionComparisonQuery,
     ) -> Result<VersionComparison, Problem> {
         let ledger = self.0.ledger(user, Scope::Read)?;
-        let log = DeploymentLog::open(&ledger, name).await?;
+        let key = own_key(&ledger, Namespace::Deployment, name)?;
+        let deployment = status::deployment(&ledger, &key, false).await?.deployment;
+        let versions = versions(&key, &deployment, query);
+        let mut panel = None;
+        if let Ok(versions) = &versions
+            && let Some(forecasters) = Forecasters::find(&ledger, &key, versions.clone()).await?
+        {
+            let mut compared = forecasters.on_actuals(&ledger, &key).await?;
+            if compared.outcomes > 0 || deployment.log.is_none() {
+                if query.since.is_some() || query.until.is_some() {
+                    let message = "since and until do not apply: the latest table of actual values decides";
+                    compared.notes.push(Note::info("compared-steps", message));
+                }
+                return Ok(compared);
+            }
+            panel = Some(forecasters.logged_panel(&ledger).await?);
+        }
+        let log = DeploymentLog::of(&ledger, key, deployment)?;
         let range = time_range(query.since.as_deref(), query.until.as_deref())?;
-        let versions = versions(&log, query)?;
-        let mut tally = PairTally::new(&log, versions.clone()).await?;
+        let versions = versions?;
+        let mut tally = PairTally { panel: panel.clone(), ..PairTally::new(&log, versions.clone()).await? };
         let warning = positive_class::warning(&log, &versions, "refer to the former here").await?;
-        let options =
-            JoinOptions { training_rows: training_rows(&log, &versions).await?, ..JoinOptions::default() };
+        let options = JoinOptions {
+            training_rows: training_rows(&log, &versions).await?,
+            with_inputs: panel.is_some(),
+            ..JoinOptions::default()
+        };
         let mut join = Join::new(&log, LogPart::Shadow, range, options).await?;
         tally.add(&mut join).await?;
         // Known inputs with new labels are no training rows, but the same customers or machines at another time.
@@ -77,7 +101,7 @@ impl Deployments<'_> {
         });
         let until_ms = join.fair_until_ms();
         if keeps_known_inputs || until_ms.is_some() {
-            tally = PairTally { keeps_known_inputs, ..PairTally::new(&log, versions).await? };
+            tally = PairTally { keeps_known_inputs, panel, ..PairTally::new(&log, versions).await? };
             join.end_at(until_ms.unwrap_or(i64::MAX));
             join.rewind();
             tally.add(&mut join).await?;
@@ -94,14 +118,17 @@ impl Deployments<'_> {
 }
 
 /// Returns the champion and the challenger, as the log names them.
-fn versions(log: &DeploymentLog, query: &VersionComparisonQuery) -> Result<[String; 2], Problem> {
+fn versions(
+    key: &Key,
+    deployment: &Deployment,
+    query: &VersionComparisonQuery,
+) -> Result<[String; 2], Problem> {
     let missing =
         "the deployment has no canary or shadow: deploy one, or name an earlier one as the challenger";
     let choose = |given: Option<&str>, default: Option<&ModelVersion>| match given {
-        Some(given) => parse_version(&log.key, given),
+        Some(given) => parse_version(key, given),
         None => default.map(ToString::to_string).ok_or_else(|| Problem::not_found(missing)),
     };
-    let deployment = &log.deployment;
     let canary = deployment.canary.as_ref().map(|(canary, _)| canary);
     Ok([
         choose(query.champion.as_deref(), deployment.serving.as_ref())?,
@@ -148,6 +175,8 @@ struct PairTally {
     keeps_known_inputs: bool,
     /// The pairs with an outcome, by a hash of their IDs.
     blocks: BTreeMap<u64, [LiveTally; 2]>,
+    /// The same pairs of two forecasters, whose intervals follow from these instead.
+    panel: Option<LoggedPanel>,
     is_quantized: bool,
     omits_rankings: bool,
 }
@@ -214,7 +243,10 @@ impl PairTally {
             if self.is_classifier {
                 self.record_labels(sides, row, outcome);
             } else {
-                self.record_values(sides.map(|side| side.value(row)), outcome);
+                let recorded = self.record_values(sides.map(|side| side.value(row)), outcome);
+                if let Some((panel, (forecasts, actual))) = self.panel.as_mut().zip(recorded) {
+                    panel.record(&batch.rows, row, forecasts, actual);
+                }
             }
         }
         self.limit_memory();
@@ -228,20 +260,25 @@ impl PairTally {
         Some([old, new?])
     }
 
-    /// Records a regression's pair. The outcome comes with its block.
-    fn record_values(&mut self, values: [Option<f64>; 2], outcome: Option<(&str, u64)>) {
-        let Some([old, new]) = self.count(values) else { return };
+    /// Records a regression's pair. The outcome comes with its block. Returns the pair with its outcome, if it has one.
+    fn record_values(
+        &mut self,
+        values: [Option<f64>; 2],
+        outcome: Option<(&str, u64)>,
+    ) -> Option<([f64; 2], f64)> {
+        let [old, new] = self.count(values)?;
         let distance = (new - old).abs();
         self.absolute_differences += distance;
         self.disagreements += u64::from(distance > TOLERANCE * old.abs().max(new.abs()));
-        let Some((outcome, block)) = outcome else { return };
+        let (outcome, block) = outcome?;
         let Some(truth) = outcome.parse::<f64>().ok().filter(|truth| truth.is_finite()) else {
             self.unusable += 1;
-            return;
+            return None;
         };
         let [champion, challenger] = self.blocks.entry(block).or_default();
         champion.record_value(old, truth);
         challenger.record_value(new, truth);
+        Some(([old, new], truth))
     }
 
     fn record_labels(&mut self, sides: [&Outputs<'_>; 2], row: usize, outcome: Option<(&str, u64)>) {
@@ -343,7 +380,14 @@ impl PairTally {
         let outcomes = self.outcomes();
         let is_testable = outcomes >= MIN_OUTCOMES && self.objection().is_none();
         let mut metrics = BTreeMap::new();
-        for (name, paired) in paired_differences(self.blocks.len(), |omitted| self.metrics_without(omitted)) {
+        let by_panel = self.panel.as_ref().map(LoggedPanel::differences);
+        for (name, mut paired) in
+            paired_differences(self.blocks.len(), |omitted| self.metrics_without(omitted))
+        {
+            if let Some(by_panel) = &by_panel {
+                paired.interval = None;
+                paired = by_panel.get(&name).copied().unwrap_or(paired);
+            }
             let [champion, challenger] = paired.values;
             let interval = paired.interval.filter(|_| is_testable);
             let verdict = ComparisonVerdict::of(&name, interval, 0.0);

@@ -11,6 +11,7 @@ pub(crate) mod deployment_log;
 mod differences;
 mod displaced_trials;
 pub(crate) mod drift;
+mod forecast_comparison;
 pub(crate) mod health;
 mod join;
 mod lifecycle;

@@ -16,7 +16,11 @@ use super::{
 use crate::{
     idempotency::IdempotencyKey,
     ledger::UserLedger,
-    registry::{contract::{Contract, FAILED_CHECK}, decision_rule::DecisionRule, versions::version_view},
+    registry::{
+        contract::{Contract, FAILED_CHECK},
+        decision_rule::DecisionRule,
+        versions::version_view,
+    },
 };
 
 /// The number of deployments that are read at a time in the search for an alias's followers.
@@ -254,7 +258,8 @@ impl Followers {
                 found.extend(trials.alias_warnings(&ledger.named(model, number).to_string()));
             }
             found.extend(review.compare_rules(deployment.serving.as_ref(), &target).await);
-            found.extend(review.own_notes(&target).await.into_iter().filter(|note| note.code == FAILED_CHECK));
+            found
+                .extend(review.own_notes(&target).await.into_iter().filter(|note| note.code == FAILED_CHECK));
             for mut note in found {
                 note.message =
                     format!("in the deployment '{}', {}", key.relative_to(ledger.own()), note.message);

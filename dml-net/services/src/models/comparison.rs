@@ -39,7 +39,8 @@ pub(super) async fn compute(
     let second =
         PreparedModel::new(cx, &challenger, &challenger_dataset.unwrap_or(dataset), &options).await?;
     // Steps after the history are held out, whatever else the table has.
-    let is_by_step = comparison::is_by_step([&first.predictor, &second.predictor].map(|loaded| loaded.model()));
+    let is_by_step =
+        comparison::is_by_step([&first.predictor, &second.predictor].map(|loaded| loaded.model()));
     let first_overlap = match is_by_step {
         true => Overlap::Negligible,
         false => first.search.find_overlap(cx, target.as_deref()).await,

@@ -90,7 +90,8 @@ pub(super) async fn evaluate(
             .await?
         }
     };
-    let notes = [input_notes, own_notes, values.notes(), Vec::from_iter(unknown_class_note(&report))].concat();
+    let notes =
+        [input_notes, own_notes, values.notes(), Vec::from_iter(unknown_class_note(&report))].concat();
     Ok((report, notes))
 }
 

@@ -9,7 +9,9 @@ pub(super) async fn require_passed(context: &StepContext, model: &str) -> Result
     let details = match context.client().get_model(model).await {
         Ok(details) => details,
         // The step's own request has the better error, and may accept what this one does not, such as a file to import.
-        Err(ClientError::Problem(problem)) if matches!(problem.status, 400 | 404 | 409 | 422) => return Ok(()),
+        Err(ClientError::Problem(problem)) if matches!(problem.status, 400 | 404 | 409 | 422) => {
+            return Ok(());
+        }
         Err(error) => return Err(error.into()),
     };
     let failed = details.forecast.iter().flat_map(|summary| summary.failed_checks());

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use dml_core::Note;
+use dml_core::{Metric, Note};
 use dml_net_protocol::{
     clock,
     format::parse_duration,
@@ -31,7 +31,7 @@ pub(crate) struct Promote;
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct PromoteArguments {
-    /// The deployment's name. It must log its predictions.
+    /// The deployment's name. It must log its predictions, unless it serves a forecaster.
     deployment: String,
     /// The metric that decides, such as `log_loss` or `rmse`.
     metric: String,
@@ -77,7 +77,7 @@ impl Step for Promote {
     type Outputs = PromoteOutputs;
 
     fn check(&self, arguments: &PromoteArguments, check: &mut StepCheck) {
-        let known = metric_names();
+        let known = [metric_names(), vec![Metric::Mase.name()]].concat();
         if !arguments.metric.contains(PLACEHOLDER) && !known.contains(&arguments.metric.as_str()) {
             check.error("metric", format!("the metric must be one of {}", known.join(", ")));
         }

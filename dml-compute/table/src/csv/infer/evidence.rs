@@ -14,11 +14,16 @@ use super::{
 use crate::{
     csv::padding::ZeroPadding,
     error::Truncated,
-    values::{month_sequence::MonthSequence, value::{
-        self, ValueType,
-        date::{DateFormat, DateOrder, FormattedDate, Zone, parse_with_pattern},
-        number::{DecimalMark, FormattedNumber, may_have_thousands_point, to_half_width, without_footnote},
-    }},
+    values::{
+        month_sequence::MonthSequence,
+        value::{
+            self, ValueType,
+            date::{DateFormat, DateOrder, FormattedDate, Zone, parse_with_pattern},
+            number::{
+                DecimalMark, FormattedNumber, may_have_thousands_point, to_half_width, without_footnote,
+            },
+        },
+    },
 };
 
 /// Number of untyped values after which a column is text beyond doubt, and its values are no longer classified.
@@ -382,7 +387,10 @@ impl DateEvidence {
         let readings = DateOrder::ALL.map(|order| date.timestamp(order));
         merge_flags(&mut self.excluded, readings.map(|reading| reading.is_none()));
         self.order_matters |= readings[0] != readings[1] || date.has_short_year && readings[0] != readings[2];
-        self.months.iter_mut().zip(DateOrder::ALL).for_each(|(months, order)| months.observe(date.date(order)));
+        self.months
+            .iter_mut()
+            .zip(DateOrder::ALL)
+            .for_each(|(months, order)| months.observe(date.date(order)));
         self.has_time |= date.time.is_some();
         self.zone = self.zone.max(Zone::of(text));
         self.has_short_year |= date.has_short_year;

@@ -109,7 +109,9 @@ fn months(pattern: &str, range: std::ops::Range<u32>, step: usize) -> String {
 
 #[test]
 fn one_day_of_each_month_shows_the_order_of_day_and_month() {
-    for (pattern, iso) in [("01/M/Y", "Y-M-01"), ("M/01/Y", "Y-M-01"), ("12-M-Y", "Y-M-12"), ("M/5/Y", "Y-M-05")] {
+    for (pattern, iso) in
+        [("01/M/Y", "Y-M-01"), ("M/01/Y", "Y-M-01"), ("12-M-Y", "Y-M-12"), ("M/5/Y", "Y-M-05")]
+    {
         for (range, step) in [(0..48, 1), (10..14, 1), (0..24, 3), (2..36, 3), (0..36, 6)] {
             assert_values(&months(pattern, range.clone(), step), &months(iso, range, step), &["date-format"]);
         }
