@@ -20,9 +20,13 @@ const MAX_RUNS: usize = 6;
 /// An actual value, and two forecasts of it.
 #[derive(Debug, Clone, Copy)]
 pub struct PanelValue {
+    /// Any number that identifies the series.
     pub series: usize,
+    /// Any number that orders the periods.
     pub time: i64,
+    /// The first and the second forecast.
     pub forecasts: [f64; 2],
+    /// The value that occurred.
     pub actual: f64,
 }
 

@@ -30,7 +30,7 @@ enum Other {
     Kept,
     Total,
     /// A period of another length, which overlaps none of the history's.
-    OtherLength,
+    Unrelated,
     /// It resembles a period, or stands among them.
     Doubtful,
 }
@@ -68,7 +68,7 @@ impl WideColumns {
             let other = match parsed[at] {
                 Some(period) if Some(period.kind) == kind => continue,
                 Some(period) if periods.iter().any(|(_, part)| period.contains(part)) => Other::Total,
-                Some(_) => Other::OtherLength,
+                Some(_) => Other::Unrelated,
                 None if named.contains(&at) => Other::Kept,
                 None if names_total(name) || is_grand_total => Other::Total,
                 None if is_mistyped(name, &shapes, &names) && (!has_words || span.contains(&at)) => {
@@ -108,7 +108,7 @@ impl Other {
         let warning = |reason| Note::warning("period-unclear", format!("left out the {columns}: {reason}"));
         match self {
             Self::Total => Note::info("period-totals", format!("left out the totals in the {columns}")),
-            Self::OtherLength => {
+            Self::Unrelated => {
                 warning("the other periods have another length; make them alike, or remove these")
             }
             Self::Doubtful | Self::Kept => warning(

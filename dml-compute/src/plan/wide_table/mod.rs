@@ -31,8 +31,11 @@ fn invalid(message: impl Into<String>) -> PlanError {
 /// The columns that a forecast asks for.
 #[derive(Debug, Clone)]
 pub struct ForecastColumns {
+    /// The column with the times, or the name for the periods.
     pub time: String,
+    /// The column with the values, or the name for them.
     pub target: String,
+    /// The options, which name the series.
     pub options: ForecastOptions,
 }
 
@@ -67,9 +70,13 @@ pub struct WideTable {
 
 /// The description of a long table.
 pub struct LongTable {
+    /// The number of rows.
     pub rows: u64,
+    /// The columns, with their statistics.
     pub columns: Vec<Column>,
+    /// The spellings of the wide table, and that of its months.
     pub time_spellings: TimeSpellings,
+    /// Notes on the conversion. There is at least one.
     pub notes: Vec<Note>,
 }
 

@@ -22,7 +22,7 @@ pub(super) async fn require_passed(context: &StepContext, model: &str) -> Result
     Err(StepError::permanent(format!(
         "a workflow does not release {}, because its table failed a check: {}. Correct the table, or set `until` in the \
          step that trains it",
-        details.view.name,
+        details.name,
         findings.join("; ")
     )))
 }
