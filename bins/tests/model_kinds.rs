@@ -194,7 +194,6 @@ fn try_capabilities(subject: &Subject) {
         stored_predictions,
         out_of_fold,
         retraining,
-        training_form,
         explains,
         forecasts,
         predicts_training_rows,
@@ -259,7 +258,8 @@ fn try_capabilities(subject: &Subject) {
             b"dataset=history&target=y&like=m@1&effort=fast&name=form",
         ),
     };
-    if expect(training_form, form).is_some() && subject.trained.is_none() {
+    form.unwrap();
+    if subject.trained.is_none() {
         subject.machine.ok("training watch form");
         assert_near(&column(&subject.machine.ok("predict form future.csv"), "prediction"), &FUTURE);
     }

@@ -51,8 +51,6 @@ pub struct Capabilities {
     pub out_of_fold: Support,
     /// Workflows that train a successor, on a deployment's prediction log or on a newer history.
     pub retraining: Support,
-    /// Editing and repeating the request in the console's form.
-    pub training_form: Support,
     /// The model gives the contribution of each column to a prediction.
     pub explains: bool,
     /// The model predicts without input rows.
@@ -113,7 +111,6 @@ impl ModelKind {
                 stored_predictions: YES,
                 out_of_fold: YES,
                 retraining: YES,
-                training_form: YES,
                 explains: true,
                 forecasts: false,
                 predicts_training_rows: true,
@@ -128,7 +125,6 @@ impl ModelKind {
                 stored_predictions: YES,
                 out_of_fold: YES,
                 retraining: YES,
-                training_form: YES,
                 explains: true,
                 forecasts: false,
                 predicts_training_rows: true,
@@ -143,7 +139,6 @@ impl ModelKind {
                 stored_predictions: YES,
                 out_of_fold: IMPORTED_FOLDS,
                 retraining: YES,
-                training_form: YES,
                 explains: true,
                 forecasts: false,
                 predicts_training_rows: true,
@@ -165,7 +160,6 @@ impl ModelKind {
                 ),
                 out_of_fold: IMPORTED_FOLDS,
                 retraining: YES,
-                training_form: YES,
                 explains: false,
                 forecasts: false,
                 predicts_training_rows: true,
@@ -183,7 +177,6 @@ impl ModelKind {
                     "a forecaster has no out-of-fold predictions: see the backtest of a series in its plot",
                 ),
                 retraining: YES,
-                training_form: no(BadForecast, "this form cannot train a forecaster: use `dml forecast`"),
                 explains: false,
                 forecasts: true,
                 predicts_training_rows: false,

@@ -6,9 +6,9 @@ set -euo pipefail
 export SE_OFFLINE=true
 screenshots=${1:-$work}
 table=$root/data/penguins.csv
-read -r api db1 db2 desktop phone live analyst preview < <("$python" -c '
+read -r api db1 db2 desktop phone live analyst preview planner < <("$python" -c '
 import socket
-sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(8)]
+sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(9)]
 print(*("%s:%d" % free.getsockname() for free in sockets))')
 
 # The journeys run during the walk, each on a cluster of its own.
@@ -30,6 +30,10 @@ journeys+=($!)
 mkdir "$work/preview"
 work=$work/preview cluster "http://$preview"
 "$python" "$root/tests/console/preview.py" "http://$preview" "$screenshots" &
+journeys+=($!)
+mkdir "$work/planner"
+work=$work/planner cluster "http://$planner"
+"$python" "$root/tests/console/planner.py" "http://$planner" "$screenshots" &
 journeys+=($!)
 
 "$programs/db" --log warn --listen "$db1" --data "$work/db1" &

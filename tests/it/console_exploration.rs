@@ -27,7 +27,7 @@ pub(crate) async fn train(client: &Client, dataset: &str, target: &str, kind: &s
 }
 
 /// Returns what a browser sends for the untouched training form.
-fn form_data(page: &Page) -> String {
+pub(crate) fn form_data(page: &Page) -> String {
     let mut fields = Vec::new();
     let mut name = "";
     for element in page.text.split_once("class=\"training-form\"").unwrap().1.split('<') {

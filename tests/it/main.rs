@@ -13,6 +13,7 @@ mod compressed_downloads;
 mod console;
 mod console_deployments;
 mod console_exploration;
+mod console_forecasts;
 mod console_forms;
 mod console_layout;
 mod console_lists;

@@ -55,8 +55,15 @@ impl Svg {
     }
 
     pub(super) fn path(&mut self, class: &str, points: impl Iterator<Item = [f64; 2]>) {
-        let points: Vec<String> = points.map(|[x, y]| format!("{x:.1},{y:.1}")).collect();
-        self.write_element(format_args!("<polyline class=\"{class}\" points=\"{}\"/>", points.join(" ")));
+        self.write_element(format_args!("<polyline class=\"{class}\" points=\"{}\"/>", coordinates(points)));
+    }
+
+    /// Draws a polygon with a fill opacity from 0 to 1.
+    pub(super) fn polygon(&mut self, class: &str, points: impl Iterator<Item = [f64; 2]>, opacity: f64) {
+        self.write_element(format_args!(
+            "<polygon class=\"{class}\" points=\"{}\" fill-opacity=\"{opacity:.2}\"/>",
+            coordinates(points)
+        ));
     }
 
     pub(super) fn dot(&mut self, [x, y]: [f64; 2]) {
@@ -95,6 +102,10 @@ impl Svg {
     fn write_element(&mut self, element: std::fmt::Arguments) {
         writeln!(self.text, "{element}").expect("writing to a string cannot fail");
     }
+}
+
+fn coordinates(points: impl Iterator<Item = [f64; 2]>) -> String {
+    Vec::from_iter(points.map(|[x, y]| format!("{x:.1},{y:.1}"))).join(" ")
 }
 
 /// Shortens text to at most `max_chars` characters, ending in an ellipsis if any were removed.

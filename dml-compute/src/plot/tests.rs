@@ -200,3 +200,19 @@ fn study_plot_shows_hyperparameters_and_importance() {
     assert_eq!(svg.matches("curve c1").count(), 2, "the best tenth of 19 trials is highlighted");
     assert_eq!(draw_study("none", "rmse", &trials[7..9], &BTreeMap::new()), None);
 }
+
+#[test]
+fn a_forecast_shades_its_interval() {
+    use crate::forecast::{SeriesForecast, SeriesPoint};
+
+    let history = SeriesPoint { actual: Some(0.0), ..SeriesPoint::default() };
+    let step =
+        |interval| SeriesPoint { forecast: Some(50.0), interval: Some(interval), ..SeriesPoint::default() };
+    let points = vec![history, step([40.0, 60.0]), step([20.0, 100.0])];
+    let series =
+        SeriesForecast { name: String::new(), matches: Vec::new(), assumes_covariates: false, points };
+    // The frame is 770 by 300 pixels from (78, 74), and spans the values from 0 to 100.
+    let band = r#"<polygon class="cell" points="463.0,194.0 848.0,74.0 848.0,314.0 463.0,254.0" fill-opacity="0.25"/>"#;
+    let svg = draw_forecast("units", &series);
+    assert!(svg.contains(band), "{svg}");
+}

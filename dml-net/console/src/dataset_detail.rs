@@ -16,7 +16,9 @@ use crate::{
     layout::{self, Layout, PageResult},
     list::ListQuery,
     pager::Pager,
-    retype, tabs, verdict,
+    retype, tabs,
+    training_form::forecast::can_forecast,
+    verdict,
 };
 
 /// Number of leading rows from which histograms are computed.
@@ -82,6 +84,7 @@ pub(super) async fn page(
         (verdict::render(&describe(&dataset)))
         div.actions {
             @if !targets.is_empty() { (target_form(&id, &targets)) }
+            @if can_forecast(&dataset) { a.button href={ "forecast?dataset=" (id) } { "Forecast…" } }
             @if format::fits_workbook(&dataset) { (format::workbook_link(&format!("v1/{path}/content"), &name)) }
             (format::csv_links(&format!("v1/{path}/content"), &name))
             (layout::confirm_button(&format!("{path}/delete"), "Delete", "Delete this dataset and all its names from every node? Models trained on it are kept."))

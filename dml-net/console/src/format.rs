@@ -72,6 +72,11 @@ pub(super) fn fits_workbook(dataset: &DatasetView) -> bool {
     OutputFormat::Xlsx.check_size(dataset.rows, dataset.columns.len()).is_ok()
 }
 
+/// Returns `true` if a narrow table with this many rows is within Excel's limits.
+pub(super) fn fits_worksheet(rows: u64) -> bool {
+    OutputFormat::Xlsx.check_size(rows, 0).is_ok()
+}
+
 /// Renders the link that downloads a table as a workbook.
 pub(super) fn workbook_link(path: &str, name: &str) -> Markup {
     html! { a.button.secondary href={ (path) "?format=xlsx" } download={ (name) ".xlsx" } { "Download workbook" } }

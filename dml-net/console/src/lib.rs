@@ -105,6 +105,7 @@ fn pages() -> Router {
         .route("/preview", post(preview::fragment))
         .route("/train", get(training_form::page).merge(post(training_form::submit_training)))
         .route("/train/features", post(training_form::apply_feature_set))
+        .route("/forecast", get(training_form::forecast::page).merge(post(training_form::forecast::submit)))
         .route("/tune", get(training_form::tuning_page).merge(post(training_form::submit_study)))
         .route("/studies", get(studies::list))
         .route("/studies/{id}", get(studies::page))

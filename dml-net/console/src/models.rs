@@ -25,7 +25,7 @@ use crate::{
     annotations, coefficients,
     deployments::forms::deploy_this,
     extract::LenientQuery,
-    format,
+    forecast, format,
     layout::{Layout, PageResult},
     leak,
     list::{List, ListQuery, Row},
@@ -70,6 +70,9 @@ pub(super) struct PageQuery {
     /// The series of a forecaster to plot.
     #[serde(default)]
     series: String,
+    /// The dataset with the future values of a forecaster's known covariates.
+    #[serde(default)]
+    future: String,
     /// The column to break the scores down by.
     #[serde(default)]
     by: String,
@@ -133,7 +136,10 @@ async fn render(
         TryIt::new(client, &model, &reference, query.row, submitted),
         compatible_datasets(client, &model)
     )?;
-    let forecast_tab = crate::forecast::section(client, &model, &reference, &query.series).await?;
+    let (forecast_tab, backtest_tab) = match forecast::Results::new(&model, &reference, &query.future) {
+        Some(results) => (results.forecast_tab(client, &query.series).await?, results.backtest_tab()),
+        None => (html! {}, html! {}),
+    };
     let segments = crate::segments::section(client, &model, &reference, &query.by).await?;
     let report = report(model.metrics.as_ref());
     let training_name = model.name.split_once('/').map_or("", |(training, _)| training);
@@ -183,20 +189,27 @@ async fn render(
     };
     // An imported model has no training.
     let training = client.get_training(&model.training.to_string()).await.ok();
-    let is_suspect = training.as_ref().and_then(suspected_leak).is_some();
+    let summary = model.forecast.as_ref();
+    let is_suspect =
+        training.as_ref().and_then(suspected_leak).is_some() || forecast::has_failed_checks(summary);
     let main = html! {
         h1 { (model.name) }
         (lineage(&model, &datasets))
         // A registered version has its description and tags on its own page.
         @if registered.is_none() { (annotations::panel(client, Collection::Models, &reference).await) }
+        (forecast::failed_checks(summary))
         (verdict_section(&model, training.as_ref()))
-        @if let Some(report) = &report { (headline_metrics(report, model.task)) }
+        @if let Some(summary) = summary {
+            @if let Some(training) = &training { div.actions { (trainings::rerun_link(training)) } }
+            (forecast::other_warnings(Some(summary), &summary.notes))
+        } @else if let Some(report) = &report { (headline_metrics(report, model.task)) }
         (leak::publish_panels(is_suspect, &html! {
             section.panel { (registration::form(&reference, training_name, "model")) }
             section.panel { (deploy_this(&reference, registered.map_or(training_name, |(name, _)| name), "model")) }
         }))
         (tabs::render([
             ("forecast", "Forecast", forecast_tab),
+            ("backtest", "Backtest", backtest_tab),
             ("try", "Try it", try_tab),
             ("batch", "Predict a table", batch_form(&model, &reference, &datasets)),
             ("evaluation", "Evaluation", evaluation_tab),

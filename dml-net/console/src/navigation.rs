@@ -32,7 +32,7 @@ const OPERATIONS: &[(&str, &str)] = &[
 pub(super) fn section_of(path: &str) -> &str {
     let mut segments = path.split('/').skip(1);
     match segments.next().unwrap_or_default() {
-        "train" | "compare" => "trainings",
+        "train" | "forecast" | "compare" => "trainings",
         "tune" => "studies",
         "example" => "datasets",
         "predictions" | "tasks" => "predict",

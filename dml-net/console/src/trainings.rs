@@ -10,6 +10,7 @@ use dml_net_protocol::{
         outcome, rank_explanation, suspected_leak, training_notes, training_split,
         verdict as training_verdict,
     },
+    remedies::Interface,
     view::{
         Collection, EnsembleView, ModelDetails, NewValidation, RoutingView, TrainingDetails, TrainingView,
         report,
@@ -21,7 +22,7 @@ use serde_json::json;
 use crate::{
     annotations,
     deployments::forms::deploy_this,
-    format, jobs,
+    forecast, format, jobs,
     layout::{self, Layout, PageResult, redirect},
     leaderboard, leak,
     list::{List, ListQuery, Row},
@@ -90,6 +91,10 @@ pub(super) fn link(training: &TrainingView) -> Markup {
     html! { a href={ "trainings/" (training.id) } { (format::name(training.name.as_deref(), &training.id)) } }
 }
 
+pub(super) fn rerun_link(training: &TrainingView) -> Markup {
+    html! { a.button.secondary href={ "trainings/" (training.id) "/rerun" } { "Edit and rerun" } }
+}
+
 pub(super) fn task_name(task: Task) -> &'static str {
     match task {
         Task::Classification => "classification",
@@ -117,11 +122,19 @@ pub(super) async fn page(
         Some(best) => client.get_model(&best.to_string()).await.ok(),
         None => None,
     };
+    let reference = best.as_ref().map(|best| best.id.to_string()).unwrap_or_default();
+    let forecast_tabs = match best.as_ref().and_then(|best| forecast::Results::new(best, &reference, "")) {
+        Some(results) => Some([
+            results.forecast_tab(&client, "").await.map_err(layout.error_page())?,
+            results.backtest_tab(),
+        ]),
+        None => None,
+    };
     let name = format::name(training.name.as_deref(), &training.id);
     let main = html! {
         h1 { (name) }
         (annotations::panel(&client, Collection::Trainings, &training.id.to_string()).await)
-        (render(&training, routing.as_ref(), evaluation.as_ref(), best.as_ref()))
+        (render(&training, routing.as_ref(), evaluation.as_ref(), best.as_ref(), forecast_tabs))
     };
     Ok(layout.page(&name, main))
 }
@@ -131,6 +144,7 @@ fn render(
     routing: Option<&RoutingView>,
     evaluation: Option<&EnsembleView>,
     best: Option<&ModelDetails>,
+    forecast_tabs: Option<[Markup; 2]>,
 ) -> Markup {
     let id = training.id.to_string();
     let finished = training.state.is_final();
@@ -160,23 +174,51 @@ fn render(
             } @else { p.muted { "No model has been selected." } }
         }
     };
+    let is_forecast = training.model_kind().capabilities().forecasts;
+    let tabs = match forecast_tabs {
+        _ if !is_forecast => {
+            [("leaderboard", "Leaderboard", leaderboard_tab), ("best", "Best model", best_tab)]
+        }
+        contents => {
+            let pending = || {
+                let progress =
+                    html! { @if let Some(routing) = routing { (progress_section(training, routing)) } };
+                [progress, html! { p.muted { "There is no backtest." } }]
+            };
+            let [forecast, backtest] = contents.unwrap_or_else(pending);
+            [
+                ("forecast", "Forecast", html! { div #forecast data-live[!finished] { (forecast) } }),
+                ("backtest", "Backtest", html! { div #backtest data-live[!finished] { (backtest) } }),
+            ]
+        }
+    };
+    let summary = training.forecast.as_ref();
     html! {
         div #live data-live[!finished] {
             p.muted { (format::state(training.state)) " " @if !finished { (format::progress(training.progress)) " " }
-                (task_name(training.task)) ", target " strong { (training.target) } ", "
-                a href={ "datasets/" (training.dataset) } { (format::counted(training.features.len() as u64, "feature")) }
-                ", effort " (training.effort.name()) ", " (training_split(training))
+                @if is_forecast {
+                    "forecast of " strong { (training.target) } ", " a href={ "datasets/" (training.dataset) } { "dataset" }
+                } @else {
+                    (task_name(training.task)) ", target " strong { (training.target) } ", "
+                    a href={ "datasets/" (training.dataset) } { (format::counted(training.features.len() as u64, "feature")) }
+                    ", effort " (training.effort.name()) ", " (training_split(training))
+                }
                 @if let Some(weight) = &training.weight { ", weighted by '" (weight) "'" }
                 ", seed " (training.seed) ", created " (format::ago(training.created_ms)) ", ID " (format::id(&training.id))
                 @if let Some(ensemble) = &training.ensemble { " " (format::badge(&format!("{} ensemble", ensemble.method.name()), "idle")) } }
+            (forecast::failed_checks(summary))
             @if let Some(note) = leakage { (leak::verdict(note, &training.target)) } @else {
                 (verdict::render(&training_verdict(training, best).unwrap_or_else(|| describe_state(training.state).into())))
+            }
+            // A forecast has no leaderboard to show its error.
+            @for error in training.models.iter().filter(|_| is_forecast).filter_map(|model| model.error.as_deref()) {
+                div.alert role="alert" { p { (Interface::console().error(error)) } p { "To change the settings, choose “Edit and rerun”." } }
             }
             @if let Some(evaluation) = evaluation { (ensemble_summary(evaluation, training.ranked_by())) }
         }
         div.actions {
             div #next.actions data-live[!finished] { (next_actions(training)) }
-            @if training.model_kind().capabilities().training_form.is_ok() { a.button.secondary href={ "trainings/" (id) "/rerun" } { "Edit and rerun" } }
+            (rerun_link(training))
             a.button.secondary href={ "jobs/" (id) } { "Timeline" }
             (layout::confirm_button(&format!("trainings/{id}/delete"), "Delete", "Delete this training, its models and all its names from every node?"))
         }
@@ -188,9 +230,9 @@ fn render(
                     section.panel { (deploy_this(&id, name, "ensemble")) }
                 }))
             }
-            (verdict::warnings(&notes))
+            (forecast::other_warnings(summary, &notes))
         }
-        (tabs::render([("leaderboard", "Leaderboard", leaderboard_tab), ("best", "Best model", best_tab)]))
+        (tabs::render(tabs))
     }
 }
 
@@ -213,7 +255,10 @@ fn next_actions(training: &TrainingDetails) -> Markup {
     html! {
         (leak::retrain_button(training))
         @if let Some(model) = delivered {
-            @if is_suspect {
+            @if training.forecast.is_some() {
+                a.button.secondary href={ "models/" (model) } { "Open the model" }
+                @if !forecast::has_failed_checks(training.forecast.as_ref()) { a.button.secondary href={ "models/" (model) "#deploy" } { "Deploy…" } }
+            } @else if is_suspect {
                 a.button.secondary href={ "models/" (model) } { "Try the model" }
             } @else {
                 a.button href={ "models/" (model) } { "Try the model" }

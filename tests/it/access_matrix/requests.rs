@@ -57,6 +57,8 @@ const EXAMPLES: &str = r#"
 GET /compare?id=<trainings>&model=<models>
 GET /compare/plot.svg?id=<ensembles>&model=<models>
 GET /deployments/{name}/comparison?challenger=<registry>@1
+GET /forecast?dataset=<datasets>
+GET /forecast?dataset=<datasets>&like=<trainings>
 GET /login/callback?state=unknown&code=unknown
 GET /models/{id}/compare?challenger=<models>&dataset=<datasets>
 GET /models/{id}/dependence
@@ -92,6 +94,7 @@ POST /deployments/{name}/tasks dataset=<datasets>&format=csv
 POST /deployments/{name}/withdraw?model=absent@9
 POST /files --b|content-disposition: form-data; name="name"||<files>|FILE
 POST /files/{name}/readers reader={reader}&is_granted=true
+POST /forecast dataset=<datasets>&target=y&time=x&horizon=1
 POST /kserve/v1/models/{name}:predict {"instances": [{"x": 1}]}
 POST /login/owner owner=<owners>
 POST /models/{id} x=1

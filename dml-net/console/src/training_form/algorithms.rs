@@ -30,7 +30,7 @@ impl TrainingForm<'_> {
         let inputs = html! {
             @for algorithm in items(&all["items"]).iter().filter(is_eligible) { (self.algorithm(algorithm)) }
             div.fields {
-                (field("Further models", "--model", self.textarea("models", example), "One per line. An algorithm may occur more than once."))
+                (field("Further models", "--model", self.submitted.textarea("models", example), "One per line. An algorithm may occur more than once."))
             }
         };
         let has_selection = self.submitted.get("kind").or(self.submitted.get("models")).is_some();

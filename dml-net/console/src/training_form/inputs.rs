@@ -9,7 +9,7 @@ use dml_net_protocol::{routes::escape, view::DatasetView};
 use maud::{Markup, html};
 use serde_json::Value as Json;
 
-use super::{FormMode, request::FormFields};
+use super::{FormMode, forecast::can_forecast, request::FormFields};
 use crate::{format, trainings::task_name};
 
 /// Maximum number of columns for which the form offers a choice among them.
@@ -49,7 +49,8 @@ impl TrainingForm<'_> {
                 a href=(form_url(other_mode, task)) { @match mode {
                     FormMode::Train => "tune hyperparameters",
                     FormMode::Tune => "train with fixed hyperparameters",
-                } } "." }
+                } } "."
+                @if self.offers_forecast() { " To continue it over time, " a href=(self.forecast_url()) { "make a forecast" } " instead." } }
             form.training-form method="post" action=(mode.path()) {
                 (self.problem_fields())
                 @for name in ["formats", "min_members"] {
@@ -83,6 +84,14 @@ impl TrainingForm<'_> {
         }
     }
 
+    fn offers_forecast(&self) -> bool {
+        self.target.r#type.is_numeric() && can_forecast(self.dataset)
+    }
+
+    fn forecast_url(&self) -> String {
+        format!("forecast?dataset={}&target={}", self.dataset.id, escape(&self.target.name))
+    }
+
     /// Returns `true` if a folded field has a value, which must not apply unseen.
     fn has_advanced_values(&self) -> bool {
         let is_visible = |name: &str| {
@@ -97,46 +106,6 @@ impl TrainingForm<'_> {
             input type="hidden" name="dataset" value=(self.dataset.id);
             input type="hidden" name="target" value=(self.target.name);
             input type="hidden" name="task" value=(task_name(self.task));
-        }
-    }
-
-    fn text(&self, name: &str, placeholder: &str) -> Markup {
-        html! { input type="text" name=(name) value=[self.submitted.get(name)] placeholder=(placeholder); }
-    }
-
-    fn integer(&self, name: &str, placeholder: &str) -> Markup {
-        html! { input type="number" name=(name) value=[self.submitted.get(name)] placeholder=(placeholder); }
-    }
-
-    /// Renders a text input with a list of suggested values.
-    fn suggesting(&self, name: &str, placeholder: &str, suggestions: &[&str]) -> Markup {
-        html! {
-            input type="text" name=(name) value=[self.submitted.get(name)] placeholder=(placeholder) list={ (name) "-values" };
-            datalist id={ (name) "-values" } { @for value in suggestions { option value=(value) {} } }
-        }
-    }
-
-    pub(super) fn textarea(&self, name: &str, placeholder: &str) -> Markup {
-        html! { textarea name=(name) rows="3" placeholder=(placeholder) { (self.submitted.get(name).unwrap_or_default()) } }
-    }
-
-    /// Renders a drop-down list of values with their labels. The first entry, `default`, leaves the field unset.
-    fn select<'v>(
-        &self,
-        name: &str,
-        default: &str,
-        options: impl IntoIterator<Item = (&'v str, &'v str)>,
-    ) -> Markup {
-        let options = Vec::from_iter(options);
-        let is_listed = options.iter().any(|(value, _)| self.submitted.is_selected(name, value, false));
-        // A training from the API may have a value that the form does not offer.
-        let unlisted = self.submitted.get(name).filter(|_| !is_listed);
-        html! {
-            select name=(name) {
-                option value="" { (default) }
-                @if let Some(value) = unlisted { option value=(value) selected { (value) } }
-                @for (value, label) in options { option value=(value) selected[self.submitted.is_selected(name, value, false)] { (label) } }
-            }
         }
     }
 
@@ -166,8 +135,8 @@ impl TrainingForm<'_> {
                 p.muted { "The models predict from these. Leave out any that will not be known yet when you predict." }
                 @if columns.is_empty() || self.submitted.get("only").is_some() {
                     div.fields {
-                        (field("Use only these features", "--features", self.textarea("only", "All columns"), "One name per line."))
-                        (field("Exclude these columns", "--without", self.textarea("without", "None"), "One name per line."))
+                        (field("Use only these features", "--features", self.submitted.textarea("only", "All columns"), "One name per line."))
+                        (field("Exclude these columns", "--without", self.submitted.textarea("without", "None"), "One name per line."))
                     }
                 } @else {
                     input type="hidden" name="listed" value="yes";
@@ -185,8 +154,8 @@ impl TrainingForm<'_> {
         let choice = |name: &str, is_eligible: fn(&Column) -> bool| {
             let eligible = columns.iter().filter(|column| is_eligible(column));
             match columns.is_empty() {
-                true => self.text(name, "Column name"),
-                false => self.select(
+                true => self.submitted.text(name, "Column name"),
+                false => self.submitted.select(
                     name,
                     "None",
                     eligible.map(|column| (column.name.as_str(), column.name.as_str())),
@@ -196,12 +165,16 @@ impl TrainingForm<'_> {
         html! {
             fieldset {
                 legend { "Special columns" }
+                @if self.offers_forecast() {
+                    p.muted { "A time column does not continue " (self.target.name) " into the coming days or months. For that, "
+                        a href=(self.forecast_url()) { "make a forecast" } "." }
+                }
                 div.fields {
                     (field("Time column", "--time", choice("time", |column| matches!(column.summary, Summary::Numeric { .. })),
-                        "Evaluates on rows that are later than the training rows. Use it if the model will predict the future."))
-                    (field("Gap", "--gap", self.text("gap", "None"),
+                        "Evaluates on rows that are later than the training rows. The model still predicts each row from its other columns."))
+                    (field("Gap", "--gap", self.submitted.text("gap", "None"),
                         "The time until a label is known, such as 56d. The rows of that time before each validation period are not trained on."))
-                    (field("Time zone", "--timezone", self.text("timezone", "From the file"),
+                    (field("Time zone", "--timezone", self.submitted.text("timezone", "From the file"),
                         "The zone of hours and weekdays, such as Europe/Oslo. Times without an offset count as UTC."))
                     (field("Group column", "--group", choice("group", |_| true),
                         "Keeps rows with the same value (such as a patient ID) on one side of the train/test split."))
@@ -209,11 +182,11 @@ impl TrainingForm<'_> {
                         "A row of weight 2 counts as two rows, in training and in the metrics."))
                     (field("Fold column", "--fold-column", choice("fold_column", |_| true),
                         "Each value is one validation fold. A row without a value is always a training row."))
-                    (field("Validation table", "--validate-on", self.text("validate_on", "Dataset name"),
+                    (field("Validation table", "--validate-on", self.submitted.text("validate_on", "Dataset name"),
                         "Validates on the rows of this dataset or file:NAME, which needs the same columns."))
-                    (field("Free text columns", "--text", self.textarea("text", "Automatic"),
+                    (field("Free text columns", "--text", self.submitted.textarea("text", "Automatic"),
                         "One name per line. Models use their words, however often the texts repeat."))
-                    (field("Monotone constraints", "--monotone", self.textarea("monotone", "None"),
+                    (field("Monotone constraints", "--monotone", self.submitted.textarea("monotone", "None"),
                         "One per line: COLUMN=up if the prediction must never fall as the column rises, or COLUMN=down."))
                 }
             }
@@ -232,12 +205,12 @@ impl TrainingForm<'_> {
             fieldset {
                 legend { "Evaluation" }
                 div.fields {
-                    (field("Ranking metric", "--metric", self.select("metric", "Automatic", metrics.into_iter().map(|metric| (metric, heading(metric))).chain(deviances)), ""))
-                    (field("Validation", "--holdout --folds", self.suggesting("judge", "Automatic", &["0.1", "0.2", "0.3", "3", "5", "10"]),
+                    (field("Ranking metric", "--metric", self.submitted.select("metric", "Automatic", metrics.into_iter().map(|metric| (metric, heading(metric))).chain(deviances)), ""))
+                    (field("Validation", "--holdout --folds", self.submitted.suggesting("judge", "Automatic", &["0.1", "0.2", "0.3", "3", "5", "10"]),
                         "A fraction of the rows to hold out, such as 0.2, or a number of cross-validation folds, such as 5."))
                     @if self.classes().len() == 2 {
-                        (field("Positive class", "--positive", self.select("positive", "Automatic", classes), "By default 1, true, yes, or else the rarer class."))
-                        (field("Decision threshold", "--threshold", self.suggesting("threshold", "0.5", &[&THRESHOLD_METRICS[..], &["precision=0.9", "recall=0.8", "cost=1:10"][..]].concat()),
+                        (field("Positive class", "--positive", self.submitted.select("positive", "Automatic", classes), "By default 1, true, yes, or else the rarer class."))
+                        (field("Decision threshold", "--threshold", self.submitted.suggesting("threshold", "0.5", &[&THRESHOLD_METRICS[..], &["precision=0.9", "recall=0.8", "cost=1:10"][..]].concat()),
                             "The probability from which the positive class is predicted, a metric to tune it for, a required precision or recall, or the costs of a false positive and a false negative."))
                     }
                 }
@@ -259,22 +232,22 @@ impl TrainingForm<'_> {
             fieldset {
                 legend { "Options" }
                 div.fields {
-                    (field("Name", "--name", self.text("name", "DATASET-TARGET"), ""))
-                    (field("Seed", "--seed", self.integer("seed", "0"), "The same seed produces bit-identical models."))
+                    (field("Name", "--name", self.submitted.text("name", "DATASET-TARGET"), ""))
+                    (field("Seed", "--seed", self.submitted.integer("seed", "0"), "The same seed produces bit-identical models."))
                     @if self.mode == FormMode::Train {
-                        (field("Budget", "--budget", self.text("budget", "1"), "Scales the work of the portfolio, from 0.01 to 100."))
-                        (field("Time limit", "--time-limit", self.text("time_limit", "None"),
+                        (field("Budget", "--budget", self.submitted.text("budget", "1"), "Scales the work of the portfolio, from 0.01 to 100."))
+                        (field("Time limit", "--time-limit", self.submitted.text("time_limit", "None"),
                             "A duration, such as 90s or 10m. Trains with growing budgets, and keeps the best training that finishes in time."))
-                        (field("Train like", "--like", self.text("like", "A model or a deployment"),
+                        (field("Train like", "--like", self.submitted.text("like", "A model or a deployment"),
                             "Repeats its training on this table. The options that you set here replace its own."))
-                        (field("Fault-tolerant ensemble", "--ensemble", self.select("ensemble", "Off", methods.map(|method| (method.name(), method.name()))),
+                        (field("Fault-tolerant ensemble", "--ensemble", self.submitted.select("ensemble", "Off", methods.map(|method| (method.name(), method.name()))),
                             "Still predicts if some of its models are unavailable. It needs a holdout, and replaces the ensemble that an effort may build."))
                     }
-                    (field("Recipe", "--recipe", self.select("recipe", "Automatic", recipes), "The version of the training procedure."))
-                    (field("Priority", "--priority", self.integer("priority", "0"), "Higher runs first on a busy cluster."))
-                    (field("Worker labels", "--require-label", self.text("labels", "gpu, zone=eu-1"), "Runs only on workers with all of these labels."))
-                    (field("Slots per work unit", "--require-slots", self.integer("slots", "1"), ""))
-                    (field("Memory per work unit", "--require-memory", self.text("memory", "Estimated"), "A size, such as 2GiB."))
+                    (field("Recipe", "--recipe", self.submitted.select("recipe", "Automatic", recipes), "The version of the training procedure."))
+                    (field("Priority", "--priority", self.submitted.integer("priority", "0"), "Higher runs first on a busy cluster."))
+                    (field("Worker labels", "--require-label", self.submitted.text("labels", "gpu, zone=eu-1"), "Runs only on workers with all of these labels."))
+                    (field("Slots per work unit", "--require-slots", self.submitted.integer("slots", "1"), ""))
+                    (field("Memory per work unit", "--require-memory", self.submitted.text("memory", "Estimated"), "A size, such as 2GiB."))
                 }
             }
         }
@@ -318,12 +291,12 @@ impl TrainingForm<'_> {
             fieldset {
                 legend { "Search" }
                 div.fields {
-                    (field("Strategy", "--strategy", self.select("strategy", "Tree-structured Parzen estimator (TPE)", strategies),
+                    (field("Strategy", "--strategy", self.submitted.select("strategy", "Tree-structured Parzen estimator (TPE)", strategies),
                         "TPE samples near good trials. Successive halving stops poor trials early."))
-                    (field("Trials", "--trials", self.integer("trials", "50"), "By default 50, or every combination of a grid."))
-                    (field("Models to keep", "--keep", self.integer("keep", "1"), "Number of top trials to save as trained models."))
-                    (field("Trials at once", "--batch", self.integer("batch", "12"), "For TPE."))
-                    (field("Reduction factor", "--reduction", self.integer("reduction", "4"), "For halving: one in this many trials is promoted."))
+                    (field("Trials", "--trials", self.submitted.integer("trials", "50"), "By default 50, or every combination of a grid."))
+                    (field("Models to keep", "--keep", self.submitted.integer("keep", "1"), "Number of top trials to save as trained models."))
+                    (field("Trials at once", "--batch", self.submitted.integer("batch", "12"), "For TPE."))
+                    (field("Reduction factor", "--reduction", self.submitted.integer("reduction", "4"), "For halving: one in this many trials is promoted."))
                 }
             }
         }

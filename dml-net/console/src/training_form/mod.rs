@@ -1,6 +1,8 @@
 //! The form that creates a training or a study: its pages and the handlers of its submissions.
 
 mod algorithms;
+mod controls;
+pub(super) mod forecast;
 mod inputs;
 mod prefill;
 mod request;
@@ -47,6 +49,10 @@ const FALLBACK_NOTES: [&str; 8] = [
     "recipe-4-fallback",
     "recipe-4-reused",
 ];
+
+/// The fields whose values are names of columns.
+const COLUMN_FIELDS: [&str; 9] =
+    ["target", "feature", "group", "weight", "time", "fold_column", "time_of_day", "series", "known"];
 
 /// The type of resource that the form creates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,9 +113,12 @@ pub(super) async fn rerun_page(
 ) -> PageResult {
     let request = client.get_training_request(&id).await.map_err(layout.error_page())?;
     let dataset = client.dataset(&request.dataset).await.map_err(layout.error_page())?;
-    let columns: Vec<&str> = dataset.columns.iter().map(|column| column.name.as_str()).collect();
-    let fields =
-        prefill::fields(&request, &columns).map_err(ClientError::from).map_err(layout.error_page())?;
+    if request.forecast.is_some() {
+        return forecast::rerun_page(&client, &layout, &id, request, &dataset)
+            .await
+            .map_err(layout.error_page());
+    }
+    let fields = prefill::fields(&request, &column_names(&dataset));
     let query =
         FormQuery { dataset: request.dataset, target: Some(request.target), task: request.options.task };
     let notice = html! {
@@ -204,10 +213,8 @@ pub(super) async fn apply_feature_set(
 /// Returns the form's dataset. Also restores the line endings in column names, which browsers convert to CRLF.
 async fn read_dataset(client: &Client, fields: &mut [(String, String)]) -> Result<DatasetView, ClientError> {
     let dataset = client.dataset(FormFields(fields).dataset()).await?;
-    let has_line_break = |(field, value): &(String, String)| {
-        ["target", "feature", "group", "weight", "time", "fold_column"].contains(&field.as_str())
-            && value.contains('\n')
-    };
+    let has_line_break =
+        |(field, value): &(String, String)| COLUMN_FIELDS.contains(&field.as_str()) && value.contains('\n');
     for (_, name) in fields.iter_mut().filter(|field| has_line_break(field)) {
         if let Some(column) = dataset.columns.iter().find(|column| normalize_newlines(&column.name) == *name)
         {
@@ -215,6 +222,10 @@ async fn read_dataset(client: &Client, fields: &mut [(String, String)]) -> Resul
         }
     }
     Ok(dataset)
+}
+
+fn column_names(dataset: &DatasetView) -> Vec<&str> {
+    dataset.columns.iter().map(|column| column.name.as_str()).collect()
 }
 
 /// Creates the resource. Returns the response that leads to its page.
@@ -226,7 +237,7 @@ async fn create(
     dataset: &DatasetView,
     fields: FormFields<'_>,
 ) -> Result<Response, ClientError> {
-    let columns: Vec<&str> = dataset.columns.iter().map(|column| column.name.as_str()).collect();
+    let columns = column_names(dataset);
     Ok(match mode {
         FormMode::Train => {
             let mut request = training_request(fields.0, &columns)?;

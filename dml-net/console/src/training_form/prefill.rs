@@ -3,7 +3,6 @@
 use dml_compute::table::DATE_INDEX;
 use dml_net_protocol::{
     format::plain_value,
-    problem::Problem,
     view::{NewModel, TrainingRequest},
 };
 use serde_json::json;
@@ -11,9 +10,8 @@ use serde_json::json;
 use super::inputs::MAX_LISTED_COLUMNS;
 use crate::names;
 
-/// Returns the fields for a request on a dataset with these columns. Fails for a forecast, whose options the form lacks.
-pub(super) fn fields(request: &TrainingRequest, columns: &[&str]) -> Result<Vec<(String, String)>, Problem> {
-    request.model_kind().capabilities().training_form?;
+/// Returns the fields for a request on a dataset with these columns.
+pub(super) fn fields(request: &TrainingRequest, columns: &[&str]) -> Vec<(String, String)> {
     let body = json!(request);
     let mut fields: Vec<(&str, String)> = Vec::new();
     // Most fields have the name of their option.
@@ -30,6 +28,9 @@ pub(super) fn fields(request: &TrainingRequest, columns: &[&str]) -> Result<Vec<
                 fields.push(("models", Vec::from_iter(request.models.iter().map(model_line)).join("\n")))
             }
             "text" => fields.push(("text", Vec::from_iter(request.options.text.iter().cloned()).join("\n"))),
+            "series" | "known" => fields.extend(
+                value.as_array().into_iter().flatten().map(|column| (name.as_str(), plain_value(column))),
+            ),
             "features" => {}
             "name" if !names::is_own(&plain_value(value)) => {}
             other => fields.push((other, plain_value(value))),
@@ -42,7 +43,7 @@ pub(super) fn fields(request: &TrainingRequest, columns: &[&str]) -> Result<Vec<
         }
         Some(features) => fields.push(("only", features.join("\n"))),
     }
-    Ok(fields.into_iter().map(|(name, value)| (name.into(), value)).collect())
+    fields.into_iter().map(|(name, value)| (name.into(), value)).collect()
 }
 
 /// Returns `true` if the form has checkboxes and they can select these features in this order.
@@ -50,7 +51,8 @@ fn fits_checkboxes(request: &TrainingRequest, features: &[String], columns: &[&s
     let special = request.options.non_features();
     let is_listed = |name: &&str| *name != DATE_INDEX && !special.iter().any(|column| column == name);
     let mut remaining = columns.iter().copied().filter(is_listed);
-    columns.len() <= MAX_LISTED_COLUMNS + 1
+    request.forecast.is_none()
+        && columns.len() <= MAX_LISTED_COLUMNS + 1
         && features.iter().all(|feature| remaining.any(|name| name == feature))
 }
 
@@ -58,21 +60,4 @@ fn model_line(model: &NewModel) -> String {
     let params = model.params.0.iter().map(|(name, value)| format!("{name}={}", plain_value(&json!(value))));
     let params = Vec::from_iter(params).join(",");
     if params.is_empty() { model.kind.clone() } else { format!("{}:{params}", model.kind) }
-}
-
-#[cfg(test)]
-mod tests {
-    use dml_core::ForecastOptions;
-
-    use super::*;
-
-    #[test]
-    fn a_forecast_does_not_fill_the_form_of_a_regression() {
-        let columns = ["day", "units"];
-        let mut request = TrainingRequest::new("sales", "units");
-        request.options.time = Some("day".into());
-        assert!(fields(&request, &columns).is_ok());
-        request.forecast = Some(ForecastOptions::new(7));
-        assert!(fields(&request, &columns).unwrap_err().detail.contains("dml forecast"));
-    }
 }

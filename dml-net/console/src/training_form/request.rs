@@ -5,7 +5,7 @@ use std::{str::FromStr, time::Duration};
 use bytesize::ByteSize;
 use dml_compute::plan::FitFields;
 use dml_compute::table::DATE_INDEX;
-use dml_core::{Effort, ErrorCode, Params, Task, Value};
+use dml_core::{Effort, ErrorCode, ForecastOptions, Params, Task, Value};
 use dml_net_protocol::{
     format::{parse_constraint, parse_duration, parse_threshold},
     model_spec,
@@ -45,7 +45,7 @@ impl<'a> FormFields<'a> {
     }
 
     /// Returns the column names submitted for a field. They are not trimmed, because spaces may be part of a name.
-    fn columns(&self, name: &str) -> Vec<String> {
+    pub(super) fn columns(&self, name: &str) -> Vec<String> {
         let fields = self.0.iter().filter(|(field, column)| field == name && !column.is_empty());
         fields.map(|(_, column)| column.clone()).collect()
     }
@@ -231,6 +231,33 @@ pub(super) fn training_request(
     request.ensemble = method.map(|method| NewEnsemble { method, min_members });
     request.name = fields.get("name").map(Into::into);
     Ok(request)
+}
+
+/// Builds the request of a forecast for a dataset with these columns.
+pub(super) fn forecast_request(
+    fields: &[(String, String)],
+    columns: &[&str],
+) -> Result<TrainingRequest, Problem> {
+    let fields = FormFields(fields);
+    for name in ["target", "time"] {
+        if fields.column(name).is_none() {
+            return Err(Problem::of(ErrorCode::BadField, format!("the {name} is not set: choose a column")));
+        }
+    }
+    let mut request = TrainingRequest::new(fields.dataset(), fields.target());
+    request.options = fields.fit_options(columns)?;
+    request.name = fields.get("name").map(Into::into);
+    let horizon = fields.read("horizon", "a number of periods")?.unwrap_or(0);
+    let mut options =
+        ForecastOptions::new(horizon).series(fields.columns("series")).known(fields.columns("known"));
+    options.frequency = fields.variant("frequency", "one of the listed frequencies")?;
+    options.aggregate = fields.variant("aggregate", "sum, mean or count")?;
+    options.gaps = fields.variant("gaps", "zero or missing")?;
+    options.season = fields.read("season", "a number of periods")?;
+    options.until = fields.get("until").map(Into::into);
+    options.time_of_day = fields.column("time_of_day");
+    options.timezone = request.options.timezone.take();
+    Ok(request.forecast(options))
 }
 
 /// Builds a study request for a dataset with these columns.

@@ -1,0 +1,151 @@
+//! Tells from a column's name and statistics which roles it can have in a forecast.
+
+use dml_compute::table::is_identifier_name;
+use dml_core::{Column, ColumnType, Summary};
+
+const DAY_MS: f64 = 86_400_000.0;
+
+/// Words for a column of integers that number the steps, in the order of preference.
+const STEP_WORDS: [&str; 8] = ["period", "step", "time", "t", "week", "day", "month", "year"];
+
+/// Words for a date that follows from the row's main one, or that describes something else.
+const SECONDARY_DATE_WORDS: [&str; 12] = [
+    "ship",
+    "shipped",
+    "shipping",
+    "delivery",
+    "delivered",
+    "due",
+    "end",
+    "birth",
+    "updated",
+    "modified",
+    "paid",
+    "opened",
+];
+
+/// Words for the amounts that are usually forecast, in the order of preference.
+const TARGET_WORDS: [&str; 17] = [
+    "sales", "revenue", "turnover", "demand", "units", "quantity", "qty", "sold", "amount", "total",
+    "volume", "load", "count", "cnt", "value", "y", "target",
+];
+
+/// Last words for numbers that are no amounts.
+const CODE_WORDS: [&str; 16] = [
+    "code",
+    "zip",
+    "no",
+    "nbr",
+    "number",
+    "transaction",
+    "invoice",
+    "receipt",
+    "store",
+    "item",
+    "sku",
+    "year",
+    "quarter",
+    "month",
+    "week",
+    "day",
+];
+
+/// Returns `true` if a column can be the time of a forecast.
+pub(super) fn is_time(column: &Column) -> bool {
+    match (column.r#type, &column.summary) {
+        (ColumnType::Date | ColumnType::Integer, Summary::Numeric { .. }) => true,
+        (ColumnType::DateTime, Summary::Numeric { .. }) => !has_no_dates(column),
+        (ColumnType::Text, Summary::Categories { top, .. }) => {
+            top.iter().all(|count| is_period(&count.value))
+        }
+        _ => false,
+    }
+}
+
+/// Returns `true` if a column can add the time of day to a date.
+pub(super) fn can_be_time_of_day(column: &Column) -> bool {
+    match (column.r#type, &column.summary) {
+        (ColumnType::Integer, Summary::Numeric { min, max, .. }) => *min >= 0.0 && *max <= 24.0,
+        _ => has_no_dates(column),
+    }
+}
+
+/// Returns `true` if a column has times of day, or is named like hours.
+pub(super) fn is_time_of_day(column: &Column) -> bool {
+    has_no_dates(column) || (can_be_time_of_day(column) && has_word(column, &["hour", "hr", "time"]))
+}
+
+/// Returns `true` if a column can identify series, which needs a value in every row.
+pub(super) fn is_key(column: &Column) -> bool {
+    let is_varied = match &column.summary {
+        Summary::Blank => false,
+        Summary::Numeric { min, max, .. } => min < max,
+        Summary::Categories { distinct, .. } => *distinct != Some(1),
+    };
+    is_varied && column.nulls == 0 && matches!(column.r#type, ColumnType::Text | ColumnType::Integer)
+}
+
+/// Returns `true` if a column beside those of periods names the rows, and is no amount such as their total.
+pub(super) fn is_label(column: &Column) -> bool {
+    column.nulls == 0 && (column.r#type == ColumnType::Text || is_code(column))
+}
+
+/// Returns `true` for integers that are no amounts.
+fn is_code(column: &Column) -> bool {
+    let is_named = words(column).last().is_some_and(|last| CODE_WORDS.contains(&last.as_str()));
+    column.r#type == ColumnType::Integer && (is_named || is_identifier_name(&column.name))
+}
+
+/// Returns the first complete column of dates that is not named like a secondary one, or else the best substitute.
+pub(super) fn likely_time(columns: &[Column]) -> Option<&Column> {
+    let times = columns.iter().filter(|column| is_time(column));
+    let dates = times.clone().filter(|column| column.r#type != ColumnType::Integer);
+    let first = dates.min_by_key(|column| (has_word(column, &SECONDARY_DATE_WORDS), column.nulls));
+    first.or_else(|| named_like(times, &STEP_WORDS))
+}
+
+/// Returns the column of amounts with the most usual name, or else the last one.
+pub(super) fn likely_target<'a>(columns: impl Iterator<Item = &'a Column> + Clone) -> Option<&'a Column> {
+    let amounts = columns.filter(|column| column.r#type.is_numeric() && !is_code(column));
+    named_like(amounts.clone(), &TARGET_WORDS).or_else(|| amounts.last())
+}
+
+/// Returns the first column whose name has the earliest of these words.
+pub(super) fn named_like<'a>(
+    columns: impl Iterator<Item = &'a Column> + Clone,
+    words: &[&str],
+) -> Option<&'a Column> {
+    words.iter().find_map(|word| columns.clone().find(|column| has_word(column, &[word])))
+}
+
+/// Returns `true` for times of day, which are stored as times on 1970-01-01.
+fn has_no_dates(column: &Column) -> bool {
+    let is_first_day =
+        matches!(column.summary, Summary::Numeric { min, max, .. } if min >= 0.0 && max < DAY_MS);
+    column.r#type == ColumnType::DateTime && is_first_day
+}
+
+/// Returns `true` for text like `2025Q1`, `Q1 2025` or `2025-W01`.
+fn is_period(text: &str) -> bool {
+    let digits = text.chars().filter(char::is_ascii_digit).count();
+    let letters = text.replace(|c: char| c.is_ascii_digit() || " -/".contains(c), "");
+    (5..=6).contains(&digits) && ["Q", "q", "W", "w"].contains(&letters.as_str())
+}
+
+fn has_word(column: &Column, wanted: &[&str]) -> bool {
+    words(column).iter().any(|word| wanted.contains(&word.as_str()))
+}
+
+/// Splits a name at punctuation and at the humps of camel case, and returns the words in lowercase.
+fn words(column: &Column) -> Vec<String> {
+    let mut spaced = String::new();
+    let mut follows_lowercase = false;
+    for letter in column.name.chars() {
+        if follows_lowercase && letter.is_uppercase() {
+            spaced.push(' ');
+        }
+        follows_lowercase = letter.is_lowercase();
+        spaced.push(if letter.is_alphanumeric() { letter } else { ' ' });
+    }
+    spaced.split_whitespace().map(str::to_lowercase).collect()
+}
