@@ -217,6 +217,24 @@ fn only_a_person_releases_a_forecaster_that_failed_a_check() {
         assert_refused(steps);
     }
 
+    // Even a shadow that has proven better is not promoted.
+    let table = |months: u64, units: fn(u64, u64) -> u64| {
+        let row = |at: u64| {
+            format!("i{:02},{}-01,{}\n", at % ITEMS, month_text(at / ITEMS), units(at % ITEMS, at / ITEMS))
+        };
+        format!("item,day,units\n{}", String::from_iter((0..months * ITEMS).map(row)))
+    };
+    fs::write(at.join("low.csv"), table(49, |_, _| 1)).unwrap();
+    fs::write(at.join("later.csv"), table(55, |item, month| 28 * daily_units(item, month))).unwrap();
+    run(at, &format!("forecast low.csv {OPTIONS} --name low")).done();
+    run(at, "deploy low --name trial").done();
+    run(at, "deploy cut --name trial --shadow").done();
+    run(at, "deployment outcomes trial later.csv").done();
+    assert_refused(
+        "steps.review.promote = { deployment = 'trial', metric = 'mae', min_outcomes = 1 }".into(),
+    );
+    assert_eq!(run(at, "--json deployment show trial").json()["serving"], "trial@1");
+
     let deployed = run(at, "deploy sales@2 --name sales");
     assert_contains(&deployed.err, &["warning", "failed a check"]);
     deployed.done();

@@ -129,7 +129,8 @@ class Cluster:
     def _upload(self, route: str, table: Table, name: str | None, reading: Mapping[str, Any]) -> dict[str, Any]:
         """Sends a table to a route that stores it. An empty ``name`` leaves it unnamed."""
         frame = as_frame(table)
-        body, kind, called = encode_table(table) if frame is None else encode_frame(frame)
+        retyped = [str(value).rsplit("=", 1)[0] for option, value in read_options(reading) if option == "type"]
+        body, kind, called = encode_table(table) if frame is None else encode_frame(frame, retyped)
         name = called if name is None else name or None
         options = [] if frame is None else frame.read_options()
         path = with_query(route, [("name", name), *options, *read_options(reading)])

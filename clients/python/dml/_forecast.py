@@ -74,8 +74,9 @@ def _unused(name: str, taken: list[str]) -> str:
 
 
 class Backtest(_ForecasterTable):
-    """The forecasts from earlier origins: the series, ``origin``, ``step``, the time, ``forecast`` and ``actual``.
+    """A forecaster's forecasts from earlier origins.
 
+    The columns are those of the series, ``origin``, ``step``, the time, ``forecast`` and ``actual``.
     ``summary["backtest"]`` has the scores, the errors by step and the worst series.
     """
 
@@ -95,8 +96,8 @@ class Forecast(_ForecasterTable):
 
     A total lacks the columns of the series, and a lead time has ``from`` and ``until`` instead of the time.
     ``summary`` has the frequency, the dates, the role of each column and the backtest.
-    In pandas, times have the dtype of the future or training frame. Otherwise they are local if the model has a time zone, or
-    else in UTC.
+    In pandas, times have the dtype of the future or training frame. Otherwise they are local if the model
+    has a time zone, or else in UTC.
     """
 
     def __init__(

@@ -109,5 +109,5 @@ def localize(library: Library, frame: DataFrame, names: Iterable[str], model: Ma
     return frame
 
 
-def _zone(dtype: object) -> Any:
+def _zone(dtype: object) -> object:
     return getattr(getattr(dtype, "pyarrow_dtype", dtype), "tz", None)

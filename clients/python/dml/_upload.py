@@ -41,9 +41,12 @@ def encode_table(table: Table) -> tuple[Body, str, str | None]:
     return b"\n".join(map(encoded, json_rows(table))), "application/x-ndjson", None
 
 
-def encode_frame(frame: Frame) -> tuple[Body, str, None]:
-    """Like `encode_table`. Declared types go into a form, which has more space than a query."""
-    types = frame.declared_types()
+def encode_frame(frame: Frame, retyped: Sequence[str]) -> tuple[Body, str, None]:
+    """Like `encode_table`. Declared types go into a form, which has more space than a query.
+
+    The caller states the types of the columns `retyped`.
+    """
+    types = {name: type_name for name, type_name in frame.declared_types().items() if name not in retyped}
     if not types:
         return frame.chunks, frame.media_type, None
     declarations = "\n".join(f"{name}={type_name}" for name, type_name in types.items()).encode()

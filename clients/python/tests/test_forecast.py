@@ -91,7 +91,7 @@ def test_sums_and_the_backtest_have_the_times_of_the_frame(remote, encoding):
     assert list(past.columns) == ["store", "origin", "step", "day", "forecast", "actual"]
     assert {lead["from"].dtype, past.origin.dtype, past.day.dtype} == {history.day.dtype}
     assert list(past.merge(history, on=["store", "day"]).units) == list(past.actual)
-    mae = backtest.summary["backtest"]["metrics"]["values"]["mae"]
+    mae = backtest.summary["backtest"]["metrics"]["mae"]
     assert (past.forecast - past.actual).abs().mean() == pytest.approx(mae)
 
 
@@ -118,7 +118,9 @@ def test_wall_clock_times_survive_a_change_of_the_clocks(remote, encoding, is_aw
 @pytest.mark.parametrize("write", [lambda t: t.time(), lambda t: f"{t:%H:%M}", lambda t: t.hour])
 def test_a_date_and_a_time_of_day_come_back_as_they_were_given(remote, encoding, write):
     hours = pd.date_range("2025-01-01", periods=123, freq="h")
-    rows = pd.DataFrame({"date": hours.normalize(), "at": [write(t) for t in hours], "load": hours.hour + 1.0})
+    rows = pd.DataFrame(
+        {"date": hours.normalize(), "at": [write(t) for t in hours], "load": hours.hour + 1.0}
+    )
     model = remote.train(rows[:120], "load", time=["date", "at"], horizon=3).wait().best
     expected = rows[120:][["date", "at"]].reset_index(drop=True)
     pd.testing.assert_frame_equal(model.forecast().to_pandas()[["date", "at"]], expected)

@@ -2,12 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use chrono::Datelike;
 use dml_core::{Column, Dataset, ForecastOptions, Note, Summary, recipe::Frequency};
 
-use super::invalid;
+use super::{ForecastColumns, invalid};
 use crate::{
     plan::PlanError,
-    table::{NameIndex, Period, PeriodKind, Truncated, UnclearPeriods, counted, is_placeholder, names_total},
+    table::{
+        Cell, NameIndex, Period, PeriodKind, Truncated, UnclearPeriods, counted, is_placeholder, names_total,
+    },
 };
 
 /// The number of names that a note lists.
@@ -37,7 +40,8 @@ enum Other {
 
 impl WideColumns {
     /// Classifies the columns of a table, of whose names several must be periods.
-    pub(super) fn of(dataset: &Dataset, options: &ForecastOptions) -> Result<Self, PlanError> {
+    pub(super) fn of(dataset: &Dataset, wanted: &ForecastColumns) -> Result<Self, PlanError> {
+        let options = &wanted.options;
         let names = Vec::from_iter(dataset.columns.iter().map(|column| column.name.as_str()));
         let index = NameIndex::new(names.iter().copied());
         let named = BTreeSet::from_iter(
@@ -98,7 +102,20 @@ impl WideColumns {
             let message = format!("the history ends before the empty {}", list(&names, &empty));
             notes.push(Note::info("periods-empty", message));
         }
-        notes.extend(final_zeros(dataset, &periods).filter(|_| options.until.is_none()));
+        if let Some(last) = before_final_zeros(dataset, &periods) {
+            let zeros = counted((periods.len() - 1 - last) as u64, "period");
+            if !wanted.is_history {
+                let message =
+                    format!("the last {zeros} have only zeros; if they have not come yet, leave them empty");
+                notes.push(Note::warning("periods-zero", message));
+            } else if options.until.is_none() {
+                let [before, end] = [last, periods.len() - 1].map(|at| until_text(periods[at].1));
+                return Err(invalid(format!(
+                    "the last {zeros} have only zeros: if they have not come yet, leave them empty or use --until {before}, \
+                     and otherwise --until {end}"
+                )));
+            }
+        }
         Ok(Self { periods, kept, grand_total, notes })
     }
 }
@@ -186,28 +203,28 @@ fn is_empty(column: &Column) -> bool {
     }
 }
 
-/// Warns if the last periods have only zeros, as formulas give for months that have not come yet.
-fn final_zeros(dataset: &Dataset, periods: &[(usize, Period)]) -> Option<Note> {
-    let is_zero =
-        |at: &usize| matches!(dataset.columns[*at].summary, Summary::Numeric { min: 0.0, max: 0.0, .. });
-    let last = periods.iter().rposition(|(at, _)| !is_zero(at))?;
-    let zeros = periods.len() - 1 - last;
-    // In a table of rare sales, such periods are usual.
-    if zeros < 2 || periods[..last].iter().any(|(at, _)| is_zero(at)) {
-        return None;
-    }
-    let (at, period) = periods[last];
-    let until = match period.kind {
-        PeriodKind::Year => dataset.columns[at].name.clone(),
-        PeriodKind::Date | PeriodKind::Week | PeriodKind::Month | PeriodKind::Quarter => {
-            period.date.to_string()
-        }
+/// Returns the index of the last period with a value, if several with only zeros follow, as formulas give for future months.
+fn before_final_zeros(dataset: &Dataset, periods: &[(usize, Period)]) -> Option<usize> {
+    let is_zero = |(at, _): &(usize, Period)| {
+        matches!(dataset.columns[*at].summary, Summary::Numeric { min: 0.0, max: 0.0, .. })
     };
-    let message = format!(
-        "the last {} have only zeros, which count as history; if they have not come yet, use --until {until}",
-        counted(zeros as u64, "period")
-    );
-    Some(Note::warning("periods-zero", message))
+    let last = periods.iter().rposition(|period| !is_zero(period))?;
+    // In a table of rare sales, such periods are usual.
+    (last + 2 < periods.len() && !periods[..last].iter().any(is_zero)).then_some(last)
+}
+
+/// Returns the value of the option `until` that ends the history with a period.
+fn until_text(period: Period) -> String {
+    let mut text = String::new();
+    match period.kind {
+        PeriodKind::Year => Cell::Integer(period.date.year().into()),
+        PeriodKind::Date if period.time != 0 => Cell::DateTime(period.timestamp()),
+        PeriodKind::Date | PeriodKind::Week | PeriodKind::Month | PeriodKind::Quarter => {
+            Cell::Date(period.date.to_epoch_days())
+        }
+    }
+    .write(&mut text);
+    text
 }
 
 /// Returns text such as `columns 'a', 'b', 'c' and 2 more`.

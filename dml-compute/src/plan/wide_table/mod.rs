@@ -4,7 +4,7 @@ mod columns;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use arrow_array::{
     ArrayRef, Date32Array, Float64Array, Int64Array, RecordBatch, StringArray, TimestampMillisecondArray,
@@ -16,9 +16,12 @@ use dml_core::{Column, ColumnType, Dataset, ErrorCode, ForecastOptions, Note, Su
 
 use self::columns::WideColumns;
 use super::{PlanError, TrainingRequest};
-use crate::table::{
-    CHUNK_BYTES, CHUNK_CELLS, Cell, ColumnView, NameIndex, Period, PeriodKind, Statistics, TimeSpelling,
-    TimeSpellings, Truncated, cast, column_type, counted, is_placeholder, names_total, period_columns,
+use crate::{
+    forecast::MAX_SERIES,
+    table::{
+        CHUNK_BYTES, CHUNK_CELLS, Cell, ColumnView, NameIndex, Period, PeriodKind, Statistics, TimeSpelling,
+        TimeSpellings, Truncated, cast, column_type, counted, is_placeholder, names_total, period_columns,
+    },
 };
 
 /// The maximum size of the long table, which repeats the keys and the attributes for every period.
@@ -37,13 +40,15 @@ pub struct ForecastColumns {
     pub target: String,
     /// The options, which name the series.
     pub options: ForecastOptions,
+    /// Set if a model is trained on the table, and not only scored.
+    pub is_history: bool,
 }
 
 impl ForecastColumns {
     /// Returns `None` unless the request is for a forecast, and names its time.
     pub fn of_request(request: &TrainingRequest) -> Option<Self> {
         let (time, options) = request.options.time.clone().zip(request.forecast.clone())?;
-        Some(Self { time, target: request.target.clone(), options })
+        Some(Self { time, target: request.target.clone(), options, is_history: true })
     }
 }
 
@@ -55,6 +60,8 @@ pub struct WideTable {
     names: Vec<String>,
     /// The positions of the columns that identify a series.
     keys: Vec<usize>,
+    /// The row of each series so far, unless rows are aggregated.
+    series_rows: Option<BTreeMap<String, u64>>,
     /// The time of each period.
     times: ArrayRef,
     /// The columns of the long table: the kept ones, the time and the target.
@@ -92,7 +99,7 @@ struct Cells {
 impl WideTable {
     /// Returns `None` if the table has the time column, or if its columns are no periods.
     pub fn new(dataset: &Dataset, wanted: &ForecastColumns) -> Result<Option<Self>, PlanError> {
-        let ForecastColumns { time, target, options } = wanted;
+        let ForecastColumns { time, target, options, .. } = wanted;
         let names = Vec::from_iter(dataset.columns.iter().map(|column| column.name.clone()));
         let index = NameIndex::new(names.iter().map(String::as_str));
         let date = time.split_once(',').map_or(time.as_str(), |(date, _)| date.trim());
@@ -108,7 +115,7 @@ impl WideTable {
             );
             return Err(invalid(message).in_column(target));
         }
-        let columns = WideColumns::of(dataset, options)?;
+        let columns = WideColumns::of(dataset, wanted)?;
         if options.series.is_empty() && options.aggregate.is_none() && dataset.rows > 1 {
             return Err(invalid(format!(
                 "the table has periods as columns, so each of its {} rows is a series: name the columns that identify it \
@@ -133,8 +140,12 @@ impl WideTable {
         let time_type = column_type(times.data_type()).expect("the times have a column type");
         let kept = columns.kept.iter().map(|at| (names[*at].clone(), dataset.columns[*at].r#type));
         let types = Vec::from_iter(kept.chain([(time.clone(), time_type), (target.clone(), target_type)]));
+        let keys = Vec::from_iter(options.series.iter().filter_map(|name| index.find(name)));
         Ok(Some(Self {
-            keys: options.series.iter().filter_map(|name| index.find(name)).collect(),
+            // The plan reports a misspelled series column.
+            series_rows: (options.aggregate.is_none() && keys.len() == options.series.len())
+                .then(BTreeMap::new),
+            keys,
             statistics: Statistics::new(&types),
             columns,
             names,
@@ -169,13 +180,7 @@ impl WideTable {
                 self.total_row = Some(self.wide_rows);
                 continue;
             }
-            if let Some(at) = self.keys.iter().find(|at| views[**at].cell(row) == Cell::Missing) {
-                let (row, name) = (self.wide_rows, &self.names[*at]);
-                let message = format!(
-                    "row {row} has no '{name}', so its series is unknown: fill it in, or remove the row"
-                );
-                return Err(invalid(message).in_column(name).into());
-            }
+            self.check_series(&views, row)?;
             let text_bytes =
                 |at: &usize| if let Cell::Text(text) = views[*at].cell(row) { text.len() } else { 0 };
             let row_bytes = self.columns.kept.iter().map(text_bytes).sum::<usize>() + 8 * self.types.len();
@@ -213,6 +218,31 @@ impl WideTable {
             values.push((period, number));
         }
         Ok(values)
+    }
+
+    /// Fails unless a row names a series of its own. The errors of a training would count the rows of the long table.
+    fn check_series(&mut self, views: &[ColumnView], row: usize) -> Result<(), PlanError> {
+        let number = self.wide_rows;
+        let mut key = String::new();
+        for at in &self.keys {
+            let (name, cell) = (&self.names[*at], views[*at].cell(row));
+            if cell == Cell::Missing {
+                let message = format!(
+                    "row {number} has no '{name}', so its series is unknown: fill it in, or remove the row"
+                );
+                return Err(invalid(message).in_column(name));
+            }
+            cell.write(&mut key);
+            key.push('\0');
+        }
+        // The training refuses more series.
+        let rows = self.series_rows.as_mut().filter(|rows| rows.len() <= MAX_SERIES);
+        let Some(earlier) = rows.and_then(|rows| rows.insert(key.clone(), number)) else { return Ok(()) };
+        Err(invalid(format!(
+            "rows {earlier} and {number} are both the series '{}': name all columns that identify a series with --series, or \
+             add such rows up with --aggregate sum",
+            Truncated(&key.trim_end_matches('\0').replace('\0', ","))
+        )))
     }
 
     /// Returns `true` if a row is labeled as a total, and has as much as all others. A model's reader keeps such a row.

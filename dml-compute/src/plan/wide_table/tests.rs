@@ -8,7 +8,7 @@ fn convert(csv: &str, options: ForecastOptions) -> Result<(Vec<RecordBatch>, Lon
     let mut chunks = Vec::new();
     let summary = TableReader::new(ReadOptions::default()).read(csv.as_bytes(), &mut chunks).unwrap();
     let dataset = Dataset { rows: summary.rows, columns: summary.columns, chunks: Vec::new() };
-    let wanted = ForecastColumns { time: "t".into(), target: "y".into(), options };
+    let wanted = ForecastColumns { time: "t".into(), target: "y".into(), options, is_history: true };
     let mut wide = WideTable::new(&dataset, &wanted)?.expect("the table is wide");
     let mut long = Vec::new();
     for chunk in &chunks {
@@ -61,7 +61,9 @@ fn totals_and_empty_periods_are_no_history() {
     let rows = "item,t,y a,2024-01-01,1 a,2024-02-01,2 Total Wine,2024-01-01,3 Total Wine,2024-02-01,5";
     let found = long("item,Jan-24,Feb-24\nTotal,4,7\na,1,2\nTotal Wine,3,5\n", by_item());
     assert_eq!(found, (rows.into(), vec!["period-totals".into()]));
-    assert_eq!(long("item,Jan-24,Feb-24,Mar-24\na,1,0,0\nb,2,0,0\n", by_item()).1, ["periods-zero"]);
+    let mut options = by_item();
+    options.until = Some("2024-03".into());
+    assert_eq!(convert("item,Jan-24,Feb-24,Mar-24\na,1,0,0\nb,2,0,0\n", options).unwrap().1.rows, 6);
 }
 
 #[test]
@@ -78,6 +80,11 @@ fn a_name_that_is_nearly_a_period_is_refused_or_reported() {
         ("item,Jan-24,Feb-24,2024-02\na,1,2,4\n", "are the same period"),
         ("item,Jan-24,Feb-24\na,1,2\nb,3,closed\n", "row 2 has 'closed' in the period 'Feb-24'"),
         ("item,Jan-24,Feb-24\na,1,2\n,3,7\nc,1,1\n", "row 2 has no 'item'"),
+        ("item,Jan-24,Feb-24\na,1,2\nb,3,7\na,1,1\n", "rows 1 and 3 are both the series 'a'"),
+        (
+            "item,Jan-24,Feb-24,Mar-24\na,1,0,0\nb,2,0,0\n",
+            "--until 2024-01-01, and otherwise --until 2024-03-01",
+        ),
         ("item,Jan-24,Feb-24,y\na,1,2,kg\n", "'y' is taken"),
         ("item,01/01/2024,01/02/2024\na,1,2\n", "state the --frequency"),
     ] {

@@ -41,6 +41,7 @@ impl ModelReader {
                     time: recipe.time?,
                     target: model.target.clone(),
                     options: recipe.forecast?,
+                    is_history: false,
                 }
                 .into(),
             )

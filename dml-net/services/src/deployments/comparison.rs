@@ -24,7 +24,7 @@ use super::{
     Deployments,
     class_index::ClassIndex,
     deployment_log::DeploymentLog,
-    forecast_comparison::{Forecasters, LoggedPanel},
+    forecast_comparison::{Forecasters, LoggedPanel, PanelComparison},
     join::{Join, JoinOptions, update},
     log_outputs::{Outputs, Side, strings, text},
     outcome_index::{JoinedBatch, Match},
@@ -82,11 +82,9 @@ impl Deployments<'_> {
         let versions = versions?;
         let mut tally = PairTally { panel: panel.clone(), ..PairTally::new(&log, versions.clone()).await? };
         let warning = positive_class::warning(&log, &versions, "refer to the former here").await?;
-        let options = JoinOptions {
-            training_rows: training_rows(&log, &versions).await?,
-            with_inputs: panel.is_some(),
-            ..JoinOptions::default()
-        };
+        // A forecaster answers only for times after its history.
+        let training_rows = if panel.is_some() { Vec::new() } else { training_rows(&log, &versions).await? };
+        let options = JoinOptions { training_rows, ..JoinOptions::default() };
         let mut join = Join::new(&log, LogPart::Shadow, range, options).await?;
         tally.add(&mut join).await?;
         // Known inputs with new labels are no training rows, but the same customers or machines at another time.
@@ -109,8 +107,12 @@ impl Deployments<'_> {
         if log.key.owner() != ledger.own() {
             tally.versions = tally.versions.map(|version| format!("{}:{version}", log.key.owner()));
         }
+        let by_panel = match tally.panel.take() {
+            Some(panel) => Some(panel.compare(&log, range).await?),
+            None => None,
+        };
         let mut view =
-            tokio::task::spawn_blocking(move || tally.into_view()).await.map_err(internal_error)?;
+            tokio::task::spawn_blocking(move || tally.into_view(by_panel)).await.map_err(internal_error)?;
         view.notes.extend(warning.into_iter().chain(known_inputs));
         view.notes.extend(join.counts().warnings());
         Ok(view)
@@ -245,7 +247,7 @@ impl PairTally {
             } else {
                 let recorded = self.record_values(sides.map(|side| side.value(row)), outcome);
                 if let Some((panel, (forecasts, actual))) = self.panel.as_mut().zip(recorded) {
-                    panel.record(&batch.rows, row, forecasts, actual);
+                    panel.record(text(ids, row).unwrap_or_default(), forecasts, actual);
                 }
             }
         }
@@ -376,17 +378,16 @@ impl PairTally {
         notes
     }
 
-    fn into_view(self) -> VersionComparison {
+    fn into_view(self, by_panel: Option<PanelComparison>) -> VersionComparison {
         let outcomes = self.outcomes();
         let is_testable = outcomes >= MIN_OUTCOMES && self.objection().is_none();
         let mut metrics = BTreeMap::new();
-        let by_panel = self.panel.as_ref().map(LoggedPanel::differences);
         for (name, mut paired) in
             paired_differences(self.blocks.len(), |omitted| self.metrics_without(omitted))
         {
             if let Some(by_panel) = &by_panel {
                 paired.interval = None;
-                paired = by_panel.get(&name).copied().unwrap_or(paired);
+                paired = by_panel.metrics.get(&name).copied().unwrap_or(paired);
             }
             let [champion, challenger] = paired.values;
             let interval = paired.interval.filter(|_| is_testable);
@@ -402,7 +403,8 @@ impl PairTally {
                 }),
             );
         }
-        let notes = self.notes();
+        let mut notes = self.notes();
+        notes.extend(by_panel.and_then(|panel| panel.note));
         let Self { versions: [champion, challenger], pairs, failures, is_classifier, .. } = self;
         let mean = |sum: f64| (pairs > 0).then_some(sum / pairs as f64);
         let disagreement = mean(self.disagreements as f64);

@@ -14,17 +14,35 @@ use dml_compute::{
     },
     table::{Cell, ChunkSink, ChunkSpool, ColumnView},
 };
-use dml_core::{Digest, Note, ledger::Key};
+use dml_core::{Digest, Note, ledger::Key, rng};
 use dml_net_protocol::{
     literal,
     problem::Problem,
     view::{MetricComparison, ModelComparison, PredictOptions, VersionComparison},
 };
-use dml_net_worker::serving::{LoadedModel, log_columns::INPUT};
+use dml_net_worker::{
+    serving::{
+        LoadedModel, LogPart,
+        log_columns::{ID, INPUT},
+        request_ids,
+    },
+    streams::Selection,
+};
 use serde::{Deserialize, Serialize};
+use tokio::task::spawn_blocking;
 
-use super::{actual_scores::ActualScores, actuals::Version, outcomes::SPOOL_BYTES};
+use super::{
+    DAY_MS,
+    actual_scores::ActualScores,
+    actuals::Version,
+    deployment_log::DeploymentLog,
+    log_outputs::{strings, text},
+    outcomes::SPOOL_BYTES,
+};
 use crate::{ledger::UserLedger, lookup::internal_error, models::model_loader::load};
+
+/// The most logged pairs that get an interval, because all of them are in memory.
+const MAX_LOGGED_PAIRS: usize = 200_000;
 
 /// A challenger against the version that served when the latest table was added.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -120,49 +138,109 @@ impl Forecasters {
         let ForecastSummary { series, time, .. } =
             champion.forecast_summary().ok_or_else(|| Problem::internal("a forecaster has no summary"))?;
         let columns = [time].into_iter().chain(series).map(|name| format!("{INPUT}{name}")).collect();
-        Ok(LoggedPanel { columns, values: BTreeMap::new() })
+        Ok(LoggedPanel { columns, pairs: BTreeMap::new(), is_unusable: false })
     }
 }
 
-/// The logged pairs that have an outcome, by series and time. Of repeated queries, the last counts.
-#[derive(Default, Clone)]
+/// The logged pairs that have an outcome, by a hash of their IDs. The log of a shadow lacks their series and times.
+#[derive(Clone)]
 pub(super) struct LoggedPanel {
     /// The columns of the log with the time, and then with the series.
     columns: Vec<String>,
-    values: BTreeMap<(usize, i64), ([f64; 2], f64)>,
+    pairs: BTreeMap<u64, LoggedPair>,
+    /// Set if there are too many pairs, or if an ID stands for several forecasts.
+    is_unusable: bool,
+}
+
+#[derive(Clone, Copy)]
+struct LoggedPair {
+    forecasts: [f64; 2],
+    actual: f64,
+    /// The series and the time.
+    place: Option<(usize, i64)>,
 }
 
 impl LoggedPanel {
-    /// Adds a row of the log. A column that the log lacks makes all rows one series or one time, so there is no interval.
-    pub(super) fn record(&mut self, rows: &RecordBatch, row: usize, forecasts: [f64; 2], actual: f64) {
-        let number = |name: &String| {
-            let cell = rows
-                .column_by_name(name)
-                .and_then(|values| Some(ColumnView::new(values.as_ref())?.cell(row)));
-            match cell.unwrap_or(Cell::Missing) {
-                Cell::Integer(number) | Cell::DateTime(number) => number,
-                Cell::Date(days) => days.into(),
-                Cell::Boolean(flag) => flag.into(),
-                Cell::Float(number) => number as i64,
-                Cell::Text(text) => {
-                    text.bytes().fold(0, |hash, byte| dml_core::rng::draw(hash, byte.into())) as i64
-                }
-                Cell::Missing => 0,
-            }
-        };
-        let series =
-            self.columns[1..].iter().fold(0, |hash, name| dml_core::rng::draw(hash, number(name) as u64));
-        self.values.insert((series as usize, number(&self.columns[0])), (forecasts, actual));
+    pub(super) fn record(&mut self, id: &str, forecasts: [f64; 2], actual: f64) {
+        self.is_unusable |= self.pairs.len() == MAX_LOGGED_PAIRS;
+        if !self.is_unusable {
+            self.pairs.insert(request_ids::key(id)[0], LoggedPair { forecasts, actual, place: None });
+        }
     }
 
-    pub(super) fn differences(&self) -> BTreeMap<String, PairedDifference> {
-        let values = self.values.iter();
-        let values = values.map(|(&(series, time), &(forecasts, actual))| PanelValue {
+    /// Finds the series and the time of each pair in the log. Of repeated queries, one counts.
+    pub(super) async fn compare(
+        self,
+        log: &DeploymentLog,
+        range: Selection,
+    ) -> Result<PanelComparison, Problem> {
+        let mut queries = log.read(LogPart::Predictions, range).await?;
+        queries.retain_columns(|name| name == ID || name.starts_with(INPUT));
+        let mut panel = self;
+        while let Some(rows) = queries.next_batch().await? {
+            let locate = move || {
+                panel.locate(&rows);
+                panel
+            };
+            panel = spawn_blocking(locate).await.map_err(internal_error)?;
+        }
+        spawn_blocking(move || panel.into_comparison()).await.map_err(internal_error)
+    }
+
+    /// A column that the log lacks makes all rows one series or one time, so there is no interval.
+    fn locate(&mut self, rows: &RecordBatch) {
+        let view = |name: &String| ColumnView::new(rows.column_by_name(name)?.as_ref());
+        let views = Vec::from_iter(self.columns.iter().map(view));
+        let ids = strings(rows, ID);
+        for row in 0..rows.num_rows() {
+            let Some(pair) = text(ids, row).and_then(|id| self.pairs.get_mut(&request_ids::key(id)[0]))
+            else {
+                continue;
+            };
+            let number =
+                |view: &Option<ColumnView>| view.as_ref().map_or(0, |view| to_number(view.cell(row)));
+            let series = views[1..].iter().fold(0, |hash, view| rng::draw(hash, number(view) as u64));
+            let place = (series as usize, number(&views[0]));
+            self.is_unusable |= pair.place.replace(place).is_some_and(|earlier| earlier != place);
+        }
+    }
+
+    fn into_comparison(self) -> PanelComparison {
+        let pairs = self.pairs.into_values().filter(|_| !self.is_unusable);
+        let by_place = BTreeMap::from_iter(pairs.filter_map(|pair| Some((pair.place?, pair))));
+        let value = |((series, time), LoggedPair { forecasts, actual, .. })| PanelValue {
             series,
             time,
             forecasts,
             actual,
-        });
-        panel_differences(&Vec::from_iter(values))
+        };
+        let mut metrics = panel_differences(&Vec::from_iter(by_place.into_iter().map(value)));
+        metrics.retain(|_, metric| metric.interval.is_some());
+        let message = format!(
+            "the errors of a series or of a step are correlated, so a verdict needs outcomes for 3 series and 2 steps, and at \
+             most {MAX_LOGGED_PAIRS} IDs that each stand for one forecast; or add actual values without IDs"
+        );
+        PanelComparison {
+            note: metrics.is_empty().then(|| Note::info("correlated-errors", message)),
+            metrics,
+        }
+    }
+}
+
+/// The metrics of a [`LoggedPanel`] that have an interval, or else the reason that none has.
+pub(super) struct PanelComparison {
+    pub(super) metrics: BTreeMap<String, PairedDifference>,
+    pub(super) note: Option<Note>,
+}
+
+/// Returns a number that identifies a value, and that orders dates and times.
+fn to_number(cell: Cell) -> i64 {
+    match cell {
+        Cell::Integer(number) | Cell::DateTime(number) => number,
+        Cell::Date(days) => i64::from(days) * DAY_MS,
+        Cell::Boolean(flag) => flag.into(),
+        Cell::Float(number) => number as i64,
+        Cell::Text(text) => request_ids::key(text)[0] as i64,
+        Cell::Missing => 0,
     }
 }
