@@ -150,6 +150,13 @@ async fn the_form_proposes_settings_for_each_layout() {
             table("date,price", 100, |row| format!("{},{}.5", day(row / 5 * 7 + row % 5), noise(row))),
             "target=price&time=date&frequency=weekdays&horizon=28",
         ),
+        (
+            table("series_id,month,state,trade,riders,holiday", 6 * 36, |row| {
+                let [state, trade] = [row % 2, row % 3];
+                format!("A{},{},S{state},T{trade},{},{}", row % 6, month(row / 6), noise(row), row % 5 / 4)
+            }),
+            "target=riders&time=month&frequency=monthly&horizon=12&series=state&series=trade",
+        ),
         // No frequency stands for a week without Sundays.
         (
             table("date,price", 120, |row| format!("{},{}.5", day(row / 6 * 7 + row % 6), noise(row))),
@@ -184,6 +191,9 @@ async fn the_form_proposes_settings_for_each_layout() {
             .starts_with("target=Profit&time=Order Date")
     );
     upload(&cluster.client, "timeless", table("x,y", 9, |row| format!("{row},{row}")).into()).await;
+    let parts = table("year,month,units", 36, |row| format!("{},{},{row}", 2020 + row / 12, 1 + row % 12));
+    upload(&cluster.client, "parts", parts.into()).await;
+    assert_hides(&browser.get("/datasets/parts").await, &["forecast?"]);
     assert_hides(&browser.get("/datasets/timeless").await, &["forecast?"]);
     assert_shows(&browser.get("/forecast?dataset=timeless").await, &["No column seems to have times"]);
 }
@@ -194,7 +204,11 @@ async fn a_list_of_orders_becomes_a_chart_tables_and_workbooks() {
     let (client, browser) = (&cluster.client, Browser(cluster.api.clone()));
     let (csv, orders) = orders();
     let form = open_form(client, &browser, "orders", csv).await;
-    let (_, training) = run(client, &browser, &form_data(&form)).await;
+    let (path, training) = run(client, &browser, &form_data(&form)).await;
+    assert!(
+        !settings(&browser.get(&format!("{path}/rerun")).await).contains("gaps="),
+        "a sum implies its gaps"
+    );
     let model = browser.get(&link(&training, "models/")).await;
     for page in [&training, &model] {
         assert_shows(page, &["a month", "<polygon class=\"band\"", "left out the last period", "Bias: "]);

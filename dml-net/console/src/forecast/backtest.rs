@@ -17,7 +17,7 @@ impl Results<'_> {
         let path = format!("v1/{}/backtest", self.path());
         html! {
             h2 { "Backtest" }
-            p { "The method was repeated from " (format::counted(backtest.origins.into(), "earlier time")) ", and its forecasts were compared with "
+            p { "The end of the history was held back and forecast. The forecasts were compared with "
                 (format::counted(backtest.metrics.rows, "actual value")) " from " (short_time(self.summary, &backtest.from)) " on. "
                 (self.describe_bias(backtest)) }
             // A forecaster of recipe 4 has only the overall scores.
@@ -76,7 +76,7 @@ impl Results<'_> {
         html! {
             h2 { "Error by step" }
             div.wide.tall tabindex="0" { table #by-step.importance {
-                thead { tr { th.number { "Steps ahead" } th.number { "Bias" } th.number { "Error" } td {} } }
+                thead { tr { th.number { "Step" } th.number { "Bias" } th.number { "Error" } td {} } }
                 tbody {
                     @for step in &backtest.by_step {
                         tr {

@@ -113,7 +113,7 @@ pub(super) async fn rerun_page(
 ) -> PageResult {
     let request = client.get_training_request(&id).await.map_err(layout.error_page())?;
     let dataset = client.dataset(&request.dataset).await.map_err(layout.error_page())?;
-    if request.forecast.is_some() {
+    if request.model_kind().capabilities().forecasts {
         return forecast::rerun_page(&client, &layout, &id, request, &dataset)
             .await
             .map_err(layout.error_page());

@@ -101,13 +101,21 @@ pub(super) fn likely_time(columns: &[Column]) -> Option<&Column> {
     let times = columns.iter().filter(|column| is_time(column));
     let dates = times.clone().filter(|column| column.r#type != ColumnType::Integer);
     let first = dates.min_by_key(|column| (has_word(column, &SECONDARY_DATE_WORDS), column.nulls));
-    first.or_else(|| named_like(times, &STEP_WORDS))
+    // Beside a year, a month or a week starts again every year, so neither column orders the rows.
+    let year = named_like(times.clone(), &["year"]);
+    first.or_else(|| named_like(times, &STEP_WORDS).filter(|steps| year.is_none_or(|year| year == *steps)))
 }
 
-/// Returns the column of amounts with the most usual name, or else the last one.
+/// Returns the column of amounts with the most usual name, or else the first of those with the most values.
 pub(super) fn likely_target<'a>(columns: impl Iterator<Item = &'a Column> + Clone) -> Option<&'a Column> {
     let amounts = columns.filter(|column| column.r#type.is_numeric() && !is_code(column));
-    named_like(amounts.clone(), &TARGET_WORDS).or_else(|| amounts.last())
+    // A flag or a rating has few values. Only those are counted.
+    let sameness = |column: &&Column| match &column.summary {
+        Summary::Numeric { counts, .. } if counts.is_empty() => 0,
+        Summary::Numeric { counts, .. } if counts.len() > 2 => 1,
+        Summary::Numeric { .. } | Summary::Categories { .. } | Summary::Blank => 2,
+    };
+    named_like(amounts.clone(), &TARGET_WORDS).or_else(|| amounts.min_by_key(sameness))
 }
 
 /// Returns the first column whose name has the earliest of these words.

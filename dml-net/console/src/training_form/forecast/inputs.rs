@@ -135,7 +135,7 @@ impl ForecastForm<'_> {
             Vec::from_iter(self.values.columns(name).into_iter().filter(|chosen| !is_listed(chosen)));
         html! {
             @if columns.is_empty() && absent.is_empty() { p.muted { "The table has no such column." } }
-            div.choices {
+            div.choices.counted {
                 @for column in &columns {
                     label {
                         input type="checkbox" name=(name) value=(column.name) checked[self.values.is_selected(name, &column.name, false)];

@@ -11,7 +11,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use dml_compute::table::{loose_key, period_columns};
-use dml_core::Column;
+use dml_core::{Column, Recipe};
 use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{
     routes::escape,
@@ -81,10 +81,22 @@ pub(super) async fn rerun_page(
     client: &Client,
     layout: &Layout,
     training: &str,
-    request: TrainingRequest,
+    mut request: TrainingRequest,
     dataset: &DatasetView,
 ) -> Result<Response, ClientError> {
+    // A request that could not be simplified has its settings among the hyperparameters of its model.
+    let recipe = request.models.first().and_then(|model| Recipe::from_params(&model.params));
+    if let Some(recipe) = recipe.filter(|_| request.forecast.is_none()) {
+        request.forecast.clone_from(&recipe.forecast);
+        request.options.metric.clone_from(&recipe.metric);
+        request.options.copy_recipe(recipe);
+    }
     let mut fields = prefill::fields(&request, &column_names(dataset));
+    let values = FormFields(&fields);
+    if matches!((values.get("aggregate"), values.get("gaps")), (Some("sum" | "count"), Some("zero"))) {
+        // The aggregate implies it, so it must not outlast a change to a mean.
+        fields.retain(|(name, _)| name != "gaps");
+    }
     let is_other_table = request.dataset != dataset.id.to_string();
     if is_other_table {
         // These describe the earlier table.

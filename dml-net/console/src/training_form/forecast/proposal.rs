@@ -75,12 +75,7 @@ impl<'a> Table<'a> {
         let others = columns.iter().filter(|column| *column != time && Some(*column) != time_of_day);
         let target = target.or_else(|| likely_target(others.clone()));
         let mut keys = Vec::from_iter(others.filter(|column| Some(*column) != target && is_key(column)));
-        // Names read better than codes, and integers are often measurements.
-        keys.sort_by_key(|column| match is_identifier_name(&column.name) {
-            true => 1,
-            false if column.r#type == ColumnType::Text => 0,
-            false => 2,
-        });
+        keys.sort_by_key(|column| key_rank(column));
         keys.truncate(MAX_KEY_CANDIDATES);
         Self { rows, time, time_of_day, target, keys }
     }
@@ -97,7 +92,9 @@ impl<'a> Table<'a> {
         let has_amounts = self.target.is_some_and(|target| target.r#type.is_numeric());
         let key = timeline.step.filter(|_| has_amounts).and_then(|step| {
             let values = Vec::from_iter(self.keys.iter().map(|column| codes(&sample, column)));
-            self.panel_key(&number(times.iter()), &values, timeline.span / step + 1)
+            let times = number(times.iter());
+            let among = |count: usize| self.panel_key(&times, &values[..count], timeline.span / step + 1);
+            among(self.keys.partition_point(|column| key_rank(column) == 0)).or_else(|| among(values.len()))
         });
         let Some(key) = key else { return self.propose_for_transactions(&timeline, has_amounts) };
         Proposal {
@@ -258,6 +255,15 @@ impl Timeline {
             _ => 12,
         };
         customary.min((self.span / step + 1) / 3).max(1)
+    }
+}
+
+/// Orders the candidates for a key. Names read better than codes, and integers are often measurements.
+fn key_rank(column: &Column) -> u8 {
+    match is_identifier_name(&column.name) {
+        true => 1,
+        false if column.r#type == ColumnType::Text => 0,
+        false => 2,
     }
 }
 
