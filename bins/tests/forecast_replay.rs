@@ -156,7 +156,6 @@ fn check_quality(quality: &QualityView, versions: &[(u64, Monthly)], exported: u
 fn twelve_monthly_exports_keep_a_forecaster_current_and_its_live_figures_right() {
     let mut cluster = DbCluster::start();
     let (_worker, api) = worker(&cluster);
-    wait_for_voters(api, 3);
     let planner = Machine::new(|| -> Command {
         let mut command = program(env!("CARGO_BIN_EXE_dml"));
         command.args(["--cluster", &format!("http://{api}")]);
