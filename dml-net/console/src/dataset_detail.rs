@@ -12,13 +12,13 @@ use maud::{Markup, html};
 use serde_json::{Map, Value as Json};
 
 use crate::{
-    annotations, format,
+    annotations,
+    column_roles::can_forecast,
+    format,
     layout::{self, Layout, PageResult},
     list::ListQuery,
     pager::Pager,
-    retype, tabs,
-    training_form::forecast::can_forecast,
-    verdict,
+    retype, tabs, verdict,
 };
 
 /// Number of leading rows from which histograms are computed.

@@ -9,6 +9,7 @@ mod audit;
 mod bulk;
 mod cluster;
 mod coefficients;
+mod column_roles;
 mod compare;
 mod contributions;
 mod dataset_detail;

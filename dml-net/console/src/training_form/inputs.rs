@@ -9,8 +9,8 @@ use dml_net_protocol::{routes::escape, view::DatasetView};
 use maud::{Markup, html};
 use serde_json::Value as Json;
 
-use super::{FormMode, forecast::can_forecast, request::FormFields};
-use crate::{format, trainings::task_name};
+use super::{FormMode, request::FormFields};
+use crate::{column_roles::can_forecast, format, trainings::task_name};
 
 /// Maximum number of columns for which the form offers a choice among them.
 pub(super) const MAX_LISTED_COLUMNS: usize = 200;

@@ -5,7 +5,7 @@ use dml_core::{Column, ColumnType, Summary};
 use dml_net_protocol::view::DatasetView;
 use maud::{Markup, html};
 
-use super::columns::{can_be_time_of_day, is_time};
+use crate::column_roles::{can_be_time_of_day, is_time};
 use crate::training_form::{
     inputs::{MAX_LISTED_COLUMNS, field},
     request::FormFields,

@@ -1,6 +1,5 @@
 //! The form that creates a forecast: its pages and the handler of its submissions.
 
-mod columns;
 mod inputs;
 mod proposal;
 
@@ -10,8 +9,8 @@ use axum::{
     http::StatusCode,
     response::{IntoResponse, Response},
 };
-use dml_compute::table::{loose_key, period_columns};
-use dml_core::{Column, Recipe};
+use dml_compute::table::loose_key;
+use dml_core::Recipe;
 use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{
     routes::escape,
@@ -29,6 +28,7 @@ use super::{
     request::{FormFields, forecast_request},
 };
 use crate::{
+    column_roles::{beside_periods, can_forecast, is_label, likely_time},
     extract::LenientQuery,
     format,
     layout::{self, Layout, PageResult},
@@ -40,9 +40,6 @@ const SAMPLE_RANGES: u64 = 4;
 /// The number of rows in each range.
 const RANGE_ROWS: u64 = 3000;
 
-/// The number of columns named like periods that outweighs a time column.
-const MIN_PERIODS: usize = 4;
-
 type Fields = Vec<(String, String)>;
 
 #[derive(Default, Deserialize)]
@@ -53,12 +50,6 @@ pub(crate) struct ForecastFormQuery {
     target: Option<String>,
     /// The training whose settings replace the proposal.
     like: Option<String>,
-}
-
-/// Returns `true` if a table has a likely time column, or a column for each period.
-pub(crate) fn can_forecast(dataset: &DatasetView) -> bool {
-    dataset.rows > 0
-        && (columns::likely_time(&dataset.columns).is_some() || beside_periods(dataset).is_some())
 }
 
 pub(crate) async fn page(
@@ -156,14 +147,6 @@ fn render(layout: &Layout, dataset: &DatasetView, banner: &Markup, fields: &Fiel
     layout.page(&title, main)
 }
 
-/// Returns the other columns of a table that has a column for each period.
-fn beside_periods(dataset: &DatasetView) -> Option<Vec<&Column>> {
-    let periods = period_columns(&column_names(dataset));
-    let min_periods = if columns::likely_time(&dataset.columns).is_some() { MIN_PERIODS } else { 1 };
-    let others = dataset.columns.iter().enumerate().filter(|(at, _)| periods.binary_search(at).is_err());
-    (periods.len() >= min_periods).then(|| others.map(|(_, column)| column).collect())
-}
-
 /// Returns a sentence on the table's layout, and the fields that suit it.
 async fn propose(
     client: &Client,
@@ -185,11 +168,11 @@ async fn propose(
             pair("time", &unused("period")),
             pair("horizon", &horizon.to_string()),
         ];
-        let keys = others.iter().filter(|column| columns::is_label(column));
+        let keys = others.iter().filter(|column| is_label(column));
         fields.extend(keys.map(|column| pair("series", &column.name)));
         return Ok(("This table has a column for each period, and a row for each series.".into(), fields));
     }
-    let Some(time) = columns::likely_time(&dataset.columns) else {
+    let Some(time) = likely_time(&dataset.columns) else {
         let reading =
             "No column seems to have times. Choose one, or change its type to date on the dataset's page.";
         return Ok((reading.into(), Vec::from_iter(target.map(|target| pair("target", target)))));

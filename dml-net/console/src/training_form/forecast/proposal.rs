@@ -11,7 +11,7 @@ use dml_net_protocol::format::plain_value;
 use jiff::{civil::DateTime, tz::Offset};
 use serde_json::{Map, Value as Json};
 
-use super::columns::{is_key, is_time_of_day, likely_target, named_like};
+use crate::column_roles::{is_key, is_time_of_day, likely_target, named_like};
 
 const HOUR: i64 = 3_600_000;
 const DAY: i64 = 24 * HOUR;

@@ -1,9 +1,13 @@
 //! Tells from a column's name and statistics which roles it can have in a forecast.
 
-use dml_compute::table::is_identifier_name;
+use dml_compute::table::{is_identifier_name, period_columns};
 use dml_core::{Column, ColumnType, Summary};
+use dml_net_protocol::view::DatasetView;
 
 const DAY_MS: f64 = 86_400_000.0;
+
+/// The number of columns named like periods that outweighs a time column.
+const MIN_PERIODS: usize = 4;
 
 /// Words for a column of integers that number the steps, in the order of preference.
 const STEP_WORDS: [&str; 8] = ["period", "step", "time", "t", "week", "day", "month", "year"];
@@ -49,6 +53,20 @@ const CODE_WORDS: [&str; 16] = [
     "week",
     "day",
 ];
+
+/// Returns `true` if a table has a likely time column, or a column for each period.
+pub(super) fn can_forecast(dataset: &DatasetView) -> bool {
+    dataset.rows > 0 && (likely_time(&dataset.columns).is_some() || beside_periods(dataset).is_some())
+}
+
+/// Returns the other columns of a table that has a column for each period.
+pub(super) fn beside_periods(dataset: &DatasetView) -> Option<Vec<&Column>> {
+    let names = Vec::from_iter(dataset.columns.iter().map(|column| column.name.as_str()));
+    let periods = period_columns(&names);
+    let min_periods = if likely_time(&dataset.columns).is_some() { MIN_PERIODS } else { 1 };
+    let others = dataset.columns.iter().enumerate().filter(|(at, _)| periods.binary_search(at).is_err());
+    (periods.len() >= min_periods).then(|| others.map(|(_, column)| column).collect())
+}
 
 /// Returns `true` if a column can be the time of a forecast.
 pub(super) fn is_time(column: &Column) -> bool {
