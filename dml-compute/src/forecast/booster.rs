@@ -32,6 +32,9 @@ const STEPS_PER_ORIGIN: u64 = 5;
 /// With fewer training rows, Theta is not corrected.
 const MIN_ROWS: usize = 200;
 
+/// From this number of steps within days, more trees pay.
+const LONG_HISTORY: i64 = 500;
+
 /// A fitted booster.
 pub(super) struct Booster {
     pub(super) bytes: Vec<u8>,
@@ -49,9 +52,11 @@ impl Booster {
         let layout = Layout::new(panel, cutoff);
         let Some(rows) = Examples::sample(job, panel, &layout, cutoff)? else { return Ok(None) };
         let objective = if job.fits_mean { "squared_error" } else { "absolute_error" };
+        let is_long =
+            panel.is_adjusted && panel.calendar.is_intraday() && cutoff - panel.start >= LONG_HISTORY;
         let params = [
             ("objective", Value::Text(objective.into())),
-            ("n_estimators", Value::Int(120)),
+            ("n_estimators", Value::Int(if is_long { 200 } else { 120 })),
             ("learning_rate", Value::Float(0.1)),
             ("max_leaves", Value::Int(31)),
             ("min_samples_leaf", Value::Int(40)),

@@ -9,7 +9,7 @@ use super::{
     effects::{Effect, FittedEffects},
     extremes,
     panel::{Panel, Series},
-    theta::{Theta, mean, running_totals, tail},
+    theta::{Theta, Variant, mean, running_totals, tail},
 };
 
 /// The number of seasons over which a series is scaled.
@@ -124,7 +124,12 @@ impl Context {
         let Changes { change: changes, magnitude } = Changes::new(&observed, &values, season);
         let scale = changes.unwrap_or(magnitude / values.len() as f64);
         let staleness = observed.iter().rev().take_while(|value| value.is_nan()).count();
-        let theta = Theta::fit(&values[..values.len() - staleness], season, panel.is_adjusted);
+        let variant = match panel.effects(layout.cutoff) {
+            Some(effects) if effects.is_logarithmic(series) => Variant::Logarithmic,
+            Some(_) => Variant::Reverting,
+            None => Variant::Classic,
+        };
+        let theta = Theta::fit(&values[..values.len() - staleness], season, variant);
         let latest = tail(&values, (2 * season).max(8));
         let volatility = if changes.is_some() { mean_change(latest, 1) / scale } else { 0.0 };
         let mut context = Self {
@@ -141,7 +146,7 @@ impl Context {
             return Some(context);
         }
 
-        let level = theta.level;
+        let level = theta.level();
         let history = History::new(values.iter().map(|value| (value - level) / scale).collect());
         let zeros = latest.iter().filter(|value| **value == 0.0).count() as f64 / latest.len() as f64;
         let seasonal_volatility = mean_change(tail(&values, season + latest.len() / 2), season) / scale;

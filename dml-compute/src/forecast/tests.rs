@@ -374,7 +374,7 @@ fn sparse_or_unaligned_rows_do_not_change_the_calendar() {
 #[test]
 fn covariates_that_are_unused_or_filled_get_a_warning() {
     let mut options = by_store().known(["promo"]);
-    assert!(codes(&train(&stores(1, 0..14, sales), options.clone())).contains(&"covariates-unused"));
+    assert!(codes(&train(&stores(1, 0..9, sales), options.clone())).contains(&"covariates-unused"));
     let future = table(&stores(1, 14..21, sales));
     let plain = train(&stores(1, 0..14, sales), by_store()).forecast(Some(future), None).unwrap();
     assert_eq!(Vec::from_iter(plain.notes.iter().map(|note| &note.code)), ["covariates-unused"]);

@@ -13,22 +13,45 @@ const UNTESTED_SHARE: f64 = 0.5;
 /// With fewer values, a series has no trend.
 const MIN_TREND_VALUES: usize = 8;
 
+/// With fewer values, the level does not revert to their mean.
+const MIN_REVERTING_VALUES: usize = 24;
+
+/// The number of steps over which the persistence of the level is measured, and the margin that is added to it.
+const PERSISTENCE_STEPS: usize = 8;
+const PERSISTENCE_MARGIN: f64 = 0.2;
+
+/// The number of standard deviations from which a recent change of level is clear.
+const CLEAR_CHANGE: f64 = 3.0;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Variant {
+    Classic,
+    /// The level reverts to the mean as far as it has in the past, and two cycles suffice to estimate a season's noise.
+    Reverting,
+    /// The same on logarithms, if all values are positive.
+    Logarithmic,
+}
+
 /// A fitted series.
 pub(super) struct Theta {
-    /// The smoothed last value, without its season.
-    pub(super) level: f64,
+    level: f64,
     drift: f64,
     /// The number of steps by which the smoothed value lags behind a trend.
     lag: f64,
     season: Season,
+    is_log: bool,
 }
 
 impl Theta {
-    /// Fits the latest of `values`, which must be finite and not empty. With `tests_season`, two cycles suffice to estimate
-    /// the noise in the season, because the trend is continued to both ends.
-    pub(super) fn fit(values: &[f64], period: usize, tests_season: bool) -> Self {
+    /// Fits the latest of `values`, which must be finite and not empty.
+    pub(super) fn fit(values: &[f64], period: usize, variant: Variant) -> Self {
         let values = tail(values, (12 * period).clamp(60, 336).max(3 * period));
-        let season = Season::fit(values, period, tests_season && values.len() < 3 * period);
+        let is_positive = values.iter().all(|value| *value > 0.0);
+        let is_log = variant == Variant::Logarithmic && is_positive;
+        let logs = Vec::from_iter(values.iter().filter(|_| is_log).map(|value| libm::log(*value)));
+        let values = if is_log { &logs } else { values };
+        let uses_ends = variant != Variant::Classic && values.len() < 3 * period;
+        let season = Season::fit(values, period, is_positive && !is_log, uses_ends);
         let adjusted = values
             .iter()
             .enumerate()
@@ -40,14 +63,27 @@ impl Theta {
         // Within two cycles, a trend cannot be told from the season.
         let drift =
             if values.len() < (2 * period).max(MIN_TREND_VALUES) { 0.0 } else { slope(&adjusted) / 2.0 };
-        Self { level, drift, lag, season }
+        let mut theta = Self { level, drift, lag, season, is_log };
+        if variant != Variant::Classic && adjusted.len() >= MIN_REVERTING_VALUES {
+            let center = mean(&adjusted);
+            let share = persistence(&adjusted, center, rate);
+            theta.level = center + share * (level - center);
+            theta.drift *= share;
+        }
+        theta
+    }
+
+    /// Returns the smoothed last value, without its season.
+    pub(super) fn level(&self) -> f64 {
+        if self.is_log { libm::exp(self.level) } else { self.level }
     }
 
     /// Returns the forecast for `step` steps after the last value.
     pub(super) fn forecast(&self, step: usize) -> f64 {
         let adjusted = self.level + self.drift * (step as f64 + self.lag);
         let index = self.season.index(step as i64);
-        if self.season.is_multiplicative { adjusted * (1.0 + index) } else { adjusted + index }
+        let value = if self.season.is_multiplicative { adjusted * (1.0 + index) } else { adjusted + index };
+        if self.is_log { libm::exp(value) } else { value }
     }
 }
 
@@ -59,8 +95,8 @@ struct Season {
 }
 
 impl Season {
-    fn fit(values: &[f64], period: usize, uses_ends: bool) -> Self {
-        let is_multiplicative = values.iter().all(|value| *value > 0.0);
+    /// With `uses_ends`, the trend is continued to the first and last half cycle, so that those count too.
+    fn fit(values: &[f64], period: usize, is_multiplicative: bool, uses_ends: bool) -> Self {
         if period < 2 || values.len() < 2 * period {
             return Self { indices: vec![0.0], is_multiplicative };
         }
@@ -127,6 +163,33 @@ fn smooth(values: &[f64], rate: f64) -> (f64, f64) {
         level += rate * error;
     }
     (loss, level)
+}
+
+/// Returns the share of the smoothed level's distance from `center` that the next values have kept.
+fn persistence(values: &[f64], center: f64, rate: f64) -> f64 {
+    let totals = running_totals(values);
+    let warm_up = values.len().min((1.0 / rate) as usize);
+    let mut level = mean(&values[..warm_up]);
+    let mut products = 0.0;
+    let mut squares = 0.0;
+    let earlier = &values[..values.len() - PERSISTENCE_STEPS];
+    let usual = mean(earlier);
+    let noise =
+        earlier.iter().map(|value| (value - usual) * (value - usual)).sum::<f64>() / earlier.len() as f64;
+    for next in 1..values.len() {
+        level += rate * (values[next - 1] - level);
+        let end = values.len().min(next + PERSISTENCE_STEPS);
+        let later = (totals[end] - totals[next]) / (end - next) as f64;
+        // The last origins have few later values. They count only if those show a clear change of level, which then lasts.
+        let is_evidence =
+            end - next == PERSISTENCE_STEPS || (later - usual).abs() > CLEAR_CHANGE * noise.sqrt();
+        if next > warm_up && is_evidence {
+            products += (later - center) * (level - center);
+            squares += (level - center) * (level - center);
+        }
+    }
+    let share = products / squares + PERSISTENCE_MARGIN;
+    if share.is_nan() { 1.0 } else { share.clamp(0.0, 1.0) }
 }
 
 /// Returns the slope of the least-squares line.

@@ -199,7 +199,9 @@ fn the_division_of_a_forecast_follows_its_size_and_its_recipe() {
         assert_eq!(plan(series, days, 5).0, units, "{series} series of {days} days");
         assert_eq!(plan(series, days, 4).0, 1);
     }
-    assert_eq!(plan(12_000, 1095, 5), plan(12_000, 1095, 4));
+    // Without a division, only the effects and the backtest of the most forecasts take more memory.
+    let (units, profile, fit) = plan(12_000, 1095, 4);
+    assert_eq!(plan(12_000, 1095, 5), (units, profile, fit + 3 * 16 * crate::forecast::MAX_FORECASTS as u64));
     let (_, profile, fit) = plan(100_000, 40, 5);
     assert!(profile > 2 * 8 * 100_000 * 40, "the profile holds the values, loaded and serialized");
     assert!(fit > plan(100_000, 40, 4).2 + 48 * 100_000 * 28, "the reduce step holds the partial results");

@@ -121,6 +121,7 @@ pub(super) struct FittedEffects {
     history: Vec<Vec<f32>>,
     /// The steps up to the cutoff that have an extreme value, for each series.
     pub(super) extremes: Vec<Vec<i64>>,
+    fits_mean: bool,
 }
 
 impl FittedEffects {
@@ -129,7 +130,12 @@ impl FittedEffects {
         let started = Vec::from_iter(panel.series.iter().filter(|series| series.start <= cutoff));
         let stride = started.len().div_ceil(SAMPLED_SERIES).max(1);
         let sample = Vec::from_iter(started.into_iter().step_by(stride));
-        let mut fitted = Self { effects: Effects::default(), history: Vec::new(), extremes: Vec::new() };
+        let mut fitted = Self {
+            effects: Effects::default(),
+            history: Vec::new(),
+            extremes: Vec::new(),
+            fits_mean: job.fits_mean,
+        };
         if !job.options.known.is_empty() {
             let (terms, levels) = terms::find(job, panel, &sample, cutoff);
             let closures = closures::find(panel, &levels, cutoff);
@@ -167,6 +173,13 @@ impl FittedEffects {
             Some(response) => self.effects.combine(series.index, step, Some(*response)),
             None => self.effects.at(series.index, step, &|by| series.known_at(step + by)),
         }
+    }
+
+    /// Returns `true` if the level of a series is best smoothed on the logarithms, as its effects were. That gives medians.
+    pub(super) fn is_logarithmic(&self, series: &Series) -> bool {
+        !self.fits_mean
+            && !self.effects.terms.is_empty()
+            && self.effects.responses[series.index].unit.is_none()
     }
 
     /// Returns `true` if a series may have an effect at some step.

@@ -41,8 +41,14 @@ const RIDGE_ROUNDS: usize = 12;
 /// The number of standard errors that the effect of a nearby event needs. A single row cannot show that event.
 const EVENT_SIGNIFICANCE: f64 = 4.0;
 
+/// The variance that gradual covariates must explain, relative to that of the residuals.
+const MIN_GRADUAL_SIGNAL: f64 = 0.5;
+
 /// The logarithm of the greatest factor.
 const MAX_LOG_FACTOR: f64 = 5.0;
+
+/// The spread of the slopes is estimated one term at a time, which understates it for correlated terms.
+const SPREAD_MARGIN: f64 = 2.0;
 
 const MIN_VARIANCE: f64 = 1e-8;
 
@@ -95,6 +101,16 @@ pub(super) fn fit(
         pool = Pool::new(sums.collect::<Result<_, _>>()?);
         slopes = pool.slopes(&terms);
     }
+    if terms.iter().any(|term| term.is_gradual) && !pool.needs_gradual_terms(&terms, &slopes) {
+        return fit(
+            job,
+            panel,
+            sample,
+            cutoff,
+            terms.into_iter().filter(|term| !term.is_gradual).collect(),
+            closures,
+        );
+    }
     let spreads = pool.spreads(&terms, &slopes);
     let kept = Vec::from_iter((0..terms.len()).filter(|at| slopes[*at] != 0.0 || spreads[*at] != 0.0));
     let terms = Vec::from_iter(kept.iter().map(|at| terms[*at]));
@@ -110,6 +126,7 @@ struct Sums {
     means: Vec<f64>,
     gram: SymmetricMatrix,
     products: Vec<f64>,
+    count: usize,
     /// The variance of the residuals, inflated for their autocorrelation. `None` if the series is too short or constant.
     variance: Option<f64>,
 }
@@ -146,7 +163,8 @@ impl Sums {
             means.push(center);
         }
         let gram = SymmetricMatrix::zero(terms.len());
-        let mut sums = Self { unit, means, gram, products: vec![0.0; terms.len()], variance: None };
+        let mut sums =
+            Self { unit, means, gram, products: vec![0.0; terms.len()], count: values.len(), variance: None };
         if values.len() < MIN_VALUES || values.iter().all(|value| *value == values[0]) {
             return sums;
         }
@@ -266,6 +284,17 @@ impl Pool {
         ridge(&gram, &products, &priors)
     }
 
+    /// Returns `true` if the gradual covariates explain much. A weak effect of those is left to the booster, because it is
+    /// easily confused with the drift of the level, and is rarely the same at all times.
+    fn needs_gradual_terms(&self, terms: &[Term], slopes: &[f64]) -> bool {
+        let gradual = Vec::from_iter(
+            terms.iter().zip(slopes).map(|(term, slope)| if term.is_gradual { *slope } else { 0.0 }),
+        );
+        let explained: f64 =
+            self.0.iter().map(|(sums, weight)| weight * dot(&gradual, &sums.gram.mul_vec(&gradual))).sum();
+        explained > MIN_GRADUAL_SIGNAL * self.0.iter().map(|(sums, _)| sums.count as f64).sum::<f64>()
+    }
+
     /// Returns the standard deviation of each slope between the series, or 0 if noise explains their differences.
     fn spreads(&self, terms: &[Term], slopes: &[f64]) -> Vec<f64> {
         let mut excess = vec![0.0; terms.len()];
@@ -280,7 +309,11 @@ impl Pool {
         let spread = |at: usize| {
             let variance = (excess[at] - 2.0 * (2.0 * squares[at]).sqrt()) / squares[at];
             let is_dropped = terms[at].event_covariate().is_some() && slopes[at] == 0.0;
-            if variance > 0.0 && !is_dropped { variance.sqrt().min(PRIOR_SLOPE) } else { 0.0 }
+            if variance > 0.0 && !is_dropped {
+                (SPREAD_MARGIN * variance.sqrt()).min(PRIOR_SLOPE)
+            } else {
+                0.0
+            }
         };
         (0..terms.len()).map(spread).collect()
     }

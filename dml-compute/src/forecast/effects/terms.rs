@@ -9,6 +9,7 @@ use super::closures::Level;
 use crate::forecast::{
     Job,
     panel::{Panel, Series},
+    theta::mean,
 };
 
 /// The number of steps before and after an event that it may affect.
@@ -21,6 +22,10 @@ const MAX_LEVELS: usize = 24;
 
 /// The share of its steps at which a covariate must have its usual value, for the others to be events.
 const MIN_USUAL_SHARE: f64 = 0.7;
+
+/// A gradual covariate keeps its value at most at one step in this many, and changes by this share of a long-term change.
+const STEPS_PER_REPEAT: usize = 5;
+const MAX_GRADUAL_CHANGE: f64 = 0.85;
 
 /// The range of a number leaves out one value in this many at either end.
 const VALUES_PER_OUTLIER: usize = 500;
@@ -37,6 +42,8 @@ pub(in crate::forecast) type Known<'a> = &'a dyn Fn(i64) -> &'a [f32];
 pub(super) struct Term {
     covariate: usize,
     shape: Shape,
+    /// Set if the covariate drifts at nearly every step, as the weather does, instead of being set, as a price is.
+    pub(super) is_gradual: bool,
 }
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -107,18 +114,32 @@ pub(super) fn find(job: &Job, panel: &Panel, sample: &[&Series], cutoff: i64) ->
         let cells = sample.iter().flat_map(|series| {
             steps(series, sample.len(), cutoff).map(move |step| series.known_at(step)[covariate])
         });
-        let values = Values::new(cells);
+        let cells = Vec::from_iter(cells);
+        let values = Values::new(cells.iter().copied());
         let is_text = job.type_of(name) == ColumnType::Text;
         let mut shapes = if is_text { values.categories() } else { values.numbers() };
         if is_text || values.frequent.len() <= 2 {
             levels.extend(values.frequent.iter().map(|(value, _)| Level { covariate, value: *value }));
             shapes.extend(values.events(reach, is_text));
         }
-        ranked.extend(shapes.into_iter().map(|shape| Term { covariate, shape }).enumerate());
+        let is_gradual = !is_text && is_gradual(&cells, sample.len());
+        ranked.extend(shapes.into_iter().map(|shape| Term { covariate, shape, is_gradual }).enumerate());
     }
     // Each covariate gets its first term before any gets its second.
     ranked.sort_by_key(|(rank, _)| *rank);
     (ranked.into_iter().take(MAX_TERMS).map(|(_, term)| term).collect(), levels)
+}
+
+/// Returns `true` if nearly all values differ from the one before, but are nearer to it than to one long before.
+fn is_gradual(cells: &[f32], series: usize) -> bool {
+    let changes = |lag: usize| {
+        let changes = cells.iter().zip(cells.iter().skip(lag)).map(|(a, b)| f64::from((a - b).abs()));
+        Vec::from_iter(changes.filter(|change| change.is_finite()))
+    };
+    let steps = changes(1);
+    let repeats = steps.iter().filter(|change| **change == 0.0).count();
+    let distant = changes((cells.len() / series.max(1) / 8).clamp(2, 40));
+    repeats * STEPS_PER_REPEAT < steps.len() && mean(&steps) < MAX_GRADUAL_CHANGE * mean(&distant)
 }
 
 /// The values of one covariate.

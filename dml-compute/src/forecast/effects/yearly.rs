@@ -37,6 +37,9 @@ const CAUTION: f64 = 1.5;
 /// The greatest share that is kept of smoothed ratios which no second year confirms.
 const UNCONFIRMED_SHARE: f64 = 0.8;
 
+/// The median square of normal noise, relative to its variance.
+const MEDIAN_SQUARE: f64 = 0.455;
+
 /// The variance of a loading around 1, before any evidence.
 const LOADING_VARIANCE: f64 = 0.25;
 
@@ -121,6 +124,8 @@ struct Year {
     calendar: Calendar,
     /// The number of periods in a year.
     periods: usize,
+    /// The number of periods that a forecast spans, up to a quarter.
+    span: usize,
     /// The period of each step from `start` on, up to the end of the horizon.
     periods_of_steps: Vec<i64>,
     start: i64,
@@ -134,6 +139,8 @@ struct Year {
 struct Pooled {
     value: f64,
     smoothed: f64,
+    /// The change of the smoothed value over the span of a forecast.
+    change: f64,
     /// The variance of the value, as far as the series disagree.
     noise: f64,
     series: usize,
@@ -152,9 +159,12 @@ impl Year {
             return None;
         }
         let first = period(panel.start).max(period(cutoff) + 1 - (MAX_YEARS * periods) as i64);
+        let span = ((period(panel.origin + panel.horizon as i64) - period(panel.origin)) as usize)
+            .min(periods / 4)
+            .max(1);
         let periods_of_steps = (panel.start..=panel.origin + panel.horizon as i64).map(period).collect();
         let mut year =
-            Self { calendar, periods, periods_of_steps, start: panel.start, first, phases: Vec::new() };
+            Self { calendar, periods, span, periods_of_steps, start: panel.start, first, phases: Vec::new() };
         year.phases = (first..=period(cutoff)).map(|period| year.phase(period)).collect();
         Some(year)
     }
@@ -251,15 +261,19 @@ impl Year {
             let kept = ratios.get(cut..series - cut).filter(|kept| !kept.is_empty())?;
             let ratio = mean(kept).max(MIN_RATIO);
             let noise = variance(kept).unwrap_or(0.0) / kept.len() as f64 / (ratio * ratio);
-            Some(Pooled { value: libm::log(ratio), smoothed: 0.0, noise, series })
+            Some(Pooled { value: libm::log(ratio), smoothed: 0.0, change: 0.0, noise, series })
         };
         let mut pooled = Vec::from_iter((0..self.phases.len()).map(average));
         let values =
             Vec::from_iter(pooled.iter().map(|pooled| pooled.map_or(f64::NAN, |pooled| pooled.value)));
         let medians = moving(&values, self.reach(), median);
         let smoothed = moving(&medians, self.reach() / 2, |values| mean(values));
-        for (pooled, smoothed) in pooled.iter_mut().zip(smoothed) {
-            pooled.iter_mut().for_each(|pooled| pooled.smoothed = smoothed);
+        for (at, pooled) in
+            pooled.iter_mut().enumerate().filter_map(|(at, pooled)| Some((at, pooled.as_mut()?)))
+        {
+            let change = smoothed[at] - smoothed[at.saturating_sub(self.span)];
+            pooled.smoothed = smoothed[at];
+            pooled.change = if change.is_nan() { 0.0 } else { change };
         }
         pooled
     }
@@ -276,7 +290,7 @@ impl Year {
         if 2 * seen.len() < self.periods {
             return None;
         }
-        let Noise { share, variance: least } = self.noise(&seen);
+        let Noise { share, slow, rough } = self.noise(&seen);
         let smoothed = |years: &Vec<Pooled>| {
             if is_confirmed(years) { mean(&field(years, |year| year.smoothed)) } else { f64::NAN }
         };
@@ -287,14 +301,21 @@ impl Year {
             if !is_confirmed(years) {
                 return if nearby[phase].is_nan() { 1.0 } else { libm::exp(share * nearby[phase]) };
             }
-            let mut values = field(years, |year| year.value);
-            let rest = median(&mut values) - share * smoothed[phase];
-            let noise =
-                variance(&values).unwrap_or(0.0).max(mean(&field(years, |year| year.noise))).max(least);
-            // The more phases there are, the more one of them must stand out (Donoho and Johnstone 1994).
-            let threshold = 2.0 * libm::log(self.periods as f64) * noise / years.len() as f64;
-            let kept = if rest * rest > threshold { rest - threshold / rest } else { 0.0 };
-            libm::exp(share * smoothed[phase] + kept)
+            let between_series = mean(&field(years, |year| year.noise));
+            let outstanding = |value: f64, of_years: &[f64], least: f64| {
+                let noise = variance(of_years).unwrap_or(0.0).max(between_series).max(least);
+                // The more phases there are, the more one of them must stand out (Donoho and Johnstone 1994).
+                let threshold = 2.0 * libm::log(self.periods as f64) * noise / years.len() as f64;
+                if value * value > threshold { value - threshold / value } else { 0.0 }
+            };
+            let mut peaks = field(years, |year| year.value - year.smoothed);
+            let peak = outstanding(median(&mut peaks), &peaks, rough);
+            let rest = outstanding(
+                (1.0 - share) * smoothed[phase],
+                &field(years, |year| year.smoothed),
+                slow.max(rough),
+            );
+            libm::exp(share * smoothed[phase] + rest + peak)
         };
         let factors = Vec::from_iter(phases.iter().enumerate().map(factor));
         let usual = mean(&factors);
@@ -303,22 +324,31 @@ impl Year {
 
     fn noise(&self, phases: &[&[Pooled]]) -> Noise {
         let all = phases.concat();
-        let mut between_years =
-            Vec::from_iter(phases.iter().filter_map(|years| variance(&field(years, |year| year.smoothed))));
-        let is_repeated = between_years.len() >= (self.periods / 8).max(3);
+        let between_years = |read: fn(&Pooled) -> f64| {
+            Vec::from_iter(phases.iter().filter_map(|years| variance(&field(years, read))))
+        };
+        let mut slow = between_years(|year| year.smoothed);
+        let is_repeated = slow.len() >= (self.periods / 8).max(3);
         let between_series = mean(&field(&all, |year| year.noise)) / self.reach().max(1) as f64;
-        let noise = if is_repeated { mean(&between_years).max(between_series) } else { between_series };
-        let noise_of_mean =
-            noise * mean(&Vec::from_iter(phases.iter().map(|years| 1.0 / years.len() as f64)));
-        let means = Vec::from_iter(phases.iter().map(|years| mean(&field(years, |year| year.smoothed))));
-        let share = 1.0 - CAUTION * noise_of_mean / variance(&means).unwrap_or(0.0);
+        let share_of = |read: fn(&Pooled) -> f64| {
+            let noise =
+                if is_repeated { mean(&between_years(read)).max(between_series) } else { between_series };
+            let noise_of_mean =
+                noise * mean(&Vec::from_iter(phases.iter().map(|years| 1.0 / years.len() as f64)));
+            let means = Vec::from_iter(phases.iter().map(|years| mean(&field(years, read))));
+            let share = 1.0 - CAUTION * noise_of_mean / variance(&means).unwrap_or(0.0);
+            if share > 0.0 { share } else { 0.0 }
+        };
+        // A forecast starts from the current level, so it gains only from changes that repeat.
+        let share =
+            if self.reach() == 0 { share_of(|year| year.smoothed) } else { share_of(|year| year.change) };
         let most = if is_repeated || self.reach() == 0 { 1.0 } else { UNCONFIRMED_SHARE };
-        // For normal noise, the median square is 0.455 times the variance.
         let mut rough = field(&all, |year| (year.value - year.smoothed) * (year.value - year.smoothed));
-        let slow = if is_repeated { median(&mut between_years) } else { 0.0 };
+        let slow = if is_repeated { median(&mut slow) } else { 0.0 };
         Noise {
-            share: if share > 0.0 { share.min(most) } else { 0.0 },
-            variance: (median(&mut rough) + slow) / 0.455,
+            share: share.min(most),
+            slow: slow / MEDIAN_SQUARE,
+            rough: median(&mut rough) / MEDIAN_SQUARE,
         }
     }
 
@@ -341,8 +371,9 @@ impl Year {
 struct Noise {
     /// The share of the smoothed ratios that is no noise.
     share: f64,
-    /// The usual variance of one period's value.
-    variance: f64,
+    /// The usual variances of a smoothed value between years, and of a value around it.
+    slow: f64,
+    rough: f64,
 }
 
 fn field(years: &[Pooled], read: impl Fn(&Pooled) -> f64) -> Vec<f64> {

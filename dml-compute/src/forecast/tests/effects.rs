@@ -132,3 +132,22 @@ fn a_forecaster_with_effects_is_golden_for_any_threads() {
         assert_eq!(Digest::of(&model.model().to_bytes()).short(), "GOLDEN5");
     }
 }
+
+#[test]
+fn a_strong_effect_of_the_weather_applies_in_full() {
+    assert_within(0.08, 2, 150, |_, day| {
+        let warmth = 20.0 + 8.0 * (day as f64 / 3.0).sin() + uniform(0, day as u64);
+        (format!("{warmth:.2}"), warmth * warmth)
+    });
+}
+
+#[test]
+fn a_recent_change_of_level_lasts() {
+    for later in [0.0, 160.0] {
+        let csv = days(8, 0..100, |store, day| {
+            (String::new(), if store == 0 && day >= 97 { later } else { 100.0 })
+        });
+        let forecasts = values(&train(&csv, by_store()), None);
+        assert!(forecasts[..7].iter().all(|value| (value - later).abs() < 20.0), "{forecasts:?}");
+    }
+}

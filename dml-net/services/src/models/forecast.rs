@@ -164,7 +164,9 @@ impl Output {
         match self.format {
             OutputFormat::Xlsx => ZoneStyle::WallClock,
             OutputFormat::Arrow | OutputFormat::Feather | OutputFormat::Parquet => ZoneStyle::Instant,
-            _ => ZoneStyle::Text,
+            OutputFormat::Csv | OutputFormat::Tsv | OutputFormat::Json | OutputFormat::NdJson | _ => {
+                ZoneStyle::Text
+            }
         }
     }
 
