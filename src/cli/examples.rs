@@ -32,7 +32,10 @@ impl Example {
             Self::Penguins => ("train", "--target species"),
             Self::Houses => ("train", "--target price"),
             Self::Casualties => ("forecast", "--target casualties --time month --series seat --horizon 12"),
-            Self::Orders => ("forecast", "--target units --time date --series product --aggregate sum --frequency monthly --horizon 12"),
+            Self::Orders => (
+                "forecast",
+                "--target units --time date --series product --aggregate sum --frequency monthly --horizon 12",
+            ),
         }
     }
 

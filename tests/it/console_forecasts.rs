@@ -373,3 +373,20 @@ async fn a_table_with_a_column_for_each_month_is_forecast_as_proposed() {
     let first = &cells(&page, "series")[0];
     assert!(first[0] == "Jan 2025" && (number(&first[1]) - 101.5).abs() < 5.0, "{first:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_csv_downloads_of_a_forecast_escape_formulas() {
+    let cluster = cluster(1, 1);
+    let rows = (1..=12).map(|step| format!("=1+1,{step},{}\n", step % 3));
+    upload(&cluster.client, "sales", format!("item,step,units\n{}", String::from_iter(rows)).into()).await;
+    let options = dml::core::ForecastOptions::new(2).series(["item"]);
+    let request = dml::TrainingRequest::new("sales", "units").time("step").forecast(options);
+    let training = cluster.client.create_training(&request).await.unwrap();
+    crate::forecasts::finish(&cluster.client, &training).await;
+    for table in ["forecast", "backtest"] {
+        let path = format!("/v1/models/{}/{table}?escape=formulas", training.models[0].id);
+        let response = crate::files::call(&cluster.api, "GET", &path, &[], "").await;
+        let csv = String::from_utf8_lossy(response.body());
+        assert!(csv.contains("\n'=1+1,"), "{csv}");
+    }
+}

@@ -58,6 +58,8 @@ def until_field(until: str | int | datetime.date | None, zone: str | None) -> st
         if until.tzinfo is not None:
             from zoneinfo import ZoneInfo
 
+            if zone is None and until.utcoffset():
+                raise ValueError("until has a time zone: pass timezone too, or give until in local time")
             until = until.astimezone(ZoneInfo(zone) if zone else datetime.timezone.utc)
         return until.strftime("%Y-%m-%dT%H:%M:%S")
     return None if until is None else str(until)

@@ -69,6 +69,8 @@ def test_orders_are_added_up_until_a_date(remote, encoding):
         rows = remote.train(orders, "units", until=until, **options).wait().best.forecast().to_pandas()
         assert list(rows.day) == [pd.Timestamp("2025-07-01"), pd.Timestamp("2025-08-01")] * 2
         assert np.abs(rows.forecast - 93).max() < 3
+    with pytest.raises(ValueError, match="pass timezone too"):
+        remote.train(orders, "units", until=pd.Timestamp("2025-06-30", tz="America/New_York"), **options)
 
 
 def test_sums_and_the_backtest_have_the_times_of_the_frame(remote, encoding):

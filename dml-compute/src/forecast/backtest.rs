@@ -44,7 +44,8 @@ const CALIBRATION_ROWS: f64 = 20_000.0;
 /// The booster's weight is a multiple of 1 divided by this.
 const WEIGHT_STEPS: usize = 10;
 
-/// The booster's weight before any evidence, and the number of forecasts that this counts for.
+/// The booster's weight before any evidence, and the number of forecasts that this counts for. Known effects leave it
+/// less to find, and halve the weight.
 const DEFAULT_WEIGHT: f64 = 0.8;
 const DEFAULT_WEIGHT_FORECASTS: f64 = 50.0;
 
@@ -241,6 +242,8 @@ fn apply_weights(job: &Job, panel: &Panel, trials: &mut [Trial]) -> f64 {
     let losses = |trial: &Trial| std::array::from_fn(|at| trial.loss(panel, weight_of(at), job.fits_mean));
     let losses: Vec<(i64, [f64; WEIGHT_STEPS + 1])> =
         trials.par_iter().map(|trial| (trial.origin, losses(trial))).collect();
+    let has_effects = panel.effects(panel.start).is_some_and(|fitted| fitted.effects.uses_covariates());
+    let default = if has_effects { DEFAULT_WEIGHT / 2.0 } else { DEFAULT_WEIGHT };
     let best_until = |end: i64| {
         let ended = Vec::from_iter(losses.iter().filter(|(origin, _)| origin + panel.horizon as i64 <= end));
         let total = |at: usize| ended.iter().map(|(_, losses)| losses[at]).sum::<f64>();
@@ -248,7 +251,7 @@ fn apply_weights(job: &Job, panel: &Panel, trials: &mut [Trial]) -> f64 {
         let best = totals.min_by(|a, b| a.1.total_cmp(&b.1)).map_or(1.0, |(at, _)| weight_of(at));
         // A few series in one period say little, so the weight starts from a default.
         let trust = ended.len() as f64 / (ended.len() as f64 + DEFAULT_WEIGHT_FORECASTS);
-        trust * best + (1.0 - trust) * DEFAULT_WEIGHT
+        trust * best + (1.0 - trust) * default
     };
     for group in trials.chunk_by_mut(|a, b| a.origin == b.origin) {
         let weight = best_until(group[0].origin);

@@ -199,7 +199,7 @@ impl Clock {
     fn datetimes(&self, times: &[LocalTime], zones: ZoneStyle) -> ArrayRef {
         let instant = |time: &LocalTime| self.instant(time.local, time.is_repetition);
         let text = |time: &LocalTime| {
-            if self.notation.offsets == Offsets::Local && self.has_zone() {
+            if self.has_zone() && (self.notation.offsets == Offsets::Local || zones == ZoneStyle::LocalText) {
                 return with_offset(time.local, instant(time));
             }
             let mut text = String::new();
@@ -207,10 +207,10 @@ impl Clock {
             text + "Z"
         };
         match (self.notation.offsets, zones) {
-            (Offsets::Absent, _) | (Offsets::Local, ZoneStyle::WallClock) => {
+            (Offsets::Absent, _) | (Offsets::Utc | Offsets::Local, ZoneStyle::WallClock) => {
                 Arc::new(TimestampMillisecondArray::from_iter_values(times.iter().map(|time| time.local)))
             }
-            (Offsets::Utc | Offsets::Local, ZoneStyle::Text) => {
+            (Offsets::Utc | Offsets::Local, ZoneStyle::Text | ZoneStyle::LocalText) => {
                 Arc::new(StringArray::from_iter_values(times.iter().map(text)))
             }
             (Offsets::Implied | Offsets::Utc | Offsets::Local, _) => {
@@ -234,8 +234,10 @@ pub enum ZoneStyle {
     /// Timestamps in UTC.
     #[default]
     Instant,
-    /// Text with the offset, for formats without types.
+    /// Text in the zone that the table was written in.
     Text,
+    /// Text with the offset of the forecast's zone.
+    LocalText,
     /// Local timestamps, for workbooks, which have no zones.
     WallClock,
 }

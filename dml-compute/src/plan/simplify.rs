@@ -54,6 +54,9 @@ impl TrainingRequest {
         self.options.copy_recipe(recipe.clone());
         self.options.formats.get_or_insert_default();
         self.forecast.clone_from(&recipe.forecast);
+        if recipe.forecast.is_some() {
+            self.options.metric.clone_from(&recipe.metric);
+        }
         let mut only_race = Recipe::current(recipe.effort);
         only_race.version = recipe.version;
         only_race.race = recipe.race;

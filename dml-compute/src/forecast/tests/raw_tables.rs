@@ -243,3 +243,18 @@ fn times_with_an_offset_keep_it_and_stay_in_order() {
         ["02:00:00+02:00", "02:30:00+02:00", "02:00:00+01:00", "02:30:00+01:00", "03:00:00+01:00"]
     );
 }
+
+#[test]
+fn times_in_utc_stay_so_in_text_and_are_local_for_display() {
+    let model = train(&single((0..9).map(|day| instant((MONDAY + day) * DAY - DAY / 24) + "Z")), in_oslo(1));
+    for (zones, expected) in [
+        (ZoneStyle::Text, "2024-01-09T23:00:00Z"),
+        (ZoneStyle::LocalText, "2024-01-10T00:00:00+01:00"),
+        (ZoneStyle::WallClock, "2024-01-10T00:00:00"),
+    ] {
+        let view = ForecastView { zones, ..ForecastView::default() };
+        let rows = model.predictor().forecast_view(&mut std::iter::empty(), view).unwrap().rows;
+        let csv = String::from_utf8(OutputFormat::Csv.encode(&rows).unwrap()).unwrap();
+        assert!(csv.contains(&format!("\n{expected},")), "{csv}");
+    }
+}

@@ -3,6 +3,7 @@
 mod columns;
 #[cfg(test)]
 mod tests;
+mod total_rows;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -14,13 +15,13 @@ use arrow_select::take::take;
 use chrono::Datelike;
 use dml_core::{Column, ColumnType, Dataset, ErrorCode, ForecastOptions, Note, Summary};
 
-use self::columns::WideColumns;
+use self::{columns::WideColumns, total_rows::TotalRows};
 use super::{PlanError, TrainingRequest};
 use crate::{
     forecast::MAX_SERIES,
     table::{
         CHUNK_BYTES, CHUNK_CELLS, Cell, ColumnView, NameIndex, Period, PeriodKind, Statistics, TimeSpelling,
-        TimeSpellings, Truncated, cast, column_type, counted, is_placeholder, names_total, period_columns,
+        TimeSpellings, Truncated, cast, column_type, counted, is_placeholder, period_columns,
     },
 };
 
@@ -69,8 +70,7 @@ pub struct WideTable {
     statistics: Statistics,
     wide_rows: u64,
     empty_rows: u64,
-    /// The number of the row that has the totals of the others.
-    total_row: Option<u64>,
+    totals: TotalRows,
     long_rows: u64,
     long_bytes: u64,
 }
@@ -153,7 +153,7 @@ impl WideTable {
             types,
             wide_rows: 0,
             empty_rows: 0,
-            total_row: None,
+            totals: TotalRows::default(),
             long_rows: 0,
             long_bytes: 0,
         }))
@@ -176,8 +176,12 @@ impl WideTable {
                 self.empty_rows += 1;
                 continue;
             }
-            if self.total_row.is_none() && self.has_totals(&views, row, &values) {
-                self.total_row = Some(self.wide_rows);
+            let labels =
+                self.columns.kept.iter().filter_map(|at| {
+                    if let Cell::Text(text) = views[*at].cell(row) { Some(text) } else { None }
+                });
+            let sum = values.iter().map(|(_, value)| value).sum();
+            if self.totals.is_total(self.wide_rows, labels, sum, self.columns.grand_total) {
                 continue;
             }
             self.check_series(&views, row)?;
@@ -245,16 +249,6 @@ impl WideTable {
         )))
     }
 
-    /// Returns `true` if a row is labeled as a total, and has as much as all others. A model's reader keeps such a row.
-    fn has_totals(&self, views: &[ColumnView], row: usize, values: &[(u32, f64)]) -> bool {
-        /// Allows for rounded values.
-        const TOLERANCE: f64 = 0.005;
-        let sum: f64 = values.iter().map(|(_, value)| value).sum();
-        let is_label = |at: &usize| matches!(views[*at].cell(row), Cell::Text(text) if names_total(text));
-        (2.0 * sum - self.columns.grand_total).abs() < TOLERANCE * sum.abs()
-            && self.columns.kept.iter().any(is_label)
-    }
-
     fn long_chunk(&mut self, chunk: &RecordBatch, cells: Cells) -> Result<RecordBatch, PlanError> {
         self.long_rows += cells.rows.len() as u64;
         self.long_bytes += cells.bytes;
@@ -300,10 +294,7 @@ impl WideTable {
                 format!("left out {} without a value in any period", counted(self.empty_rows, "row"));
             notes.push(Note::warning("series-empty", message));
         }
-        let totals = |row| {
-            Note::info("period-totals", format!("left out row {row}, which has the totals of the others"))
-        };
-        notes.extend(self.total_row.map(totals));
+        notes.extend(self.totals.notes());
         let spelling = TimeSpelling::of_texts(&periods).map(|spelling| (time.clone(), spelling));
         notes.extend(self.columns.notes);
         LongTable {

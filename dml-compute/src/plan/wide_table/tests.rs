@@ -114,3 +114,12 @@ fn long_attributes_do_not_make_a_large_chunk() {
     let (chunks, table) = convert(&csv, by_item()).unwrap();
     assert_eq!((chunks.len(), table.rows), (3, 100));
 }
+
+#[test]
+fn subtotals_are_no_series() {
+    let csv = "item,Jan-24,Feb-24\na,1,2\nb,3,4\nNorth Total,4,6\nc,5,6\nSouth Total,5,6\nGrand Total,9,12\nd,1,1\n";
+    let (rows, codes) = long(csv, by_item());
+    assert!(rows.split(' ').count() == 9 && !rows.contains("Total") && codes == ["period-totals"], "{rows}");
+    let (_, codes) = long("item,Jan-24,Feb-24\nNorth Total,4,6\na,1,2\nb,3,4\nc,5,6\n", by_item());
+    assert_eq!(codes, ["period-unclear"]);
+}

@@ -26,7 +26,7 @@ impl Results<'_> {
                     @if format::fits_worksheet(backtest.metrics.rows) {
                         a.button.secondary href={ (path) "?format=xlsx" } download=(self.file_name("backtest.xlsx")) { "Download backtest" }
                     }
-                    a.button.secondary href=(path) download=(self.file_name("backtest.csv")) { "Download backtest as CSV" }
+                    a.button.secondary href={ (path) "?escape=formulas" } download=(self.file_name("backtest.csv")) { "Download backtest as CSV" }
                 }
                 p.muted { "The error is the mean distance from the actual value. The bias is the mean of forecast minus actual value." }
                 @if !self.summary.series.is_empty() { (self.worst_series(backtest)) }

@@ -155,7 +155,7 @@ impl<'a> Results<'a> {
                 @if format::fits_worksheet(rows) {
                     a.button href=(href(forecasts.has_interval, &[("format", "xlsx")])) download=(self.file_name("forecast.xlsx")) { "Download workbook" }
                 }
-                a.button.secondary href=(href(forecasts.has_interval, &[])) download=(self.file_name("forecast.csv")) { "Download CSV" }
+                a.button.secondary href=(href(forecasts.has_interval, &[("escape", "formulas")])) download=(self.file_name("forecast.csv")) { "Download CSV" }
                 @if !self.summary.series.is_empty() {
                     a.button.secondary href=(href(forecasts.has_total_interval, &[("total", "true"), ("format", "xlsx")]))
                         download=(self.file_name("totals.xlsx")) { "Download totals" }

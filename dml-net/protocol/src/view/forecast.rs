@@ -17,4 +17,7 @@ pub struct ForecastQuery {
     pub total: bool,
     /// Adds up this many first steps. The columns `from` and `until` replace the time.
     pub lead_time: Option<u32>,
+    /// Puts an apostrophe before each string that a spreadsheet would evaluate.
+    #[serde(default)]
+    pub escape_formulas: bool,
 }

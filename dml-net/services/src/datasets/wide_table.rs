@@ -19,7 +19,7 @@ use crate::{
     quotas::admission::StorageQuota,
 };
 
-/// Replaces `table` with an unnamed long dataset, if its columns are the periods of a forecast. That dataset has the notes and
+/// Replaces `table` with an unnamed long dataset, if its columns are the periods of a forecast. That dataset has
 /// the formats of the upload. Returns the notes of the conversion, which are empty only if there was none.
 pub(crate) async fn lengthen(
     cx: &Context,

@@ -5,7 +5,10 @@ use dml_compute::{
     Model,
     arrow_array::RecordBatch,
     forecast::{Forecast, ForecastSummary, ForecastView, ZoneStyle},
-    table::{DATE_INDEX, ERROR_COLUMN, NameIndex, OutputFormat, TableWriter, TimeSpellings, condense},
+    table::{
+        DATE_INDEX, ERROR_COLUMN, NameIndex, OutputFormat, TableWriter, TimeSpellings, condense,
+        escape_formulas,
+    },
 };
 use dml_core::{Dataset, Scope};
 use dml_net_protocol::{
@@ -77,11 +80,17 @@ impl Models<'_> {
             }
         };
         let Forecast { rows, notes, .. } = forecast;
-        Ok((output.encode(rows, &notes).await?, notes))
+        Ok((output.encode(rows, &notes, query.escape_formulas).await?, notes))
     }
 
     /// Returns the forecasts of the backtest, with the actual values.
-    pub async fn backtest(&self, user: &Requester, id: &str, format: OutputFormat) -> Result<Bytes, Problem> {
+    pub async fn backtest(
+        &self,
+        user: &Requester,
+        id: &str,
+        format: OutputFormat,
+        escapes_formulas: bool,
+    ) -> Result<Bytes, Problem> {
         let cx = self.0.authorize(user, Scope::Read)?;
         let resolved = resolve_native(&cx, id).await?;
         let predictor = load(&cx, resolved.digest).await?;
@@ -97,7 +106,7 @@ impl Models<'_> {
         let rows = tokio::task::spawn_blocking(move || predictor.backtest_in(zones))
             .await
             .map_err(internal_error)??;
-        output.encode(rows, &[]).await
+        output.encode(rows, &[], escapes_formulas).await
     }
 
     /// Returns the history, the backtest and the forecast of one series.
@@ -164,16 +173,21 @@ impl Output {
         match self.format {
             OutputFormat::Xlsx => ZoneStyle::WallClock,
             OutputFormat::Arrow | OutputFormat::Feather | OutputFormat::Parquet => ZoneStyle::Instant,
-            OutputFormat::Csv | OutputFormat::Tsv | OutputFormat::Json | OutputFormat::NdJson | _ => {
-                ZoneStyle::Text
-            }
+            OutputFormat::Json | OutputFormat::NdJson => ZoneStyle::LocalText,
+            OutputFormat::Csv | OutputFormat::Tsv | _ => ZoneStyle::Text,
         }
     }
 
-    async fn encode(self, rows: RecordBatch, notes: &[Note]) -> Result<Bytes, Problem> {
+    async fn encode(
+        self,
+        rows: RecordBatch,
+        notes: &[Note],
+        escapes_formulas: bool,
+    ) -> Result<Bytes, Problem> {
         let mut writer = TableWriter::new(self.format).with_notes([&self.warnings[..], notes].concat());
         let encode = move || {
-            let mut bytes = writer.write(&self.spellings.apply(&rows))?;
+            let rows = self.spellings.apply(&rows);
+            let mut bytes = writer.write(&if escapes_formulas { escape_formulas(&rows) } else { rows })?;
             bytes.extend(writer.finish()?);
             Ok::<_, Problem>(bytes.into())
         };

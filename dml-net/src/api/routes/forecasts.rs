@@ -44,12 +44,14 @@ pub(super) fn declare(api: &mut Operations) {
             "Adds up this many first steps. The columns `from` and `until` replace the time.",
         )
         .format_option()
+        .escape_option()
         .response_header("DML-Notes", "The notes on the future values, as a JSON array.")
         .response_header("DML-Warnings", "The warnings as text.")
         .response("200", "The series, the time and `forecast`.", table_formats().chain([rows.clone()]));
     api.get("/v1/models/{id}/backtest", Read, backtest, "Downloads the forecasts of a forecaster's backtest")
         .description("`Accept` selects the format, which is CSV by default.")
         .format_option()
+        .escape_option()
         .response(
             "200",
             "The series, `origin`, `step`, the time, `forecast` and `actual`.",
@@ -64,6 +66,13 @@ pub(super) fn declare(api: &mut Operations) {
         .json::<SeriesForecast>("200", "The series with this name, or else the first that matches.");
 }
 
+#[derive(Deserialize, PartialEq)]
+#[serde(rename_all = "lowercase")]
+enum Escape {
+    None,
+    Formulas,
+}
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct DownloadQuery {
@@ -73,12 +82,15 @@ struct DownloadQuery {
     total: bool,
     lead_time: Option<u32>,
     format: Option<String>,
+    escape: Option<Escape>,
 }
 
 async fn forecast(
     Call(services, user): Call,
     Path(id): Path<String>,
-    QueryParams(DownloadQuery { future, interval, total, lead_time, format }): QueryParams<DownloadQuery>,
+    QueryParams(DownloadQuery { future, interval, total, lead_time, format, escape }): QueryParams<
+        DownloadQuery,
+    >,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let format = download_format(&headers, format.as_deref())?;
@@ -86,6 +98,7 @@ async fn forecast(
     query.future = future;
     query.interval = interval;
     query.total = total;
+    query.escape_formulas = escape == Some(Escape::Formulas);
     query.lead_time = lead_time;
     let (rows, notes) = services.models().forecast(&user, &id, query, format).await?;
     let fields = [(header::CONTENT_TYPE, format.media_type()), (header::VARY, "accept")];
@@ -96,6 +109,7 @@ async fn forecast(
 #[serde(deny_unknown_fields)]
 struct BacktestQuery {
     format: Option<String>,
+    escape: Option<Escape>,
 }
 
 async fn backtest(
@@ -105,7 +119,7 @@ async fn backtest(
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let format = download_format(&headers, query.format.as_deref())?;
-    let rows = services.models().backtest(&user, &id, format).await?;
+    let rows = services.models().backtest(&user, &id, format, query.escape == Some(Escape::Formulas)).await?;
     Ok(([(header::CONTENT_TYPE, format.media_type()), (header::VARY, "accept")], rows).into_response())
 }
 

@@ -10,7 +10,6 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use dml_compute::table::loose_key;
-use dml_core::Recipe;
 use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{
     routes::escape,
@@ -72,16 +71,9 @@ pub(super) async fn rerun_page(
     client: &Client,
     layout: &Layout,
     training: &str,
-    mut request: TrainingRequest,
+    request: TrainingRequest,
     dataset: &DatasetView,
 ) -> Result<Response, ClientError> {
-    // A request that could not be simplified has its settings among the hyperparameters of its model.
-    let recipe = request.models.first().and_then(|model| Recipe::from_params(&model.params));
-    if let Some(recipe) = recipe.filter(|_| request.forecast.is_none()) {
-        request.forecast.clone_from(&recipe.forecast);
-        request.options.metric.clone_from(&recipe.metric);
-        request.options.copy_recipe(recipe);
-    }
     let mut fields = prefill::fields(&request, &column_names(dataset));
     let values = FormFields(&fields);
     if matches!((values.get("aggregate"), values.get("gaps")), (Some("sum" | "count"), Some("zero"))) {
@@ -98,7 +90,7 @@ pub(super) async fn rerun_page(
     let banner = html! {
         p.notice { "These are the settings of " a href={ "trainings/" (escape(training)) } { "an existing training" }
             @if is_other_table { ", without the end of its history" }
-            ". If you keep the name, it moves to the new training." }
+            ". The new one uses the current recipe. If you keep the name, it moves to the new training." }
         @if !others.is_empty() {
             form.inline action="forecast" {
                 input type="hidden" name="like" value=(training);
