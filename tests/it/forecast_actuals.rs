@@ -2,7 +2,11 @@
 
 use dml::{
     Client, Cluster, TrainingRequest,
-    core::{ForecastOptions, recipe::Gaps, rng},
+    core::{
+        ForecastOptions,
+        recipe::{Aggregate, Frequency, Gaps},
+        rng,
+    },
     net::workflows::WorkflowOptions,
     view::{
         NewRetraining, OutcomesQuery, OutcomesView, QualityQuery, RunQuery, RunState, RunView, VersionQuality,
@@ -152,7 +156,7 @@ async fn neither_a_stray_date_nor_other_series_become_zeros_unnoticed() {
     assert_eq!((added.outcomes, codes(&added)), (3, vec!["stray-dates"]));
     let refusal = add(&client, &history(60..61).replace('s', "shop ")).await.unwrap_err();
     assert!(refusal.contains("none of the model's series"), "{refusal}");
-    let added = add(&client, "s1,2025-01-01,100\n").await.unwrap();
+    let added = add(&client, "s1,2025-02-01,100\n").await.unwrap();
     assert_eq!((added.outcomes, codes(&added)), (3, vec!["partial-actuals"]));
 }
 
@@ -191,4 +195,106 @@ async fn retraining_deploys_neither_a_partial_history_nor_a_model_that_fails_its
     assert_eq!(client.deployment("d", WAIT).await.unwrap().serving.unwrap(), "d@2");
     assert_eq!(quality(&client).await.outcomes, 6);
     assert_eq!(client.stop_retraining("d").await.unwrap().workflows.len(), 1);
+}
+
+/// Returns an order of each of three shops on the 1st to the 28th of some months since January 2020.
+fn orders(months: std::ops::Range<u64>) -> String {
+    let row = |step: u64, at: u64| {
+        let units = 5 + rng::below(step, at, 5);
+        format!("s{},{}-{:02}-{:02},{units}\n", at % 3, 2020 + step / 12, 1 + step % 12, 1 + at / 3)
+    };
+    months.flat_map(|step| (0..84).map(move |at| row(step, at))).collect()
+}
+
+/// Trains on the dataset `sales`, and returns the training's ID.
+async fn train(client: &Client, options: ForecastOptions, recipe: Option<u32>) -> String {
+    let mut request = TrainingRequest::new("sales", "units").time("month").forecast(options);
+    request.options.recipe = recipe;
+    let training = client.create_training(&request).await.unwrap();
+    finish(client, &training).await;
+    training.id.to_string()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn late_rows_do_not_replace_the_periods_that_were_scored() {
+    let cluster = cluster(1, 1);
+    let client = &cluster.client;
+    upload(client, "sales", format!("{HEADER}{}", orders(36..60)).into()).await;
+    let mut options = ForecastOptions::new(6).series(["shop"]);
+    options.aggregate = Some(Aggregate::Sum);
+    options.frequency = Some(Frequency::Monthly);
+    deploy(client, &train(client, options, None).await, json!({})).await;
+    assert_eq!(add(client, &orders(60..63)).await.unwrap().outcomes, 9);
+    let before = quality(client).await.steps.unwrap();
+
+    let added = add(client, &(orders(63..64) + "s0,2025-01-20,-1\ns1,2025-02-11,-1\n")).await.unwrap();
+    assert!(added.outcomes == 3 && codes(&added).contains(&"actuals-kept"), "{added:?}");
+    let after = quality(client).await.steps.unwrap();
+    assert_eq!((after.len(), &after[..3]), (4, &before[..]));
+
+    // All rows of a period correct it.
+    assert!(add(client, &(orders(61..62) + "s1,2025-02-11,-1\n")).await.unwrap().notes.is_empty());
+    assert_ne!(quality(client).await.steps.unwrap()[1], before[1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forecaster_of_recipe_4_is_not_retrained() {
+    let cluster = cluster(1, 1);
+    let client = &cluster.client;
+    upload(client, "sales", format!("{HEADER}{}", history(0..60)).into()).await;
+    deploy(client, &train(client, ForecastOptions::new(3).series(["shop"]), Some(4)).await, json!({})).await;
+    let mut query = OutcomesQuery::default();
+    query.require_history = true;
+    let table = format!("{HEADER}{}", history(0..61));
+    for refusal in [
+        client.retrain("d", &NewRetraining::default()).await.unwrap_err(),
+        client.add_outcomes("d", &query, table.into()).await.unwrap_err(),
+    ] {
+        assert!(refusal.to_string().contains("train it again with the current recipe"), "{refusal}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_required_history_is_checked_despite_ids_and_before_anything_is_stored() {
+    let cluster = cluster(1, 1);
+    let client = &cluster.client;
+    upload(client, "sales", format!("{HEADER}{}", history(0..60)).into()).await;
+    let training = train(client, ForecastOptions::new(3).series(["shop"]), None).await;
+    deploy(client, &training, json!({"log_predictions": true, "id_column": "id"})).await;
+    let mut query = OutcomesQuery::default();
+    query.require_history = true;
+    let with_ids = |rows: String| {
+        let lines = rows.lines().enumerate().map(|(id, line)| format!("{id},{line}\n"));
+        format!("id,{HEADER}{}", String::from_iter(lines))
+    };
+    assert_eq!(client.add_outcomes("d", &query, with_ids(history(0..61)).into()).await.unwrap().outcomes, 3);
+    let scored = quality(client).await;
+    let refusal = client.add_outcomes("d", &query, with_ids(history(55..63)).into()).await.unwrap_err();
+    assert!(refusal.to_string().contains("not the whole history"), "{refusal}");
+    assert_eq!((scored.outcomes, quality(client).await), (3, scored));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_trial_on_actual_values_ends_and_warns_of_the_guards_that_it_ignores() {
+    let (_cluster, client) = with_zeros().await;
+    let shadow = train(&client, ForecastOptions::new(6).series(["shop"]), None).await;
+    deploy(&client, &shadow, json!({"shadow": true})).await;
+    // A single step gives no interval.
+    add(&client, &history(0..61)).await.unwrap();
+    tokio::time::sleep(std::time::Duration::from_millis(1500)).await;
+    for (arguments, decision, warning) in [
+        (
+            "max_duration = '1d', min_outcomes = 3, max_disagreement = 0.0",
+            "undecided",
+            "max_disagreement is ignored",
+        ),
+        ("max_duration = '1s'", "undecided", "stays open beyond max_duration"),
+        ("max_duration = '1s', min_outcomes = 3", "rolled_back", "mae has no interval"),
+    ] {
+        let source =
+            format!("name = 'w'\nsteps.p.promote = {{ deployment = 'd', metric = 'mae', {arguments} }}");
+        let run = serde_json::to_value(workflow_support::succeed(&client, &source).await).unwrap();
+        assert_eq!(run["steps"]["p"]["outputs"]["decision"], decision, "{run}");
+        assert!(run.to_string().contains(warning), "{run}");
+    }
 }

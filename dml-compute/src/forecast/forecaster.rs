@@ -3,6 +3,7 @@
 mod actuals;
 mod future;
 mod plot;
+mod row_scores;
 mod scores;
 pub(crate) mod step_errors;
 mod stored;
@@ -15,6 +16,7 @@ use rayon::prelude::*;
 
 pub(crate) use self::actuals::Actuals;
 use self::future::FutureValues;
+pub(crate) use self::row_scores::RowScores;
 pub use self::scores::UNSCORED_ROWS;
 pub(crate) use self::scores::{ScoredRows, ScoredStep};
 pub(super) use self::stored::{Adjustments, SeriesAdjustments, Stored, StoredSeries};

@@ -50,7 +50,7 @@ pub(crate) use columns::Columns;
 pub(crate) use division::Division;
 #[doc(hidden)]
 pub use forecaster::UNSCORED_ROWS;
-pub(crate) use forecaster::{Actuals, Forecaster, ScoredRows, ScoredStep, step_errors};
+pub(crate) use forecaster::{Actuals, Forecaster, RowScores, ScoredRows, ScoredStep, step_errors};
 pub(crate) use notation::Notation;
 pub use results::{
     Backtest, Forecast, ForecastSummary, ForecastView, SeriesError, SeriesForecast, SeriesPoint, StepError,

@@ -1,3 +1,4 @@
+mod actuals;
 mod effects;
 mod raw_tables;
 mod totals;

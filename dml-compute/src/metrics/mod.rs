@@ -70,9 +70,8 @@ pub use learning_curve::{LearningCurve, LearningPoint};
 pub use live::LiveTally;
 pub(crate) use objective::{DEFAULT_TWEEDIE_POWER, deviance_metric, deviance_power, requested_power};
 pub use paired::{PAIRED_BLOCKS, PairedDifference, paired_differences};
-pub(crate) use paired_panel::MIN_PANEL;
 #[doc(hidden)]
-pub use paired_panel::{PanelValue, panel_differences};
+pub use paired_panel::{MIN_PANEL, PanelValue, panel_differences, step_differences};
 pub(crate) use paired_tally::PairedTally;
 pub(crate) use part::PartTally;
 pub(crate) use permutation::add_loss;

@@ -12,7 +12,8 @@ use crate::learner::Scores;
 
 /// The least numbers of series and of periods for an interval. All steps of a series share the error of its level, and all
 /// series the surprises of a period.
-pub(crate) const MIN_PANEL: [usize; 2] = [3, 2];
+#[doc(hidden)]
+pub const MIN_PANEL: [usize; 2] = [3, 2];
 
 /// The number of runs of periods. Long runs are less correlated with their neighbors.
 const MAX_RUNS: usize = 6;
@@ -36,28 +37,41 @@ pub fn panel_differences(values: &[PanelValue]) -> BTreeMap<String, PairedDiffer
         return BTreeMap::new();
     }
     let series = Vec::from_iter(BTreeSet::from_iter(values.iter().map(|value| value.series)));
-    let times = Vec::from_iter(BTreeSet::from_iter(values.iter().map(|value| value.time)));
-    let runs = times.len().min(MAX_RUNS);
-    let scores =
-        [0, 1].map(|side| Scores::Values(values.iter().map(|value| value.forecasts[side]).collect()));
-    let jackknife = |min_blocks: usize, block: &dyn Fn(&PanelValue) -> usize| {
-        let mut tally = PairedTally::new(Task::Regression, &[], None, [&Params::default(); 2]);
-        for (row, value) in values.iter().enumerate() {
-            let outputs = scores.each_ref().map(|scores| (scores, row, 0));
-            tally.record_in(block(value), outputs, value.actual, Weight::unweighted(1));
-        }
-        tally.differences_from(min_blocks, None)
-    };
-    let mut metrics =
-        jackknife(MIN_PANEL[0], &|value| series.partition_point(|at| *at < value.series) % PAIRED_BLOCKS);
-    let by_run =
-        jackknife(MIN_PANEL[1], &|value| times.partition_point(|at| *at < value.time) * runs / times.len());
+    let mut metrics = jackknife(values, MIN_PANEL[0], &|value| {
+        series.partition_point(|at| *at < value.series) % PAIRED_BLOCKS
+    });
+    let by_run = step_differences(values);
     for (name, metric) in &mut metrics {
         let intervals = metric.interval.zip(by_run.get(name).and_then(|other| other.interval));
         let half = intervals.map(|(a, b)| libm::hypot(a[1] - a[0], b[1] - b[0]) / 2.0);
         metric.interval = half.map(|half| [metric.difference - half, metric.difference + half]);
     }
     metrics
+}
+
+/// Like [`panel_differences`], with intervals that hold only for these very series, however few they are.
+#[doc(hidden)]
+pub fn step_differences(values: &[PanelValue]) -> BTreeMap<String, PairedDifference> {
+    let times = Vec::from_iter(BTreeSet::from_iter(values.iter().map(|value| value.time)));
+    let runs = times.len().min(MAX_RUNS);
+    jackknife(values, MIN_PANEL[1], &|value| {
+        times.partition_point(|at| *at < value.time) * runs / times.len()
+    })
+}
+
+fn jackknife(
+    values: &[PanelValue],
+    min_blocks: usize,
+    block: &dyn Fn(&PanelValue) -> usize,
+) -> BTreeMap<String, PairedDifference> {
+    let scores =
+        [0, 1].map(|side| Scores::Values(values.iter().map(|value| value.forecasts[side]).collect()));
+    let mut tally = PairedTally::new(Task::Regression, &[], None, [&Params::default(); 2]);
+    for (row, value) in values.iter().enumerate() {
+        let outputs = scores.each_ref().map(|scores| (scores, row, 0));
+        tally.record_in(block(value), outputs, value.actual, Weight::unweighted(1));
+    }
+    tally.differences_from(min_blocks, None)
 }
 
 #[cfg(test)]

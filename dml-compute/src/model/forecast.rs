@@ -9,7 +9,8 @@ use super::{CategoryReport, Loaded, Model, PredictError, Predictor};
 use crate::{
     WorkError,
     forecast::{
-        Columns, Forecast, ForecastSummary, ForecastView, Forecaster, ScoredRows, SeriesForecast, ZoneStyle,
+        Columns, Forecast, ForecastSummary, ForecastView, Forecaster, RowScores, ScoredRows, SeriesForecast,
+        ZoneStyle,
     },
     metrics::Report,
     preprocess::prepare::ColumnValues,
@@ -129,15 +130,18 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         forecaster: &Forecaster,
         batches: Batches,
     ) -> Result<(Report, Vec<Note>), PredictError> {
-        let mut scored = ScoredRows::new(forecaster);
-        for batch in batches {
-            let batch = batch?;
-            let actuals = self.model.truth(&batch)?.to_vec();
-            let (_, errors) = RowErrors::split(&batch);
-            self.with_series(&batch, None, |columns| scored.add(columns, &actuals, &errors))?;
-        }
-        let warning = scored.check(self.model.params.rules()).map_err(refusal)?;
-        let (report, notes) = scored.report();
+        let rules = self.model.params.rules();
+        let mut warning = None;
+        let (report, notes) = if rules.adjusts_forecasts {
+            let mut scored = ScoredRows::new(forecaster);
+            self.read_actuals(batches, |columns, actuals, errors| scored.add(columns, actuals, errors))?;
+            warning = scored.check(rules).map_err(refusal)?;
+            scored.report()
+        } else {
+            let mut scored = RowScores::new(forecaster);
+            self.read_actuals(batches, |columns, actuals, errors| scored.add(columns, actuals, errors))?;
+            (scored.report(), Vec::new())
+        };
         if report.rows == 0 {
             let ForecastSummary { from, until, .. } = &forecaster.summary;
             let reasons = String::from_iter(notes.iter().map(|note| format!("; {}", note.message)));
@@ -146,6 +150,21 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
             )));
         }
         Ok((report, warning.into_iter().chain(notes).collect()))
+    }
+
+    /// Calls `add` with the columns, the targets and the errors of each batch.
+    fn read_actuals(
+        &self,
+        batches: Batches,
+        mut add: impl FnMut(&Columns, &[f64], &RowErrors),
+    ) -> Result<(), PredictError> {
+        for batch in batches {
+            let batch = batch?;
+            let actuals = self.model.truth(&batch)?.to_vec();
+            let (_, errors) = RowErrors::split(&batch);
+            self.with_series(&batch, None, |columns| add(columns, &actuals, &errors))?;
+        }
+        Ok(())
     }
 
     /// Like [`Self::with_columns`], with the columns in their roles.

@@ -47,6 +47,9 @@ pub(super) fn level_of(kind: &str, arguments: &Value) -> Option<FeatureLevel> {
     if is_used((OutcomesStep::NAME, "require_history")) {
         return Some(Feature::Actuals.level());
     }
+    if ["total", "lead_time"].into_iter().any(|argument| is_used((Predict::NAME, argument))) {
+        return Some(Feature::Recipe5.level());
+    }
     if kind == Predict::NAME && arguments.get("dataset").is_none() {
         return Some(Feature::Forecasts.level());
     }
@@ -92,6 +95,14 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn the_sums_of_a_forecast_need_level_5() {
+        for arguments in [json!({"total": true}), json!({"lead_time": 3})] {
+            assert_eq!(level_of(Predict::NAME, &arguments), Some(Feature::Recipe5.level()), "{arguments}");
+        }
+        assert_eq!(level_of(Predict::NAME, &json!({})), Some(Feature::Forecasts.level()));
+    }
 
     #[test]
     fn a_time_zone_needs_recipe_5_except_in_a_forecast() {

@@ -7,7 +7,7 @@ use std::ops::{Range, RangeInclusive};
 
 use dml_core::{
     Note,
-    recipe::{Frequency, Gaps},
+    recipe::{Aggregate, Frequency, Gaps},
 };
 
 use super::{Forecaster, Slot};
@@ -62,8 +62,8 @@ pub(super) struct Pair {
     pub(super) slot: Slot,
     pub(super) forecast: f64,
     pub(super) actual: f64,
-    /// Set if the value is 0 because the table has no row for it.
-    pub(super) is_gap: bool,
+    /// The number of rows that make up the value. Without any, it is 0 because gaps are zeros.
+    pub(super) rows: u32,
 }
 
 /// The actual values of a table.
@@ -243,15 +243,28 @@ impl<'a> Actuals<'a> {
             );
             notes.push(Note::warning("stray-dates", message));
         }
+        if let Some(stray) = all.first().filter(|first| **first < ends[0]) {
+            let message = format!(
+                "left out the rows before {}, whose times are far from all others, such as {} in row {}; correct the time, or \
+                 add a table with all rows of their periods",
+                clock.text(ends[0]),
+                clock.text(*stray),
+                self.extents.times[stray].first
+            );
+            notes.push(Note::warning("early-dates", message));
+        }
         let [first, last] = [forecaster.step_of(ends[0])?, forecaster.step_of(ends[1])?];
+        let is_within_periods = options.aggregate.is_some()
+            && options.frequency.is_some()
+            && times.iter().any(|time| calendar.period(*time).map(|at| calendar.time(at)) != Some(*time));
+        // Orders at the start of a single period may be those of its first day. Grouped rows cannot be counted.
+        let is_grouped = !is_within_periods
+            && first < last
+            && options.aggregate != Some(Aggregate::Count)
+            && self.series.iter().flat_map(|series| &series.steps).all(|entry| entry.rows <= 1);
+        let slack = forecaster.adjustments.slack.filter(|_| !is_grouped);
         // The training table may have had one row per period, and so no slack.
-        let is_within_periods = || {
-            options.aggregate.is_some()
-                && options.frequency.is_some()
-                && times.iter().any(|time| calendar.period(*time).map(|at| calendar.time(at)) != Some(*time))
-        };
-        let slack = forecaster.adjustments.slack;
-        let Some(slack) = slack.or_else(|| is_within_periods().then(|| Slack::of(calendar, times))) else {
+        let Some(slack) = slack.or_else(|| is_within_periods.then(|| Slack::of(calendar, times))) else {
             return Some((first..=last, notes));
         };
         let complete = slack.complete_periods(calendar, ends);
@@ -305,11 +318,11 @@ impl<'a> Actuals<'a> {
         }
         let (forecasts, _) = forecaster.values_and_effects(&given, &known, Some(&future));
         let with_value = given.iter().zip(forecasts).map(|(slot, forecast)| {
-            let actual = self.series[slot.series].steps[slot.index].value;
-            Pair { slot: *slot, forecast, actual, is_gap: false }
+            let entry = self.series[slot.series].steps[slot.index];
+            Pair { slot: *slot, forecast, actual: entry.value, rows: entry.count }
         });
         let zeros = gaps.iter().zip(forecaster.assumed_values(&gaps));
-        let zeros = zeros.map(|(slot, forecast)| Pair { slot: *slot, forecast, actual: 0.0, is_gap: true });
+        let zeros = zeros.map(|(slot, forecast)| Pair { slot: *slot, forecast, actual: 0.0, rows: 0 });
         let mut pairs = Vec::from_iter(with_value.chain(zeros));
         pairs.sort_unstable_by_key(|pair| (pair.slot.series, pair.slot.index));
         notes.extend(self.unknown.iter().map(|(count, key)| {

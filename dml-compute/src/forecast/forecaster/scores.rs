@@ -15,8 +15,8 @@ use crate::{
 
 /// The codes of an evaluation's notes on the rows that it has left out, or has taken for zeros.
 #[doc(hidden)]
-pub const UNSCORED_ROWS: [&str; 5] =
-    ["invalid-rows", "partial-actuals", "period-dropped", "series-unknown", "stray-dates"];
+pub const UNSCORED_ROWS: [&str; 6] =
+    ["early-dates", "invalid-rows", "partial-actuals", "period-dropped", "series-unknown", "stray-dates"];
 
 /// The rows of a table that a forecaster is scored on.
 pub(crate) struct ScoredRows<'a> {
@@ -77,7 +77,7 @@ impl<'a> ScoredRows<'a> {
         let counts_absent = forecaster.options.aggregate.is_some() && !pairs.iter().all(is_absent);
         // An invalid row may be meant for any step.
         pairs.retain(|pair| {
-            !pair.is_gap || self.actuals.invalid.is_none() && (counts_absent || !is_absent(pair))
+            pair.rows > 0 || self.actuals.invalid.is_none() && (counts_absent || !is_absent(pair))
         });
         let excess = |pair: &Pair| if is_absent(pair) { pair.forecast.abs() } else { -pair.forecast.abs() };
         if pairs.iter().map(excess).sum::<f64>() > 0.0 {
@@ -85,30 +85,22 @@ impl<'a> ScoredRows<'a> {
                            series, use one that has all";
             notes.push(Note::warning("partial-actuals", message));
         }
-        let step = |Pair { slot, forecast, actual, is_gap }| ScoredStep {
+        let step = |Pair { slot, forecast, actual, rows }| ScoredStep {
             series: slot.series,
             index: slot.index,
             time: forecaster.time_of(slot.index),
             forecast,
             actual,
             mase_scale: forecaster.facts(slot).mase_scale,
-            is_gap,
+            is_gap: rows == 0,
         };
         (pairs.into_iter().map(step).collect(), notes)
     }
 
-    /// Returns the forecaster's metrics, with the other's MASE as `seasonal_naive_mase`, and the notes of [`Self::steps`].
+    /// Returns the metrics, and the notes of [`Self::steps`].
     pub(crate) fn report(&self) -> (Report, Vec<Note>) {
         let (steps, notes) = self.steps();
-        let [mut own, mut naive] = [Errors::default(), Errors::default()];
-        for step in steps {
-            own.push(step.forecast, step.actual, step.mase_scale);
-            naive.push(self.forecaster.context(step.slot()).naive[step.index], step.actual, step.mase_scale);
-        }
-        let mut report = own.report();
-        let naive = naive.report().score(Metric::Mase);
-        report.values.extend(naive.map(|mase| ("seasonal_naive_mase".into(), mase)));
-        (report, notes)
+        (self.forecaster.report(steps.iter().map(|step| (step.slot(), step.forecast, step.actual))), notes)
     }
 
     /// Returns the key of a step's series, which is the same in every model with these series columns.
@@ -140,6 +132,20 @@ impl<'a> ScoredRows<'a> {
 }
 
 impl Forecaster {
+    /// Returns the metrics of some forecasts and their actual values, with the seasonal naive forecast's MASE.
+    pub(super) fn report(&self, values: impl Iterator<Item = (Slot, f64, f64)>) -> Report {
+        let [mut own, mut naive] = [Errors::default(), Errors::default()];
+        for (slot, forecast, actual) in values {
+            let mase_scale = self.facts(slot).mase_scale;
+            own.push(forecast, actual, mase_scale);
+            naive.push(self.context(slot).naive[slot.index], actual, mase_scale);
+        }
+        let mut report = own.report();
+        let naive = naive.report().score(Metric::Mase);
+        report.values.extend(naive.map(|mase| ("seasonal_naive_mase".into(), mase)));
+        report
+    }
+
     /// Formats a local time.
     pub(crate) fn time_text(&self, time: i64) -> String {
         self.clock.text(time)

@@ -70,6 +70,8 @@ pub struct StepErrors {
     pub time: String,
     /// The local time in milliseconds since 1970, unless times are integers.
     pub local_ms: Option<i64>,
+    /// The number of the table's rows that were scored.
+    pub rows: u64,
     /// The errors.
     pub sums: ErrorSums,
 }
@@ -104,14 +106,16 @@ impl Forecaster {
         let volume = |is_counted: &dyn Fn(&Pair) -> bool| -> f64 {
             pairs.iter().filter(|pair| is_counted(pair)).map(|pair| pair.forecast.abs()).sum()
         };
-        if 2.0 * volume(&|pair| pair.is_gap && !actuals.has_series(pair.slot.series)) > volume(&|_| true) {
+        if 2.0 * volume(&|pair| pair.rows == 0 && !actuals.has_series(pair.slot.series)) > volume(&|_| true) {
             let message = "the series with most of the forecast have no row, and count as 0; if the table has only some \
                            series, add one that has all";
             notes.push(Note::warning("partial-actuals", message));
         }
 
         let mut sums = vec![ErrorSums::default(); self.horizon()];
-        for Pair { slot, forecast, actual, .. } in pairs {
+        let mut step_rows = vec![0; self.horizon()];
+        for Pair { slot, forecast, actual, rows } in pairs {
+            step_rows[slot.index] += u64::from(rows);
             let mase_scale = self.facts(slot).mase_scale;
             let scale = |error: f64| mase_scale.map_or(0.0, |scale| error.abs() / scale);
             let error = forecast - actual;
@@ -131,7 +135,13 @@ impl Forecaster {
         let step = |(index, sums): (usize, ErrorSums)| {
             let time = self.time_of(index);
             let local_ms = self.clock.has_dates().then_some(time);
-            StepErrors { step: index as u32 + 1, time: self.clock.text(time), local_ms, sums }
+            StepErrors {
+                step: index as u32 + 1,
+                time: self.clock.text(time),
+                local_ms,
+                rows: step_rows[index],
+                sums,
+            }
         };
         let history_gap = self.history_gap(steps, present);
         let steps = sums.into_iter().enumerate().filter(|(_, sums)| sums.count > 0).map(step).collect();

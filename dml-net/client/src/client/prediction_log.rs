@@ -27,6 +27,7 @@ fn outcomes_path(name: &str, query: &OutcomesQuery, read: &ReadOptions) -> Strin
         ("column", query.column.as_deref()),
         ("dataset", query.dataset.as_deref()),
         ("time", query.time.as_deref()),
+        ("require_history", query.require_history.then_some("true")),
     ];
     parameters.extend(read.pairs().map(|(name, value)| (name, Some(value))));
     path(name, "outcomes", &parameters)

@@ -101,6 +101,10 @@ pub struct OutcomesQuery {
     /// The column with the time or the date of the query that each outcome answers. Repeated IDs need it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<String>,
+    /// Take the table for a forecaster's actual values even if it has IDs, and refuse it unless it can replace the serving
+    /// version's history.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub require_history: bool,
 }
 
 /// Outcomes that were added.
@@ -110,9 +114,6 @@ pub struct OutcomesView {
     /// The number of rows that were stored. Each replaces any earlier outcome of its query. For a forecaster's actual values, the
     /// number of scored values by series and time.
     pub outcomes: u64,
-    /// For a forecaster's actual values, the reason why the table cannot replace the serving version's history. Absent if it can.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub history_gap: Option<String>,
     /// Warnings. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<Note>,

@@ -23,8 +23,9 @@ use super::{
     DAY_MS,
     forecast_comparison::StoredComparison,
     log_outputs::{strings, text},
+    status,
 };
-use crate::{Context, lookup::internal_error};
+use crate::{Context, ledger::UserLedger, lookup::internal_error};
 
 const RETENTION: Duration = Duration::from_millis(5 * 365 * DAY_MS as u64);
 
@@ -167,10 +168,12 @@ fn view(mut version: VersionErrors, range: Selection) -> VersionQuality {
     })
 }
 
-/// Deletes the scores of a removed deployment.
-pub(super) async fn discard(cx: &Context, deployment: &Key) {
-    if cx.worker.link.require(Feature::Streams).await.is_ok()
-        && let Err(error) = cx.worker.streams.replace(&stream(deployment), None).await
+/// Deletes the scores under a name, unless a deployment has that name.
+pub(super) async fn discard(ledger: &UserLedger, deployment: &Key) {
+    let worker = &ledger.cx.worker;
+    let is_removed = async { status::find_deployment(ledger, deployment).await.map(|found| found.is_none()) };
+    if worker.link.require(Feature::Actuals).await.is_ok()
+        && let Err(error) = worker.streams.clear_if(&stream(deployment), Box::pin(is_removed)).await
     {
         tracing::warn!(%error, %deployment, "failed to delete the scores on actual values; they will expire");
     }

@@ -1,6 +1,10 @@
 //! Adding actual values to a deployed forecaster. They need no log, because each version holds its own forecast.
 
-use std::{collections::BTreeMap, io::Read, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io::Read,
+    sync::Arc,
+};
 
 use dml_compute::{
     forecast::ForecastSummary,
@@ -28,6 +32,7 @@ use super::{
     actual_scores::{ActualScores, VersionErrors},
     forecast_comparison::StoredComparison,
     outcomes::{SPOOL_BYTES, read_rows},
+    retraining::require_checks,
     status::{self, if_found},
 };
 use crate::{
@@ -95,6 +100,10 @@ impl ActualsTable {
         let version = Version::find(ledger, &key, name).await?;
         let version = version.ok_or_else(|| status::undeployed(&key, ledger.own()))?;
         let serving = load(&ledger.cx, version.blob).await?;
+        // A rollback can put such a version under a workflow that was applied for another.
+        if query.require_history {
+            require_checks(&serving.model().params)?;
+        }
         let mut working_bytes = SLOT_BYTES * serving.forecast_summary().map_or(0, forecast_count);
         if deployment.canary.is_some() || deployment.shadow.is_some() {
             working_bytes += 2 * serving.forecast_summary().map_or(0, forecast_bytes);
@@ -116,7 +125,6 @@ impl ActualsTable {
         let stored = runtime.block_on(ActualScores::load(&self.cx, &self.key))?;
         let serving = self.deployment.serving.as_ref().map(ToString::to_string);
         let mut scored = Vec::new();
-        let mut history_gap = None;
         let mut champion = None;
         // The serving version comes first, so that its wording of a note is kept.
         for name in self.version_names(&stored).into_iter().rev() {
@@ -133,8 +141,12 @@ impl ActualsTable {
                 }
                 errors => errors?,
             };
-            if is_serving {
-                history_gap = errors.history_gap;
+            if let Some(gap) = errors.history_gap.filter(|_| is_serving && self.query.require_history) {
+                let table = self.query.dataset.as_deref().unwrap_or("the table");
+                let detail = format!(
+                    "{table} is not the whole history, because {gap}: give a table with all rows, or remove require_history"
+                );
+                return Err(Problem::of(ErrorCode::BadForecast, detail));
             }
             for note in errors.notes {
                 if (is_serving || note.warning) && notes.iter().all(|other| other.code != note.code) {
@@ -170,18 +182,20 @@ impl ActualsTable {
             }
         }
         scored.reverse();
+        let kept = keep_fuller_steps(&stored, &mut scored);
         notes.extend(shrinkage_warning(&stored, &scored));
         let outcomes = count_values(&scored);
         if let Some(ForecastSummary { from, until, .. }) =
-            self.serving.forecast_summary().filter(|_| outcomes == 0)
+            self.serving.forecast_summary().filter(|_| outcomes == 0 && kept.is_none())
         {
             let message = format!(
                 "nothing is scored, because the table completes no step of the forecast from {from} to {until}"
             );
             notes.push(Note::warning("no-actuals", message));
         }
+        notes.extend(kept);
         runtime.block_on(stored.store(&self.cx, &self.key, scored))?;
-        Ok(literal!(OutcomesView { outcomes, notes, history_gap }))
+        Ok(literal!(OutcomesView { outcomes, notes }))
     }
 
     fn read(
@@ -281,6 +295,40 @@ fn count_values(versions: &[VersionErrors]) -> u64 {
         *count = step.sums.count.max(*count);
     }
     counts.values().sum()
+}
+
+/// Leaves out the times for which the table has under half as many rows as are stored, and returns a warning about them. A few
+/// late rows, such as returns, make a table span periods that it does not cover.
+fn keep_fuller_steps(stored: &ActualScores, versions: &mut [VersionErrors]) -> Option<Note> {
+    let mut times = BTreeSet::new();
+    let mut example = None;
+    for version in &*versions {
+        for step in &version.steps {
+            if let Some(earlier) =
+                stored.earlier(version, step.step).filter(|earlier| 2 * step.rows < earlier.rows)
+            {
+                times.insert(step.time.clone());
+                example.get_or_insert_with(|| {
+                    format!("{} instead of {} for {}", step.rows, earlier.rows, step.time)
+                });
+            }
+        }
+    }
+    let mut message = format!(
+        "kept the earlier scores of {}, for which the table has under half as many rows, such as {}; to correct a period, \
+         add all its rows",
+        counted(times.len() as u64, "period"),
+        example?
+    );
+    // This includes a version that has no earlier scores, and the comparison, which covers all steps.
+    for version in versions {
+        let count = version.steps.len();
+        version.steps.retain(|step| !times.contains(&step.time));
+        if version.steps.len() < count && version.comparison.take().is_some() {
+            message += &format!("; {} is not compared on this table", version.model);
+        }
+    }
+    Some(Note::warning("actuals-kept", message))
 }
 
 /// Warns if a table replaces the values of a step by fewer.

@@ -2,12 +2,12 @@
 //!
 //! A table of actual values is not kept, so the comparison is made when one is added, and is stored with the challenger's errors.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use arrow_array::RecordBatch;
 use dml_compute::{
     forecast::ForecastSummary,
-    metrics::{PairedDifference, PanelValue, panel_differences},
+    metrics::{MIN_PANEL, PairedDifference, PanelValue, panel_differences, step_differences},
     model::{
         PredictError,
         comparison::{self, Contender, UNUSABLE_LABELS},
@@ -135,20 +135,20 @@ impl Forecasters {
 
     pub(super) async fn logged_panel(&self, ledger: &UserLedger) -> Result<LoggedPanel, Problem> {
         let champion = load(&ledger.cx, self.0[0].blob).await?;
-        let ForecastSummary { series, time, .. } =
+        let ForecastSummary { series, time, time_of_day, .. } =
             champion.forecast_summary().ok_or_else(|| Problem::internal("a forecaster has no summary"))?;
-        let columns = [time].into_iter().chain(series).map(|name| format!("{INPUT}{name}")).collect();
-        Ok(LoggedPanel { columns, pairs: BTreeMap::new(), is_unusable: false })
+        Ok(LoggedPanel::new(time, time_of_day.as_ref(), series))
     }
 }
 
 /// The logged pairs that have an outcome, by a hash of their IDs. The log of a shadow lacks their series and times.
 #[derive(Clone)]
 pub(super) struct LoggedPanel {
-    /// The columns of the log with the time, and then with the series.
-    columns: Vec<String>,
+    /// The columns of the log with the time and, if that is separate, with the time of day.
+    times: Vec<String>,
+    series: Vec<String>,
     pairs: BTreeMap<u64, LoggedPair>,
-    /// Set if there are too many pairs, or if an ID stands for several forecasts.
+    /// Set if there are too many pairs, if an ID stands for several forecasts, or if the log lacks one of the columns.
     is_unusable: bool,
 }
 
@@ -156,11 +156,21 @@ pub(super) struct LoggedPanel {
 struct LoggedPair {
     forecasts: [f64; 2],
     actual: f64,
-    /// The series and the time.
-    place: Option<(usize, i64)>,
+    /// The series, and the time with the time of day.
+    place: Option<(usize, [i64; 2])>,
 }
 
 impl LoggedPanel {
+    fn new(time: &String, time_of_day: Option<&String>, series: &[String]) -> Self {
+        let logged = |name: &String| format!("{INPUT}{name}");
+        Self {
+            times: [time].into_iter().chain(time_of_day).map(logged).collect(),
+            series: series.iter().map(logged).collect(),
+            pairs: BTreeMap::new(),
+            is_unusable: false,
+        }
+    }
+
     pub(super) fn record(&mut self, id: &str, forecasts: [f64; 2], actual: f64) {
         self.is_unusable |= self.pairs.len() == MAX_LOGGED_PAIRS;
         if !self.is_unusable {
@@ -187,20 +197,23 @@ impl LoggedPanel {
         spawn_blocking(move || panel.into_comparison()).await.map_err(internal_error)
     }
 
-    /// A column that the log lacks makes all rows one series or one time, so there is no interval.
     fn locate(&mut self, rows: &RecordBatch) {
         let view = |name: &String| ColumnView::new(rows.column_by_name(name)?.as_ref());
-        let views = Vec::from_iter(self.columns.iter().map(view));
+        let views = |names: &[String]| names.iter().map(view).collect::<Option<Vec<_>>>();
+        let views = views(&self.times).zip(views(&self.series));
         let ids = strings(rows, ID);
         for row in 0..rows.num_rows() {
             let Some(pair) = text(ids, row).and_then(|id| self.pairs.get_mut(&request_ids::key(id)[0]))
             else {
                 continue;
             };
-            let number =
-                |view: &Option<ColumnView>| view.as_ref().map_or(0, |view| to_number(view.cell(row)));
-            let series = views[1..].iter().fold(0, |hash, view| rng::draw(hash, number(view) as u64));
-            let place = (series as usize, number(&views[0]));
+            let Some((times, series)) = &views else {
+                self.is_unusable = true;
+                return;
+            };
+            let number = |view: &ColumnView| to_number(view.cell(row));
+            let series = series.iter().fold(0, |hash, view| rng::draw(hash, number(view) as u64));
+            let place = (series as usize, [number(&times[0]), times.get(1).map_or(0, number)]);
             self.is_unusable |= pair.place.replace(place).is_some_and(|earlier| earlier != place);
         }
     }
@@ -208,17 +221,23 @@ impl LoggedPanel {
     fn into_comparison(self) -> PanelComparison {
         let pairs = self.pairs.into_values().filter(|_| !self.is_unusable);
         let by_place = BTreeMap::from_iter(pairs.filter_map(|pair| Some((pair.place?, pair))));
-        let value = |((series, time), LoggedPair { forecasts, actual, .. })| PanelValue {
-            series,
-            time,
-            forecasts,
-            actual,
-        };
-        let mut metrics = panel_differences(&Vec::from_iter(by_place.into_iter().map(value)));
+        let series_count = BTreeSet::from_iter(by_place.keys().map(|(series, _)| *series)).len();
+        let times = Vec::from_iter(BTreeSet::from_iter(by_place.keys().map(|(_, time)| *time)));
+        let value =
+            |((series, time), LoggedPair { forecasts, actual, .. }): ((usize, [i64; 2]), _)| PanelValue {
+                series,
+                time: times.partition_point(|earlier| *earlier < time) as i64,
+                forecasts,
+                actual,
+            };
+        let values = Vec::from_iter(by_place.into_iter().map(value));
+        // So few series are no sample of others, but all that the deployment is asked about.
+        let is_few = (1..MIN_PANEL[0]).contains(&series_count);
+        let mut metrics = if is_few { step_differences(&values) } else { panel_differences(&values) };
         metrics.retain(|_, metric| metric.interval.is_some());
         let message = format!(
-            "the errors of a series or of a step are correlated, so a verdict needs outcomes for 3 series and 2 steps, and at \
-             most {MAX_LOGGED_PAIRS} IDs that each stand for one forecast; or add actual values without IDs"
+            "the errors of a series or of a step are correlated, so a verdict needs outcomes for 2 steps, a log with the \
+             columns of the series and the time, and at most {MAX_LOGGED_PAIRS} IDs that each stand for one forecast; or add actual values without IDs"
         );
         PanelComparison {
             note: metrics.is_empty().then(|| Note::info("correlated-errors", message)),
@@ -242,5 +261,51 @@ fn to_number(cell: Cell) -> i64 {
         Cell::Float(number) => number as i64,
         Cell::Text(text) => request_ids::key(text)[0] as i64,
         Cell::Missing => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use arrow_array::{ArrayRef, Int64Array, StringArray};
+
+    use super::*;
+
+    /// Compares four days of hourly forecasts, which are off by the hour and by 0, on a log without the `excluded` column.
+    fn compare(series: i64, excluded: &str) -> PanelComparison {
+        let mut panel =
+            LoggedPanel::new(&"day".into(), Some(&"hour".into()), &["shop".into(), "till".into()]);
+        let rows = 0..series * 96;
+        for row in rows.clone() {
+            panel.record(&row.to_string(), [(row % 24) as f64, 0.0], 0.0);
+        }
+        let ids: ArrayRef = Arc::new(StringArray::from_iter_values(rows.clone().map(|row| row.to_string())));
+        let mut columns = vec![(ID.to_string(), ids)];
+        for (name, every, count) in [("hour", 1, 24), ("day", 24, 4), ("shop", 96, 4), ("till", 384, 2)] {
+            let values = Int64Array::from_iter_values(rows.clone().map(|row| row / every % count));
+            if name != excluded {
+                columns.push((format!("{INPUT}{name}"), Arc::new(values)));
+            }
+        }
+        panel.locate(&RecordBatch::try_from_iter(columns).unwrap());
+        panel.into_comparison()
+    }
+
+    #[test]
+    fn logged_forecasts_are_placed_by_all_columns_of_their_series_and_time() {
+        assert!((compare(8, "").metrics["mae"].difference + 11.5).abs() < 1e-9);
+        for excluded in ["hour", "till"] {
+            let compared = compare(8, excluded);
+            assert!(compared.metrics.is_empty() && compared.note.is_some(), "{excluded}");
+        }
+    }
+
+    #[test]
+    fn logged_forecasts_of_one_or_two_series_have_an_interval() {
+        for series in [1, 2] {
+            let [low, high] = compare(series, "").metrics["mae"].interval.unwrap();
+            assert!(low <= -11.5 + 1e-9 && high < 0.0, "{low} {high}");
+        }
     }
 }

@@ -73,7 +73,12 @@ impl Deployments<'_> {
         let (model, selector) = registered_version(&ledger, &key, &new.model).await?;
         let registered = ledger.key(Namespace::Model, &format!("{}:{model}", key.owner()))?;
         let version = ledger.get(registered, selector.clone()).await?;
-        let current = status::find_deployment(&ledger, &key).await?.unwrap_or_default();
+        let current = status::find_deployment(&ledger, &key).await?;
+        if current.is_none() {
+            // The removal of an earlier deployment with this name may have failed to delete them.
+            actual_scores::discard(&ledger, &key).await;
+        }
+        let current = current.unwrap_or_default();
         log_settings::check(&ledger.cx, &monitoring, &current, &version).await?;
         let is_strict = new.strict_inputs.unwrap_or(current.strict_inputs);
         let mut notes = Review { ledger: &ledger, key: &key }
@@ -219,7 +224,7 @@ impl Deployments<'_> {
         if let Some(settings) = &before.log {
             log_settings::discard(&ledger, &key, settings).await;
         }
-        actual_scores::discard(&ledger.cx, &key).await;
+        actual_scores::discard(&ledger, &key).await;
         Ok(())
     }
 }

@@ -82,8 +82,13 @@ impl Deployments<'_> {
         let key = own_key(&ledger, Namespace::Deployment, name)?;
         let deployment = status::deployment(&ledger, &key, false).await?.deployment;
         let forecasts = serving_kind(&ledger, &key, &deployment).await?.capabilities().forecasts;
+        if query.require_history && !forecasts {
+            let detail =
+                format!("'{name}' serves no forecaster, and so has no history: remove require_history");
+            return Err(Problem::of(ErrorCode::BadQuery, detail));
+        }
         let mut by_id = None;
-        if deployment.log.is_some() || !forecasts {
+        if (deployment.log.is_some() && !query.require_history) || !forecasts {
             let log = DeploymentLog::of(&ledger, key.clone(), deployment.clone())?;
             by_id = Some((OutcomeTable::new(log.id_column(), &query, log.serving_contract().await?)?, log));
         }
@@ -239,7 +244,7 @@ impl OutcomeTable {
         if outcomes > 0 {
             self.store(log, &mut spool, outcomes)?;
         }
-        Ok(literal!(OutcomesView { outcomes, notes, history_gap: None }))
+        Ok(literal!(OutcomesView { outcomes, notes }))
     }
 
     fn store(&mut self, log: &DeploymentLog, spool: &mut ChunkSpool, outcomes: u64) -> Result<(), Problem> {

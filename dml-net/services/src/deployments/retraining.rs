@@ -1,7 +1,7 @@
 //! Writes the workflows that keep a deployment current.
 
 use dml_core::{
-    ErrorCode, Feature, Metric, Note, Recipe, Scope,
+    ErrorCode, Feature, Metric, Note, Params, Recipe, Scope,
     capabilities::ModelKind,
     ledger::{Deployment, Key, Namespace, Selector},
 };
@@ -97,6 +97,7 @@ impl Deployments<'_> {
         new: NewRetraining,
     ) -> Result<RetrainingView, Problem> {
         let ledger = self.0.ledger(user, Scope::Write)?;
+        require_checks(&serving.params)?;
         check_interval(&new)?;
         let history = new.history.unwrap_or_else(|| format!("{}-history", key.name()));
         let history = history.strip_prefix(FILE_PREFIX).unwrap_or(&history);
@@ -220,6 +221,16 @@ impl Deployments<'_> {
 
 fn workflow_name(deployment: &Key, suffix: &str, own: &str) -> String {
     format!("{}-{suffix}", deployment.relative_to(own))
+}
+
+/// Refuses a forecaster whose recipe would train a successor without checking the end of its table.
+pub(super) fn require_checks(serving: &Params) -> Result<(), Problem> {
+    if serving.rules().adjusts_forecasts {
+        return Ok(());
+    }
+    let detail = "the serving forecaster's recipe does not check the end of its table, so a successor could be deployed on \
+                  an incomplete period: train it again with the current recipe, and deploy that";
+    Err(Problem::of(ErrorCode::BadForecast, detail))
 }
 
 fn check_interval(new: &NewRetraining) -> Result<(), Problem> {

@@ -78,6 +78,11 @@ pub(super) fn declare(api: &mut Operations) {
     )
     .query("dataset", text(), "A dataset, or a versioned file as `file:NAME`, to read instead of the body.")
     .query("time", text(), "The column with the time or the date of the query that each outcome answers.")
+    .query(
+        "require_history",
+        json!({ "type": "boolean" }),
+        "Take the table for a forecaster's actual values, and refuse it unless it can replace the serving version's history.",
+    )
     .read_options()
     .request_body(input_formats().chain([(JSON, json_table()), ("multipart/form-data", upload_form())]))
     .optional_body()
@@ -143,11 +148,12 @@ async fn add_outcomes(
     query: TableQuery,
     request: Request,
 ) -> JsonResult<OutcomesView> {
-    query.deny_unknown(&["column", "dataset", "time"])?;
+    query.deny_unknown(&["column", "dataset", "time", "require_history"])?;
     let column = query.get("column")?.map(String::from);
     let dataset = query.get("dataset")?.map(String::from);
     let time = query.get("time")?.map(String::from);
-    let source = literal!(OutcomesQuery { column, dataset, time });
+    let require_history = query.flag("require_history")?;
+    let source = literal!(OutcomesQuery { column, dataset, time, require_history });
     let (head, body) = request.into_parts();
     let unpack = |bytes| receive_table(head, bytes);
     services

@@ -145,6 +145,22 @@ impl Streams {
         Ok(())
     }
 
+    /// Deletes a stream's rows if `is_obsolete`, which is awaited only if there are any. Rows that arrive from then on stay.
+    pub async fn clear_if(
+        &self,
+        stream: &Stream,
+        is_obsolete: impl Future<Output = Result<bool, Problem>>,
+    ) -> Result<(), Problem> {
+        self.flush(Some(stream)).await;
+        let earlier = segments::list_consistently(&self.link, Some(&stream.key)).await?;
+        if !earlier.is_empty() && is_obsolete.await? {
+            for id in earlier.into_keys() {
+                segments::delete(&self.link, id).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Counts rows that could not be appended.
     pub(crate) fn count_dropped(&self, stream: &Stream, rows: u64) {
         self.writer(stream).count_dropped(rows);

@@ -77,8 +77,8 @@ pub(crate) struct OutcomesArguments {
     column: Option<String>,
     /// The column with the time or the date of the query that each outcome answers. Repeated IDs need it.
     time: Option<String>,
-    /// After adding a forecaster's actual values, fail if the table ends before the serving version's history, or has less than
-    /// half of its steps or series.
+    /// Take the table for a forecaster's actual values even if it has IDs. Fail and add nothing if it ends before the serving
+    /// version's history, or has less than half of its steps or series.
     #[serde(default)]
     require_history: bool,
 }
@@ -110,16 +110,11 @@ impl Step for OutcomesStep {
             let versions = context.client().file_versions(file, &newest).await?;
             dataset.extend(versions.items.first().map(|newest| format!("@{}", newest.version)));
         }
-        let query = literal!(OutcomesQuery { column, dataset: Some(dataset.clone()), time });
+        let query = literal!(OutcomesQuery { column, dataset: Some(dataset.clone()), time, require_history });
         context.progress(format!("adding outcomes to {deployment}"));
         let added = context.client().add_outcomes(&deployment, &query, Default::default()).await?;
         context.add_notes(&added.notes);
         context.log(format!("added {} to {deployment}", counted(added.outcomes, "outcome")));
-        if let Some(gap) = added.history_gap.filter(|_| require_history) {
-            return Err(StepError::permanent(format!(
-                "{dataset} is not the whole history, because {gap}: give a table with all rows, or remove require_history"
-            )));
-        }
         Ok(OutcomesOutputs { outcomes: added.outcomes, dataset })
     }
 }

@@ -23,6 +23,8 @@ const DEFAULT_MIN_OUTCOMES: u64 = 100;
 
 const BAD_DURATION: &str = "max_duration must be a duration such as 14d";
 
+const GUARD_IGNORED: &str = "guard-ignored";
+
 /// Acts on the comparison of a deployment's versions.
 pub(crate) struct Promote;
 
@@ -116,6 +118,10 @@ impl Step for Promote {
         context.progress("reading the prediction log");
         let comparison = client.compare_versions(name, &query).await?;
         context.add_notes(&comparison.notes);
+        if arguments.max_disagreement.is_some() && is_on_actuals(&before, &comparison) {
+            let message = "max_disagreement is ignored, because forecasters are compared on actual values, not on queries";
+            context.add_notes(&[Note::warning(GUARD_IGNORED, message)]);
+        }
         let verdict = arguments.decide(context, &comparison);
         let (decision, after) = if verdict == ComparisonVerdict::Better {
             ("promoted", arguments.promote(context, &comparison).await?)
@@ -136,6 +142,11 @@ impl Step for Promote {
             difference: comparison.metrics.get(&arguments.metric).map(|metric| metric.difference),
         })
     }
+}
+
+/// Returns `true` if forecasters were compared on a table of actual values. Logged pairs have a disagreement.
+fn is_on_actuals(deployment: &DeploymentView, comparison: &VersionComparison) -> bool {
+    deployment.log.is_none() || (comparison.outcomes > 0 && comparison.disagreement.is_none())
 }
 
 impl PromoteArguments {
@@ -213,19 +224,39 @@ impl PromoteArguments {
     ) -> Result<bool, StepError> {
         let Some(text) = &self.max_duration else { return Ok(false) };
         let limit = parse_duration(text).ok_or_else(|| StepError::permanent(BAD_DURATION))?;
+        let due_ms = deployment.updated_ms.saturating_add(limit.as_millis() as u64);
+        let now_ms = || clock::cluster_time().as_millis() as u64;
+        let is_on_actuals = is_on_actuals(deployment, comparison);
+        // Forecasts with too few series or steps may never get an interval.
+        let is_correlated = comparison.notes.iter().any(|note| note.code == "correlated-errors");
         let is_tested = comparison.outcomes >= self.min_outcomes.unwrap_or(DEFAULT_MIN_OUTCOMES)
-            && comparison.metrics.get(&self.metric).is_some_and(|compared| compared.interval.is_some());
-        // A trial that lacks evidence stays open, and so raises an alert.
+            && comparison
+                .metrics
+                .get(&self.metric)
+                .is_some_and(|compared| compared.interval.is_some() || is_correlated);
+        // A trial that lacks evidence stays open, and so raises an alert if it has a log.
         if !is_tested && comparison.failures == 0 {
+            if is_on_actuals && now_ms() >= due_ms {
+                let message = format!(
+                    "the trial stays open beyond max_duration, because {} actual values do not suffice to test {}: add more, \
+                     lower min_outcomes, or withdraw the challenger",
+                    comparison.outcomes, self.metric
+                );
+                context.add_notes(&[Note::warning(GUARD_IGNORED, message)]);
+            }
             return Ok(false);
         }
-        let query = literal!(QualityQuery { since: None, until: None, stale: true });
-        let report = context.client().deployment_quality(&self.deployment, &query).await?;
-        // A report on an unchanged log is not computed again, but still holds.
-        let is_stale = report.notes.iter().any(|note| note.code == "stale-report");
-        let valid_ms = if is_stale { report.computed_ms } else { clock::cluster_time().as_millis() as u64 };
-        let reached_ms = report.mature_ms.unwrap_or(0).min(valid_ms);
-        let is_overdue = reached_ms >= deployment.updated_ms.saturating_add(limit.as_millis() as u64);
+        // Actual values belong to no queries, so no query is still waiting for one.
+        let reached_ms = if is_on_actuals {
+            now_ms()
+        } else {
+            let query = literal!(QualityQuery { since: None, until: None, stale: true });
+            let report = context.client().deployment_quality(&self.deployment, &query).await?;
+            // A report on an unchanged log is not computed again, but still holds.
+            let is_stale = report.notes.iter().any(|note| note.code == "stale-report");
+            report.mature_ms.unwrap_or(0).min(if is_stale { report.computed_ms } else { now_ms() })
+        };
+        let is_overdue = reached_ms >= due_ms;
         if is_overdue {
             context.log(format!(
                 "the outcomes of {text} have not shown that the challenger can replace the champion"
