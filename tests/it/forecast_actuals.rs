@@ -1,13 +1,23 @@
 //! Actual values for a deployed forecaster, and its retraining on a file.
 
+use std::sync::Arc;
+
+use axum::{
+    Json,
+    body::to_bytes,
+    extract::Request,
+    middleware::{Next, from_fn},
+    response::IntoResponse,
+};
 use dml::{
-    Client, Cluster, TrainingRequest,
+    Client, Cluster, Peer, Registry, TrainingRequest, Worker,
+    compute::Engine,
     core::{
-        ForecastOptions,
+        ForecastOptions, node,
         recipe::{Aggregate, Frequency, Gaps},
         rng,
     },
-    net::workflows::WorkflowOptions,
+    net::{link::Link, worker::Options, workflows::WorkflowOptions},
     view::{
         NewRetraining, OutcomesQuery, OutcomesView, QualityQuery, RunQuery, RunState, RunView, VersionQuality,
     },
@@ -297,4 +307,29 @@ async fn a_trial_on_actual_values_ends_and_warns_of_the_guards_that_it_ignores()
         assert_eq!(run["steps"]["p"]["outputs"]["decision"], decision, "{run}");
         assert!(run.to_string().contains(warning), "{run}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_deployment_does_not_inherit_scores_that_a_removal_left_behind() {
+    let cluster = cluster(1, 1);
+    let client = &cluster.client;
+    let training = start(client).await;
+    finish(client, &training).await;
+    deploy(client, &training.id.to_string(), json!({})).await;
+    assert_eq!(add(client, "north,2025-01-01,90\n").await.unwrap().outcomes, 1);
+    // The deletions of this worker never reach the db node.
+    let router = cluster.db.router().layer(from_fn(|request: Request, next: Next| async move {
+        let (head, body) = request.into_parts();
+        let body = to_bytes(body, usize::MAX).await.unwrap();
+        let sent = serde_json::from_slice::<node::Extended<node::Request>>(&body);
+        if sent.is_ok_and(|sent| matches!(sent.value, node::Request::Delete { .. })) {
+            return Json(node::Extended::from(node::Response::Done)).into_response();
+        }
+        next.run(Request::from_parts(head, body.into())).await
+    }));
+    let engine = Arc::new(Engine::new(Registry::default()));
+    let lossy = Worker::new(Link::new([Peer::router(router)]), engine, Options::default());
+    Client::new(vec![Peer::router(lossy.router())]).remove_deployment("d").await.unwrap();
+    deploy(client, &training.id.to_string(), json!({})).await;
+    assert_eq!(quality(client).await.outcomes, 0);
 }

@@ -307,3 +307,15 @@ async fn rows_that_two_workers_write_under_one_id_appear_once_and_can_be_replace
     b.replace(&log("hr"), Some(numbers([9]))).await.unwrap();
     assert_eq!(column(open(&a).await, "n").await, [9]);
 }
+
+#[tokio::test]
+async fn clearing_a_stream_keeps_the_rows_that_arrive_during_its_check() {
+    let db = Db::in_memory().unwrap();
+    let streams = connect(&db);
+    streams.write(&log("hr"), now_ms(), numbers([1])).await.unwrap();
+    streams.clear_if(&log("hr"), async { Ok(false) }).await.unwrap();
+    assert_eq!(column(open(&streams).await, "n").await, [1]);
+    let check = async { streams.write(&log("hr"), now_ms(), numbers([2])).await.map(|()| true) };
+    streams.clear_if(&log("hr"), check).await.unwrap();
+    assert_eq!(column(open(&streams).await, "n").await, [2]);
+}
