@@ -281,6 +281,9 @@ async fn a_required_history_is_checked_despite_ids_and_before_anything_is_stored
     let scored = quality(client).await;
     let refusal = client.add_outcomes("d", &query, with_ids(history(55..63)).into()).await.unwrap_err();
     assert!(refusal.to_string().contains("not the whole history"), "{refusal}");
+    let other_unit = with_ids(history(0..63).replace('\n', "0\n"));
+    let refusal = client.add_outcomes("d", &query, other_unit.into()).await.unwrap_err();
+    assert!(refusal.to_string().contains("differ from the model's by 900 %"), "{refusal}");
     assert_eq!((scored.outcomes, quality(client).await), (3, scored));
 }
 

@@ -205,7 +205,7 @@ fn only_a_person_releases_a_forecaster_that_failed_a_check() {
         let refused = start(at, &steps);
         let printed =
             format!("{}{}", refused.out, refused.err).split_whitespace().collect::<Vec<_>>().join(" ");
-        assert_contains(&printed, &["failed a check", "taken for incomplete", "set `until`"]);
+        assert_contains(&printed, &["failed a check", "taken for incomplete", "with `until`"]);
         assert_eq!(run(at, "--json deployment show sales").json()["serving"], "sales@1");
     };
     start(at, &deploy("whole")).done();

@@ -52,6 +52,9 @@ const DEFAULT_WEIGHT_FORECASTS: f64 = 50.0;
 /// A total is compared only if negative values leave this share of the sum of the absolute ones.
 const MIN_NET_SHARE: f64 = 0.8;
 
+/// The scaled error that an extreme value counts as in the calibration of intervals.
+const EXTREME_ERROR: f64 = 3.0;
+
 /// The results of a backtest.
 pub(super) struct Outcome {
     pub(super) summary: Backtest,
@@ -276,7 +279,12 @@ fn calibrate(job: &Job, panel: &Panel, trials: &[Trial]) -> Option<Intervals> {
         }) {
             let forecast = trial.forecast(index, 0.0) / trial.scale(index);
             let prediction = if has_spread { forecast } else { 0.0 };
-            let truth = prediction + (actual / trial.scale(index) - forecast);
+            let mut error = actual / trial.scale(index) - forecast;
+            // Only late steps may reach an extreme value, which would then decide how the width grows with the step.
+            if panel.is_extreme(trial.series, trial.origin + 1 + index as i64) {
+                error = error.clamp(-EXTREME_ERROR, EXTREME_ERROR);
+            }
+            let truth = prediction + error;
             rows.push(ValidationRow { prediction, truth, weight: 1.0, split_key: number });
             let values = trial.context.spread_inputs(index, trial.effect(index));
             inputs.iter_mut().zip(values).for_each(|(input, value)| input.values.push(value));

@@ -55,9 +55,10 @@ pub(super) fn check(panel: &Panel, cutoff: i64) -> Option<Finding> {
     is_unusual.then(|| {
         let message = format!(
             "the last period, {last}, has only {:.0} % of its expected total, so it was taken for incomplete and its values \
-             were not used; to forecast it, use --until {}, and if it is complete, --until {last}",
+             were not used; to forecast it, use --until {}, and if it is complete, --until {}",
             100.0 * ratio,
-            panel.text(panel.origin - 1),
+            panel.end_text(panel.origin - 1),
+            panel.end_text(panel.origin),
             last = panel.text(panel.origin),
         );
         Finding::warning(LAST_PERIOD_INCOMPLETE, message)

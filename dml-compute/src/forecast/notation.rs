@@ -1,7 +1,7 @@
 //! The way in which a table writes its times, which a forecast repeats.
 
 use chrono::{Datelike, NaiveDate, Weekday};
-use dml_core::{ColumnType, Dataset, ForecastOptions, Summary};
+use dml_core::{ColumnType, Dataset, ForecastOptions, Summary, recipe::Frequency};
 use serde::{Deserialize, Serialize};
 
 use crate::table::ValueFormat;
@@ -35,10 +35,12 @@ pub(super) enum TimeOfDay {
     Hour(i64),
 }
 
-/// The spelling of quarters or ISO weeks, such as `2025Q1`, `Q1 2025` or `2025-W01`.
+/// The spelling of quarters, ISO weeks or months, such as `2025Q1`, `Q1 2025`, `2025-W01` or `2025-01`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct PeriodSpelling {
     is_week: bool,
+    /// A query may give months as text, which a file's reader would have made dates.
+    is_month: bool,
     is_year_last: bool,
     separator: Option<char>,
 }
@@ -66,8 +68,13 @@ impl Notation {
         Ok(Self { offsets, time_of_day: time_of_day.transpose()?, periods })
     }
 
-    pub(crate) fn has_weeks(&self) -> bool {
-        self.periods.is_week
+    /// Returns the name and the frequency of the periods, if the times are text.
+    pub(crate) fn text_periods(&self) -> (&'static str, Frequency) {
+        match self.periods {
+            PeriodSpelling { is_week: true, .. } => ("weeks", Frequency::Weekly),
+            PeriodSpelling { is_month: true, .. } => ("months", Frequency::Monthly),
+            PeriodSpelling { .. } => ("quarters", Frequency::Quarterly),
+        }
     }
 }
 
@@ -100,6 +107,7 @@ impl PeriodSpelling {
     fn common<'a>(values: impl Iterator<Item = &'a str>) -> Self {
         let spellings = Vec::from_iter(values.map(|text| Self {
             is_week: text.contains(['W', 'w']),
+            is_month: parse_month(text).is_some(),
             is_year_last: text.starts_with(char::is_alphabetic),
             separator: text.chars().find(|c| " -/".contains(*c)),
         }));
@@ -111,6 +119,9 @@ impl PeriodSpelling {
 
     /// Returns the first day of a period, which may have any spelling.
     pub(super) fn parse(&self, text: &str) -> Option<NaiveDate> {
+        if self.is_month {
+            return parse_month(text);
+        }
         let (before, after) = text.split_once(if self.is_week { ['W', 'w'] } else { ['Q', 'q'] })?;
         let digits = after.bytes().take_while(u8::is_ascii_digit).count();
         let (number, rest) = after.split_at(digits.min(if self.is_week { 2 } else { 1 }));
@@ -126,6 +137,9 @@ impl PeriodSpelling {
 
     /// Returns the name of the period that contains a date.
     pub(super) fn write(&self, date: NaiveDate) -> String {
+        if self.is_month {
+            return format!("{:04}-{:02}", date.year(), date.month());
+        }
         let (year, period) = match self.is_week {
             true => (date.iso_week().year(), format!("W{:02}", date.iso_week().week())),
             false => (date.year(), format!("Q{}", date.month0() / 3 + 1)),
@@ -137,4 +151,9 @@ impl PeriodSpelling {
             format!("{year}{separator}{period}")
         }
     }
+}
+
+/// Returns the first day of a month such as `2025-01`.
+fn parse_month(text: &str) -> Option<NaiveDate> {
+    (text.len() == 7 && text.find('-') == Some(4)).then(|| format!("{text}-01").parse().ok())?
 }

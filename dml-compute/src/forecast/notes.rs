@@ -21,6 +21,7 @@ const MAX_BIAS: f64 = 0.2;
 /// A missing row is likely to mean 0 if counts as small as this occur.
 const SMALL_COUNT: f64 = 5.0;
 
+const EXTREME_VALUES: &str = "extreme-values";
 pub(super) const STRAY_DATES: &str = "stray-dates";
 pub(super) const LAST_PERIOD_INCOMPLETE: &str = "last-period-incomplete";
 
@@ -122,7 +123,7 @@ pub(super) fn collect(
         notes.push(Note::warning("covariates-filled", message));
     }
     match &summary.backtest {
-        Some(backtest) => notes.extend(backtest_notes(job, backtest)),
+        Some(backtest) => notes.extend(backtest_notes(job, backtest, notes.iter().any(|note| note.warning && note.code == EXTREME_VALUES))),
         None => notes.push(Note::warning(
             "no-backtest",
             "the history is too short to test a forecast of this horizon, so the forecast is that of the Theta method \
@@ -194,9 +195,9 @@ fn effect_notes(job: &Job, panel: &Panel, fitted: &FittedEffects) -> Vec<Note> {
         // Later values show that an old one was an exception.
         let is_recent = panel.origin - step < panel.horizon as i64;
         notes.push(if is_recent {
-            Note::warning("extreme-values", message)
+            Note::warning(EXTREME_VALUES, message)
         } else {
-            Note::info("extreme-values", message)
+            Note::info(EXTREME_VALUES, message)
         });
     }
     let closing = Vec::from_iter(panel.series.iter().filter(|series| series.hours.cycle() > 0));
@@ -252,7 +253,7 @@ fn clock_notes(job: &Job, panel: &Panel) -> Vec<Note> {
     notes
 }
 
-fn backtest_notes(job: &Job, backtest: &Backtest) -> Vec<Note> {
+fn backtest_notes(job: &Job, backtest: &Backtest, has_extremes: bool) -> Vec<Note> {
     let mut notes = Vec::new();
     let metric = if job.fits_mean { Metric::Rmse } else { Metric::Mase };
     if let Some((own, naive)) = backtest.metrics.score(metric).zip(backtest.seasonal_naive.score(metric))
@@ -268,6 +269,9 @@ fn backtest_notes(job: &Job, backtest: &Backtest) -> Vec<Note> {
         // Medians fall short of the total, so they explain no excess.
         let remedy = match job.fits_mean || job.is_adjusted && ratio > 1.0 {
             true => "check for a recent change of level",
+            false if has_extremes => {
+                "check the extreme values; if sales are rare, --metric rmse gives means, which add up"
+            }
             false => "forecasts are medians, so use --metric rmse for means, which add up",
         };
         let message =

@@ -463,6 +463,20 @@ impl Panel {
         self.effects(cutoff).map_or(Effect::NONE, |effects| effects.at(series, step))
     }
 
+    /// Returns `true` if the whole history shows that a value is extreme.
+    pub(super) fn is_extreme(&self, series: usize, step: i64) -> bool {
+        self.effects.last().is_some_and(|effects| effects.extremes[series].contains(&step))
+    }
+
+    /// Formats the end of a step, as `until` states it.
+    pub(super) fn end_text(&self, step: i64) -> String {
+        if self.slack.is_some() {
+            self.clock.text(self.calendar.time(step + 1) - 1000)
+        } else {
+            self.text(step)
+        }
+    }
+
     /// Returns the number of a series' latest steps that a forecast reads.
     pub(super) fn context_length(&self) -> usize {
         let longest = self.seasons.iter().max().unwrap_or(&1);

@@ -538,3 +538,11 @@ fn a_row_between_two_steps_of_the_horizon_leaves_no_gap() {
     };
     assert_eq!([51, 11].map(steps), [2, 3]);
 }
+
+#[test]
+fn the_stored_forecaster_with_effects_predicts_as_it_did() {
+    let model = TrainedModel::from_bytes(include_bytes!("../../tests/fixtures/forecaster-v8.dml")).unwrap();
+    let predicted = model.predict(table("seat,month,belt_law\nrear,1985-02-01,1\n")).unwrap();
+    assert_eq!(predicted.values().unwrap()[0], 0.0);
+    assert!(model.predictor().backtest().unwrap().num_rows() > 0);
+}

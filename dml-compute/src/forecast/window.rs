@@ -67,6 +67,14 @@ impl Window {
             let ends = [times[0], times[times.len() - 1]];
             let complete =
                 slack.complete_periods(&calendar, [ends[0], ends[1].max(until.unwrap_or(i64::MIN))]);
+            let by_rows = *slack.complete_periods(&calendar, ends).end();
+            if by_rows < *complete.end() && calendar.period(ends[1]) > Some(by_rows) {
+                let message = format!(
+                    "the last period counts as complete because of --until, but the rows end at {}",
+                    clock.text(ends[1])
+                );
+                findings.push(Finding::warning("until-after-rows", message));
+            }
             let kept = calendar.time(*complete.start())..=calendar.time(complete.end() + 1) - 1;
             if times.iter().any(|time| kept.contains(time)) && !ends.iter().all(|time| kept.contains(time)) {
                 findings.extend(period_findings(&calendar, ends, &kept, clock));

@@ -244,8 +244,7 @@ fn resolve_roles(
 
 fn check_time(column: &Column, options: &ForecastOptions, notation: Notation) -> Result<(), PlanError> {
     let name = &column.name;
-    let (periods, period) =
-        if notation.has_weeks() { ("weeks", Frequency::Weekly) } else { ("quarters", Frequency::Quarterly) };
+    let (periods, period) = notation.text_periods();
     let clock = Clock::new(column.r#type, options.timezone.as_deref(), notation).map_err(invalid)?;
     if let Some(until) = &options.until {
         clock.parse_end(until).map_err(invalid)?;

@@ -42,6 +42,7 @@ pub fn dataset_notes(dataset: &Dataset, spec: &TrainingSpec, recipe: Option<&Rec
         notes.push(Note::info("target-missing", message));
     }
     if spec.is_forecast() {
+        notes.extend(recipe.into_iter().flat_map(|recipe| time_zone_notes(dataset, problem, recipe)));
         return notes;
     }
     notes.extend(recipe.and_then(|recipe| metric_note(spec, recipe)));

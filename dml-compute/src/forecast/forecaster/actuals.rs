@@ -23,6 +23,9 @@ use crate::{
     table::{Cell, RowErrors, counted},
 };
 
+/// The number of the history's steps on which a table is compared with it. They precede the last, which is often corrected.
+const OVERLAP: usize = 3;
+
 /// The rows of one series and step.
 #[derive(Clone, Copy, Default)]
 struct Entry {
@@ -40,6 +43,8 @@ struct SeriesEntries {
     steps: Vec<Entry>,
     /// The known covariates of each step.
     known: Vec<f32>,
+    /// The steps that overlap the history, from the latest back.
+    overlap: [Entry; OVERLAP],
 }
 
 /// The rows that have been read, combined by series and step.
@@ -138,6 +143,12 @@ impl<'a> Actuals<'a> {
         };
         if has_value {
             self.count_time(time)?;
+            let age = (stored.origin - 1 - step) as usize;
+            if let Some(entry) = series.and_then(|series| self.series[series].overlap.get_mut(age)) {
+                entry.count = entry.count.saturating_add(1);
+                entry.value =
+                    combine(options.aggregate.unwrap_or(Aggregate::Mean), entry.value, value, entry.count);
+            }
         }
         let index = usize::try_from(step - stored.origin - 1).ok();
         let Some(index) = index.filter(|index| *index < forecaster.horizon()) else { return Ok(()) };
@@ -212,6 +223,17 @@ impl<'a> Actuals<'a> {
         let rows = Rows { first: self.rows, count: 0 };
         self.extents.times.entry(time - time.rem_euclid(resolution)).or_insert(rows).count += 1;
         Ok(())
+    }
+
+    /// Returns the difference between the table and the end of the model's history, as a share of that history.
+    pub(super) fn revision(&self) -> f64 {
+        let stored = &self.forecaster.stored;
+        let pairs = stored.series.iter().zip(&self.series).flat_map(|(history, entries)| {
+            (1..).zip(&entries.overlap).map(|(age, entry)| (history.value(stored.origin - age), entry.value))
+        });
+        let pairs = Vec::from_iter(pairs.filter(|(earlier, _)| !earlier.is_nan()));
+        let difference: f64 = pairs.iter().map(|(earlier, now)| (now - earlier).abs()).sum();
+        difference / pairs.iter().map(|(earlier, _)| earlier.abs()).sum::<f64>()
     }
 
     /// Returns `true` if the table has a row of the series, at any time.

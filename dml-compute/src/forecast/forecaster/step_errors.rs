@@ -143,13 +143,16 @@ impl Forecaster {
                 sums,
             }
         };
-        let history_gap = self.history_gap(steps, present);
+        let history_gap = self.history_gap(steps, present, actuals.revision());
         let steps = sums.into_iter().enumerate().filter(|(_, sums)| sums.count > 0).map(step).collect();
         Ok(TableErrors { steps, history_gap, notes })
     }
 
-    /// Compares the model's history with a table that covers these steps, and this many of the series.
-    fn history_gap(&self, steps: std::ops::Range<i64>, series: u64) -> Option<String> {
+    /// Compares the model's history with a table that covers these steps, and this many of the series, and has revised
+    /// this share of its values.
+    fn history_gap(&self, steps: std::ops::Range<i64>, series: u64, revision: f64) -> Option<String> {
+        /// Late returns and corrections change less of the history.
+        const MAX_REVISION: f64 = 0.2;
         let summary = &self.summary;
         // Only the date of a time with an offset can be parsed.
         let mut spellings = [Some(summary.start.as_str()), summary.start.get(..10)].into_iter().flatten();
@@ -168,6 +171,12 @@ impl Forecaster {
             Some(format!(
                 "the model has {} series, and the table only {series} of them",
                 summary.series_count
+            ))
+        } else if revision > MAX_REVISION {
+            Some(format!(
+                "its values before {} differ from the model's by {:.0} %, as those of another sheet or of renamed series would",
+                summary.origin,
+                100.0 * revision
             ))
         } else {
             None

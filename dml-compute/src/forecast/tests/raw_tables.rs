@@ -258,3 +258,35 @@ fn times_in_utc_stay_so_in_text_and_are_local_for_display() {
         assert!(csv.contains(&format!("\n{expected},")), "{csv}");
     }
 }
+
+#[test]
+fn months_may_be_text() {
+    let history = table(&single(["2024-10", "2024-11", "2024-12"])).option("type", "t=text");
+    let model = crate::Trainer::new(&request(ForecastOptions::new(2))).train(history).unwrap();
+    assert_eq!(times(&model), ["2025-01", "2025-02"]);
+}
+
+#[test]
+fn an_end_after_the_last_rows_gets_a_warning() {
+    let mut options = combined(Aggregate::Sum, Frequency::Monthly);
+    options.until = Some("2025-03-31".into());
+    assert!(codes(&train(&orders_csv(&orders(0..432)), options.clone())).contains(&"until-after-rows"));
+    assert!(!codes(&train(&orders_csv(&orders(0..470)), options)).contains(&"until-after-rows"));
+}
+
+#[test]
+fn a_bulk_order_leaves_the_intervals_of_other_series() {
+    let widths = |bulk: f64| {
+        let csv = monthly(3, 48, |store, month| if (store, month) == (1, 46) { bulk } else { 100.0 });
+        let rows = train(&csv, ForecastOptions::new(4).series(["store"]))
+            .forecast(None, IntervalCoverage::new(0.8))
+            .unwrap()
+            .rows;
+        let [lower, upper] =
+            ["lower", "upper"].map(|name| rows[name].as_primitive::<Float64Type>().values().to_vec());
+        [0, 3].map(|step| upper[step] - lower[step])
+    };
+    for (with, without) in widths(20_000.0).into_iter().zip(widths(100.0)) {
+        assert!((0.75..1.35).contains(&(with / without)), "{with} {without}");
+    }
+}

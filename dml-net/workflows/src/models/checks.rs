@@ -20,8 +20,8 @@ pub(super) async fn require_passed(context: &StepContext, model: &str) -> Result
         return Ok(());
     }
     Err(StepError::permanent(format!(
-        "a workflow does not release {}, because its table failed a check: {}. Correct the table, or set `until` in the \
-         step that trains it",
+        "a workflow does not release {}, because its table failed a check: {}. Correct the table, or train with `until` \
+         this once, and deploy that model",
         details.name,
         findings.join("; ")
     )))

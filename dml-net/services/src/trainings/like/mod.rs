@@ -61,6 +61,8 @@ fn merge(mut own: TrainingRequest, given: &TrainingRequest, notes: &mut Vec<Note
                        validation table again";
         notes.push(Note::warning("like-option-dropped", message));
     }
+    // The end of the champion's history would hide the new rows.
+    own.forecast.iter_mut().for_each(|forecast| forecast.until = None);
     let mut request = given.clone();
     request.forecast = match (request.forecast, own.forecast) {
         (Some(given), Some(own)) => Some(merge_forecast(given, own)),
@@ -170,7 +172,6 @@ fn merge_forecast(given: ForecastOptions, own: ForecastOptions) -> ForecastOptio
         gaps: given.gaps.or(own.gaps),
         timezone: given.timezone.or(own.timezone),
         aggregate: given.aggregate.or(own.aggregate),
-        // It would hide the new rows.
         until: given.until,
         time_of_day: given.time_of_day.or(own.time_of_day),
     })
@@ -229,6 +230,12 @@ mod tests {
         let own = json!({"time": "t", "gap": "7d", "timezone": "Asia/Tokyo", "text": ["a"]});
         let expected = json!({"time": "u", "gap": "7d", "timezone": "Asia/Tokyo", "text": ["a", "b"]});
         assert_eq!(merged(own, json!({"time": "u", "text": ["b"]})).0, expected);
+    }
+
+    #[test]
+    fn the_end_of_a_history_is_not_repeated() {
+        let own = json!({"horizon": 3, "until": "2025-12-31"});
+        assert_eq!(merged(own, json!({})).0, json!({"horizon": 3}));
     }
 
     #[test]
