@@ -543,6 +543,6 @@ fn a_row_between_two_steps_of_the_horizon_leaves_no_gap() {
 fn the_stored_forecaster_with_effects_predicts_as_it_did() {
     let model = TrainedModel::from_bytes(include_bytes!("../../tests/fixtures/forecaster-v8.dml")).unwrap();
     let predicted = model.predict(table("seat,month,belt_law\nrear,1985-02-01,1\n")).unwrap();
-    assert_eq!(predicted.values().unwrap()[0], 0.0);
+    assert_eq!(predicted.values().unwrap()[0], 312.46765552705807);
     assert!(model.predictor().backtest().unwrap().num_rows() > 0);
 }

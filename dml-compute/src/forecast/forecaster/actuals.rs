@@ -170,7 +170,7 @@ impl<'a> Actuals<'a> {
             return Ok(());
         };
 
-        let SeriesEntries { steps, known } = &mut self.series[series];
+        let SeriesEntries { steps, known, .. } = &mut self.series[series];
         let entry = &mut steps[index];
         entry.rows = entry.rows.saturating_add(1);
         entry.has_failed |= has_failed;
