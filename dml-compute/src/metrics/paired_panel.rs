@@ -20,6 +20,7 @@ const MAX_RUNS: usize = 6;
 
 /// An actual value, and two forecasts of it.
 #[derive(Debug, Clone, Copy)]
+#[doc(hidden)]
 pub struct PanelValue {
     /// Any number that identifies the series.
     pub series: usize,

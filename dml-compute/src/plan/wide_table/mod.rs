@@ -34,6 +34,7 @@ fn invalid(message: impl Into<String>) -> PlanError {
 
 /// The columns that a forecast asks for.
 #[derive(Debug, Clone)]
+#[doc(hidden)]
 pub struct ForecastColumns {
     /// The column with the times, or the name for the periods.
     pub time: String,
@@ -76,6 +77,7 @@ pub struct WideTable {
 }
 
 /// The description of a long table.
+#[doc(hidden)]
 pub struct LongTable {
     /// The number of rows.
     pub rows: u64,
