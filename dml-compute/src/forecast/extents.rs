@@ -52,6 +52,8 @@ pub(super) struct Extents {
     /// The first and the last time of each series.
     pub(super) series: CellMap<String, [i64; 2]>,
     pub(super) times: CellMap<i64, Rows>,
+    /// Set if some time was rounded down.
+    is_rounded: bool,
 }
 
 /// The rows that have one time.
@@ -81,6 +83,7 @@ impl Extents {
                 if !window.contains(&time) {
                     continue;
                 }
+                extents.is_rounded |= time.rem_euclid(resolution) != 0;
                 let time = time - time.rem_euclid(resolution);
                 if let Some(at) = columns.series.iter().position(|column| column.cell(row) == Cell::Missing) {
                     let name = &job.options.series[at];
@@ -135,7 +138,10 @@ impl Extents {
             return refuse(format!("all values have the same time in '{name}': state the --frequency"));
         }
         let calendar = Calendar::infer(times, clock.has_dates(), job.options.frequency);
-        if job.is_adjusted && clock.has_dates() && !calendar.fits(times) {
+        // Rounding can make rows around midnight look like one time of day that daylight saving has shifted.
+        let crosses_midnight =
+            self.is_rounded && times.iter().any(|time| calendar.step(*time) != calendar.period(*time));
+        if job.is_adjusted && clock.has_dates() && (crosses_midnight || !calendar.fits(times)) {
             match (job.options.frequency, Calendar::half_months(times)) {
                 (Some(frequency), _) if job.options.aggregate.is_some() => {
                     return Ok(Calendar::of_periods(frequency));

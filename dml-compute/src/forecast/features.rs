@@ -287,10 +287,14 @@ pub(super) fn observed(panel: &Panel, series: &Series, origin: i64) -> Vec<f64> 
 /// Removes the known effects from the values up to `origin`. A step that they silence gets the recent mean of the others.
 fn remove_effects(values: &mut [f64], effects: &FittedEffects, series: &Series, origin: i64, season: usize) {
     let first = origin + 1 - values.len() as i64;
+    // A series that started in a lull has nothing better to show its level.
+    let has_clear_value =
+        (values.iter().zip(first..)).any(|(value, step)| !effects.at(series, step).remove(*value).is_nan());
+    let remove = if has_clear_value { Effect::remove } else { Effect::remove_roughly };
     let mut is_silenced = vec![false; values.len()];
     for ((value, is_silenced), step) in values.iter_mut().zip(&mut is_silenced).zip(first..) {
         let is_due = !value.is_nan() || series.hours.is_closed(step);
-        *value = effects.at(series, step).remove(*value);
+        *value = remove(effects.at(series, step), *value);
         *is_silenced = is_due && value.is_nan();
     }
     let window = season.max(4);

@@ -31,7 +31,7 @@ pub(super) const FAILED_CHECKS: [&str; 2] = [STRAY_DATES, LAST_PERIOD_INCOMPLETE
 /// A note on the table that arises while it is read. Unlike a [`Note`], it can be stored without field names.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Finding {
-    code: String,
+    pub(super) code: String,
     is_warning: bool,
     message: String,
 }
@@ -145,7 +145,7 @@ fn gaps(job: &Job, panel: &Panel) -> Option<Note> {
     let last = |series: &Series| {
         if panel.origin - series.end() < panel.silence(series) as i64 { panel.origin } else { series.end() }
     };
-    let is_set_aside = panel.findings.iter().any(|finding| finding.code == LAST_PERIOD_INCOMPLETE);
+    let is_set_aside = panel.is_last_step_set_aside();
     let is_gap = |series: &Series, step: i64| {
         let is_expected = || {
             series.hours.is_closed(step)

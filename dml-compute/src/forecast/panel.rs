@@ -17,7 +17,7 @@ use super::{
     extents::{Chunk, refuse},
     features::{CYCLES, SCALE_SEASONS},
     hours::OpeningHours,
-    notes::Finding,
+    notes::{Finding, LAST_PERIOD_INCOMPLETE},
     window::{Slack, Window},
 };
 use crate::{
@@ -491,6 +491,12 @@ impl Panel {
     /// Returns the number of steps without a value after which a series has ended.
     pub(super) fn silence(&self, series: &Series) -> usize {
         self.horizon.max(self.seasons[0]).max(series.hours.cycle())
+            + usize::from(self.is_last_step_set_aside())
+    }
+
+    /// Returns `true` if the values of the last step were dropped as incomplete.
+    pub(super) fn is_last_step_set_aside(&self) -> bool {
+        self.findings.iter().any(|finding| finding.code == LAST_PERIOD_INCOMPLETE)
     }
 }
 

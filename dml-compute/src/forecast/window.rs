@@ -49,11 +49,9 @@ impl Window {
         let regular =
             if job.is_adjusted { without_strays(&extents, &times, until.is_some()) } else { &times };
         if regular.len() < times.len() {
-            range = regular[0]..=if regular.last() == times.last() {
-                *range.end()
-            } else {
-                regular[regular.len() - 1]
-            };
+            // The times may be rounded down, so rows of the history can lie after the last regular one.
+            let late_stray = times.iter().find(|time| Some(*time) > regular.last());
+            range = regular[0]..=late_stray.map_or(*range.end(), |time| time - 1);
             findings.push(stray_finding(&extents, &times, &range, clock));
             extents = Extents::read(job, clock, &range)?;
             times = extents.sorted_times();

@@ -48,6 +48,11 @@ impl Effect {
         }
     }
 
+    /// Like [`Self::remove`], but gives NaN only for a closed step.
+    pub(super) fn remove_roughly(self, value: f64) -> f64 {
+        if self.factor > 0.0 { (value - self.shift) / self.factor } else { f64::NAN }
+    }
+
     /// Returns the size of a typical error, given that of the adjusted values.
     pub(super) fn error_scale(self, scale: f64) -> f64 {
         if self == Self::CLOSED { 0.0 } else { scale * self.factor.max(MIN_FACTOR) }

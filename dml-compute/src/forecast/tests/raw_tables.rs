@@ -125,6 +125,42 @@ fn a_stray_date_is_named_and_left_out() {
 }
 
 #[test]
+fn an_incomplete_last_period_ends_no_series() {
+    let mut options = ForecastOptions::new(1).series(["store"]);
+    options.season = Some(1);
+    let model = train(&monthly(8, 40, |_, month| if month == 39 { 20.0 } else { 100.0 }), options);
+    let forecasts = values(&model, None);
+    assert!(
+        forecasts.len() == 8 && forecasts.iter().all(|value| (95.0..105.0).contains(value)),
+        "{forecasts:?}"
+    );
+}
+
+#[test]
+fn a_stray_order_takes_no_other_order_with_it() {
+    let csv = orders_csv(&orders(0..100));
+    let [with, without] = [format!("{csv}1,2031-03-30 09:10,7\n"), csv]
+        .map(|csv| train(&csv, combined(Aggregate::Sum, Frequency::Daily)));
+    assert_eq!(
+        ["0", "1"].map(|store| history(&with, store)),
+        ["0", "1"].map(|store| history(&without, store))
+    );
+    assert_eq!(lines(&with), lines(&without));
+}
+
+#[test]
+fn orders_around_midnight_belong_to_their_own_days() {
+    let rows = (0..30).map(|day| format!("0,{0} 00:20,1\n0,{0} 23:20,{day}\n", date(day)));
+    let mut options = combined(Aggregate::Sum, Frequency::Daily);
+    options.gaps = Some(Gaps::Zero);
+    let model = train(&("store,t,y\n".to_owned() + &String::from_iter(rows)), options);
+    assert_eq!(
+        history(&model, "0"),
+        Vec::from_iter((0..30).map(|day| (date(day).to_string(), 1.0 + day as f64)))
+    );
+}
+
+#[test]
 fn a_bulk_order_is_named_and_decides_nothing() {
     for (at, metric) in [(47, Metric::Mase), (40, Metric::Rmse)] {
         let csv = monthly(8, 48, |store, month| if (store, month) == (0, at) { 5000.0 } else { 100.0 });
