@@ -117,8 +117,12 @@ pub enum Feature {
     Recipe5,
     /// Workers that assist with each other's fits, and fits that keep their rows on disk.
     Assistance,
+    /// The files of command steps, and the declarations of model files in `compare` and `deploy`.
+    StepFiles,
     /// The errors of deployed forecasters on actual values, and the retraining of forecasters.
     Actuals,
+    /// Paused promotions, and trained models with the default output of another library.
+    KeptContracts,
 }
 
 impl Feature {
@@ -150,7 +154,9 @@ impl Feature {
             Self::OutcomeTimes | Self::DecisionRules | Self::Retraining | Self::Recipe4 | Self::Forecasts => {
                 FeatureLevel(4)
             }
-            Self::Recipe5 | Self::Assistance | Self::Actuals => FeatureLevel(5),
+            Self::Recipe5 | Self::Assistance | Self::StepFiles | Self::KeptContracts | Self::Actuals => {
+                FeatureLevel(5)
+            }
         }
     }
 }
@@ -162,9 +168,11 @@ impl fmt::Display for Feature {
             Self::Recipe3 => "recipe 3 and its options",
             Self::Recipe4 => "recipe 4 and its options",
             Self::Assistance => "fits on several workers or on disk",
+            Self::StepFiles => "files as inputs and outputs of steps",
             Self::Recipe5 => "recipe 5 and its options",
             Self::Forecasts => "forecasts",
             Self::Actuals => "actual values and retraining for forecasters",
+            Self::KeptContracts => "paused promotions and default outputs of trained models",
             Self::ObjectStorage => "tables in an object store",
             Self::Annotations => "descriptions and tags",
             Self::Restore => "restores from snapshots",

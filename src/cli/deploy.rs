@@ -95,6 +95,11 @@ pub(crate) async fn roll_back(session: &Session<'_>, name: &str, detach: bool) -
     finish(session, started, detach).await.map(drop)
 }
 
+pub(crate) async fn resume(session: &Session<'_>, name: &str) -> Result<(), CliError> {
+    let deployment = session.client.resume_promotions(name).await?;
+    session.console.show(&deployment, || format!("workflows may promote new versions of {}", deployment.name))
+}
+
 pub(crate) async fn withdraw(session: &Session<'_>, name: &str, model: &str) -> Result<(), CliError> {
     let changed = session.client.withdraw_version(name, model).await?;
     finish(session, changed, true).await.map(drop)

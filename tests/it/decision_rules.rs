@@ -22,7 +22,7 @@ const PREDICT: &str = "/v1/deployments/d/predict";
 const QUERIES: &str = "x\n1\n-9\n";
 
 /// A LightGBM classifier whose second class has the probability 0.73 if `x` is positive, and otherwise 0.27.
-const STUMP: &str = "tree\nversion=v4\nnum_class=1\nnum_tree_per_iteration=1\nlabel_index=0\nmax_feature_idx=0\n\
+pub(crate) const STUMP: &str = "tree\nversion=v4\nnum_class=1\nnum_tree_per_iteration=1\nlabel_index=0\nmax_feature_idx=0\n\
     objective=binary sigmoid:1\nfeature_names=x\nfeature_infos=[-9:9]\n\nTree=0\nnum_leaves=2\nnum_cat=0\nsplit_feature=0\n\
     split_gain=1\nthreshold=0\ndecision_type=2\nleft_child=-1\nright_child=-2\nleaf_value=-1 1\nleaf_weight=50 50\n\
     leaf_count=50 50\ninternal_value=0\ninternal_weight=100\ninternal_count=100\nis_linear=0\nshrinkage=1\n\n\n\

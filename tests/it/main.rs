@@ -45,6 +45,7 @@ mod hostile;
 mod import_cycles;
 mod inference;
 mod isolation;
+mod kept_contracts;
 mod library;
 mod log_search;
 mod model_report;

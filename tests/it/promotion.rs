@@ -21,16 +21,16 @@ use crate::{
 const ROWS: usize = 200;
 const PREDICT: &str = "/v1/deployments/d/predict";
 
-fn x(row: usize) -> f64 {
+pub(crate) fn x(row: usize) -> f64 {
     (row % 40) as f64 + 0.5
 }
 
-fn csv(header: &str, line: impl Fn(usize) -> String) -> String {
+pub(crate) fn csv(header: &str, line: impl Fn(usize) -> String) -> String {
     format!("{header}\n{}\n", Vec::from_iter((0..ROWS).map(line)).join("\n"))
 }
 
 /// Trains the next version of `m` on a table with the target `y`.
-async fn register(client: &Client, name: &str, kind: &str, table: String) {
+pub(crate) async fn register(client: &Client, name: &str, kind: &str, table: String) {
     upload(client, name, table.into()).await;
     let models = vec![NewModel { kind: kind.into(), ..NewModel::default() }];
     let id = client.train(&NewTraining { models, ..training(name, "y") }).await.unwrap().id.to_string();
@@ -39,7 +39,7 @@ async fn register(client: &Client, name: &str, kind: &str, table: String) {
 }
 
 /// Returns a cluster in which `m@1` predicts about `2.1 * x`, and `m@2` about `3.1 * x`.
-async fn with_regressions() -> TestCluster {
+pub(crate) async fn with_regressions() -> TestCluster {
     let cluster = cluster(1, 1);
     for (name, slope) in [("before", 2.1), ("after", 3.1)] {
         register(&cluster.client, name, "ridge", csv("x,y", |row| format!("{},{}", x(row), slope * x(row))))
@@ -48,12 +48,12 @@ async fn with_regressions() -> TestCluster {
     cluster
 }
 
-async fn deploy(client: &Client, request: Value) {
+pub(crate) async fn deploy(client: &Client, request: Value) {
     client.deploy("d", &serde_json::from_value(request).unwrap()).await.unwrap();
     assert!(client.deployment("d", WAIT).await.unwrap().failure.is_none());
 }
 
-async fn post(api: &Peer, path: &str, body: Value) -> Value {
+pub(crate) async fn post(api: &Peer, path: &str, body: Value) -> Value {
     let response = call(api, "POST", path, &[("content-type", "application/json")], &body.to_string()).await;
     assert_eq!(response.status(), 200, "{response:?}");
     serde_json::from_slice(response.body()).unwrap()
@@ -69,12 +69,12 @@ async fn offline(api: &Peer, model: &str) -> Vec<Value> {
     predictions(&post(api, &format!("/v1/models/{model}/predict"), rows).await)
 }
 
-fn with_ids() -> Value {
+pub(crate) fn with_ids() -> Value {
     (0..ROWS).map(|row| json!({"id": row, "x": x(row)})).collect()
 }
 
 /// Returns the comparison once this many queries have been mirrored.
-async fn compared(client: &Client, queries: usize) -> VersionComparison {
+pub(crate) async fn compared(client: &Client, queries: usize) -> VersionComparison {
     until("the queries are mirrored", async || {
         let comparison = client.compare_versions("d", &VersionComparisonQuery::default()).await.unwrap();
         (comparison.pairs + comparison.failures >= queries as u64).then_some(comparison)
@@ -82,12 +82,12 @@ async fn compared(client: &Client, queries: usize) -> VersionComparison {
     .await
 }
 
-async fn add_outcomes(client: &Client, table: String) {
+pub(crate) async fn add_outcomes(client: &Client, table: String) {
     client.add_outcomes("d", &OutcomesQuery::default(), table.into()).await.unwrap();
 }
 
 /// Runs a `promote` step, and returns its decision and the version that then serves.
-async fn promote(client: &Client, arguments: &str) -> [String; 2] {
+pub(crate) async fn promote(client: &Client, arguments: &str) -> [String; 2] {
     let source = format!("name = 'w'\nsteps.p.promote = {{ deployment = 'd', {arguments} }}");
     let run = serde_json::to_value(succeed(client, &source).await).unwrap();
     let decision = run["steps"]["p"]["outputs"]["decision"].as_str().unwrap().into();

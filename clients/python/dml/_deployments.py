@@ -286,6 +286,11 @@ class Deployment(LiveResource, Annotated):
         warn_once(self, self.view.get("notes"))
         return self
 
+    def resume(self) -> Deployment:
+        """Lets workflows promote new versions again after a rollback."""
+        self.view = write(self._cluster._workers, "POST", f"{_path(self.name)}/resume", {})
+        return self
+
     def delete(self) -> None:
         """Removes the deployment. Its registered versions stay."""
         write(self._cluster._workers, "DELETE", _path(self.name))

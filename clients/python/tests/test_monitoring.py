@@ -260,3 +260,34 @@ def test_applying_a_trigger_that_cannot_fire_warns(remote):
         workflow = remote.workflows.apply(flow)
     assert [state["phase"] for state in workflow.trigger_states()] == ["blocked"]
     workflow.delete()
+
+
+@pytest.mark.filterwarnings("ignore::dml.DMLWarning")
+@pytest.mark.parametrize("library", ["lightgbm", "xgboost", "catboost"])
+@pytest.mark.parametrize("metric", ["pinball", "tweedie_deviance"])
+def test_an_imported_model_is_evaluated_by_its_own_loss(remote, library, metric):
+    module = __import__(library)
+    is_quantile = metric == "pinball"
+    if library == "lightgbm":
+        level = {"alpha": 0.8} if is_quantile else {"tweedie_variance_power": 1.3}
+        model = module.LGBMRegressor(objective="quantile" if is_quantile else "tweedie", verbose=-1, **level)
+    elif library == "xgboost":
+        level = {"quantile_alpha": 0.8} if is_quantile else {"tweedie_variance_power": 1.3}
+        model = module.XGBRegressor(objective="reg:quantileerror" if is_quantile else "reg:tweedie", **level)
+    else:
+        loss = "Quantile:alpha=0.8" if is_quantile else "Tweedie:variance_power=1.3"
+        model = module.CatBoostRegressor(loss_function=loss, verbose=False, allow_writing_files=False)
+    features = table()[["x", "z"]]
+    model.set_params(n_estimators=20, learning_rate=0.1).fit(features, table()["y"])
+    name = f"m-{uuid.uuid4().hex}"
+    version = remote.registry.register(name, model, example=features, spec={"target": "y"})
+    deployment = remote.deployments.deploy(name, version, log_predictions=True, id_column="id").wait()
+    rows = table(seed=1)
+    served = predict(deployment, rows)["prediction"]
+    deployment.add_outcomes(rows)
+    if is_quantile:
+        expected = metrics.mean_pinball_loss(rows["y"], served, alpha=0.8)
+    else:
+        expected = metrics.mean_tweedie_deviance(rows["y"], served, power=1.3)
+    assert deployment.quality().versions[0]["metrics"][metric] == pytest.approx(expected)
+    assert f'metric = "{metric}"' in deployment.retrain(dry_run=True)[1]["source"]

@@ -69,6 +69,7 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<TreeModel, ImportError> {
     Ok(TreeModel {
         library: Library::LightGbm,
         objective: objective.to_owned(),
+        objective_level: objective_level(objective, trailer),
         trees: count,
         has_input_names: inputs
             .iter()
@@ -94,6 +95,16 @@ fn check_trailer(trailer: &str, version: &str) -> Result<(), ImportError> {
     let is_complete =
         matches!(last, "" | "end of parameters") || last.starts_with(pandas::PREFIX) || version == "v2";
     if is_complete { Ok(()) } else { Err(ImportError::corrupt("the text after the trees is incomplete")) }
+}
+
+/// Finds the objective's level among the training parameters, which follow the trees.
+fn objective_level(objective: &str, trailer: &str) -> Option<f64> {
+    let prefix = match objective {
+        "quantile" => "[alpha:",
+        "tweedie" => "[tweedie_variance_power:",
+        _ => return None,
+    };
+    crate::model::parse_level(trailer.lines().find_map(|line| line.strip_prefix(prefix))?)
 }
 
 fn link(objective: &str, options: &str, outputs: usize) -> Result<Link, ImportError> {

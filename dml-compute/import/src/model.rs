@@ -95,6 +95,7 @@ pub(crate) trait Scorer: fmt::Debug + Send + Sync {
 pub struct TreeModel {
     pub(crate) library: Library,
     pub(crate) objective: String,
+    pub(crate) objective_level: Option<f64>,
     pub(crate) trees: usize,
     pub(crate) inputs: Vec<Input>,
     pub(crate) has_input_names: bool,
@@ -114,6 +115,11 @@ impl TreeModel {
     /// Returns the library's name for the training objective.
     pub fn objective(&self) -> &str {
         &self.objective
+    }
+
+    /// Returns the quantile or the Tweedie variance power of the objective, if it has one and the file records it.
+    pub fn objective_level(&self) -> Option<f64> {
+        self.objective_level
     }
 
     /// Returns the number of trees up to the best iteration.
@@ -223,4 +229,10 @@ impl Link {
 /// Returns the labels of a classifier with this many raw scores, whose file has none.
 pub(crate) fn numbered_classes(outputs: usize) -> Vec<String> {
     (0..outputs.max(2)).map(|class| class.to_string()).collect()
+}
+
+/// Parses a number that may be quoted or alone in a list. The libraries print 32-bit floats with excess digits.
+pub(crate) fn parse_level(text: &str) -> Option<f64> {
+    let level: f32 = text.trim_matches(['[', ']', '(', ')', '"', ' ', '\r']).parse().ok()?;
+    level.to_string().parse().ok()
 }

@@ -78,6 +78,7 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<TreeModel, ImportError> {
     Ok(TreeModel {
         library: Library::XgBoost,
         objective: objective.to_owned(),
+        objective_level: learner.objective.level(),
         trees: count,
         scorer: Box::new(Forest::new(trees, inputs.len(), base, Precision::Single)?),
         inputs,

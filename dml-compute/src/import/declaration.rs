@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dml_core::{ColumnType, Note, Params, Value};
 use dml_import::{Input, InputKind, Library, TreeModel};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use super::{Content, ImportError, Imported, Spec, error};
 use crate::{
@@ -101,11 +101,14 @@ pub(super) fn import(file: Vec<u8>, spec: &Spec) -> Result<Imported, ImportError
     declared.apply_rule(model, notes)
 }
 
-/// Gives a model that has been imported before another positive class or threshold. Its other fields are settled.
+/// Gives a model in DML's format another default output or, if it was imported, another positive class or threshold.
 pub(super) fn replace_rule(file: &[u8], spec: &Spec) -> Result<Imported, ImportError> {
+    if spec.len() == 1 && spec.contains_key(DEFAULT_OUTPUT) {
+        return replace_output(file, spec);
+    }
     if spec.keys().any(|field| field != "positive" && field != "threshold") {
         return Err(error(
-            "a model in DML's format takes no declaration: omit it, or import the original file",
+            "a model in DML's format takes no declaration but `default_output`: omit it, or import the original file",
         ));
     }
     let model = Model::from_bytes(file).map_err(error)?;
@@ -118,9 +121,24 @@ pub(super) fn replace_rule(file: &[u8], spec: &Spec) -> Result<Imported, ImportE
     TreeDeclaration::parse(spec)?.apply_rule(model, Vec::new())
 }
 
-/// The output form of an imported classifier's original library, if it is not a plain label.
+fn replace_output(file: &[u8], spec: &Spec) -> Result<Imported, ImportError> {
+    let mut model = Model::from_bytes(file).map_err(error)?;
+    let output = match (TreeDeclaration::parse(spec)?.default_output, model.classes.len()) {
+        (_, 0) => return Err(error("only a classifier has a `default_output`: omit it")),
+        (Some(DefaultOutput::Probabilities), 2) => Some("probability"),
+        (Some(DefaultOutput::Probabilities), _) => Some("probabilities"),
+        (Some(DefaultOutput::LabelArrays), _) => Some("label_arrays"),
+        (Some(DefaultOutput::Labels) | None, _) => None,
+    };
+    model.params.0.remove(DEFAULT_OUTPUT);
+    model.params.0.extend(output.map(|output| (DEFAULT_OUTPUT.into(), Value::Text(output.into()))));
+    Ok(Imported { content: Content::Model(Box::new(model)), notes: Vec::new() })
+}
+
+/// The output form of a classifier's original library, or that of the model that it succeeds, if it is not a plain label.
 #[doc(hidden)]
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum LibraryOutput {
     /// The probability of the second class.
     Probability,
@@ -133,7 +151,6 @@ pub enum LibraryOutput {
 impl LibraryOutput {
     /// Returns the output that a model's declaration has chosen.
     pub fn of(model: &Model) -> Option<Self> {
-        model.pipeline.sections.imported.as_ref()?;
         let Value::Text(output) = model.params.0.get(DEFAULT_OUTPUT)? else { return None };
         match output.as_str() {
             "probability" => Some(Self::Probability),

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use dml_core::Metric;
 
 use super::{
-    MAX_AUC_CLASSES, Metrics, RegressionTally, Weight,
+    MAX_AUC_CLASSES, Metrics, ModelObjective, RegressionTally, Weight,
     auc::{ScoreHistogram, set_roc_auc},
     confusion::{ConfusionCounts, mean, square},
     interval,
+    objective::ObjectiveLoss,
     precision_recall::average_precision,
 };
 
@@ -47,6 +48,16 @@ impl LiveTally {
         self.record_loss(Metric::Mape, ((value - truth) / truth).abs());
         if truth >= 0.0 {
             self.record_loss(Metric::Rmsle, square(libm::log1p(value.max(0.0)) - libm::log1p(truth)));
+        }
+    }
+
+    /// Like [`Self::record_value`], with the loss of an objective. Merged tallies must have the same one.
+    pub fn record_value_for(&mut self, objective: &ModelObjective, value: f64, truth: f64) {
+        self.record_value(value, truth);
+        // Every regression has the other losses.
+        if let Some(loss @ (ObjectiveLoss::Pinball { .. } | ObjectiveLoss::Deviance { .. })) = objective.loss
+        {
+            self.record_loss(loss.metric(), loss.of(value, truth));
         }
     }
 

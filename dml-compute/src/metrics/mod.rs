@@ -23,6 +23,7 @@ mod labels;
 mod leaderboard;
 mod learning_curve;
 mod live;
+mod model_objective;
 mod objective;
 mod paired;
 mod paired_panel;
@@ -68,6 +69,8 @@ pub(crate) use learning_curve::LearningTally;
 pub use learning_curve::{LearningCurve, LearningPoint};
 #[doc(hidden)]
 pub use live::LiveTally;
+#[doc(hidden)]
+pub use model_objective::ModelObjective;
 pub(crate) use objective::{DEFAULT_TWEEDIE_POWER, deviance_metric, deviance_power, requested_power};
 pub use paired::{PAIRED_BLOCKS, PairedDifference, paired_differences};
 #[doc(hidden)]

@@ -5,9 +5,11 @@ pub(crate) use dml_compute_learners::linear_models::deviance::{
     DEFAULT_TWEEDIE_POWER, deviance_metric, deviance_power, requested_power,
 };
 use dml_core::{Metric, Params, Recipe};
+use serde::{Deserialize, Serialize};
 
 /// The loss that a regression model minimizes, unless that is the squared or the Huber loss.
-#[derive(Debug, Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub(crate) enum ObjectiveLoss {
     Absolute,
     Pinball { quantile: f64 },

@@ -266,6 +266,11 @@ impl Operation {
         if let Self::Deployment(DeploymentChange::Monitored { .. } | DeploymentChange::Withdraw(_)) = self {
             return Feature::Monitoring.level();
         }
+        if let Self::Deployment(DeploymentChange::RollBackAndPause | DeploymentChange::ResumePromotions) =
+            self
+        {
+            return Feature::KeptContracts.level();
+        }
         if let Self::SetQuota(_) = self {
             return Feature::Quotas.level();
         }

@@ -94,6 +94,9 @@ pub struct Deployment {
     /// The settings of the prediction log, if logging has ever been on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log: Option<Box<LogSettings>>,
+    /// Set from a rollback until someone resumes promotions. Workflows then promote no challenger.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub promotions_paused: bool,
 }
 
 /// A version that takes effect when all assigned workers have loaded it.
@@ -173,6 +176,10 @@ pub enum DeploymentChange {
     },
     /// Remove a version as the canary or the shadow, or stop it from becoming one.
     Withdraw(ModelVersion),
+    /// Like [`Self::RollBack`], but set [`Deployment::promotions_paused`], unless it only removes a shadow.
+    RollBackAndPause,
+    /// Clear [`Deployment::promotions_paused`].
+    ResumePromotions,
 }
 
 impl DeploymentChange {
@@ -218,6 +225,8 @@ impl DeploymentChange {
             }
             Self::Deploy { .. }
             | Self::RollBack
+            | Self::RollBackAndPause
+            | Self::ResumePromotions
             | Self::Remove
             | Self::Withdraw(_)
             | Self::Settle { .. }
@@ -313,6 +322,14 @@ impl Deployment {
         self.follows = None;
         self.held = None;
         Ok(())
+    }
+
+    /// Returns `true` if the latest step concerns a shadow, which has answered no request.
+    fn rolls_back_shadow(&self) -> bool {
+        match &self.rollout {
+            Some(rollout) => rollout.kind == RolloutKind::Shadow,
+            None => self.canary.is_none() && self.shadow.is_some(),
+        }
     }
 
     fn withdraw(&mut self, model: &ModelVersion) -> Result<(), Rejection> {
@@ -446,7 +463,10 @@ impl Ledger {
                 deployment.failure = None;
                 deployment.author.clone_from(&actor.name);
             }
-            DeploymentChange::RollBack => {
+            DeploymentChange::ResumePromotions => deployment.promotions_paused = false,
+            DeploymentChange::RollBack | DeploymentChange::RollBackAndPause => {
+                deployment.promotions_paused |=
+                    *change == DeploymentChange::RollBackAndPause && !deployment.rolls_back_shadow();
                 deployment.roll_back(generation)?;
                 deployment.failure = None;
                 deployment.author.clone_from(&actor.name);

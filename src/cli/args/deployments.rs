@@ -159,6 +159,12 @@ An index within the noise of sampling counts as low.")]
         #[arg(long)]
         detach: bool,
     },
+    /// Let workflows promote new versions again after a rollback
+    #[command(after_help = "Example:\n  dml deployment resume penguins")]
+    Resume {
+        /// The deployment
+        name: String,
+    },
     /// Remove a deployment and its log, but not its models or task outputs
     #[command(after_help = "Example:\n  dml deployment rm penguins")]
     Rm {

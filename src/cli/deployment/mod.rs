@@ -88,6 +88,7 @@ pub(crate) async fn run(session: &Session<'_>, command: DeploymentCommand) -> Re
         DeploymentCommand::Outcomes(args) => prediction_log::add_outcomes(session, args).await,
         DeploymentCommand::Quality(args) => quality::run(session, args).await,
         DeploymentCommand::Retrain(args) => retrain::run(session, args).await,
+        DeploymentCommand::Resume { name } => deploy::resume(session, &name).await,
         DeploymentCommand::Rollback { name, detach } => deploy::roll_back(session, &name, detach).await,
         DeploymentCommand::Rm { name } => {
             let had_log = client.deployment(&name, Duration::ZERO).await.is_ok_and(|view| view.log.is_some());

@@ -44,6 +44,7 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<TreeModel> {
     Ok(TreeModel {
         library: Library::CatBoost,
         objective: objective.name,
+        objective_level: objective.level,
         trees: trees.len(),
         warnings: category_warning(&inputs).into_iter().collect(),
         inputs,

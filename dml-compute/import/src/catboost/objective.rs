@@ -6,7 +6,10 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::{Result, ensure, stored::nullable};
-use crate::{ImportError, Link, model::numbered_classes};
+use crate::{
+    ImportError, Link,
+    model::{numbered_classes, parse_level},
+};
 
 #[derive(Default, Deserialize)]
 pub(super) struct Metadata {
@@ -31,6 +34,8 @@ pub(super) struct Params {
 struct Loss {
     #[serde(rename = "type")]
     name: String,
+    #[serde(default)]
+    params: serde_json::Value,
 }
 
 #[derive(Deserialize)]
@@ -43,6 +48,7 @@ pub(super) struct ClassParams {
 
 pub(super) struct Objective {
     pub(super) name: String,
+    pub(super) level: Option<f64>,
     pub(super) link: Link,
     pub(super) classes: Option<Vec<String>>,
 }
@@ -51,7 +57,7 @@ impl Objective {
     pub(super) fn new(metadata: &Metadata, outputs: usize) -> Result<Self> {
         let loss = metadata.params.as_ref().and_then(|params| params.loss_function.clone());
         let loss = loss.or_else(|| serde_json::from_str(metadata.loss_function.as_ref()?).ok());
-        let Some(Loss { name }) = loss else {
+        let Some(Loss { name, params }) = loss else {
             return Err(ImportError::unsupported(
                 "a CatBoost model that names no loss function",
                 "keep the key \"params\" in its metadata",
@@ -85,7 +91,12 @@ impl Objective {
             Some(params) => Some(params.labels(outputs.max(2))?),
             None => Some(numbered_classes(outputs)),
         };
-        Ok(Self { name, link, classes })
+        let level = match name.as_str() {
+            "Quantile" => params.get("alpha").map_or(Some(0.5), |alpha| parse_level(&alpha.to_string())),
+            "Tweedie" => parse_level(&params["variance_power"].to_string()),
+            _ => None,
+        };
+        Ok(Self { name, level, link, classes })
     }
 }
 

@@ -67,6 +67,20 @@ pub(super) struct LearnerParams {
 #[derive(Deserialize)]
 pub(super) struct Objective {
     pub(super) name: String,
+    #[serde(default)]
+    quantile_loss_param: serde_json::Value,
+    #[serde(default)]
+    tweedie_regression_param: serde_json::Value,
+}
+
+impl Objective {
+    pub(super) fn level(&self) -> Option<f64> {
+        let levels = [
+            &self.quantile_loss_param["quantile_alpha"],
+            &self.tweedie_regression_param["tweedie_variance_power"],
+        ];
+        levels.into_iter().find_map(|level| crate::model::parse_level(&level.to_string()))
+    }
 }
 
 #[derive(Deserialize)]

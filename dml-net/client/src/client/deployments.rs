@@ -48,6 +48,11 @@ impl Client {
         json(self.send_empty(Method::POST, &format!("{}/rollback", deployment_path(name))).await?).await
     }
 
+    /// Lets workflows promote challengers again after a rollback.
+    pub async fn resume_promotions(&self, name: &str) -> Result<DeploymentView, ClientError> {
+        json(self.send_empty(Method::POST, &format!("{}/resume", deployment_path(name))).await?).await
+    }
+
     /// Removes the canary or the shadow `model`, given as `NAME@NUMBER`. Unlike a rollback, it never changes the serving version.
     pub async fn withdraw_version(&self, name: &str, model: &str) -> Result<DeploymentView, ClientError> {
         let withdrawal = literal!(NewWithdrawal { model: model.into() });

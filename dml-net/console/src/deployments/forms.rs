@@ -113,6 +113,9 @@ pub(super) fn controls(deployment: &DeploymentView) -> Markup {
                 (confirm_button(&format!("{path}/withdraw?model={}", escape(shadow)), "Remove shadow", &format!("Stop copying requests to {shadow}?")))
             }
             @if let Some((label, prompt)) = rollback { (confirm_button(&format!("{path}/rollback"), label, &prompt)) }
+            @if deployment.promotions_paused {
+                (confirm_button(&format!("{path}/resume"), "Resume promotions", "Let workflows promote new versions again?"))
+            }
             (confirm_button(&format!("{path}/remove"), "Remove deployment", "Remove this deployment? Its queries will fail, and any prediction log is deleted. Its models and its tasks' outputs are kept."))
         }
     }
@@ -179,6 +182,15 @@ pub(super) async fn roll_back(
     Path(name): Path<String>,
 ) -> PageResult {
     client.roll_back_deployment(&name).await.map_err(layout.error_page())?;
+    Ok(redirect(&layout, &deployment_path(&name)))
+}
+
+pub(super) async fn resume(
+    Extension(client): Extension<Client>,
+    layout: Layout,
+    Path(name): Path<String>,
+) -> PageResult {
+    client.resume_promotions(&name).await.map_err(layout.error_page())?;
     Ok(redirect(&layout, &deployment_path(&name)))
 }
 

@@ -46,6 +46,7 @@ pub(super) fn router() -> Router {
         .route("/deployments/{name}/outcomes", post(outcomes::submit).layer(DefaultBodyLimit::disable()))
         .route("/deployments/{name}/withdraw", post(forms::withdraw))
         .route("/deployments/{name}/rollback", post(forms::roll_back))
+        .route("/deployments/{name}/resume", post(forms::resume))
         .route("/deployments/{name}/retraining", post(retraining::start))
         .route("/deployments/{name}/retraining/stop", post(retraining::stop))
         .route("/deployments/{name}/remove", post(forms::remove))

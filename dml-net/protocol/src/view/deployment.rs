@@ -124,6 +124,9 @@ pub struct DeploymentView {
     /// True if versions that would alter or break existing requests are refused. Absent if false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub strict_inputs: bool,
+    /// True from a rollback until someone resumes the promotions by workflows. Absent if false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub promotions_paused: bool,
     /// Warnings about the latest rollout, such as changed inputs. Absent if there are none, in lists and in stale reads.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<dml_core::Note>,

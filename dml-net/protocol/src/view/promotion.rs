@@ -58,6 +58,12 @@ pub struct VersionComparison {
     pub notes: Vec<Note>,
 }
 
+impl VersionComparison {
+    /// The code of the warning that only a person may promote the challenger.
+    #[doc(hidden)]
+    pub const HELD: &str = "promotion-held";
+}
+
 /// A paired test of one metric.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
 #[non_exhaustive]

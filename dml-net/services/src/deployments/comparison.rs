@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dml_compute::metrics::{LiveTally, PAIRED_BLOCKS, paired_differences};
+use dml_compute::metrics::{LiveTally, ModelObjective, PAIRED_BLOCKS, paired_differences};
 use dml_core::{
     ErrorCode, Note, Scope,
     ledger::{Deployment, Key, ModelVersion, Namespace},
@@ -29,12 +29,14 @@ use super::{
     log_outputs::{Outputs, Side, strings, text},
     outcome_index::{JoinedBatch, Match},
     positive_class,
+    review::Review,
     status::{self, own_key, parse_version},
 };
 use crate::{
     Requester,
     audit::time_range,
     datasets::training_rows::{TrainingLabel, TrainingRows},
+    ledger::UserLedger,
     lookup::internal_error,
 };
 
@@ -62,6 +64,27 @@ impl Deployments<'_> {
         let ledger = self.0.ledger(user, Scope::Read)?;
         let key = own_key(&ledger, Namespace::Deployment, name)?;
         let deployment = status::deployment(&ledger, &key, false).await?.deployment;
+        let mut hold = None;
+        if let Ok([_, challenger]) = versions(&key, &deployment, query) {
+            let mut trials = deployment.canary.iter().map(|(canary, _)| canary).chain(&deployment.shadow);
+            if let Some(version) = trials.find(|version| version.to_string() == challenger) {
+                hold = Box::pin(Review { ledger: &ledger, key: &key }.hold(&deployment, version)).await?;
+            }
+        }
+        let mut view = Box::pin(Self::compare_outcomes(ledger, key, deployment, query)).await?;
+        let note = |reason| {
+            Note::warning(VersionComparison::HELD, format!("no workflow promotes this challenger: {reason}"))
+        };
+        view.notes.extend(hold.map(note));
+        Ok(view)
+    }
+
+    async fn compare_outcomes(
+        ledger: UserLedger,
+        key: Key,
+        deployment: Deployment,
+        query: &VersionComparisonQuery,
+    ) -> Result<VersionComparison, Problem> {
         let versions = versions(&key, &deployment, query);
         let mut panel = None;
         if let Ok(versions) = &versions
@@ -157,6 +180,8 @@ async fn training_rows(log: &DeploymentLog, versions: &[String]) -> Result<Vec<T
 struct PairTally {
     versions: [String; 2],
     is_classifier: bool,
+    /// The champion's objective, whose loss both get.
+    objective: ModelObjective,
     /// The classes of both versions. Of two, the champion's positive one is the second.
     classes: ClassIndex,
     /// The number of those classes, or `None` if a version declares none.
@@ -201,7 +226,15 @@ impl PairTally {
             classes.index(canonical(class));
         }
         let known_classes = (!old.classes.is_empty() && !new.classes.is_empty()).then(|| classes.count());
-        Ok(Self { versions, is_classifier: old.is_classifier, classes, known_classes, ..Self::default() })
+        let objective = log.meaning(champion).await?.objective;
+        Ok(Self {
+            versions,
+            is_classifier: old.is_classifier,
+            objective,
+            classes,
+            known_classes,
+            ..Self::default()
+        })
     }
 
     async fn add(&mut self, join: &mut Join) -> Result<(), Problem> {
@@ -278,8 +311,8 @@ impl PairTally {
             return None;
         };
         let [champion, challenger] = self.blocks.entry(block).or_default();
-        champion.record_value(old, truth);
-        challenger.record_value(new, truth);
+        champion.record_value_for(&self.objective, old, truth);
+        challenger.record_value_for(&self.objective, new, truth);
         Some(([old, new], truth))
     }
 

@@ -46,8 +46,9 @@ pub(crate) fn persists(decay: &Decay, recent: &PeriodQuality) -> bool {
     interval.is_some_and(|interval| interval.iter().all(|bound| loss(*bound) > limit))
 }
 
-/// Tests the recent quality. `periods` end with those that it covers.
+/// Tests the recent quality, by the version's `own` loss if it has one. `periods` end with those that it covers.
 pub(super) fn detect(
+    own: Option<Metric>,
     expected: &Estimates,
     recent: &PeriodQuality,
     periods: &[PeriodQuality],
@@ -56,7 +57,7 @@ pub(super) fn detect(
     let has = |metric: &Metric| {
         expected.values.contains_key(metric.name()) && recent.intervals.contains_key(metric.name())
     };
-    let metric = [Metric::Rmse, Metric::LogLoss, Metric::Accuracy].into_iter().find(has)?;
+    let metric = own.into_iter().chain([Metric::Rmse, Metric::LogLoss, Metric::Accuracy]).find(has)?;
     let name = metric.name();
     let loss = |value: f64| if metric.is_loss() { value } else { 1.0 - value };
     // The expected value is an estimate too. The floor keeps the rounding errors of a perfect model from counting.
@@ -67,7 +68,8 @@ pub(super) fn detect(
         return None;
     }
     // The start is that of the greatest cumulative excess over the midpoint (Page 1954, "Continuous inspection schemes").
-    let mean_loss = |value: f64| if metric == Metric::Rmse { value * value } else { loss(value) };
+    let mean_loss =
+        |value: f64| if matches!(metric, Metric::Rmse | Metric::Rmsle) { value * value } else { loss(value) };
     let midpoint = f64::midpoint(mean_loss(expected.values[name]), mean_loss(recent.metrics[name]));
     let mut excess = 0.0;
     let mut best = (0.0, recent.start_ms);
@@ -105,12 +107,24 @@ mod tests {
         let periods =
             Vec::from_iter((0..).zip([1.0, 2.5, 0.9, 1.1, 3.0, 1.9, 3.1]).map(|(at, rmse)| period(at, rmse)));
         let mut expected = Estimates { values: [("rmse".into(), 1.0)].into(), ..Estimates::default() };
-        assert_eq!(detect(&expected, &period(5, 2.6), &periods).unwrap().since_ms, 4);
-        assert_eq!(detect(&expected, &period(5, 1.25), &periods), None);
-        let decay = detect(&expected, &period(5, 2.6), &periods).unwrap();
+        assert_eq!(detect(None, &expected, &period(5, 2.6), &periods).unwrap().since_ms, 4);
+        assert_eq!(detect(None, &expected, &period(5, 1.25), &periods), None);
+        let decay = detect(None, &expected, &period(5, 2.6), &periods).unwrap();
         assert!(persists(&decay, &period(7, 1.8)) && !persists(&decay, &period(7, 1.25)));
         expected.intervals.insert("rmse".into(), [0.5, 2.5]);
-        assert_eq!(detect(&expected, &period(5, 2.6), &periods), None);
+        assert_eq!(detect(None, &expected, &period(5, 2.6), &periods), None);
+    }
+
+    #[test]
+    fn a_quantile_decays_by_its_own_loss() {
+        let values = [("rmse".into(), 1.0), ("pinball".into(), 1.0)].into();
+        let expected = Estimates { values, ..Estimates::default() };
+        for (rmse, pinball, has_decayed) in [(0.5, 2.0, true), (2.0, 1.0, false)] {
+            let mut recent = period(0, rmse);
+            recent.metrics.insert("pinball".into(), pinball);
+            recent.intervals.insert("pinball".into(), [pinball - 0.2, pinball + 0.2]);
+            assert_eq!(detect(Some(Metric::Pinball), &expected, &recent, &[]).is_some(), has_decayed);
+        }
     }
 
     #[test]

@@ -17,7 +17,7 @@ use crate::{
     Context,
     ledger::UserLedger,
     lookup::internal_error,
-    registry::{contract::Contract, versions::version_view},
+    registry::{contract::Contract, meaning::Meaning, versions::version_view},
 };
 
 /// The log of a deployment that the user may access.
@@ -90,6 +90,12 @@ impl DeploymentLog {
     pub(super) async fn contract(&self, model: &str) -> Result<Option<Contract>, Problem> {
         let Some(item) = self.version(model).await? else { return Ok(None) };
         Box::pin(Contract::of_version(&self.cx, &item)).await.map(Some)
+    }
+
+    /// Returns a logged version's meaning, or the default if it has been purged.
+    pub(crate) async fn meaning(&self, model: &str) -> Result<Meaning, Problem> {
+        let Some(item) = self.version(model).await? else { return Ok(Meaning::default()) };
+        Meaning::of_version(&self.cx, &item).await
     }
 
     /// Returns the contract of the serving version. If that has no target, it is `outcome`.

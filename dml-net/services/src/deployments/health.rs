@@ -2,7 +2,7 @@
 
 use dml_core::{
     Scope,
-    ledger::{Deployment, Key, LogSettings, Namespace},
+    ledger::{Deployment, Key, LogSettings, ModelVersion, Namespace},
 };
 use dml_net_protocol::{
     compile_once,
@@ -16,6 +16,7 @@ use dml_net_worker::streams::now_ms;
 use super::{
     Deployments,
     decay::MIN_OUTCOMES,
+    review::Review,
     status::{self, own_key, version_name},
 };
 use crate::Requester;
@@ -35,6 +36,8 @@ pub(crate) struct Observation {
     pub(crate) deployment: Deployment,
     /// Empty unless queries are logged.
     pub(crate) report: QualityView,
+    /// The reason why no workflow promotes the challenger.
+    hold: Option<String>,
 }
 
 #[compile_once]
@@ -58,11 +61,21 @@ impl Deployments<'_> {
         let ledger = self.0.ledger(user, Scope::Read)?;
         let key = own_key(&ledger, Namespace::Deployment, name)?;
         let deployment = status::deployment(&ledger, &key, false).await?.deployment;
-        let mut observation =
-            Observation { key, own: ledger.own().into(), deployment, report: QualityView::default() };
+        let mut observation = Observation {
+            key,
+            own: ledger.own().into(),
+            deployment,
+            report: QualityView::default(),
+            hold: None,
+        };
         if observation.log().is_some() {
             let query = literal!(QualityQuery { since: None, until: None, stale: true });
             observation.report = self.logged_quality(user, name, &query).await?;
+            let Observation { key, deployment, .. } = &observation;
+            if let Some(challenger) = challenger(deployment) {
+                observation.hold =
+                    Box::pin(Review { ledger: &ledger, key }.hold(deployment, challenger)).await?;
+            }
         }
         Ok(observation)
     }
@@ -115,9 +128,8 @@ impl Observation {
     }
 
     pub(crate) fn trial(&self) -> Option<TrialView> {
-        let Deployment { canary, shadow, updated_ms, .. } = &self.deployment;
-        let version = canary.as_ref().map(|(canary, _)| canary).or(shadow.as_ref())?;
-        let challenger = version_name(&self.key, version, &self.own);
+        let Deployment { canary, updated_ms, .. } = &self.deployment;
+        let challenger = version_name(&self.key, challenger(&self.deployment)?, &self.own);
         // A former champion's predictions from that time have no pairs.
         let is_tried =
             |entry: &&VersionQuality| entry.model == challenger && (entry.shadow || canary.is_some());
@@ -139,6 +151,8 @@ impl Observation {
             "waits for outcomes that name the time of their queries, because the IDs repeat".into()
         } else if outcomes < MIN_OUTCOMES {
             format!("waits for outcomes, and has {outcomes} of {MIN_OUTCOMES}{}", self.delay_remark())
+        } else if let Some(reason) = &self.hold {
+            format!("has {}, and waits for a person: {reason}", counted(outcomes, "outcome"))
         } else {
             format!(
                 "has {}, and waits for a decision: see `dml deployment compare`",
@@ -225,10 +239,11 @@ impl Observation {
 
     fn stalled_trial(&self, now_ms: u64) -> Option<String> {
         let log = self.log()?;
-        let TrialView { challenger, since_ms, message, .. } = self.trial()?;
+        let TrialView { challenger, since_ms, outcomes, message, .. } = self.trial()?;
         let delay_ms = self.report.outcome_delay_ms.unwrap_or(log.retention_seconds * 1000);
         let age_ms = now_ms.saturating_sub(since_ms);
-        (age_ms > delay_ms + MAX_TRIAL_MS).then(|| {
+        let is_held = self.hold.is_some() && outcomes >= MIN_OUTCOMES;
+        (is_held || age_ms > delay_ms + MAX_TRIAL_MS).then(|| {
             format!(
                 "the trial of {challenger} in '{}' has been open for {}; it {message}",
                 self.name(),
@@ -236,6 +251,10 @@ impl Observation {
             )
         })
     }
+}
+
+fn challenger(deployment: &Deployment) -> Option<&ModelVersion> {
+    deployment.canary.as_ref().map(|(canary, _)| canary).or(deployment.shadow.as_ref())
 }
 
 pub(crate) fn describe_decay(model: &str, decay: &Decay) -> String {

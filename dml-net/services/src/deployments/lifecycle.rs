@@ -25,7 +25,8 @@ use super::{
     Deployments, actual_scores,
     displaced_trials::{Role, Trials},
     log_settings,
-    review::Review,
+    retraining::serving_kind,
+    review::{Review, paused_note},
     status::{self, own_key, version_name},
 };
 use crate::{
@@ -174,10 +175,34 @@ impl Deployments<'_> {
         let ledger = self.0.ledger(user, Scope::Write)?;
         let key = own_key(&ledger, Namespace::Deployment, name)?;
         let before = status::find_deployment(&ledger, &key).await?.unwrap_or_default();
-        ledger.write(idempotency, &key, Operation::Deployment(DeploymentChange::RollBack)).await?;
+        // Workflows promote only on a log, or on a forecaster's actual values.
+        let is_promotable = before.log.is_some()
+            || serving_kind(&ledger, &key, &before).await.is_ok_and(|kind| kind.capabilities().forecasts);
+        let pauses = is_promotable && ledger.cx.worker.link.require(Feature::KeptContracts).await.is_ok();
+        let change = if pauses { DeploymentChange::RollBackAndPause } else { DeploymentChange::RollBack };
+        let request = Digest::of_value(&Operation::Deployment(DeploymentChange::RollBack));
+        ledger.write_for(idempotency, request, &key, Operation::Deployment(change)).await?;
         let mut view = changed_view(&ledger, &key).await?;
         view.notes = Review { ledger: &ledger, key: &key }.rollback(&before).await;
+        if view.promotions_paused {
+            view.notes.push(paused_note(&view.name));
+        } else if is_promotable && !pauses {
+            let message = "a workflow may promote another version, because a rollback pauses promotions only once all nodes \
+                           are upgraded: use `dml deployment retrain --off`";
+            view.notes.push(Note::warning("promotions-not-paused", message));
+        }
         Ok(view)
+    }
+
+    /// Lets workflows promote challengers again after a rollback.
+    pub async fn resume_promotions(&self, user: &Requester, name: &str) -> Result<DeploymentView, Problem> {
+        let ledger = self.0.ledger(user, Scope::Write)?;
+        let key = own_key(&ledger, Namespace::Deployment, name)?;
+        if status::deployment(&ledger, &key, false).await?.deployment.promotions_paused {
+            let resume = Operation::Deployment(DeploymentChange::ResumePromotions);
+            ledger.write(&IdempotencyKey::default(), &key, resume).await?;
+        }
+        changed_view(&ledger, &key).await
     }
 
     /// Removes a canary or a shadow, and warns if the deployment does not have the version.
@@ -333,6 +358,7 @@ fn view(status: DeploymentStatus, own: &str) -> DeploymentView {
         follows: deployment.follows.map(|(model, alias)| format!("{owner_prefix}{model}@{alias}")),
         previous: deployment.history.last().map(name),
         strict_inputs: deployment.strict_inputs,
+        promotions_paused: deployment.promotions_paused,
         notes: Vec::new(),
         min_workers: deployment.min_workers,
         workers: workers.iter().map(|share| share.worker.clone()).collect(),

@@ -258,7 +258,8 @@ async fn add_part(
         for row in 0..batch.rows.num_rows() {
             let model = outputs.model(row);
             if !tally.versions.contains_key(model) {
-                let version = VersionTally::new(log.contract(model).await?, log.lineage(model).await?);
+                let mut version = VersionTally::new(log.contract(model).await?, log.lineage(model).await?);
+                version.objective = log.meaning(model).await?.objective;
                 tally.versions.insert(model.into(), version);
             }
         }

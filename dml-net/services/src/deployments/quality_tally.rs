@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use arrow_array::{cast::AsArray, types::Int64Type};
-use dml_compute::metrics::{LiveTally, Metrics, Report};
+use dml_compute::metrics::{LiveTally, Metrics, ModelObjective, Report};
 use dml_core::{Metric, Note, Recipe, recipe::Gaps};
 use dml_net_protocol::{
     format::counted,
@@ -48,6 +48,7 @@ pub(super) struct VersionTally {
     classes: ClassIndex,
     /// Set for a version with two classes.
     positive: Option<String>,
+    pub(super) objective: ModelObjective,
     expected: Estimates,
     /// Set if the training weighted its rows or added zeros, so that its metrics are not comparable with live ones.
     has_incomparable_metrics: bool,
@@ -162,8 +163,8 @@ impl VersionTally {
         if !*self.is_classifier.get_or_insert_with(has_classes) {
             let value = outputs.value(row)?;
             let truth = outcome.parse::<f64>().ok().filter(|truth| truth.is_finite())?;
-            self.total.record_value(value, truth);
-            self.periods.get_mut(&period)?.1.record_value(value, truth);
+            self.total.record_value_for(&self.objective, value, truth);
+            self.periods.get_mut(&period)?.1.record_value_for(&self.objective, value, truth);
             return Some(());
         }
         let probabilities = self.classes.probabilities(outputs, row);
@@ -248,10 +249,11 @@ impl VersionTally {
         let mature = &periods[..periods.partition_point(|period| (period.start_ms as i64) < mature_ms)];
         let decay = recent.as_ref().filter(|_| is_trusted).and_then(|recent| {
             if !self.expected.values.is_empty() && !self.has_incomparable_metrics {
-                return decay::detect(&self.expected, recent, mature);
+                return decay::detect(self.objective.metric(), &self.expected, recent, mature);
             }
             let earliest = earliest.filter(|earliest| earliest.outcomes >= MIN_OUTCOMES)?;
             decay::detect(
+                self.objective.metric(),
                 &Estimates { values: earliest.metrics, intervals: earliest.intervals },
                 recent,
                 mature,

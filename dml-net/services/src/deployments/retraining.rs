@@ -11,7 +11,10 @@ use dml_net_protocol::{
     literal,
     problem::Problem,
     routes::FILE_PREFIX,
-    view::{Lineage, NewRetraining, NewWorkflow, RetrainingView, RetrainingWorkflow, WorkflowVersionView},
+    view::{
+        Lineage, NewRetraining, NewWorkflow, RetrainingView, RetrainingWorkflow, VersionComparison,
+        WorkflowVersionView,
+    },
 };
 
 use super::{
@@ -34,6 +37,11 @@ const TEMPLATES: [(&str, &str); 2] =
 
 /// The definition that replaces both for a forecaster. A successor cannot be tried first, because its steps have no values yet.
 const FORECASTER_TEMPLATE: &str = include_str!("retrain-forecaster.toml");
+
+const REGISTER_STEP: &str = r#"[steps.version]
+register = { name = "<name>", model = "${fit.model}", spec = { default_output = "<output>" } }
+
+"#;
 
 /// The keys of the lines that depend on the serving version.
 const VARIABLE_KEYS: [&str; 2] = ["drift", "metric"];
@@ -70,21 +78,49 @@ impl Deployments<'_> {
         serving_kind(&ledger, &log.key, &log.deployment).await?.capabilities().retraining?;
         check(&log, &contract, &new)?;
         let has_baseline = has_baseline(&ledger, &log.key, &log.deployment).await?;
+        let meaning = log.meaning(&serving).await?;
+        if let Some(objective) = meaning.objective.foreign() {
+            let detail = format!(
+                "{serving} has the objective {objective}, which DML cannot repeat, so a successor would predict something else: \
+                 train it in a workflow of your own"
+            );
+            return Err(Problem::of(ErrorCode::BadField, detail));
+        }
         let mut view = RetrainingView::default();
+        if contract.graph.is_some() {
+            let message = format!(
+                "a successor that DML trains has other input and output tensors than {serving}, so the first promotion waits \
+                 for a person"
+            );
+            view.notes.push(Note::warning(VersionComparison::HELD, message));
+        }
         let observation = self.observe(user, name).await?;
         view.notes.extend(observation.report.notes.into_iter().filter(|note| note.warning));
         if !has_baseline {
             let message = "drift starts no retraining, because the serving version's training data is unknown: repeat this once another version serves";
             view.notes.push(Note::warning("idle-trigger", message));
         }
+        let output = meaning.declared_output();
         if !new.dry_run {
             ledger.cx.worker.link.require(Feature::Retraining).await?;
+            if output.is_some() || meaning.objective.metric().is_some() {
+                ledger.cx.worker.link.require(Feature::KeptContracts).await?;
+            }
         }
+        let metric = meaning.objective.metric().unwrap_or_else(|| metric(&contract));
         for (suffix, template) in TEMPLATES {
-            let source =
-                render(template, log.key.name(), new.every.as_deref(), has_baseline, metric(&contract));
+            let source = render(
+                &with_output(template, output),
+                log.key.name(),
+                new.every.as_deref(),
+                has_baseline,
+                metric,
+            );
             let workflow = workflow_name(&log.key, suffix, ledger.own());
             self.add_workflow(user, &log.key, (workflow, source), new.dry_run, &mut view).await?;
+        }
+        if !new.dry_run {
+            self.resume_promotions(user, name).await?;
         }
         Ok(view)
     }
@@ -129,6 +165,9 @@ impl Deployments<'_> {
             .replace("<history>", history);
         let workflow = workflow_name(key, "retrain", ledger.own());
         self.add_workflow(user, key, (workflow, source), new.dry_run, &mut view).await?;
+        if !new.dry_run {
+            self.resume_promotions(user, &key.relative_to(ledger.own())).await?;
+        }
         view.history = Some(history.into());
         Ok(view)
     }
@@ -281,6 +320,16 @@ fn render(template: &str, name: &str, every: Option<&str>, has_baseline: bool, m
     text.replace("<every>", every.unwrap_or_default())
         .replace("<metric>", metric.name())
         .replace("<name>", name)
+}
+
+/// Makes a template register its model with the champion's default output before it deploys it.
+fn with_output(template: &str, output: Option<&str>) -> String {
+    const TRIAL: &str = "[steps.trial]";
+    let Some((output, (before, trial))) = output.zip(template.split_once(TRIAL)) else {
+        return template.into();
+    };
+    let register = REGISTER_STEP.replace("<output>", output);
+    format!("{before}{register}{TRIAL}{}", trial.replace("fit.model", "version.model"))
 }
 
 fn fixed_lines(source: &str) -> impl Iterator<Item = &str> {

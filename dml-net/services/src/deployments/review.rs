@@ -2,7 +2,7 @@
 
 use dml_core::{
     ErrorCode, Note,
-    ledger::{Deployment, DeploymentChange, Item, Key, ModelVersion, Operation, Selector},
+    ledger::{Deployment, DeploymentChange, Item, Key, ModelVersion, Operation, Selector, Workflow},
     serving::DeploymentStatus,
 };
 use dml_net_protocol::{problem::Problem, serving::StatusQuery};
@@ -19,6 +19,7 @@ use crate::{
     registry::{
         contract::{Contract, FAILED_CHECK},
         decision_rule::DecisionRule,
+        meaning::Meaning,
         versions::version_view,
     },
 };
@@ -57,15 +58,21 @@ impl Review<'_> {
         }
     }
 
-    /// Returns the notes on how `new` changes the decision rule of `old`. Strict inputs refuse none of them.
+    /// Returns the notes on how `new` changes the decision rule and the meaning of `old`. Strict inputs refuse none of them.
     async fn compare_rules(&self, old: Option<&ModelVersion>, new: &Item) -> Vec<Note> {
         let is_other = |old: &&ModelVersion| old.number != new.version.number || old.key(self.key) != new.key;
         let Some(old) = old.filter(is_other) else { return Vec::new() };
         let compare = async {
             // `compare` reports a version that is unavailable.
             let Ok(old) = self.item(old).await else { return Ok(Vec::new()) };
-            let versions = self.ruled(&old).await?.zip(self.ruled(new).await?);
-            Ok::<_, Problem>(versions.map(|(old, new)| rule_changes::between(&old, &new)).unwrap_or_default())
+            let Some((before, after)) = self.ruled(&old).await?.zip(self.ruled(new).await?) else {
+                return Ok(Vec::new());
+            };
+            let mut notes = rule_changes::between(&before, &after);
+            let cx = &self.ledger.cx;
+            let meanings = [Meaning::of_version(cx, &old).await?, Meaning::of_version(cx, new).await?];
+            notes.extend(Meaning::changes((&before.name, &meanings[0]), (&after.name, &meanings[1])));
+            Ok::<_, Problem>(notes)
         };
         Box::pin(compare).await.unwrap_or_else(|problem| {
             let message =
@@ -106,6 +113,35 @@ impl Review<'_> {
         Ok(notes)
     }
 
+    /// Returns the reason why only a person may let the canary or the shadow `challenger` serve, if there is one.
+    pub(super) async fn hold(
+        &self,
+        deployment: &Deployment,
+        challenger: &ModelVersion,
+    ) -> Result<Option<String>, Problem> {
+        let name = self.key.relative_to(self.ledger.own());
+        if deployment.promotions_paused {
+            return Ok(Some(paused_note(&name).message));
+        }
+        let Some(serving) = &deployment.serving else { return Ok(None) };
+        let new = self.item(challenger).await?;
+        let mut changes = self.compare(Some(serving), &new).await?;
+        // Whoever starts a trial is warned of new inputs, and the log shows whether the requests have them. An ONNX model
+        // and another one also differ in their output tensors.
+        let is_onnx = |item: &Item| version_view(item, "").is_ok_and(|version| version.lineage.is_onnx());
+        let is_by_person = !deployment.author.starts_with(&Workflow::author(""));
+        if is_by_person && is_onnx(&self.item(serving).await?) == is_onnx(&new) {
+            changes.retain(|note| note.code != "inputs-changed");
+        }
+        changes.extend(self.compare_rules(Some(serving), &new).await);
+        let messages =
+            Vec::from_iter(changes.iter().filter(|note| note.warning).map(|note| note.message.as_str()));
+        let challenger = version_name(self.key, challenger, self.ledger.own());
+        Ok((!messages.is_empty()).then(|| {
+            format!("{}. To accept that, run `dml deploy {challenger} --name {name}`", messages.join("; "))
+        }))
+    }
+
     /// Checks that a request can be divided between the serving version and `canary`, given the notes on deploying it.
     pub(super) async fn check_sticky(
         &self,
@@ -140,6 +176,9 @@ impl Review<'_> {
         let held =
             deployment.held.as_ref().map(|held| held_note(&version_name(self.key, held, self.ledger.own())));
         let mut notes = Vec::from_iter(held);
+        notes.extend(
+            deployment.promotions_paused.then(|| paused_note(&self.key.relative_to(self.ledger.own()))),
+        );
         let Some(new) = deployment.models().last() else { return notes };
         let old = deployment.serving.as_ref().filter(|serving| *serving != new).or(deployment.history.last());
         notes.extend(self.step(old, new).await);
@@ -201,6 +240,13 @@ fn not_compared(problem: Problem) -> Vec<Note> {
         "inputs-not-compared",
         format!("the signatures of the versions cannot be compared: {}", problem.detail),
     )]
+}
+
+pub(super) fn paused_note(deployment: &str) -> Note {
+    let message = format!(
+        "a rollback has paused the promotions of '{deployment}' by workflows: resume them with `dml deployment resume {deployment}`"
+    );
+    Note::info("promotions-paused", message)
 }
 
 fn held_note(version: &str) -> Note {

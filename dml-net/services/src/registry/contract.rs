@@ -10,7 +10,9 @@ use dml_net_transport::memory::MemoryUse;
 use dml_net_worker::serving::{LoadedModel, onnx::OnnxModel};
 use serde::{Deserialize, Serialize};
 
-use super::{decision_rule::DecisionRule, registration::load_imported, versions::version_view};
+use super::{
+    decision_rule::DecisionRule, meaning::Meaning, registration::load_imported, versions::version_view,
+};
 use crate::{Context, content::ContentReader, models::model_loader::load};
 
 /// The code of the warning about a forecaster that no workflow would release.
@@ -51,6 +53,9 @@ pub(crate) struct Contract {
     /// `None` for a version from before feature level 4. It is stored beside the contract, which may be too large to store.
     #[serde(skip)]
     pub(crate) rule: Option<DecisionRule>,
+    /// Set only if the contract was derived. See [`Meaning::of_version`].
+    #[serde(skip)]
+    pub(crate) meaning: Option<Meaning>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -131,6 +136,7 @@ impl Contract {
             target: model.target.clone(),
             classes: model.classes.clone(),
             rule: Some(DecisionRule::of_native(model)),
+            meaning: Some(Meaning::of_native(model)),
             warnings: failed_checks.map(warning).collect(),
             ..inputs
         })
@@ -152,6 +158,7 @@ impl Contract {
             target: model.target().into(),
             warnings: model.notes().into(),
             rule: Some(DecisionRule::of_onnx(model)),
+            meaning: Some(Meaning::of_onnx(model)),
             ..model.columns().map(|columns| Self::of_inputs(columns)).unwrap_or_default()
         }
     }

@@ -4,6 +4,7 @@ mod baseline;
 pub(crate) mod contract;
 pub(crate) mod decision_rule;
 mod import;
+pub(crate) mod meaning;
 pub(crate) mod registration;
 mod validation_scores;
 pub(crate) mod versions;

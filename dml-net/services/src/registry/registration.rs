@@ -1,7 +1,7 @@
 //! Copies a model into the registry with its lineage, so that the version outlives its training.
 
 use bytes::Bytes;
-use dml_compute::{Model, model::drift::Baseline};
+use dml_compute::{Model, import::LibraryOutput, model::drift::Baseline};
 use dml_core::{
     Digest, ErrorCode, Feature, Note, Params, Recipe, RecordKind, Scope,
     ledger::{Annotations, Key, Namespace, Operation},
@@ -29,6 +29,7 @@ use super::{
     contract::{Contract, StoredContract},
     decision_rule::{DecisionRule, StoredRule, default_positive_note},
     import,
+    meaning::StoredMeaning,
 };
 use crate::{
     Context, Requester,
@@ -236,6 +237,8 @@ async fn details(
         contract: StoredContract,
         #[serde(flatten)]
         rule: StoredRule,
+        #[serde(flatten)]
+        meaning: StoredMeaning,
     }
     let mut baseline = origin.baseline.take();
     let trained = origin.trained.take();
@@ -275,6 +278,7 @@ async fn details(
     let mut details = Details {
         lineage,
         serving: VersionDetails { baseline },
+        meaning: StoredMeaning { meaning: contract.as_ref().and_then(|contract| contract.meaning.clone()) },
         contract: StoredContract { contract },
         rule: StoredRule { rule: Some(rule) },
     };
@@ -327,6 +331,8 @@ async fn describe(cx: &Context, uploaded: &UploadedChunks, origin: Origin) -> Re
         let declares_rule = Recipe::from_params(params).is_some();
         let feature = if declares_rule { Feature::DecisionRules } else { Feature::ImportedModels };
         cx.worker.link.require(feature).await?;
+    } else if LibraryOutput::of(loaded.model()).is_some() {
+        cx.worker.link.require(Feature::KeptContracts).await?;
     }
     let (training, training_name) = origin.training.unzip();
     let (dataset, dataset_name) = origin.dataset.unzip();

@@ -68,9 +68,13 @@ pub(super) async fn obstacle(
         return Ok(None);
     };
     let metric = trigger.metric.as_str();
-    let contract = DeploymentLog::open(&ledger, &name).await?.serving_contract().await?;
+    let log = DeploymentLog::open(&ledger, &name).await?;
+    let contract = log.serving_contract().await?;
     let task = if contract.is_classifier { Task::Classification } else { Task::Regression };
-    let metrics = ranking_metrics(task, contract.classes.len(), None);
+    let mut metrics = ranking_metrics(task, contract.classes.len(), None);
+    let serving = seen.deployment.serving.as_ref().map(ToString::to_string).unwrap_or_default();
+    let own = log.meaning(&serving).await?.objective.metric().map(|own| own.name());
+    metrics.extend(own.filter(|own| !metrics.contains(own)));
     if !metrics.contains(&metric) {
         return Ok(Some(format!("{model} has no metric {metric}; use one of {}", metrics.join(", "))));
     }

@@ -57,9 +57,11 @@ fn declare_deployments(api: &mut Operations) {
     api.post("/v1/deployments/{name}/rollback", Write, roll_back, "Undoes the latest step of a deployment")
         .description(
             "Stops the rollout in progress, or else removes the canary or the shadow, or else starts a rollout of the \
-             previous version.",
+             previous version. Unless it removes a shadow, it pauses the promotions by workflows.",
         )
         .idempotency_key()
+        .json::<DeploymentView>("200", "The deployment.");
+    api.post("/v1/deployments/{name}/resume", Write, resume, "Lets workflows promote again after a rollback")
         .json::<DeploymentView>("200", "The deployment.");
     api.get("/v1/deployments/{name}/drift", Read, drift, "Compares recent queries with the training data")
         .json::<Page<DriftView>>("200", "The drift of the serving version, and of the canary.");
@@ -151,6 +153,13 @@ async fn roll_back(
     Change(services, user, key): Change,
 ) -> JsonResult<DeploymentView> {
     services.deployments().roll_back(&user, &name, &key).await.map(Json)
+}
+
+async fn resume(
+    PathParams(name): PathParams<String>,
+    Change(services, user, _): Change,
+) -> JsonResult<DeploymentView> {
+    services.deployments().resume_promotions(&user, &name).await.map(Json)
 }
 
 async fn compare(

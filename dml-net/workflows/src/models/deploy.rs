@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use dml_core::ledger::Reference;
+use dml_core::{Note, ledger::Reference};
 use dml_net_client::{Client, client::FILE_PREFIX};
 use dml_net_protocol::{
     literal,
@@ -112,8 +112,15 @@ impl Step for Deploy {
         let VersionOutputs { model, .. } = version.into();
         let current = if_found(context.client().deployment(&name, Duration::ZERO).await)?;
         // A person may have accepted the serving version.
-        if current.and_then(|deployment| deployment.serving).as_ref() != Some(&model) {
+        if current.as_ref().and_then(|deployment| deployment.serving.as_ref()) != Some(&model) {
             checks::require_passed(context, &model).await?;
+            if !shadow && current.is_some_and(|deployment| deployment.promotions_paused) {
+                let message = format!(
+                    "{model} is deployed although a rollback has paused the promotions of '{name}': to respect that, make this \
+                     step depend on `is_paused` of a deployment step"
+                );
+                context.add_notes(&[Note::warning("rollback-overruled", message)]);
+            }
         }
         // An alias is passed on as it is, so that the deployment follows it.
         let new = literal!(NewDeployment {

@@ -29,6 +29,8 @@ pub(crate) struct DeploymentOutputs {
     challenger: Option<String>,
     /// True if the challenger is a shadow that this workflow has deployed.
     is_own_trial: bool,
+    /// True if a rollback has paused promotions.
+    is_paused: bool,
     /// The time at which the latest decay in the log began, or null. Earlier rows are outdated.
     changed_at: Option<String>,
 }
@@ -53,9 +55,13 @@ impl Step for DeploymentStep {
         if let Some(trial) = &health.trial {
             context.log(format!("{} {}", trial.challenger, trial.message));
         }
+        context.add_notes(&Vec::from_iter(
+            view.notes.iter().filter(|note| note.code == "promotions-paused").cloned(),
+        ));
         let is_shadow = view.canary.is_none() && view.shadow.is_some();
         Ok(DeploymentOutputs {
             serving: view.serving,
+            is_paused: view.promotions_paused,
             is_own_trial: is_shadow && view.author == Workflow::author(&context.grant().workflow),
             challenger: view.canary.map(|canary| canary.model).or(view.shadow).or(view.loading),
             changed_at: health.changed_ms.map(exact_time),

@@ -29,7 +29,8 @@ const GUARD_IGNORED: &str = "guard-ignored";
 pub(crate) struct Promote;
 
 /// Compares a canary or a shadow with the serving version on logged outcomes. Promotes it if a paired test finds it better,
-/// removes it if the test finds it worse, and otherwise changes nothing.
+/// removes it if the test finds it worse, and otherwise changes nothing. A challenger that changes the contract waits for a
+/// person, as does any after a rollback.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct PromoteArguments {
@@ -100,11 +101,11 @@ impl Step for Promote {
 
     async fn run(
         &self,
-        arguments: PromoteArguments,
+        mut arguments: PromoteArguments,
         context: &StepContext,
     ) -> Result<PromoteOutputs, StepError> {
         let client = context.client();
-        let name = arguments.deployment.as_str();
+        let name = &arguments.deployment.clone();
         let before = client.deployment(name, Duration::ZERO).await?;
         let Some(challenger) = arguments.find_challenger(&before) else {
             return Ok(arguments.without_challenger(context, before.serving));
@@ -122,8 +123,18 @@ impl Step for Promote {
             let message = "max_disagreement is ignored, because forecasters are compared on actual values, not on queries";
             context.add_notes(&[Note::warning(GUARD_IGNORED, message)]);
         }
+        // The RMSE would favor the model that is nearest to the mean, and so least like a quantile.
+        if arguments.metric == Metric::Rmse.name() && comparison.metrics.contains_key(Metric::Pinball.name())
+        {
+            let message = "pinball decides instead of rmse, because the champion predicts a quantile: set it as the metric";
+            context.add_notes(&[Note::warning("metric-replaced", message)]);
+            arguments.metric = Metric::Pinball.name().into();
+        }
         let verdict = arguments.decide(context, &comparison);
-        let (decision, after) = if verdict == ComparisonVerdict::Better {
+        let is_held = comparison.notes.iter().any(|note| note.code == VersionComparison::HELD);
+        let (decision, after) = if verdict == ComparisonVerdict::Better && is_held {
+            ("undecided", before)
+        } else if verdict == ComparisonVerdict::Better {
             ("promoted", arguments.promote(context, &comparison).await?)
         } else if verdict == ComparisonVerdict::Worse
             || arguments.is_overdue(context, &before, &comparison).await?

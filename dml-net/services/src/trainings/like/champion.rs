@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dml_compute::{Model, model::FEATURE_SET_MARKER};
+use dml_compute::{Model, metrics::ModelObjective, model::FEATURE_SET_MARKER};
 use dml_core::{Effort, Note, Params, Recipe, Threshold, ledger::Namespace};
 use dml_net_protocol::{
     ledger::Consistency,
@@ -79,10 +79,11 @@ impl Champion {
         }
         if champion.model.model().is_imported() {
             let message = format!(
-                "{} is imported, so only its target, its columns and its decision rule are repeated",
+                "{} is imported, so only its target, its columns, its objective and its decision rule are repeated",
                 champion.reference
             );
             notes.push(Note::info("like-imported", message));
+            champion.read_objective(notes);
         } else {
             champion.read_file(notes).await?;
         }
@@ -166,6 +167,22 @@ impl Champion {
         Ok(())
     }
 
+    fn read_objective(&mut self, notes: &mut Vec<Note>) {
+        let objective = ModelObjective::of(self.model.model());
+        let (metric, booster) = objective.training_options();
+        self.request.options.metric = metric;
+        self.request
+            .models
+            .extend(booster.map(|params| NewModel { kind: "gradient_boosting".into(), params }));
+        notes.extend(objective.foreign().map(|name| {
+            let message = format!(
+                "{} has the objective {name}, which DML cannot repeat: unless you set another, the new model predicts the mean",
+                self.reference
+            );
+            Note::warning("like-option-dropped", message)
+        }));
+    }
+
     /// Takes the decision rule from the model file, which has only the result of tuning a threshold for `tuned_for`.
     fn read_rule(&mut self, tuned_for: Option<String>) {
         let model = self.model.model();
@@ -242,6 +259,7 @@ fn set_recipe(options: &mut FitOptions, recipe: Option<Recipe>) {
 
 fn new_model(kind: &str, params: &Params) -> NewModel {
     let mut own = params.hyperparameters();
+    own.0.remove("default_output");
     // These follow from the option, which the request may override, and from the new table's classes.
     for column in Recipe::from_params(params).unwrap_or_default().monotone.keys() {
         own.0.remove(&format!("monotone.{column}"));

@@ -209,6 +209,11 @@ impl OnnxModel {
         self.signature.predictions.has_raw_scores()
     }
 
+    /// Returns `true` if MLflow's clients get the graph's outputs by name.
+    pub fn names_outputs(&self) -> bool {
+        self.signature.output_names.is_some()
+    }
+
     /// Returns the declared `output` and `top_k`.
     pub fn selection(&self) -> (Option<String>, Option<usize>) {
         self.signature.selection.clone()
