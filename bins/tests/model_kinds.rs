@@ -73,6 +73,12 @@ impl Subject {
                 fs::write(machine.path("m.txt"), LIGHTGBM).unwrap();
                 (&["registry register m.txt m --target y"], None)
             }
+            ModelKind::ImportedPython => {
+                fs::write(machine.path("m.py"), "def predict(frame):\n    return 10.0 + 10 * frame.even\n")
+                    .unwrap();
+                fs::write(machine.path("m.json"), r#"{"columns": ["even"], "target": "y"}"#).unwrap();
+                (&["registry register m.py m --spec m.json"], None)
+            }
             ModelKind::ImportedOnnx => (
                 &[train, "model download t --format onnx -o m.onnx", "registry register m.onnx m --target y"],
                 None,
@@ -83,6 +89,9 @@ impl Subject {
         }
         if let Some(model) = trained {
             machine.ok(&format!("registry register {model} m"));
+        }
+        if kind == ModelKind::ImportedPython {
+            return Self { kind, machine, address, trained };
         }
         machine.ok("deploy m@1 --name m --log-predictions --id-column day");
         Self { kind, machine, address, trained }
@@ -294,7 +303,9 @@ fn try_every_operation(kind: ModelKind) {
 fn every_operation_is_right_or_refused() {
     // A thread has the name of its kind, which a failure then shows.
     std::thread::scope(|scope| {
-        for kind in ModelKind::ALL.into_iter().filter(|kind| *kind != ModelKind::ImportedOnnx) {
+        let is_hosted =
+            |kind: &ModelKind| matches!(kind, ModelKind::ImportedOnnx | ModelKind::ImportedPython);
+        for kind in ModelKind::ALL.into_iter().filter(|kind| !is_hosted(kind)) {
             let thread = std::thread::Builder::new().name(format!("{kind:?}"));
             thread.spawn_scoped(scope, move || try_every_operation(kind)).unwrap();
         }
@@ -305,4 +316,30 @@ fn every_operation_is_right_or_refused() {
 #[ignore = "needs a Python with onnxruntime on the PATH"]
 fn every_operation_on_an_onnx_model_is_right_or_refused() {
     try_every_operation(ModelKind::ImportedOnnx);
+}
+
+/// The Python client's tests try the operations that run the code.
+#[test]
+fn a_worker_that_allows_no_python_describes_a_python_model_and_runs_nothing() {
+    let subject = Subject::new(ModelKind::ImportedPython);
+    let can = subject.kind.capabilities();
+    assert!(subject.machine.ok("model show m@1").contains("python"));
+    assert!(subject.get("/registry/m/versions/1").unwrap().contains("Download code"));
+    assert!(!subject.get("/models/m@1").unwrap().contains("Download ONNX"));
+    assert!(subject.get("/v1/models/m@1/download?format=native").unwrap().contains("def predict"));
+    expect(can.partial_dependence, subject.get("/v1/models/m@1/dependence?dataset=history"));
+    expect(can.onnx_export, subject.get("/v1/models/m@1/download?format=onnx"));
+    expect(can.json_export, subject.get("/v1/models/m@1/download?format=json"));
+    expect(can.stored_predictions, subject.run("predict m@1 future --name stored"));
+    for line in ["predict m@1 future.csv", "model compare m@1 m@1 --on horizon.csv"] {
+        expect_or(false, "runs only on workers", subject.run(line));
+    }
+    expect_or(false, "never loads", subject.run("predict m.py future.csv"));
+    expect_or(
+        false,
+        "--allow-exec python3",
+        subject.post("/v1/models/m@1/evaluate", &json!({"dataset": "future"})),
+    );
+    expect_or(false, "--allow-exec python3", subject.run("deploy m@1 --name m"));
+    subject.machine.ok("train history --like m@1 --name again --effort fast");
 }

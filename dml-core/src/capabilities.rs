@@ -8,6 +8,9 @@ use crate::{ErrorCode, Params, recipe::ENSEMBLE};
 /// The algorithm of an imported ONNX model.
 pub const ONNX: &str = "onnx";
 
+/// The algorithm of a model that has its own Python code.
+pub const PYTHON: &str = "python";
+
 /// The algorithms of imported tree models.
 const TREE_LIBRARIES: [&str; 3] = ["lightgbm", "xgboost", "catboost"];
 
@@ -22,6 +25,8 @@ pub enum ModelKind {
     ImportedTrees,
     /// A graph that ONNX Runtime scores.
     ImportedOnnx,
+    /// Python code with its weights, which runs only on workers that allow it.
+    ImportedPython,
     /// A model of series, which predicts the steps after its history.
     Forecaster,
 }
@@ -74,17 +79,26 @@ const IMPORTED_FOLDS: Support =
     no(ErrorCode::NotFound, "a registered version has no validation rows: name its training");
 const NATIVE_TREES: Support =
     no(ErrorCode::NotExportable, "an imported tree model is available only in the native format");
+const NATIVE_PYTHON: Support =
+    no(ErrorCode::NotExportable, "a Python model is available only as its package");
 const NATIVE_FORECASTER: Support =
     no(ErrorCode::NotExportable, "a forecaster is available only in the native format");
 
 impl ModelKind {
-    pub const ALL: [Self; 5] =
-        [Self::Single, Self::Ensemble, Self::ImportedTrees, Self::ImportedOnnx, Self::Forecaster];
+    pub const ALL: [Self; 6] = [
+        Self::Single,
+        Self::Ensemble,
+        Self::ImportedTrees,
+        Self::ImportedOnnx,
+        Self::ImportedPython,
+        Self::Forecaster,
+    ];
 
     /// Returns the kind of a registered version that is known only by its description. A loaded model knows its own.
     pub fn of(algorithm: &str, params: &Params) -> Self {
         match algorithm {
             ONNX => Self::ImportedOnnx,
+            PYTHON => Self::ImportedPython,
             _ if TREE_LIBRARIES.contains(&algorithm) => Self::ImportedTrees,
             _ => Self::of_trained(algorithm, params),
         }
@@ -164,6 +178,17 @@ impl ModelKind {
                 forecasts: false,
                 predicts_training_rows: true,
                 has_independent_rows: true,
+            },
+            Self::ImportedPython => Capabilities {
+                // Pages show the curves, and no page may run a user's code.
+                partial_dependence: no(NotExplainable, "a Python model has no partial dependence"),
+                onnx_export: NATIVE_PYTHON,
+                json_export: NATIVE_PYTHON,
+                stored_predictions: no(
+                    ImportedModel,
+                    "a Python model has no stored predictions: use `dml deploy` and `dml task submit`",
+                ),
+                ..Self::ImportedOnnx.capabilities()
             },
             Self::Forecaster => Capabilities {
                 partial_dependence: no(NotExplainable, "a forecaster has no partial dependence"),

@@ -123,6 +123,8 @@ pub enum Feature {
     Actuals,
     /// Paused promotions, and trained models with the default output of another library.
     KeptContracts,
+    /// Models and steps whose Python code is stored in the cluster.
+    PythonCode,
 }
 
 impl Feature {
@@ -154,9 +156,12 @@ impl Feature {
             Self::OutcomeTimes | Self::DecisionRules | Self::Retraining | Self::Recipe4 | Self::Forecasts => {
                 FeatureLevel(4)
             }
-            Self::Recipe5 | Self::Assistance | Self::StepFiles | Self::KeptContracts | Self::Actuals => {
-                FeatureLevel(5)
-            }
+            Self::Recipe5
+            | Self::Assistance
+            | Self::StepFiles
+            | Self::KeptContracts
+            | Self::PythonCode
+            | Self::Actuals => FeatureLevel(5),
         }
     }
 }
@@ -172,6 +177,7 @@ impl fmt::Display for Feature {
             Self::Recipe5 => "recipe 5 and its options",
             Self::Forecasts => "forecasts",
             Self::Actuals => "actual values and retraining for forecasters",
+            Self::PythonCode => "Python models and stored code",
             Self::KeptContracts => "paused promotions and default outputs of trained models",
             Self::ObjectStorage => "tables in an object store",
             Self::Annotations => "descriptions and tags",

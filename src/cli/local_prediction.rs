@@ -36,6 +36,16 @@ pub(crate) fn load_onnx(
     Ok(LocalPredictor::new(predictor, options)?)
 }
 
+/// Fails for a Python model, whose code must not run on the machine of whoever asks for predictions.
+pub(crate) fn refuse_python(kind: &str, name: &str) -> Result<(), CliError> {
+    if kind != Lineage::PYTHON {
+        return Ok(());
+    }
+    Err(CliError::input(format!("{name} has Python code, which runs only on workers")).hint(format!(
+        "use `dml deploy {name} --name NAME`, then `dml task submit NAME FILE -o OUT.csv` or `dml deployment compare NAME`"
+    )))
+}
+
 /// Downloads a model, or all members of an ensemble training. Also returns its description.
 pub(crate) async fn download(
     session: &Session<'_>,
@@ -43,6 +53,7 @@ pub(crate) async fn download(
     options: PredictOptions,
 ) -> Result<(LocalPredictor, String), CliError> {
     let view = &model.view;
+    refuse_python(&view.kind, &view.name)?;
     let spinner = progress::spinner(session.console, "downloading the model".into());
     if view.kind == Lineage::ONNX {
         let file = session.client.download(&view.reference(), "onnx").await?;

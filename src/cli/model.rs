@@ -146,7 +146,7 @@ fn describe(console: &Console, model: &ModelDetails, version: Option<&ModelVersi
         .map(|floor| format!("at least {}, because no training target is negative", number(floor)));
     let fields = [
         match model.kind.as_str() {
-            Lineage::ONNX => ("task", task.into()),
+            Lineage::ONNX | Lineage::PYTHON => ("task", task.into()),
             _ => ("target", format!("{} ({task}{classes})", model.target)),
         },
         ("predictions", floor.unwrap_or_default()),
@@ -372,6 +372,7 @@ async fn download(
     let format =
         if is_imported && matches!(format, ModelFormat::Native) { ModelFormat::Onnx } else { format };
     let (format_name, extension) = format.name_and_extension();
+    let extension = if model.kind == Lineage::PYTHON { "zip" } else { extension };
     let bytes = session.client.download(&model.reference(), format_name).await?;
     let mut notes = model.export_notes.clone();
     notes.retain(|note| format_name != "native" || note.code != "export-without-formats");

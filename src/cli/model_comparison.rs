@@ -188,6 +188,7 @@ impl LocalModel {
     async fn download(session: &Session<'_>, text: &str, args: &CompareArgs) -> Result<Self, CliError> {
         let client = &session.client;
         let model = find_model(session, text).await?;
+        super::local_prediction::refuse_python(&model.kind, &model.name)?;
         let stored = store_input(session, &model, args).await?;
         let spinner = progress::spinner(session.console, "downloading the model".into());
         let dataset = client.prepare_inputs(&model.reference(), &stored, args.max_failed).await?;

@@ -149,9 +149,12 @@ async fn register(
     if registered.version == 1 {
         let dml = session.connection.command_prefix();
         let champion = quote(&format!("{name}@champion"));
-        let is_onnx =
-            session.client.model_version(name, "1").await.is_ok_and(|first| first.lineage.is_onnx());
-        let usage = match is_onnx {
+        let is_hosted = session
+            .client
+            .model_version(name, "1")
+            .await
+            .is_ok_and(|first| first.lineage.is_onnx() || first.lineage.is_python());
+        let usage = match is_hosted {
             true => format!("deploy {champion} --name {}", quote(name)),
             false => format!("predict {champion} NEW.csv"),
         };

@@ -1,6 +1,6 @@
 //! The `command` step: scripts, programs and containers.
 
-use std::{fs, path::Path, process::Command, time::Duration};
+use std::{fs, os::unix::fs::symlink, path::Path, process::Command, time::Duration};
 
 use dml::{
     Client, Cluster,
@@ -19,7 +19,7 @@ use crate::{
 /// A value that would run a command if a shell or Python parsed it.
 const CODE_LIKE: &str = "x'; touch injected; echo \"$(touch injected)\" `touch injected` \\";
 
-async fn allowing(programs: &[&str]) -> (Cluster, Client) {
+pub(crate) async fn allowing(programs: &[&str]) -> (Cluster, Client) {
     let mut options = WorkflowOptions::default();
     options.programs = AllowedPrograms::new(programs.iter().copied());
     let cluster = cluster(options).await;
@@ -29,18 +29,18 @@ async fn allowing(programs: &[&str]) -> (Cluster, Client) {
 }
 
 /// Returns a definition in JSON with these steps, and with [`CODE_LIKE`] as the parameter `text`.
-fn definition(steps: Value) -> String {
+pub(crate) fn definition(steps: Value) -> String {
     json!({"name": "w", "params": {"text": {"type": "string", "default": CODE_LIKE}}, "steps": steps})
         .to_string()
 }
 
-async fn log(client: &Client, run: &RunView, step: &str) -> String {
+pub(crate) async fn log(client: &Client, run: &RunView, step: &str) -> String {
     let logs = client.run_logs(&run.summary.id, Some(step), None).await.unwrap();
     logs.into_iter().map(|log| log.text).collect()
 }
 
 /// Waits until a script has written a line to `file`.
-async fn line_in(file: &Path) -> String {
+pub(crate) async fn line_in(file: &Path) -> String {
     until("the script has started", async || {
         Some(fs::read_to_string(file).ok()?.strip_suffix('\n')?.to_string())
     })
@@ -210,6 +210,32 @@ async fn a_program_that_is_not_allowed_does_not_run() {
         .await;
         assert!(status.attempts == 0 && !marker.exists(), "{status:?}");
     }
+}
+
+#[tokio::test]
+async fn programs_with_one_file_name_stay_apart() {
+    let directory = tempfile::tempdir().unwrap();
+    // Like the interpreters of virtual environments, these are links to one file.
+    let [etl, training, engine] = ["etl/sh", "training/sh", "engine/docker"].map(|name| {
+        let path = directory.path().join(name);
+        fs::create_dir(path.parent().unwrap()).unwrap();
+        symlink("/bin/sh", &path).unwrap();
+        path.display().to_string()
+    });
+    let named = [format!("etl={etl}"), format!("training={training}"), format!("engine={engine}")];
+    let (_cluster, client) = allowing(&[&named[0], &named[1], &named[2], &etl, &training]).await;
+    let step = |program| json!({"command": {"program": program, "args": ["-c", "echo \"ran $0\""]}});
+    let steps =
+        json!({"etl": step("etl"), "training": step("training"), "sh": step("sh"), "engine": step("engine")});
+    let finished = run(&client, &definition(steps)).await;
+    for (name, program, warns) in
+        [("etl", &etl, false), ("training", &training, false), ("sh", &training, true)]
+    {
+        assert!(log(&client, &finished, name).await.contains(&format!("ran {program}\n")), "{name}");
+        let notes = &finished.steps[name].status.notes;
+        assert_eq!(notes.iter().any(|note| note.warning && note.message.contains(&etl)), warns, "{name}");
+    }
+    assert!(error(&finished, "engine").contains("can only run an image"));
 }
 
 #[test]

@@ -248,6 +248,17 @@ fn a_training_hands_the_directory_to_processes_that_need_it() {
 }
 
 #[test]
+fn a_command_does_not_attach_to_other_programs_of_the_same_names() {
+    let directory = tempfile::tempdir().unwrap();
+    let at = directory.path();
+    fs::write(at.join("flow.toml"), GREETING).unwrap();
+    let _server = up(at, &["--allow-exec", "sh,a=/bin/sh,b=/usr/bin/sh"]);
+    let refusal = run(at, "workflow run flow.toml --allow-exec sh,b=/bin/sh,a=/usr/bin/sh").failed(1);
+    assert_contains(&refusal, &["a=/bin/sh", "b=/usr/bin/sh"]);
+    run(at, "workflow run flow.toml --allow-exec b=/usr/bin/sh,a=/bin/sh,sh").done();
+}
+
+#[test]
 fn steps_never_get_the_permissions_of_another_process() {
     let directory = tempfile::tempdir().unwrap();
     let at = directory.path();

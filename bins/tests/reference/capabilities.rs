@@ -12,7 +12,7 @@ fn the_page_is_current() {
         std::array::from_fn(|at| if at == 0 { operation } else { cells[at - 1] }.into())
     };
     let headings: [&str; 1 + ModelKind::ALL.len()] =
-        ["Operation", "Single model", "Ensemble", "Imported trees", "Imported ONNX", "Forecaster"];
+        ["Operation", "Single model", "Ensemble", "Imported trees", "Imported ONNX", "Python", "Forecaster"];
     let rows = [
         row("[Explanations](explanations.md)", |can| can.explains),
         row("Partial dependence", |can| can.partial_dependence.is_ok()),

@@ -50,7 +50,7 @@ def foreign_permissions(data: str, pid: int) -> dict[str, str] | None:
         return None
     steps = holder["steps"] or {}
     flags = {
-        name: f"--allow-exec {path}"
+        name: f"--allow-exec {path}" if pathlib.Path(path).name == name else f"--allow-exec {name}={path}"
         for name, path in steps.get("programs", {}).items()
         if not pathlib.Path(path).parent.name.startswith(PREFIX)
     }

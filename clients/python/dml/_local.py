@@ -7,8 +7,10 @@ kernel closes it even after SIGKILL.
 from __future__ import annotations
 
 import atexit
+import itertools
 import json
 import os
+import re
 import subprocess
 import sys
 import tempfile
@@ -51,8 +53,9 @@ class LocalCluster(Cluster):
         self._owner = os.getpid()
         self._users = 1
         self._launcher = Launcher()
-        # Windows refuses the option. Elsewhere, a later --allow-exec of the same name replaces the launcher.
-        launcher = [] if sys.platform == "win32" else [f"--allow-exec={self._launcher.path}"]
+        # Windows refuses the option.
+        has_launcher = sys.platform != "win32" and not _allows_python(options)
+        launcher = [f"--allow-exec={self._launcher.path}"] if has_launcher else []
         command = [program, "up", "--json", "--exit-with-stdin", *launcher, *options]
         with tempfile.TemporaryFile() as errors:
             with _lock:
@@ -254,6 +257,18 @@ def _warn_of_other_users(greeting: dict[str, Any], options: Sequence[str]) -> No
             "tell them apart: upgrade it"
         )
         _notes.warn([{"warning": True, "code": "open-to-local-users", "message": message}])
+
+
+def _allows_python(options: Sequence[str]) -> bool:
+    """Returns whether the options allow a program under the name of the launcher."""
+    pairs = itertools.pairwise(map(str, options))
+    lists = [value for flag, value in pairs if flag == "--allow-exec"]
+    lists += re.findall(r"^--allow-exec=(.*)", "\n".join(map(str, options)), re.MULTILINE)
+    for entry in ",".join(lists).split(","):
+        named = re.match(r"([\w.+-]+)=", entry)
+        if (named[1] if named else os.path.basename(entry)) == "python3":
+            return True
+    return False
 
 
 def _data_directory(options: Sequence[str]) -> str | None:

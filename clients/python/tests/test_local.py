@@ -213,3 +213,18 @@ except KeyboardInterrupt:
 """
     with interpreter(code, tmp_path) as (process, _):
         assert process.stdout.read() == "succeeded\n"
+
+
+@pytest.mark.parametrize("entry", ["python3={}", "sh,{}", "other={}"])
+def test_an_allowed_interpreter_is_not_confused_with_the_launcher(entry: str) -> None:
+    flow = dml.Workflow("flow")
+
+    @flow.step
+    def answer() -> int:
+        return 42
+
+    answer()
+    with dml.local(options=["--allow-exec", entry.format(sys.executable.removesuffix("3") + "3")]) as cluster:
+        finished = cluster.workflows.run(flow).wait(120)
+        assert finished.outputs("answer")["result"] == 42
+        assert not any("several programs" in log["text"] for log in finished.logs())

@@ -330,7 +330,7 @@ fn is_numbered(classes: &[String]) -> bool {
     classes.iter().enumerate().all(|(index, class)| class.parse() == Ok(index))
 }
 
-fn check_names(field: &str, names: &[String]) -> Result<(), ImportError> {
+pub(super) fn check_names(field: &str, names: &[String]) -> Result<(), ImportError> {
     let mut seen = BTreeSet::new();
     for name in names {
         if name.is_empty() || name.len() > MAX_NAME_BYTES || name.chars().any(char::is_control) {

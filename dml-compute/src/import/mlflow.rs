@@ -12,6 +12,7 @@ use super::{
     declaration::DEFAULT_OUTPUT,
     error, from_file, onnx,
     package::{MAX_METADATA_BYTES, Package},
+    python,
 };
 
 pub(super) const MANIFEST: &str = "MLmodel";
@@ -22,9 +23,8 @@ const FLAVORS: [&str; 4] = ["lightgbm", "xgboost", "catboost", "onnx"];
 const MAX_DEPTH: usize = 32;
 const MAX_EXPANDED_BYTES: usize = 4 * MAX_METADATA_BYTES;
 
-const PICKLE_REMEDY: &str = "DML never loads pickles or other Python objects: register the model from Python with \
-                             `cluster.registry.register`, which converts it, or log it in its library's own format \
-                             (for LightGBM, `model.booster_`) or as ONNX";
+const PICKLE_REMEDY: &str = "DML never loads pickles or other Python objects, except as the flavor python_function on a \
+                             worker that allows Python: log the model with that flavor, or as ONNX";
 
 /// A column or a tensor of a signature.
 #[derive(Deserialize)]
@@ -33,6 +33,8 @@ struct SignatureEntry {
     /// A string, or the position of a column that has no name.
     #[serde(default)]
     name: serde_json::Value,
+    #[serde(default, rename = "tensor-spec")]
+    tensor: serde_json::Value,
 }
 
 /// Imports the model whose manifest is at `path`. Its signature supplies the fields that `spec` lacks.
@@ -40,7 +42,15 @@ pub(super) fn import(package: &mut Package, path: &str, mut spec: Spec) -> Resul
     let folder = path.strip_suffix(MANIFEST).unwrap_or_default();
     let manifest = parse(&package.read(path, MAX_METADATA_BYTES)?)?;
     let flavors = &manifest["flavors"];
-    let Some(flavor) = FLAVORS.into_iter().find(|name| !flavors[*name].is_badvalue()) else {
+    let flavor = FLAVORS.into_iter().find(|name| !flavors[*name].is_badvalue());
+    let is_pickle = |data: &str| data.ends_with(".pkl") || data.ends_with(".skops");
+    let needs_python = flavor.is_none_or(|flavor| flavors[flavor]["data"].as_str().is_some_and(is_pickle))
+        || spec.get("runtime").is_some_and(|runtime| runtime == "python");
+    if needs_python && !flavors["python_function"].is_badvalue() {
+        add_python_fields(&mut spec, &manifest)?;
+        return python::import(package, folder, spec);
+    }
+    let Some(flavor) = flavor else {
         let all = flavors.as_hash().ok_or_else(|| invalid("it has no flavors"))?;
         let names: Vec<&str> = all.keys().filter_map(Yaml::as_str).collect();
         return Err(error(format!(
@@ -50,7 +60,7 @@ pub(super) fn import(package: &mut Package, path: &str, mut spec: Spec) -> Resul
         )));
     };
     let data = flavors[flavor]["data"].as_str().ok_or_else(|| invalid("its flavor names no file"))?;
-    if data.ends_with(".pkl") || data.ends_with(".skops") {
+    if is_pickle(data) {
         return Err(error(format!("the MLflow model is stored in {data}. {PICKLE_REMEDY}")));
     }
     let mut read = |name: &str| package.read(&format!("{folder}{name}"), MAX_FILE_BYTES);
@@ -103,6 +113,37 @@ pub(super) fn import(package: &mut Package, path: &str, mut spec: Spec) -> Resul
         ));
     }
     Ok(imported)
+}
+
+/// Declares the inputs and the version of Python of a model that runs as the flavor `python_function`.
+fn add_python_fields(spec: &mut Spec, manifest: &Yaml) -> Result<(), ImportError> {
+    if let Some(version) = manifest["flavors"]["python_function"]["python_version"].as_str() {
+        spec.entry("python").or_insert_with(|| Vec::from_iter(version.split('.').take(2)).join(".").into());
+    }
+    if ["width", "image"].iter().any(|field| spec.contains_key(*field)) {
+        return Ok(());
+    }
+    let inputs = entries(&manifest["signature"]["inputs"])?;
+    if matches!(&inputs[..], [only] if only.r#type == "binary") {
+        spec.insert("image".into(), true.into());
+    } else if let Some(columns) = column_names(&inputs) {
+        spec.entry("columns").or_insert_with(|| columns.into());
+        add_types(spec, &inputs);
+    } else if let Some(first) = inputs.first().filter(|first| first.r#type == "tensor") {
+        let width = match (first.tensor["shape"].as_array().map(Vec::as_slice), inputs.len()) {
+            (Some([_]), 1) => None,
+            (Some([_, width]), 1) => width.as_u64(),
+            _ => {
+                return Err(error(
+                    "a Python model takes a table or images, not these tensors: export it as ONNX",
+                ));
+            }
+        };
+        if !spec.contains_key("columns") {
+            spec.insert("width".into(), width.into());
+        }
+    }
+    Ok(())
 }
 
 fn invalid(why: impl std::fmt::Display) -> ImportError {

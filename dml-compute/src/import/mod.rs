@@ -1,7 +1,9 @@
-//! Imports the model files of LightGBM, XGBoost and CatBoost, ONNX files, and MLflow model directories.
+//! Imports the model files of LightGBM, XGBoost and CatBoost, ONNX files, MLflow model directories, and Python code.
 //!
 //! A tree model becomes an ordinary [`Model`], whose `learner` is the original file.
 
+#[doc(hidden)]
+pub mod code;
 mod declaration;
 mod mlflow;
 #[doc(hidden)]
@@ -9,6 +11,8 @@ pub mod onnx;
 mod package;
 #[doc(hidden)]
 pub mod protobuf;
+#[doc(hidden)]
+pub mod python;
 #[cfg(test)]
 mod tests;
 
@@ -60,16 +64,22 @@ pub enum Content {
     Model(Box<Model>),
     /// An ONNX file that includes its weights and its declaration.
     Onnx(Vec<u8>),
+    /// An archive of Python code, its weights and its declaration. Only a worker that allows Python runs it.
+    Python(Vec<u8>),
 }
 
 impl Imported {
-    /// Returns the model, unless it is an ONNX model.
+    /// Returns the model, unless it needs another runtime.
     pub fn into_model(self) -> Result<Model, ImportError> {
         match self.content {
             Content::Model(model) => Ok(*model),
             Content::Onnx(_) => {
                 Err(error("an ONNX model needs ONNX Runtime: use `dml predict` or a deployment"))
             }
+            Content::Python(_) => Err(error(
+                "DML never loads pickles or other Python code here: use `dml deploy`, with a worker that has \
+                 `--allow-exec python3`",
+            )),
         }
     }
 
@@ -77,12 +87,12 @@ impl Imported {
     pub fn to_bytes(&self) -> Vec<u8> {
         match &self.content {
             Content::Model(model) => model.to_bytes(),
-            Content::Onnx(file) => file.clone(),
+            Content::Onnx(file) | Content::Python(file) => file.clone(),
         }
     }
 }
 
-/// Imports a file like [`from_bytes`], or an MLflow model directory.
+/// Imports a file like [`from_bytes`], a Python file, or a directory with an MLflow model or a `model.py`.
 pub fn from_path(path: &Path, spec: &Spec) -> Result<Imported, ImportError> {
     if path.is_dir() {
         return Package::directory(path)?.import(spec);
@@ -91,7 +101,12 @@ pub fn from_path(path: &Path, spec: &Spec) -> Result<Imported, ImportError> {
     if !Model::has_magic(&prefix) && !onnx::has_magic(&prefix) {
         check_size(path.metadata().map_err(error)?.len())?;
     }
-    from_bytes(fs::read(path).map_err(error)?, spec)
+    let bytes = fs::read(path).map_err(error)?;
+    if is_script(path) { python::import_script(bytes, spec) } else { from_bytes(bytes, spec) }
+}
+
+fn is_script(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "py") && path.is_file()
 }
 
 /// Imports a model file, or a ZIP archive of one or of an MLflow model directory. The content determines the format.
@@ -123,14 +138,15 @@ fn from_file(mut bytes: Vec<u8>, spec: &Spec) -> Result<Imported, ImportError> {
 /// Returns `true` if a file that starts with `prefix` must be converted before it is stored, or is refused by name.
 #[doc(hidden)]
 pub fn is_foreign(prefix: &[u8]) -> bool {
-    let is_storable = Model::has_magic(prefix) || onnx::has_magic(prefix);
+    let is_storable = Model::has_magic(prefix) || onnx::has_magic(prefix) || python::has_magic(prefix);
     !is_storable && (package::is_archive(prefix) || detect(prefix).is_some() || refusal(prefix).is_some())
 }
 
-/// Returns `true` for an MLflow model directory, and for a file that [`is_foreign`].
+/// Returns `true` for an MLflow model directory, for Python code, and for a file that [`is_foreign`].
 #[doc(hidden)]
 pub fn is_foreign_path(path: &Path) -> bool {
-    path.join(mlflow::MANIFEST).is_file()
+    [mlflow::MANIFEST, python::ENTRY_POINT].iter().any(|name| path.join(name).is_file())
+        || is_script(path)
         || (path.is_file() && read_prefix(path).is_ok_and(|prefix| is_foreign(&prefix)))
 }
 

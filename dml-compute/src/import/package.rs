@@ -9,16 +9,16 @@ use std::{
 use dml_import::MAX_FILE_BYTES;
 use zip::ZipArchive;
 
-use super::{ImportError, Imported, Spec, check_size, error, from_file, mlflow};
+use super::{ImportError, Imported, Spec, check_size, code, error, from_file, mlflow, python};
 
 /// The name of the declaration.
-const SPEC_FILE: &str = "dml.spec.json";
+pub(super) const SPEC_FILE: &str = "dml.spec.json";
 
 /// The maximum size of a declaration, and of an `MLmodel` file.
 pub(super) const MAX_METADATA_BYTES: usize = 4 << 20;
 
 /// The maximum number of files.
-const MAX_FILES: usize = 10_000;
+pub(super) const MAX_FILES: usize = 10_000;
 
 pub(super) fn is_archive(bytes: &[u8]) -> bool {
     bytes.starts_with(b"PK\x03\x04")
@@ -68,22 +68,46 @@ impl<'a> Package<'a> {
             return Err(error(format!("it has more than {MAX_FILES} files: include only the model")));
         }
         let mut spec = Spec::new();
-        if let Some(name) = self.find(SPEC_FILE)? {
-            spec = serde_json::from_slice(&self.read(&name, MAX_METADATA_BYTES)?)
+        let stored = self.find(python::MANIFEST)?;
+        for name in stored.iter().cloned().chain(self.find(SPEC_FILE)?) {
+            let fields: Spec = serde_json::from_slice(&self.read(&name, MAX_METADATA_BYTES)?)
                 .map_err(|why| error(format!("{name} is invalid: {why}")))?;
+            spec.extend(fields);
             self.names.retain(|other| *other != name);
         }
         spec.extend(given.clone());
-        if let Some(manifest) = self.find(mlflow::MANIFEST)? {
+        if let Some(folder) = stored.as_deref().and_then(|path| path.strip_suffix(python::MANIFEST)) {
+            return python::import(&mut self, folder, spec);
+        }
+        let script = self.names.iter().any(|name| name == python::ENTRY_POINT);
+        let manifest = self.find(mlflow::MANIFEST)?;
+        // A script may read an MLflow model in a folder beside it.
+        if let Some(manifest) = manifest.filter(|path| !script || !path.contains('/')) {
             return mlflow::import(&mut self, &manifest, spec);
+        }
+        if let Some(folder) =
+            self.find(python::ENTRY_POINT)?.as_deref().and_then(|path| path.strip_suffix(python::ENTRY_POINT))
+        {
+            return python::import(&mut self, folder, spec);
         }
         let [name] = &self.names[..] else {
             return Err(error(format!(
-                "it is neither an MLflow model directory, which has a file MLmodel, nor one model file with an optional {SPEC_FILE}"
+                "it is neither an MLflow model directory, which has a file MLmodel, nor Python code with a model.py, nor one model file with an optional {SPEC_FILE}"
             )));
         };
         let name = name.clone();
         from_file(self.read(&name, MAX_FILE_BYTES)?, &spec)
+    }
+
+    /// Returns the paths of the code in `folder`, relative to that, and makes all of it readable.
+    pub(super) fn code(&mut self, folder: &str) -> Result<Vec<String>, ImportError> {
+        if let Source::Directory(path) = &self.source {
+            self.names = code::list(path)?;
+        }
+        let paths = self.names.iter().filter_map(|name| name.strip_prefix(folder));
+        let mut paths = Vec::from_iter(paths.filter(|path| !code::is_left_out(path)).map(String::from));
+        paths.sort_unstable();
+        Ok(paths)
     }
 
     /// Returns the path of the least nested file with this name. MLflow keeps copies in a folder `metadata`.

@@ -192,7 +192,11 @@ impl Model {
     pub fn model_kind(&self) -> ModelKind {
         // The content decides, because a custom algorithm may have the name of a library.
         if self.is_imported() {
-            if self.kind == ONNX { ModelKind::ImportedOnnx } else { ModelKind::ImportedTrees }
+            match self.kind.as_str() {
+                ONNX => ModelKind::ImportedOnnx,
+                dml_core::capabilities::PYTHON => ModelKind::ImportedPython,
+                _ => ModelKind::ImportedTrees,
+            }
         } else if self.is_ensemble() {
             ModelKind::Ensemble
         } else if self.is_forecaster() {

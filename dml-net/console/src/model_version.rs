@@ -61,6 +61,8 @@ pub(super) async fn page(
         div.actions {
             @if lineage.is_onnx() {
                 a.button href={ "v1/models/" (escape(&reference)) "/download?format=onnx" } download { "Download ONNX" }
+            } @else if lineage.is_python() {
+                a.button href={ "v1/models/" (escape(&reference)) "/download?format=native" } download { "Download code" }
             } @else {
                 a.button href={ "models/" (escape(&reference)) } { "Predict or download" }
             }

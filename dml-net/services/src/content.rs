@@ -117,8 +117,9 @@ impl<'a> ContentWriter<'a> {
                 if buffer.len() == CONTENT_CHUNK_BYTES {
                     // Refuse a large file of another kind before it is stored and then loaded whole.
                     is_onnx |= must_be_model && onnx::has_magic(&buffer);
-                    if must_be_model && !is_onnx && !Model::has_magic(&buffer) && !import::is_foreign(&buffer)
-                    {
+                    let is_stored =
+                        is_onnx || Model::has_magic(&buffer) || import::python::has_magic(&buffer);
+                    if must_be_model && !is_stored && !import::is_foreign(&buffer) {
                         return Err(bad_model("its format is unknown"));
                     }
                     must_be_model = false;

@@ -173,6 +173,7 @@ impl WorkerState {
             slots: idle.slots as usize,
             memory: memory.clone(),
             onnx,
+            programs: workflows.programs.clone(),
             streams: streams.clone(),
         };
         let serving = Arc::new(Serving::new(

@@ -26,6 +26,7 @@ mod transfer;
 #[doc(hidden)]
 pub use self::{
     agent::{Connector, StepRunner},
+    command::virtual_environments::{CodeRequirements, EnvironmentError, Interpreter},
     definition::{check_with, compile, recover_triggers},
     sql::duckdb_tables,
 };

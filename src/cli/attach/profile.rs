@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use dml_net::{Storage, protocol::random::random};
+use dml_net::{Storage, protocol::random::random, workflows::AllowedPrograms};
 use program::steps::StepArgs;
 use serde::{Deserialize, Serialize};
 
@@ -213,21 +213,18 @@ impl Profile {
 impl Permissions {
     fn of(steps: &StepArgs) -> Self {
         // Two processes may have different working directories.
-        let absolute =
-            |path: &str| std::path::absolute(path).map_or(path.into(), |path| path.display().to_string());
+        let absolute = |path: &Path| std::path::absolute(path).unwrap_or(path.into()).display().to_string();
         let mut permissions = Self::default();
         for (flag, value) in steps.permission_flags() {
             if flag == "--connections" {
-                permissions.connections = Some(absolute(&value));
+                permissions.connections = Some(absolute(Path::new(&value)));
                 continue;
             }
-            for program in value.split(',') {
-                let Some(name) = Path::new(program).file_name().and_then(|name| name.to_str()) else {
-                    continue;
-                };
-                permissions
-                    .programs
-                    .insert(name.into(), if name == program { name.into() } else { absolute(program) });
+            let programs = AllowedPrograms::new(value.split(','));
+            for (name, path) in programs.names().filter_map(|name| Some((name, programs.path(name)?))) {
+                let is_searched = path.components().count() == 1;
+                let program = if is_searched { path.display().to_string() } else { absolute(path) };
+                permissions.programs.insert(name.into(), program);
             }
         }
         permissions
@@ -235,7 +232,10 @@ impl Permissions {
 
     fn flags(&self) -> Vec<String> {
         let connections = self.connections.iter().map(|file| format!("--connections {}", quote(file)));
-        let programs = self.programs.values().map(|program| format!("--allow-exec {}", quote(program)));
+        let programs = self.programs.iter().map(|(name, path)| {
+            let entry = if Path::new(path).ends_with(name) { path.clone() } else { format!("{name}={path}") };
+            format!("--allow-exec {}", quote(&entry))
+        });
         connections.chain(programs).collect()
     }
 }

@@ -117,7 +117,11 @@ pub fn split_description(validation: NewValidation, time: Option<&str>, fold_col
 pub fn training_split(training: &TrainingDetails) -> String {
     match training.model_kind() {
         ModelKind::Forecaster => "a backtest".into(),
-        ModelKind::Single | ModelKind::Ensemble | ModelKind::ImportedTrees | ModelKind::ImportedOnnx => {
+        ModelKind::Single
+        | ModelKind::Ensemble
+        | ModelKind::ImportedTrees
+        | ModelKind::ImportedOnnx
+        | ModelKind::ImportedPython => {
             split_description(training.validation, training.time.as_deref(), training.fold_column.as_deref())
         }
     }

@@ -100,6 +100,9 @@ impl Lineage {
     /// The [`kind`](Self::kind) of an imported ONNX model.
     pub const ONNX: &str = dml_core::capabilities::ONNX;
 
+    /// The [`kind`](Self::kind) of a model with Python code.
+    pub const PYTHON: &str = dml_core::capabilities::PYTHON;
+
     #[doc(hidden)]
     pub fn model_kind(&self) -> ModelKind {
         ModelKind::of(&self.kind, &self.params)
@@ -108,6 +111,11 @@ impl Lineage {
     /// Returns `true` if the version's file is an ONNX model instead of a native one.
     pub fn is_onnx(&self) -> bool {
         self.kind == Self::ONNX
+    }
+
+    /// Returns `true` if the version's file is an archive of Python code.
+    pub fn is_python(&self) -> bool {
+        self.kind == Self::PYTHON
     }
 }
 

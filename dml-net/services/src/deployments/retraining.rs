@@ -304,6 +304,7 @@ fn metric(contract: &Contract) -> Metric {
     match &contract.graph {
         _ if !contract.is_classifier => Metric::Rmse,
         // The log loss needs the probabilities of all classes.
+        _ if contract.has_only_labels => Metric::Accuracy,
         Some(graph) if graph.has_raw_scores || graph.selection.1.is_some() || has_only_labels(graph) => {
             Metric::Accuracy
         }

@@ -99,7 +99,7 @@ pub(crate) async fn prepare(
     let current = response.deployments.first().ok_or_else(|| not_found(deployment, ledger.own()))?;
     let (_, file, _) = response.samples.first().ok_or_else(|| undeployed(deployment, ledger.own()))?;
     let version = cx.worker.serving.routes().version(deployment, file);
-    let model = version.slot.load().await?;
+    let model = version.slot.load_or_describe().await?;
     if let Some(coverage) = new.interval {
         let imported =
             || Problem::of(ErrorCode::NoIntervals, "an imported model has no prediction intervals");

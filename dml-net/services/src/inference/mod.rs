@@ -46,8 +46,9 @@ impl Inference<'_> {
         let resolved = resolve_native(&cx, id).await?;
         let loaded = model_loader::load(&cx, resolved.digest).await?;
         let feature_set = cx.worker.serving.feature_sets().of(&[loaded.model()]).await?;
-        let is_fast =
-            loaded.model().learner.len() <= SMALL_MODEL_BYTES && feature_set.is_none() && !resolved.is_onnx();
+        let is_fast = loaded.model().learner.len() <= SMALL_MODEL_BYTES
+            && feature_set.is_none()
+            && !resolved.is_hosted();
         let pipeline = Arc::new(InferencePipeline::undeployed(loaded, feature_set));
         Ok(Target::new(pipeline, resolved.version().map(Into::into), is_fast))
     }

@@ -148,7 +148,8 @@ impl Models<'_> {
         let cx = self.0.authorize(user, Scope::Read)?;
         let resolved = resolve(&cx, id).await?;
         let (media_type, extension) = match format {
-            "native" | "onnx" if resolved.is_onnx() => ("application/octet-stream", "onnx"),
+            "native" if resolved.is_python() => ("application/zip", "zip"),
+            "native" | "onnx" if resolved.is_hosted() => ("application/octet-stream", "onnx"),
             "native" => ("application/octet-stream", "dml"),
             "json" => ("application/json", "json"),
             "onnx" => ("application/octet-stream", "onnx"),
@@ -157,8 +158,11 @@ impl Models<'_> {
                 return Err(Problem::of(ErrorCode::UnknownFormat, detail).with_status(400_u16));
             }
         };
+        if format != "native" && resolved.is_python() {
+            ModelKind::ImportedPython.capabilities().onnx_export?;
+        }
         // An ONNX model is never loaded here, because this worker may lack its runtime.
-        if format == "json" && resolved.is_onnx() {
+        if format == "json" && resolved.is_hosted() {
             ModelKind::ImportedOnnx.capabilities().json_export?;
         }
         let name = match &resolved.source {
@@ -172,7 +176,7 @@ impl Models<'_> {
             ModelSource::Training { .. } => 0,
             ModelSource::Registry(version) => version.bytes,
         };
-        if !resolved.is_onnx() {
+        if !resolved.is_hosted() {
             match load(&cx, resolved.digest).await {
                 Ok(predictor) => {
                     notes = export_notes::of(predictor.model(), format == "native");
@@ -182,11 +186,13 @@ impl Models<'_> {
                 // The native file of a model can be downloaded even if this worker lacks its algorithm.
                 Err(_) => {}
             }
-        } else if let ModelSource::Registry(version) = &resolved.source {
+        } else if let ModelSource::Registry(version) = &resolved.source
+            && version.lineage.is_onnx()
+        {
             notes = export_notes::of_onnx(&version.lineage);
         }
         let memory = Reservation::of_request();
-        let (digest, bytes) = if format == "native" || resolved.is_onnx() {
+        let (digest, bytes) = if format == "native" || resolved.is_hosted() {
             let digest = match &resolved.source {
                 ModelSource::Training { snapshot, .. } => {
                     snapshot.file_digest(&cx, resolved.id, resolved.digest).await?
@@ -328,7 +334,7 @@ impl ResolvedModel {
                 details.thresholds.clone_from(&assessment.thresholds);
             }
         }
-        if !self.is_onnx() {
+        if !self.is_hosted() {
             let predictor = load(cx, self.digest).await?;
             let model = predictor.model();
             // A model that was not validated has no report to take this from.
@@ -380,7 +386,7 @@ impl ResolvedModel {
                 let Lineage { kind, task, target, params, training, dataset, metrics, .. } =
                     version.lineage.clone();
                 let importance =
-                    if self.is_onnx() { None } else { load(cx, self.digest).await?.importance() };
+                    if self.is_hosted() { None } else { load(cx, self.digest).await?.importance() };
                 Ok(ModelView {
                     id: self.id,
                     name: self.name(),

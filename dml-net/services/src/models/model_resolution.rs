@@ -41,7 +41,7 @@ pub(crate) async fn resolve(cx: &Context, text: &str) -> Result<Arc<ResolvedMode
 /// Like [`resolve`], but fails for an ONNX model that is not tabular.
 pub(crate) async fn resolve_native(cx: &Context, text: &str) -> Result<Arc<ResolvedModel>, Problem> {
     let resolved = resolve(cx, text).await?;
-    if resolved.is_onnx() {
+    if resolved.is_hosted() {
         super::model_loader::load(cx, resolved.digest).await?;
     }
     Ok(resolved)

@@ -50,8 +50,13 @@ impl ResolvedModel {
         }
     }
 
-    /// Returns `true` for an imported ONNX model.
-    pub(crate) fn is_onnx(&self) -> bool {
-        matches!(&self.source, ModelSource::Registry(version) if version.lineage.is_onnx())
+    /// Returns `true` for an ONNX or a Python model, which runs in a child process.
+    pub(crate) fn is_hosted(&self) -> bool {
+        self.is_python()
+            || matches!(&self.source, ModelSource::Registry(version) if version.lineage.is_onnx())
+    }
+
+    pub(crate) fn is_python(&self) -> bool {
+        matches!(&self.source, ModelSource::Registry(version) if version.lineage.is_python())
     }
 }

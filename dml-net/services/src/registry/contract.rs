@@ -2,7 +2,11 @@
 
 use std::{collections::BTreeMap, sync::Mutex};
 
-use dml_compute::table::{InputSignature, SignatureColumn, ValueFormat};
+use dml_compute::{
+    Model,
+    import::python::Manifest,
+    table::{InputSignature, SignatureColumn, ValueFormat},
+};
 use dml_core::{ColumnType, Digest, Note, Task, ledger::Item};
 use dml_net_protocol::{problem::Problem, tensor::TensorSpec};
 use dml_net_sql::FeatureSetVersion;
@@ -13,7 +17,11 @@ use serde::{Deserialize, Serialize};
 use super::{
     decision_rule::DecisionRule, meaning::Meaning, registration::load_imported, versions::version_view,
 };
-use crate::{Context, content::ContentReader, models::model_loader::load};
+use crate::{
+    Context,
+    content::{ContentReader, bad_model},
+    models::model_loader::load,
+};
 
 /// The code of the warning about a forecaster that no workflow would release.
 pub(crate) const FAILED_CHECK: &str = "failed-check";
@@ -45,6 +53,9 @@ pub(crate) struct Contract {
     /// Empty for an imported model that declares none.
     pub(crate) target: String,
     pub(crate) classes: Vec<String>,
+    /// Set for a Python classifier that is not known to have probabilities.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_only_labels: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) graph: Option<GraphContract>,
     /// The warnings from importing the model, or the checks that a forecaster has failed.
@@ -108,6 +119,7 @@ impl Contract {
                     cx.worker.memory.reserve_toward(MemoryUse::Request, reader.content.bytes).await?;
                 Self::of_imported(&load_imported(cx, cx.worker.blob(blob).await?, memory).await?)
             }
+            false if version.lineage.is_python() => Self::of_python(&cx.worker.blob(blob).await?)?.0,
             false => Self::of_native(cx, &*load(cx, blob).await?).await?,
         };
         let mut cache = cache();
@@ -161,6 +173,24 @@ impl Contract {
             meaning: Some(Meaning::of_onnx(model)),
             ..model.columns().map(|columns| Self::of_inputs(columns)).unwrap_or_default()
         }
+    }
+
+    /// Reads the manifest of a package, and also returns the model that it describes.
+    pub(super) fn of_python(package: &[u8]) -> Result<(Self, Option<Model>), Problem> {
+        let manifest = Manifest::of_package(package).map_err(bad_model)?;
+        let described = manifest.described().map_err(bad_model)?;
+        let inputs = Self::of_inputs(&InputSignature::declared(manifest.columns().map_err(bad_model)?));
+        let contract = Self {
+            is_classifier: !manifest.labels.is_empty(),
+            has_only_labels: !manifest.labels.is_empty() && !manifest.probabilities,
+            target: manifest.target,
+            classes: manifest.labels,
+            graph: manifest.image.then(|| GraphContract { takes_images: true, ..GraphContract::default() }),
+            rule: Some(described.as_ref().map(DecisionRule::of_native).unwrap_or_default()),
+            meaning: Some(Meaning::default()),
+            ..inputs
+        };
+        Ok((contract, described))
     }
 
     fn of_inputs(signature: &InputSignature) -> Self {

@@ -1,9 +1,13 @@
 //! Copies a model into the registry with its lineage, so that the version outlives its training.
 
 use bytes::Bytes;
-use dml_compute::{Model, import::LibraryOutput, model::drift::Baseline};
+use dml_compute::{
+    Model,
+    import::{LibraryOutput, python},
+    model::drift::Baseline,
+};
 use dml_core::{
-    Digest, ErrorCode, Feature, Note, Params, Recipe, RecordKind, Scope,
+    Digest, ErrorCode, Feature, Note, Params, Recipe, RecordKind, Scope, Task,
     ledger::{Annotations, Key, Namespace, Operation},
     training::State,
 };
@@ -308,6 +312,10 @@ async fn describe(cx: &Context, uploaded: &UploadedChunks, origin: Origin) -> Re
         1 => cx.worker.link.blob(blob).await?,
         _ => cx.worker.blob(blob).await?,
     };
+    if python::has_magic(&bytes) {
+        cx.worker.link.require(Feature::PythonCode).await?;
+        return describe_python(&bytes, origin.source);
+    }
     if onnx::has_magic(&bytes) {
         let model = load_imported(cx, bytes, memory).await?;
         if model.declares_target() {
@@ -357,6 +365,32 @@ async fn describe(cx: &Context, uploaded: &UploadedChunks, origin: Origin) -> Re
         contract: optional(Contract::of_native(cx, &loaded).await)?,
         rule: DecisionRule::of_native(loaded.model()),
         positive_note: default_positive_note(loaded.model()),
+    })
+}
+
+/// Describes a package by its manifest. Only a deployment shows that its code works.
+fn describe_python(package: &[u8], source: Option<String>) -> Result<Description, Problem> {
+    let (contract, described) = Contract::of_python(package)?;
+    let lineage = literal!(Lineage {
+        kind: Lineage::PYTHON.into(),
+        task: if contract.is_classifier { Task::Classification } else { Task::Regression },
+        target: contract.target.clone(),
+        params: described.as_ref().map(|model| model.params.clone()).unwrap_or_default(),
+        model: None,
+        training: None,
+        training_name: None,
+        dataset: None,
+        dataset_name: None,
+        metrics: None,
+        source,
+        inputs: Vec::new(),
+        outputs: Vec::new(),
+    });
+    Ok(Description {
+        lineage,
+        rule: contract.rule.clone().unwrap_or_default(),
+        contract: Some(contract),
+        positive_note: described.as_ref().and_then(default_positive_note),
     })
 }
 

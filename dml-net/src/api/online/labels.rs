@@ -1,6 +1,11 @@
 //! The type of a classifier's labels. DML stores them as strings, but clients of other servers expect the type that
 //! the target column had.
 
+use arrow_array::{
+    Array, ArrayRef,
+    cast::AsArray,
+    types::{Float64Type, Int64Type},
+};
 use dml_net_protocol::tensor::ElementType;
 
 use super::json::Datum;
@@ -51,6 +56,21 @@ impl LabelType {
             Self::Text => None,
         };
         typed.unwrap_or(Datum::Text(label.into()))
+    }
+}
+
+/// Returns a value of an output column. Strings are converted to `label_type`.
+pub(crate) fn cell(column: &ArrayRef, row: usize, label_type: LabelType) -> Datum<'_> {
+    if column.is_null(row) {
+        Datum::Null
+    } else if let Some(numbers) = column.as_primitive_opt::<Float64Type>() {
+        Datum::Float(numbers.value(row))
+    } else if let Some(integers) = column.as_primitive_opt::<Int64Type>() {
+        Datum::Integer(integers.value(row))
+    } else if let Some(labels) = column.as_string_opt::<i32>() {
+        label_type.convert(labels.value(row))
+    } else {
+        column.as_boolean_opt().map_or(Datum::Null, |flags| Datum::Bool(flags.value(row)))
     }
 }
 

@@ -11,6 +11,7 @@ pub(super) mod mlflow;
 pub(super) mod model_file;
 pub(super) mod oip;
 pub(super) mod predict;
+mod python_output;
 pub(super) mod rows;
 mod tables;
 mod tensors;

@@ -58,7 +58,7 @@ pub(super) fn decode_frame(
         (None, Some(model)) => frame.into_features(model)?,
         (None, None) => {
             let columns = ImportedColumns::of(signature);
-            notes.extend(columns.ignored_names(&frame));
+            notes.extend(columns.ignored_names(signature, &frame));
             columns.select(frame)?
         }
     };
@@ -86,8 +86,12 @@ impl ImportedColumns {
     }
 
     /// Returns a warning if a frame has names, but only their order counts. Many JSON libraries sort keys.
-    fn ignored_names(&self, frame: &Frame<'_>) -> Option<Note> {
-        let has_order = matches!(self, Self::Positional(None | Some(2..)));
+    fn ignored_names(&self, signature: ModelSignature<'_>, frame: &Frame<'_>) -> Option<Note> {
+        let has_order = match self {
+            Self::Positional(None) => !signature.is_python(),
+            Self::Positional(Some(width)) => *width > 1,
+            Self::Named(_) => false,
+        };
         // pandas numbers the columns of a frame that has no names.
         let has_names = || frame.names().iter().enumerate().any(|(at, name)| name.parse::<usize>() != Ok(at));
         (has_order && frame.names().len() > 1 && has_names()).then(OnnxModel::positional_note)
@@ -147,7 +151,7 @@ impl ImportedColumns {
             }
             (_, Self::Positional(_)) => self.select(Frame::from_records(rows)?)?,
         };
-        let note = self.ignored_names(&frame);
+        let note = self.ignored_names(signature, &frame);
         let mut decoded = frame.decode(decoder, keep)?;
         decoded.notes.extend(note);
         decoded.rows = ids::attach(signature, decoded.rows, given, &mut decoded.notes)?;

@@ -9,6 +9,7 @@ mod decoding_notes;
 pub mod drift;
 mod explanation_limit;
 mod feature_sets;
+mod hosts;
 mod meter;
 mod mirror_queue;
 mod model_cache;
@@ -22,6 +23,8 @@ mod part_trial;
 mod pipeline;
 mod prediction_log;
 mod publish;
+#[doc(hidden)]
+pub mod python;
 #[doc(hidden)]
 pub mod request_ids;
 mod routes;
@@ -38,6 +41,7 @@ use std::sync::Arc;
 
 use dml_compute::Engine;
 use dml_net_transport::memory::MemoryBudget;
+use dml_net_workflows::AllowedPrograms;
 use tokio::sync::Notify;
 
 pub(crate) use self::agent::run;
@@ -61,6 +65,7 @@ use self::{
     feature_sets::FeatureSets,
     model_store::{ModelStore, ModelUsage},
     onnx::OnnxOptions,
+    python::PythonOptions,
     routes::Routes,
     turns::Turns,
 };
@@ -86,6 +91,7 @@ pub(crate) struct ServingResources {
     pub(crate) slots: usize,
     pub(crate) memory: MemoryBudget,
     pub(crate) onnx: OnnxOptions,
+    pub(crate) programs: AllowedPrograms,
     pub(crate) streams: Arc<Streams>,
 }
 
@@ -97,10 +103,11 @@ impl Serving {
         cache: Arc<InputCache>,
         resources: ServingResources,
     ) -> Self {
-        let ServingResources { slots, memory, onnx, streams } = resources;
+        let ServingResources { slots, memory, onnx, programs, streams } = resources;
+        let hosts = PythonOptions { programs, limits: onnx };
         let news = Arc::<Notify>::default();
         let mirrors = Arc::new(MirrorQueue::new(memory.clone()));
-        let models = Arc::new(ModelStore::new(link.clone(), engine, onnx, slots, memory, news.clone()));
+        let models = Arc::new(ModelStore::new(link.clone(), engine, hosts, slots, memory, news.clone()));
         Self {
             worker,
             slots,

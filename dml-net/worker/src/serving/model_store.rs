@@ -7,7 +7,7 @@ use std::{
 };
 
 use axum::body::Bytes;
-use dml_compute::{Engine, Model};
+use dml_compute::{Engine, Model, import::python::has_magic as is_package};
 use dml_core::{
     Digest, ErrorCode,
     ledger::{Actor, Key, Query, Selector},
@@ -31,6 +31,7 @@ use super::{
     model_cache::{LOADED_SIZE_FACTOR, ModelCache, loaded_bytes},
     onnx::{LoadError, OnnxModel, OnnxOptions, has_magic, host_bytes, load_predictor},
     pipeline::{InferencePipeline, VersionDetails},
+    python::{self, PythonModel, PythonOptions},
     runtime::{LoadedModel, ModelRuntime},
 };
 
@@ -47,7 +48,7 @@ const MIN_IDLE: Duration = Duration::from_secs(2);
 pub(super) struct ModelStore {
     link: Link,
     pub(super) cache: Arc<ModelCache>,
-    onnx: OnnxOptions,
+    hosts: PythonOptions,
     threads: usize,
     pub(super) memory: MemoryBudget,
     /// The limit on the sum of [`SlotState::reserved`].
@@ -110,18 +111,25 @@ impl ModelStore {
     pub(super) fn new(
         link: Link,
         engine: Arc<Engine>,
-        onnx: OnnxOptions,
+        hosts: PythonOptions,
         threads: usize,
         memory: MemoryBudget,
         settled: Arc<Notify>,
     ) -> Self {
         let feature_sets = FeatureSets::new(link.clone());
-        let host_options = onnx.clone();
+        let host_options = hosts.clone();
         let host_memory = memory.clone();
         let decode = move |file: &[u8]| -> Result<LoadedModel, Problem> {
             if has_magic(file) {
                 let file = Bytes::copy_from_slice(file);
-                return Ok(load_predictor(host_options.clone(), Some(host_memory.clone()), file)?.0);
+                return Ok(load_predictor(host_options.limits.clone(), Some(host_memory.clone()), file)?.0);
+            }
+            if is_package(file) {
+                return python::lazy_predictor(
+                    host_options.clone(),
+                    host_memory.clone(),
+                    Bytes::copy_from_slice(file),
+                );
             }
             let loaded = Model::from_bytes(file)
                 .and_then(|model| LoadedModel::new(Box::new(model), engine.registry()));
@@ -129,11 +137,11 @@ impl ModelStore {
         };
         let cache = ModelCache::new(Box::new(decode), memory.clone());
         let budget = memory.capacity() / 2;
-        Self { link, cache, onnx, threads, memory, budget, feature_sets, slots: Mutex::default(), settled }
+        Self { link, cache, hosts, threads, memory, budget, feature_sets, slots: Mutex::default(), settled }
     }
 
     pub(super) fn onnx(&self) -> &OnnxOptions {
-        &self.onnx
+        &self.hosts.limits
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Digest, Weak<ModelSlot>>> {
@@ -211,6 +219,7 @@ impl ModelStore {
     /// Loads a file with the runtime for its format. The outer error is transient.
     async fn start_runtime(
         &self,
+        owner: &str,
         digest: Digest,
         file: Bytes,
     ) -> Result<Result<Arc<dyn ModelRuntime>, LoadError>, Problem> {
@@ -220,8 +229,14 @@ impl ModelStore {
                 .map(|model| model as Arc<dyn ModelRuntime>)
                 .map_err(|problem| LoadError::Invalid(problem.detail)));
         }
+        if is_package(&file) {
+            let memory =
+                self.memory.reserve_toward(MemoryUse::Model, python::host_bytes(file.len() as u64)).await?;
+            let model = PythonModel::start(&self.hosts, owner, self.threads, file, memory).await;
+            return Ok(model.map(|model| Arc::new(model) as Arc<dyn ModelRuntime>));
+        }
         let memory = self.memory.reserve_toward(MemoryUse::Model, host_bytes(file.len() as u64)).await?;
-        let model = OnnxModel::load(&self.onnx, self.threads, file, memory).await;
+        let model = OnnxModel::load(self.onnx(), self.threads, file, memory).await;
         Ok(model.map(|model| Arc::new(model) as Arc<dyn ModelRuntime>))
     }
 }
@@ -259,6 +274,14 @@ impl ModelSlot {
         let slot = self.clone();
         let loading = tokio::spawn(async move { slot.load_once().await });
         loading.await.map_err(|error| Problem::unavailable(error.to_string()))?
+    }
+
+    /// Like [`Self::load`], for preparing a task. Other workers may run a Python model that this one can only describe.
+    pub async fn load_or_describe(self: &Arc<Self>) -> Result<Arc<InferencePipeline>, Problem> {
+        let loaded = self.load().await;
+        let file = self.lock().file.clone().filter(|(_, file)| loaded.is_err() && is_package(file));
+        let Some((_, package)) = file else { return loaded };
+        Ok(Arc::new(InferencePipeline::new(Arc::new(PythonModel::describe(&package)?), None, None)))
     }
 
     /// Keeps the model loaded for a while, and starts to load it if necessary.
@@ -339,7 +362,7 @@ impl ModelSlot {
             // The processes of an imported model have reservations of their own.
             memory.set(*bytes);
         }
-        let runtime = match store.start_runtime(digest, file).await? {
+        let runtime = match store.start_runtime(self.key.owner(), digest, file).await? {
             Ok(runtime) => runtime,
             Err(error) => return Ok(Err(error)),
         };

@@ -52,6 +52,8 @@ pub struct ModelSignature<'a> {
     pub label_type: Option<ElementType>,
     /// Set for an ONNX model of MLflow, whose clients expect the names of the graph's outputs.
     pub output_names: Option<&'a OutputNames>,
+    /// The form of a Python model's predictions, once it has made any.
+    pub python_output: Option<&'a super::python::PythonOutput>,
     /// The column that decoders append to the queries as [`REQUEST_ID_COLUMN`](super::REQUEST_ID_COLUMN).
     pub id_column: Option<&'a str>,
     /// A further column that a request may have, although the model does not take it.
@@ -63,6 +65,10 @@ pub struct ModelSignature<'a> {
 }
 
 impl ModelSignature<'_> {
+    pub fn is_python(&self) -> bool {
+        self.platform == dml_core::capabilities::PYTHON
+    }
+
     /// Estimates the memory for predicting `rows` rows: three copies of their features and scores.
     pub fn prediction_bytes(&self, rows: u64) -> u64 {
         let features = self.columns.map_or(0, <[_]>::len);

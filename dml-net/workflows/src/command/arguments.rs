@@ -7,11 +7,13 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::programs::is_program_name;
+
 /// The arguments that hold code, and into which no value is ever substituted.
 pub(super) const CODE_ARGUMENTS: &[&str] = &["shell", "python", "image", "program"];
 
 /// The programs that run images. They run nothing else, because their own arguments could give away the whole host.
-const ENGINES: [&str; 2] = ["docker", "podman"];
+pub(super) const ENGINES: [&str; 2] = ["docker", "podman"];
 
 /// The prefixes with which podman reads an image from the worker's files.
 const LOCAL_TRANSPORTS: [&str; 5] =
@@ -129,11 +131,11 @@ impl CommandArguments {
         let Some(program) = self.program().filter(|_| sources <= 1) else {
             return Some(("", "give exactly one of shell, python and image, or only a program"));
         };
-        let is_name_char = |c: char| c.is_ascii_alphanumeric() || "-_.+".contains(c);
-        if program.is_empty() || program.len() > MAX_NAME_BYTES || !program.chars().all(is_name_char) {
+        if !is_program_name(program) {
             return Some((
                 "program",
-                "give only the program's name, without a directory; its arguments go in args",
+                "give only the program's name, without a directory: `--allow-exec NAME=PATH` names a path, and \
+                 arguments go in args",
             ));
         }
         match (&self.image, ENGINES.contains(&program)) {

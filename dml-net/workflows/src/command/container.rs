@@ -24,15 +24,16 @@ const SECOND_REMOVAL_DELAY: Duration = Duration::from_secs(2);
 /// A container that is removed on drop. Killing the engine's client would leave it running.
 pub(super) struct Container {
     engine: PathBuf,
+    is_podman: bool,
     name: String,
     may_exist: bool,
 }
 
 impl Container {
     /// Chooses a name for the container of an attempt.
-    pub(super) fn new(engine: PathBuf, context: &StepContext) -> Self {
+    pub(super) fn new(engine: PathBuf, is_podman: bool, context: &StepContext) -> Self {
         let name = format!("dml-{}-{:016x}", context.idempotency_key(), random());
-        Self { engine, name, may_exist: true }
+        Self { engine, is_podman, name, may_exist: true }
     }
 
     /// Runs an image to its end, with `directory` mounted at [`MOUNT_POINT`].
@@ -49,7 +50,7 @@ impl Container {
         command.args(["run", "--rm", "--name", &self.name, "--workdir", MOUNT_POINT]);
         command.args(["--cap-drop", "ALL", "--security-opt", "no-new-privileges"]);
         command.arg("--volume").arg(format!("{}:{MOUNT_POINT}", directory.display()));
-        if self.engine.ends_with("podman") {
+        if self.is_podman {
             // By default podman copies the proxy variables, which may hold a password. Its root is the worker's account.
             command.args(["--http-proxy=false", "--user", "0:0"]);
         } else {

@@ -8,7 +8,7 @@ use std::{
 
 use super::{
     CommandOutputs,
-    arguments::CommandArguments,
+    arguments::{CommandArguments, ENGINES},
     container::{Container, MOUNT_POINT},
     environment, process, programs,
     scratch::Scratch,
@@ -20,10 +20,7 @@ pub(super) async fn run(
     arguments: &CommandArguments,
     context: &StepContext,
 ) -> Result<CommandOutputs, StepError> {
-    let program = context
-        .options()
-        .programs
-        .locate(arguments.program().expect("the program was checked"), context.owner())?;
+    let program = locate(arguments, context)?;
     let mut scratch = Scratch::new(arguments.format().expect("the format was checked"))?;
     for (name, dataset) in arguments.datasets() {
         scratch.download(context, name, dataset).await?;
@@ -31,7 +28,9 @@ pub(super) async fn run(
     let args = environment::command_line(arguments)?;
     if let Some(image) = &arguments.image {
         let variables = environment::variables(arguments, context, &scratch, Path::new(MOUNT_POINT))?;
-        Container::new(program, context).run(image, &args, &variables, scratch.path(), context).await?;
+        let is_podman = arguments.program() == Some("podman") || program.ends_with("podman");
+        let container = Container::new(program, is_podman, context);
+        container.run(image, &args, &variables, scratch.path(), context).await?;
     } else {
         let mut command = host_command(program, arguments, scratch.path()).await?;
         command.args(args).envs(environment::variables(arguments, context, &scratch, scratch.path())?);
@@ -51,6 +50,23 @@ pub(super) async fn run(
         datasets.insert(name.clone(), dataset);
     }
     Ok(CommandOutputs { datasets, result })
+}
+
+/// Returns the path of the command's program, and warns if its name is ambiguous.
+fn locate(arguments: &CommandArguments, context: &StepContext) -> Result<PathBuf, StepError> {
+    let name = arguments.program().expect("the program was checked");
+    let programs = &context.options().programs;
+    let program = programs.locate(name, context.owner())?;
+    // Another name must not open an engine to any arguments.
+    if arguments.image.is_none()
+        && let Some(engine) = ENGINES.into_iter().find(|engine| program.ends_with(engine))
+    {
+        return Err(StepError::permanent(format!(
+            "'{name}' is a container engine, which can only run an image: allow it as {engine}, and give image = \"NAME\""
+        )));
+    }
+    context.add_notes(programs.ambiguity(name).as_slice());
+    Ok(program)
 }
 
 /// Prepares to run a program in `directory`, with the script if there is one, and without the worker's environment.

@@ -19,6 +19,7 @@ pub(crate) mod process;
 mod programs;
 #[cfg(unix)]
 mod scratch;
+pub(crate) mod virtual_environments;
 #[cfg(unix)]
 pub(crate) mod watchdog;
 

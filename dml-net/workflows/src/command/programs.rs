@@ -6,7 +6,11 @@ use std::{
     path::{self, Path, PathBuf},
 };
 
+use dml_core::Note;
+
 use crate::StepError;
+
+const MAX_NAME_BYTES: usize = 64;
 
 /// The programs that command steps may run. By default there are none.
 ///
@@ -14,19 +18,24 @@ use crate::StepError;
 /// user with the write scope, unless it is [limited to some owners](Self::only_for).
 #[derive(Debug, Clone, Default)]
 pub struct AllowedPrograms {
-    paths: BTreeMap<String, PathBuf>,
+    /// The programs that were given for each name, of which the last one runs.
+    paths: BTreeMap<String, Vec<PathBuf>>,
     owners: Option<BTreeSet<String>>,
 }
 
 impl AllowedPrograms {
     /// Allows the given programs. Each is a path, or a name to look up in the worker's `PATH`. Definitions refer to a
-    /// program by its file name, so `/opt/venv/bin/python3` provides `python3`.
+    /// program by its file name, so `/opt/venv/bin/python3` provides `python3`, unless it is given as `NAME=PATH`.
+    ///
+    /// Of several programs with one name, the last one runs, and each step that uses it warns.
     pub fn new(programs: impl IntoIterator<Item = impl Into<String>>) -> Self {
-        let entry = |program: String| {
-            let path = PathBuf::from(program);
-            Some((path.file_name()?.to_str()?.to_string(), path))
-        };
-        Self { paths: programs.into_iter().map(Into::into).filter_map(entry).collect(), owners: None }
+        let mut paths: BTreeMap<String, Vec<PathBuf>> = BTreeMap::new();
+        for entry in programs {
+            if let Some((name, path)) = parse(&entry.into()) {
+                paths.entry(name).or_default().push(path);
+            }
+        }
+        Self { paths, owners: None }
     }
 
     /// Lets only the workflows of these owners run the programs.
@@ -44,6 +53,25 @@ impl AllowedPrograms {
         self.paths.keys().map(String::as_str)
     }
 
+    /// Returns the program that a name stands for, as it was given.
+    #[doc(hidden)]
+    pub fn path(&self, name: &str) -> Option<&Path> {
+        self.paths.get(name)?.last().map(PathBuf::as_path)
+    }
+
+    /// Returns a warning if different programs were given this name.
+    pub(crate) fn ambiguity(&self, name: &str) -> Option<Note> {
+        let (chosen, others) = self.paths.get(name)?.split_last()?;
+        let hidden = others.iter().find(|other| identity(other) != identity(chosen))?;
+        let message = format!(
+            "this worker allows several programs as '{name}', and runs {}, not {}: name each with \
+             `--allow-exec NAME=PATH`, and select one with program = \"NAME\"",
+            chosen.display(),
+            hidden.display()
+        );
+        Some(Note::warning("ambiguous-program", message))
+    }
+
     /// Returns the absolute path of a program that `owner` may run.
     pub(super) fn locate(&self, name: &str, owner: &str) -> Result<PathBuf, StepError> {
         if self.owners().is_some_and(|owners| !owners.contains(owner)) {
@@ -51,22 +79,51 @@ impl AllowedPrograms {
                 "the workflows of '{owner}' may not run commands on this worker: its operator can add '{owner}' to --exec-owners"
             )));
         }
-        let Some(program) = self.paths.get(name) else {
+        let Some(program) = self.path(name) else {
             return Err(StepError::new(format!(
                 "this worker may not run '{name}': its operator can allow that with `--allow-exec {name}`"
             )));
         };
-        let candidates = match program.components().count() {
-            1 => search_path().into_iter().map(|directory| directory.join(program)).collect(),
-            _ => vec![path::absolute(program)?],
-        };
-        candidates.into_iter().find(|candidate| is_executable(candidate)).ok_or_else(|| {
+        find(program).ok_or_else(|| {
             StepError::new(format!(
                 "'{}' is allowed, but this worker has no such executable: install it, or give its path in --allow-exec",
                 program.display()
             ))
         })
     }
+}
+
+/// Returns `true` if a definition can refer to a program by this name.
+pub(super) fn is_program_name(name: &str) -> bool {
+    let is_name_char = |c: char| c.is_ascii_alphanumeric() || "-_.+".contains(c);
+    (1..=MAX_NAME_BYTES).contains(&name.len()) && name.chars().all(is_name_char)
+}
+
+/// Returns the name and the program of an entry `[NAME=]PROGRAM`.
+fn parse(entry: &str) -> Option<(String, PathBuf)> {
+    let whole = Path::new(entry);
+    // A relative path may have the same form, as in `env=prod/bin/python3`.
+    let named = entry.split_once('=').filter(|(name, _)| is_program_name(name) && !whole.is_file());
+    match named {
+        Some((name, program)) => Some((name.into(), program.into())),
+        None => Some((whole.file_name()?.to_str()?.into(), whole.into())),
+    }
+}
+
+/// Returns the absolute path of an executable, given as a path or as a name in the worker's `PATH`.
+pub(super) fn find(program: &Path) -> Option<PathBuf> {
+    let candidates = match program.components().count() {
+        1 => search_path().into_iter().map(|directory| directory.join(program)).collect(),
+        _ => vec![path::absolute(program).ok()?],
+    };
+    candidates.into_iter().find(|candidate| is_executable(candidate))
+}
+
+/// Returns a path that all spellings of a program share. It does not follow a link in the last component, because
+/// the interpreters of different virtual environments are links to one file.
+fn identity(program: &Path) -> PathBuf {
+    let resolve = |found: PathBuf| Some(found.parent()?.canonicalize().ok()?.join(found.file_name()?));
+    find(program).and_then(resolve).unwrap_or_else(|| program.into())
 }
 
 /// Returns the directories in the worker's `PATH`. Relative ones are left out, because in a command they would refer to
@@ -93,5 +150,25 @@ mod tests {
         let programs = AllowedPrograms::new(["sh"]).only_for(["hr"]);
         assert!(programs.locate("sh", "hr").is_ok());
         assert!(programs.locate("sh", "sales").is_err());
+    }
+
+    #[test]
+    fn an_entry_may_name_its_program() {
+        for (entry, name, program) in [
+            ("etl=/opt/etl/bin/python3", "etl", "/opt/etl/bin/python3"),
+            ("py=python3", "py", "python3"),
+            ("etl=/opt/a=b/python3", "etl", "/opt/a=b/python3"),
+            ("/opt/a=b/python3", "python3", "/opt/a=b/python3"),
+            ("./a=b/python3", "python3", "./a=b/python3"),
+        ] {
+            assert_eq!(parse(entry), Some((name.into(), program.into())), "{entry}");
+        }
+    }
+
+    #[test]
+    fn spellings_of_one_program_are_not_ambiguous() {
+        let path = find(Path::new("sh")).unwrap().display().to_string();
+        let programs = AllowedPrograms::new(["sh", "sh", &path, &format!("sh={path}")]);
+        assert_eq!(programs.ambiguity("sh"), None);
     }
 }

@@ -25,8 +25,8 @@ use crate::api::{
         frame::bad_field,
         json::{Datum, quote},
         kserve,
-        labels::LabelType,
-        tensors,
+        labels::{LabelType, cell},
+        python_output, tensors,
     },
 };
 
@@ -147,7 +147,10 @@ pub(super) fn from_table(
     let library = signature.trained.filter(|_| method.is_none()).and_then(LibraryOutput::of);
     let names = signature.output_names.filter(|_| method.is_none() && dialect == Dialect::Mlflow);
     let mut classes = None;
-    let predictions = if let Some(frame) = names.and_then(|names| columns.as_frame(names)) {
+    let python = signature.python_output.filter(|_| method != Some(PredictMethod::PredictProba));
+    let predictions = if let Some(output) = python {
+        python_output::to_json(output, predicted, dialect == Dialect::KServe)
+    } else if let Some(frame) = names.and_then(|names| columns.as_frame(names)) {
         frame
     } else if let (Some(LibraryOutput::Probability), [_, second]) = (library, probabilities.as_slice()) {
         columns.each_row(|row| cell(second, row, LabelType::Text))
@@ -193,19 +196,4 @@ pub(super) fn from_tensors(
 
 fn generated_ids(prefix: Option<&str>, rows: usize) -> Option<Vec<String>> {
     Some(request_ids::generate(prefix?, rows).iter().flatten().map(String::from).collect())
-}
-
-/// Returns a value of an output column. Strings are converted to `label_type`.
-fn cell(column: &ArrayRef, row: usize, label_type: LabelType) -> Datum<'_> {
-    if column.is_null(row) {
-        Datum::Null
-    } else if let Some(numbers) = column.as_primitive_opt::<Float64Type>() {
-        Datum::Float(numbers.value(row))
-    } else if let Some(integers) = column.as_primitive_opt::<Int64Type>() {
-        Datum::Integer(integers.value(row))
-    } else if let Some(labels) = column.as_string_opt::<i32>() {
-        label_type.convert(labels.value(row))
-    } else {
-        column.as_boolean_opt().map_or(Datum::Null, |flags| Datum::Bool(flags.value(row)))
-    }
 }

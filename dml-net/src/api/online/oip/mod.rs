@@ -37,7 +37,10 @@ async fn infer_on(target: &Target, name: String, request: Request) -> Result<Res
         let strings = if signature.takes_images { Strings::Base64 } else { Strings::Text };
         let mut notes = Vec::new();
         let (inputs, mut form) = request::parse(&body, json_length, strings, &mut notes)?;
-        form.check(&native::outputs(signature))?;
+        // Without an example, a Python model's outputs are unknown until it has run.
+        if !signature.is_python() || signature.python_output.is_some() {
+            form.check(&native::outputs(signature))?;
+        }
         let queries = native::to_queries(signature, inputs, &mut notes)?;
         target.identify_request(&mut form.id, queries.count(), &mut notes);
         Ok((queries, (form, notes)))
@@ -49,8 +52,17 @@ async fn infer_on(target: &Target, name: String, request: Request) -> Result<Res
         notes.extend(unseen.notes());
         notes.extend_from_slice(target.routing_notes());
         target.record_warnings(&notes);
+        if target.signature().is_python() {
+            form.check(&native::outputs(target.signature()))?;
+        }
         let classes = native::classes(target.signature());
-        form.respond(name, target.numbers(), native::to_tensors(predicted, classes)?, classes, &notes)
+        form.respond(
+            name,
+            target.numbers(),
+            native::to_tensors(predicted, target.signature())?,
+            classes,
+            &notes,
+        )
     };
     target
         .predict(offload, InferenceOptions { checks_categories: true, ..Default::default() }, decode, encode)

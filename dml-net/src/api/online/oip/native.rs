@@ -1,4 +1,4 @@
-//! Presents DML's own models as functions of tensors. The tensors of other models pass through.
+//! Presents DML's own models and Python models as functions of tensors. The tensors of ONNX models pass through.
 
 use std::{borrow::Cow, collections::BTreeSet};
 
@@ -17,7 +17,7 @@ use crate::api::online::{
     ids,
     json::{Datum, quote},
     labels::LabelType,
-    tables,
+    python_output, tables,
     tensors::{self, Strings, bad_tensor},
     trial_columns,
 };
@@ -40,7 +40,10 @@ fn features(signature: ModelSignature<'_>) -> Cow<'_, Features> {
 
 /// Returns one input per feature, in training order. A request may use any type that converts to the stated one.
 pub(crate) fn inputs(signature: ModelSignature<'_>) -> Vec<TensorSpec> {
-    if signature.trained.is_none() {
+    if signature.is_python() && signature.takes_images {
+        return vec![TensorSpec::new("image", ElementType::Bytes, vec![-1])];
+    }
+    if signature.trained.is_none() && !(signature.is_python() && signature.columns.is_some()) {
         return signature.inputs.to_vec();
     }
     let spec = |(name, r#type): &(String, ColumnType)| {
@@ -60,6 +63,9 @@ pub(crate) fn classes(signature: ModelSignature<'_>) -> &[String] {
 }
 
 pub(crate) fn outputs(signature: ModelSignature<'_>) -> Cow<'_, [TensorSpec]> {
+    if let Some(output) = signature.python_output {
+        return python_output::specs(output).into();
+    }
     if signature.trained.is_none() {
         return signature.outputs.into();
     }
@@ -122,13 +128,43 @@ fn decode(
     inputs: Vec<Input>,
     notes: &mut Vec<Note>,
 ) -> Result<Queries, Problem> {
-    if signature.trained.is_none() {
+    if signature.is_python() && signature.columns.is_none() {
+        return decode_undeclared(signature, inputs, notes);
+    }
+    if signature.trained.is_none() && !signature.is_python() {
         return inputs.into_iter().map(Input::into_tensor).collect::<Result<_, _>>().map(Queries::Tensors);
     }
     let features = features(signature);
     let frame = match &inputs[..] {
         [only] if is_matrix(&features, &only.tensor) => split_matrix(&features, only)?,
         _ => join_columns(&features, &inputs)?,
+    };
+    tables::decode_frame(signature, frame, notes)
+}
+
+/// Converts the images, the matrix or the columns for a Python model that declares no columns.
+fn decode_undeclared(
+    signature: ModelSignature<'_>,
+    mut inputs: Vec<Input>,
+    notes: &mut Vec<Note>,
+) -> Result<Queries, Problem> {
+    if signature.takes_images {
+        let files = inputs.pop().filter(|_| inputs.is_empty()).map(Input::into_tensor).transpose()?;
+        let files = files.filter(|files| files.datatype() == ElementType::Bytes);
+        let files =
+            files.ok_or_else(|| bad_tensor("this model takes images: send one BYTES tensor of files"))?;
+        return Ok(Queries::Images(files.strings().map(|file| files.data().slice_ref(file)).collect()));
+    }
+    let unnamed = |name: String| (name, ColumnType::Float);
+    let frame = match &inputs[..] {
+        [only] if let [rows, width @ 2..] = *only.tensor.shape() => {
+            check_size(rows.max(1), width)?;
+            split_matrix(&Vec::from_iter((0..width).map(|at| unnamed(at.to_string()))), only)?
+        }
+        _ => join_columns(
+            &Vec::from_iter(inputs.iter().map(|input| unnamed(input.tensor.name().into()))),
+            &inputs,
+        )?,
     };
     tables::decode_frame(signature, frame, notes)
 }
@@ -192,11 +228,17 @@ fn join_columns<'a>(features: &Features, inputs: &'a [Input]) -> Result<Frame<'a
 }
 
 /// Converts predictions to the [`outputs`].
-pub(crate) fn to_tensors(predicted: Predictions, classes: &[String]) -> Result<Vec<Tensor>, Problem> {
+pub(crate) fn to_tensors(
+    predicted: Predictions,
+    signature: ModelSignature<'_>,
+) -> Result<Vec<Tensor>, Problem> {
     let predicted = match predicted {
         Predictions::Table(table) => table,
         Predictions::Tensors(tensors) => return Ok(tensors),
     };
+    if let Some(output) = signature.python_output {
+        return python_output::to_tensors(output, &predicted);
+    }
     let rows = predicted.num_rows();
     let numbers: Vec<&Float64Array> =
         predicted.columns().iter().filter_map(|column| column.as_primitive_opt()).collect();
@@ -207,7 +249,7 @@ pub(crate) fn to_tensors(predicted: Predictions, classes: &[String]) -> Result<V
     let Some(labels) = predicted.column(0).as_string_opt::<i32>() else {
         return Ok(vec![Tensor::new(PREDICTION, ElementType::Fp64, vec![rows], data.into())?]);
     };
-    let label_type = LabelType::of(classes);
+    let label_type = LabelType::of(classes(signature));
     let labels =
         Datum::Array(labels.iter().map(|label| label_type.convert(label.unwrap_or_default())).collect());
     Ok(vec![

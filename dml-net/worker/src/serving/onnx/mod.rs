@@ -1,5 +1,4 @@
-//! Imported ONNX models. ONNX Runtime runs them in child processes, called hosts, so that a model which crashes,
-//! exhausts its memory or never returns cannot take the worker down.
+//! Imported ONNX models. ONNX Runtime runs them in child processes, called hosts.
 //!
 //! ```text
 //! table ──> table_input ──┐                                ┌──> predictions ──> table
@@ -12,10 +11,9 @@
 #[doc(hidden)]
 pub mod batch;
 mod declaration;
-mod host;
 mod image_input;
+mod launch;
 mod options;
-mod pool;
 mod predictions;
 mod signature;
 mod table_input;
@@ -48,30 +46,32 @@ use dml_net_transport::memory::Reservation;
 use futures_util::future::BoxFuture;
 
 use self::{
-    pool::Pool,
+    launch::OnnxLauncher,
     signature::Signature,
     table_input::TableInput,
     wire::{ImagePipeline, Request},
 };
 use super::{
+    hosts::pool::{self, Pool},
     part_output::image_position,
     runtime::{LoadedModel, ModelRuntime, ModelSignature, Predictions, Queries, RuntimeOutput, no_scores},
 };
 
+#[doc(hidden)]
+pub use super::hosts::host::LoadError;
 pub use declaration::{Channels, Declaration, DeclarationError, Interpolation, TensorLayout};
 #[doc(hidden)]
 pub use dml_compute::import::protobuf;
-#[doc(hidden)]
-pub use host::LoadError;
 #[doc(hidden)]
 pub use options::MAX_FILE_BYTES;
 pub use options::OnnxOptions;
 #[doc(hidden)]
 pub use predictions::OutputNames;
+pub(super) use predictions::empty as no_predictions;
 pub(super) use table_input::column_types;
-pub(super) use tabular::apply_threshold;
 #[doc(hidden)]
 pub use tabular::load_predictor;
+pub(super) use tabular::{apply_threshold, block_on, check_labels};
 
 /// The most rows that a task passes in one call.
 const MAX_ROWS: usize = 16 << 10;
@@ -123,7 +123,8 @@ impl OnnxModel {
         bytes: Bytes,
         memory: Reservation,
     ) -> Result<Self, LoadError> {
-        let (pool, description) = Pool::start(options, slots, bytes.clone(), memory).await?;
+        let launcher = Box::new(OnnxLauncher::new(options, bytes.clone())?);
+        let (pool, description) = Pool::start(launcher, options.timeout, slots, memory).await?;
         // DML's own exports encode their categories in the graph.
         let is_exported = description.metadata.contains_key("dml.schema");
         let has_codes = !is_exported && import::onnx::splits_on_codes(&bytes) == Ok(true);

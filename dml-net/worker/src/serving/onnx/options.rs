@@ -9,7 +9,7 @@ pub const MAX_FILE_BYTES: u64 = i32::MAX as u64;
 /// The time that loading a model may take even if runs get less.
 const MIN_LOAD_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Where a worker finds ONNX Runtime, and the limits of the child processes that run it.
+/// Where a worker finds ONNX Runtime, and the limits of the child processes that run ONNX and Python models.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct OnnxOptions {
@@ -36,7 +36,7 @@ impl OnnxOptions {
         self.memory_limit().map_or(MAX_FILE_BYTES, |limit| MAX_FILE_BYTES.min(limit / 2))
     }
 
-    pub(super) fn memory_limit(&self) -> Option<u64> {
+    pub(crate) fn memory_limit(&self) -> Option<u64> {
         self.memory.or_else(|| Some(dml_compute::memory::process_limit()? / 2))
     }
 

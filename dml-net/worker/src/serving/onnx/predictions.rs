@@ -263,7 +263,7 @@ pub(super) fn input_table(
 }
 
 /// Returns the predictions for a table without rows.
-pub(super) fn empty() -> RecordBatch {
+pub(crate) fn empty() -> RecordBatch {
     let column: ArrayRef = Arc::new(Float64Array::from_iter_values([]));
     RecordBatch::try_from_iter_with_nullable([(PREDICTION, column, true)]).expect("there is one column")
 }

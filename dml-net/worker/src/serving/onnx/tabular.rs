@@ -66,7 +66,7 @@ pub fn load_predictor(
 }
 
 /// Fails if the graph's labels, which a deployment returns, are not those that follow from its probabilities.
-fn check_labels(model: &Model, predicted: &RecordBatch, scores: &Scores) -> Result<(), String> {
+pub(crate) fn check_labels(model: &Model, predicted: &RecordBatch, scores: &Scores) -> Result<(), String> {
     let Scores::Probabilities(probabilities) = scores else { return Ok(()) };
     let derived = model.output(scores);
     let labels = predicted.column(0).as_string::<i32>().iter().zip(derived.column(0).as_string::<i32>());
@@ -101,7 +101,7 @@ pub(crate) fn apply_threshold(
     Ok(model.output_with_threshold(&scores, Some(threshold)))
 }
 
-fn block_on<T: Send + 'static>(
+pub(crate) fn block_on<T: Send + 'static>(
     future: impl Future<Output = Result<T, Problem>> + Send + 'static,
 ) -> Result<T, Problem> {
     let runtime = RUNTIME.as_ref().map_err(|error| Problem::internal(error.to_string()))?;

@@ -1,8 +1,12 @@
 //! The worker's end of one host: starts the child process and exchanges frames with it.
 
-use std::{io, path::PathBuf, process::Stdio, time::Duration};
+use std::{
+    io,
+    process::Stdio,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
-use axum::body::Bytes;
 use dml_net_protocol::{
     format::{size, span},
     tensor::Tensor,
@@ -10,26 +14,26 @@ use dml_net_protocol::{
 use dml_net_transport::memory::{Reservation, child::resident_bytes};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, BufReader, BufWriter},
-    process::{Child, ChildStdin, ChildStdout, Command},
+    process::{Child, ChildStderr, ChildStdin, ChildStdout, Command},
     task::JoinSet,
     time::{sleep, timeout},
 };
 
-use super::{
-    options::OnnxOptions,
-    wire::{self, Failure, ModelDescription, Request, Response},
-};
+use crate::serving::onnx::wire::{self, Failure, Request, Response};
 
 /// The time to wait for the exit status of a host that has closed its pipes.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 const MEASUREMENT_INTERVAL: Duration = Duration::from_millis(200);
 
+/// The size of the end of a host's standard error that an error message includes.
+const KEPT_OUTPUT_BYTES: usize = 2048;
+
 /// The reason why a model was not loaded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[doc(hidden)]
 pub enum LoadError {
-    /// This worker cannot run any ONNX model. The message says what to install.
+    /// This worker lacks the runtime, or may not run it. The message says what to install.
     #[error("{0}")]
     Unsupported(String),
     /// The model is corrupt, contradicts its declaration or exceeds a limit.
@@ -39,7 +43,7 @@ pub enum LoadError {
 
 /// The reason why a host can no longer be used.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum HostError {
+pub(crate) enum HostError {
     #[error("it did not finish within {} (--onnx-timeout)", span(.0.as_secs()))]
     Timeout(Duration),
     #[error("it needs more than {} of memory (--onnx-memory)", .0.map_or("the available amount".into(), size))]
@@ -51,85 +55,71 @@ pub(super) enum HostError {
 }
 
 /// A child process that has loaded a model. Dropping it kills the process.
-pub(super) struct Host {
+pub(crate) struct Host {
     child: Child,
     stdin: BufWriter<ChildStdin>,
     stdout: BufReader<ChildStdout>,
     memory: Option<u64>,
-    /// Keeps the reservation at the size of the process, until it is dropped.
-    accounting: JoinSet<()>,
+    /// The process group, which includes the processes that a model starts.
+    #[cfg_attr(not(unix), allow(dead_code, reason = "only Unix has process groups"))]
+    group: Option<u32>,
+    last_output: Arc<Mutex<Vec<u8>>>,
+    /// The tasks that measure the process and read its standard error, until it is dropped.
+    tasks: JoinSet<()>,
+}
+
+#[cfg(unix)]
+impl Drop for Host {
+    fn drop(&mut self) {
+        use rustix::process::{Pid, Signal, kill_process_group};
+        if let Some(group) = self.group.and_then(|id| Pid::from_raw(id.cast_signed())) {
+            // This fails only if all processes have already exited.
+            let _ = kill_process_group(group, Signal::KILL);
+        }
+    }
 }
 
 impl Host {
-    /// Starts a host and loads `model`. Also returns the library that the host found.
-    pub(super) async fn start(
-        options: &OnnxOptions,
-        threads: usize,
-        model: Bytes,
-        reservation: Reservation,
-    ) -> Result<(Self, PathBuf, ModelDescription), LoadError> {
-        let cannot_start = |error: &dyn std::fmt::Display| {
-            LoadError::Unsupported(format!(
-                "cannot start {} to run ONNX models: {error}; it must be the program `dml` or `worker` of this release",
-                options.program.display()
-            ))
-        };
-        // ONNX Runtime resolves a model's references to external data in the working directory, so that is empty.
-        // It is removed when loading ends.
-        let directory = tempfile::tempdir().map_err(|error| cannot_start(&error))?;
-        let runtime = options.runtime.as_ref().map(std::path::absolute).transpose();
-        let runtime = runtime.map_err(|error| cannot_start(&error))?;
-        let mut host = Self::spawn(options, directory.path()).map_err(|error| cannot_start(&error))?;
-
-        let start = Request::Start { runtime, memory: host.memory };
-        let library = match host.exchange(&start, &[], options.load_timeout()).await {
-            Ok((Response::Started(library), _)) => library,
-            Ok((Response::Failed(Failure::Rejected(why)), _)) => return Err(LoadError::Unsupported(why)),
-            Ok(_) => return Err(cannot_start(&HostError::unexpected())),
-            Err(error) => return Err(cannot_start(&error)),
-        };
-        let cannot_load = |error| LoadError::Invalid(format!("loading the ONNX model failed: {error}"));
-        match host.exchange(&Request::Load { threads }, &[wire::file(model)], options.load_timeout()).await {
-            Ok((Response::Loaded(description), _)) => {
-                if let Some(process) = host.child.id() {
-                    host.accounting.spawn(account(process, reservation));
-                }
-                Ok((host, library, description))
-            }
-            Ok((Response::Failed(Failure::Rejected(why)), _)) => Err(LoadError::Invalid(why)),
-            Ok(_) => Err(cannot_load(HostError::unexpected())),
-            Err(error) => Err(cannot_load(error)),
-        }
-    }
-
-    fn spawn(options: &OnnxOptions, directory: &std::path::Path) -> io::Result<Self> {
-        // A relative path would be resolved in the child's directory. A bare name is looked up on the PATH.
-        let is_bare_name = options.program.components().count() == 1;
-        let program =
-            if is_bare_name { options.program.clone() } else { std::path::absolute(&options.program)? };
-        let mut command = Command::new(program);
-        command.arg(wire::HOST_ARGUMENT).current_dir(directory).kill_on_drop(true);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
-        // By default, the allocator reserves 1 GiB at once, which would count against the memory limit.
-        command.env("MIMALLOC_ARENA_RESERVE", "32MiB");
-        // Official builds of ONNX Runtime report usage to their vendor, starting before its API can turn that off.
-        command.env("ORT_DISABLE_TELEMETRY", "1");
+    /// Starts a host whose allocations are limited to `memory`. Its standard error is kept if `command` pipes it.
+    pub(crate) fn spawn(command: &mut Command, memory: Option<u64>) -> io::Result<Self> {
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
         // Ctrl-C in a terminal must reach only the worker, which still answers requests while it shuts down.
         #[cfg(unix)]
         command.process_group(0);
         let mut child = command.spawn()?;
         let stdin = BufWriter::new(child.stdin.take().expect("the input is piped"));
         let stdout = BufReader::new(child.stdout.take().expect("the output is piped"));
-        Ok(Self { child, stdin, stdout, memory: options.memory_limit(), accounting: JoinSet::new() })
+        let last_output = Arc::<Mutex<Vec<u8>>>::default();
+        let mut tasks = JoinSet::new();
+        if let Some(stderr) = child.stderr.take() {
+            tasks.spawn(keep_end(stderr, last_output.clone()));
+        }
+        Ok(Self { group: child.id(), child, stdin, stdout, memory, last_output, tasks })
+    }
+
+    /// Keeps `reservation` at the size of the process from now on.
+    pub(crate) fn charge(&mut self, reservation: Reservation) {
+        if let Some(process) = self.child.id() {
+            self.tasks.spawn(account(process, reservation));
+        }
+    }
+
+    /// Returns the end of the standard error as further lines of a message, or nothing.
+    pub(crate) fn last_output(&self) -> String {
+        let output = self.last_output.lock().expect("lock poisoned");
+        match String::from_utf8_lossy(&output).trim() {
+            "" => String::new(),
+            text => format!("\nIts last output:\n{text}"),
+        }
     }
 
     /// Returns `false` if the process has ended, for example because the kernel killed it to free memory.
-    pub(super) fn is_running(&mut self) -> bool {
+    pub(crate) fn is_running(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))
     }
 
     /// Sends a request and returns the response. After an error or a cancellation, the host must be dropped.
-    pub(super) async fn exchange(
+    pub(crate) async fn exchange(
         &mut self,
         request: &Request,
         tensors: &[Tensor],
@@ -177,6 +167,16 @@ impl Host {
     }
 }
 
+async fn keep_end(mut stderr: ChildStderr, kept: Arc<Mutex<Vec<u8>>>) {
+    let mut buffer = vec![0; 8192];
+    while let Ok(length @ 1..) = stderr.read(&mut buffer).await {
+        let mut kept = kept.lock().expect("lock poisoned");
+        kept.extend_from_slice(&buffer[..length]);
+        let excess = kept.len().saturating_sub(KEPT_OUTPUT_BYTES);
+        kept.drain(..excess);
+    }
+}
+
 /// Charges a process to the budget at its measured size. Where that is unknown, the estimate stays.
 async fn account(process: u32, reservation: Reservation) {
     loop {
@@ -188,7 +188,7 @@ async fn account(process: u32, reservation: Reservation) {
 }
 
 impl HostError {
-    pub(super) fn unexpected() -> Self {
+    pub(crate) fn unexpected() -> Self {
         Self::Protocol(io::Error::other("it does not match the request"))
     }
 }

@@ -5,25 +5,17 @@ use std::{
     time::Duration,
 };
 
-use axum::body::Bytes;
 use dml_core::ErrorCode;
-use dml_net_protocol::{
-    format::{size, span},
-    problem::Problem,
-    tensor::Tensor,
-};
+use dml_net_protocol::{format::span, problem::Problem, tensor::Tensor};
 use dml_net_transport::memory::{MemoryBudget, MemoryUse, Reservation};
+use futures_util::future::BoxFuture;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::{Instant, timeout},
 };
 
-use super::{
-    host::{Host, HostError, LoadError},
-    host_bytes,
-    options::OnnxOptions,
-    wire::{Failure, ModelDescription, Request, Response},
-};
+use super::host::{Host, HostError, LoadError};
+use crate::serving::onnx::wire::{Failure, ModelDescription, Request, Response};
 
 /// Maximum number of hosts per model. Each holds a copy of the weights.
 const MAX_HOSTS: usize = 4;
@@ -34,9 +26,19 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time for which the pool does not grow after a host failed to start.
 const GROWTH_BACKOFF: Duration = Duration::from_secs(10);
 
-pub(super) struct Pool {
-    options: OnnxOptions,
-    model: Bytes,
+/// Starts the hosts of one model.
+pub(crate) trait Launcher: Send + Sync {
+    /// Returns the memory to reserve before a host starts. After that, the host is measured.
+    fn host_bytes(&self) -> u64;
+
+    /// Starts a host that uses this many threads, and loads the model.
+    fn launch(&self, threads: usize) -> BoxFuture<'_, Result<(Host, ModelDescription), LoadError>>;
+}
+
+pub(crate) struct Pool {
+    launcher: Box<dyn Launcher>,
+    /// The time after which a run is stopped.
+    timeout: Duration,
     budget: MemoryBudget,
     max_hosts: usize,
     threads_per_host: usize,
@@ -56,34 +58,33 @@ struct PoolState {
 
 impl Pool {
     /// Starts a pool with one host.
-    pub(super) async fn start(
-        options: &OnnxOptions,
+    pub(crate) async fn start(
+        launcher: Box<dyn Launcher>,
+        timeout: Duration,
         slots: usize,
-        model: Bytes,
         memory: Reservation,
     ) -> Result<(Arc<Self>, ModelDescription), LoadError> {
-        if model.len() as u64 > options.max_model_bytes() {
-            return Err(LoadError::Invalid(format!(
-                "this worker loads ONNX models of at most {}, which is half of --onnx-memory",
-                size(options.max_model_bytes())
-            )));
-        }
         let max_hosts = slots.clamp(1, MAX_HOSTS);
         let threads_per_host = (slots / max_hosts).max(1);
         let budget = memory.budget().clone();
-        let (host, library, description) =
-            Host::start(options, threads_per_host, model.clone(), memory).await?;
-        // Later hosts skip the search for the library.
-        let options = OnnxOptions { runtime: Some(library), ..options.clone() };
+        let (mut host, description) = launcher.launch(threads_per_host).await?;
+        host.charge(memory);
         let state = PoolState { idle: vec![(host, Instant::now())], capacity: 1, is_growing: false };
         let permits = Arc::new(Semaphore::new(1));
-        let pool =
-            Self { options, model, budget, max_hosts, threads_per_host, permits, state: Mutex::new(state) };
+        let pool = Self {
+            launcher,
+            timeout,
+            budget,
+            max_hosts,
+            threads_per_host,
+            permits,
+            state: Mutex::new(state),
+        };
         Ok((Arc::new(pool), description))
     }
 
     /// Runs a request on the next free host, and returns the outputs.
-    pub(super) async fn run(
+    pub(crate) async fn run(
         self: &Arc<Self>,
         request: Request,
         tensors: Vec<Tensor>,
@@ -100,7 +101,7 @@ impl Pool {
     }
 
     /// Stops the host that has been idle for the longest time, if it is surplus.
-    pub(super) fn trim(&self) {
+    pub(crate) fn trim(&self) {
         let mut state = self.state();
         let is_surplus = state.capacity > 1
             && state.idle.len() > 1
@@ -112,13 +113,14 @@ impl Pool {
         }
     }
 
-    async fn acquire(self: &Arc<Self>) -> Result<OwnedSemaphorePermit, Problem> {
+    /// Waits for a free host.
+    pub(crate) async fn acquire(self: &Arc<Self>) -> Result<OwnedSemaphorePermit, Problem> {
         if let Ok(permit) = self.permits.clone().try_acquire_owned() {
             return Ok(permit);
         }
         self.grow();
         // Without a limit, the requests to a model that never returns would time out one after the other.
-        let limit = self.options.timeout;
+        let limit = self.timeout;
         let permit = timeout(limit, self.permits.clone().acquire_owned()).await.map_err(|_| {
             model_timeout(format!(
                 "the model was busy with other requests for {} (--onnx-timeout): retry, or send fewer",
@@ -132,10 +134,8 @@ impl Pool {
     fn grow(self: &Arc<Self>) {
         let mut state = self.state();
         // Further hosts only add throughput, so they leave half of the budget to other work.
-        let has_memory = || {
-            self.budget.used(MemoryUse::Model) + host_bytes(self.model.len() as u64)
-                <= self.budget.capacity() / 2
-        };
+        let has_memory =
+            || self.budget.used(MemoryUse::Model) + self.launcher.host_bytes() <= self.budget.capacity() / 2;
         if state.is_growing || state.capacity == self.max_hosts || !has_memory() {
             return;
         }
@@ -150,7 +150,7 @@ impl Pool {
                     pool.permits.add_permits(1);
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "cannot start another process for an ONNX model");
+                    tracing::warn!(%error, "cannot start another process for a model");
                     tokio::time::sleep(GROWTH_BACKOFF).await;
                 }
             }
@@ -158,19 +158,24 @@ impl Pool {
         });
     }
 
-    async fn run_on_host(&self, request: &Request, tensors: &[Tensor]) -> Result<Vec<Tensor>, Problem> {
+    /// Runs a request for the holder of a permit, which must not cancel it.
+    pub(crate) async fn run_on_host(
+        &self,
+        request: &Request,
+        tensors: &[Tensor],
+    ) -> Result<Vec<Tensor>, Problem> {
         let mut host = match self.take_idle() {
             Some(host) => host,
             None => self.start_host().await?,
         };
-        let result = match host.exchange(request, tensors, self.options.timeout).await {
+        let result = match host.exchange(request, tensors, self.timeout).await {
             Ok((Response::Outputs, outputs)) => Ok(outputs),
             Ok((Response::Failed(Failure::Rejected(why)), _)) => Err(inference_failed(why)),
             Ok((Response::Failed(Failure::BadImage { index, reason }), _)) => {
                 Err(Problem::of(ErrorCode::BadImage, reason).at(Some(index as u64 + 1), None))
             }
-            Ok(_) => return Err(host_failed(&HostError::unexpected())),
-            Err(error) => return Err(host_failed(&error)),
+            Ok(_) => return Err(host_failed(&host, &HostError::unexpected())),
+            Err(error) => return Err(host_failed(&host, &error)),
         };
         self.state().idle.push((host, Instant::now()));
         result
@@ -182,10 +187,11 @@ impl Pool {
     }
 
     async fn start_host(&self) -> Result<Host, Problem> {
-        let memory =
-            self.budget.reserve_toward(MemoryUse::Model, host_bytes(self.model.len() as u64)).await?;
-        let started = Host::start(&self.options, self.threads_per_host, self.model.clone(), memory).await;
-        Ok(started.map_err(|error| model_crashed(error.to_string()))?.0)
+        let memory = self.budget.reserve_toward(MemoryUse::Model, self.launcher.host_bytes()).await?;
+        let started = self.launcher.launch(self.threads_per_host).await;
+        let (mut host, _) = started.map_err(|error| model_crashed(error.to_string()))?;
+        host.charge(memory);
+        Ok(host)
     }
 
     fn state(&self) -> MutexGuard<'_, PoolState> {
@@ -194,7 +200,7 @@ impl Pool {
 }
 
 /// Returns the error for queries that the model cannot answer, although they have the right names and types.
-pub(super) fn inference_failed(detail: String) -> Problem {
+pub(crate) fn inference_failed(detail: String) -> Problem {
     Problem::of(ErrorCode::InferenceFailed, detail)
 }
 
@@ -206,9 +212,12 @@ fn model_crashed(detail: String) -> Problem {
     Problem::of(ErrorCode::ModelCrashed, detail)
 }
 
-fn host_failed(error: &HostError) -> Problem {
-    tracing::warn!(%error, "stopped the process of an ONNX model");
-    let detail = format!("the model was stopped: {error}; send fewer queries at a time, or raise the limit");
+fn host_failed(host: &Host, error: &HostError) -> Problem {
+    tracing::warn!(%error, "stopped the process of a model");
+    let detail = format!(
+        "the model was stopped: {error}; send fewer queries at a time, or raise the limit{}",
+        host.last_output()
+    );
     match error {
         HostError::Timeout(_) => model_timeout(detail),
         HostError::OutOfMemory(_) | HostError::Exited(_) | HostError::Protocol(_) => model_crashed(detail),
