@@ -54,7 +54,9 @@ impl Worker {
     /// worker serves the API even if this is never called.
     pub async fn run(&self) {
         let worker = self.clone();
-        let connect = Arc::new(move |actor| worker.routers().client_for(actor));
+        let connect = Arc::new(move |actor: dml_core::ledger::Actor| {
+            (worker.routers().client_for(actor.clone()), worker.routers().api_for(actor))
+        });
         self.shared.clone().run(connect).await;
     }
 

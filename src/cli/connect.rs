@@ -28,7 +28,7 @@ use crate::cli::{
     attach::{Attachment, Profile},
     console::Console,
     error::CliError,
-    saved_cluster, saved_sessions, shared_connection,
+    saved_cluster, saved_sessions, shared_connection, step_cluster,
 };
 
 /// The global options that select a cluster and the credentials for it.
@@ -191,6 +191,9 @@ impl ConnectOptions {
     }
 
     fn client(&self, addresses: &str) -> Result<Client, CliError> {
+        if let Some(client) = Client::of_step().filter(|_| step_cluster::is_address(addresses)) {
+            return Ok(client);
+        }
         let token = self.token.clone().transpose().map_err(|error| CliError::usage(error.to_string()))?;
         let trust = match (&self.identity, &self.ca) {
             (Some(file), _) => match identity::read(file)? {

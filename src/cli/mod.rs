@@ -67,6 +67,7 @@ mod shell;
 mod snapshot;
 mod space_spec;
 mod sql;
+mod step_cluster;
 mod study;
 mod task;
 mod token;
@@ -137,6 +138,7 @@ async fn run(
     let Args { cluster, ca, identity, token, data, no_discovery, steps, command, .. } = args;
     let connection =
         connect::ConnectOptions { cluster, ca, identity, token, data, no_discovery, steps, additions, logs };
+    let connection = step_cluster::yield_to_others(connection);
     let registry = &connection.additions.registry;
     let command = match command {
         None => return welcome::run(console, &connection).await,

@@ -260,14 +260,18 @@ class Deployment(LiveResource, Annotated):
         *,
         dry_run: bool = False,
         history: str | None = None,
+        train: str | os.PathLike[str] | None = None,
     ) -> Listing[View]:
         """Applies the workflows that retrain on drift or decay, and promote a shadow that is better.
 
         ``every`` also retrains at an interval. Returns each workflow's ``name`` and its ``source`` in TOML.
         With ``dry_run``, nothing is applied. A forecaster is retrained on each new version of the versioned
         file ``history``, by default ``NAME-history``, and replaced unless the result fails its checks.
+        ``train`` is your own training script, or a directory that has ``train.py``.
         """
-        return self._retraining("POST", given(every=time_text(every), dry_run=dry_run, history=history))
+        code = None if train is None else self._cluster.workflows.store_code(train)
+        body = given(every=time_text(every), dry_run=dry_run, history=history, code=code)
+        return self._retraining("POST", body)
 
     def stop_retraining(self) -> Listing[View]:
         """Pauses the workflows of :meth:`retrain`, and returns them."""

@@ -9,6 +9,7 @@ import importlib
 import json
 import pathlib
 import tempfile
+import textwrap
 import warnings
 from collections.abc import Callable, Sequence
 from types import ModuleType
@@ -51,11 +52,69 @@ class _Export:
     tolerance: float = TREE_TOLERANCE
 
 
+class _Unconvertible(ValueError):
+    """The model has no equal among the files that DML imports."""
+
+
 def convert(model: Fitted, example: ArrayLike, spec: Spec, cluster: Cluster) -> bytes:
-    """Returns the model as a file, if DML's predictions for the example are the model's own."""
+    """Returns the model as a file with the same predictions for the example, or else as Python code."""
+    if spec.get("runtime") == "python":
+        return _as_python(model, example, spec)
+    try:
+        return _converted(model, example, spec, cluster)
+    except _Unconvertible as error:
+        file = _as_python(model, example, spec)
+        _warn_of_python(str(error))
+        return file
+
+
+def _as_python(model: Fitted, example: ArrayLike, spec: Spec) -> bytes:
+    if not hasattr(model, "predict"):
+        raise TypeError(f"cannot register a {type(model).__name__}: it has no method predict")
+    for module in ("pandas", "pyarrow"):
+        _require(module, "a model as Python code")
+    from . import _pickled_model
+
+    if _is_vector(example):
+        rows, names = _require("pandas", "texts").Series(example), [str(getattr(example, "name", None) or "text")]
+    else:
+        rows, names = _arrange(_example_rows(example), list(getattr(model, "feature_names_in_", ())), "x{}")
+    return _pickled_model.package(model, rows, names, _labels(model), spec)
+
+
+def _is_vector(example: ArrayLike) -> bool:
+    """Returns whether the example has one value per row, as that of a pipeline for texts does."""
+    is_texts = isinstance(example, list) and bool(example) and isinstance(example[0], str)
+    return is_texts or getattr(example, "ndim", None) == 1
+
+
+def _labels(model: Fitted) -> list[str]:
+    """Returns the classes of a classifier with one output."""
+    classes = getattr(model, "classes_", None)
+    return [] if classes is None or np.ndim(classes[0]) else [_label(value) for value in classes]
+
+
+def _warn_of_python(reason: str) -> None:
+    message = (
+        f"the model runs as Python code, on workers with `--allow-exec python3`, because "
+        f"{textwrap.shorten(reason, 300)}; spec={{'runtime': 'python'}} confirms this"
+    )
+    warn([{"code": "python-model", "message": message, "warning": True}])
+
+
+def _converted(model: Fitted, example: ArrayLike, spec: Spec, cluster: Cluster) -> bytes:
     exporter = _exporter(model)
+    is_pipeline = exporter is _sklearn and hasattr(getattr(model, "best_estimator_", model), "steps")
+    if is_pipeline and _is_vector(example):
+        raise _Unconvertible("it takes one value per row")
     export = exporter(model, _example_rows(example))
-    file = _verified(model, export, spec, cluster)
+    try:
+        file = _verified(model, export, spec, cluster)
+    except (ValueError, Problem) as error:
+        is_graph_fault = not isinstance(error, Problem) or error.code in ("bad-model", "inference-failed")
+        if is_pipeline and is_graph_fault:
+            raise _Unconvertible("its conversion to ONNX does not predict the same values") from error
+        raise
     if exporter is _sklearn and (probes := _with_missing_values(export)) is not None:
         try:
             _verified(model, dataclasses.replace(export, rows=probes), spec, cluster)
@@ -116,7 +175,7 @@ def from_mlflow(uri: str, example: ArrayLike, spec: Spec, cluster: Cluster) -> b
         inputs = logged.get_input_schema()
         has_names = inputs is not None and not inputs.is_tensor_spec() and inputs.has_input_names()
         names = list(map(str, inputs.input_names())) if has_names else []
-        if "onnx" in logged.flavors:
+        if "onnx" in logged.flavors and spec.get("runtime") != "python":
             try:
                 export = _onnx(directory, logged.flavors["onnx"]["data"], example, names, spec)
                 if export is not None:
@@ -132,12 +191,24 @@ def from_mlflow(uri: str, example: ArrayLike, spec: Spec, cluster: Cluster) -> b
             return pack(directory, spec)
         supported = ("lightgbm", "xgboost", "catboost", "sklearn")
         flavor = next((name for name in supported if name in logged.flavors), None)
-        if flavor is None:
-            raise ValueError(
-                f"{uri} has the flavors {', '.join(logged.flavors)}, "
-                f"but DML needs {', '.join(supported)} or onnx"
-            )
+        if flavor is None or spec.get("runtime") == "python":
+            return pack(directory, {**spec, "runtime": "python"})
+        function = logged.flavors.get("python_function", {}).get("predict_fn", "predict")
+        if function != "predict":
+            _warn_of_python(f"MLflow serves its method {function}")
+            return pack(directory, {**spec, "runtime": "python"})
         model = importlib.import_module(f"mlflow.{flavor}").load_model(directory)
+        try:
+            return _from_flavor(model, flavor, example, names, spec, cluster)
+        except _Unconvertible as error:
+            _warn_of_python(str(error))
+            classes = {"labels": _labels(model), "probabilities": hasattr(model, "predict_proba")}
+            return pack(directory, {**(classes if _labels(model) else {}), **spec, "runtime": "python"})
+
+
+def _from_flavor(
+    model: Fitted, flavor: str, example: ArrayLike, names: list[str], spec: Spec, cluster: Cluster
+) -> bytes:
     if is_instance(model, flavor, "Booster"):
         spec = {"default_output": "probabilities", **spec}
     elif flavor == "catboost":
@@ -145,7 +216,7 @@ def from_mlflow(uri: str, example: ArrayLike, spec: Spec, cluster: Cluster) -> b
     if names:
         example, names = _arrange(_example_rows(example), names, "x{}")
         spec = {"columns": names, **spec}
-    return convert(model, example, spec, cluster)
+    return _converted(model, example, spec, cluster)
 
 
 def _exporter(model: Fitted) -> Callable[[Fitted, ArrayLike], _Export]:
@@ -300,13 +371,13 @@ def _sklearn(model: Fitted, rows: ArrayLike) -> _Export:
     for inputs in _onnx_inputs(model, rows, columns):
         try:
             graph = skl2onnx.convert_sklearn(adapted, "model", initial_types=inputs)
-        except (RuntimeError, ValueError, TypeError) as error:
+        except (RuntimeError, ValueError, TypeError, AttributeError, LookupError, AssertionError) as error:
             errors.append(error)
         else:
             return _Export(
                 graph.SerializeToString(), {"columns": columns}, rows, model.predict, ONNX_TOLERANCE
             )
-    raise ValueError(f"skl2onnx cannot convert the model: {errors[0]}") from errors[0]
+    raise _Unconvertible(f"skl2onnx cannot convert the model: {errors[0]}") from errors[0]
 
 
 class _MissingCategory(float):
@@ -405,7 +476,8 @@ def _check(agree: ArrayLike, expected: np.ndarray, found: np.ndarray) -> None:
         raise ValueError(
             f"the converted model differs on {len(wrong)} of {len(agree)} example rows, so nothing was "
             f"registered: for row {row + 1}, it predicts {found[row]} instead of {expected[row]}. "
-            "Check for custom prediction code, missing values, and values that need more than 32-bit floats"
+            "Check for custom prediction code, missing values, and values that need more than 32-bit floats, "
+            "or run the model itself with spec={'runtime': 'python'}"
         )
 
 

@@ -33,6 +33,8 @@ INTERFACE = contextvars.ContextVar("interface", default="python")
 Body = bytes | BinaryIO | Callable[[], Iterable[bytes]]
 """A request's body. A function returns the chunks, and is called again for each worker that is tried."""
 
+STEP_TOKEN_PREFIX = "dml_eeeeeeeeeeeeeeee"
+
 
 class Problem(Exception):
     """The cluster rejected a request (RFC 9457).
@@ -84,6 +86,10 @@ class Workers:
         if identity and not all(worker.tls for worker in self._workers):
             raise ValueError("a client certificate needs TLS: write https://HOST:PORT")
         self._token = token if token is not None else os.environ.get("DML_TOKEN")
+        # The token of a workflow's step belongs to one address on this machine.
+        self._is_step = self.addresses == [os.environ.get("DML_STEP_CLUSTER")]
+        if token is None and not self._is_step and (self._token or "").startswith(STEP_TOKEN_PREFIX):
+            self._token = None
         self._timeout = timeout
         # The file of an identity also has the cluster's CA certificate.
         ca = ca or identity or os.environ.get("DML_CA")
@@ -148,7 +154,7 @@ class Workers:
             if isinstance(body, io.IOBase):
                 body.seek(0)
             token = self._current_token()
-            shown = {"authorization": f"Bearer {token}"} if token and worker.tls else {}
+            shown = {"authorization": f"Bearer {token}"} if token and (worker.tls or self._is_step) else {}
             try:
                 answer = self._ask(worker, method, path, body, headers | shown, timeout)
             except (OSError, http.client.HTTPException) as error:

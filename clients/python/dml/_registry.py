@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from ._api import Annotated, Resource, Routes, View, flag, given, pages, write, write_body
 from ._display import Listing
 from ._http import Problem, segment, with_query
-from ._model_package import Spec, pack
+from ._model_package import Spec, is_script, listings, pack
 from ._notes import warned
 from ._types import ArrayLike
 
@@ -88,6 +88,8 @@ class Registry(Routes):
         - A model file as bytes or a ``pathlib.Path``, or the ``Path`` of an MLflow model directory.
         - A fitted model of LightGBM, XGBoost, CatBoost or scikit-learn, or a URI ``models:/NAME@ALIAS`` of
           MLflow. It is converted here, and registered only if its predictions for ``example`` stay the same.
+          A pipeline that cannot be converted runs as Python code, as does any with ``spec={"runtime": "python"}``.
+        - The ``Path`` of a ``.py`` file with ``predict(frame)``, or of a directory with such a ``model.py``.
 
         ``spec`` declares what an imported file lacks, and ``reference`` is the dataset against which drift is
         measured. With ``expect``, the write fails unless that is the newest version.
@@ -112,6 +114,7 @@ class Registry(Routes):
         )
         model = self._prepare(model, example, spec)
         if isinstance(model, (bytes, os.PathLike)):
+            self._cluster._allow_scripts(listings(model))
             query = [("description", description), ("expect", expect), ("reference", baseline), *rule.items()]
             path = with_query(
                 path, [*query, *(("tag", f"{key}={value}") for key, value in (tags or {}).items())]
@@ -174,7 +177,7 @@ class Registry(Routes):
         model = getattr(model, "model_file_", model)
         if isinstance(model, (bytes, os.PathLike)):
             is_directory = not isinstance(model, bytes) and os.path.isdir(model)
-            return pack(model, spec) if spec or is_directory else model
+            return pack(model, spec) if spec or is_directory or is_script(model) else model
         if isinstance(model, str) and not model.startswith(("models:/", "runs:/")):
             return model
         if hasattr(model, "_reference"):

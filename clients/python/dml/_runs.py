@@ -23,6 +23,7 @@ from ._api import (
 )
 from ._display import Listing
 from ._http import Problem, segment, with_query
+from ._model_package import archive, read_directory
 from ._notes import warn_once, warned
 from .workflow import Workflow
 
@@ -201,6 +202,22 @@ class Workflows(Routes):
         """Stores a definition as the version that triggers and runs by name use."""
         body = {"source": self._prepare(definition), "paused": paused}
         return AppliedWorkflow(self._cluster, warned(write(self._workers, "POST", "/v1/workflows", body)))
+
+    def store_code(self, path: str | os.PathLike[str]) -> str:
+        """Stores a directory, and returns the digest to give as a command's ``code``.
+
+        A single script is stored as ``train.py``.
+        """
+        source = pathlib.Path(path)
+        content = archive(read_directory(source) if source.is_dir() else {"train.py": source.read_bytes()})
+        files = self._cluster.files
+        # Only the cluster computes digests.
+        draft = files.put(f"code/{uuid.uuid4().hex}", content)
+        files.purge(draft.name)
+        name = f"code/{draft.digest}.zip"
+        if not any(file.digest == draft.digest for file in files.list(name)):
+            files.put(name, content)
+        return draft.digest
 
     def get(self, name: str) -> AppliedWorkflow:
         """Returns a workflow."""

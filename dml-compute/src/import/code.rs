@@ -30,6 +30,16 @@ pub fn pack_directory(directory: &Path) -> Result<Vec<u8>, ImportError> {
     pack(list(directory)?.into_iter().map(read))
 }
 
+/// Returns the archive of one file.
+pub fn pack_file(name: &str, content: Vec<u8>) -> Result<Vec<u8>, ImportError> {
+    pack([Ok((name.into(), content))].into_iter())
+}
+
+/// Returns the name of the versioned file that holds the archive with this digest.
+pub fn stored_name(digest: dml_core::Digest) -> String {
+    format!("code/{digest}.zip")
+}
+
 /// Returns `true` for a path that is no part of the code. Hidden files such as `.env` may hold secrets.
 pub(super) fn is_left_out(path: &str) -> bool {
     path.split('/').any(|name| name.starts_with('.') || name == "__pycache__")
@@ -132,7 +142,7 @@ mod tests {
     #[test]
     fn no_file_is_extracted_outside_its_directory() {
         let parent = tempfile::tempdir().unwrap();
-        let archive = pack([Ok(("../escaped".into(), vec![1]))].into_iter()).unwrap();
+        let archive = pack_file("../escaped", vec![1]).unwrap();
         assert!(unpack(&archive, &parent.path().join("code")).is_err());
         assert!(!parent.path().join("escaped").exists());
     }

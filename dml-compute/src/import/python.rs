@@ -19,7 +19,10 @@ use super::{
     error, mlflow,
     package::{MAX_METADATA_BYTES, Package, SPEC_FILE},
 };
-use crate::{Model, table::Limits};
+use crate::{
+    Model,
+    table::{InputSignature, Limits},
+};
 
 /// The file that defines `predict(frame)`.
 pub(super) const ENTRY_POINT: &str = "model.py";
@@ -94,16 +97,25 @@ impl Manifest {
                 "string" => ColumnType::Text,
                 "boolean" => ColumnType::Boolean,
                 "date" => ColumnType::Date,
-                "datetime" => ColumnType::DateTime,
+                "datetime" | "datetime_utc" => ColumnType::DateTime,
                 other => {
                     return Err(error(format!(
-                        "{name:?} has the type {other:?}, but a column must be double, long, string, boolean, date or datetime"
+                        "{name:?} has the type {other:?}, but a column must be double, long, string, boolean, date, datetime or datetime_utc"
                     )));
                 }
             };
             Ok((name.clone(), r#type))
         };
         self.columns.iter().map(typed).collect()
+    }
+
+    /// Returns the signature by which queries are read, if the model has named columns.
+    pub fn signature(&self) -> Result<Option<InputSignature>, ImportError> {
+        let mut signature = InputSignature::declared(self.columns()?);
+        for column in &mut signature.columns {
+            column.is_local_time = self.types.get(&column.name).is_some_and(|name| name == "datetime");
+        }
+        Ok(Some(signature).filter(|_| !self.columns.is_empty()))
     }
 
     /// Returns the target, the classes and the decision rule, if the model has named columns. Fails if fields conflict.
@@ -157,7 +169,7 @@ pub(super) fn import(package: &mut Package, folder: &str, mut spec: Spec) -> Res
 
 /// Packages one file as the entry point.
 pub(super) fn import_script(script: Vec<u8>, spec: &Spec) -> Result<Imported, ImportError> {
-    let archive = code::pack([Ok((ENTRY_POINT.to_owned(), script))].into_iter())?;
+    let archive = code::pack_file(ENTRY_POINT, script)?;
     Package::archive(&archive)?.import(spec)
 }
 

@@ -22,6 +22,9 @@ const DIGITS: usize = 64;
 /// The start of a deployment token, which leaves 192 random bits. Any client can send it, since it has the usual format.
 const DEPLOYMENT_PREFIX: &str = "dml_dddddddddddddddd";
 
+/// The start of the token of a step, by which clients keep it from other clusters.
+const STEP_PREFIX: &str = "dml_eeeeeeeeeeeeeeee";
+
 impl Secret {
     /// The maximum length of an identity provider's token, in bytes.
     pub const MAX_BYTES: usize = 15_000;
@@ -38,6 +41,18 @@ impl Secret {
     pub fn random_for_deployments() -> Result<Self, GetRandomFailed> {
         let Self(random) = Self::random()?;
         Ok(Self([DEPLOYMENT_PREFIX, &random[DEPLOYMENT_PREFIX.len()..]].concat()))
+    }
+
+    /// Generates the token of one attempt at a step.
+    #[doc(hidden)]
+    pub fn random_for_step() -> Result<Self, GetRandomFailed> {
+        let Self(random) = Self::random()?;
+        Ok(Self([STEP_PREFIX, &random[STEP_PREFIX.len()..]].concat()))
+    }
+
+    #[doc(hidden)]
+    pub fn is_for_step(&self) -> bool {
+        self.0.starts_with(STEP_PREFIX)
     }
 
     /// Returns the text whose digest the cluster stores, if this is a deployment token.

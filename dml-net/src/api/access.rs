@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::{
     Extension,
     body::Body as HttpBody,
-    http::{HeaderMap, HeaderValue, Method, StatusCode, header},
+    http::{Extensions, HeaderMap, HeaderValue, Method, StatusCode, header},
     response::{IntoResponse, Response},
 };
 use dml_core::{ErrorCode, Scope};
@@ -19,17 +19,23 @@ use dml_net_services::{Requester, Services, access::authentication::Freshness};
 use dml_net_transport::identity::{Caller, Principal, machines::CertificateId, revoked_response};
 use futures_util::StreamExt;
 
+/// The owner of the step whose program has sent a request, as an extension of that.
+#[derive(Clone)]
+pub(super) struct StepUser(pub(super) Requester);
+
 /// Authenticates a request. Returns its user if it may proceed, or else the error response.
 pub(super) async fn authorize(
     services: &Services,
     permission: Permission,
     caller: Option<Extension<Caller>>,
-    certificate: Option<&CertificateId>,
+    extensions: &Extensions,
     (method, headers): (&Method, &HeaderMap),
 ) -> Result<Requester, Response> {
+    let step_user = extensions.get::<StepUser>().map(|StepUser(user)| user.clone());
     if !services.is_guarded() {
-        return Ok(Requester::anonymous(Scope::Admin));
+        return Ok(step_user.unwrap_or_else(|| Requester::anonymous(Scope::Admin)));
     }
+    let certificate = extensions.get::<CertificateId>();
     if let Some(certificate) = certificate.filter(|_| permission != Permission::Public)
         && let Err(problem) = services.check_certificate(certificate).await
     {
@@ -57,6 +63,7 @@ pub(super) async fn authorize(
     let accepts = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     let is_browser = accepts.is_some_and(|accept| accept.contains("text/html"));
     let granted = match caller {
+        Some(_) | None if let Some(user) = step_user => Ok(user),
         Some(Extension(Caller(Some(principal @ Principal::Admin(_))))) => {
             match services.is_revoked(principal, freshness).await {
                 Ok(false) => Ok(administrator(principal)),

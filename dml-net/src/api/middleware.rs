@@ -14,7 +14,7 @@ use dml_net_protocol::{permission::Permission, problem::Problem};
 use dml_net_services::Services;
 use dml_net_transport::{
     gzip,
-    identity::{Caller, machines::CertificateId},
+    identity::Caller,
     server::{BodyBudget, MountPath},
 };
 
@@ -48,12 +48,12 @@ pub(super) async fn handle(
 ) -> Response {
     let is_inference_protocol = online::is_protocol_path(request.method(), request.uri().path());
     let head = (request.method(), request.headers());
-    let certificate = request.extensions().get::<CertificateId>();
-    let requester = match access::authorize(&gate.services, permission, caller, certificate, head).await {
-        Ok(requester) => requester,
-        Err(rejection) if is_inference_protocol => return online::add_error_field(rejection).await,
-        Err(rejection) => return rejection,
-    };
+    let requester =
+        match access::authorize(&gate.services, permission, caller, request.extensions(), head).await {
+            Ok(requester) => requester,
+            Err(rejection) if is_inference_protocol => return online::add_error_field(rejection).await,
+            Err(rejection) => return rejection,
+        };
     if permission != Permission::Public {
         audit::identify(&requester);
     }

@@ -16,8 +16,10 @@ use dml_net_services::{Requester, Services};
 use dml_net_transport::{server::BodyBudget, telemetry::metrics::instrument};
 use dml_net_worker::WorkerState;
 use futures_util::FutureExt;
+use tower::ServiceExt;
 
 use super::{
+    access::StepUser,
     audit::{self, Origin, Subject},
     browser_login::{self, BrowserLogin},
     call, chunk_tasks,
@@ -107,6 +109,17 @@ impl Routers {
             Requester::for_actor(actor, self.step_scope),
             Origin::WORKFLOW,
         )
+    }
+
+    /// Returns the API for the program of a step. The caller must authenticate the requests.
+    pub(crate) fn api_for(&self, actor: Actor) -> Router {
+        let user = StepUser(Requester::for_actor(actor, self.step_scope));
+        let public = self.public.clone();
+        Router::new().fallback(move |mut request: Request| {
+            request.extensions_mut().insert(user);
+            request.extensions_mut().insert(Origin::WORKFLOW);
+            public.oneshot(request)
+        })
     }
 }
 

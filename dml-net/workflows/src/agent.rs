@@ -38,9 +38,9 @@ const NEWS_DELAY: Duration = Duration::from_millis(2);
 /// The time for which a stopping worker tries to release its attempts. They expire otherwise.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Returns a client for the worker's own API that acts for a user.
+/// Returns a client for the worker's own API that acts for a user, and that API for the user's own programs.
 #[doc(hidden)]
-pub type Connector = Arc<dyn Fn(Actor) -> Client + Send + Sync>;
+pub type Connector = Arc<dyn Fn(Actor) -> (Client, axum::Router) + Send + Sync>;
 
 /// A worker's settings and signals for workflows.
 #[doc(hidden)]
@@ -86,9 +86,10 @@ impl StepRunner {
             news: Arc::default(),
             watches,
         };
+        let client_for = move |actor| connect(actor).0;
         tokio::select! {
             () = agent.follow(stop, self.abandoned.subscribe()) => {}
-            () = monitoring::watch(&self.link, &*connect, watched) => {}
+            () = monitoring::watch(&self.link, &client_for, watched) => {}
         }
     }
 
@@ -233,10 +234,10 @@ impl Agent<'_> {
             }
             let mut actor = Actor::new(id.run.owner(), Workflow::author(&grant.workflow), false);
             actor.run = grant.run.clone().map(Box::new);
-            let client = (self.connect)(actor);
+            let access = (self.connect)(actor);
             let memory = self.runner.memory.reservation(MemoryUse::Step);
             let context =
-                StepContext::new(grant, client, self.runner.options.clone(), memory, self.news.clone());
+                StepContext::new(grant, access, self.runner.options.clone(), memory, self.news.clone());
             let (interrupt, interrupted) = watch::channel(None);
             let perform = attempt::perform(
                 self.runner.link.clone(),

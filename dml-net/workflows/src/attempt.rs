@@ -146,7 +146,7 @@ fn ending(context: &StepContext, result: Result<Value, StepError>) -> AttemptEnd
         Ok(outputs) => return AttemptEnd::Succeeded(outputs),
         Err(error) => error,
     };
-    let mut message = connections.redact(&error.to_string());
+    let mut message = context.redact(&error.to_string());
     // These steps report the errors of other programs, whose flags are not DML's.
     if !["command", "http", CUSTOM].contains(&context.grant().step.kind.as_str()) {
         message = context.interface().error(&message);

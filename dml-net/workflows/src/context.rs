@@ -9,6 +9,7 @@ use std::{
     },
 };
 
+use axum::Router;
 use dml_compute::table::condense;
 use dml_core::{
     Note,
@@ -48,6 +49,9 @@ pub struct StepContext(Arc<Attempt>);
 struct Attempt {
     grant: Grant,
     client: Client,
+    api: Router,
+    /// The tokens of the attempt, which are masked like the secrets of connections.
+    tokens: Mutex<Vec<String>>,
     outages: Arc<Outages>,
     options: Arc<WorkflowOptions>,
     memory: Reservation,
@@ -68,7 +72,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl StepContext {
     pub(super) fn new(
         grant: Grant,
-        client: Client,
+        (client, api): (Client, Router),
         options: Arc<WorkflowOptions>,
         memory: Reservation,
         news: Arc<Notify>,
@@ -77,6 +81,8 @@ impl StepContext {
         Self(Arc::new(Attempt {
             grant,
             client: client.outlasting(outages.clone()),
+            api,
+            tokens: Mutex::default(),
             outages,
             options,
             memory,
@@ -95,6 +101,23 @@ impl StepContext {
     /// Its requests wait while the cluster is unavailable.
     pub fn client(&self) -> &Client {
         &self.0.client
+    }
+
+    /// Returns the worker's API, in which every request is one of the workflow's owner.
+    #[cfg_attr(not(unix), allow(dead_code, reason = "commands run only on Unix"))]
+    pub(crate) fn api(&self) -> Router {
+        self.0.api.clone()
+    }
+
+    /// Masks a token in all that the attempt reports from now on.
+    #[cfg_attr(not(unix), allow(dead_code, reason = "commands run only on Unix"))]
+    pub(crate) fn hide(&self, token: &str) {
+        lock(&self.0.tokens).push(token.into());
+    }
+
+    pub(super) fn redact(&self, text: &str) -> String {
+        let text = self.0.options.connections.redact(text);
+        lock(&self.0.tokens).iter().fold(text, |text, token| text.replace(token, "***"))
     }
 
     pub(super) fn outages(&self) -> &Outages {
@@ -175,7 +198,7 @@ impl StepContext {
 
     /// Appends lines to the attempt's log. The secrets of the worker's connections are masked.
     pub fn log(&self, text: impl Display) {
-        lock(&self.0.log).push(&self.0.options.connections.redact(&text.to_string()));
+        lock(&self.0.log).push(&self.redact(&text.to_string()));
     }
 
     /// Logs notes and warnings, and attaches them to the step, where the run's status shows them. Secrets are masked.
@@ -186,7 +209,7 @@ impl StepContext {
                 continue;
             }
             for text in note.columns.iter_mut().chain([&mut note.code, &mut note.message]) {
-                *text = printable(&self.0.options.connections.redact(text), MAX_NOTE_TEXT_BYTES);
+                *text = printable(&self.redact(text), MAX_NOTE_TEXT_BYTES);
             }
             let mut known = lock(&self.0.notes);
             if !known.contains(&note) {
@@ -199,7 +222,7 @@ impl StepContext {
 
     /// Replaces the line that shows the attempt's progress, such as `120,000 rows`.
     pub fn progress(&self, text: impl Display) {
-        let text = self.0.options.connections.redact(&text.to_string());
+        let text = self.redact(&text.to_string());
         *lock(&self.0.progress) = Some(text.chars().take(200).collect());
     }
 

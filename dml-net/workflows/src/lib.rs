@@ -26,7 +26,10 @@ mod transfer;
 #[doc(hidden)]
 pub use self::{
     agent::{Connector, StepRunner},
-    command::virtual_environments::{CodeRequirements, EnvironmentError, Interpreter},
+    command::{
+        UNSTORED_CODE,
+        virtual_environments::{CodeRequirements, EnvironmentError, Interpreter},
+    },
     definition::{check_with, compile, recover_triggers},
     sql::duckdb_tables,
 };

@@ -115,10 +115,13 @@ pub(crate) struct RetrainArgs {
     /// Retrain a forecaster on each new version of this versioned file [default: NAME-history]
     #[arg(long, value_name = "FILE")]
     pub(crate) history: Option<String>,
+    /// Train with your own Python script, or with a directory that has train.py
+    #[arg(long, value_name = "PATH", conflicts_with = "history")]
+    pub(crate) train: Option<std::path::PathBuf>,
     /// Print the definitions instead of applying them
     #[arg(long)]
     pub(crate) print: bool,
     /// Pause the workflows
-    #[arg(long, conflicts_with_all = ["every", "history", "print"])]
+    #[arg(long, conflicts_with_all = ["every", "history", "train", "print"])]
     pub(crate) off: bool,
 }

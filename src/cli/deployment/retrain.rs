@@ -6,13 +6,18 @@ use crate::cli::{
     args::prediction_log::RetrainArgs,
     connect::{Session, quote},
     error::CliError,
-    workflow::{self, definition::SEPARATOR},
+    workflow::{self, code::LocalCode, definition::SEPARATOR},
 };
 
 pub(super) async fn run(session: &Session<'_>, args: RetrainArgs) -> Result<(), CliError> {
-    let RetrainArgs { name, every, history, print, off } = args;
+    let RetrainArgs { name, every, history, train, print, off } = args;
     let console = session.console;
-    let new = literal!(NewRetraining { every, history, dry_run: print, ..NewRetraining::default() });
+    let code = train.as_deref().map(LocalCode::training_script).transpose()?;
+    if let Some(code) = &code {
+        code.store(session).await?;
+    }
+    let code = code.map(|code| code.digest);
+    let new = literal!(NewRetraining { every, history, code, dry_run: print, ..NewRetraining::default() });
     let view = match off {
         true => session.client.stop_retraining(&name).await?,
         false => session.client.retrain(&name, &new).await?,

@@ -1,11 +1,13 @@
 //! Stores a task's local input files in the cluster, as versioned files.
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     fs,
     io::{self, stdin},
     path::{Path, PathBuf},
 };
 
+use dml_core::Digest;
 use dml_net::{client::FILE_PREFIX, protocol::format::is_name_char, view::NameQuery};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
@@ -54,12 +56,19 @@ pub(super) async fn store(session: &Session<'_>, arguments: &[String]) -> Result
         }
     }
     let base = common_parent(&roots);
+    let names = stored_names(&inputs, &base);
+    for (path, name) in &names {
+        let relative = path.strip_prefix(&base).unwrap_or(path);
+        if *name != stored_name(relative) {
+            session.console.eprint(&format!("note: {} is {name} in the output", relative.display()));
+        }
+    }
     // Concurrent uploads share one bar, and a single upload has its own.
     let quiet = session.console.without_progress();
     let (each, overall) =
         if inputs.len() == 1 { (session.console, &quiet) } else { (&quiet, session.console) };
     let bar = progress::files(overall, "uploading", inputs.len());
-    let uploads = stream::iter(&inputs).map(|input| store_one(session, each, input, &base));
+    let uploads = stream::iter(&inputs).map(|input| store_one(session, each, input, &names));
     let stored: Vec<(String, bool)> =
         uploads.buffered(CONCURRENT_UPLOADS).inspect(|_| bar.inc(1)).try_collect().await?;
     bar.finish_and_clear();
@@ -76,7 +85,7 @@ async fn store_one(
     session: &Session<'_>,
     console: &Console,
     input: &Input,
-    base: &Path,
+    names: &BTreeMap<&Path, String>,
 ) -> Result<(String, bool), CliError> {
     let client = &session.client;
     let stored = match input {
@@ -87,11 +96,11 @@ async fn store_one(
             transfer::upload(console, "stdin", Box::new(stdin()), None, send).await?
         }
         Input::Local(path) => {
-            let name = stored_name(path.strip_prefix(base).unwrap_or(path));
-            if let Some(version) = unchanged_version(session, &name, path).await? {
+            let name = &names[path.as_path()];
+            if let Some(version) = unchanged_version(session, name, path).await? {
                 return Ok((format!("{name}@{version}"), false));
             }
-            transfer::upload_file(console, path, |chunks| client.upload_file(&name, chunks, None)).await?
+            transfer::upload_file(console, path, |chunks| client.upload_file(name, chunks, None)).await?
         }
     };
     Ok((format!("{}@{}", stored.name, stored.version), true))
@@ -149,13 +158,38 @@ fn common_parent(paths: &[PathBuf]) -> PathBuf {
     candidates.find(contains_all).unwrap_or(Path::new("/")).into()
 }
 
-/// Returns the name in the cluster for a relative path. Characters that a name cannot have become `_`.
+/// Returns the name in the cluster for each local file. Characters that a name cannot have become `_`, and paths that would
+/// then be confused also get a tag, as in `R_D#1f2e3d4c.csv`.
+fn stored_names<'a>(inputs: &'a [Input], base: &Path) -> BTreeMap<&'a Path, String> {
+    let relative = |path: &'a Path| path.strip_prefix(base).unwrap_or(path);
+    let mut by_name: BTreeMap<String, BTreeSet<&Path>> = BTreeMap::new();
+    for input in inputs {
+        if let Input::Local(path) = input {
+            by_name.entry(stored_name(relative(path))).or_default().insert(path);
+        }
+    }
+    let mut names = BTreeMap::new();
+    for (name, paths) in &by_name {
+        for path in paths {
+            let is_own = paths.len() == 1 || name.strip_prefix(FOLDER).map(Path::new) == Some(relative(path));
+            names.insert(*path, if is_own { name.clone() } else { tagged(name, relative(path)) });
+        }
+    }
+    names
+}
+
 fn stored_name(path: &Path) -> String {
     let clean = |part: &std::ffi::OsStr| {
         let part = part.to_string_lossy().trim().replace(|c| c == '@' || !is_name_char(c), "_");
         if matches!(part.as_str(), "" | "." | "..") { "_".into() } else { part }
     };
     FOLDER.to_string() + &path.iter().map(clean).collect::<Vec<_>>().join("/")
+}
+
+fn tagged(name: &str, path: &Path) -> String {
+    let start = name.rfind('/').unwrap_or(0);
+    let (stem, extensions) = name.split_at(name[start..].find('.').map_or(name.len(), |dot| start + dot));
+    format!("{stem}#{}{extensions}", &Digest::of(path.as_os_str().as_encoded_bytes()).to_string()[..8])
 }
 
 #[cfg(test)]
@@ -169,5 +203,16 @@ mod tests {
         assert_eq!(parent(&["/home/a/x.csv", "/home/b/x.csv"]), Path::new("/home"));
         assert_eq!(parent(&["/home/a/x.csv", "/home/a"]), Path::new("/home"));
         assert_eq!(stored_name(Path::new("año 1/it's@2x.png")), "tasks/inputs/año 1/it_s_2x.png");
+    }
+
+    #[test]
+    fn paths_that_differ_only_in_punctuation_get_distinct_names() {
+        let inputs = ["/R&D.csv.gz", "/R_D.csv.gz", "/R!D.csv.gz", "/R&D.csv.gz", "/a&b"]
+            .map(|path| Input::Local(path.into()));
+        let names = stored_names(&inputs, Path::new("/"));
+        assert_eq!(BTreeSet::from_iter(names.values()).len(), 4);
+        assert_eq!(names[Path::new("/R_D.csv.gz")], "tasks/inputs/R_D.csv.gz");
+        assert_eq!(names[Path::new("/a&b")], "tasks/inputs/a_b");
+        assert!(names[Path::new("/R&D.csv.gz")].ends_with(".csv.gz"));
     }
 }

@@ -1,4 +1,4 @@
-//! Reads and checks definition files, without a cluster.
+//! Reads and checks definition files.
 
 use std::{
     fs::File,
@@ -12,7 +12,9 @@ use dml_net::{
 };
 use serde::Serialize;
 
+use super::code::{self, LocalCode};
 use crate::cli::{
+    connect::Session,
     console::{Console, counted},
     error::CliError,
 };
@@ -50,19 +52,49 @@ fn read(file: &str) -> Result<String, CliError> {
     Ok(text.strip_prefix('\u{feff}').unwrap_or(&text).into())
 }
 
-/// Returns the text of a file, or its errors.
-pub(super) fn read_valid(file: &str) -> Result<String, CliError> {
-    let source = read(file)?;
+/// Returns the text of a file, or its errors. Stores the code that it names.
+pub(super) async fn read_valid(session: &Session<'_>, file: &str) -> Result<String, CliError> {
+    let (source, code) = code::resolve(file, &read(file)?)?;
     let errors = workflows::check(&source).errors;
-    if errors.is_empty() { Ok(source) } else { Err(invalid(file, &source, &errors)) }
+    if !errors.is_empty() {
+        return Err(invalid(file, &source, &errors));
+    }
+    store(session, &code).await?;
+    Ok(source)
 }
 
 /// Like [`read_valid`], for a file that may have several definitions.
-pub(super) fn read_all_valid(file: &str) -> Result<Vec<String>, CliError> {
-    let source = read(file)?;
+pub(super) async fn read_all_valid(session: &Session<'_>, file: &str) -> Result<Vec<String>, CliError> {
+    let (source, code) = read_all(file)?;
     let (texts, checks) = check_all(&source, &WorkflowOptions::default());
     require_valid(file, &source, &checks)?;
+    store(session, &code).await?;
     Ok(texts)
+}
+
+/// Reads a file that may have several definitions, and packs the code that they name.
+fn read_all(file: &str) -> Result<(String, Vec<LocalCode>), CliError> {
+    let (source, mut code) = code::resolve(file, &read(file)?)?;
+    if workflows::check(&source).errors.is_empty() {
+        return Ok((source, code));
+    }
+    let mut parts = Vec::new();
+    for part in source.split(SEPARATOR) {
+        // The rest of a separator's line is a comment.
+        let (heading, text) =
+            if parts.is_empty() { ("", part) } else { part.split_at(part.find('\n').unwrap_or(0)) };
+        let (text, more) = code::resolve(file, text)?;
+        parts.push(format!("{heading}{text}"));
+        code.extend(more);
+    }
+    Ok((parts.join(SEPARATOR), code))
+}
+
+async fn store(session: &Session<'_>, code: &[LocalCode]) -> Result<(), CliError> {
+    for each in code {
+        each.store(session).await?;
+    }
+    Ok(())
 }
 
 /// Returns the definitions in a file, and their checks. The lines of errors refer to the file.
@@ -110,7 +142,7 @@ pub(super) fn show_each<T: Serialize>(
 
 /// Implements `dml workflow check`, which also checks the arguments of the custom steps in `options`.
 pub(crate) fn check(console: &Console, options: &WorkflowOptions, file: &str) -> Result<(), CliError> {
-    let source = read(file)?;
+    let (source, _) = read_all(file)?;
     let (_, checks) = check_all(&source, options);
     let validity = require_valid(file, &source, &checks);
     if validity.is_ok() {

@@ -1,6 +1,7 @@
 //! `dml workflow`: checks, applies, runs, lists, pauses and removes workflows.
 
 mod backfill;
+pub(crate) mod code;
 pub(crate) mod definition;
 mod describe;
 pub(crate) mod one_step;
@@ -53,7 +54,7 @@ pub(crate) async fn run(session: &Session<'_>, command: WorkflowCommand) -> Resu
 async fn start(session: &Session<'_>, options: StartArgs) -> Result<(), CliError> {
     let StartArgs { workflow, params, wait } = options;
     let mut new = match definition::is_file(&workflow) {
-        true => NewRun::source(definition::read_valid(&workflow)?),
+        true => NewRun::source(definition::read_valid(session, &workflow).await?),
         false => NewRun::workflow(workflow),
     };
     new.params = params.values();
@@ -62,7 +63,7 @@ async fn start(session: &Session<'_>, options: StartArgs) -> Result<(), CliError
 
 async fn apply(session: &Session<'_>, file: &str, paused: bool) -> Result<(), CliError> {
     let mut workflows = Vec::new();
-    for source in definition::read_all_valid(file)? {
+    for source in definition::read_all_valid(session, file).await? {
         let mut new = NewWorkflow::new(source);
         new.paused = paused;
         workflows.push(session.client.apply_workflow(&new).await?);

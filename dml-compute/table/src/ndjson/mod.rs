@@ -135,6 +135,12 @@ impl NdJson {
         self
     }
 
+    /// Writes the arrays under these keys as JSON text.
+    pub(super) fn keeping_lists(mut self, keys: Vec<String>) -> Self {
+        self.writer.list_keys = keys;
+        self
+    }
+
     /// Ends the previous file, to which any syntax error refers, and starts another file of the same table.
     /// Its rows get the `constants` as further columns, unless they have those keys.
     pub(super) fn start_file(&mut self, constants: Vec<(String, String)>) -> Result<(), TableError> {

@@ -47,6 +47,7 @@ pub(super) struct RowWriter {
     pub(super) limits: Limits,
     pub(super) index: KeyIndex,
     pub(super) scalar_keys: ColumnSelection,
+    pub(super) list_keys: Vec<String>,
     pub(super) spool: BufWriter<Box<dyn TemporaryFile>>,
     /// The number of complete rows in all files.
     pub(super) count: u64,
@@ -63,6 +64,7 @@ impl RowWriter {
             limits,
             index: KeyIndex::default(),
             scalar_keys: ColumnSelection::default(),
+            list_keys: Vec::new(),
             spool: BufWriter::new(spool),
             count: 0,
             file_start: 0,
@@ -125,6 +127,14 @@ impl RowWriter {
         }
         key.last_row = self.count + 1;
         match value.peek() {
+            Some(b'[') if self.list_keys.contains(&self.path) => {
+                key.has_value = true;
+                let mut text = Vec::new();
+                write_quoted(value.raw_value()?, &mut text);
+                self.fields.extend_from_slice(&encode_number(id)?);
+                self.fields.extend_from_slice(&encode_number(text.len())?);
+                self.fields.extend_from_slice(&text);
+            }
             Some(b'{' | b'[') if self.scalar_keys.contains(&self.path) => {
                 key.has_value = true;
                 value.skip_value()?;

@@ -125,6 +125,13 @@ impl<'a> JsonScanner<'a> {
         self.skip_nested(0)
     }
 
+    /// Consumes the next value, and returns it as it is written.
+    pub(super) fn raw_value(&mut self) -> Result<&'a str, SyntaxError> {
+        let start = self.at;
+        self.skip_value()?;
+        Ok(self.text[start..self.at].trim())
+    }
+
     /// Iterates over the keys and values of the next value, which must have been validated. Yields nothing
     /// unless it is an object.
     pub(super) fn members(mut self) -> impl Iterator<Item = (Cow<'a, str>, Self)> {

@@ -35,6 +35,11 @@ impl ReadContext<'_> {
             .with_integers(integers.map(|column| column.name.as_str()))
     }
 
+    /// Returns the keys whose JSON arrays a model takes.
+    pub(super) fn list_columns(&self) -> Vec<String> {
+        self.reader.decoder.iter().flat_map(|decoder| decoder.lists.clone()).collect()
+    }
+
     /// Returns the features that a JSON row must not nest, because no other feature is flattened from them.
     pub(super) fn scalar_features(&self) -> ColumnSelection {
         let names = || self.reader.features().map(|column| column.name.as_str());

@@ -163,6 +163,7 @@ pub(super) fn spool(context: &ReadContext, mut input: Lookahead) -> io::Result<B
 pub(super) fn json_rows(context: &ReadContext) -> NdJson {
     NdJson::with_spool(context.temporary_file(), context.limits.clone(), context.selection())
         .expecting_scalars(context.scalar_features())
+        .keeping_lists(context.list_columns())
 }
 
 pub(super) fn push_json(rows: &mut NdJson, mut input: Lookahead) -> Result<(), TableError> {

@@ -65,6 +65,8 @@ pub struct RowDecoder {
     pub(super) bad_rows: BadRows,
     /// The types of the columns of a model that takes them by position.
     positions: Vec<ColumnType>,
+    /// The keys of a JSON file whose arrays are read as text.
+    pub(super) lists: Vec<String>,
 }
 
 /// The result of decoding rows in memory.
@@ -82,7 +84,20 @@ pub struct DecodedRows {
 impl RowDecoder {
     /// Creates a decoder. The options take precedence over the signature's formats and markers.
     pub fn new(signature: impl Into<Arc<InputSignature>>, options: ReadOptions) -> Self {
-        Self { signature: signature.into(), options, bad_rows: BadRows::Fail, positions: Vec::new() }
+        Self {
+            signature: signature.into(),
+            options,
+            bad_rows: BadRows::Fail,
+            positions: Vec::new(),
+            lists: Vec::new(),
+        }
+    }
+
+    /// Reads the arrays under these keys of a JSON file as text, instead of leaving them out.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_lists(self, lists: Vec<String>) -> Self {
+        Self { lists, ..self }
     }
 
     /// Sets the treatment of rows that cannot be decoded.

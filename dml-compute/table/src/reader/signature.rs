@@ -87,6 +87,10 @@ pub struct SignatureColumn {
     #[serde(skip)]
     #[doc(hidden)]
     pub has_local_parts: bool,
+    /// True if an imported model is known to take times without a zone.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub is_local_time: bool,
 }
 
 /// The range of a column's values in training.
@@ -133,6 +137,7 @@ impl SignatureColumn {
             saturates: false,
             has_stated_zone: false,
             has_local_parts: false,
+            is_local_time: false,
         }
     }
 
@@ -260,7 +265,7 @@ impl InputSignature {
     pub fn doubts_offsets(&self, column: &SignatureColumn) -> bool {
         column.r#type == ColumnType::DateTime
             && column.required
-            && self.origin != Origin::Declared
+            && (self.origin != Origin::Declared || column.is_local_time)
             && !column.has_stated_zone
             && !column.format.has_utc_offsets()
     }

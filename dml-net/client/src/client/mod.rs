@@ -150,6 +150,16 @@ impl Client {
         Ok(Self::new(peers.collect::<Result<Vec<_>, _>>()?))
     }
 
+    /// Creates the client of a workflow's command, for the cluster that runs it. Returns `None` in any other process.
+    pub fn of_step() -> Option<Self> {
+        let variable = |name| std::env::var(name).ok();
+        let mut authorization = HeaderValue::try_from(format!("Bearer {}", variable("DML_TOKEN")?)).ok()?;
+        authorization.set_sensitive(true);
+        let address =
+            variable("DML_STEP_CLUSTER").filter(|address| address.starts_with("http://127.0.0.1:"))?;
+        Some(Self::new([Peer::http(&address).ok()?.with_header(header::AUTHORIZATION, authorization)]))
+    }
+
     /// Creates a client for the workers at `https://HOST:PORT[,…]`. It verifies them against `trust` and
     /// authenticates with `token`, if given.
     pub fn https(addresses: &str, trust: &Trust, token: Option<&Secret>) -> Result<Self, ClientError> {

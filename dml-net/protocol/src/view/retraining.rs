@@ -1,6 +1,6 @@
 //! Request and response types for keeping a deployment current. Times are in milliseconds since the Unix epoch.
 
-use dml_core::Note;
+use dml_core::{Digest, Note};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -23,6 +23,9 @@ pub struct NewRetraining {
     /// `NAME-history`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history: Option<String>,
+    /// The digest of stored code whose `train.py` trains the successor instead of DML.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub code: Option<Digest>,
 }
 
 /// The workflows that retrain a deployment, as they were applied or paused.

@@ -1,5 +1,6 @@
 //! Access to a deployment's prediction log, and to the versions that it names.
 
+use dml_compute::table::NameIndex;
 use dml_core::ledger::{Deployment, Item, Key, LogSettings, Namespace, Selector};
 use dml_net_protocol::{ledger::Consistency, problem::Problem, view::Lineage};
 use dml_net_worker::{
@@ -30,6 +31,13 @@ pub(crate) struct DeploymentLog {
 }
 
 impl DeploymentLog {
+    /// Returns the columns that a version uses and the log leaves out.
+    pub(super) fn excluded_inputs(&self, contract: &Contract) -> Vec<String> {
+        let excluded = NameIndex::new(self.settings.exclude.iter().map(String::as_str));
+        let used = contract.columns.iter().filter(|column| !column.is_unused).map(|column| &column.name);
+        used.filter(|name| excluded.find(name).is_some()).cloned().collect()
+    }
+
     pub(crate) async fn open(ledger: &UserLedger, name: &str) -> Result<Self, Problem> {
         let key = own_key(ledger, Namespace::Deployment, name)?;
         let deployment = status::deployment(ledger, &key, false).await?.deployment;

@@ -118,7 +118,8 @@ async fn encode(
         ..JoinOptions::default()
     };
     let mut join = Join::new(log, part, range, options).await?;
-    let survey = LogSurvey::new(log, contract, &mut join, is_training, known_labels).await?;
+    let mut survey = LogSurvey::new(log, contract, &mut join, is_training, known_labels).await?;
+    survey.notes.extend(excluded_inputs(log, contract).filter(|_| is_training));
     let default_type = if contract.is_classifier { ColumnType::Text } else { ColumnType::Float };
     let outcome = join.outcome_type().or(is_training.then_some(default_type));
     let outcome = outcome.map(|r#type| Column { source: None, name: contract.target.clone(), r#type });
@@ -131,6 +132,16 @@ async fn encode(
     let encoder = Encoder { columns, is_training, has_rows: false };
     let chunks = stream::try_unfold(Some((join, encoder)), next_rows);
     Ok((encode_chunks(chunks, TableWriter::new(format)).map_ok(Into::into).boxed(), survey.notes))
+}
+
+/// Warns if the log leaves out inputs of the serving version.
+fn excluded_inputs(log: &DeploymentLog, contract: &Contract) -> Option<Note> {
+    let columns = log.excluded_inputs(contract);
+    let message = "the log leaves out these inputs of the serving version, so a model that is trained on its rows lacks them: \
+                   join them by the ID, or deploy with --log-exclude ''";
+    let mut note = Note::warning("excluded-input", message);
+    note.columns = columns;
+    Some(note).filter(|note| !note.columns.is_empty())
 }
 
 /// Returns the serving version's classes, and those that it has lost. A rare class can be absent from one training, and must

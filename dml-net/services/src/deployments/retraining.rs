@@ -1,7 +1,7 @@
 //! Writes the workflows that keep a deployment current.
 
 use dml_core::{
-    ErrorCode, Feature, Metric, Note, Params, Recipe, Scope,
+    Digest, ErrorCode, Feature, Metric, Note, Params, Recipe, Scope,
     capabilities::ModelKind,
     ledger::{Deployment, Key, Namespace, Selector},
 };
@@ -38,13 +38,18 @@ const TEMPLATES: [(&str, &str); 2] =
 /// The definition that replaces both for a forecaster. A successor cannot be tried first, because its steps have no values yet.
 const FORECASTER_TEMPLATE: &str = include_str!("retrain-forecaster.toml");
 
+const OWN_REMEDY: &str = "give your training script with --train";
+
 const REGISTER_STEP: &str = r#"[steps.version]
 register = { name = "<name>", model = "${fit.model}", spec = { default_output = "<output>" } }
 
 "#;
 
-/// The keys of the lines that depend on the serving version.
-const VARIABLE_KEYS: [&str; 2] = ["drift", "metric"];
+/// The steps that replace the training with a team's own code.
+const OWN_TRAINING: &str = include_str!("retrain-with-code.toml");
+
+/// The keys of the lines that depend on the serving version or on the training script.
+const VARIABLE_KEYS: [&str; 3] = ["drift", "metric", "code"];
 
 #[compile_once]
 impl Deployments<'_> {
@@ -75,19 +80,25 @@ impl Deployments<'_> {
                 format!("{serving} was imported without a target: deploy its file again with --target");
             return Err(Problem::of(ErrorCode::TargetMissing, detail));
         }
-        serving_kind(&ledger, &log.key, &log.deployment).await?.capabilities().retraining?;
+        let kind = serving_kind(&ledger, &log.key, &log.deployment).await?;
+        kind.capabilities().retraining?;
+        if kind == ModelKind::ImportedPython && new.code.is_none() {
+            let detail =
+                format!("DML cannot repeat the training of {serving}, which is Python code: {OWN_REMEDY}");
+            return Err(Problem::of(ErrorCode::BadField, detail));
+        }
         check(&log, &contract, &new)?;
         let has_baseline = has_baseline(&ledger, &log.key, &log.deployment).await?;
         let meaning = log.meaning(&serving).await?;
-        if let Some(objective) = meaning.objective.foreign() {
+        if let Some(objective) = meaning.objective.foreign().filter(|_| new.code.is_none()) {
             let detail = format!(
                 "{serving} has the objective {objective}, which DML cannot repeat, so a successor would predict something else: \
-                 train it in a workflow of your own"
+                 {OWN_REMEDY}"
             );
             return Err(Problem::of(ErrorCode::BadField, detail));
         }
         let mut view = RetrainingView::default();
-        if contract.graph.is_some() {
+        if contract.graph.is_some() && new.code.is_none() {
             let message = format!(
                 "a successor that DML trains has other input and output tensors than {serving}, so the first promotion waits \
                  for a person"
@@ -106,16 +117,18 @@ impl Deployments<'_> {
             if output.is_some() || meaning.objective.metric().is_some() {
                 ledger.cx.worker.link.require(Feature::KeptContracts).await?;
             }
+            if new.code.is_some() {
+                ledger.cx.worker.link.require(Feature::PythonCode).await?;
+            }
         }
         let metric = meaning.objective.metric().unwrap_or_else(|| metric(&contract));
         for (suffix, template) in TEMPLATES {
-            let source = render(
-                &with_output(template, output),
-                log.key.name(),
-                new.every.as_deref(),
-                has_baseline,
-                metric,
-            );
+            let template = match new.code {
+                Some(code) => with_own_training(template, code, output),
+                None => with_output(template, output),
+            };
+            let source = render(&template, log.key.name(), new.every.as_deref(), has_baseline, metric)
+                .replace("<target>", &string_literal(&contract.target));
             let workflow = workflow_name(&log.key, suffix, ledger.own());
             self.add_workflow(user, &log.key, (workflow, source), new.dry_run, &mut view).await?;
         }
@@ -133,6 +146,10 @@ impl Deployments<'_> {
         new: NewRetraining,
     ) -> Result<RetrainingView, Problem> {
         let ledger = self.0.ledger(user, Scope::Write)?;
+        if new.code.is_some() {
+            let detail = "a forecaster is retrained by DML, not by a script: remove the option";
+            return Err(Problem::of(ErrorCode::BadField, detail));
+        }
         require_checks(&serving.params)?;
         check_interval(&new)?;
         let history = new.history.unwrap_or_else(|| format!("{}-history", key.name()));
@@ -282,14 +299,12 @@ fn check_interval(new: &NewRetraining) -> Result<(), Problem> {
 
 /// Refuses a deployment whose log cannot give training rows.
 fn check(log: &DeploymentLog, contract: &Contract, new: &NewRetraining) -> Result<(), Problem> {
-    let is_used =
-        |name: &&String| contract.columns.iter().any(|column| column.name == **name && !column.is_unused);
     check_interval(new)?;
     let detail = if !log.settings.enabled {
         format!("retraining needs the prediction log, which is off: {TURN_ON}")
     } else if contract.columns.is_empty() {
         "the serving version's inputs have no column names, so its log has no training rows: declare its columns".into()
-    } else if let Some(column) = log.settings.exclude.iter().find(is_used) {
+    } else if let Some(column) = log.excluded_inputs(contract).first() {
         format!(
             "the log leaves out {column:?}, which the serving version uses: deploy it with --log-exclude ''"
         )
@@ -331,6 +346,18 @@ fn with_output(template: &str, output: Option<&str>) -> String {
     };
     let register = REGISTER_STEP.replace("<output>", output);
     format!("{before}{register}{TRIAL}{}", trial.replace("fit.model", "version.model"))
+}
+
+/// Makes a template train with stored code.
+fn with_own_training(template: &str, code: Digest, output: Option<&str>) -> String {
+    let Some((before, _)) = template.split_once("[steps.fit]") else { return template.into() };
+    let output = output.map(|output| format!(", default_output = \"{output}\"")).unwrap_or_default();
+    before.to_owned() + &OWN_TRAINING.replace("<code>", &code.to_string()).replace("<output>", &output)
+}
+
+/// Quotes any text so that neither TOML nor an expression interprets it.
+fn string_literal(text: &str) -> String {
+    serde_json::Value::from(text.replace("${", "$${")).to_string().replace('\u{7f}', "\\u007F")
 }
 
 fn fixed_lines(source: &str) -> impl Iterator<Item = &str> {

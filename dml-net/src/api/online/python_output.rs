@@ -1,10 +1,9 @@
 //! A Python model's predictions in the form in which its code returned them.
 
 use arrow_array::RecordBatch;
-use arrow_schema::DataType;
 use dml_net_protocol::{
     problem::Problem,
-    tensor::{ElementType, Tensor, TensorSpec},
+    tensor::{Tensor, TensorSpec},
 };
 use dml_net_worker::serving::python::{Container, OutputField, PythonOutput};
 
@@ -66,12 +65,7 @@ fn tensor_fields(output: &PythonOutput) -> Vec<(OutputField<'_>, TensorSpec)> {
         columns: rest,
     }));
     let with_spec = |field: OutputField<'_>| {
-        let datatype = match output.schema.field(field.columns.start).data_type() {
-            DataType::Float64 => ElementType::Fp64,
-            DataType::Int64 => ElementType::Int64,
-            DataType::Boolean => ElementType::Bool,
-            _ => label_type(output).datatype(),
-        };
+        let datatype = output.number_type(&field).unwrap_or(label_type(output).datatype());
         let shape = [-1].into_iter().chain(field.is_list.then_some(field.columns.len() as i64));
         TensorSpec::new(field.name, datatype, shape.collect())
     };

@@ -80,7 +80,11 @@ impl ModelSignature<'_> {
     pub fn decoder(&self, options: ReadOptions) -> RowDecoder {
         match self.table {
             Some(table) => RowDecoder::new(table.clone(), options),
-            None => RowDecoder::by_position(super::onnx::column_types(self.inputs), options),
+            None => {
+                let lists = self.inputs.iter().filter(|input| super::onnx::takes_lists(input));
+                RowDecoder::by_position(super::onnx::column_types(self.inputs), options)
+                    .with_lists(lists.map(|input| input.name.clone()).collect())
+            }
         }
     }
 }

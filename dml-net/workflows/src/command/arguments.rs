@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dml_compute::table::OutputFormat;
+use dml_core::Digest;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value;
@@ -27,6 +28,10 @@ const MAX_DATASETS: usize = 32;
 
 const MAX_NAME_BYTES: usize = 64;
 
+/// The error for a `code` that is still a path, by which the command line finds the directories to store.
+pub const UNSTORED_CODE: &str = "this is no digest of stored code: give the file to `dml workflow apply` or `dml workflow run`, \
+                                 which store a directory, or use `workflows.store_code` in Python";
+
 /// Runs a script, a program or a container image. Give one of `shell`, `python` and `image`, or only `program`.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -40,6 +45,9 @@ pub(crate) struct CommandArguments {
     /// The name of a program that the worker allows. Defaults to `sh` for `shell`, `python3` for `python`, and `docker`
     /// for `image`.
     program: Option<String>,
+    /// A directory of code, as a path relative to the definition's file, or as the digest that replaces it. Python can import
+    /// its modules, with the packages in its `requirements.txt`.
+    code: Option<String>,
     /// The command-line arguments. A value that is not a string is passed as JSON.
     #[serde(default)]
     pub(super) args: Vec<Value>,
@@ -61,7 +69,13 @@ pub(crate) struct CommandArguments {
     /// The outputs that the command need not write. Their datasets are then null.
     #[serde(default)]
     pub(super) optional_outputs: Vec<String>,
-    /// The format of those files: `csv` (the default), `tsv`, `json`, `ndjson`, `parquet` or `feather`.
+    /// Versioned files, as `file:NAME[@VERSION]`, that the command reads from `$DML_INPUT_NAME`.
+    #[serde(default)]
+    pub(super) input_files: BTreeMap<String, String>,
+    /// The names of the files or directories that the command writes to `$DML_OUTPUT_NAME`. Each becomes a versioned file.
+    #[serde(default)]
+    pub(super) output_files: Vec<String>,
+    /// The format of the tables: `csv` (the default), `tsv`, `json`, `ndjson`, `parquet` or `feather`.
     format: Option<String>,
 }
 
@@ -82,6 +96,11 @@ impl CommandArguments {
         format.filter(|format| OutputFormat::ALL.contains(format))
     }
 
+    /// Returns the digest of the stored code, if it is valid.
+    pub(super) fn code(&self) -> Option<Digest> {
+        self.code.as_ref()?.parse().ok()
+    }
+
     /// Returns all errors.
     pub(super) fn errors(&self) -> Vec<ArgumentError> {
         let mut errors = Vec::from_iter(self.code_error().map(|(path, error)| (path.into(), error.into())));
@@ -90,6 +109,9 @@ impl CommandArguments {
                 "format".into(),
                 "the format must be csv, tsv, json, ndjson, parquet or feather".into(),
             ));
+        }
+        if self.code.is_some() && self.code().is_none() {
+            errors.push(("code".into(), UNSTORED_CODE.into()));
         }
         if self.args.len() > MAX_VALUES {
             errors.push(("args".into(), format!("a command can have at most {MAX_VALUES} arguments")));
@@ -102,10 +124,20 @@ impl CommandArguments {
         ] {
             errors.extend(name_error(&names, limit).map(|error| (path.into(), error)));
         }
+        // Files and tables share their variables.
+        for (path, files, tables) in [
+            ("input_files", Vec::from_iter(self.input_files.keys()), Vec::from_iter(self.inputs.keys())),
+            ("output_files", Vec::from_iter(&self.output_files), Vec::from_iter(&self.outputs)),
+        ] {
+            let error =
+                name_error(&[&files[..], &tables].concat(), MAX_DATASETS).filter(|_| !files.is_empty());
+            errors.extend(error.map(|error| (path.into(), error)));
+        }
         if let Some(name) = self.optional_inputs.iter().find(|name| !self.inputs.contains_key(*name)) {
             errors.push(("optional_inputs".into(), format!("{name:?} is not one of the inputs")));
         }
-        if let Some(name) = self.optional_outputs.iter().find(|name| !self.outputs.contains(name)) {
+        let is_output = |name: &String| self.outputs.contains(name) || self.output_files.contains(name);
+        if let Some(name) = self.optional_outputs.iter().find(|name| !is_output(name)) {
             errors.push(("optional_outputs".into(), format!("{name:?} is not one of the outputs")));
         }
         for (name, dataset) in &self.inputs {

@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::{
     arguments::CommandArguments,
+    files::{self, CODE_DIRECTORY},
     scratch::{RESULT_FILE, Scratch, WARNINGS_FILE},
 };
 use crate::{StepContext, StepError};
@@ -47,6 +48,16 @@ pub(super) fn variables(
     }
     for name in &arguments.outputs {
         values.insert(prefixed("OUTPUT_", name), file(&scratch.output_file(name)));
+    }
+    for name in arguments.input_files.keys() {
+        values.insert(prefixed("INPUT_", name), file(&files::input_path(name)));
+    }
+    for name in &arguments.output_files {
+        values.insert(prefixed("OUTPUT_", name), file(&files::output_path(name)));
+    }
+    if arguments.code().is_some() {
+        values.insert("DML_CODE".into(), file(CODE_DIRECTORY));
+        values.entry("PYTHONPATH".into()).or_insert_with(|| file(CODE_DIRECTORY));
     }
     values.iter().map(|(name, value)| Ok((name.clone(), to_text(name, value)?))).collect()
 }

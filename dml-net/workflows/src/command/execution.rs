@@ -6,12 +6,17 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use dml_compute::import::{code::LOCK_FILE, python::unpinned_note};
+use dml_core::Digest;
+
 use super::{
     CommandOutputs,
+    access::ClusterAccess,
     arguments::{CommandArguments, ENGINES},
     container::{Container, MOUNT_POINT},
-    environment, process, programs,
+    environment, files, process, programs,
     scratch::Scratch,
+    virtual_environments::{CodeRequirements, Interpreter},
 };
 use crate::{StepContext, StepError};
 
@@ -25,6 +30,13 @@ pub(super) async fn run(
     for (name, dataset) in arguments.datasets() {
         scratch.download(context, name, dataset).await?;
     }
+    for (name, file) in &arguments.input_files {
+        files::fetch(context, &scratch, name, file).await?;
+    }
+    let code = match arguments.code() {
+        Some(digest) => Some((files::fetch_code(context, &scratch, digest).await?, digest)),
+        None => None,
+    };
     let args = environment::command_line(arguments)?;
     if let Some(image) = &arguments.image {
         let variables = environment::variables(arguments, context, &scratch, Path::new(MOUNT_POINT))?;
@@ -32,24 +44,64 @@ pub(super) async fn run(
         let container = Container::new(program, is_podman, context);
         container.run(image, &args, &variables, scratch.path(), context).await?;
     } else {
-        let mut command = host_command(program, arguments, scratch.path()).await?;
-        command.args(args).envs(environment::variables(arguments, context, &scratch, scratch.path())?);
+        let interpreter = match code.filter(|(directory, _)| directory.join(LOCK_FILE).is_file()) {
+            Some((directory, digest)) => Some(interpreter(arguments, context, &directory, digest).await?),
+            None => None,
+        };
+        let mut command = host_command(program, interpreter.as_ref(), arguments, scratch.path()).await?;
+        let access = ClusterAccess::open(context).await?;
+        command.args(args).envs(access.variables());
+        command.envs(environment::variables(arguments, context, &scratch, scratch.path())?);
         process::run(command, scratch.path(), &[], context).await?;
     }
     context.add_notes(&scratch.warnings().await?);
-    let result = scratch.result().await?;
-    let mut datasets = BTreeMap::new();
-    for name in &arguments.outputs {
-        let dataset = scratch.upload(context, name).await?;
-        if dataset.is_none() && !arguments.optional_outputs.contains(name) {
+    context.add_notes(&scratch.lost_stores());
+    outputs(arguments, context, &scratch).await
+}
+
+/// Stores what a command has written.
+async fn outputs(
+    arguments: &CommandArguments,
+    context: &StepContext,
+    scratch: &Scratch,
+) -> Result<CommandOutputs, StepError> {
+    let required = |name: &String, stored: Option<String>| {
+        if stored.is_none() && !arguments.optional_outputs.contains(name) {
             return Err(StepError::new(format!(
                 "the command did not write the output '{name}': write it to the file $DML_OUTPUT_{}",
                 name.to_ascii_uppercase()
             )));
         }
-        datasets.insert(name.clone(), dataset);
+        Ok(stored)
+    };
+    let result = scratch.result().await?;
+    let mut outputs = CommandOutputs { datasets: BTreeMap::new(), files: BTreeMap::new(), result };
+    for name in &arguments.outputs {
+        outputs.datasets.insert(name.clone(), required(name, scratch.upload(context, name).await?)?);
     }
-    Ok(CommandOutputs { datasets, result })
+    for name in &arguments.output_files {
+        let stored = files::store(context, scratch, name, arguments.image.is_some()).await?;
+        outputs.files.insert(name.clone(), required(name, stored)?);
+    }
+    Ok(outputs)
+}
+
+/// Returns the interpreter that has the requirements of the stored code in `directory`.
+async fn interpreter(
+    arguments: &CommandArguments,
+    context: &StepContext,
+    directory: &Path,
+    digest: Digest,
+) -> Result<Interpreter, StepError> {
+    context.progress(format!("preparing the packages of {LOCK_FILE}"));
+    context.add_notes(unpinned_note(&tokio::fs::read(directory.join(LOCK_FILE)).await?).as_slice());
+    let program = arguments.program().filter(|_| is_python(arguments));
+    let code = CodeRequirements { directory, digest, program, version: None, extra: &[] };
+    context.options().programs.interpreter(context.owner(), code).await.map_err(StepError::new)
+}
+
+fn is_python(arguments: &CommandArguments) -> bool {
+    arguments.python.is_some() || arguments.program().is_some_and(|name| name.starts_with("python"))
 }
 
 /// Returns the path of the command's program, and warns if its name is ambiguous.
@@ -72,11 +124,16 @@ fn locate(arguments: &CommandArguments, context: &StepContext) -> Result<PathBuf
 /// Prepares to run a program in `directory`, with the script if there is one, and without the worker's environment.
 async fn host_command(
     program: PathBuf,
+    interpreter: Option<&Interpreter>,
     arguments: &CommandArguments,
     directory: &Path,
 ) -> Result<tokio::process::Command, StepError> {
-    let mut command = tokio::process::Command::new(program);
-    let path = env::join_paths(programs::search_path()).map_err(StepError::new)?;
+    let python = interpreter.map(|interpreter| interpreter.path.as_path());
+    let mut command =
+        tokio::process::Command::new(python.filter(|_| is_python(arguments)).unwrap_or(&program));
+    let own_programs = python.and_then(Path::parent).map(PathBuf::from);
+    let path =
+        env::join_paths(own_programs.into_iter().chain(programs::search_path())).map_err(StepError::new)?;
     command.current_dir(directory).env_clear();
     command.env("PATH", path).env("HOME", directory).env("TMPDIR", directory).env("LANG", "C.UTF-8");
     // `-e` stops a shell script at the first failure, and `-u` makes Python's output appear in the log at once.

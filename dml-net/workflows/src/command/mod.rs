@@ -2,6 +2,8 @@
 //!
 //! The code comes verbatim from the definition. Values reach it only as arguments, environment variables and files.
 
+#[cfg(unix)]
+mod access;
 mod arguments;
 #[cfg(unix)]
 mod container;
@@ -11,6 +13,8 @@ mod empty_strings;
 mod environment;
 #[cfg(unix)]
 mod execution;
+#[cfg(unix)]
+mod files;
 #[cfg(unix)]
 mod header;
 #[cfg(unix)]
@@ -31,7 +35,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use self::arguments::{CODE_ARGUMENTS, CommandArguments};
-pub use self::programs::AllowedPrograms;
+pub use self::{arguments::UNSTORED_CODE, programs::AllowedPrograms};
 use crate::{Step, StepCheck, StepContext, StepError};
 
 /// Runs a command on a worker that allows its program.
@@ -41,6 +45,9 @@ pub(crate) struct Command;
 pub(crate) struct CommandOutputs {
     /// The ID of the dataset for each name in `outputs`. It is null for an optional one that was not written.
     datasets: BTreeMap<String, Option<String>>,
+    /// Each name in `output_files` as `file:NAME@VERSION`. It is null for an optional one that was not written.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    files: BTreeMap<String, Option<String>>,
     /// The JSON value that the command wrote to the file `$DML_RESULT`, or null.
     result: Value,
 }

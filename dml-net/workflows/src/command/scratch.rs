@@ -12,7 +12,7 @@ use dml_net_protocol::{
     routes::FILE_PREFIX,
     view::{DatasetView, UploadOptions},
 };
-use futures_util::{StreamExt, stream};
+use futures_util::{Stream, StreamExt, stream};
 use rustix::{
     fs::{Mode, OFlags},
     io::Errno,
@@ -38,6 +38,9 @@ pub(super) const WARNINGS_FILE: &str = "dml-warnings.txt";
 
 /// The number of bytes that are read from that file.
 const MAX_WARNINGS_BYTES: u64 = 4 << 10;
+
+/// The default stores of DML and of MLflow.
+const LOCAL_STORES: [&str; 3] = [".dml", "mlruns", "mlflow.db"];
 
 const READ_BYTES: usize = 256 << 10;
 
@@ -133,11 +136,7 @@ impl Scratch {
     ) -> Result<Option<String>, StepError> {
         let Some(file) = self.open(&self.output_file(name))? else { return Ok(None) };
         context.progress(format!("storing the output {name}"));
-        let chunks = stream::try_unfold(file, async |mut file| {
-            let mut chunk = Vec::with_capacity(READ_BYTES);
-            let length = file.read_buf(&mut chunk).await?;
-            io::Result::Ok((length > 0).then(|| (Bytes::from(chunk), file)))
-        });
+        let chunks = chunks_of(file);
         let dataset_name = format!("{}.{name}", context.default_name());
         let options = literal!(UploadOptions { name: Some(dataset_name), ..UploadOptions::default() });
         let mut uploaded = context.client().create_dataset(&options, self.format.media_type(), chunks).await;
@@ -222,6 +221,19 @@ impl Scratch {
         Ok(lines.map(|line| Note::warning("command-warning", line)).collect())
     }
 
+    /// Warns of each store that a client has created here, because it knew no other.
+    pub(super) fn lost_stores(&self) -> Vec<Note> {
+        let found = LOCAL_STORES.into_iter().filter(|name| self.path().join(name).symlink_metadata().is_ok());
+        let note = |name| {
+            let message = format!(
+                "the command stored something in {name}, which is removed with its working directory: return a model \
+                 through output_files"
+            );
+            Note::warning("scratch-store", message)
+        };
+        found.map(note).collect()
+    }
+
     /// Returns the JSON value that the command has written, or null.
     pub(super) async fn result(&self) -> Result<Value, StepError> {
         let Some(file) = self.open(RESULT_FILE)? else { return Ok(Value::Null) };
@@ -238,7 +250,7 @@ impl Scratch {
     }
 
     /// Opens a file that the command has written, if it exists. It neither follows a link nor waits on a pipe.
-    fn open(&self, name: &str) -> Result<Option<File>, StepError> {
+    pub(super) fn open(&self, name: &str) -> Result<Option<File>, StepError> {
         let irregular =
             || StepError::permanent(format!("{name} must be a regular file, not a link or a directory"));
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
@@ -250,4 +262,12 @@ impl Scratch {
         };
         if file.metadata()?.is_file() { Ok(Some(file.into())) } else { Err(irregular()) }
     }
+}
+
+pub(super) fn chunks_of(file: File) -> impl Stream<Item = io::Result<Bytes>> + Send + 'static {
+    stream::try_unfold(file, async |mut file| {
+        let mut chunk = Vec::with_capacity(READ_BYTES);
+        let length = file.read_buf(&mut chunk).await?;
+        Ok((length > 0).then(|| (Bytes::from(chunk), file)))
+    })
 }

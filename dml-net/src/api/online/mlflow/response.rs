@@ -2,11 +2,7 @@
 
 use std::ops::Range;
 
-use arrow_array::{
-    Array, ArrayRef, RecordBatch,
-    cast::AsArray,
-    types::{Float64Type, Int64Type},
-};
+use arrow_array::{ArrayRef, RecordBatch};
 use axum::response::{IntoResponse, Response};
 use dml_compute::import::LibraryOutput;
 use dml_net_protocol::{

@@ -157,7 +157,7 @@ fn decode_undeclared(
     }
     let unnamed = |name: String| (name, ColumnType::Float);
     let frame = match &inputs[..] {
-        [only] if let [rows, width @ 2..] = *only.tensor.shape() => {
+        [only] if let [rows, width @ (2..)] = *only.tensor.shape() => {
             check_size(rows.max(1), width)?;
             split_matrix(&Vec::from_iter((0..width).map(|at| unnamed(at.to_string()))), only)?
         }

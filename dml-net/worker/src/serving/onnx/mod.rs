@@ -13,6 +13,7 @@ pub mod batch;
 mod declaration;
 mod image_input;
 mod launch;
+mod list_input;
 mod options;
 mod predictions;
 mod signature;
@@ -62,6 +63,7 @@ pub use super::hosts::host::LoadError;
 pub use declaration::{Channels, Declaration, DeclarationError, Interpolation, TensorLayout};
 #[doc(hidden)]
 pub use dml_compute::import::protobuf;
+pub(super) use list_input::takes_lists;
 #[doc(hidden)]
 pub use options::MAX_FILE_BYTES;
 pub use options::OnnxOptions;
@@ -230,6 +232,7 @@ impl OnnxModel {
         }
         self.signature.check(&inputs)?;
         let outputs = self.pool.run(Request::Run { batch_size: None }, inputs).await?;
+        self.signature.predictions.check_labels(&outputs).map_err(pool::inference_failed)?;
         self.relabel(outputs).await
     }
 
@@ -247,12 +250,25 @@ impl OnnxModel {
     async fn predict_rows(&self, rows: &RecordBatch) -> Result<RecordBatch, Problem> {
         let signature = self.signature.clone();
         let table = rows.clone();
+        if list_input::has_lists(&signature, rows) {
+            let groups =
+                convert(rows.get_array_memory_size(), move || list_input::groups(&signature, &table));
+            let mut predicted = Vec::new();
+            for group in groups.await? {
+                predicted.push((self.predict_tensors(group.tensors, group.rows.len()).await?, group.rows));
+            }
+            return list_input::in_order(&predicted);
+        }
         let inputs = convert(rows.num_rows() * rows.num_columns(), move || signature.tensors(&table)).await?;
         if rows.num_rows() == 0 {
             return Ok(predictions::empty());
         }
+        self.predict_tensors(inputs, rows.num_rows()).await
+    }
+
+    async fn predict_tensors(&self, inputs: Vec<Tensor>, rows: usize) -> Result<RecordBatch, Problem> {
         let outputs = self.pool.run(Request::Run { batch_size: self.signature.batch_size }, inputs).await?;
-        self.predictions(self.relabel(outputs).await?, rows.num_rows()).await
+        self.predictions(self.relabel(outputs).await?, rows).await
     }
 
     /// Predicts one row for each JPEG or PNG file.
@@ -296,8 +312,11 @@ impl OnnxModel {
     async fn predictions(&self, outputs: Vec<Tensor>, rows: usize) -> Result<RecordBatch, Problem> {
         let signature = self.signature.clone();
         let values = value_count(&outputs);
-        convert(values, move || signature.predictions.table(&outputs, rows).map_err(pool::inference_failed))
-            .await
+        let table = move || {
+            signature.predictions.check_finite(&outputs)?;
+            signature.predictions.table(&outputs, rows)
+        };
+        convert(values, move || table().map_err(pool::inference_failed)).await
     }
 }
 

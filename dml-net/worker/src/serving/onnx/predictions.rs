@@ -209,6 +209,35 @@ impl PredictionColumns {
         }
     }
 
+    /// Fails if the outputs have a class that follows from no scores.
+    pub(super) fn check_labels(&self, outputs: &[Tensor]) -> Result<(), String> {
+        let Self::Classifier(Classifier { label_output: Some(_), score_output: Some(index), .. }) = self
+        else {
+            return Ok(());
+        };
+        check_values(outputs.get(*index), |score| !score.is_nan())
+    }
+
+    /// Fails if some query has no prediction. Only the score of a class that is ruled out may be infinite.
+    pub(super) fn check_finite(&self, outputs: &[Tensor]) -> Result<(), String> {
+        match self {
+            Self::Classifier(classifier) => {
+                let scores = classifier.score_output.and_then(|index| outputs.get(index));
+                check_values(scores, |score| score < f64::INFINITY)
+            }
+            Self::Values(selected) => check_values(outputs.get(selected[0]), f64::is_finite),
+        }
+    }
+
+    /// Returns the first output that gives columns although the graph does not fix their number.
+    pub(super) fn open_output<'a>(&self, outputs: &'a [TensorSpec]) -> Option<&'a TensorSpec> {
+        let Self::Values(selected) = self else { return None };
+        selected
+            .iter()
+            .map(|index| &outputs[*index])
+            .find(|output| output.shape.iter().skip(1).any(|size| *size < 0))
+    }
+
     /// Converts the outputs of a run on `rows` queries.
     pub(super) fn table(&self, outputs: &[Tensor], rows: usize) -> Result<RecordBatch, String> {
         let mut columns = Columns::new();
@@ -366,6 +395,15 @@ impl Classifier {
             (Some(names), _) | (None, Some(names)) if names.len() == count => Ok(names.clone()),
             _ => Ok((0..count).map(|class| class.to_string()).collect()),
         }
+    }
+}
+
+fn check_values(output: Option<&Tensor>, is_valid: impl Fn(f64) -> bool) -> Result<(), String> {
+    match output.filter(|output| is_float(output.datatype())).map(Values::of) {
+        Some(Values::Floats(values)) if !values.iter().all(|value| is_valid(*value)) => {
+            Err("the model returned NaN or infinity: check the query for missing values".into())
+        }
+        Some(_) | None => Ok(()),
     }
 }
 

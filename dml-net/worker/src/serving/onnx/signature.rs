@@ -176,6 +176,9 @@ impl Signature {
         let Some(table) = &self.table else {
             let remedy = match self.image {
                 Some(_) => "send JPEG or PNG files",
+                None if self.inputs.iter().all(|input| input.shape.len() <= 2) => {
+                    "give a task a column of lists for each input, in JSON or CSV, or send tensors to /v2/models/NAME/infer"
+                }
                 None => "send tensors to /v2/models/NAME/infer, or register it with an `image` declaration",
             };
             return Err(Problem::of(ErrorCode::BadTensor, format!("this model takes no tables: {remedy}")));

@@ -168,6 +168,14 @@ fn by_position(
     Err(Problem::of(ErrorCode::BadTensor, detail))
 }
 
+/// Builds a tensor from one column of any type.
+pub(super) fn column_tensor(input: &TensorSpec, values: ArrayRef) -> Result<Tensor, Problem> {
+    let table = RecordBatch::try_from_iter([(&input.name, values)]);
+    let table = table.map_err(|error| Problem::internal(error.to_string()))?;
+    let table = cast(&table, &[(input.name.clone(), column_type(input.datatype))])?;
+    tensor(input, &[(&input.name, table.column(0))], table.num_rows())
+}
+
 /// Builds a tensor from columns that have been cast for it.
 fn tensor(input: &TensorSpec, columns: &[(&str, &ArrayRef)], rows: usize) -> Result<Tensor, Problem> {
     let shape = if input.shape.len() == 1 { vec![rows] } else { vec![rows, columns.len()] };

@@ -86,6 +86,8 @@ class Model:
             declared = self.manifest.get("types", {}).get(name)
             if dtype.kind == "M":
                 frame[name] = frame[name].astype("datetime64[ns]")
+                if declared == "datetime_utc":
+                    frame[name] = frame[name].dt.tz_localize("UTC")
             elif declared in MLFLOW_TYPES and (declared == "float" or dtype.kind == "i"):
                 narrow = frame[name].astype(MLFLOW_TYPES[declared])
                 if declared == "integer" and not narrow.eq(frame[name]).all():

@@ -75,7 +75,7 @@ impl PythonModel {
         let invalid = |error: dml_compute::import::ImportError| LoadError::Invalid(error.to_string());
         let manifest = Manifest::of_package(package).map_err(invalid)?;
         let columns = manifest.columns().map_err(invalid)?;
-        let table = (!columns.is_empty()).then(|| InputSignature::declared(columns.iter().cloned()).into());
+        let table = manifest.signature().map_err(invalid)?.map(Arc::new);
         let inputs = Vec::from_iter(
             manifest.width.map(|width| TensorSpec::new("", ElementType::Fp64, vec![-1, width as i64])),
         );
@@ -138,13 +138,15 @@ impl PythonModel {
             Queries::Images(files) if self.manifest.image && (1..=MAX_IMAGES).contains(&files.len()) => {
                 Queries::Images(files)
             }
-            _ if self.manifest.image => {
+            Queries::Rows(_) | Queries::Images(_) | Queries::Tensors(_) if self.manifest.image => {
                 return Err(Problem::of(
                     ErrorCode::BadImage,
                     format!("a request must have 1 to {MAX_IMAGES} images"),
                 ));
             }
-            _ => return Err(Problem::of(ErrorCode::BadTensor, "this model takes a table")),
+            Queries::Rows(_) | Queries::Images(_) | Queries::Tensors(_) => {
+                return Err(Problem::of(ErrorCode::BadTensor, "this model takes a table"));
+            }
         };
         if queries.count() == 0 {
             return Ok(self

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use arrow_schema::SchemaRef;
+use arrow_schema::{DataType, SchemaRef};
 use dml_net_protocol::tensor::ElementType;
 use serde::Deserialize;
 
@@ -58,6 +58,17 @@ impl PythonOutput {
     /// Returns the type that a classifier's labels had before they became text.
     pub fn label_type(&self) -> Option<ElementType> {
         self.form.label_type
+    }
+
+    /// Returns the type of a field's values, unless they are text.
+    pub fn number_type(&self, field: &OutputField<'_>) -> Option<ElementType> {
+        let types = [
+            (DataType::Float64, ElementType::Fp64),
+            (DataType::Int64, ElementType::Int64),
+            (DataType::Boolean, ElementType::Bool),
+        ];
+        let own = self.schema.field(field.columns.start).data_type();
+        types.into_iter().find_map(|(column, element)| (column == *own).then_some(element))
     }
 
     pub fn fields(&self) -> impl Iterator<Item = OutputField<'_>> {
