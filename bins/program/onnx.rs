@@ -17,10 +17,10 @@ pub struct OnnxArgs {
     /// installed onnxruntime wheel]
     #[arg(long, value_name = "PATH", env = "DML_ONNX_RUNTIME", hide_env_values = true)]
     onnx_runtime: Option<PathBuf>,
-    /// Stop a run of an ONNX model after this time, such as 10s or 5m [default: 30s]
+    /// Stop a run of an ONNX or Python model after this time, such as 10s or 5m [default: 30s]
     #[arg(long, value_name = "TIME", env = "DML_ONNX_TIMEOUT", hide_env_values = true, value_parser = parse_timeout)]
     onnx_timeout: Option<Duration>,
-    /// Limit each process that runs an ONNX model to this much memory [default: half of --memory]
+    /// Limit each process that runs an ONNX or Python model to this much memory [default: half of --memory]
     #[arg(long, value_name = "SIZE", env = "DML_ONNX_MEMORY", hide_env_values = true, value_parser = parse_memory)]
     onnx_memory: Option<u64>,
 }

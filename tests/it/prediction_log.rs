@@ -208,6 +208,8 @@ async fn settings_decide_what_is_logged_and_a_quota_drops_rows_but_fails_no_requ
     );
     assert!(String::from_utf8_lossy(&output).contains(log[2]["prediction_id"].as_str().unwrap()));
     assert!(log.iter().all(|row| row["x"].is_number() && row.get("k").is_none()));
+    let training = s.ok("POST", "log/datasets", json!({"view": "training"})).await;
+    assert!(training["notes"].to_string().contains("excluded-input"), "{training}");
 
     let has_log =
         async || s.ok("GET", "/v1/space?limit=1000", "".into()).await.to_string().contains("/predictions");

@@ -19,7 +19,7 @@ use crate::{
 /// A value that would run a command if a shell or Python parsed it.
 const CODE_LIKE: &str = "x'; touch injected; echo \"$(touch injected)\" `touch injected` \\";
 
-pub(crate) async fn allowing(programs: &[&str]) -> (Cluster, Client) {
+async fn allowing(programs: &[&str]) -> (Cluster, Client) {
     let mut options = WorkflowOptions::default();
     options.programs = AllowedPrograms::new(programs.iter().copied());
     let cluster = cluster(options).await;
@@ -29,18 +29,18 @@ pub(crate) async fn allowing(programs: &[&str]) -> (Cluster, Client) {
 }
 
 /// Returns a definition in JSON with these steps, and with [`CODE_LIKE`] as the parameter `text`.
-pub(crate) fn definition(steps: Value) -> String {
+fn definition(steps: Value) -> String {
     json!({"name": "w", "params": {"text": {"type": "string", "default": CODE_LIKE}}, "steps": steps})
         .to_string()
 }
 
-pub(crate) async fn log(client: &Client, run: &RunView, step: &str) -> String {
+async fn log(client: &Client, run: &RunView, step: &str) -> String {
     let logs = client.run_logs(&run.summary.id, Some(step), None).await.unwrap();
     logs.into_iter().map(|log| log.text).collect()
 }
 
 /// Waits until a script has written a line to `file`.
-pub(crate) async fn line_in(file: &Path) -> String {
+async fn line_in(file: &Path) -> String {
     until("the script has started", async || {
         Some(fs::read_to_string(file).ok()?.strip_suffix('\n')?.to_string())
     })
@@ -236,6 +236,27 @@ async fn programs_with_one_file_name_stay_apart() {
         assert_eq!(notes.iter().any(|note| note.warning && note.message.contains(&etl)), warns, "{name}");
     }
     assert!(error(&finished, "engine").contains("can only run an image"));
+}
+
+#[tokio::test]
+async fn steps_exchange_files_and_directories() {
+    let (_cluster, client) = allowing(&["sh"]).await;
+    let write =
+        r#"echo one > "$DML_OUTPUT_A"; mkdir -p "$DML_OUTPUT_B/c" mlruns; echo two > "$DML_OUTPUT_B/c/d""#;
+    let steps = json!({
+        "write": {"command": {"shell": write, "output_files": ["a", "b", "none"], "optional_outputs": ["none"]}},
+        "read": {"command": {
+            "shell": r#"cat "$DML_INPUT_A" "$DML_INPUT_B/c/d" > "$DML_OUTPUT_BOTH""#,
+            "input_files": {"a": "${write.files.a}", "b": "${write.files.b}"},
+            "output_files": ["both"]
+        }},
+        "forget": {"command": {"shell": "true", "output_files": ["model"]}}
+    });
+    let finished = run(&client, &definition(steps)).await;
+    let both = client.get_file("workflows/w.read/both", &Default::default()).await.unwrap();
+    assert_eq!(axum::body::to_bytes(both.body, 100).await.unwrap(), "one\ntwo\n");
+    assert!(finished.steps["write"].status.notes.iter().any(|note| note.code == "scratch-store"));
+    assert!(error(&finished, "forget").contains("$DML_OUTPUT_MODEL"));
 }
 
 #[test]

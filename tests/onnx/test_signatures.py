@@ -11,11 +11,13 @@ from sklearn.calibration import CalibratedClassifierCV
 from sklearn.cluster import KMeans
 from sklearn.datasets import load_iris
 from sklearn.ensemble import AdaBoostClassifier, BaggingClassifier, GradientBoostingClassifier
-from sklearn.linear_model import LogisticRegression
+from sklearn.linear_model import LogisticRegression, Ridge
 from sklearn.multiclass import OneVsRestClassifier
 from sklearn.naive_bayes import GaussianNB
 from sklearn.neighbors import KNeighborsClassifier
 from sklearn.neural_network import MLPClassifier
+from sklearn.pipeline import make_pipeline
+from sklearn.preprocessing import StandardScaler
 from sklearn.svm import SVC, LinearSVC
 
 X, Y = load_iris(return_X_y=True)
@@ -104,3 +106,39 @@ def test_an_imported_export_keeps_its_missing_markers(server):
     assert "markers" in export(server, "marked", "--missing=-999")[0]
     marked, missing = server.predict("marked-export", pd.DataFrame({"x": [-999, None], "k": 3}))["prediction"]
     assert marked == pytest.approx(missing)
+
+
+def test_a_row_whose_output_is_not_finite_fails_alone(server):
+    for name, model in [("nan-class", LogisticRegression()), ("nan-number", Ridge())]:
+        graph = to_onnx(make_pipeline(StandardScaler(), model).fit(X, BINARY), X)
+        server.deploy(name, graph, {"columns": list("abcd")})
+        rows = pd.DataFrame(X[:3], columns=list("abcd"))
+        rows.loc[1, "b"] = np.nan
+        assert_problem(server.send_table(name, rows), 422, "inference-failed", "NaN")
+        rows.to_csv(server.directory / "rows.csv", index=False)
+        output = server.task(name, "rows.csv", "--max-failed", "0.5")
+        assert list(output["prediction"].isna()) == list(output["error"].notna()) == [False, True, False]
+    response = server.post("/v1/deployments/nan-class/invocations", {"inputs": [[1, None, 1, 1]]})
+    assert response.status_code == 422
+
+
+@pytest.mark.parametrize("file", ["tokens.ndjson", "tokens.csv"])
+def test_a_task_takes_lists_of_any_length(server, file):
+    info = onnx.helper.make_tensor_value_info
+    nodes = [
+        onnx.helper.make_node("Mul", ["ids", "mask"], ["kept"]),
+        onnx.helper.make_node("Cast", ["kept"], ["floats"], to=onnx.TensorProto.FLOAT),
+        onnx.helper.make_node("ReduceMean", ["floats"], ["mean"], axes=[1], keepdims=0),
+    ]
+    inputs = [info(name, onnx.TensorProto.INT64, ["batch", "sequence"]) for name in ("ids", "mask")]
+    graph = onnx.helper.make_graph(nodes, "g", inputs, [info("mean", onnx.TensorProto.FLOAT, ["batch"])])
+    server.deploy(
+        "lists", onnx.helper.make_model(graph, opset_imports=[onnx.helper.make_opsetid("", 17)], ir_version=8)
+    )
+    ids = [[1, 2, 6], [4], [1.5, 2], [10, 20, 30], [7, 9]]
+    rows = pd.DataFrame({"key": list("abcde"), "ids": ids, "mask": [[1] * len(each) for each in ids]})
+    rows.to_json(server.directory / "tokens.ndjson", orient="records", lines=True)
+    rows.to_csv(server.directory / "tokens.csv", index=False)
+    output = server.task("lists", file, "--keep", "key", "--max-failed", "0.5")
+    np.testing.assert_array_equal(output["prediction"], [3, 4, np.nan, 20, 8])
+    assert list(output["key"]) == list("abcde") and "'ids'" in output["error"][2]

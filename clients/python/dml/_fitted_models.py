@@ -76,7 +76,10 @@ def _as_python(model: Fitted, example: ArrayLike, spec: Spec) -> bytes:
     from . import _pickled_model
 
     if _is_vector(example):
-        rows, names = _require("pandas", "texts").Series(example), [str(getattr(example, "name", None) or "text")]
+        rows, names = (
+            _require("pandas", "texts").Series(example),
+            [str(getattr(example, "name", None) or "text")],
+        )
     else:
         rows, names = _arrange(_example_rows(example), list(getattr(model, "feature_names_in_", ())), "x{}")
     return _pickled_model.package(model, rows, names, _labels(model), spec)

@@ -23,7 +23,7 @@ REFUSAL = (
 
 MODEL_REFUSAL = (
     "this embedded cluster runs only the models that its own interpreter has registered since it started: "
-    "pass options=['--allow-exec', sys.executable] to dml.local()"
+    "pass options=['--allow-exec', f'python3={sys.executable}'] to dml.local()"
 )
 
 # The files that declare a model, which the cluster rewrites.

@@ -5,9 +5,12 @@ from __future__ import annotations
 import functools
 import pathlib
 import pickle
-from typing import Any
+from typing import Any, TypeAlias
 
 import pandas as pd
+
+Value: TypeAlias = Any
+"""What a model takes or returns."""
 
 
 @functools.cache
@@ -15,7 +18,7 @@ def _load() -> tuple[Any, Any]:
     return pickle.loads(pathlib.Path(__file__).with_name("model.pkl").read_bytes())
 
 
-def restore(frame: pd.DataFrame, layout: dict[str, Any]) -> Any:
+def restore(frame: pd.DataFrame, layout: dict[str, Any]) -> Value:
     """Gives queries the container, the names and the types of the model's training rows."""
     frame = frame.copy().set_axis(layout["columns"], axis=1)
     for name, dtype in zip(layout["columns"], layout["dtypes"], strict=True):
@@ -36,17 +39,17 @@ def restore(frame: pd.DataFrame, layout: dict[str, Any]) -> Any:
     return frame.to_numpy() if layout["container"] == "matrix" else frame
 
 
-def predict(frame: pd.DataFrame) -> Any:
+def predict(frame: pd.DataFrame) -> Value:
     model, layout = _load()
     return model.predict(restore(frame, layout))
 
 
-def _predict_proba(frame: pd.DataFrame) -> Any:
+def _predict_proba(frame: pd.DataFrame) -> Value:
     model, layout = _load()
     return model.predict_proba(restore(frame, layout))
 
 
-def __getattr__(name: str) -> Any:
+def __getattr__(name: str) -> object:
     if name == "predict_proba" and hasattr(_load()[0], name):
         return _predict_proba
     raise AttributeError(name)

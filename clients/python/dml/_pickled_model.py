@@ -11,7 +11,7 @@ import sysconfig
 import types
 from collections.abc import Iterable, Sequence
 from importlib import metadata, resources
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 import pandas as pd
@@ -20,6 +20,9 @@ import pyarrow as pa
 from ._model_package import SPEC_FILE, Spec, archive
 from ._pickled_entry import restore
 from ._types import ArrayLike
+
+if TYPE_CHECKING:
+    from ._fitted_models import Fitted
 
 EXAMPLE_ROWS = 100
 
@@ -38,7 +41,7 @@ TYPES = {
 }
 
 
-def package(model: Any, rows: ArrayLike, names: Sequence[str], labels: Sequence[str], spec: Spec) -> bytes:
+def package(model: Fitted, rows: ArrayLike, names: Sequence[str], labels: Sequence[str], spec: Spec) -> bytes:
     """Returns the archive of a model, unless it predicts differently once ``rows`` have been a request."""
     rows = rows[:EXAMPLE_ROWS]
     frame = pd.DataFrame(rows).reset_index(drop=True)
@@ -99,7 +102,7 @@ def _as_request(frame: pd.DataFrame) -> tuple[dict[str, str], pa.Table]:
 
 
 def _check_request(
-    model: Any, layout: dict[str, Any], example: pa.Table, kinds: dict[str, str], expected: np.ndarray
+    model: Fitted, layout: dict[str, Any], example: pa.Table, kinds: dict[str, str], expected: np.ndarray
 ) -> None:
     frame = example.to_pandas(date_as_object=False)
     for name, kind in kinds.items():
@@ -119,7 +122,7 @@ def _check_request(
 
 
 def _pickle(value: object) -> tuple[bytes, set[str]]:
-    """Returns the pickle, which includes the code of modules that are not installed, and the other modules."""
+    """Returns the pickle, which includes the user's own modules, and the names of the other modules."""
     cloudpickle = _cloudpickle()
     seen: set[str] = set()
 
@@ -169,7 +172,7 @@ def _is_local(name: str) -> bool:
 
 
 def _pins(modules: Iterable[str], extra: Iterable[str]) -> str:
-    """Returns a lock file with the installed versions of the modules' packages, and of all that those require."""
+    """Pins the installed versions of the modules' packages, and of all that those require."""
     providers = metadata.packages_distributions()
     for name in extra:
         # This fails for a package that is not installed.

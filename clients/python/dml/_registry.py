@@ -88,7 +88,7 @@ class Registry(Routes):
         - A model file as bytes or a ``pathlib.Path``, or the ``Path`` of an MLflow model directory.
         - A fitted model of LightGBM, XGBoost, CatBoost or scikit-learn, or a URI ``models:/NAME@ALIAS`` of
           MLflow. It is converted here, and registered only if its predictions for ``example`` stay the same.
-          A pipeline that cannot be converted runs as Python code, as does any with ``spec={"runtime": "python"}``.
+          A pipeline that cannot be converted runs as Python code, as with ``spec={"runtime": "python"}``.
         - The ``Path`` of a ``.py`` file with ``predict(frame)``, or of a directory with such a ``model.py``.
 
         ``spec`` declares what an imported file lacks, and ``reference`` is the dataset against which drift is

@@ -5,6 +5,7 @@ from __future__ import annotations
 import datetime
 import os
 import pathlib
+import uuid
 from typing import TypeAlias
 
 from . import _display

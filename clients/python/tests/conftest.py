@@ -1,7 +1,10 @@
 """Fixtures for the tests of the client. `run.sh` sets DML_TEST_URL and DML_PROGRAM."""
 
+import json
 import os
 import socket
+import subprocess
+import sys
 
 import dml
 import numpy as np
@@ -60,3 +63,34 @@ def customers():
         }
     )
     return X, pd.Series(np.where(plan == "1.10", "left", "stayed"), name="churn")
+
+
+@pytest.fixture(scope="module")
+def allowing_python(tmp_path_factory):
+    """A cluster whose worker runs any code with this interpreter, and has a secret in its environment."""
+    options = [
+        "--allow-exec",
+        f"sh,python3={sys.executable}",
+        "--onnx-timeout",
+        "20s",
+        "--onnx-memory",
+        "2GiB",
+    ]
+    directory = tmp_path_factory.mktemp("allowing")
+    variables = {
+        "DML_ENVIRONMENTS": str(directory / "environments"),
+        "AWS_SECRET_ACCESS_KEY": "of-the-worker",
+    }
+    command = [os.environ["DML_PROGRAM"], "up", "--json", "--in-memory", "--listen=127.0.0.1:0", *options]
+    with subprocess.Popen(command, env=os.environ | variables, stdout=subprocess.PIPE, text=True) as server:
+        try:
+            greeting = ""
+            while not greeting.rstrip().endswith("}"):
+                assert server.poll() is None
+                greeting += server.stdout.readline()
+            with dml.Cluster(json.loads(greeting)["url"]) as cluster:
+                cluster.url = json.loads(greeting)["url"]
+                cluster.environments = directory / "environments"
+                yield cluster
+        finally:
+            server.terminate()

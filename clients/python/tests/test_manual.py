@@ -8,6 +8,8 @@ import shlex
 import shutil
 import subprocess
 
+import pytest
+
 ROOT = pathlib.Path(__file__).parents[3]
 
 
@@ -52,6 +54,15 @@ def test_the_page_of_details(tmp_path, monkeypatch):
     assert list(names["species"]) == list(names["fitted"].predict(names["X"]))
     assert names["cluster"].deployments.get("sex").serving == "sex@1"
     assert names["weekly"].next_times
+
+
+def test_the_guide_to_python_models(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    page = (ROOT / "docs/guides/python-models.md").read_text()
+    names = {}
+    exec(re.search(r"```python\n(.*?)```", page, re.DOTALL)[1], names)
+    found = names["deployment"].predict(names["X"])["prediction"]
+    assert list(found) == pytest.approx(names["pipeline"].predict(names["X"]))
 
 
 def test_the_monitoring_guide(tmp_path, monkeypatch):

@@ -165,11 +165,15 @@ mod tests {
                 Options { guarded, ..Options::default() },
                 Resources::default(),
             );
-            let client = Routers::new(worker).client_for(Actor::new("alice", "a step", false));
-            let result = client.search_logs(&Default::default()).await;
-            let is_refused =
-                matches!(&result, Err(ClientError::Problem(problem)) if problem.is(ErrorCode::OutOfScope));
-            assert_eq!((is_refused, result.is_ok()), (guarded, !guarded));
+            let routers = Routers::new(worker);
+            let actor = Actor::new("alice", "a step", false);
+            for client in
+                [routers.client_for(actor.clone()), Client::new([Peer::router(routers.api_for(actor))])]
+            {
+                let result = client.search_logs(&Default::default()).await;
+                let is_refused = matches!(&result, Err(ClientError::Problem(problem)) if problem.is(ErrorCode::OutOfScope));
+                assert_eq!((is_refused, result.is_ok()), (guarded, !guarded));
+            }
         }
     }
 }

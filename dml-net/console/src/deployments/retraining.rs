@@ -99,7 +99,7 @@ pub(super) async fn start(
         }
         return Ok(redirect(&layout, &path));
     }
-    let new = literal!(NewRetraining { every, history, dry_run: false });
+    let new = literal!(NewRetraining { code: None, every, history, dry_run: false });
     let view = client.retrain(&name, &new).await.map_err(layout.error_page())?;
     if view.notes.is_empty() {
         return Ok(redirect(&layout, &path));

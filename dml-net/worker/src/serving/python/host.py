@@ -17,7 +17,7 @@ import threading
 import time
 import traceback
 from collections.abc import Callable
-from typing import Any, BinaryIO
+from typing import Any, BinaryIO, TypeAlias
 
 import numpy as np
 import pandas as pd
@@ -34,6 +34,9 @@ PROBED_ROWS = 5
 RESERVED = ("row", "file", "error")
 
 MLFLOW_TYPES = {"float": "float32", "integer": "int32"}
+
+Value: TypeAlias = Any
+"""What a model takes or returns, such as a frame, a tensor or a class."""
 
 Output = tuple[pa.Table, dict[str, Any]]
 
@@ -67,7 +70,7 @@ class Model:
             self.predict_proba = getattr(model.get_raw_model(), "predict_proba", None)
         inputs = model.metadata.get_input_schema()
 
-        def predict(data: Any) -> Any:
+        def predict(data: Value) -> Value:
             if isinstance(data, pd.DataFrame) and inputs is not None and inputs.is_tensor_spec():
                 [tensor] = inputs.inputs
                 matrix = data.to_numpy(dtype=tensor.type)
@@ -97,7 +100,7 @@ class Model:
                 frame[name] = frame[name].where(frame[name].notna(), np.nan)
         return frame
 
-    def run(self, data: Any, count: int | None) -> Output:
+    def run(self, data: Value, count: int | None) -> Output:
         labels = self.manifest.get("labels")
         # The model may change its argument.
         container, fields = split(self.predict(data.copy() if labels else data), self.is_mlflow)
@@ -110,10 +113,12 @@ class Model:
             matrix = values.reshape(len(values), -1)
             width = matrix.shape[1]
             if not 0 < width <= MAX_COLUMNS - len(columns):
-                raise OutputError(f"a prediction must have 1 to {MAX_COLUMNS} values, but {name!r} has {width}")
+                raise OutputError(
+                    f"a prediction must have 1 to {MAX_COLUMNS} values, but {name!r} has {width}"
+                )
             form["fields"].append((name, width if values.ndim > 1 else None))
             names = [own] if width == 1 else [f"{own}_{at}" for at in range(width)]
-            columns.update(zip(names, to_columns(matrix, is_required=len(fields) == 1)))
+            columns.update(zip(names, to_columns(matrix, is_required=len(fields) == 1), strict=True))
         if labels and list(columns) == ["prediction"]:
             form["label_type"] = self.add_classes(columns, labels, data)
         table = pa.table(columns)
@@ -123,7 +128,7 @@ class Model:
             table = with_types(table, self.schema)
         return table, form
 
-    def add_classes(self, columns: dict[str, pa.Array], labels: list[str], data: Any) -> str:
+    def add_classes(self, columns: dict[str, pa.Array], labels: list[str], data: Value) -> str:
         """Spells the predictions as the declared labels, adds the probabilities, and returns their type."""
         predicted = columns["prediction"]
         spelled = [spell(value) for value in predicted.to_pylist()]
@@ -134,9 +139,11 @@ class Model:
         if self.predict_proba is not None:
             probabilities = np.asarray(self.predict_proba(data), dtype=float)
             if probabilities.shape != (len(spelled), len(labels)):
-                raise OutputError(f"predict_proba returned the shape {probabilities.shape} for {len(labels)} labels")
+                raise OutputError(
+                    f"predict_proba returned the shape {probabilities.shape} for {len(labels)} labels"
+                )
             names = [f"probability_{label}" for label in labels]
-            columns.update(zip(names, to_columns(probabilities, is_required=True)))
+            columns.update(zip(names, to_columns(probabilities, is_required=True), strict=True))
         return {pa.string(): "BYTES", pa.bool_(): "BOOL"}.get(predicted.type, "INT64")
 
     def check_example(self) -> dict[str, list[str]]:
@@ -148,11 +155,13 @@ class Model:
         if expected.exists():
             _, fields = split(self.predict(self.example.copy()), self.is_mlflow)
             found = np.hstack([values.reshape(len(values), -1).astype(object) for values in fields.values()])
-            for row, (own, wanted) in enumerate(zip(found.tolist(), json.loads(expected.read_bytes())), 1):
+            for row, (own, wanted) in enumerate(
+                zip(found.tolist(), json.loads(expected.read_bytes()), strict=True), 1
+            ):
                 if not are_close(own, wanted):
                     raise OutputError(
-                        f"for row {row} of its example, the model predicts {own[:5]} here, but {wanted[:5]} where it was "
-                        "registered: pin its packages in requirements.txt, and make it deterministic"
+                        f"for row {row} of its example, the model predicts {own[:5]} here, but {wanted[:5]} "
+                        "where it was registered: pin its packages, and make it deterministic"
                     )
         whole, _ = self.run(self.example.copy() if is_table else self.example, None)
         if not is_table or len(self.example) < 2 or len(whole) != len(self.example):
@@ -176,7 +185,7 @@ class Model:
         return [sink.getvalue().to_pybytes(), json.dumps(form).encode()]
 
 
-def split(output: Any, is_mlflow: bool) -> tuple[str, dict[str, np.ndarray]]:
+def split(output: Value, is_mlflow: bool) -> tuple[str, dict[str, np.ndarray]]:
     """Returns the container of an output, and each field as an array with one element per row."""
     if isinstance(output, list) and output and all(isinstance(row, dict) for row in output):
         output = pd.DataFrame(output)
@@ -190,7 +199,7 @@ def split(output: Any, is_mlflow: bool) -> tuple[str, dict[str, np.ndarray]]:
     return "array", {"prediction": to_array(output)}
 
 
-def to_array(values: Any) -> np.ndarray:
+def to_array(values: Value) -> np.ndarray:
     if hasattr(values, "detach"):
         values = values.detach().cpu()
     # NumPy would turn a list of numbers and strings into strings.
@@ -222,7 +231,12 @@ def to_columns(matrix: np.ndarray, is_required: bool) -> list[pa.Array]:
         elif column.type != pa.bool_():
             column = column.cast(pa.string())
         is_float = column.type == pa.float64()
-        if is_float and not np.isfinite(column.to_numpy(zero_copy_only=False)).all() or is_required and column.null_count:
+        if (
+            is_float
+            and not np.isfinite(column.to_numpy(zero_copy_only=False)).all()
+            or is_required
+            and column.null_count
+        ):
             raise OutputError("the model returned NaN, infinity or None: check the query for missing values")
         columns.append(column)
     return columns
@@ -230,7 +244,7 @@ def to_columns(matrix: np.ndarray, is_required: bool) -> list[pa.Array]:
 
 def with_types(table: pa.Table, schema: pa.Schema) -> pa.Table:
     """Casts predictions to the types of the first ones, if that changes no value."""
-    for column, field in zip(table.columns, schema):
+    for column, field in zip(table.columns, schema, strict=True):
         is_number = all(each in (pa.int64(), pa.float64()) for each in (column.type, field.type))
         if column.type != field.type and not is_number and column.null_count < len(column):
             raise OutputError(f"the model returned {column.type} as {field.name!r}, but {field.type} before")
@@ -240,7 +254,7 @@ def with_types(table: pa.Table, schema: pa.Schema) -> pa.Table:
         raise OutputError("the model returned fractions, but integers before: always return floats") from None
 
 
-def spell(label: Any) -> str:
+def spell(label: Value) -> str:
     """Spells a class as DML does."""
     if isinstance(label, bool):
         return str(label).lower()
@@ -252,7 +266,7 @@ def are_close(found: list[Any], expected: list[Any]) -> bool:
     # A value near zero may be the difference of larger ones.
     scale = sum(numbers) / max(len(numbers), 1)
 
-    def agree(own: Any, wanted: Any) -> bool:
+    def agree(own: Value, wanted: Value) -> bool:
         if isinstance(wanted, float) and isinstance(own, (int, float, np.number)):
             return bool(abs(own - wanted) <= TOLERANCE * (abs(wanted) + scale))
         return pd.isna(own) and pd.isna(wanted) or str(own) == str(wanted)
@@ -281,7 +295,7 @@ def receive(pipe: BinaryIO) -> list[bytes] | None:
     return [pipe.read(tensor["bytes"]) for tensor in header["tensors"]]
 
 
-def send(pipe: BinaryIO, message: Any, files: list[bytes]) -> None:
+def send(pipe: BinaryIO, message: Value, files: list[bytes]) -> None:
     tensors = [{"name": "", "datatype": "UINT8", "shape": [len(file)], "bytes": len(file)} for file in files]
     header = json.dumps({"message": message, "tensors": tensors}).encode()
     pipe.writelines([len(header).to_bytes(4, "little"), header, *files])
