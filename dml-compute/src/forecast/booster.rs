@@ -149,7 +149,7 @@ impl<'a> Examples<'a> {
             let mut cells = Vec::new();
             let mut targets = Vec::new();
             if let Some(context) =
-                Context::new(panel, layout, series, origin, &steps).filter(|context| !context.is_constant)
+                Context::new(panel, layout, series, origin, &steps).filter(Context::has_features)
             {
                 for (index, &step) in steps.iter().enumerate() {
                     let time = origin + step as i64;

@@ -145,6 +145,12 @@ impl Context {
             context.base.fill(values[0]);
             return Some(context);
         }
+        // From the first years of the other series, the booster has learned to add a season to a short history.
+        let borrows_season =
+            panel.effects(layout.cutoff).is_some_and(|effects| effects.borrows_season(series));
+        if borrows_season && values.len() < 2 * season {
+            return Some(context);
+        }
 
         let level = theta.level();
         let history = History::new(values.iter().map(|value| (value - level) / scale).collect());
@@ -181,6 +187,11 @@ impl Context {
                 .collect(),
         });
         Some(context)
+    }
+
+    /// Returns `true` if the booster corrects these forecasts.
+    pub(super) fn has_features(&self) -> bool {
+        self.inputs.is_some()
     }
 
     /// Appends the features of the step with this `index`, which is `step` steps after `origin`.

@@ -127,6 +127,8 @@ pub(super) struct FittedEffects {
     /// The steps up to the cutoff that have an extreme value, for each series.
     pub(super) extremes: Vec<Vec<i64>>,
     fits_mean: bool,
+    /// Set if some series is long enough to do without the shared yearly pattern.
+    has_own_seasons: bool,
 }
 
 impl FittedEffects {
@@ -140,6 +142,7 @@ impl FittedEffects {
             history: Vec::new(),
             extremes: Vec::new(),
             fits_mean: job.fits_mean,
+            has_own_seasons: Yearly::has_own_seasons(panel, cutoff),
         };
         if !job.options.known.is_empty() {
             let (terms, levels) = terms::find(job, panel, &sample, cutoff);
@@ -192,6 +195,12 @@ impl FittedEffects {
         series.hours.cycle() > 0
             || self.effects.uses_covariates()
             || self.effects.yearly.as_ref().is_some_and(|yearly| yearly.affects(series.index))
+    }
+
+    /// Returns `true` if a series follows the shared yearly pattern, while others keep their own season in their values.
+    pub(super) fn borrows_season(&self, series: &Series) -> bool {
+        self.has_own_seasons
+            && self.effects.yearly.as_ref().is_some_and(|yearly| yearly.affects(series.index))
     }
 
     /// Returns the effects that apply after `origin`.

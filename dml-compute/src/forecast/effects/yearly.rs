@@ -60,9 +60,7 @@ impl Yearly {
     pub(super) fn fit(panel: &Panel, sample: &[&Series], cutoff: i64, adjusted: Adjusted) -> Option<Self> {
         let year = Year::new(panel, cutoff)?;
         let is_main_season = panel.seasons[0] == year.periods;
-        let needs_pattern = |series: &Series| {
-            !is_main_season || cutoff - series.start + 1 < (OWN_YEARS * year.periods) as i64
-        };
+        let needs_pattern = |series: &Series| !year.is_own_season(panel, series, cutoff);
         if !panel.series.iter().any(needs_pattern) {
             return None;
         }
@@ -94,6 +92,12 @@ impl Yearly {
             first: panel.start,
             loadings: panel.series.par_iter().map(loading).collect(),
         })
+    }
+
+    /// Returns `true` if some series needs no pattern.
+    pub(super) fn has_own_seasons(panel: &Panel, cutoff: i64) -> bool {
+        let year = Year::new(panel, cutoff);
+        year.is_some_and(|year| panel.series.iter().any(|series| year.is_own_season(panel, series, cutoff)))
     }
 
     pub(super) fn factor(&self, series: usize, step: i64) -> f64 {
@@ -167,6 +171,10 @@ impl Year {
             Self { calendar, periods, span, periods_of_steps, start: panel.start, first, phases: Vec::new() };
         year.phases = (first..=period(cutoff)).map(|period| year.phase(period)).collect();
         Some(year)
+    }
+
+    fn is_own_season(&self, panel: &Panel, series: &Series, cutoff: i64) -> bool {
+        panel.seasons[0] == self.periods && cutoff - series.start + 1 >= (OWN_YEARS * self.periods) as i64
     }
 
     fn phase(&self, period: i64) -> usize {

@@ -125,18 +125,20 @@ fn one_year_of_several_series_shows_their_season() {
 }
 
 #[test]
-fn an_item_that_starts_in_the_off_season_keeps_its_level() {
-    // The last item starts in November, and the history ends in January.
-    let cells =
-        (0..10).flat_map(|store| (if store == 9 { 46 } else { 0 }..49).map(move |month| (store, month)));
-    let line = |(store, month): (i64, i64)| {
-        let value = if (3..9).contains(&(month % 12)) { 200.0 } else { 10.0 } * noise(store, month);
-        format!("{store},{}-{:02}-01,{value:.2}\n", 2020 + month / 12, 1 + month % 12)
-    };
-    let csv = "store,t,y\n".to_owned() + &String::from_iter(cells.map(line));
-    let forecasts = values(&train(&csv, ForecastOptions::new(4).series(["store"])), None);
-    let [february, may] = [forecasts[36], forecasts[39]];
-    assert!((8.0..12.0).contains(&february) && (150.0..250.0).contains(&may), "{forecasts:?}");
+fn a_new_item_keeps_its_level_whenever_it_starts() {
+    // The history ends in January. Month 46 is November, in the off-season.
+    for start in [46, 42, 39, 33] {
+        let cells = (0..10)
+            .flat_map(|store| (if store == 9 { start } else { 0 }..49).map(move |month| (store, month)));
+        let line = |(store, month): (i64, i64)| {
+            let value = if (3..9).contains(&(month % 12)) { 200.0 } else { 10.0 } * noise(store, month);
+            format!("{store},{}-{:02}-01,{value:.2}\n", 2020 + month / 12, 1 + month % 12)
+        };
+        let csv = "store,t,y\n".to_owned() + &String::from_iter(cells.map(line));
+        let forecasts = values(&train(&csv, ForecastOptions::new(4).series(["store"])), None);
+        let [february, may] = [forecasts[36], forecasts[39]];
+        assert!((8.0..12.0).contains(&february) && (150.0..250.0).contains(&may), "{start}: {forecasts:?}");
+    }
 }
 
 #[test]

@@ -154,9 +154,10 @@ fn orders_around_midnight_belong_to_their_own_days() {
     let mut options = combined(Aggregate::Sum, Frequency::Daily);
     options.gaps = Some(Gaps::Zero);
     let model = train(&("store,t,y\n".to_owned() + &String::from_iter(rows)), options);
+    // A model keeps the last four weeks.
     assert_eq!(
         history(&model, "0"),
-        Vec::from_iter((0..30).map(|day| (date(day).to_string(), 1.0 + day as f64)))
+        Vec::from_iter((2..30).map(|day| (date(day).to_string(), 1.0 + day as f64)))
     );
 }
 
