@@ -11,7 +11,7 @@ pub struct StepArgs {
     /// Let workflow steps use the databases, buckets and HTTP services in this TOML file
     #[arg(long, value_name = "FILE", env = "DML_CONNECTIONS", hide_env_values = true)]
     connections: Option<PathBuf>,
-    /// Let workflow steps run these programs, such as python3 or NAME=PATH, with this process's privileges [default: none]
+    /// Let workflow steps and Python models run these programs, such as python3 or NAME=PATH, with this process's privileges [default: none]
     #[arg(
         long,
         value_name = "PROGRAM,…",

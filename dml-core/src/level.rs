@@ -117,7 +117,7 @@ pub enum Feature {
     Recipe5,
     /// Workers that assist with each other's fits, and fits that keep their rows on disk.
     Assistance,
-    /// The files of command steps, and the declarations of model files in `compare` and `deploy`.
+    /// The files that command steps read and write.
     StepFiles,
     /// The errors of deployed forecasters on actual values, and the retraining of forecasters.
     Actuals,

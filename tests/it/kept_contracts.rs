@@ -121,9 +121,10 @@ async fn a_successor_inherits_the_probabilities_of_a_booster_or_waits() {
     client.register("m", &serde_json::from_value(inheriting).unwrap()).await.unwrap();
     for (model, expected) in [("m@2", ["undecided", "m@1"]), ("m@3", ["promoted", "m@3"])] {
         deploy(client, json!({"model": model, "shadow": true})).await;
-        post(api, PREDICT, with_ids()).await;
+        post(api, PREDICT, (0..200).map(|row| json!({"id": format!("{model}{row}"), "x": x(row)})).collect())
+            .await;
         compared(client, 200).await;
-        add_outcomes(client, csv("id,y", |row| format!("{row},{}", label(row)))).await;
+        add_outcomes(client, csv("id,y", |row| format!("{model}{row},{}", label(row)))).await;
         assert_eq!(promote(client, "metric = 'log_loss'").await, expected);
     }
 

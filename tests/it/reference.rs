@@ -41,7 +41,7 @@ fn sources(path: &Path) -> String {
 fn the_reference_has_exactly_the_notes_in_use() {
     let source =
         ["dml-core/src", "dml-compute", "dml-net", "src/cli"].map(|path| sources(Path::new(path))).concat();
-    let python = ["_estimator", "_estimator_validation"]
+    let python = ["_estimator", "_estimator_validation", "_fitted_models"]
         .map(|name| fs::read_to_string(format!("clients/python/dml/{name}.py")).unwrap());
     let source = source + &python.concat();
     let page = fs::read_to_string("docs/reference/notes.md").unwrap();

@@ -85,6 +85,8 @@ def _launch(directory: str, arguments: list[str]) -> None:
     allowed = pathlib.Path(directory, _digest(pathlib.Path(arguments[1]).read_bytes()))
     if not allowed.exists():
         sys.exit(REFUSAL)
+    # A step's stored code must not replace the modules of an accepted script.
+    os.environ.pop("PYTHONPATH", None)
     os.execv(sys.executable, [sys.executable, "-u", str(allowed)])
 
 

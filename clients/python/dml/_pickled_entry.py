@@ -23,6 +23,8 @@ def restore(frame: pd.DataFrame, layout: dict[str, Any]) -> Value:
     frame = frame.copy().set_axis(layout["columns"], axis=1)
     for name, dtype in zip(layout["columns"], layout["dtypes"], strict=True):
         values = frame[name]
+        if name in layout["with_empty_strings"]:
+            values = frame[name] = values.astype(object).where(values.notna(), "")
         if isinstance(dtype, pd.CategoricalDtype):
             # Known categories keep their codes, and the model sees the others as unknown instead of missing.
             unknown = pd.Index(values.dropna().unique()).difference(dtype.categories)

@@ -44,7 +44,7 @@ TYPES = {
 def package(model: Fitted, rows: ArrayLike, names: Sequence[str], labels: Sequence[str], spec: Spec) -> bytes:
     """Returns the archive of a model, unless it predicts differently once ``rows`` have been a request."""
     rows = rows[:EXAMPLE_ROWS]
-    frame = pd.DataFrame(rows).reset_index(drop=True)
+    frame = pd.DataFrame(rows).reset_index(drop=True).copy()
     declared = dict(spec)
     columns = _declared_columns(names, declared.pop("columns", names))
     if declared.pop("labels", labels) != labels:
@@ -52,6 +52,12 @@ def package(model: Fitted, rows: ArrayLike, names: Sequence[str], labels: Sequen
     extra = declared.pop("requirements", ())
     container = "frame" if hasattr(rows, "columns") else "matrix" if rows.ndim == 2 else "vector"
     layout = {"container": container, "columns": list(frame.columns), "dtypes": list(frame.dtypes)}
+    # An empty string reaches a worker as a missing value. Text vectorizers take no missing values at all.
+    texts = frame.select_dtypes(["object", "string", "category"])
+    empty = [name for name, values in texts.items() if container == "vector" or values.isin([""]).any()]
+    layout["with_empty_strings"] = empty
+    for name in empty:
+        frame[name] = frame[name].mask(frame[name].isin([""]))
     kinds, example = _as_request(frame.set_axis(columns, axis=1))
     expected = np.asarray(model.predict(rows)).reshape(len(frame), -1)
     _check_request(model, layout, example, kinds, expected)
@@ -117,7 +123,8 @@ def _check_request(
     if not is_close:
         raise ValueError(
             "the model predicts other values when its example arrives as a request, so nothing was "
-            "registered: check that it is deterministic, ignores the row index, and treats None like NaN"
+            "registered: check that it is deterministic, ignores the row index, "
+            "and treats None, NaN and the empty string alike"
         )
 
 

@@ -104,6 +104,32 @@ def test_a_model_that_cannot_load_is_not_deployed(allowing_python, tmp_path, fil
     allowing_python.deployments.get("broken").delete()
 
 
+def test_a_row_reaches_the_model_as_pandas_would_read_it_alone(allowing_python, tmp_path):
+    files = {"model.py": "def predict(frame): return [f'{x}|{y}' for x, y in zip(frame['x'], frame['y'])]"}
+    version = register(
+        allowing_python, tmp_path, "echo", files, columns=["x", "y"], types={"x": "long", "y": "string"}
+    )
+    deployment = allowing_python.deployments.deploy("echo", version).wait()
+    allowing_python.files.put("echo.csv", b"x,y\n3,a\n, b\n4,c \n")
+    assert list(deployment.submit(files=["echo.csv"]).to_pandas()["prediction"]) == ["3|a", "nan| b", "4|c "]
+    deployment.delete()
+
+
+def test_only_an_interpreter_imports_stored_code(tmp_path):
+    tool = (
+        directory(tmp_path, "bin", {"tool": '#!/bin/sh\necho "\\"$PYTHONPATH\\"" > "$DML_RESULT"'}) / "tool"
+    )
+    tool.chmod(0o755)
+    with dml.local(options=["--allow-exec", str(tool)]) as cluster:
+        flow = dml.Workflow("tool")
+        flow.command(
+            "job",
+            program="tool",
+            code=cluster.workflows.store_code(directory(tmp_path, "src", {"json.py": ""})),
+        )
+        assert cluster.workflows.run(flow).wait().outputs("job")["result"] == ""
+
+
 def test_nothing_runs_where_python_is_not_allowed(remote, tmp_path):
     version = register(remote, tmp_path, "forbidden", {"model.py": f"open({str(tmp_path / 'ran')!r}, 'w')"})
     url = os.environ["DML_TEST_URL"]
@@ -141,8 +167,9 @@ def test_each_version_of_a_workflow_runs_its_own_code_and_packages(allowing_pyth
     )
     job = "import os, factor\nopen(os.environ['DML_RESULT'], 'w').write(str(factor.FACTOR))"
     sources = []
+    wheels = {version: wheel(tmp_path, version) for version in (2, 3)}
     for version in (2, 3, 3):
-        source = directory(tmp_path, "src", {"job.py": job, **wheel(tmp_path, version)})
+        source = directory(tmp_path, "src", {"job.py": job, **wheels[version]})
         command_line(cluster, source, "workflow", "apply", "../flow.toml")
         assert cluster.workflows.get("job").run().wait().outputs("work")["result"] == version
         sources.append(cluster.workflows.get("job").version)

@@ -152,11 +152,8 @@ def test_an_embedded_cluster_runs_a_pipeline_with_its_own_module_and_any_columns
 def test_a_pipeline_for_texts_takes_one_column(allowing_python):
     texts = ["late and broken", "fast and fine", "broken again", "fine, thanks"]
     pipeline = make_pipeline(TfidfVectorizer(), LogisticRegression()).fit(texts, [0, 1, 0, 1])
+    texts[0] = ""
     deployment = deploy(allowing_python, "texts", pipeline, example=texts, spec={"runtime": "python"})
-    assert invoke(f"{allowing_python.url}/v1/deployments/texts", pd.DataFrame({"text": texts})) == [
-        0,
-        1,
-        0,
-        1,
-    ]
+    found = invoke(f"{allowing_python.url}/v1/deployments/texts", pd.DataFrame({"text": texts}))
+    assert found == list(pipeline.predict(texts))
     deployment.delete()

@@ -120,6 +120,9 @@ fn add_python_fields(spec: &mut Spec, manifest: &Yaml) -> Result<(), ImportError
     if let Some(version) = manifest["flavors"]["python_function"]["python_version"].as_str() {
         spec.entry("python").or_insert_with(|| Vec::from_iter(version.split('.').take(2)).join(".").into());
     }
+    if let Some(outputs) = column_names(&entries(&manifest["signature"]["outputs"])?) {
+        spec.insert("outputs".into(), outputs.into());
+    }
     if ["width", "image"].iter().any(|field| spec.contains_key(*field)) {
         return Ok(());
     }

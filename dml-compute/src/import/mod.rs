@@ -147,7 +147,8 @@ pub fn is_foreign(prefix: &[u8]) -> bool {
 pub fn is_foreign_path(path: &Path) -> bool {
     [mlflow::MANIFEST, python::ENTRY_POINT].iter().any(|name| path.join(name).is_file())
         || is_script(path)
-        || (path.is_file() && read_prefix(path).is_ok_and(|prefix| is_foreign(&prefix)))
+        || (path.is_file()
+            && read_prefix(path).is_ok_and(|prefix| is_foreign(&prefix) || python::has_magic(&prefix)))
 }
 
 /// Estimates the memory that [`from_bytes`] needs.

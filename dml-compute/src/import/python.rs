@@ -7,7 +7,7 @@ use std::{
     io::{Cursor, Read},
 };
 
-use dml_core::{ColumnType, Note, capabilities::PYTHON};
+use dml_core::{ColumnType, Note, Value, capabilities::PYTHON};
 use dml_import::MAX_FILE_BYTES;
 use serde::{Deserialize, Serialize};
 use zip::ZipArchive;
@@ -61,6 +61,12 @@ pub struct Manifest {
     positive: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     threshold: Option<f64>,
+    /// The quantile that a regressor predicts, unless that is the mean.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    quantile: Option<f64>,
+    /// The names in the outputs of an MLflow signature, which its clients get as keys.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub outputs: Vec<String>,
     /// The version that the interpreter must have, such as `3.12`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub python: Option<String>,
@@ -111,7 +117,7 @@ impl Manifest {
 
     /// Returns the signature by which queries are read, if the model has named columns.
     pub fn signature(&self) -> Result<Option<InputSignature>, ImportError> {
-        let mut signature = InputSignature::declared(self.columns()?);
+        let mut signature = InputSignature::declared(self.columns()?).into_declared();
         for column in &mut signature.columns {
             column.is_local_time = self.types.get(&column.name).is_some_and(|name| name == "datetime");
         }
@@ -133,12 +139,24 @@ impl Manifest {
         if usize::from(self.image) + usize::from(self.width.is_some()) + usize::from(!known.is_empty()) > 1 {
             return Err(error("declare only one of `columns`, `width` and `image`"));
         }
-        let has_rule = self.positive.is_some() || self.threshold.is_some();
+        let has_rule = self.positive.is_some() || self.threshold.is_some() || self.quantile.is_some();
         if self.columns.is_empty() {
-            return if has_rule { Err(error("`positive` and `threshold` need `columns`")) } else { Ok(None) };
+            return if has_rule {
+                Err(error("`positive`, `threshold` and `quantile` need `columns`"))
+            } else {
+                Ok(None)
+            };
         }
-        let model = Model::external(PYTHON, &self.columns()?, self.target.clone(), self.labels.clone())
+        let mut model = Model::external(PYTHON, &self.columns()?, self.target.clone(), self.labels.clone())
             .map_err(error)?;
+        if let Some(level) = self.quantile {
+            if level <= 0.0 || level >= 1.0 || !self.labels.is_empty() {
+                return Err(error("`quantile` must be between 0 and 1, and only a regressor has one"));
+            }
+            let objective =
+                [("objective".into(), Value::Text("quantile".into())), ("alpha".into(), Value::Float(level))];
+            model.params.0.extend(objective);
+        }
         model.with_declared_rule(self.positive.as_deref(), self.threshold).map(Some).map_err(error)
     }
 }
@@ -207,7 +225,7 @@ mod tests {
         let stored = package(spec.clone()).unwrap();
         assert!(has_magic(&stored) && !crate::import::is_foreign(&stored));
         assert_eq!(json!(Manifest::of_package(&stored).unwrap()), spec);
-        assert_eq!(Digest::of(&stored).short(), "000000000000");
+        assert_eq!(Digest::of(&stored).short(), "beb3c4e3b790");
     }
 
     #[test]
@@ -215,6 +233,13 @@ mod tests {
         let stored = package(json!({"columns": ["a"]})).unwrap();
         let again = crate::import::from_bytes(stored, json!({"target": "y"}).as_object().unwrap()).unwrap();
         assert_eq!(again.to_bytes(), package(json!({"columns": ["a"], "target": "y"})).unwrap());
+    }
+
+    #[test]
+    fn a_declared_quantile_is_the_objective() {
+        let stored = package(json!({"columns": ["a"], "quantile": 0.9})).unwrap();
+        let model = Manifest::of_package(&stored).unwrap().described().unwrap().unwrap();
+        assert_eq!(crate::metrics::ModelObjective::of(&model).estimate(), "the 0.9 quantile");
     }
 
     #[test]

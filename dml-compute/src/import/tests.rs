@@ -198,10 +198,20 @@ fn contradictory_declarations_are_refused() {
 }
 
 #[test]
+fn other_mlflow_models_are_python_code() {
+    for manifest in [MANIFEST.replace("model.lgb", "model.pkl"), MANIFEST.replace("lightgbm:", "sklearn:")] {
+        let imported =
+            import(archive(&[("MLmodel", &manifest), ("model.pkl", "opaque")]), json!({})).unwrap();
+        assert!(matches!(imported.content, Content::Python(_)));
+    }
+}
+
+#[test]
 fn unusable_mlflow_models_are_refused() {
+    let without_python = MANIFEST.replace("python_function:", "other:");
     for (manifest, expected) in [
-        (MANIFEST.replace("model.lgb", "model.pkl"), "cluster.registry.register"),
-        (MANIFEST.replace("lightgbm:", "sklearn:"), "flavors sklearn, python_function"),
+        (without_python.replace("model.lgb", "model.pkl"), "never loads pickles"),
+        (without_python.replace("lightgbm:", "sklearn:"), "flavors sklearn, other"),
         (MANIFEST.replace("model.lgb", "../model.lgb"), "has no file"),
         ("- ".repeat(100), "32 levels"),
         (format!("[&a [1], {}]", "*a , ".repeat(100)), "aliases"),

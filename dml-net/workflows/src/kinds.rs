@@ -44,9 +44,11 @@ pub(super) fn level_of(kind: &str, arguments: &Value) -> Option<FeatureLevel> {
             return Some(recipe.apply(&Params::default()).feature_level());
         }
     }
-    if ["code", "input_files", "output_files"].into_iter().any(|argument| is_used((Command::NAME, argument)))
-    {
+    if is_used((Command::NAME, "code")) {
         return Some(Feature::PythonCode.level());
+    }
+    if ["input_files", "output_files"].into_iter().any(|argument| is_used((Command::NAME, argument))) {
+        return Some(Feature::StepFiles.level());
     }
     if is_used((OutcomesStep::NAME, "require_history")) {
         return Some(Feature::Actuals.level());

@@ -30,7 +30,8 @@ use super::{
 A model that is not registered yet is first registered under the deployment's name.")]
 pub(crate) struct DeployArgs {
     /// A registered version (NAME@VERSION), an alias to follow (NAME@ALIAS), a model, a training, a model file
-    /// (DML, LightGBM, XGBoost, CatBoost or ONNX), or an MLflow model directory
+    /// (DML, LightGBM, XGBoost, CatBoost or ONNX), an MLflow model directory, or Python code (a .py file, or a
+    /// directory with model.py)
     pub(crate) model: String,
     /// Name the deployment [default: the name of the registered model, the training or the file]
     #[arg(long)]

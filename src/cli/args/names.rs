@@ -199,7 +199,7 @@ pub(crate) enum VersionCommand {
 Use the result as penguins@1 or penguins@latest wherever a model is expected.")]
     Register {
         /// A model, a training, a registered version, a model file (DML, LightGBM, XGBoost, CatBoost or ONNX), an
-        /// MLflow model directory, or a versioned file (file:NAME)
+        /// MLflow model directory, Python code (a .py file, or a directory with model.py), or a versioned file (file:NAME)
         #[arg(value_name = "MODEL-or-TRAINING-or-FILE")]
         model: String,
         /// The name in the registry

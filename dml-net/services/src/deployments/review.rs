@@ -129,7 +129,9 @@ impl Review<'_> {
         // Whoever starts a trial is warned of new inputs, and the log shows whether the requests have them. An ONNX model
         // and another one also differ in their output tensors.
         let is_onnx = |item: &Item| version_view(item, "").is_ok_and(|version| version.lineage.is_onnx());
-        let is_by_person = !deployment.author.starts_with(&Workflow::author(""));
+        let is_by_person = [&deployment.author, &new.version.author]
+            .iter()
+            .all(|author| !author.starts_with(&Workflow::author("")));
         if is_by_person && is_onnx(&self.item(serving).await?) == is_onnx(&new) {
             changes.retain(|note| note.code != "inputs-changed");
         }

@@ -187,7 +187,7 @@ impl Contract {
             classes: manifest.labels,
             graph: manifest.image.then(|| GraphContract { takes_images: true, ..GraphContract::default() }),
             rule: Some(described.as_ref().map(DecisionRule::of_native).unwrap_or_default()),
-            meaning: Some(Meaning::default()),
+            meaning: Some(Meaning::of_python(described.as_ref(), manifest.outputs)),
             ..inputs
         };
         Ok((contract, described))

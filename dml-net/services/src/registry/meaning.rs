@@ -26,6 +26,9 @@ pub(crate) struct Meaning {
     /// Set if MLflow's clients get the outputs of a graph by name.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     names_outputs: bool,
+    /// The keys in the predictions that MLflow's clients get from a Python model.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    keys: Vec<String>,
 }
 
 impl Meaning {
@@ -41,13 +44,17 @@ impl Meaning {
         Self {
             objective: ModelObjective::of(model),
             default_output: LibraryOutput::of(model),
-            names_outputs: false,
+            ..Self::default()
         }
     }
 
     pub(super) fn of_onnx(model: &OnnxModel) -> Self {
         let described = model.described().map(Self::of_native).unwrap_or_default();
         Self { default_output: None, names_outputs: model.names_outputs(), ..described }
+    }
+
+    pub(super) fn of_python(described: Option<&Model>, keys: Vec<String>) -> Self {
+        Self { objective: described.map(ModelObjective::of).unwrap_or_default(), keys, ..Self::default() }
     }
 
     /// Returns the declaration of `default_output` that gives a successor the same output.
@@ -58,14 +65,16 @@ impl Meaning {
         })
     }
 
-    fn output(&self) -> &'static str {
-        match self.default_output {
+    fn output(&self) -> String {
+        let output = match self.default_output {
+            _ if !self.keys.is_empty() => return format!("objects with the keys {:?}", self.keys),
             _ if self.names_outputs => "the graph's outputs by name",
             Some(LibraryOutput::Probability) => "the probability of the second class",
             Some(LibraryOutput::Probabilities) => "the probabilities of all classes",
             Some(LibraryOutput::LabelArrays) => "each label in an array",
             None => "plain predictions",
-        }
+        };
+        output.into()
     }
 
     /// Returns a warning for each difference. Each meaning comes with its version.
@@ -109,6 +118,7 @@ mod tests {
             (r#"{"objective":{"loss":"squared_log"}}"#, "lowest rmsle"),
             (r#"{"objective":{"foreign":"lambdarank"}}"#, "the objective lambdarank"),
             (r#"{"objective":{"loss":{"deviance":{"power":1.5}}},"names_outputs":true}"#, "outputs by name"),
+            (r#"{"objective":{},"keys":["price"]}"#, r#"the keys ["price"]"#),
             (r#"{"objective":{},"default_output":"probability"}"#, "the second class"),
         ] {
             let golden = format!(r#"{{"meaning_1":{meaning}}}"#);

@@ -57,7 +57,10 @@ pub(super) fn variables(
     }
     if arguments.code().is_some() {
         values.insert("DML_CODE".into(), file(CODE_DIRECTORY));
-        values.entry("PYTHONPATH".into()).or_insert_with(|| file(CODE_DIRECTORY));
+        // On the host, it depends on the program.
+        if arguments.image.is_some() {
+            values.entry("PYTHONPATH".into()).or_insert_with(|| file(CODE_DIRECTORY));
+        }
     }
     values.iter().map(|(name, value)| Ok((name.clone(), to_text(name, value)?))).collect()
 }

@@ -20,6 +20,8 @@ use super::{
 };
 use crate::{StepContext, StepError};
 
+const SHELLS: [&str; 4] = ["sh", "bash", "dash", "zsh"];
+
 /// Runs a command whose arguments have no errors.
 pub(super) async fn run(
     arguments: &CommandArguments,
@@ -44,11 +46,18 @@ pub(super) async fn run(
         let container = Container::new(program, is_podman, context);
         container.run(image, &args, &variables, scratch.path(), context).await?;
     } else {
-        let interpreter = match code.filter(|(directory, _)| directory.join(LOCK_FILE).is_file()) {
-            Some((directory, digest)) => Some(interpreter(arguments, context, &directory, digest).await?),
+        // Any other program that is written in Python would import the code, although no interpreter is allowed.
+        let code =
+            code.filter(|_| is_python(&program) || SHELLS.iter().any(|shell| program.ends_with(shell)));
+        let interpreter = match code.as_ref().filter(|(directory, _)| directory.join(LOCK_FILE).is_file()) {
+            Some((directory, digest)) => {
+                let name = arguments.program().filter(|_| is_python(&program));
+                Some(interpreter(name, context, directory, *digest).await?)
+            }
             None => None,
         };
         let mut command = host_command(program, interpreter.as_ref(), arguments, scratch.path()).await?;
+        command.envs(code.map(|(directory, _)| ("PYTHONPATH", directory)));
         let access = ClusterAccess::open(context).await?;
         command.args(args).envs(access.variables());
         command.envs(environment::variables(arguments, context, &scratch, scratch.path())?);
@@ -88,20 +97,20 @@ async fn outputs(
 
 /// Returns the interpreter that has the requirements of the stored code in `directory`.
 async fn interpreter(
-    arguments: &CommandArguments,
+    program: Option<&str>,
     context: &StepContext,
     directory: &Path,
     digest: Digest,
 ) -> Result<Interpreter, StepError> {
     context.progress(format!("preparing the packages of {LOCK_FILE}"));
     context.add_notes(unpinned_note(&tokio::fs::read(directory.join(LOCK_FILE)).await?).as_slice());
-    let program = arguments.program().filter(|_| is_python(arguments));
     let code = CodeRequirements { directory, digest, program, version: None, extra: &[] };
     context.options().programs.interpreter(context.owner(), code).await.map_err(StepError::new)
 }
 
-fn is_python(arguments: &CommandArguments) -> bool {
-    arguments.python.is_some() || arguments.program().is_some_and(|name| name.starts_with("python"))
+fn is_python(program: &Path) -> bool {
+    let name = program.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+    name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.') == "python"
 }
 
 /// Returns the path of the command's program, and warns if its name is ambiguous.
@@ -130,7 +139,7 @@ async fn host_command(
 ) -> Result<tokio::process::Command, StepError> {
     let python = interpreter.map(|interpreter| interpreter.path.as_path());
     let mut command =
-        tokio::process::Command::new(python.filter(|_| is_python(arguments)).unwrap_or(&program));
+        tokio::process::Command::new(python.filter(|_| is_python(&program)).unwrap_or(&program));
     let own_programs = python.and_then(Path::parent).map(PathBuf::from);
     let path =
         env::join_paths(own_programs.into_iter().chain(programs::search_path())).map_err(StepError::new)?;

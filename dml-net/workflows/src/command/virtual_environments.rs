@@ -200,7 +200,7 @@ async fn build(
         return Ok(Interpreter { path, _in_use: Some(in_use.into()) });
     }
     tracing::info!(directory = %directory.display(), "building a Python environment");
-    let installed = install(base, code, &directory, &path).await;
+    let installed = install(base, lock, code, &directory, &path).await;
     let is_installed = installed.is_ok();
     let finish = move || {
         if !is_installed {
@@ -215,6 +215,7 @@ async fn build(
 
 async fn install(
     base: &Probed,
+    lock: &str,
     code: &CodeRequirements<'_>,
     directory: &Path,
     python: &Path,
@@ -225,12 +226,19 @@ async fn install(
             "installing {LOCK_FILE} needs the program uv on this worker: pip install uv"
         ))
     })?;
+    let is_passed =
+        |name: &str| name.starts_with("UV_") || INSTALLER_VARIABLES.contains(&&*name.to_ascii_uppercase());
+    let variables = Vec::from_iter(env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_passed)));
+    let has_secrets =
+        variables.iter().any(|(name, value)| is_secret(&name.to_string_lossy(), &value.to_string_lossy()));
+    if has_secrets && may_read_variables(lock) {
+        return Err(EnvironmentError::Failed(format!(
+            "this worker has credentials for its packages, so {LOCK_FILE} may name no variables or other lists"
+        )));
+    }
     let uv = || {
-        let is_passed = |name: &str| {
-            name.starts_with("UV_") || INSTALLER_VARIABLES.contains(&&*name.to_ascii_uppercase())
-        };
         let mut uv = command(&uv, code.directory);
-        uv.envs(env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_passed)));
+        uv.envs(variables.iter().cloned());
         // A cache of uv's own would grow without bound.
         uv.args(["--no-cache", "--no-config", "--no-python-downloads", "--quiet", "--color", "never"]);
         uv
@@ -240,9 +248,29 @@ async fn install(
     run(uv().args(["venv", "--no-project", "--python"]).arg(&base.executable).arg(directory))
         .await
         .map_err(EnvironmentError::Unsupported)?;
-    let installed =
-        run(uv().args(["pip", "install", "-r", LOCK_FILE, "--python"]).arg(python).args(code.extra)).await;
+    // The build script of a package would inherit the variables.
+    let only_wheels = has_secrets.then_some("--no-build");
+    let installed = run(uv()
+        .args(["pip", "install", "-r", LOCK_FILE, "--python"])
+        .arg(python)
+        .args(only_wheels)
+        .args(code.extra))
+    .await;
     installed.map(drop).map_err(|why| EnvironmentError::Failed(format!("cannot install {LOCK_FILE}: {why}")))
+}
+
+fn is_secret(name: &str, value: &str) -> bool {
+    ["PASSWORD", "TOKEN", "USERNAME"].iter().any(|word| name.contains(word)) || value.contains('@')
+}
+
+/// Returns `true` if `uv` could expand a variable in a lock file, or in another that it includes.
+fn may_read_variables(lock: &str) -> bool {
+    let is_inclusion = |word: &str| {
+        ["-r", "-c", "--requirement", "--constraint"].iter().any(|option| word.starts_with(option))
+    };
+    let lines = lock.split(['\n', '\r']).filter(|line| !line.trim_start().starts_with('#'));
+    lock.contains('$')
+        || lines.flat_map(|line| line.split(|c: char| c.is_whitespace() || c == '\u{feff}')).any(is_inclusion)
 }
 
 fn size_of_tree(path: &Path) -> u64 {
@@ -301,6 +329,14 @@ mod tests {
         evict(cache.path(), 30).unwrap();
         assert_eq!(names.map(|name| cache.path().join(name).exists()), [true, false, true, true]);
         assert!(cache.path().join("other").exists());
+    }
+
+    #[test]
+    fn a_lock_file_cannot_read_credentials() {
+        assert!(is_secret("UV_DEFAULT_INDEX", "https://a:b@index") && is_secret("UV_INDEX_A_PASSWORD", "b"));
+        assert!(!is_secret("UV_DEFAULT_INDEX", "https://index"));
+        assert!(may_read_variables("a @ https://host/${UV_INDEX}.whl") && may_read_variables(" -rother.txt"));
+        assert!(!may_read_variables("# via -r a.in\nnumpy==2.1 --hash=sha256:00\n"));
     }
 
     #[test]

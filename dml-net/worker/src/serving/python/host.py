@@ -54,7 +54,7 @@ class Model:
         self.schema: pa.Schema | None = None
         self.predict: Callable[[Any], Any] = self.load_mlflow() if self.is_mlflow else self.load_script()
         if os.path.exists("dml.example.arrow"):
-            self.example = self.frame(pathlib.Path("dml.example.arrow").read_bytes())
+            self.example = self.frame(read_table(pathlib.Path("dml.example.arrow").read_bytes()))
 
     def load_script(self) -> Callable[[Any], Any]:
         module = importlib.import_module("model")
@@ -82,9 +82,9 @@ class Model:
 
         return predict
 
-    def frame(self, stream: bytes) -> pd.DataFrame:
+    def frame(self, queries: pa.Table) -> pd.DataFrame:
         """Returns the queries with the types that pandas gives to a CSV file, unless others are declared."""
-        frame = pa.ipc.open_stream(stream).read_all().to_pandas(date_as_object=False, use_threads=False)
+        frame = queries.to_pandas(date_as_object=False, use_threads=False)
         for name, dtype in frame.dtypes.items():
             declared = self.manifest.get("types", {}).get(name)
             if dtype.kind == "M":
@@ -104,6 +104,13 @@ class Model:
         labels = self.manifest.get("labels")
         # The model may change its argument.
         container, fields = split(self.predict(data.copy() if labels else data), self.is_mlflow)
+        if len(fields) == 1 and self.manifest.get("target") and not self.is_mlflow:
+            # A workflow may replace such a model, so its clients always get the same form.
+            [values] = fields.values()
+            container, fields = (
+                "array",
+                {"prediction": values.ravel() if values.shape[1:] == (1,) else values},
+            )
         form: dict[str, Any] = {"container": container, "fields": [], "label_type": None}
         columns: dict[str, pa.Array] = {}
         for name, values in fields.items():
@@ -173,16 +180,35 @@ class Model:
                 return {"dml.example": []}
         return {"dml.example": [], "dml.row_wise": []}
 
+    def run_table(self, queries: pa.Table) -> Output:
+        """A missing integer or boolean changes its column's type, so such rows get calls of their own."""
+        fragile = [
+            each for each in queries.columns if each.type in (pa.int64(), pa.bool_()) and each.null_count
+        ]
+        if not fragile:
+            return self.run(self.frame(queries), len(queries))
+        missing = np.column_stack([column.is_null().to_numpy(zero_copy_only=False) for column in fragile])
+        patterns = np.unique(missing, axis=0, return_inverse=True)[1].ravel()
+        groups = [np.flatnonzero(patterns == pattern) for pattern in range(patterns.max() + 1)]
+        outputs = [self.run(self.frame(queries.take(rows)), len(rows)) for rows in groups]
+        table = pa.concat_tables([table for table, _ in outputs])
+        return table.take(np.argsort(np.concatenate(groups))), outputs[0][1]
+
     def answer(self, files: list[bytes]) -> list[bytes]:
         if not files:
             table, form = self.run(self.example, None)
+        elif self.manifest.get("image"):
+            table, form = self.run(pd.DataFrame({"image": files}), len(files))
         else:
-            frame = pd.DataFrame({"image": files}) if self.manifest.get("image") else self.frame(files[0])
-            table, form = self.run(frame, len(frame))
+            table, form = self.run_table(read_table(files[0]))
         sink = pa.BufferOutputStream()
         with pa.ipc.new_stream(sink, table.schema) as writer:
             writer.write_table(table.combine_chunks())
         return [sink.getvalue().to_pybytes(), json.dumps(form).encode()]
+
+
+def read_table(stream: bytes) -> pa.Table:
+    return pa.ipc.open_stream(stream).read_all()
 
 
 def split(output: Value, is_mlflow: bool) -> tuple[str, dict[str, np.ndarray]]:
@@ -208,6 +234,8 @@ def to_array(values: Value) -> np.ndarray:
         if len({np.shape(row) for row in array}) > 1:
             raise OutputError("the model returned lists of different lengths: pad them, or return JSON text")
         array = np.stack(list(array))
+    if array.ndim > 2:
+        raise OutputError(f"the model returned the shape {array.shape}: reshape it to one list per row")
     if array.ndim == 0:
         raise OutputError(f"the model returned one {type(values).__name__}, not a prediction per row")
     return array

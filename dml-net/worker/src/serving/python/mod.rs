@@ -222,7 +222,7 @@ pub(super) fn lazy_predictor(
     let PythonModel { described, table, .. } = PythonModel::describe(&package)?;
     let model: Model = described.map(|described| described.model().clone()).ok_or_else(|| {
         let detail =
-            "only a deployment can run this Python model, because it declares no `columns`: use `dml deploy`";
+            "an evaluation or a reference dataset needs the inputs of this Python model: declare `columns` in its dml.spec.json";
         Problem::of(ErrorCode::ImportedModel, detail)
     })?;
     let started = Mutex::new(None::<Arc<PythonModel>>);
