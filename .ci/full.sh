@@ -1,7 +1,6 @@
 # Sourced by .ci/run: the long suites. Suite NAME is the function full_NAME.
 FULL=(simulation injected-bugs fuzz openapi fair-scaling drift python-models disks chaos faults memory static release containers
-    kubernetes install library wheel newest-python upgrade aarch64 type-check semver advisories test-times)
-source tests/platforms/toolchain.sh
+    kubernetes install library wheel newest-python upgrade aarch64 windows semver advisories test-times)
 
 full_simulation() {
     DML_SEEDS=5000 run_tests --test it cluster::
@@ -137,14 +136,15 @@ full_upgrade() {
 
 full_aarch64() {
     packages gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user
-    cross_toolchain
+    aarch64_toolchain
     cargo test --locked --ignore-rust-version --target aarch64-unknown-linux-gnu -p dml-core -p 'dml-compute*' --lib -- _golden
 }
 
-full_type-check() {
-    cross_toolchain
-    cargo check --locked --ignore-rust-version --workspace --lib --bins --tests --examples --keep-going \
-        --target aarch64-apple-darwin --target x86_64-pc-windows-msvc
+full_windows() {
+    source tests/windows/suite.sh
+    install_wine
+    build_for_windows
+    test_under_wine
 }
 
 full_semver() {

@@ -5,7 +5,7 @@ GATE=(
     # The last lane has a low priority. Steps must not share fixed ports.
     "first-model tests external-tools transfers storage,
      python console onnx import clients openapi s3 sso balancer replay examples,
-     python-lint dependencies book manifests compute-tests portability simulation fuzz docs clippy"
+     python-lint dependencies book manifests compute-tests portability simulation fuzz docs clippy type-check"
     # These need the machine to themselves.
     "faults fair-scaling"
 )
@@ -23,6 +23,7 @@ gate_tools() {
     packages bsdutils curl openssl qemu-user systemd
     conda_tools actionlint=1.7.12
     conda_tools mdbook=0.5.2
+    desktop_tools
     python_tools
 }
 
@@ -64,6 +65,13 @@ gate_dependencies() {
 gate_clippy() {
     lower_priority
     cargo clippy --locked --target-dir "$target/planted" -p dml-core --features planted --lib --test planted -- -D warnings
+}
+
+gate_type-check() {
+    lower_priority
+    desktop_toolchain
+    deny_warnings cargo check --locked --workspace --lib --bins --test programs --keep-going \
+        --target aarch64-apple-darwin --target x86_64-pc-windows-msvc
 }
 
 gate_docs() {

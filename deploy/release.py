@@ -129,6 +129,8 @@ def build(scratch: pathlib.Path, tag: str | None, with_images: bool) -> None:
     # maturin would set this itself, and then compile again.
     os.environ.setdefault("MACOSX_DEPLOYMENT_TARGET", "11.0")
     run("cargo", "build", "--locked", "--profile", "dist", "-p", "dml")
+    if sys.platform == "darwin":
+        run("bash", "deploy/macos-sign.sh", "sign", *(programs / program for program in PROGRAMS))
     write_archive(out, f"dml-{version}-{host}", programs)
     if IS_LINUX:
         run("deploy/dist.sh")

@@ -1,4 +1,4 @@
-# Builds and tests the artifacts of every platform. A tag such as v1.2.3 also attaches them to a draft release.
+# Builds and tests the artifacts of every platform. A tag such as v1.2.3 also attaches those that pass to a draft release.
 name: Release
 
 on:
@@ -25,6 +25,7 @@ jobs:
           - { platform: linux-x86_64, runner: ubuntu-24.04 }
           - { platform: linux-aarch64, runner: ubuntu-24.04-arm }
           - { platform: macos-aarch64, runner: macos-15 }
+          - { platform: macos-x86_64, runner: macos-15-intel }
           - { platform: windows-x86_64, runner: windows-2022 }
     env:
       RUSTUP_TOOLCHAIN: 1.95.0
@@ -40,6 +41,15 @@ jobs:
         run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --no-self-update
       - name: Run the golden tests
         run: cargo test --locked --profile dist -p dml-core -p 'dml-compute*' --lib -- _golden
+      - name: Prepare to sign and notarize
+        if: runner.os == 'macOS'
+        env:
+          APPLE_CERTIFICATE: ${{ secrets.APPLE_CERTIFICATE }}
+          APPLE_CERTIFICATE_PASSWORD: ${{ secrets.APPLE_CERTIFICATE_PASSWORD }}
+          APPLE_ID: ${{ secrets.APPLE_ID }}
+          APPLE_PASSWORD: ${{ secrets.APPLE_PASSWORD }}
+          APPLE_TEAM: ${{ secrets.APPLE_TEAM }}
+        run: bash deploy/macos-sign.sh prepare
       - name: Build the artifacts
         if: runner.os != 'Linux'
         run: python deploy/release.py --tag "$TAG"
@@ -63,7 +73,7 @@ jobs:
           if-no-files-found: error
 
   draft:
-    if: github.ref_type == 'tag'
+    if: ${{ !cancelled() && github.ref_type == 'tag' }}
     needs: build
     runs-on: ubuntu-24.04
     permissions:
@@ -75,7 +85,10 @@ jobs:
       - name: Verify and merge the checksums
         run: |
           mkdir release
-          for platform in platforms/*; do
+          # A single artifact is unpacked without a directory of its own. Without any, this step fails.
+          shopt -s globstar failglob
+          for sums in platforms/**/SHA256SUMS; do
+            platform=$(dirname "$sums")
             (cd "$platform" && sha256sum --check SHA256SUMS && rm SHA256SUMS)
             cp "$platform"/* release
           done
@@ -84,4 +97,5 @@ jobs:
         env:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}
-        run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes "See CHANGELOG.md." release/* SHA256SUMS
+          NOTES: See CHANGELOG.md.${{ needs.build.result != 'success' && ' Some platforms failed their tests, and are left out.' || '' }}
+        run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes "$NOTES" release/* SHA256SUMS

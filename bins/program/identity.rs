@@ -86,13 +86,28 @@ pub fn create_private(path: &Path) -> io::Result<File> {
 #[cfg(windows)]
 pub fn create_private(path: &Path) -> io::Result<File> {
     let file = File::create_new(path)?;
-    // S-1-3-4 is the well-known SID of a file's owner.
-    let mut icacls = std::process::Command::new("icacls");
-    icacls.arg(std::path::absolute(path)?).args(["/inheritance:r", "/grant:r", "*S-1-3-4:F"]);
-    if icacls.output().is_ok_and(|output| output.status.success()) {
-        return Ok(file);
+    restrict_to_owner(path).inspect_err(|_| drop(fs::remove_file(path)))?;
+    Ok(file)
+}
+
+/// Denies other users the access to a file, or to a directory and all that is created in it.
+#[cfg(windows)]
+pub fn restrict_to_owner(path: &Path) -> io::Result<()> {
+    // S-1-3-4 stands for a file's owner, which in an elevated prompt is the group of administrators.
+    let account = ["USERDOMAIN", "USERNAME"].map(|name| std::env::var(name).ok());
+    let user =
+        if let [Some(domain), Some(name)] = account { Some(format!(r"{domain}\{name}")) } else { None };
+    let rights = if path.is_dir() { "(OI)(CI)F" } else { "F" };
+    // The canonical form of a path may have any length, but some drives have none.
+    let path = fs::canonicalize(path).or_else(|_| std::path::absolute(path))?;
+    let grant = |trustee: &str| {
+        let mut icacls = std::process::Command::new("icacls");
+        icacls.arg(&path).args(["/inheritance:r", "/grant:r", &format!("{trustee}:{rights}")]);
+        icacls.output().is_ok_and(|output| output.status.success())
+    };
+    if user.is_some_and(|user| grant(&user)) || grant("*S-1-3-4") {
+        return Ok(());
     }
-    fs::remove_file(path)?;
     Err(io::Error::other(
         "icacls cannot restrict the file to its owner: choose a directory on an NTFS volume",
     ))

@@ -62,7 +62,7 @@ pub struct NodeArgs {
 }
 
 /// Options that fit a node's server to the browsers and proxies that use it.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub struct ServerArgs {
     /// Allow CORS requests from `http(s)://HOST[:PORT]` (repeatable)
     #[arg(

@@ -29,16 +29,13 @@ pub struct StepArgs {
 }
 
 impl StepArgs {
-    /// Returns a worker's options, or an error if the connections cannot be loaded or this system cannot run commands.
+    /// Returns a worker's options, or an error if the connections cannot be loaded.
     pub fn options(&self) -> Result<WorkflowOptions, String> {
         let mut options = WorkflowOptions::default();
         options.slots = self.step_slots.map(usize::from);
         options.programs = AllowedPrograms::new(self.allow_exec.iter().filter(|program| !program.is_empty()));
         if !self.exec_owners.is_empty() {
             options.programs = options.programs.only_for(&self.exec_owners);
-        }
-        if !cfg!(unix) && options.programs.names().next().is_some() {
-            return Err("command steps and Python function steps need a worker on Linux, macOS or WSL: start this one without --allow-exec".into());
         }
         if let Some(file) = &self.connections {
             options.connections = Connections::load(file).map_err(|error| error.to_string())?;

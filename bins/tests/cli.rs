@@ -1,8 +1,8 @@
 //! End-to-end tests of the command line, with real processes, files and sockets.
 
 mod attach;
-#[cfg(target_os = "linux")] // Finds processes in /proc.
 mod audit;
+#[cfg(target_os = "linux")] // Finds processes in /proc.
 mod commands;
 mod comparison;
 mod deployments;
@@ -33,10 +33,9 @@ use std::{
     process::{Child, Command, Output, Stdio},
 };
 
-use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::support::{clean, signal};
+use crate::support::{clean, terminate};
 
 const PENGUINS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/penguins.csv");
 const HOUSES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/houses.csv");
@@ -417,7 +416,7 @@ fn dml_up_serves_remote_clients() {
     let both = format!("127.0.0.1:1,{}", up.url);
     assert!(dml(here, &["--cluster", &both, "model", "ls"]).done().contains("mine/gaussian_nb"));
 
-    signal(&up.child, Signal::TERM);
+    terminate(&up.child);
     assert!(up.child.wait().unwrap().success());
     assert!(dml(here, &["model", "ls"]).done().contains("mine/gaussian_nb"));
 }

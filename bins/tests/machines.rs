@@ -2,7 +2,7 @@
 
 mod alone;
 
-use std::{fs, os::unix::fs::PermissionsExt, process::Command, time::Duration};
+use std::{fs, process::Command, time::Duration};
 
 use axum::body::Body;
 use dml_net::{
@@ -93,7 +93,12 @@ fn workers_and_clients_get_no_more_than_their_role() {
         machine.refuses("token add mine --scope admin", "scope");
         machine.refuses("up --share", "of a cluster");
         assert!(!machine.path(".dml/machine/cluster.pem").exists());
-        assert_eq!(fs::metadata(machine.path(".dml/machine")).unwrap().permissions().mode() & 0o077, 0);
+        #[cfg(unix)]
+        assert_eq!(
+            std::os::unix::fs::MetadataExt::mode(&fs::metadata(machine.path(".dml/machine")).unwrap())
+                & 0o077,
+            0
+        );
     }
 
     // Neither another role in a well-formed invitation nor the route for join tokens gives more.

@@ -331,9 +331,8 @@ fn a_worker_that_allows_no_python_describes_a_python_model_and_runs_nothing() {
     expect(can.onnx_export, subject.get("/v1/models/m@1/download?format=onnx"));
     expect(can.json_export, subject.get("/v1/models/m@1/download?format=json"));
     expect(can.stored_predictions, subject.run("predict m@1 future --name stored"));
-    for line in ["predict m@1 future.csv", "model compare m@1 m@1 --on horizon.csv"] {
-        expect_or(false, "runs only on workers", subject.run(line));
-    }
+    expect_or(false, "runs only on workers", subject.run("predict m@1 future.csv"));
+    expect_or(false, "--allow-exec python3", subject.run("model compare m@1 m@1 --on horizon.csv"));
     expect_or(false, "never loads", subject.run("predict m.py future.csv"));
     expect_or(
         false,

@@ -11,6 +11,7 @@ use std::{
     process::{Child, Command},
 };
 
+#[cfg(unix)]
 use rustix::process::{Pid, Signal, kill_process};
 
 /// Prints a line to stderr, bypassing the test harness's output capture.
@@ -60,6 +61,15 @@ pub(crate) fn reserve(address: SocketAddr) -> std::io::Result<SocketAddr> {
 }
 
 /// Sends a signal to a child process.
+#[cfg(unix)]
 pub(crate) fn signal(process: &Child, signal: Signal) {
     kill_process(Pid::from_child(process), signal).unwrap();
+}
+
+/// Requests a graceful shutdown.
+pub(crate) fn terminate(process: &Child) {
+    #[cfg(unix)]
+    signal(process, Signal::TERM);
+    #[cfg(windows)]
+    program::signal::request_stop(process.id()).unwrap();
 }

@@ -47,6 +47,8 @@
 mod compat;
 pub mod engine;
 pub mod ensemble;
+#[doc(hidden)]
+pub mod file_name;
 pub mod forecast;
 pub mod import;
 pub mod learners;

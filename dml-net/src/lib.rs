@@ -24,9 +24,9 @@ pub mod worker;
 /// HTTP between nodes: peers, the server, TLS identity and the cluster handshake. Also clients for other servers.
 pub mod transport {
     pub use dml_net_client::source;
-    #[doc(hidden)]
-    pub use dml_net_transport::multicast;
     pub use dml_net_transport::{handshake, identity, oidc, peer, s3, server};
+    #[doc(hidden)]
+    pub use dml_net_transport::{multicast, process};
 }
 
 pub use dml_net_client::{autoscale, client, link};

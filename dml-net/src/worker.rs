@@ -15,6 +15,8 @@ use dml_net_worker::WorkerState;
 
 use crate::api::{Routers, audit::unrouted_refusal};
 
+#[doc(hidden)]
+pub use dml_net_worker::pause::PAUSED_LABEL;
 pub use dml_net_worker::{Options, Resources};
 
 /// A handle to a worker. Cloning it is cheap.
@@ -66,6 +68,12 @@ impl Worker {
     /// The worker stays ready, and goes on serving requests and deployments. Steps that only wait are released at once.
     pub async fn drain(&self) {
         self.shared.drain().await;
+    }
+
+    /// Stops or resumes claiming work units and steps.
+    #[doc(hidden)]
+    pub fn set_paused(&self, is_paused: bool) {
+        self.shared.set_paused(is_paused);
     }
 
     /// Stops [`Worker::run`]. Running work units and steps have until `timeout` to finish, and are stopped and released otherwise.

@@ -165,10 +165,14 @@ fn ensure_reserve(disk: &dyn Disk) {
     }
 }
 
+/// The leftovers of an interrupted first startup and of `rm -r *`, the lock that commands take on Windows before they open
+/// the store, and what file systems and file managers add.
+const HARMLESS_FILES: [&str; 8] =
+    [LOCK, NEW_MARKER, gitignore::FILE, "holder.lock", "lost+found", ".DS_Store", "desktop.ini", "Thumbs.db"];
+
 /// Returns the directory's format version, or `None` if it is uninitialized.
 ///
-/// A directory without a marker must be empty, except for `lost+found`, the `.gitignore` that `rm -r *` leaves, and the
-/// leftovers of an interrupted first startup.
+/// A directory without a marker must be empty, except for [`HARMLESS_FILES`].
 fn detect_format(disk: &dyn Disk) -> Result<Option<u32>, StoreError> {
     let path = disk.place("");
     match disk.read(MARKER) {
@@ -179,8 +183,7 @@ fn detect_format(disk: &dyn Disk) -> Result<Option<u32>, StoreError> {
         },
         Err(error) if error.kind() == ErrorKind::NotFound => {
             let entries = disk.list("").map_err(|error| StoreError::io(path.clone(), error))?;
-            let is_foreign = |name: &str| ![LOCK, NEW_MARKER, gitignore::FILE, "lost+found"].contains(&name);
-            if entries.iter().any(|entry| is_foreign(&entry.name)) {
+            if entries.iter().any(|entry| !HARMLESS_FILES.contains(&entry.name.as_str())) {
                 Err(StoreError::NotOurs { path })
             } else {
                 Ok(None)

@@ -66,7 +66,7 @@ pub(crate) use self::{
     train::TrainArgs,
     trainings::TrainingCommand,
     transfers::{DatasetExportArgs, DatasetImportArgs},
-    up::{LocalUsers, UpArgs},
+    up::{AtLogin, LocalUsers, UpArgs},
     workflows::{BackfillArgs, RunCommand, StartArgs, StepUse, WorkflowCommand, parse_assignment},
 };
 

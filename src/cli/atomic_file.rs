@@ -5,6 +5,7 @@ use std::{
     fs::{self, File},
     io::{self, Write},
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use crate::cli::error::CliError;
@@ -45,13 +46,69 @@ impl AtomicFile {
         Ok(Self { file, path, temp_path })
     }
 
-    /// Syncs the temporary file and renames it to the destination.
+    /// Syncs the temporary file and renames it to the destination. If that cannot be replaced, as while Excel has it open,
+    /// the result gets another name, which the error states.
     pub(crate) fn finish(mut self) -> Result<(), CliError> {
         let Some(temp_path) = &self.temp_path else { return Ok(()) };
-        let moved = self.file.sync_all().and_then(|()| fs::rename(temp_path, &self.path));
-        moved.map_err(|error| CliError::file(&self.path, &error))?;
+        self.file.sync_all().map_err(|error| CliError::file(&self.path, &error))?;
+        let moved = rename(temp_path, &self.path).map_err(|error| {
+            let spare = spare_name(&self.path);
+            let kept = if fs::rename(temp_path, &spare).is_ok() { &spare } else { temp_path };
+            let (path, kept) = (display(&self.path), display(kept));
+            CliError::failed(format!("cannot replace {path}: {error}; the result is in {kept}")).hint(
+                "if another program such as Excel has the file open, close it there, and rename the result",
+            )
+        });
         self.temp_path = None;
-        Ok(())
+        moved
+    }
+}
+
+/// Renames a file. On Windows, a virus scanner or an indexer often has one of the two open for a moment.
+fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    let retries = if cfg!(windows) { 10 } else { 0 };
+    for _ in 0..retries {
+        if fs::rename(from, to).is_ok() {
+            return Ok(());
+        }
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    fs::rename(from, to)
+}
+
+/// Returns the first unused name of the form `predictions-2.csv`.
+fn spare_name(path: &Path) -> PathBuf {
+    let numbered = |number: u64| {
+        let mut name = path.file_stem().unwrap_or_default().to_owned();
+        name.push(format!("-{number}"));
+        path.with_file_name(name).with_added_extension(path.extension().unwrap_or_default())
+    };
+    (2..u64::MAX).map(numbered).find(|spare| spare.symlink_metadata().is_err()).unwrap_or_default()
+}
+
+/// Shows a path without the prefix that it has in canonical form on Windows.
+fn display(path: &Path) -> String {
+    path.display().to_string().replacen(r"\\?\UNC\", r"\\", 1).replacen(r"\\?\", "", 1)
+}
+
+/// Returns the path for a download whose name the user has not chosen.
+///
+/// Fails if it would replace a file whose name differs in case, which is that of another download.
+pub(crate) fn default_path(name: &str) -> Result<PathBuf, CliError> {
+    let name = if cfg!(windows) { dml_compute::file_name::for_windows(name) } else { name.into() };
+    let path = PathBuf::from(&name);
+    let entries = fs::read_dir(".")
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter_map(|entry| entry.file_name().into_string().ok());
+    let spellings = Vec::from_iter(entries.filter(|other| other.to_lowercase() == name.to_lowercase()));
+    match spellings.first() {
+        Some(other) if path.exists() && !spellings.contains(&name) => Err(CliError::failed(format!(
+            "{name} would replace {other}, because this file system ignores case"
+        ))
+        .hint("choose a name with -o")),
+        Some(_) | None => Ok(path),
     }
 }
 
@@ -128,5 +185,18 @@ mod tests {
         let left: Vec<_> =
             fs::read_dir(&directory).unwrap().map(|entry| entry.unwrap().file_name()).collect();
         assert_eq!(left.len(), 2, "{left:?}");
+    }
+
+    #[test]
+    fn a_result_is_kept_if_its_destination_cannot_be_replaced() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name| directory.path().join(name);
+        fs::write(path("out-2.csv"), "earlier").unwrap();
+        let mut file = AtomicFile::replace(&path("out.csv")).unwrap();
+        file.write_all(b"result").unwrap();
+        fs::create_dir_all(path("out.csv/blocked")).unwrap();
+        assert!(file.finish().unwrap_err().message().ends_with("out-3.csv"));
+        let contents = ["out-2.csv", "out-3.csv"].map(|name| fs::read_to_string(path(name)).unwrap());
+        assert_eq!(contents, ["earlier", "result"]);
     }
 }

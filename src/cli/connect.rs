@@ -28,7 +28,7 @@ use crate::cli::{
     attach::{Attachment, Profile},
     console::Console,
     error::CliError,
-    saved_cluster, saved_sessions, shared_connection, step_cluster,
+    saved_cluster, saved_sessions, shared_connection, shell,
 };
 
 /// The global options that select a cluster and the credentials for it.
@@ -191,7 +191,7 @@ impl ConnectOptions {
     }
 
     fn client(&self, addresses: &str) -> Result<Client, CliError> {
-        if let Some(client) = Client::of_step().filter(|_| step_cluster::is_address(addresses)) {
+        if let Some(client) = Client::of_step().filter(|_| is_step_address(addresses)) {
             return Ok(client);
         }
         let token = self.token.clone().transpose().map_err(|error| CliError::usage(error.to_string()))?;
@@ -223,14 +223,20 @@ impl ConnectOptions {
         Ok(Client::https(addresses, &trust, token.as_ref())?)
     }
 
+    /// Removes the address and the token of a workflow's step, which are only a default, if another cluster is selected.
+    pub(crate) fn without_unwanted_step(mut self) -> Self {
+        if self.data != Path::new("./.dml") {
+            self.cluster.take_if(|address| is_step_address(address));
+        }
+        if !self.cluster.as_deref().is_some_and(is_step_address) {
+            self.token.take_if(|token| token.as_ref().is_ok_and(Secret::is_for_step));
+        }
+        self
+    }
+
     /// Returns the program name and global options for suggested commands, so that they use the same cluster.
     pub(crate) fn command_prefix(&self) -> String {
-        let program = std::env::args_os().next().map(PathBuf::from).unwrap_or_else(|| "dml".into());
-        let current_dir = std::env::current_dir().ok();
-        let program = current_dir
-            .and_then(|current_dir| program.strip_prefix(current_dir).map(Path::to_path_buf).ok())
-            .unwrap_or(program);
-        let mut command = quote(&program.to_string_lossy());
+        let mut command = shell::own_program();
         if let Some(addresses) = &self.cluster {
             command.push_str(&format!(" --cluster {}", quote(addresses)));
             for (option, file) in [("--ca", &self.ca), ("--identity", &self.identity)] {
@@ -243,6 +249,11 @@ impl ConnectOptions {
         }
         command
     }
+}
+
+/// Returns `true` for the address that a worker has given to the command of a step.
+fn is_step_address(address: &str) -> bool {
+    std::env::var("DML_STEP_CLUSTER").is_ok_and(|own| own == address)
 }
 
 impl Session<'_> {

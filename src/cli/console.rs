@@ -62,10 +62,9 @@ impl Console {
         self.write_line(&sanitize_json(&json))
     }
 
-    /// Returns `true` if the user can be prompted. Requires Unix, because the chosen command is run with
-    /// `exec`.
+    /// Returns `true` if the user can be prompted.
     pub(crate) fn can_prompt(&self) -> bool {
-        cfg!(unix) && !self.json && self.show_progress && stdin().is_terminal() && stdout().is_terminal()
+        !self.json && self.show_progress && stdin().is_terminal() && stdout().is_terminal()
     }
 
     /// Prompts for a line. Returns `None` if the session is not interactive, the line is empty, or the user

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use crate::cli::{
     args::{FileCommand, ShareArgs},
-    atomic_file::AtomicFile,
+    atomic_file::{AtomicFile, default_path},
     connect::{Session, quote},
     console::{Console, ago, counted, right_aligned, size},
     error::CliError,
@@ -129,7 +129,7 @@ async fn get(
     let label = format!("{name}@{}", download.version);
     let expected = (download.bytes, download.digest);
     let is_default = output.is_none();
-    let path = output.unwrap_or_else(|| name.rsplit(['/', ':']).next().unwrap_or_default().into());
+    let path = output.map_or_else(|| default_path(name.rsplit(['/', ':']).next().unwrap_or_default()), Ok)?;
     if !is_default && path.as_os_str() == "-" {
         return transfer::download(session.console, &label, download.body, expected, &mut stdout()).await;
     }

@@ -4,6 +4,7 @@
 mod annotate;
 mod args;
 mod argument_order;
+mod at_login;
 mod atomic_file;
 mod attach;
 mod audit;
@@ -67,7 +68,6 @@ mod shell;
 mod snapshot;
 mod space_spec;
 mod sql;
-mod step_cluster;
 mod study;
 mod task;
 mod token;
@@ -138,7 +138,7 @@ async fn run(
     let Args { cluster, ca, identity, token, data, no_discovery, steps, command, .. } = args;
     let connection =
         connect::ConnectOptions { cluster, ca, identity, token, data, no_discovery, steps, additions, logs };
-    let connection = step_cluster::yield_to_others(connection);
+    let connection = connection.without_unwanted_step();
     let registry = &connection.additions.registry;
     let command = match command {
         None => return welcome::run(console, &connection).await,
@@ -224,6 +224,11 @@ async fn run(
         | Command::Annotate(_)
         | Command::Status { .. } => {
             let session = connection.connect(console, command.writes(), command.step_use()).await?;
+            let starts_jobs = matches!(command, Command::Train(_) | Command::Tune(_) | Command::Forecast(_))
+                || command.step_use() != args::StepUse::None;
+            if starts_jobs && connection.cluster.is_none() && !connection.is_local() {
+                machine::warn_if_nobody_works(console, &session.client).await;
+            }
             // The command is polled first, so that one with its own Ctrl-C handling can print how to resume.
             let outcome = tokio::select! {
                 biased;
@@ -294,7 +299,13 @@ async fn run_on_cluster(session: &Session<'_>, command: Command) -> Result<(), C
         Command::Token { command } => token::run(session, command).await,
         Command::Login { owner } => login::login(session, owner).await,
         Command::Invite(options) => machine::invite(session, options).await,
-        Command::Leave => machine::leave(session).await,
+        Command::Leave => {
+            machine::leave(session).await?;
+            if at_login::remove(&session.connection.data).await? {
+                session.console.eprint("note: this machine no longer starts at login");
+            }
+            Ok(())
+        }
         Command::Ls => overview::run(session).await,
         Command::Logout => login::logout(session),
         Command::Whoami => login::whoami(session).await,

@@ -17,7 +17,7 @@ use serde_json::{Value as Json, json};
 
 use crate::cli::{
     args::{ModelCommand, ModelFormat},
-    atomic_file::save,
+    atomic_file::{default_path, save},
     chart,
     connect::Session,
     console::{Console, ago, counted, number, right_aligned, size},
@@ -352,7 +352,7 @@ async fn write_report(
 ) -> Result<(), CliError> {
     let model = session.client.get_model(model).await?;
     let bytes = session.client.model_report_by(&model.reference(), by).await?;
-    let path = output.unwrap_or_else(|| format!("{}.html", file_name(&model.name)).into());
+    let path = output.map_or_else(|| default_path(&format!("{}.html", file_name(&model.name))), Ok)?;
     if path.as_os_str() == "-" {
         return session.console.bytes(&bytes);
     }
@@ -377,7 +377,7 @@ async fn download(
     let mut notes = model.export_notes.clone();
     notes.retain(|note| format_name != "native" || note.code != "export-without-formats");
     session.console.notes(&notes);
-    let path = output.unwrap_or_else(|| format!("{}.{extension}", file_name(&model.name)).into());
+    let path = output.map_or_else(|| default_path(&format!("{}.{extension}", file_name(&model.name))), Ok)?;
     if path.as_os_str() == "-" {
         return session.console.bytes(&bytes);
     }

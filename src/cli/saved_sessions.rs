@@ -47,10 +47,8 @@ impl SessionFile {
     fn write(&self, path: &Path) -> io::Result<()> {
         fs::create_dir_all(path.with_file_name(""))?;
         let temporary = path.with_extension(format!("{}.part", std::process::id()));
-        let mut options = fs::OpenOptions::new();
-        #[cfg(unix)]
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-        let mut file = options.write(true).create(true).truncate(true).open(&temporary)?;
+        let _ = fs::remove_file(&temporary);
+        let mut file = program::identity::create_private(&temporary)?;
         file.write_all(&serde_json::to_vec(self)?)?;
         file.sync_all()?;
         fs::rename(temporary, path)

@@ -16,12 +16,13 @@ use serde_json::json;
 
 use crate::cli::{
     args::{LocalUsers, UpArgs},
+    at_login,
     attach::{self, Attachment, Profile},
     connect::{ConnectOptions, quote},
     console::{Console, counted},
     error::CliError,
     local_users::OwnerOnly,
-    login,
+    login, shell,
 };
 
 /// Time allowed for shutting down after standard input has ended.
@@ -32,6 +33,9 @@ pub(crate) async fn run(
     connection: &ConnectOptions,
     options: UpArgs,
 ) -> Result<(), CliError> {
+    if let Some(mode) = options.at_login.filter(|_| at_login::is_on_command_line()) {
+        return at_login::run(console, connection, mode, &options).await;
+    }
     if options.share || !options.in_memory && crate::cli::saved_cluster::is_shared(&connection.data) {
         return crate::cli::machine::run(console, connection, options).await;
     }
@@ -96,6 +100,7 @@ pub(crate) async fn run(
     let settings = attach::Server {
         url: Some(url.clone()),
         is_guarded: guarded,
+        is_owner_only: owner_only.is_some(),
         node_flags,
         is_exclusive: guarded || !is_private,
     };
@@ -207,12 +212,17 @@ fn examples(url: &str, connection: &ConnectOptions) -> String {
         curl += &format!(" --cacert {} -H \"authorization: Bearer $TOKEN\"", beside_key("ca.pem"));
         add_token = format!("\n  TOKEN=$({dml} token add example --scope write --expires 1d)");
     }
+    let train = format!(
+        "In another terminal:\n  {dml} dataset add --example penguins\n  {dml} train penguins --target species"
+    );
+    // The shells of Windows have no common form for a variable or for JSON.
+    if !shell::is_posix() {
+        return format!("{train}\n  {dml} predict penguins-species penguins -o predictions.csv");
+    }
     let url = quote(url);
     let row = r#"{"rows": [{"bill_length_mm": 47.5, "bill_depth_mm": 15, "flipper_length_mm": 218, "body_mass_g": 4950, "island": "Biscoe", "sex": "female", "year": 2009}]}"#;
     format!(
-        "In another terminal:
-  {dml} dataset add --example penguins
-  {dml} train penguins --target species
+        "{train}
 Then, from any language:{add_token}
   {curl} {url}/v1/trainings/penguins-species
   {curl} {url}/v1/models/penguins-species/predict -H 'content-type: application/json' -d '{row}'"

@@ -39,15 +39,17 @@ impl NextStep {
         format!("{}{}", connection.command_prefix(), args.collect::<String>())
     }
 
-    /// Replaces this process with the command, which also releases the data directory. Returns only on
-    /// failure.
+    /// Replaces this process with the command or, on Windows, ends with it. Returns only on failure.
     fn exec(&self) -> CliError {
         let mut dml = std::process::Command::new(std::env::current_exe().unwrap_or_else(|_| "dml".into()));
         dml.args(std::env::args_os().skip(1)).args(&self.args);
         #[cfg(unix)]
         let error = std::os::unix::process::CommandExt::exec(&mut dml);
         #[cfg(not(unix))]
-        let error = std::io::Error::from(std::io::ErrorKind::Unsupported);
+        let error = match dml.status() {
+            Ok(status) => std::process::exit(status.code().unwrap_or(1)),
+            Err(error) => error,
+        };
         CliError::failed(format!("cannot run {dml:?}: {error}"))
     }
 }

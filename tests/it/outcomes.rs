@@ -134,7 +134,9 @@ async fn each_week_keeps_its_own_labels_and_earlier_ones_decide_nothing() {
         s.predict(week).await;
         s.add_truth(week, None).await;
     }
-    s.add_shadow(10).await;
+    // A workflow does not promote a version that renames the classes.
+    s.register(10, |row| u8::from(is_positive(10, row)).to_string()).await;
+    s.deploy(json!({"model": "m@2", "shadow": true})).await;
     s.predict(2).await;
     assert_eq!(s.right_training_rows().await, 2 * ROWS);
     assert_eq!(codes(&s.quality().await.notes)[0], "ambiguous-outcomes");

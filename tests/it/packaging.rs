@@ -34,6 +34,24 @@ fn every_published_crate_has_the_license_files() {
     }
 }
 
+/// Otherwise a checkout without symbolic links would build another program.
+#[test]
+fn only_licenses_are_symbolic_links() {
+    let mut directories = Vec::from(["bins", "clients", "data", "src"].map(std::path::PathBuf::from));
+    directories.extend(["core", "store", "compute", "net"].map(|name| format!("dml-{name}").into()));
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(directory).unwrap().map(Result::unwrap) {
+            let is_license = entry.file_name().to_string_lossy().starts_with("LICENSE-");
+            assert!(is_license || !entry.path().is_symlink(), "replace {:?} with a copy", entry.path());
+            directories.extend(entry.file_type().unwrap().is_dir().then(|| entry.path()));
+        }
+    }
+    assert!(
+        read("dml-net/console/data/penguins.csv") == read("data/penguins.csv"),
+        "update the console's copy"
+    );
+}
+
 #[test]
 fn every_file_states_the_version_of_the_workspace() {
     for (path, prefix) in [

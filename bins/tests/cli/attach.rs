@@ -1,19 +1,21 @@
 //! Commands that use one data directory at the same time.
 
+#[cfg(unix)]
+use std::os::unix::{
+    fs::PermissionsExt,
+    net::{UnixListener, UnixStream},
+};
 use std::{
     fs,
     io::{self, BufRead, BufReader, Read, Write},
     net::SocketAddr,
-    os::unix::{
-        fs::PermissionsExt,
-        net::{UnixListener, UnixStream},
-    },
     path::Path,
     process::{Child, Stdio},
     thread,
     time::Duration,
 };
 
+#[cfg(unix)]
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
@@ -22,7 +24,9 @@ use super::{
     deployments::{assert_contains, run},
     dml_with_stdin, program,
 };
-use crate::support::{checks::until, http, signal};
+#[cfg(unix)]
+use crate::support::signal;
+use crate::support::{checks::until, http, terminate};
 
 const DML: &str = env!("CARGO_BIN_EXE_dml");
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -131,6 +135,7 @@ fn seven_trainings_succeed_after_the_eighth_is_killed_while_it_holds_the_directo
     assert_eq!(&digest(alone.finish().json()), expected);
 }
 
+#[cfg(unix)]
 #[test]
 fn the_endpoint_is_private_at_any_depth_and_a_stale_one_is_replaced() {
     let directory = tempfile::tempdir().unwrap();
@@ -158,6 +163,7 @@ fn an_early_refusal_reaches_an_attached_command() {
 
 /// Puts a relay in front of the holder. It passes on `bytes` of the response to a request that starts with `request`,
 /// and then kills the holder.
+#[cfg(unix)]
 fn kill_during(at: &Path, holder: &Child, request: &'static str, bytes: u64) {
     let mut profile = profile(at).unwrap();
     let socket = |id: u64| at.join(format!(".dml/endpoint/{id:08x}.sock"));
@@ -188,6 +194,7 @@ fn kill_during(at: &Path, holder: &Child, request: &'static str, bytes: u64) {
     });
 }
 
+#[cfg(unix)]
 #[test]
 fn a_write_whose_response_is_lost_takes_effect_once() {
     let directory = tempfile::tempdir().unwrap();
@@ -200,6 +207,7 @@ fn a_write_whose_response_is_lost_takes_effect_once() {
     assert_eq!(run(at, "file get notes -o -").done(), "one");
 }
 
+#[cfg(unix)]
 #[test]
 fn a_download_continues_after_the_holder_is_killed() {
     let directory = tempfile::tempdir().unwrap();
@@ -227,6 +235,7 @@ fn a_holder_waits_for_an_upload_that_cannot_be_repeated() {
     assert_eq!(run(at, "file get large -o -").done().len(), 40 << 20);
 }
 
+#[cfg(unix)]
 #[test]
 fn a_training_hands_the_directory_to_processes_that_need_it() {
     for up in ["up", "up --share"] {
@@ -247,6 +256,7 @@ fn a_training_hands_the_directory_to_processes_that_need_it() {
     }
 }
 
+#[cfg(unix)]
 #[test]
 fn a_command_does_not_attach_to_other_programs_of_the_same_names() {
     let directory = tempfile::tempdir().unwrap();
@@ -258,6 +268,7 @@ fn a_command_does_not_attach_to_other_programs_of_the_same_names() {
     run(at, "workflow run flow.toml --allow-exec b=/usr/bin/sh,a=/bin/sh,sh").done();
 }
 
+#[cfg(unix)]
 #[test]
 fn steps_never_get_the_permissions_of_another_process() {
     let directory = tempfile::tempdir().unwrap();
@@ -288,10 +299,13 @@ fn a_second_server_relays_and_takes_over() {
     run(at, &format!("--cluster {} train {PENGUINS} -t species --model gaussian_nb", second.url)).done();
     let address: SocketAddr = second.url.trim_start_matches("http://").parse().unwrap();
     assert_eq!(http::send(address, "GET", "/", "text/plain", b"", TIMEOUT).unwrap().0, 200);
-    signal(&third.child, Signal::TERM);
+    terminate(&third.child);
     assert!(third.child.wait().unwrap().success());
 
+    #[cfg(unix)]
     signal(&first.child, Signal::INT);
+    #[cfg(windows)]
+    terminate(&first.child);
     await_holder(at, &second.child);
     assert_eq!(count(at, &format!("--cluster {} training ls", second.url)), 1);
     assert_eq!(count(at, "training ls"), 1);
@@ -308,6 +322,7 @@ fn a_server_with_certificates_admits_commands_but_no_open_server() {
     assert_contains(&run(at, "up --listen 127.0.0.1:0").failed(1), &["authentication"]);
 }
 
+#[cfg(unix)]
 #[test]
 fn a_holder_that_cannot_answer_is_reported() {
     let directory = tempfile::tempdir().unwrap();

@@ -13,6 +13,7 @@ fn preview_in_80_columns(directory: &Path, arguments: &[&str]) -> RunOutput {
     RunOutput::of(command.env("COLUMNS", "80").args(["dataset", "preview"]).args(arguments).output().unwrap())
 }
 
+#[cfg(unix)]
 #[test]
 fn a_preview_fits_the_terminal_stores_nothing_and_prints_a_command_that_works() {
     let directory = tempfile::tempdir().unwrap();

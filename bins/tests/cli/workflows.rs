@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+#[cfg(unix)]
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -16,7 +17,9 @@ use super::{
     deployments::{assert_contains, run},
     dml, dml_with_stdin, program,
 };
-use crate::support::{checks::until, signal};
+use crate::support::checks::until;
+#[cfg(unix)]
+use crate::support::signal;
 
 const DML: &str = env!("CARGO_BIN_EXE_dml");
 const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/workflows");
@@ -156,6 +159,7 @@ fn a_command_needs_permission_and_shows_its_log_when_it_fails() {
     assert_contains(&run(at, "workflow run flow.toml --connections none.toml").failed(2), &["none.toml"]);
 }
 
+#[cfg(unix)]
 #[test]
 fn ctrl_c_cancels_a_local_run() {
     let directory = with_definition("name = 'sensor'\nsteps.arrival.wait = { file = 'flag', every = '1s' }");
@@ -175,6 +179,7 @@ fn ctrl_c_cancels_a_local_run() {
     run(at, &retry).done();
 }
 
+#[cfg(unix)]
 #[test]
 fn single_commands_fire_no_triggers_and_run_no_steps_but_dml_up_does() {
     let directory = with_definition(&format!("trigger.file = 'flag'\n{SCRIPT}"));

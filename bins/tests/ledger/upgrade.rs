@@ -1,6 +1,7 @@
 //! A rolling upgrade from each release under load, with that release's own programs.
 
 mod from_0_4_0;
+#[cfg(unix)]
 mod shared_cluster;
 mod snapshots;
 

@@ -14,11 +14,10 @@ use dml_core::{
     node::{Request, Response},
 };
 use dml_net::view::DatasetView;
-use rustix::process::Signal;
 
 use super::{
     checks::{ask, membership_converged, until},
-    clean, http, reserve_address, signal,
+    clean, http, reserve_address, terminate,
 };
 
 /// Time limit for a node to start, join the cluster or be repaired.
@@ -58,9 +57,9 @@ impl Process {
         (Self(child), address.unwrap_or_else(|| panic!("no address in {line:?}")))
     }
 
-    /// Requests a graceful shutdown (SIGTERM).
+    /// Requests a graceful shutdown.
     pub(crate) fn terminate(&self) {
-        signal(&self.0, Signal::TERM);
+        terminate(&self.0);
     }
 }
 

@@ -88,7 +88,7 @@ class Workers:
         self._token = token if token is not None else os.environ.get("DML_TOKEN")
         # The token of a workflow's step belongs to one address on this machine.
         self._is_step = self.addresses == [os.environ.get("DML_STEP_CLUSTER")]
-        if token is None and not self._is_step and (self._token or "").startswith(STEP_TOKEN_PREFIX):
+        if token is None and not self._is_step and str(self._token).startswith(STEP_TOKEN_PREFIX):
             self._token = None
         self._timeout = timeout
         # The file of an identity also has the cluster's CA certificate.

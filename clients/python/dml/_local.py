@@ -53,9 +53,7 @@ class LocalCluster(Cluster):
         self._owner = os.getpid()
         self._users = 1
         self._launcher = Launcher()
-        # Windows refuses the option.
-        has_launcher = sys.platform != "win32" and not _allows_python(options)
-        launcher = [f"--allow-exec={self._launcher.path}"] if has_launcher else []
+        launcher = self._python_option(options)
         command = [program, "up", "--json", "--exit-with-stdin", *launcher, *options]
         with tempfile.TemporaryFile() as errors:
             with _lock:
@@ -106,6 +104,15 @@ class LocalCluster(Cluster):
 
     def __repr__(self) -> str:
         return f"<LocalCluster {self.url}{'' if self._is_running() else ' (stopped)'}>"
+
+    def _python_option(self, options: Sequence[str]) -> list[str]:
+        """Returns the option that lets the cluster run this interpreter's steps and models."""
+        if _allows_python(options):
+            return []
+        if sys.platform != "win32":
+            return [f"--allow-exec={self._launcher.path}"]
+        # Windows cannot run the launcher, and the interpreter itself is only for this user.
+        return [f"--allow-exec=python3={sys.executable}"] if _is_private(options) else []
 
     def _allow_scripts(self, scripts: Iterable[str]) -> None:
         scripts = list(scripts)
@@ -259,6 +266,12 @@ def _warn_of_other_users(greeting: dict[str, Any], options: Sequence[str]) -> No
         _notes.warn([{"warning": True, "code": "open-to-local-users", "message": message}])
 
 
+def _is_private(options: Sequence[str]) -> bool:
+    """Returns whether the options leave the cluster to this user alone."""
+    opening = ("--local-users", "--insecure", "--identity", "--share", "--config")
+    return not any(str(option).startswith(opening) for option in options)
+
+
 def _allows_python(options: Sequence[str]) -> bool:
     """Returns whether the options allow a program under the name of the launcher."""
     pairs = itertools.pairwise(map(str, options))
@@ -295,7 +308,7 @@ def _spawn(command: list[str], errors: IO[bytes]) -> subprocess.Popen[bytes]:
             env=_program.environment() | {"DML_LOCAL_USERS": "owner"},
             # Terminals and notebooks send Ctrl-C to a whole process group, and the cluster must survive it.
             start_new_session=True,
-            creationflags=getattr(subprocess, "CREATE_NEW_PROCESS_GROUP", 0),
+            creationflags=getattr(subprocess, "CREATE_NO_WINDOW", 0),
         )
     except OSError as error:
         raise ProgramError(f"cannot run {command[0]}: {error.strerror}") from error

@@ -48,7 +48,7 @@ def is_script(model: str | os.PathLike[str] | bytes) -> bool:
 
 def read_directory(directory: pathlib.Path) -> dict[str, bytes]:
     """Returns the files of some code. Hidden files may hold secrets, and are left out like caches."""
-    files = {}
+    files: dict[str, bytes] = {}
     for path in sorted(directory.iterdir()):
         if path.name.startswith(".") or path.name == "__pycache__" or (path / "pyvenv.cfg").is_file():
             continue

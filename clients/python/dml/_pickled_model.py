@@ -62,7 +62,11 @@ def package(model: Fitted, rows: ArrayLike, names: Sequence[str], labels: Sequen
     expected = np.asarray(model.predict(rows)).reshape(len(frame), -1)
     _check_request(model, layout, example, kinds, expected)
     pickled, modules = _pickle((model, layout))
-    own = {"columns": columns, "types": kinds, "python": f"{sys.version_info.major}.{sys.version_info.minor}"}
+    own: dict[str, object] = {
+        "columns": columns,
+        "types": kinds,
+        "python": f"{sys.version_info.major}.{sys.version_info.minor}",
+    }
     if labels:
         own |= {"labels": labels, "probabilities": hasattr(model, "predict_proba")}
     stream = io.BytesIO()

@@ -70,11 +70,10 @@ def test_a_secret_url_admits_any_client_that_has_it(tmp_path: pathlib.Path) -> N
             dml.Cluster(cluster.url.rpartition("/")[0]).nodes()
 
 
-def test_a_cluster_starts_where_programs_cannot_be_allowed(
-    tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(("options", "is_allowed"), [([], True), (["--local-users=all"], False)])
+def test_windows_allows_the_interpreter_only_in_a_private_cluster(
+    options: list[str], is_allowed: bool, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    like_windows = """sh -c 'case "$*" in *--allow-exec*) exit 2;; esac; exec "$@"' sh"""
-    start_through(like_windows, tmp_path, monkeypatch)
     monkeypatch.setattr("sys.platform", "win32")
-    with dml.local() as cluster:
-        assert cluster.nodes()
+    with dml.local(tmp_path, options=options):
+        assert ("python3" in (tmp_path / "endpoint/holder.json").read_text()) == is_allowed

@@ -111,7 +111,10 @@ def test_an_mlflow_directory_answers_as_mlflow_does(allowing_python, tmp_path, m
     (saved / "requirements.txt").unlink()
     deployment = deploy(allowing_python, f"mlflow-{name}", saved)
     with mlflow_server(saved) as url:
-        assert invoke(f"{allowing_python.url}/v1/deployments/mlflow-{name}", X[:20]) == invoke(url, X[:20])
+        # NumPy's sums differ in their last bit with a frame's layout in memory.
+        assert_same(
+            invoke(f"{allowing_python.url}/v1/deployments/mlflow-{name}", X[:20]), invoke(url, X[:20])
+        )
     deployment.delete()
 
 

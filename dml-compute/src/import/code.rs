@@ -110,6 +110,10 @@ pub fn unpack(bytes: &[u8], directory: &Path) -> Result<(), ImportError> {
         }
         let path = directory.join(&name);
         let mut extract = || {
+            let mut parts = name.iter().map(|part| part.to_string_lossy());
+            if cfg!(windows) && parts.any(|part| part != crate::file_name::for_windows(&part)) {
+                return Err(io::Error::other("Windows cannot store a file of this name: rename it"));
+            }
             fs::create_dir_all(path.parent().unwrap_or(directory))?;
             // Reading past the stated size verifies the checksum.
             let copied = io::copy(&mut (&mut file).take(size + 1), &mut File::create_new(&path)?)?;

@@ -156,6 +156,6 @@ fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut file = tempfile::Builder::new().make_in(directory, |name| File::create_new(name))?;
     file.write_all(bytes)?;
     file.as_file().sync_all()?;
-    file.persist(&path)?;
-    Ok(())
+    // Unlike `persist`, this accepts long paths on Windows.
+    fs::rename(file.into_temp_path().as_os_str(), path)
 }

@@ -1,11 +1,9 @@
 //! What a regression model's predictions estimate, and the loss by which they must therefore be evaluated.
 
-use dml_core::{Effort, Metric, Params, Recipe, Task, Value};
-use dml_import::TreeModel;
+use dml_core::{Effort, Metric, Params, Recipe, Value};
 use serde::{Deserialize, Serialize};
 
 use super::{DEFAULT_TWEEDIE_POWER, objective::ObjectiveLoss};
-use crate::Model;
 
 /// The objective of a trained or an imported model. The default is the squared error, which also stands for a classifier
 /// and a forecaster.
@@ -19,23 +17,15 @@ pub struct ModelObjective {
 }
 
 impl ModelObjective {
-    /// Returns a model's objective. This may decode its trees or its members.
-    pub fn of(model: &Model) -> Self {
-        let recipe = Recipe::from_params(&model.params);
-        if model.task != Task::Regression || recipe.is_some_and(|recipe| recipe.forecast.is_some()) {
-            return Self::default();
-        }
-        if model.params.0.contains_key("library_objective") {
-            let level = || TreeModel::parse(&model.learner).ok()?.objective_level();
-            return Self::of_library(model.params.text("library_objective"), level);
-        }
-        let members = model.member_params().unwrap_or_default();
-        let mut losses = members.iter().map(|(_, params)| trained_loss(params));
+    /// Returns the objective that an ensemble's members share, or else that of the model's own hyperparameters.
+    pub(crate) fn of_trained<'a>(params: &Params, members: impl Iterator<Item = &'a Params>) -> Self {
+        let mut losses = members.map(trained_loss);
         let shared = losses.next().flatten().filter(|first| losses.all(|loss| loss == Some(*first)));
-        Self { loss: shared.or_else(|| trained_loss(&model.params)), foreign: None }
+        Self { loss: shared.or_else(|| trained_loss(params)), foreign: None }
     }
 
-    fn of_library(name: &str, level: impl Fn() -> Option<f64>) -> Self {
+    /// Returns another library's objective. `level` finds its quantile or its power.
+    pub(crate) fn of_library(name: &str, level: impl Fn() -> Option<f64>) -> Self {
         let foreign = |name: String| Self { loss: None, foreign: Some(name) };
         let loss = match name {
             "regression" | "reg:squarederror" | "reg:linear" | "RMSE" => return Self::default(),

@@ -44,6 +44,7 @@ mod imported_trees;
 mod inputs;
 mod intervals;
 mod json;
+mod objective;
 mod onnx;
 mod ranges;
 mod reasons;

@@ -186,10 +186,12 @@ fn write_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     #[cfg(unix)]
     std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
     builder.recursive(true).create(directory)?;
-    let mut file = tempfile::NamedTempFile::new_in(directory)?;
+    // On Windows, `persist` accepts a long path only in the canonical form.
+    let directory = directory.canonicalize().unwrap_or_else(|_| directory.into());
+    let mut file = tempfile::NamedTempFile::new_in(&directory)?;
     file.write_all(bytes)?;
     file.as_file().sync_all()?;
-    file.persist(path)?;
+    file.persist(directory.join(path.file_name().unwrap_or_default()))?;
     #[cfg(unix)]
     fs::File::open(directory)?.sync_all()?;
     Ok(())

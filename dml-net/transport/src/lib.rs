@@ -30,6 +30,8 @@ pub mod multicast;
 pub mod oidc;
 pub mod peer;
 #[doc(hidden)]
+pub mod process;
+#[doc(hidden)]
 pub mod proxy;
 #[doc(hidden)]
 pub mod rpc;

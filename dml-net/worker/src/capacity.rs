@@ -4,7 +4,7 @@ use dml_core::{Body, Feature, JobRequirements, Requirements, Training, node::Req
 use dml_net_client::link::LinkError;
 use dml_net_protocol::{compile_once, view::NodeDetails};
 
-use crate::WorkerState;
+use crate::{WorkerState, pause::is_paused};
 
 /// The most that any suitable worker offers to a work unit.
 #[derive(Debug)]
@@ -29,6 +29,9 @@ impl Capacity {
         let suitable = reported.filter(|(_, worker)| {
             declared.labels.is_subset(&worker.labels) && declared.slots <= worker.slots
         });
+        // A job must not be planned for a paused worker if another can run it.
+        let has_working = suitable.clone().any(|(_, worker)| !is_paused(worker));
+        let suitable = suitable.filter(|(_, worker)| !has_working || !is_paused(worker));
         let threads = suitable.clone().map(|(_, worker)| worker.threads).max()?;
         let (name, largest) = suitable.max_by_key(|(_, worker)| (worker.memory, worker.disk))?;
         Some(Self { worker: name.clone(), memory: largest.memory, threads, disk: largest.disk.unwrap_or(0) })
@@ -104,5 +107,26 @@ impl WorkerState {
             }
         }
         Ok(requirements)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::pause::PAUSED_LABEL;
+
+    #[test]
+    fn a_paused_worker_counts_only_if_all_are() {
+        let worker = |memory: u64, label: &str| {
+            let mut resources = dml_core::WorkerResources::default();
+            (resources.memory, resources.slots, resources.labels) = (memory, 1, [label.into()].into());
+            let node = json!({"id": label, "role": "worker", "active": true, "state": "", "slots": 1, "busy": 0, "data": 0, "age_ms": 0, "resources": resources});
+            serde_json::from_value::<NodeDetails>(node).unwrap()
+        };
+        let workers = [worker(32, PAUSED_LABEL), worker(8, "desktop")];
+        let memory = |workers| Capacity::of(workers, &Requirements::default()).unwrap().memory;
+        assert_eq!([memory(&workers), memory(&workers[..1])], [8, 32]);
     }
 }

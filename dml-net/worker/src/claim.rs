@@ -9,8 +9,12 @@ use dml_core::{
 
 use crate::{
     WorkerState,
+    pause::PAUSED_LABEL,
     slots::{NotAdmitted, SlotTable, UnitPermit},
 };
+
+/// The interval at which a paused worker reports to its db node, which would otherwise forget it.
+const ANNOUNCEMENT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Returns a claim for the worker's free resources, or `None` if it can take no work.
 ///
@@ -21,7 +25,7 @@ pub(super) fn claim_request(
     finishing: Option<Slot>,
     wait: Duration,
 ) -> Option<Extended<Request>> {
-    if *shared.draining.borrow() {
+    if !shared.takes_work() {
         return None;
     }
     let (free_slots, mut extension) = shared.slots.claim_terms(finishing)?;
@@ -71,13 +75,19 @@ fn yielding_terms(lease: Lease, class: &JobClass, keeps_turn: bool) -> Preemptio
 
 /// Returns the claim that describes the worker in a long poll. It has no slots if the worker can take no work.
 pub(super) fn standby_claim(shared: &WorkerState, wait: Duration) -> Extended<Claim> {
-    let terms = shared.slots.claim_terms(None).filter(|_| !*shared.draining.borrow());
+    let terms = shared.slots.claim_terms(None).filter(|_| shared.takes_work());
     let (slots, mut extension): (u32, Extension) = terms.unwrap_or_default();
     extension.incarnation = Some(shared.incarnation);
+    let resources = extension.resources.get_or_insert_with(|| shared.slots.resources());
+    if *shared.paused.borrow() {
+        // With no slot free, no db node holds work back for this worker.
+        resources.busy = resources.slots;
+        resources.labels.insert(PAUSED_LABEL.into());
+    }
     let claim = Claim {
         worker: shared.options.name.clone(),
         slots,
-        capacity: extension.resources.get_or_insert_with(|| shared.slots.resources()).slots,
+        capacity: resources.slots,
         have: Vec::new(),
         address: shared.options.address,
         wait_ms: wait.as_millis() as u64,
@@ -85,7 +95,7 @@ pub(super) fn standby_claim(shared: &WorkerState, wait: Duration) -> Extended<Cl
     Extended::new(claim, extension)
 }
 
-/// Makes a worker known to its db node while it measures its speed, which its first claim for work must state.
+/// Makes a worker known to its db node while it is paused, or measures the speed that its first claim for work must state.
 pub(super) async fn announce(shared: &WorkerState) {
     if shared.options.address.is_none() {
         return;
@@ -95,6 +105,18 @@ pub(super) async fn announce(shared: &WorkerState) {
     let request = Extended::new(Request::Claim(Claim { slots: 0, ..claim }), extension);
     // The first claim for work has the same effect.
     drop(shared.work_link.ask_extended(&request).await);
+}
+
+/// Announces the worker for as long as it is paused. Never completes.
+pub(super) async fn stay_known(shared: &WorkerState) {
+    let mut paused = shared.paused.subscribe();
+    while paused.wait_for(|is_paused| *is_paused).await.is_ok() {
+        // A busy worker's heartbeat does the same.
+        if shared.slots.is_empty() && !shared.is_stopping() {
+            announce(shared).await;
+        }
+        tokio::time::sleep(ANNOUNCEMENT_INTERVAL).await;
+    }
 }
 
 /// An assignment with the class of its job.

@@ -16,7 +16,7 @@ use crate::{
     WorkerState,
     activity::ActivityReporter,
     assistance::Host,
-    claim::{Grant, announce, claim_request},
+    claim::{Grant, announce, claim_request, stay_known},
     compute::{UnitError, compute},
     full_disk,
     heartbeat::{self, CHECK_INTERVAL},
@@ -51,6 +51,7 @@ pub(super) async fn run(shared: Arc<WorkerState>) {
         () = heartbeat::run(&shared, &should_claim) => {}
         () = shared.slots.rotate() => {}
         () = reporter.run() => {}
+        () = stay_known(&shared) => {}
         () = drop_deleted_datasets(&shared) => {}
     }
     reporter.flush().await;
@@ -127,8 +128,8 @@ async fn run_grants(shared: Arc<WorkerState>, mut grant: Grant, mut permit: Resu
         let lease = grant.assignment.lease;
         let admitted = match permit {
             Err(NotAdmitted::AlreadyRunning) => return,
-            // A stopping worker starts no new work.
-            Ok(admitted) if !*shared.draining.borrow() && is_worthwhile(&shared, &grant).await => admitted,
+            // A stopping or paused worker starts no new work.
+            Ok(admitted) if shared.takes_work() && is_worthwhile(&shared, &grant).await => admitted,
             Ok(_) | Err(NotAdmitted::Busy) => return release(&shared, lease).await,
         };
         let Slot { job, round, .. } = lease.slot;

@@ -13,7 +13,7 @@ use dml_core::{Digest, Requirements};
 use dml_net_protocol::view::NodeDetails;
 use tokio::time::Instant;
 
-use crate::WorkerState;
+use crate::{WorkerState, pause::is_paused};
 
 /// The number of attempts at a job that no other worker can take.
 const MAX_ATTEMPTS: u32 = 3;
@@ -89,7 +89,8 @@ fn give_up_among(
     let name = &shared.options.name;
     let others = workers.iter().filter(|worker| worker.node.id != *name);
     let mut resources = others.filter_map(|worker| worker.resources.as_ref());
-    let has_alternative = resources.any(|other| other.disk.is_some() && other.can_hold(class));
+    let has_alternative =
+        resources.any(|other| !is_paused(other) && other.disk.is_some() && other.can_hold(class));
     let is_last = shared.slots.spill_failures.record(job, has_alternative);
     is_last.then(|| format!("on {name}, {why}; then remove this training or study and submit it again"))
 }

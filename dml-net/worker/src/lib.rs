@@ -17,6 +17,8 @@ mod inputs;
 mod interrupt;
 #[doc(hidden)]
 pub mod metrics;
+#[doc(hidden)]
+pub mod pause;
 mod report;
 mod resources;
 mod retention;
@@ -127,6 +129,8 @@ pub struct WorkerState {
     pub embedded_db_metrics: OnceLock<MetricsSource>,
     /// Set once the worker takes no new work units or steps.
     draining: watch::Sender<bool>,
+    /// Set while it takes none for the time being.
+    paused: watch::Sender<bool>,
     stop: watch::Sender<bool>,
 }
 
@@ -209,6 +213,7 @@ impl WorkerState {
             identity_provider,
             embedded_db_metrics: OnceLock::new(),
             draining,
+            paused: watch::Sender::new(false),
             stop,
         })
     }
@@ -219,7 +224,7 @@ impl WorkerState {
     pub fn run(self: Arc<Self>, connect: Connector) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let serving = serving::run(self.serving.clone(), self.stop.subscribe());
-            let steps = self.steps.run(connect, self.draining.subscribe());
+            let steps = self.steps.run(connect, self.draining.subscribe(), self.paused.subscribe());
             let streams = async {
                 tokio::select! {
                     () = self.streams.maintain() => {}

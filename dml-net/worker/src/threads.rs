@@ -5,10 +5,14 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use dml_net_transport::process::is_background;
 use rayon::{ThreadPool, ThreadPoolBuildError, ThreadPoolBuilder};
 
 /// The amount by which the nice value of a work unit exceeds that of a request, which then gets three times its CPU share.
 const NICENESS: i32 = 5;
+
+/// The same where somebody works at the machine. Their programs then get nine times a work unit's share.
+const BACKGROUND_NICENESS: i32 = 10;
 
 /// The number of pools that are kept for later units.
 const MAX_IDLE_POOLS: usize = 8;
@@ -24,7 +28,8 @@ impl UnitPools {
         threads: usize,
         work: impl FnOnce() -> T + Send,
     ) -> Result<T, ThreadPoolBuildError> {
-        let pool = self.take(threads).map_or_else(|| background_pool("dml-unit", threads, NICENESS), Ok)?;
+        let niceness = if is_background() { BACKGROUND_NICENESS } else { NICENESS };
+        let pool = self.take(threads).map_or_else(|| background_pool("dml-unit", threads, niceness), Ok)?;
         let output = pool.install(work);
         let mut idle = self.lock();
         idle.insert(0, pool);
@@ -58,9 +63,14 @@ fn lower_priority(niceness: i32) {
     let _ = rustix::process::nice(niceness);
 }
 
-/// Only Linux has a nice value per thread. Elsewhere, raising it would slow down the whole process.
+/// Only Linux has a nice value per thread. A low priority elsewhere yields entirely, so it is kept for the background.
 #[cfg(not(target_os = "linux"))]
-fn lower_priority(_niceness: i32) {}
+fn lower_priority(_niceness: i32) {
+    #[cfg(any(windows, target_os = "macos"))]
+    if is_background() {
+        let _ = thread_priority::set_current_thread_priority(thread_priority::ThreadPriority::Min);
+    }
+}
 
 #[cfg(test)]
 mod tests {

@@ -73,7 +73,8 @@ impl StepRunner {
     }
 
     /// Performs attempts until `stop` becomes true and the running ones have ended. Those that wait are released at once.
-    pub async fn run(&self, connect: Connector, stop: watch::Receiver<bool>) {
+    /// While `paused` is true, it claims none.
+    pub async fn run(&self, connect: Connector, stop: watch::Receiver<bool>, paused: watch::Receiver<bool>) {
         if self.idle.slots == 0 {
             return;
         }
@@ -88,7 +89,7 @@ impl StepRunner {
         };
         let client_for = move |actor| connect(actor).0;
         tokio::select! {
-            () = agent.follow(stop, self.abandoned.subscribe()) => {}
+            () = agent.follow(stop, paused, self.abandoned.subscribe()) => {}
             () = monitoring::watch(&self.link, &client_for, watched) => {}
         }
     }
@@ -141,7 +142,12 @@ struct Agent<'a> {
 }
 
 impl Agent<'_> {
-    async fn follow(&mut self, mut stop: watch::Receiver<bool>, mut abandoned: watch::Receiver<bool>) {
+    async fn follow(
+        &mut self,
+        mut stop: watch::Receiver<bool>,
+        mut paused: watch::Receiver<bool>,
+        mut abandoned: watch::Receiver<bool>,
+    ) {
         loop {
             while let Some(ended) = self.tasks.try_join_next_with_id() {
                 self.forget(ended.map_or_else(|error| error.id(), |(task, ())| task));
@@ -157,7 +163,7 @@ impl Agent<'_> {
                 .filter(|attempt| is_abandoned || is_stopping && attempt.context.is_waiting());
             released.for_each(|attempt| attempt.interrupt(Interruption::Shutdown));
 
-            let claim = self.claim(is_stopping);
+            let claim = self.claim(!is_stopping && !*paused.borrow_and_update());
             let runner = self.runner;
             let response = async {
                 runner.link.wait_for_ledger(LedgerStage::HasWorkflows).await;
@@ -179,6 +185,7 @@ impl Agent<'_> {
                 }
                 () = self.news.notified() => timeout(NEWS_DELAY, &mut response).await.ok().flatten(),
                 _ = stop.changed() => None,
+                _ = paused.changed() => None,
                 _ = abandoned.changed() => None,
             };
             ended.into_iter().for_each(|task| self.forget(task));
@@ -190,7 +197,7 @@ impl Agent<'_> {
         self.attempts.retain(|_, attempt| attempt.task != task);
     }
 
-    fn claim(&self, is_stopping: bool) -> Claim {
+    fn claim(&self, takes_work: bool) -> Claim {
         let mut claim = Claim::default();
         claim.worker.clone_from(&self.runner.worker);
         claim.resources = self.runner.idle.clone();
@@ -209,7 +216,7 @@ impl Agent<'_> {
             }
             claim.attempts.push((id.clone(), report));
         }
-        if is_stopping {
+        if !takes_work {
             claim.resources.busy = claim.resources.slots;
         }
         claim

@@ -104,13 +104,11 @@ impl StepContext {
     }
 
     /// Returns the worker's API, in which every request is one of the workflow's owner.
-    #[cfg_attr(not(unix), allow(dead_code, reason = "commands run only on Unix"))]
     pub(crate) fn api(&self) -> Router {
         self.0.api.clone()
     }
 
     /// Masks a token in all that the attempt reports from now on.
-    #[cfg_attr(not(unix), allow(dead_code, reason = "commands run only on Unix"))]
     pub(crate) fn hide(&self, token: &str) {
         lock(&self.0.tokens).push(token.into());
     }

@@ -125,6 +125,15 @@ fn a_fresh_volume_with_lost_and_found_is_accepted() {
 }
 
 #[test]
+fn a_directory_that_a_file_manager_has_shown_is_accepted() {
+    let dir = tempfile::tempdir().unwrap();
+    for name in [".DS_Store", "desktop.ini", "Thumbs.db"] {
+        fs::write(dir.path().join(name), "").unwrap();
+    }
+    DiskStore::open(dir.path()).unwrap();
+}
+
+#[test]
 fn a_newer_format_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     DiskStore::open(dir.path()).unwrap();

@@ -8,7 +8,7 @@ use super::names::parse_tag;
 /// Show or change the description and tags of a resource
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  dml annotate training penguins-species --description 'Without the year' --tag team=birds
+  dml annotate training penguins-species --description \"Without the year\" --tag team=birds
   dml annotate registry penguins@2 --untag draft
   dml annotate dataset penguins        Show its description and tags")]
 pub(crate) struct AnnotateArgs {

@@ -5,10 +5,10 @@ use dml_net::telemetry::logs::Level;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  dml logs 'disk|timed out' --since 1h          Search the last hour
+  dml logs \"disk|timed out\" --since 1h          Search the last hour
   dml logs --level warn --count                 Count warnings and errors on each node
   dml logs --trace 4bf92f35                     Show one request on all nodes
-  dml logs '(?i)failed' --node worker --follow  Follow all workers, ignoring case
+  dml logs \"(?i)failed\" --node worker --follow  Follow all workers, ignoring case
 
 Nodes that do not respond are named on stderr. With --json, --follow prints one JSON object per line.")]
 pub(crate) struct LogsArgs {

@@ -64,6 +64,9 @@ pub(crate) struct JoinArgs {
     /// Concurrent work units [default: CPU cores]
     #[arg(long, value_name = "N", env = "DML_SLOTS", hide_env_values = true, value_parser = clap::value_parser!(u16).range(1..=1024))]
     pub(crate) slots: Option<u16>,
+    /// Take new work even while this machine is on battery
+    #[arg(long, env = "DML_WORK_ON_BATTERY", hide_env_values = true)]
+    pub(crate) work_on_battery: bool,
     #[command(flatten)]
     pub(crate) resources: ResourceArgs,
     #[command(flatten)]

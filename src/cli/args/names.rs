@@ -192,7 +192,7 @@ pub(crate) enum VersionCommand {
     #[command(after_help = "Examples:
   dml registry register penguins-species penguins              The best model, or the whole ensemble
   dml registry register penguins-species/logistic penguins --tag stage=test
-  dml registry register penguins.dml penguins --description 'From the laptop'
+  dml registry register penguins.dml penguins --description \"From the laptop\"
   dml registry register booster.txt churn --target churned --reference customers
   dml registry register resnet.onnx photos --spec resnet.json --labels classes.txt
 

@@ -11,7 +11,7 @@ use super::{ReadArgs, parse_assignment};
 #[command(group(ArgGroup::new("source").args(["url", "query", "table", "path"])))]
 #[command(after_help = "Examples:
   dml dataset import --connections connections.toml --connection warehouse --table customers
-  dml dataset import --connection warehouse --query 'select * from orders where total > :min' --param min=100
+  dml dataset import --connection warehouse --query \"select * from orders where total > :min\" --param min=100
   dml dataset import s3://lake/raw/orders.parquet --name orders
 
 The connections are those of the workers. Without --cluster, name their file with --connections or DML_CONNECTIONS.")]

@@ -23,6 +23,12 @@ pub(crate) struct UpArgs {
     /// Let other machines join, with TLS; by default on all addresses, on ports 7300 and 7301
     #[arg(long)]
     pub(crate) share: bool,
+    /// Start in the background with these options, now and at every login; off undoes that
+    #[arg(long, value_name = "STATE", num_args = 0..=1, require_equals = true, default_missing_value = "on", conflicts_with_all = ["in_memory", "exit_with_stdin"])]
+    pub(crate) at_login: Option<AtLogin>,
+    /// When shared: take new work even while this machine is on battery
+    #[arg(long, env = "DML_WORK_ON_BATTERY", hide_env_values = true)]
+    pub(crate) work_on_battery: bool,
     /// Listen on this address [default: 127.0.0.1:7300]
     #[arg(long, value_name = "ADDR", env = "DML_LISTEN", hide_env_values = true)]
     pub(crate) listen: Option<SocketAddr>,
@@ -52,6 +58,15 @@ pub(crate) enum LocalUsers {
     // What `Owner` becomes where the system cannot identify users. With it, tests cover that on Linux.
     #[value(hide = true)]
     SecretUrl,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum AtLogin {
+    On,
+    Off,
+    // What a scheduled task runs: it starts the program again without a window, and exits.
+    #[value(hide = true)]
+    Detach,
 }
 
 impl UpArgs {

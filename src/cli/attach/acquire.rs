@@ -99,13 +99,14 @@ async fn running(remote: Option<Remote>, data: &Path) -> Result<Option<Remote>, 
         Liveness::Suspended => {
             let message =
                 format!("process {} has {} open, but does not respond", remote.profile.pid, data.display());
-            Err(CliError::failed(message).hint("if it is suspended, resume it with `fg`; otherwise end it"))
+            let resume = if cfg!(windows) { "press Esc in its window" } else { "resume it with `fg`" };
+            Err(CliError::failed(message).hint(format!("if it is suspended, {resume}; otherwise end it")))
         }
     }
 }
 
 fn try_claim(data: &Path) -> Option<File> {
-    let file = File::options().append(true).create(true).open(data.join(CLAIM)).ok()?;
+    let file = File::options().write(true).create(true).truncate(false).open(data.join(CLAIM)).ok()?;
     file.try_lock().ok().map(|()| file)
 }
 

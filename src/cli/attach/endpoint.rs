@@ -117,11 +117,11 @@ impl Endpoint {
     }
 }
 
-async fn serve(listener: socket::Listener, shared: Arc<Shared>, mut closed: watch::Receiver<()>) {
+async fn serve(mut listener: socket::Listener, shared: Arc<Shared>, mut closed: watch::Receiver<()>) {
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
-            accepted = socket::accept(&listener) => accepted,
+            accepted = socket::accept(&mut listener) => accepted,
             Some(_) = connections.join_next() => continue,
             _ = closed.changed() => break,
         };
@@ -137,7 +137,7 @@ async fn serve(listener: socket::Listener, shared: Arc<Shared>, mut closed: watc
     connections.shutdown().await;
 }
 
-async fn connection(mut stream: socket::Stream, shared: Arc<Shared>, mut closed: watch::Receiver<()>) {
+async fn connection(mut stream: socket::Accepted, shared: Arc<Shared>, mut closed: watch::Receiver<()>) {
     let is_waiting = Notify::new();
     let exchange = async {
         let service = service_fn(|request| respond(request, &shared, &is_waiting));

@@ -17,8 +17,7 @@ use super::{Profile, endpoint::Endpoint};
 pub(crate) struct Holder {
     data: PathBuf,
     pub(super) endpoint: Option<Endpoint>,
-    /// A lock on the directory itself, because the store refuses to initialize a directory that has a foreign file.
-    /// Without one, as on Windows, only the store's own lock keeps other processes out.
+    /// The [`lock_file`]. Without it, only the store's own lock keeps other processes out.
     lock: Option<File>,
 }
 
@@ -30,10 +29,18 @@ pub(super) enum Busy {
     Store,
 }
 
+/// Opens what a holder locks: the directory itself, or a file in it on Windows, which cannot lock a directory.
+pub(super) fn lock_file(data: &Path) -> std::io::Result<File> {
+    if cfg!(windows) {
+        return File::options().write(true).create(true).truncate(false).open(data.join("holder.lock"));
+    }
+    File::open(data)
+}
+
 impl Holder {
     pub(super) fn try_lock(data: &Path) -> Result<Self, Busy> {
-        let lock = match File::open(data).map(|directory| (directory.try_lock(), directory)) {
-            Ok((Ok(()), directory)) => Some(directory),
+        let lock = match lock_file(data).map(|file| (file.try_lock(), file)) {
+            Ok((Ok(()), file)) => Some(file),
             Ok((Err(TryLockError::WouldBlock), _)) => return Err(Busy::Holder),
             Ok((Err(TryLockError::Error(_)), _)) | Err(_) => None,
         };
@@ -46,8 +53,9 @@ impl Holder {
 
     /// Serves `router` to the other commands, as a server that requires authentication and runs steps with these
     /// permissions. Each request has an administrator as its [`Caller`](dml_net::transport::identity::Caller).
-    pub(crate) fn publish(&mut self, router: Router, steps: &StepArgs) {
-        self.publish_as(router, &Profile::exclusive_server().with_steps(steps));
+    /// `console` is the link that opens its console.
+    pub(crate) fn publish(&mut self, router: Router, steps: &StepArgs, console: &str) {
+        self.publish_as(router, &Profile::exclusive_server().with_steps(steps).with_console(console));
     }
 
     pub(super) fn publish_as(&mut self, router: Router, profile: &Profile) {

@@ -72,10 +72,16 @@ pub(crate) fn is_in_transition(data: &Path) -> bool {
     Profile::read(data).is_err() && is_held(data)
 }
 
+/// Returns the profile of the directory's holder, if that responds.
+pub(crate) async fn running_holder(data: &Path) -> Option<Profile> {
+    let remote = Remote::of(data).ok()?;
+    (remote.liveness().await == Liveness::Running).then_some(remote.profile)
+}
+
 /// Returns `true` if the directory has a holder.
 pub(crate) fn is_held(data: &Path) -> bool {
-    let is_locked = |directory: File| matches!(directory.try_lock_shared(), Err(TryLockError::WouldBlock));
-    File::open(data).is_ok_and(is_locked)
+    let is_locked = |file: File| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
+    holder::lock_file(data).is_ok_and(is_locked)
 }
 
 /// Writes this process's log to the data directory, as soon as an earlier holder has closed the files. Call it once,

@@ -33,6 +33,9 @@ pub(crate) struct Profile {
     steps: Option<Permissions>,
     /// The URL of the bucket for tables.
     storage: Option<String>,
+    /// The link that opens the console of a shared directory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) console: Option<String>,
     #[serde(skip)]
     step_use: StepUse,
 }
@@ -43,6 +46,9 @@ pub(crate) struct Server {
     pub(crate) url: Option<String>,
     /// True if its users must authenticate.
     pub(crate) is_guarded: bool,
+    /// True if it admits only its own user.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_owner_only: bool,
     /// The flags that give its nodes other settings than the default, such as `--workers 2`.
     pub(crate) node_flags: BTreeSet<String>,
     /// True if it cannot relay to another holder, because it authenticates its users or serves more than this machine.
@@ -78,6 +84,7 @@ impl Profile {
             server,
             steps: None,
             storage,
+            console: None,
             step_use,
         }
     }
@@ -98,6 +105,10 @@ impl Profile {
 
     pub(super) fn with_steps(self, steps: &StepArgs) -> Self {
         Self { steps: Some(Permissions::of(steps)), ..self }
+    }
+
+    pub(super) fn with_console(self, link: &str) -> Self {
+        Self { console: Some(link.into()), ..self }
     }
 
     /// Reads the profile of the directory's latest holder.
@@ -176,6 +187,9 @@ impl Profile {
             true => format!("use it at {url}"),
             false => format!("accept its options with --cluster {url}"),
         }));
+        // The link is a secret, and must not reach a log.
+        let link = holder.console.as_ref().filter(|_| io::IsTerminal::is_terminal(&io::stderr()));
+        remedies.extend(link.map(|link| format!("open its console at {link}")));
         Err(CliError::failed(message).hint(remedies.join(", or ")))
     }
 
@@ -187,6 +201,13 @@ impl Profile {
             }
             if holder.server.as_ref().is_some_and(|server| server.is_guarded) {
                 return Some(("requires the authentication that this server would bypass".into(), None));
+            }
+            // Elsewhere, a notebook's cluster runs only the code that it was given.
+            let is_private = holder.server.as_ref().is_some_and(|server| server.is_owner_only);
+            let has_programs = holder.steps.as_ref().is_some_and(|steps| !steps.programs.is_empty());
+            if cfg!(windows) && is_private && has_programs && !server.is_owner_only {
+                let conflict = "runs programs that this server would offer to every user of the machine";
+                return Some((conflict.into(), Some("add --local-users owner")));
             }
             let has = |flag| holder.server.as_ref().is_some_and(|server| server.node_flags.contains(flag));
             if let Some(flag) = server.node_flags.iter().find(|flag| is_starting && !has(*flag)) {

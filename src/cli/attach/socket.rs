@@ -1,6 +1,6 @@
-//! Unix sockets at paths of any length. Other systems have no endpoint.
+//! The transport of the endpoint: Unix sockets at paths of any length, and named pipes on Windows.
 
-pub(super) use platform::{Listener, Stream, accept, bind, connect};
+pub(super) use platform::{Accepted, Listener, Stream, accept, bind, connect};
 
 #[cfg(unix)]
 mod platform {
@@ -10,7 +10,7 @@ mod platform {
         path::{Path, PathBuf},
     };
 
-    pub(crate) use tokio::net::{UnixListener as Listener, UnixStream as Stream};
+    pub(crate) use tokio::net::{UnixListener as Listener, UnixStream as Accepted, UnixStream as Stream};
 
     /// Listens in a new `directory` that only this user can enter. Replaces what a killed process has left there.
     pub(crate) fn bind(directory: &Path, name: &str) -> io::Result<Listener> {
@@ -20,7 +20,7 @@ mod platform {
         Listener::bind(&ShortPath::to(directory, name)?.path)
     }
 
-    pub(crate) async fn accept(listener: &Listener) -> io::Result<Stream> {
+    pub(crate) async fn accept(listener: &mut Listener) -> io::Result<Accepted> {
         Ok(listener.accept().await?.0)
     }
 
@@ -57,22 +57,62 @@ mod platform {
     }
 }
 
-#[cfg(not(unix))]
+/// By default, only the user who created a pipe and administrators can write to it.
+#[cfg(windows)]
 mod platform {
-    use std::{io, path::Path};
+    use std::{
+        fs::{self, File, TryLockError},
+        io,
+        path::Path,
+    };
 
-    pub(crate) enum Listener {}
-    pub(crate) type Stream = tokio::io::DuplexStream;
+    use tokio::net::windows::named_pipe::{ClientOptions, NamedPipeClient, NamedPipeServer, ServerOptions};
 
-    pub(crate) fn bind(_: &Path, _: &str) -> io::Result<Listener> {
-        Err(io::ErrorKind::Unsupported.into())
+    const ERROR_PIPE_BUSY: i32 = 231;
+
+    pub(crate) type Accepted = NamedPipeServer;
+    pub(crate) type Stream = NamedPipeClient;
+
+    pub(crate) struct Listener {
+        /// A file in place of the socket, which is locked for as long as the pipe is this process's.
+        _marker: File,
+        pipe: String,
+        next: NamedPipeServer,
     }
 
-    pub(crate) async fn accept(listener: &Listener) -> io::Result<Stream> {
-        match *listener {}
+    fn pipe(name: &str) -> String {
+        format!(r"\\.\pipe\dml-{name}")
     }
 
-    pub(crate) async fn connect(_: &Path, _: &str) -> io::Result<Stream> {
-        Err(io::ErrorKind::Unsupported.into())
+    /// Listens, with a marker in a new `directory`. Replaces what a killed process has left there.
+    pub(crate) fn bind(directory: &Path, name: &str) -> io::Result<Listener> {
+        // This fails while another process looks at a file in it.
+        let _ = fs::remove_dir_all(directory);
+        fs::create_dir_all(directory)?;
+        // On a file system without permissions, the data is open to everyone anyway.
+        let _ = program::identity::restrict_to_owner(directory);
+        let pipe = pipe(name);
+        let next = ServerOptions::new().first_pipe_instance(true).create(&pipe)?;
+        let marker = File::create(directory.join(name))?;
+        marker.lock()?;
+        Ok(Listener { _marker: marker, pipe, next })
+    }
+
+    pub(crate) async fn accept(listener: &mut Listener) -> io::Result<Accepted> {
+        let connected = listener.next.connect().await;
+        // An instance serves one client, also if that has already gone.
+        let stream = std::mem::replace(&mut listener.next, ServerOptions::new().create(&listener.pipe)?);
+        connected.map(|()| stream)
+    }
+
+    pub(crate) async fn connect(directory: &Path, name: &str) -> io::Result<Stream> {
+        // Once the holder has died, any user could create a pipe of this name.
+        if !matches!(File::open(directory.join(name))?.try_lock_shared(), Err(TryLockError::WouldBlock)) {
+            return Err(io::ErrorKind::ConnectionRefused.into());
+        }
+        ClientOptions::new().open(pipe(name)).map_err(|error| match error.raw_os_error() {
+            Some(ERROR_PIPE_BUSY) => io::ErrorKind::WouldBlock.into(),
+            _ => error,
+        })
     }
 }

@@ -58,7 +58,7 @@ impl Greeting {
                 }
             }
             Self::Joined { members } => {
-                text += "\nAfter a restart, `dml up` returns this machine to the cluster.";
+                text += "\nAfter a restart, `dml up` returns this machine to the cluster.\nTo start it at every login, run `dml up --at-login`.";
                 if role == MachineRole::Member && members == 2 {
                     text += "\n\nTwo members protect the data. But with either one down, the registry, deployments\n\
                              and workflows cannot change: add a third with `dml invite`.";

@@ -46,7 +46,12 @@ pub(crate) async fn run(
 ) -> Result<(), CliError> {
     let data = &connection.data;
     let invitation = read_invitation(args.invitation)?;
-    let options = NodeOptions::new(connection.resources(&args.resources)?, args.server, args.slots)?;
+    let options = NodeOptions::new(
+        connection.resources(&args.resources)?,
+        args.server,
+        args.slots,
+        args.work_on_battery,
+    )?;
     let known = Machine::load(data)?;
     let is_new = known.is_none();
     // If this machine's `dml up` is running, the lock says so, and a busy port would not.

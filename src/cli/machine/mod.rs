@@ -1,5 +1,6 @@
 //! A data directory as one machine of a cluster: `dml up --share`, `dml invite`, `dml join` and `dml leave`.
 
+mod battery;
 mod client;
 mod contact;
 mod greeting;
@@ -18,5 +19,10 @@ mod sign_in;
 mod table;
 
 pub(crate) use self::{
-    invite::run as invite, join::run as join, leave::run as leave, share::run, table::table,
+    battery::warn_if_nobody_works,
+    invite::run as invite,
+    join::run as join,
+    leave::run as leave,
+    share::{check_options, run, share_for_later},
+    table::table,
 };

@@ -19,6 +19,7 @@ use dml_net::{
     telemetry::logs::Level,
     transport::{
         identity::{Identity, Principal},
+        process::work_in_background,
         server::Server,
     },
     view::{MachineRole, Role},
@@ -40,6 +41,7 @@ use tokio::{
 };
 
 use super::{
+    battery,
     contact::{Contact, Reported},
     greeting::Greeting,
     last_member,
@@ -58,8 +60,9 @@ use crate::cli::{
     saved_cluster::{self, Machine},
 };
 
-/// The time that running work units get at a shutdown, before they are released to other workers.
-const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
+/// The time that running work units get at a shutdown, before they are released to other workers. Windows allows
+/// a whole shutdown five seconds once the window closes.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(if cfg!(windows) { 1 } else { 5 });
 
 /// The time that the nodes get to stop after a move. The connections of the old address would only time out.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -72,6 +75,7 @@ pub(super) struct NodeOptions {
     resources: Resources,
     server: ServerArgs,
     slots: Option<u16>,
+    works_on_battery: bool,
 }
 
 impl NodeOptions {
@@ -79,9 +83,10 @@ impl NodeOptions {
         mut resources: Resources,
         server: ServerArgs,
         slots: Option<u16>,
+        works_on_battery: bool,
     ) -> Result<Self, CliError> {
         resources.identity_provider = server.identity_provider(true).map_err(CliError::usage)?;
-        Ok(Self { resources, server, slots })
+        Ok(Self { resources, server, slots, works_on_battery })
     }
 }
 
@@ -104,6 +109,7 @@ pub(super) async fn run(
     let Prepared { holder, mut store, mut machine, mut listeners } = prepared;
     let data = &connection.data;
     let signaled = program::signal::shutdown().boxed_local();
+    work_in_background();
     crate::cli::login::warn_of_settings(console, &options.resources);
     if machine.role == MachineRole::Member && options.resources.workflows.programs.names().next().is_some() {
         console.eprint(
@@ -120,7 +126,8 @@ pub(super) async fn run(
         options,
         holder,
         signaled,
-        greeting: Some((greeting, console_link)),
+        greeting: Some(greeting),
+        console_link,
         reported: Vec::new(),
         worker: Principal::worker(),
     };
@@ -174,8 +181,9 @@ struct Process<'a> {
     options: NodeOptions,
     holder: Holder,
     signaled: LocalBoxFuture<'static, ()>,
-    /// The greeting and the link to the console, which are taken at the first start.
-    greeting: Option<(Greeting, String)>,
+    /// It is taken at the first start.
+    greeting: Option<Greeting>,
+    console_link: String,
     reported: Reported,
     /// The name of a member's worker.
     worker: Principal,
@@ -190,7 +198,8 @@ impl Process<'_> {
         listeners: Listeners,
         locator: &mut Locator,
     ) -> Result<Option<IpAddr>, CliError> {
-        let Self { console, connection, options, holder, signaled, greeting, reported, worker } = self;
+        let Self { console, connection, options, holder, signaled, greeting, console_link, reported, worker } =
+            self;
         let data = &connection.data;
         let registration = Registration::load(data, machine, &listeners, *worker)?;
         let candidates = SharedAddresses::default().with_fixed(machine.dbs.clone());
@@ -208,16 +217,17 @@ impl Process<'_> {
         let address = listeners.worker.address;
         let (identity, link) =
             connect_worker(&registration, &options.server, db.as_ref(), &listeners, &candidates)?;
-        let worker = start_worker(connection, options, &identity, &link, address);
+        let is_paused = !options.works_on_battery && battery::should_pause(data).await;
+        let worker = start_worker(connection, options, &identity, &link, address, is_paused);
         let last_member_leaves = Arc::new(Notify::new());
         if let Some((db, _)) = &db {
             worker.expose_metrics_of(db);
             let leave = last_member::route(db.clone(), machine.clone(), last_member_leaves.clone());
             // Commands that were attached before the directory was shared finish through this endpoint.
-            holder.publish(leave.fallback_service(worker.router()), &connection.steps);
+            holder.publish(leave.fallback_service(worker.router()), &connection.steps, console_link);
         } else {
             // This only tells a second `dml up` that the first is running.
-            holder.publish(Router::new(), &connection.steps);
+            holder.publish(Router::new(), &connection.steps, console_link);
         }
         let url = format!("https://{address}{}", options.server.proxy().path_prefix);
         connection.logs.keep(Level::Info, "dml", format!("serving {url}"));
@@ -239,8 +249,8 @@ impl Process<'_> {
         let end = async {
             let greet = async {
                 match greeting.take() {
-                    Some((greeting, link)) => {
-                        greeting.print(console, data, machine, &client, &url, &link).await?
+                    Some(greeting) => {
+                        greeting.print(console, data, machine, &client, &url, console_link).await?
                     }
                     None => console
                         .eprint(&format!("note: this machine's address has changed; now serving {url}")),
@@ -254,6 +264,7 @@ impl Process<'_> {
                 () = signaled => Ok(None),
                 () = last_member_leaves.notified() => Ok(None),
                 next = greet => next,
+                () = battery::follow(console, data, &worker, is_paused), if !options.works_on_battery => Ok(None),
                 () = registration.keep(&identity, db.as_ref().map(|(_, identity)| identity)) => {
                     console.eprint("stopping, because this machine has been removed from the cluster");
                     Ok(None)
@@ -360,6 +371,7 @@ fn start_worker(
     identity: &Identity,
     link: &Link,
     address: SocketAddr,
+    is_paused: bool,
 ) -> Worker {
     let mut settings = worker::Options {
         name: identity.principal().name(),
@@ -373,6 +385,7 @@ fn start_worker(
     resources.identity = Some(identity.clone());
     let engine = Engine::new(connection.additions.registry.clone());
     let worker = Worker::builder(link.clone(), engine).options(settings).resources(resources).build();
+    worker.set_paused(is_paused);
     let running = worker.clone();
     tokio::spawn(async move { running.run().await });
     worker

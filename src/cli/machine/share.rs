@@ -26,8 +26,12 @@ pub(crate) async fn run(
 ) -> Result<(), CliError> {
     let data = &connection.data;
     check_options(connection, &args)?;
-    let names = args.server.certificate().names;
-    let options = NodeOptions::new(connection.resources(&args.resources)?, args.server, args.slots)?;
+    let options = NodeOptions::new(
+        connection.resources(&args.resources)?,
+        args.server.clone(),
+        args.slots,
+        args.work_on_battery,
+    )?;
     if let Some(machine) = Machine::load(data)?
         && (machine.role == MachineRole::Client || args.share && machine.role != MachineRole::Member)
     {
@@ -40,6 +44,26 @@ pub(crate) async fn run(
             CliError::usage(message).hint("run `dml leave` first, or choose another directory with --data")
         );
     }
+    let prepared = prepare(console, data, &args).await?;
+    let greeting = if args.share { Greeting::Shared } else { Greeting::Restarted };
+    nodes::run(console, connection, prepared, options, greeting).await
+}
+
+/// Makes a directory shared, if it is not yet, without starting its nodes.
+pub(crate) async fn share_for_later(console: &Console, data: &Path, args: &UpArgs) -> Result<(), CliError> {
+    if saved_cluster::is_shared(data) {
+        return Ok(());
+    }
+    let nodes::Prepared { holder, store, mut machine, listeners } = prepare(console, data, args).await?;
+    listeners.record_in(&mut machine);
+    machine.save(data)?;
+    drop(store);
+    holder.close().await;
+    Ok(())
+}
+
+/// Locks the directory and binds the ports. A directory that is not shared yet gets the credentials of a new cluster.
+async fn prepare(console: &Console, data: &Path, args: &UpArgs) -> Result<nodes::Prepared, CliError> {
     let holder = attach::take(data, console).await?;
     let store = open_store(data)?;
     let known = Machine::load(data)?;
@@ -51,14 +75,15 @@ pub(crate) async fn run(
     let listeners = Listeners::bind(console, &machine, args.listen, args.advertise).await?;
     if is_new {
         saved_cluster::create_directory(data)?;
-        saved_cluster::write_member_credentials(data, &ClusterKey::generate_constrained(&names)?)?;
+        saved_cluster::write_member_credentials(
+            data,
+            &ClusterKey::generate_constrained(&args.server.certificate().names)?,
+        )?;
     }
-    let greeting = if args.share { Greeting::Shared } else { Greeting::Restarted };
-    let prepared = nodes::Prepared { holder, store, machine, listeners };
-    nodes::run(console, connection, prepared, options, greeting).await
+    Ok(nodes::Prepared { holder, store, machine, listeners })
 }
 
-fn check_options(connection: &ConnectOptions, args: &UpArgs) -> Result<(), CliError> {
+pub(crate) fn check_options(connection: &ConnectOptions, args: &UpArgs) -> Result<(), CliError> {
     let conflicts = [
         ("--cluster", connection.cluster.is_some()),
         ("--identity", connection.identity.is_some()),

@@ -16,7 +16,7 @@ use crate::cli::{
     console::{Console, count, counted, labeled_note, right_aligned},
     error::CliError,
     input, quick_build,
-    shell::quote,
+    shell::{self, quote},
 };
 
 /// Number of values that are shown per column.
@@ -117,6 +117,8 @@ fn column_table(console: &Console, preview: &TablePreview) -> String {
 /// Appends the preview's options to a command, and continues it on further lines where it exceeds `width`.
 fn command(start: String, preview: &TablePreview, width: Option<usize>) -> String {
     const CONTINUATION: &str = " \\";
+    // The shells of Windows have no common way to continue a line.
+    let width = width.filter(|_| shell::is_posix());
     let mut lines = vec![start];
     for (name, _) in ReadOptions::DESCRIPTIONS {
         for value in preview.options.get(*name).into_iter().flatten() {
@@ -138,6 +140,8 @@ fn flag(name: &str, value: &str) -> String {
     match (name, value) {
         ("header", "true") => "--header".into(),
         ("header", _) => "--no-header".into(),
+        // PowerShell would drop an empty argument.
+        (_, "") if !shell::is_posix() => format!("--{}=", name.replace('_', "-")),
         // Such a value would be taken for a flag.
         _ if value.starts_with('-') => format!("--{}={}", name.replace('_', "-"), quote(value)),
         _ => format!("--{} {}", name.replace('_', "-"), quote(value)),

@@ -13,7 +13,7 @@ use super::{
     index::{CARD_FILE, INDEX_FILE, IndexEntry, MODEL_FILE, TrainingIndex, is_printable},
 };
 use crate::cli::{
-    atomic_file::save,
+    atomic_file::{default_path, save},
     console::{Console, size},
     error::CliError,
     model::file_name,
@@ -46,7 +46,7 @@ pub(crate) async fn pull(console: &Console, source: &str, output: Option<PathBuf
     let bytes = bucket.get(&remote.url).await?.ok_or_else(|| missing(&bucket, &remote))?;
     drop(spinner);
     verify(&remote, &bytes)?;
-    let path = output.unwrap_or_else(|| format!("{}.dml", file_name(&remote.name)).into());
+    let path = output.map_or_else(|| default_path(&format!("{}.dml", file_name(&remote.name))), Ok)?;
     if path.as_os_str() == "-" {
         return console.bytes(&bytes);
     }

@@ -14,7 +14,7 @@ use std::{
 
 use dml_net::{
     Client,
-    discovery::address_cache,
+    protocol::random::random_name,
     transport::{
         handshake::ClusterId,
         identity::{ClusterKey, Credentials, Principal, Secret, Trust},
@@ -31,6 +31,7 @@ pub(crate) use self::{
 use crate::cli::error::CliError;
 
 const VERSION: u32 = 1;
+const FILE: &str = "machine.json";
 
 /// The CA certificate.
 pub(crate) const CA: &str = "ca.pem";
@@ -84,7 +85,7 @@ pub(crate) fn directory(data: &Path) -> PathBuf {
 }
 
 pub(crate) fn file(data: &Path) -> PathBuf {
-    directory(data).join("machine.json")
+    directory(data).join(FILE)
 }
 
 impl Machine {
@@ -121,10 +122,7 @@ impl Machine {
     }
 
     pub(crate) fn save(&self, data: &Path) -> Result<(), CliError> {
-        let path = file(data);
-        let json = serde_json::to_vec_pretty(self).expect("the fields are plain data");
-        // The replacement is readable only by its owner.
-        address_cache::replace(&path, &json).map_err(|error| CliError::file(&path, &error))
+        write(data, FILE, &serde_json::to_string_pretty(self).expect("the fields are plain data"))
     }
 
     /// Returns the address that commands try first.
@@ -186,15 +184,14 @@ pub(crate) fn remove_directory(data: &Path) -> Result<(), CliError> {
 /// Creates or replaces a file that only its owner can read.
 pub(crate) fn write(data: &Path, name: &str, text: &str) -> Result<(), CliError> {
     let path = directory(data).join(name);
-    let temporary = path.with_added_extension(format!("{}.part", std::process::id()));
-    let _ = fs::remove_file(&temporary);
+    let temporary = path.with_added_extension(format!("{}.part", random_name()));
     let write = || {
         let mut file = identity::create_private(&temporary)?;
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
         fs::rename(&temporary, &path)
     };
-    write().map_err(|error| CliError::file(&path, &error))
+    write().inspect_err(|_| drop(fs::remove_file(&temporary))).map_err(|error| CliError::file(&path, &error))
 }
 
 /// Stores the credentials of a full member, with an administrator of its own.

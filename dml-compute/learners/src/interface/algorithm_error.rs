@@ -78,7 +78,8 @@ pub fn closest_match<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) 
 /// Returns the Levenshtein distance from the lowercase `word` to the first 100 characters of `other`, lowercased.
 fn edits(word: &[char], other: &str) -> usize {
     let other: Vec<char> = other.chars().take(100).flat_map(char::to_lowercase).collect();
-    strsim::generic_levenshtein(&word.to_vec(), &other)
+    // On macOS, inferring these types can overflow on a recursive `IntoIterator` of objc2.
+    strsim::generic_levenshtein::<Vec<_>, Vec<_>, _, _>(&word.to_vec(), &other)
 }
 
 #[cfg(test)]

@@ -138,7 +138,7 @@ async fn encode(
 fn excluded_inputs(log: &DeploymentLog, contract: &Contract) -> Option<Note> {
     let columns = log.excluded_inputs(contract);
     let message = "the log leaves out these inputs of the serving version, so a model that is trained on its rows lacks them: \
-                   join them by the ID, or deploy with --log-exclude ''";
+                   join them by the ID, or deploy with --log-exclude=";
     let mut note = Note::warning("excluded-input", message);
     note.columns = columns;
     Some(note).filter(|note| !note.columns.is_empty())

@@ -306,7 +306,7 @@ fn check(log: &DeploymentLog, contract: &Contract, new: &NewRetraining) -> Resul
         "the serving version's inputs have no column names, so its log has no training rows: declare its columns".into()
     } else if let Some(column) = log.excluded_inputs(contract).first() {
         format!(
-            "the log leaves out {column:?}, which the serving version uses: deploy it with --log-exclude ''"
+            "the log leaves out {column:?}, which the serving version uses: deploy it with --log-exclude="
         )
     } else {
         return Ok(());

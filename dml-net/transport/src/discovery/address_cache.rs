@@ -188,10 +188,12 @@ pub fn replace(file: &Path, bytes: &[u8]) -> io::Result<()> {
         Some(parent) if parent != Path::new("") => parent,
         Some(_) | None => Path::new("."),
     };
-    let mut temporary = tempfile::NamedTempFile::new_in(directory)?;
+    // On Windows, `persist` accepts a long path only in the canonical form.
+    let directory = directory.canonicalize().unwrap_or_else(|_| directory.into());
+    let mut temporary = tempfile::NamedTempFile::new_in(&directory)?;
     temporary.write_all(bytes)?;
     temporary.as_file().sync_all()?;
-    temporary.persist(file)?;
+    temporary.persist(directory.join(file.file_name().unwrap_or_default()))?;
     Ok(())
 }
 

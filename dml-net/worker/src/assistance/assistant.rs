@@ -107,8 +107,7 @@ async fn offer(
     invitation: &Invitation,
     connection: &mut PeerConnection,
 ) -> io::Result<()> {
-    let is_idle =
-        || shared.slots.is_empty() && !shared.assistance.is_assisting() && !*shared.draining.borrow();
+    let is_idle = || shared.slots.is_empty() && !shared.assistance.is_assisting() && shared.takes_work();
     let idle = async {
         let mut checks = 0;
         while checks < 2 {

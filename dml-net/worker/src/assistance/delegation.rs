@@ -82,7 +82,7 @@ impl WorkerState {
     pub fn accepts_chunk_task(&self, release: &str) -> bool {
         let resources = self.slots.resources();
         let is_free = resources.busy < resources.slots && !self.assistance.is_assisting();
-        release == RELEASE && is_free && !*self.draining.borrow()
+        release == RELEASE && is_free && self.takes_work()
     }
 }
 

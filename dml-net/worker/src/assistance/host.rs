@@ -175,6 +175,6 @@ impl FitHost for Host {
     }
 
     fn wants_to_leave(&self) -> bool {
-        self.shared.slots.busy_time() >= MAX_SHARED_TIME || *self.shared.draining.borrow()
+        self.shared.slots.busy_time() >= MAX_SHARED_TIME || !self.shared.takes_work()
     }
 }

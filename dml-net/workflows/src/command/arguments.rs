@@ -152,7 +152,6 @@ impl CommandArguments {
     }
 
     /// Returns the name and the dataset of each input that is not null.
-    #[cfg(unix)]
     pub(super) fn datasets(&self) -> Vec<(&String, &String)> {
         self.inputs.iter().filter_map(|(name, dataset)| Some((name, dataset.as_ref()?))).collect()
     }

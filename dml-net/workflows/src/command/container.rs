@@ -9,7 +9,6 @@ use std::{
 };
 
 use dml_net_protocol::random::random;
-use rustix::process::{getegid, geteuid};
 use tokio::process::Command;
 
 use super::process;
@@ -54,7 +53,11 @@ impl Container {
             // By default podman copies the proxy variables, which may hold a password. Its root is the worker's account.
             command.args(["--http-proxy=false", "--user", "0:0"]);
         } else {
-            command.arg("--user").arg(format!("{}:{}", geteuid().as_raw(), getegid().as_raw()));
+            #[cfg(unix)]
+            {
+                use rustix::process::{getegid, geteuid};
+                command.arg("--user").arg(format!("{}:{}", geteuid().as_raw(), getegid().as_raw()));
+            }
         }
         if let Some(bytes) = context.declared_memory() {
             command.arg("--memory").arg(bytes.to_string());

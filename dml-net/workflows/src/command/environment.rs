@@ -1,6 +1,9 @@
 //! The environment variables and the arguments through which values reach a command.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{
+    collections::BTreeMap,
+    path::{MAIN_SEPARATOR, Path},
+};
 
 use dml_net_protocol::format::plain_value;
 use serde_json::Value;
@@ -22,7 +25,9 @@ pub(super) fn variables(
     scratch: &Scratch,
     directory: &Path,
 ) -> Result<BTreeMap<String, String>, StepError> {
-    let file = |name: &str| Value::from(directory.join(name).to_string_lossy());
+    // A container has the paths of Linux on every system.
+    let separator = if arguments.image.is_some() { '/' } else { MAIN_SEPARATOR };
+    let file = |name: &str| Value::from(format!("{}{separator}{name}", directory.display()));
     let prefixed =
         |prefix: &str, name: &str| format!("DML_{prefix}{}", name.to_ascii_uppercase().replace('-', "_"));
     let mut values = arguments.env.clone();

@@ -8,13 +8,15 @@ use std::{
 
 use dml_compute::import::{code::LOCK_FILE, python::unpinned_note};
 use dml_core::Digest;
+use dml_net_transport::process::isolate;
 
 use super::{
     CommandOutputs,
     access::ClusterAccess,
     arguments::{CommandArguments, ENGINES},
     container::{Container, MOUNT_POINT},
-    environment, files, process, programs,
+    environment, files, process,
+    programs::{self, file_name},
     scratch::Scratch,
     virtual_environments::{CodeRequirements, Interpreter},
 };
@@ -42,13 +44,14 @@ pub(super) async fn run(
     let args = environment::command_line(arguments)?;
     if let Some(image) = &arguments.image {
         let variables = environment::variables(arguments, context, &scratch, Path::new(MOUNT_POINT))?;
-        let is_podman = arguments.program() == Some("podman") || program.ends_with("podman");
+        let is_podman = arguments.program() == Some("podman") || file_name(&program) == Some("podman");
         let container = Container::new(program, is_podman, context);
         container.run(image, &args, &variables, scratch.path(), context).await?;
     } else {
         // Any other program that is written in Python would import the code, although no interpreter is allowed.
-        let code =
-            code.filter(|_| is_python(&program) || SHELLS.iter().any(|shell| program.ends_with(shell)));
+        let code = code.filter(|_| {
+            is_python(&program) || file_name(&program).is_some_and(|name| SHELLS.contains(&name))
+        });
         let interpreter = match code.as_ref().filter(|(directory, _)| directory.join(LOCK_FILE).is_file()) {
             Some((directory, digest)) => {
                 let name = arguments.program().filter(|_| is_python(&program));
@@ -109,7 +112,7 @@ async fn interpreter(
 }
 
 fn is_python(program: &Path) -> bool {
-    let name = program.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+    let name = file_name(program).unwrap_or_default();
     name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.') == "python"
 }
 
@@ -120,7 +123,9 @@ fn locate(arguments: &CommandArguments, context: &StepContext) -> Result<PathBuf
     let program = programs.locate(name, context.owner())?;
     // Another name must not open an engine to any arguments.
     if arguments.image.is_none()
-        && let Some(engine) = ENGINES.into_iter().find(|engine| program.ends_with(engine))
+        && let Some(engine) = ENGINES
+            .into_iter()
+            .find(|engine| file_name(&program).is_some_and(|name| name.eq_ignore_ascii_case(engine)))
     {
         return Err(StepError::permanent(format!(
             "'{name}' is a container engine, which can only run an image: allow it as {engine}, and give image = \"NAME\""
@@ -143,8 +148,8 @@ async fn host_command(
     let own_programs = python.and_then(Path::parent).map(PathBuf::from);
     let path =
         env::join_paths(own_programs.into_iter().chain(programs::search_path())).map_err(StepError::new)?;
-    command.current_dir(directory).env_clear();
-    command.env("PATH", path).env("HOME", directory).env("TMPDIR", directory).env("LANG", "C.UTF-8");
+    isolate(&mut command, directory);
+    command.env("PATH", path);
     // `-e` stops a shell script at the first failure, and `-u` makes Python's output appear in the log at once.
     for (script, option, file) in [(&arguments.shell, "-e", "step.sh"), (&arguments.python, "-u", "step.py")]
     {

@@ -2,29 +2,18 @@
 //!
 //! The code comes verbatim from the definition. Values reach it only as arguments, environment variables and files.
 
-#[cfg(unix)]
 mod access;
 mod arguments;
-#[cfg(unix)]
 mod container;
-#[cfg(unix)]
 mod empty_strings;
-#[cfg(unix)]
 mod environment;
-#[cfg(unix)]
 mod execution;
-#[cfg(unix)]
 mod files;
-#[cfg(unix)]
 mod header;
-#[cfg(unix)]
-pub(crate) mod process;
-#[cfg_attr(not(unix), allow(dead_code, reason = "commands run only on Unix"))]
+mod process;
 mod programs;
-#[cfg(unix)]
 mod scratch;
 pub(crate) mod virtual_environments;
-#[cfg(unix)]
 pub(crate) mod watchdog;
 
 use std::collections::BTreeMap;
@@ -68,7 +57,6 @@ impl Step for Command {
         }
     }
 
-    #[cfg_attr(not(unix), allow(unused_variables, reason = "commands run only on Unix"))]
     async fn run(
         &self,
         arguments: CommandArguments,
@@ -78,9 +66,6 @@ impl Step for Command {
         if let Some((path, error)) = arguments.errors().into_iter().next() {
             return Err(StepError::permanent(format!("{path}: {error}")));
         }
-        #[cfg(unix)]
-        return execution::run(&arguments, context).await;
-        #[cfg(not(unix))]
-        Err(StepError::new("commands run only on Unix: start this worker without --allow-exec"))
+        execution::run(&arguments, context).await
     }
 }

@@ -3,12 +3,11 @@
 use std::{ffi::OsStr, io, path::Path, pin::pin, process::Stdio, sync::Mutex, time::Duration};
 
 use dml_net_protocol::{format::abbreviate, problem::Problem};
-use dml_net_transport::memory::{
-    MemoryUse, Reservation,
-    child::{group_bytes, sacrifice_first},
+use dml_net_transport::{
+    memory::{MemoryUse, Reservation, child::sacrifice_first},
+    process::ProcessGroup,
 };
 use futures_util::FutureExt;
-use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::{
     io::{AsyncRead, AsyncReadExt},
     process::Command,
@@ -28,16 +27,6 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 const MEASUREMENT_INTERVAL: Duration = Duration::from_millis(100);
 const GROWTH_BYTES: u64 = 16 << 20;
 
-/// Kills a process group on drop.
-pub(crate) struct ProcessGroup(pub(crate) Pid);
-
-impl Drop for ProcessGroup {
-    fn drop(&mut self) {
-        // This fails only if all processes have already exited.
-        let _ = kill_process_group(self.0, Signal::KILL);
-    }
-}
-
 /// Runs a command to its end, and fails unless it exits with status 0. All processes in its group are killed when it
 /// ends, the future is dropped or the worker dies. In the last case, `cleanup` runs and `directory` is removed.
 pub(super) async fn run(
@@ -48,16 +37,10 @@ pub(super) async fn run(
 ) -> Result<(), StepError> {
     let path = Path::new(command.as_std().get_program());
     let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-    command
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .process_group(0)
-        .kill_on_drop(true);
-    let mut child =
-        command.spawn().map_err(|error| StepError::new(format!("cannot start {name}: {error}")))?;
-    let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed())).map(ProcessGroup);
-    let watchdog = group.as_ref().and_then(|group| Watchdog::start(group.0, directory, cleanup));
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let (mut child, group) = ProcessGroup::spawn(command, None)
+        .map_err(|error| StepError::new(format!("cannot start {name}: {error}")))?;
+    let watchdog = Watchdog::start(&group, directory, cleanup);
     context.progress(format!("running {name}"));
 
     let last_error = Mutex::new(String::new());
@@ -72,7 +55,7 @@ pub(super) async fn run(
     });
     let mut output = pin!(futures_util::future::try_join(stdout, stderr));
     let mut is_drained = false;
-    let mut accounting = Box::pin(account(child.id(), context));
+    let mut accounting = Box::pin(account(&group, context));
     let status = loop {
         tokio::select! {
             status = child.wait() => break status?,
@@ -105,17 +88,14 @@ pub(super) async fn run(
     Err(StepError::new(format!("{name} {outcome}: {reason}")))
 }
 
-/// Grows the attempt's reservation with the memory of the process group of `leader`, which is paused while that is not
-/// free. Returns only if the memory is refused.
-async fn account(leader: Option<u32>, context: &StepContext) -> Problem {
-    let Some((leader, group)) = leader.and_then(|id| Some((id, Pid::from_raw(id.cast_signed())?))) else {
-        return std::future::pending().await;
-    };
-    sacrifice_first(leader);
+/// Grows the attempt's reservation with the memory of `group`, which is paused while that is not free. Returns only if the
+/// memory is refused.
+async fn account(group: &ProcessGroup, context: &StepContext) -> Problem {
+    sacrifice_first(group.leader());
     let memory = context.memory();
     loop {
         tokio::time::sleep(MEASUREMENT_INTERVAL).await;
-        let bytes = tokio::task::spawn_blocking(move || group_bytes(leader)).await.unwrap_or(0);
+        let bytes = tokio::task::spawn_blocking(group.gauge()).await.unwrap_or(0);
         if bytes <= memory.bytes() {
             continue;
         }
@@ -124,9 +104,9 @@ async fn account(leader: Option<u32>, context: &StepContext) -> Problem {
             Some(grown) => grown,
             None => {
                 context.log("paused until the worker has free memory");
-                let _ = kill_process_group(group, Signal::STOP);
+                group.pause();
                 let grown = growth.await;
-                let _ = kill_process_group(group, Signal::CONT);
+                group.resume();
                 grown
             }
         };

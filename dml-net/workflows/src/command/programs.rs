@@ -106,7 +106,7 @@ fn parse(entry: &str) -> Option<(String, PathBuf)> {
     let named = entry.split_once('=').filter(|(name, _)| is_program_name(name) && !whole.is_file());
     match named {
         Some((name, program)) => Some((name.into(), program.into())),
-        None => Some((whole.file_name()?.to_str()?.into(), whole.into())),
+        None => Some((file_name(whole)?.into(), whole.into())),
     }
 }
 
@@ -116,7 +116,25 @@ pub(super) fn find(program: &Path) -> Option<PathBuf> {
         1 => search_path().into_iter().map(|directory| directory.join(program)).collect(),
         _ => vec![path::absolute(program).ok()?],
     };
-    candidates.into_iter().find(|candidate| is_executable(candidate))
+    candidates.into_iter().flat_map(spellings).find(|candidate| is_executable(candidate))
+}
+
+/// Returns the files that a path may stand for. Windows omits `.exe`, and Python's installers there make no `python3`.
+fn spellings(path: PathBuf) -> Vec<PathBuf> {
+    if !cfg!(windows) {
+        return vec![path];
+    }
+    let python = path.ends_with("python3").then(|| path.with_file_name("python.exe"));
+    let given = path.extension().is_some().then(|| path.clone());
+    [Some(path.with_added_extension("exe")), python, given].into_iter().flatten().collect()
+}
+
+/// Returns the file name of a program, without the `.exe` of Windows.
+pub(super) fn file_name(program: &Path) -> Option<&str> {
+    let has_suffix =
+        cfg!(windows) && program.extension().is_some_and(|suffix| suffix.eq_ignore_ascii_case("exe"));
+    let name = if has_suffix { program.file_stem() } else { program.file_name() };
+    name?.to_str()
 }
 
 /// Returns a path that all spellings of a program share. It does not follow a link in the last component, because

@@ -1,6 +1,6 @@
 //! A command's working directory, through which datasets and its result pass as files.
 
-use std::{collections::BTreeMap, fs::Permissions, io, os::unix::fs::PermissionsExt, path::Path};
+use std::{collections::BTreeMap, io, path::Path};
 
 use axum::body::Bytes;
 use dml_compute::table::{Limits, Note, OutputFormat, TimeSpellings, condense};
@@ -13,10 +13,6 @@ use dml_net_protocol::{
     view::{DatasetView, UploadOptions},
 };
 use futures_util::{Stream, StreamExt, stream};
-use rustix::{
-    fs::{Mode, OFlags},
-    io::Errno,
-};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::{
@@ -59,9 +55,10 @@ pub(super) struct Scratch {
 impl Scratch {
     /// Creates a directory that only the worker's account can read, for tables in `format`.
     pub(super) fn new(format: OutputFormat) -> Result<Self, StepError> {
-        let private = Permissions::from_mode(0o700);
-        let directory = tempfile::Builder::new().prefix("dml-command-").permissions(private).tempdir();
-        let directory = directory.map_err(|error| {
+        let mut builder = tempfile::Builder::new();
+        #[cfg(unix)]
+        builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
+        let directory = builder.prefix("dml-command-").tempdir().map_err(|error| {
             StepError::new(format!("cannot create a working directory: {error}; check the worker's TMPDIR"))
         })?;
         Ok(Self {
@@ -253,15 +250,29 @@ impl Scratch {
     pub(super) fn open(&self, name: &str) -> Result<Option<File>, StepError> {
         let irregular =
             || StepError::permanent(format!("{name} must be a regular file, not a link or a directory"));
-        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-        let file = match rustix::fs::open(self.path().join(name), flags, Mode::empty()) {
-            Ok(descriptor) => std::fs::File::from(descriptor),
-            Err(Errno::NOENT) => return Ok(None),
-            Err(Errno::LOOP) => return Err(irregular()),
+        let path = self.path().join(name);
+        let file = match open_without_following(&path) {
+            Ok(file) => file,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(_) if path.is_symlink() || path.is_dir() => return Err(irregular()),
             Err(error) => return Err(StepError::new(format!("cannot open {name}: {error}"))),
         };
         if file.metadata()?.is_file() { Ok(Some(file.into())) } else { Err(irregular()) }
     }
+}
+
+#[cfg(unix)]
+fn open_without_following(path: &Path) -> io::Result<std::fs::File> {
+    use rustix::fs::{Mode, OFlags, open};
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    Ok(open(path, flags, Mode::empty())?.into())
+}
+
+#[cfg(windows)]
+fn open_without_following(path: &Path) -> io::Result<std::fs::File> {
+    use std::os::windows::fs::OpenOptionsExt;
+    const FILE_FLAG_OPEN_REPARSE_POINT: u32 = 0x0020_0000;
+    std::fs::File::options().read(true).custom_flags(FILE_FLAG_OPEN_REPARSE_POINT).open(path)
 }
 
 pub(super) fn chunks_of(file: File) -> impl Stream<Item = io::Result<Bytes>> + Send + 'static {

@@ -16,6 +16,7 @@ use std::{
 use dml_compute::import::code::LOCK_FILE;
 use dml_core::Digest;
 use dml_net_protocol::format::{abbreviate, span};
+use dml_net_transport::process::{ProcessGroup, isolate};
 use serde::Deserialize;
 use tokio::{process::Command, task::spawn_blocking, time::timeout};
 
@@ -40,6 +41,7 @@ const PROBE: &str = include_str!("probe.py");
 
 /// The reason why code has no environment.
 #[derive(Debug, thiserror::Error)]
+#[doc(hidden)]
 pub enum EnvironmentError {
     /// Another worker may be able to run the code.
     #[error("{0}")]
@@ -58,6 +60,7 @@ impl From<io::Error> for EnvironmentError {
 }
 
 /// Extracted code, and what it needs.
+#[doc(hidden)]
 pub struct CodeRequirements<'a> {
     /// The directory, which may have a lock file.
     pub directory: &'a Path,
@@ -101,9 +104,8 @@ impl AllowedPrograms {
         let path =
             self.locate(name, owner).map_err(|error| EnvironmentError::Unsupported(error.to_string()))?;
         let mut probe = command(&path, code.directory);
-        let probed = run(probe.args(["-I", "-c", PROBE]).args(code.extra))
-            .await
-            .map_err(EnvironmentError::Unsupported)?;
+        probe.args(["-I", "-c", PROBE]).args(code.extra);
+        let probed = run(probe).await.map_err(EnvironmentError::Unsupported)?;
         let probed: Probed = serde_json::from_slice(&probed).map_err(io::Error::other)?;
         if let Some(wanted) = code.version.filter(|wanted| *wanted != probed.version) {
             return Err(EnvironmentError::Unsupported(format!(
@@ -136,16 +138,20 @@ impl Interpreter {
 fn command(program: &Path, directory: &Path) -> Command {
     let path = program.parent().map(PathBuf::from).into_iter().chain(search_path());
     let mut command = Command::new(program);
-    command.current_dir(directory).env_clear().kill_on_drop(true);
+    isolate(&mut command, directory);
     command.env("PATH", env::join_paths(path).unwrap_or_default());
-    command.env("HOME", directory).env("TMPDIR", directory).env("LANG", "C.UTF-8");
     command
 }
 
 /// Returns a command's output, or the end of its errors.
-async fn run(command: &mut Command) -> Result<Vec<u8>, String> {
+async fn run(mut command: Command) -> Result<Vec<u8>, String> {
     let program = Path::new(command.as_std().get_program()).display().to_string();
-    let output = timeout(BUILD_TIMEOUT, command.stdin(Stdio::null()).output()).await;
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let finished = async {
+        let (child, _group) = ProcessGroup::spawn(command, None)?;
+        child.wait_with_output().await
+    };
+    let output = timeout(BUILD_TIMEOUT, finished).await;
     let output =
         output.map_err(|_| format!("{program} did not finish within {}", span(BUILD_TIMEOUT.as_secs())))?;
     let output = output.map_err(|error| format!("cannot start {program}: {error}"))?;
@@ -245,18 +251,17 @@ async fn install(
     };
     // An interrupted build may have left some files.
     let _ = tokio::fs::remove_dir_all(directory).await;
-    run(uv().args(["venv", "--no-project", "--python"]).arg(&base.executable).arg(directory))
-        .await
-        .map_err(EnvironmentError::Unsupported)?;
+    let mut create = uv();
+    create.args(["venv", "--no-project", "--python"]).arg(&base.executable).arg(directory);
+    run(create).await.map_err(EnvironmentError::Unsupported)?;
     // The build script of a package would inherit the variables.
     let only_wheels = has_secrets.then_some("--no-build");
-    let installed = run(uv()
-        .args(["pip", "install", "-r", LOCK_FILE, "--python"])
-        .arg(python)
-        .args(only_wheels)
-        .args(code.extra))
-    .await;
-    installed.map(drop).map_err(|why| EnvironmentError::Failed(format!("cannot install {LOCK_FILE}: {why}")))
+    let mut fill = uv();
+    fill.args(["pip", "install", "-r", LOCK_FILE, "--python"]).arg(python).args(only_wheels).args(code.extra);
+    run(fill)
+        .await
+        .map(drop)
+        .map_err(|why| EnvironmentError::Failed(format!("cannot install {LOCK_FILE}: {why}")))
 }
 
 fn is_secret(name: &str, value: &str) -> bool {

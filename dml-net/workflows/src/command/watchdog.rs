@@ -2,7 +2,7 @@
 
 use std::{ffi::OsStr, path::Path, process::Stdio};
 
-use rustix::process::Pid;
+use dml_net_transport::process::ProcessGroup;
 use tokio::process::{Child, ChildStdin, Command};
 
 /// Waits for the end of its input, kills the process group `$1`, runs the arguments after `$2`, and removes `$2`.
@@ -18,21 +18,21 @@ pub(crate) struct Watchdog {
 
 impl Watchdog {
     /// Watches over a process group, which works in `directory`. `cleanup` is a further command to run, or empty.
-    /// Returns `None` on a system without a shell.
-    pub(crate) fn start(group: Pid, directory: &Path, cleanup: &[&OsStr]) -> Option<Self> {
+    /// Returns `None` on a system without a shell, and on Windows, which ends the group itself.
+    pub(crate) fn start(group: &ProcessGroup, directory: &Path, cleanup: &[&OsStr]) -> Option<Self> {
+        if cfg!(windows) {
+            return None;
+        }
         let mut shell = Command::new("/bin/sh");
         shell
             .args(["-c", SCRIPT, "dml-watchdog"])
-            .arg(group.as_raw_nonzero().to_string())
+            .arg(group.leader().to_string())
             .arg(directory)
             .args(cleanup);
         // In a group of its own, it survives a signal to the worker's group.
-        shell
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .process_group(0)
-            .kill_on_drop(true);
+        #[cfg(unix)]
+        shell.process_group(0);
+        shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
         let started =
             shell.spawn().inspect_err(|error| tracing::warn!(%error, "cannot start a command's watchdog"));
         let mut shell = started.ok()?;

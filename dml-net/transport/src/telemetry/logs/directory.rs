@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, DirBuilder, File, TryLockError},
-    io::{self, Read, Write},
+    io::{self, Read, Seek, Write},
     path::{Path, PathBuf},
 };
 
@@ -30,7 +30,9 @@ impl LogDirectory {
     pub fn open(path: impl Into<PathBuf>) -> io::Result<Self> {
         let path = path.into();
         create_private(&path)?;
-        let mut lock = File::options().read(true).append(true).create(true).open(path.join(LOCK))?;
+        // Windows can neither lock nor truncate a file that is open for appending.
+        let mut lock =
+            File::options().read(true).write(true).create(true).truncate(false).open(path.join(LOCK))?;
         lock.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => io::Error::new(io::ErrorKind::WouldBlock, "another process uses it"),
             TryLockError::Error(error) => error,
@@ -58,7 +60,11 @@ impl LogDirectory {
     fn assign_id(&mut self) {
         self.id = random();
         // On a full disk the ID is not saved, and the next process continues the files under a new one.
-        let _ = self.lock.set_len(0).and_then(|()| writeln!(self.lock, "{:016x}", self.id));
+        let _ = self
+            .lock
+            .set_len(0)
+            .and_then(|()| self.lock.rewind())
+            .and_then(|()| writeln!(self.lock, "{:016x}", self.id));
     }
 }
 

@@ -3,7 +3,7 @@
 use std::{
     io,
     process::Stdio,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, Weak},
     time::Duration,
 };
 
@@ -11,11 +11,14 @@ use dml_net_protocol::{
     format::{size, span},
     tensor::Tensor,
 };
-use dml_net_transport::memory::{Reservation, child::resident_bytes};
+use dml_net_transport::{
+    memory::{Reservation, child::resident_bytes},
+    process::ProcessGroup,
+};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, BufReader, BufWriter},
     process::{Child, ChildStderr, ChildStdin, ChildStdout, Command},
-    task::JoinSet,
+    task::{JoinSet, spawn_blocking},
     time::{sleep, timeout},
 };
 
@@ -60,33 +63,19 @@ pub(crate) struct Host {
     stdin: BufWriter<ChildStdin>,
     stdout: BufReader<ChildStdout>,
     memory: Option<u64>,
-    /// The process group, which includes the processes that a model starts.
-    #[cfg_attr(not(unix), allow(dead_code, reason = "only Unix has process groups"))]
-    group: Option<u32>,
+    /// It includes the processes that a model starts.
+    group: Arc<ProcessGroup>,
     last_output: Arc<Mutex<Vec<u8>>>,
     /// The tasks that measure the process and read its standard error, until it is dropped.
     tasks: JoinSet<()>,
 }
 
-#[cfg(unix)]
-impl Drop for Host {
-    fn drop(&mut self) {
-        use rustix::process::{Pid, Signal, kill_process_group};
-        if let Some(group) = self.group.and_then(|id| Pid::from_raw(id.cast_signed())) {
-            // This fails only if all processes have already exited.
-            let _ = kill_process_group(group, Signal::KILL);
-        }
-    }
-}
-
 impl Host {
     /// Starts a host whose allocations are limited to `memory`. Its standard error is kept if `command` pipes it.
-    pub(crate) fn spawn(command: &mut Command, memory: Option<u64>) -> io::Result<Self> {
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
-        // Ctrl-C in a terminal must reach only the worker, which still answers requests while it shuts down.
-        #[cfg(unix)]
-        command.process_group(0);
-        let mut child = command.spawn()?;
+    pub(crate) fn spawn(mut command: Command, memory: Option<u64>) -> io::Result<Self> {
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
+        let (mut child, group) = ProcessGroup::spawn(command, memory)?;
+        let group = Arc::new(group);
         let stdin = BufWriter::new(child.stdin.take().expect("the input is piped"));
         let stdout = BufReader::new(child.stdout.take().expect("the output is piped"));
         let last_output = Arc::<Mutex<Vec<u8>>>::default();
@@ -94,14 +83,16 @@ impl Host {
         if let Some(stderr) = child.stderr.take() {
             tasks.spawn(keep_end(stderr, last_output.clone()));
         }
-        Ok(Self { group: child.id(), child, stdin, stdout, memory, last_output, tasks })
+        // Only on Linux can a host limit itself.
+        if let Some(limit) = memory.filter(|_| !cfg!(target_os = "linux")) {
+            tasks.spawn(kill_above(Arc::downgrade(&group), limit));
+        }
+        Ok(Self { group, child, stdin, stdout, memory, last_output, tasks })
     }
 
     /// Keeps `reservation` at the size of the process from now on.
     pub(crate) fn charge(&mut self, reservation: Reservation) {
-        if let Some(process) = self.child.id() {
-            self.tasks.spawn(account(process, reservation));
-        }
+        self.tasks.spawn(account(Arc::downgrade(&self.group), reservation));
     }
 
     /// Returns the end of the standard error as further lines of a message, or nothing.
@@ -177,18 +168,49 @@ async fn keep_end(mut stderr: ChildStderr, kept: Arc<Mutex<Vec<u8>>>) {
     }
 }
 
-/// Charges a process to the budget at its measured size. Where that is unknown, the estimate stays.
-async fn account(process: u32, reservation: Reservation) {
-    loop {
-        if let bytes @ 1.. = resident_bytes(process) {
+/// Returns the memory of a host, or `None` once that has been dropped.
+async fn measure(group: &Weak<ProcessGroup>) -> Option<u64> {
+    // Elsewhere the first process may be only a launcher. Here, finding the others would be slow.
+    if cfg!(target_os = "linux") {
+        return Some(resident_bytes(group.upgrade()?.leader()));
+    }
+    let gauge = group.upgrade()?.gauge();
+    spawn_blocking(gauge).await.ok()
+}
+
+/// Charges a host to the budget at its measured size. Where that is unknown, the estimate stays.
+async fn account(group: Weak<ProcessGroup>, reservation: Reservation) {
+    while let Some(bytes) = measure(&group).await {
+        if bytes > 0 {
             reservation.set(bytes.next_multiple_of(1 << 20));
         }
         sleep(MEASUREMENT_INTERVAL).await;
     }
 }
 
+async fn kill_above(group: Weak<ProcessGroup>, limit: u64) {
+    while measure(&group).await.is_some_and(|bytes| bytes <= limit) {
+        sleep(MEASUREMENT_INTERVAL).await;
+    }
+    group.upgrade().inspect(|group| group.kill());
+}
+
 impl HostError {
     pub(crate) fn unexpected() -> Self {
         Self::Protocol(io::Error::other("it does not match the request"))
+    }
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_host_above_its_limit_is_killed() {
+        let mut command = Command::new("sleep");
+        command.arg("600");
+        let mut host = Host::spawn(command, None).unwrap();
+        kill_above(Arc::downgrade(&host.group), 1).await;
+        assert!(!host.child.wait().await.unwrap().success());
     }
 }

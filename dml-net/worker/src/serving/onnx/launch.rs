@@ -84,7 +84,7 @@ impl OnnxLauncher {
         command.env("MIMALLOC_ARENA_RESERVE", "32MiB");
         // Official builds of ONNX Runtime report usage to their vendor, starting before its API can turn that off.
         command.env("ORT_DISABLE_TELEMETRY", "1");
-        Host::spawn(&mut command, self.options.memory_limit())
+        Host::spawn(command, self.options.memory_limit())
     }
 }
 

@@ -355,7 +355,7 @@ def main() -> None:
     model = None
     while (files := receive(requests)) is not None:
         message: Any
-        outputs = []
+        outputs: list[bytes] = []
         try:
             if model is None:
                 model = Model()

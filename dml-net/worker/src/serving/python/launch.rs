@@ -76,7 +76,7 @@ impl PythonLauncher {
 
     async fn start(&self, threads: usize) -> Result<(Host, ModelDescription), LoadError> {
         let mut command = self.interpreter.command(self.directory.path());
-        command.args(["-I", "-u", "dml_host.py"]).stderr(Stdio::piped());
+        command.args(["-I", "-Xutf8", "-u", "dml_host.py"]).stderr(Stdio::piped());
         command.arg(self.timeout.as_secs_f64().to_string()).arg(self.memory.unwrap_or(0).to_string());
         for variable in ["OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS", "RAYON_NUM_THREADS"] {
             command.env(variable, threads.to_string());
@@ -86,7 +86,7 @@ impl PythonLauncher {
         let cannot_start = |error| {
             LoadError::Unsupported(format!("cannot start {}: {error}", self.interpreter.path.display()))
         };
-        let mut host = Host::spawn(&mut command, self.memory).map_err(cannot_start)?;
+        let mut host = Host::spawn(command, self.memory).map_err(cannot_start)?;
         let error =
             match host.exchange(&Request::Load { threads }, &[], self.timeout.max(MIN_LOAD_TIMEOUT)).await {
                 Ok((Response::Loaded(description), _)) => return Ok((host, description)),

@@ -1,4 +1,4 @@
-//! Models with Python code. They run in [hosts](super::hosts), and only with an interpreter that the operator allows.
+//! Models with Python code. They run in child processes, and only with an interpreter that the operator allows.
 //!
 //! A host speaks the [protocol](super::onnx::wire) of ONNX hosts. Its files are Arrow streams or images; see `host.py`.
 

@@ -3,6 +3,7 @@
 use std::{fs, io, path::Path, process::Stdio};
 
 use dml_net_protocol::format::abbreviate;
+use dml_net_transport::process::{ProcessGroup, isolate};
 use serde::de::DeserializeOwned;
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
@@ -10,9 +11,7 @@ use tokio::{
 };
 
 use super::{limits::Limits, quote::string};
-use crate::StepError;
-#[cfg(unix)]
-use crate::command::{process::ProcessGroup, watchdog::Watchdog};
+use crate::{StepError, command::watchdog::Watchdog};
 
 /// Ends each response. No line of JSON ends like this.
 const END: &str = "dml-end";
@@ -26,8 +25,7 @@ const MAX_ERROR_BYTES: u64 = 16 << 10;
 
 /// A running program. It exits at its first error, and is killed on drop or when the worker dies.
 pub(super) struct Process<'a> {
-    #[cfg(unix)]
-    _guards: Option<(ProcessGroup, Option<Watchdog>)>,
+    _guards: (ProcessGroup, Option<Watchdog>),
     child: Child,
     stdin: ChildStdin,
     stdout: BufReader<ChildStdout>,
@@ -39,22 +37,17 @@ pub(super) struct Process<'a> {
 impl<'a> Process<'a> {
     pub(super) fn start(program: &'a Path, directory: &'a Path, limits: Limits) -> Result<Self, StepError> {
         let mut command = Command::new(program);
+        isolate(&mut command, directory);
         command
             .args(["-no-init", "-batch", "-bail", "-jsonlines"])
-            .env_clear()
-            .current_dir(directory)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
-            .stderr(fs::File::create(directory.join(ERROR_FILE))?)
-            .kill_on_drop(true);
-        #[cfg(unix)]
-        command.process_group(0);
-        let mut child = command.spawn().map_err(|error| unusable(program, &error.to_string()))?;
-        #[cfg(unix)]
-        let group = child.id().and_then(|id| rustix::process::Pid::from_raw(id.cast_signed()));
+            .stderr(fs::File::create(directory.join(ERROR_FILE))?);
+        let (mut child, group) =
+            ProcessGroup::spawn(command, None).map_err(|error| unusable(program, &error.to_string()))?;
+        let watchdog = Watchdog::start(&group, directory, &[]);
         Ok(Self {
-            #[cfg(unix)]
-            _guards: group.map(|group| (ProcessGroup(group), Watchdog::start(group, directory, &[]))),
+            _guards: (group, watchdog),
             stdin: child.stdin.take().expect("stdin is piped"),
             stdout: BufReader::new(child.stdout.take().expect("stdout is piped")),
             child,
