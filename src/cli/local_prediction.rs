@@ -36,7 +36,7 @@ pub(crate) fn load_onnx(
     Ok(LocalPredictor::new(predictor, options)?)
 }
 
-/// Fails for a Python model, whose code must not run on the machine of whoever asks for predictions.
+/// Fails for a Python model, whose code must not run on the client's machine.
 pub(crate) fn refuse_python(kind: &str, name: &str) -> Result<(), CliError> {
     if kind != Lineage::PYTHON {
         return Ok(());

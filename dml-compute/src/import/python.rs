@@ -33,7 +33,7 @@ pub(super) const MANIFEST: &str = "dml.python-1.json";
 /// The position of the first file's name in a ZIP archive.
 const FIRST_NAME_AT: usize = 30;
 
-/// What is known about a Python model without running it. It is also the model's declaration.
+/// The manifest of a Python model, which is read without running its code. It is also the model's declaration.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Manifest {

@@ -1,4 +1,4 @@
-//! What the system runs at login, and its description for systemd, launchd and the Task Scheduler.
+//! The login unit: a command line, and its definition for systemd, launchd and the Task Scheduler.
 
 use std::{
     env,

@@ -371,21 +371,9 @@ async fn describe(cx: &Context, uploaded: &UploadedChunks, origin: Origin) -> Re
 /// Describes a package by its manifest. Only a deployment shows that its code works.
 fn describe_python(package: &[u8], source: Option<String>) -> Result<Description, Problem> {
     let (contract, described) = Contract::of_python(package)?;
-    let lineage = literal!(Lineage {
-        kind: Lineage::PYTHON.into(),
-        task: if contract.is_classifier { Task::Classification } else { Task::Regression },
-        target: contract.target.clone(),
-        params: described.as_ref().map(|model| model.params.clone()).unwrap_or_default(),
-        model: None,
-        training: None,
-        training_name: None,
-        dataset: None,
-        dataset_name: None,
-        metrics: None,
-        source,
-        inputs: Vec::new(),
-        outputs: Vec::new(),
-    });
+    let task = if contract.is_classifier { Task::Classification } else { Task::Regression };
+    let mut lineage = external_lineage(Lineage::PYTHON, task, &contract.target, source);
+    lineage.params = described.as_ref().map(|model| model.params.clone()).unwrap_or_default();
     Ok(Description {
         lineage,
         rule: contract.rule.clone().unwrap_or_default(),
@@ -409,11 +397,20 @@ fn imported_lineage(model: &OnnxModel, source: Option<String>) -> Lineage {
         if is_small { specs.to_vec() } else { Vec::new() }
     };
     let declared = model.described().filter(|_| model.declares_rule());
+    let mut lineage = external_lineage(Lineage::ONNX, model.task(), model.target(), source);
+    lineage.params = declared.map_or_else(Params::default, |model| model.params.clone());
+    lineage.inputs = if_small(model.inputs());
+    lineage.outputs = if_small(model.outputs());
+    lineage
+}
+
+/// Returns the lineage of a model that was trained outside DML.
+fn external_lineage(kind: &str, task: Task, target: &str, source: Option<String>) -> Lineage {
     literal!(Lineage {
-        kind: Lineage::ONNX.into(),
-        task: model.task(),
-        target: model.target().into(),
-        params: declared.map_or_else(Params::default, |model| model.params.clone()),
+        kind: kind.into(),
+        task,
+        target: target.into(),
+        params: Params::default(),
         model: None,
         training: None,
         training_name: None,
@@ -421,8 +418,8 @@ fn imported_lineage(model: &OnnxModel, source: Option<String>) -> Lineage {
         dataset_name: None,
         metrics: None,
         source,
-        inputs: if_small(model.inputs()),
-        outputs: if_small(model.outputs()),
+        inputs: Vec::new(),
+        outputs: Vec::new(),
     })
 }
 
