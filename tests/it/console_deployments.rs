@@ -189,7 +189,9 @@ async fn outcomes_appear_as_metrics_and_a_shadow_is_compared_and_removed() {
     let lines: Vec<String> = ids.zip(table.lines()).map(|(id, line)| format!("{id},{line}\n")).collect();
     client.query_file("birds", "text/csv", lines.concat()).await.unwrap();
     client.add_outcomes("birds", &OutcomesQuery::default(), lines[..=300].concat().into()).await.unwrap();
-    let page = browser.wait_for(path, "other@1 as a shadow").await;
+    // The shadow logs in the background. A page reads its sections concurrently, so only the next one has its rows in all.
+    browser.wait_for(path, "other@1 as a shadow").await;
+    let page = browser.get(path).await;
     let quality = client.deployment_quality("birds", &QualityQuery::default()).await.unwrap();
     let version = &quality.versions[0];
     let row = page.text.split_once(">accuracy</a>").unwrap().1.split_once("</tr>").unwrap().0;

@@ -14,6 +14,7 @@ use dml::{
     compute::Engine,
     core::{
         Params, Value, WorkerResources,
+        lease::MAX_LOST_LEASES,
         node::{Request, Response, Settings},
         rng,
         training::State,
@@ -169,6 +170,34 @@ async fn cancelling_or_deleting_a_study_stops_its_trials() {
         let resumed = fixture.client.study(&id, TIMEOUT).await.unwrap();
         assert_eq!((resumed.state, resumed.failed), (State::Succeeded, 0));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_trial_that_kills_its_workers_does_not_fail_the_study() {
+    let fixture = Fixture::with_lease(Duration::from_secs(2)).await;
+    let new = NewStudy { batch: Some(1), ..grid("gated", "peak_mib", &[1, 2]) };
+    let id = fixture.client.tune(&new).await.unwrap().id.to_string();
+    let is_idle = async || fixture.client.routing(&id).await.unwrap().leases.is_empty();
+    for killed in 0..MAX_LOST_LEASES as usize {
+        let options = Options { name: format!("w{killed}"), slots: 1, ..Options::default() };
+        let link = Link::new([Peer::router(fixture.db.router())]);
+        let worker = Worker::new(link, fixture.engine.clone(), options);
+        let running = tokio::spawn(async move { worker.run().await });
+        // The gate is closed, so the worker dies before its trial has a result.
+        until(async || fixture.gate.started.load(SeqCst) > killed).await;
+        running.abort();
+        until(is_idle).await;
+    }
+    fixture.add_worker("survivor", 1, &[], None).await;
+    until(async || fixture.client.study(&id, Duration::ZERO).await.unwrap().failed > 0).await;
+    fixture.gate.is_open.store(true, SeqCst);
+
+    let study = fixture.client.study(&id, TIMEOUT).await.unwrap();
+    assert_eq!((study.state, study.done, study.failed), (State::Succeeded, 2, 1), "{study:#?}");
+    let trials = fixture.client.trials(&id).await.unwrap().items;
+    assert!(trials[0].error.is_none() && trials[0].number == 1, "{trials:#?}");
+    let why = trials[1].error.clone().unwrap();
+    assert!(why.contains("no worker lived"), "{why}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,10 +1,10 @@
 //! Hyperparameter search: trials are identical on any cluster, and the best ones are trained at the end.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use dml::{
     Client, ClientError,
-    core::{Params, Strategy, Value, lease::MAX_LOST_LEASES, training::State},
+    core::{Params, Strategy, Value, training::State},
     view::{
         NewSpace, NewStudy, NewValidation, Paging, Range, SearchDomain, StudyRequest, StudyView, TrialsView,
     },
@@ -116,49 +116,6 @@ async fn leases_of_a_dead_worker_expire() {
     assert!(!holds("w0").await, "the lease is no longer renewed");
     let study = cluster.client.study(&id, LONG).await.unwrap();
     assert_eq!((study.state, study.done), (State::Succeeded, 4));
-}
-
-/// Runs a study of two trials and kills each worker that runs the first. That trial fails, unless a worker
-/// had already sent its result when it died.
-async fn run_study_killing_workers() -> (TestCluster, StudyView) {
-    let cluster = cluster(MAX_LOST_LEASES as usize + 1, 1);
-    upload(&cluster.client, "houses", houses()).await;
-    let new = NewStudy { trials: Some(2), batch: Some(1), ..slow_study() };
-    let id = cluster.client.tune(&new).await.unwrap().id.to_string();
-    let holders = async || {
-        let leases = cluster.client.routing(&id).await.unwrap().leases.into_iter();
-        leases.map(|lease| (lease.worker, lease.job, lease.round)).collect::<BTreeSet<_>>()
-    };
-    let mut killed = BTreeSet::new();
-    let is_over = async || cluster.client.study(&id, Duration::ZERO).await.unwrap().done > 0;
-    while killed.len() < MAX_LOST_LEASES as usize && !is_over().await {
-        let before = holders().await;
-        // Any preparation job has finished after this delay.
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        for (worker, _, round) in before.intersection(&holders().await) {
-            if *round == 0 && killed.insert(worker.clone()) {
-                let number: usize = worker.trim_start_matches('w').parse().unwrap();
-                cluster.running[number].abort();
-            }
-        }
-    }
-    let study = cluster.client.study(&id, LONG).await.unwrap();
-    (cluster, study)
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_trial_that_kills_its_workers_does_not_fail_the_study() {
-    let (mut cluster, mut study) = run_study_killing_workers().await;
-    for _ in 0..3 {
-        if study.failed == 0 {
-            (cluster, study) = run_study_killing_workers().await;
-        }
-    }
-    assert_eq!((study.state, study.done, study.failed), (State::Succeeded, 2, 1), "{study:#?}");
-    let trials = cluster.client.trials(&study.id.to_string()).await.unwrap().items;
-    assert!(trials[0].error.is_none() && trials[0].number == 1, "{trials:#?}");
-    let why = trials[1].error.clone().unwrap();
-    assert!(why.contains("no worker lived"), "{why}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
