@@ -56,6 +56,8 @@ pub(super) struct Catalog {
     contents: BTreeMap<Digest, Stamp>,
     /// The content records that are segments of streams.
     segments: BTreeSet<Digest>,
+    /// The same records, by their [`stream_key`].
+    by_stream: BTreeSet<(Digest, Digest)>,
 }
 
 impl Catalog {
@@ -204,6 +206,7 @@ impl Catalog {
         if let Some(stamp) = body.as_dataset().and_then(Stamp::of) {
             self.contents.insert(id, stamp);
             self.segments.extend(body.as_dataset().and_then(stream::marker).map(|_| id));
+            self.by_stream.extend(stream_key(body).map(|stream| (stream, id)));
         } else {
             self.by_kind.insert((body.kind(), Reverse(record.names.created_ms()), id));
         }
@@ -239,6 +242,9 @@ impl Catalog {
         self.by_kind.remove(&(body.kind(), Reverse(record.names.created_ms()), id));
         self.contents.remove(&id);
         self.segments.remove(&id);
+        if let Some(stream) = stream_key(body) {
+            self.by_stream.remove(&(stream, id));
+        }
     }
 
     /// Returns the current indices, and indices rebuilt from the records.
@@ -259,6 +265,7 @@ impl Catalog {
                 it.by_name.clone(),
                 it.tombstones.clone(),
                 it.contents.clone(),
+                it.by_stream.clone(),
             )
         })
     }
@@ -331,6 +338,12 @@ impl Catalog {
             dataset: job.spec.work.dataset(),
         }
     }
+}
+
+/// Returns the digest of the text that a request for the segments of this record's stream searches for.
+fn stream_key(body: &Body) -> Option<Digest> {
+    let marker = stream::marker(body.as_dataset()?)?;
+    Some(Digest::of(&marker.as_bytes()[..=marker.rfind('\n')?]))
 }
 
 /// Returns the datasets and models that a resource needs while it is unfinished. Child jobs have no

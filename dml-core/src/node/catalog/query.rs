@@ -191,7 +191,13 @@ impl Catalog {
             let is_match = stream::marker(record.dataset()?)?.starts_with(prefix);
             is_match.then(|| Cursor { created_ms: record.names.created_ms(), id })
         };
-        let mut found: Vec<Cursor> = self.segments().filter_map(cursor).collect();
+        let mut found: Vec<Cursor> = if prefix.ends_with('\n') {
+            let stream = Digest::of(prefix.as_bytes());
+            let of_stream = self.by_stream.range((stream, Digest::MIN)..=(stream, Digest::MAX));
+            of_stream.filter_map(|(_, id)| cursor(*id)).collect()
+        } else {
+            self.segments().filter_map(cursor).collect()
+        };
         found.retain(|segment| after.is_none_or(|after| sort_key(segment) > sort_key(&after)));
         found.sort_unstable_by_key(sort_key);
         found.truncate(count);
