@@ -4,7 +4,7 @@ GATE=(
     "build, tools integration-tools"
     # The last lane has a low priority. Steps must not share fixed ports.
     "first-model tests external-tools transfers storage,
-     python console onnx import clients openapi s3 sso balancer replay examples,
+     python console tracking onnx import clients openapi s3 sso balancer replay examples,
      python-lint dependencies book manifests compute-tests portability simulation fuzz docs clippy type-check"
     # These need the machine to themselves.
     "faults fair-scaling"

@@ -5,6 +5,7 @@ gate_integration-tools() {
     database_servers
     conda_tools seaweedfs=4.18
     bash tests/clients/venv.sh clients tests/clients/requirements.txt
+    bash tests/clients/venv.sh mlflow-2 tests/tracking/mlflow-2.txt
     bash tests/import/previous.sh
 }
 
@@ -25,6 +26,7 @@ gate_fair-scaling() {
 }
 
 gate_replay() { packages faketime && bash tests/replay/run.sh; }
+gate_tracking() { bash tests/tracking/run.sh; }
 gate_onnx() { bash tests/onnx/run.sh; }
 gate_import() { bash tests/import/run.sh; }
 gate_clients() { bash tests/clients/run.sh; }

@@ -80,6 +80,7 @@ mod storage;
 mod studies;
 mod tasks;
 mod text_models;
+mod tracking;
 mod train_like;
 mod transfers;
 mod trials;

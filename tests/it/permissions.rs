@@ -28,6 +28,7 @@ pub(crate) fn expected_scope(method: &str, path: &str) -> Option<Scope> {
             | ["v1", "deployments", _, "predict" | "invocations"]
             | ["v2", "models", .., "infer"]
             | ["deployments", _, "query"]
+            | ["api", "2.0", "mlflow", _, "search" | "get-latest-versions"]
             | ["models", _],
         ) => Some(Scope::Read),
         _ => Some(Scope::Write),

@@ -60,7 +60,7 @@ async fn wait_for_replicas(client: &Client, name: &str, wanted: u32) {
 }
 
 /// Waits until all db nodes see each other.
-async fn wait_for_members(client: &Client, dbs: usize) {
+pub(crate) async fn wait_for_members(client: &Client, dbs: usize) {
     let start = Instant::now();
     loop {
         let nodes = client.nodes().await.unwrap_or_default();

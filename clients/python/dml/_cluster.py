@@ -26,6 +26,7 @@ from ._operations import Admin, Logs
 from ._predict import batch_size as _most_rows, predict, require_bounds
 from ._preview import Preview
 from ._progress import Progress
+from ._mlflow_import import import_mlflow
 from ._registry import Registry
 from ._resources import Dataset, Prediction, Stored, Study, Training
 from ._resources import TrainingFailed as TrainingFailed  # Older pickles look for it here.
@@ -79,6 +80,14 @@ class Cluster:
         self.runs = Runs(self)
         self.logs = Logs(self)
         self.admin = Admin(self)
+
+    def import_mlflow(self, uri: str, *, registry_uri: str | None = None) -> dict[str, int]:
+        """Copies the experiments, runs, artifacts and registered models of an MLflow server or store, and counts the changes.
+
+        ``uri`` is a tracking URI, such as ``http://mlflow:5000`` or ``sqlite:///mlflow.db``. Runs and versions keep their IDs and
+        numbers. A repeated call adds what is new. If some items fail, it copies the rest and then raises `OperationFailed`.
+        """
+        return import_mlflow(self._workers, uri, registry_uri)
 
     def login(self, owner: str | None = None) -> dict[str, Any]:
         """Signs in through the cluster's identity provider: prints a link, and asks for the code that the page shows.

@@ -7,6 +7,7 @@ import runpy
 import shlex
 import shutil
 import subprocess
+import sys
 
 import pytest
 
@@ -63,6 +64,15 @@ def test_the_guide_to_python_models(tmp_path, monkeypatch):
     exec(re.search(r"```python\n(.*?)```", page, re.DOTALL)[1], names)
     found = names["deployment"].predict(names["X"])["prediction"]
     assert list(found) == pytest.approx(names["pipeline"].predict(names["X"]))
+
+
+@pytest.mark.parametrize("page", ["docs/guides/tracking.md", "docs/reference/tracking.md"])
+def test_the_pages_on_tracking(tmp_path, page):
+    # MLflow keeps its settings in the process.
+    script = "".join(re.findall(r"```python\n(.*?)```", (ROOT / page).read_text(), re.DOTALL))
+    if "loaded" in script:
+        script += "assert list(cluster.deployments.deploy('diabetes@champion').predict(X)['prediction']) == list(loaded.predict(X))"
+    subprocess.run([sys.executable, "-c", script], cwd=tmp_path, check=True)
 
 
 def test_the_monitoring_guide(tmp_path, monkeypatch):

@@ -47,6 +47,16 @@ fn deletion_prompt(collection: Collection) -> Option<&'static str> {
     })
 }
 
+/// Wraps a table with checkboxes in a form that opens the page at `path` for the selected rows.
+pub(super) fn comparison_form(path: &str, table: Markup) -> Markup {
+    html! {
+        form.bulk action=(path) {
+            (table)
+            div.bulk-actions { span.muted data-selected-count role="status" { "With selected:" } button { "Compare" } }
+        }
+    }
+}
+
 /// Wraps a table with checkboxes in the form for the actions. `list_query` is the query string to return to.
 pub(super) fn form(collection: Collection, noun: &str, list_query: &str, table: Markup) -> Markup {
     html! {

@@ -25,10 +25,10 @@ use crate::{
 };
 
 /// Maximum number of trainings or models in a comparison.
-const MAX_COMPARED: usize = 25;
+pub(super) const MAX_COMPARED: usize = 25;
 
 /// The values of named settings.
-type Settings = BTreeMap<String, String>;
+pub(super) type Settings = BTreeMap<String, String>;
 
 /// Compares the trainings in the `id` parameters and the models in the `model` parameters, by task and target.
 pub(super) async fn page(
@@ -214,7 +214,7 @@ fn training_settings(trainings: &[TrainingDetails]) -> Markup {
 }
 
 /// Renders the settings whose values differ between the columns, and folds away the others.
-fn differences(subject: &str, columns: &[(Markup, Settings)]) -> Markup {
+pub(super) fn differences(subject: &str, columns: &[(Markup, Settings)]) -> Markup {
     let first = &columns[0].1;
     let names: BTreeSet<&String> = columns.iter().flat_map(|(_, settings)| settings.keys()).collect();
     let is_equal =

@@ -213,3 +213,10 @@ setUpSelection();
 setUpDropdowns();
 setUpThreshold();
 setUpFileForm();
+
+// MLflow's client prints links such as /#/experiments/1/runs/ID.
+const tracked = /^#\/experiments\/(\d+)(?:\/runs\/(\w+))?/.exec(location.hash);
+if (tracked) {
+  const page = tracked[2] ? `experiments/run?id=${tracked[2]}` : `experiments?experiment=${tracked[1]}`;
+  location.replace(new URL(page, document.baseURI));
+}

@@ -16,6 +16,7 @@ mod dataset_detail;
 mod datasets;
 mod dependence;
 mod deployments;
+mod experiments;
 mod extract;
 mod fields;
 mod file_upload;
@@ -133,6 +134,7 @@ fn pages() -> Router {
         .route("/annotations/{collection}/{id}", post(annotations::submit))
         .route("/sharing/{collection}/{id}/readers", post(sharing::submit))
         .merge(predict::router())
+        .merge(experiments::router())
         .merge(files::router())
         .merge(registry::router())
         .merge(deployments::router())

@@ -11,7 +11,13 @@ const GROUPS: [(&str, &[(&str, &str)]); 5] = [
     ("Data", &[("datasets", "Datasets"), ("files", "Files")]),
     (
         "Training",
-        &[("trainings", "Trainings"), ("studies", "Studies"), ("models", "Models"), ("registry", "Registry")],
+        &[
+            ("trainings", "Trainings"),
+            ("studies", "Studies"),
+            ("experiments", "Experiments"),
+            ("models", "Models"),
+            ("registry", "Registry"),
+        ],
     ),
     ("Serving", &[("predict", "Predict"), ("deployments", "Deployments")]),
     ("Automation", &[("workflows", "Workflows")]),

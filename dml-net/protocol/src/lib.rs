@@ -68,6 +68,8 @@ pub mod standby;
 #[doc(hidden)]
 pub mod storage;
 pub mod tensor;
+#[doc(hidden)]
+pub mod tracking;
 pub mod view;
 #[doc(hidden)]
 pub mod workflows;

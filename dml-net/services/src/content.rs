@@ -9,7 +9,7 @@ use dml_core::{
     id::Digester,
     ledger::{ContentRef, Item, Key, Namespace, Stamp},
 };
-use dml_net_client::link::{CONTENT_CHUNK_BYTES, LinkError, MAX_MODEL_BYTES, Upload, manifest};
+use dml_net_client::link::{CONTENT_CHUNK_BYTES, Link, LinkError, MAX_MODEL_BYTES, Upload, manifest};
 use dml_net_protocol::{format::size, problem::Problem};
 use dml_net_transport::telemetry::trace::propagate_async;
 use dml_net_worker::serving::onnx;
@@ -31,7 +31,7 @@ const CHUNKS_IN_FLIGHT: usize = 2;
 pub(crate) const TRANSFER_BYTES: u64 = ((CHUNKS_IN_FLIGHT + 1) * CONTENT_CHUNK_BYTES) as u64;
 
 /// The maximum size of a file. The record that lists its chunks then takes 26 MiB.
-const MAX_FILE_BYTES: u64 = 1 << 40;
+pub(crate) const MAX_FILE_BYTES: u64 = 1 << 40;
 
 /// The time after which an upload asks for the current stamp again, which is far less than an epoch.
 const STAMP_TTL: Duration = Duration::from_secs(10);
@@ -97,7 +97,7 @@ impl<'a> ContentWriter<'a> {
         let link = &self.ledger.cx.worker.link;
         let destination =
             if is_bucket_file(self.key) { link.begin_upload().await? } else { link.local_upload() };
-        let mut sender = ChunkSender { destination, in_flight: VecDeque::new(), stored: Vec::new() };
+        let mut sender = ChunkSender::new(destination);
         let mut digester = Digester::default();
         let mut bytes = 0;
         let mut buffer = Vec::new();
@@ -170,7 +170,7 @@ impl<'a> ContentWriter<'a> {
     }
 }
 
-fn too_large(what: &str, limit: u64) -> Problem {
+pub(crate) fn too_large(what: &str, limit: u64) -> Problem {
     let detail = format!("{what} may have at most {}: make it smaller, or split it", size(limit));
     Problem::of(ErrorCode::BodyTooLarge, detail)
 }
@@ -184,14 +184,24 @@ pub(super) fn bad_model(why: impl std::fmt::Display) -> Problem {
 }
 
 /// Stores chunks while the next one arrives.
-struct ChunkSender {
+pub(crate) struct ChunkSender {
     destination: Upload,
     in_flight: VecDeque<JoinHandle<Result<Chunk, LinkError>>>,
     stored: Vec<Chunk>,
 }
 
 impl ChunkSender {
-    async fn send(&mut self, chunk: Vec<u8>) -> Result<(), Problem> {
+    pub(crate) fn new(destination: Upload) -> Self {
+        Self { destination, in_flight: VecDeque::new(), stored: Vec::new() }
+    }
+
+    /// Returns the upload with its chunks, once all are stored.
+    pub(crate) async fn finish(mut self) -> Result<(Upload, Vec<Chunk>), Problem> {
+        self.wait_until_in_flight(0).await?;
+        Ok((self.destination, self.stored))
+    }
+
+    pub(crate) async fn send(&mut self, chunk: Vec<u8>) -> Result<(), Problem> {
         self.wait_until_in_flight(CHUNKS_IN_FLIGHT - 1).await?;
         let destination = self.destination.clone();
         let put = async move { destination.put(chunk).await };
@@ -241,26 +251,29 @@ impl ContentReader {
 
     /// Streams a range of a file. Each chunk is verified against its digest.
     pub fn read(self, range: Range<u64>) -> ByteStream {
-        let mut start = 0;
-        let parts = self.chunks.into_iter().filter_map(move |chunk| {
-            let end = start + chunk.bytes;
-            let within = range.start.clamp(start, end) - start..range.end.clamp(start, end) - start;
-            start = end;
-            (!within.is_empty()).then_some((chunk.digest, within.start as usize..within.end as usize))
-        });
-        let link = self.cx.worker.link.clone();
-        let id = self.content.id;
-        let fetch = move |(digest, within): (Digest, Range<usize>)| {
-            let link = link.clone();
-            // A task keeps receiving while the client is slow to read the previous chunk.
-            let chunk = tokio::spawn(propagate_async(async move { link.chunk(id, digest).await }));
-            async move {
-                let chunk: Bytes = chunk.await.map_err(internal_error)??;
-                chunk.get(within).map(|part| chunk.slice_ref(part)).ok_or_else(unexpected_response)
-            }
-        };
-        stream::iter(parts).map(fetch).buffered(CHUNKS_IN_FLIGHT).boxed()
+        read_chunks(self.cx.worker.link.clone(), self.content.id, self.chunks, range)
     }
+}
+
+/// Streams a range of the bytes in the chunks of the record `id`.
+pub(crate) fn read_chunks(link: Link, id: Digest, chunks: Vec<Chunk>, range: Range<u64>) -> ByteStream {
+    let mut start = 0;
+    let parts = chunks.into_iter().filter_map(move |chunk| {
+        let end = start + chunk.bytes;
+        let within = range.start.clamp(start, end) - start..range.end.clamp(start, end) - start;
+        start = end;
+        (!within.is_empty()).then_some((chunk.digest, within.start as usize..within.end as usize))
+    });
+    let fetch = move |(digest, within): (Digest, Range<usize>)| {
+        let link = link.clone();
+        // A task keeps receiving while the client is slow to read the previous chunk.
+        let chunk = tokio::spawn(propagate_async(async move { link.chunk(id, digest).await }));
+        async move {
+            let chunk: Bytes = chunk.await.map_err(internal_error)??;
+            chunk.get(within).map(|part| chunk.slice_ref(part)).ok_or_else(unexpected_response)
+        }
+    };
+    stream::iter(parts).map(fetch).buffered(CHUNKS_IN_FLIGHT).boxed()
 }
 
 /// Returns `true` for a file that belongs in the cluster's bucket. Models and their feature sets stay on the db nodes, so

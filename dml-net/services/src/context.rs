@@ -16,6 +16,7 @@ use crate::{
     lookup::check_readable,
     models::ensembles::members::EnsembleCache,
     quotas::{admission::PendingBytes, allowance::Allowances},
+    tracking::log::TrackingLogs,
     trainings::stored_report::ReportCache,
     upload_permits::UploadPermits,
 };
@@ -42,6 +43,7 @@ impl Services {
             reports: ReportCache::default(),
             pending_bytes: PendingBytes::default(),
             allowances: Allowances::default(),
+            tracking_logs: Arc::default(),
             quality_permit: Arc::default(),
             time_limits: Arc::new(tokio::sync::Semaphore::new(MAX_TIME_LIMITS)),
         }))
@@ -117,6 +119,7 @@ pub(crate) struct SharedState {
     pub reports: ReportCache,
     pub(crate) pending_bytes: PendingBytes,
     pub(crate) allowances: Allowances,
+    pub(crate) tracking_logs: Arc<TrackingLogs>,
     /// Held while the quality of a large log is computed.
     pub(crate) quality_permit: Arc<tokio::sync::Mutex<()>>,
     /// One permit is held for each time limit that this worker enforces.

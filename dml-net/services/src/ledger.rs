@@ -133,6 +133,17 @@ impl UserLedger {
         Ok(page(listing, |last| format!("{}@{}", last.key, last.version.number)))
     }
 
+    /// Returns all versions of a name, newest first.
+    pub(crate) async fn all_versions(&self, key: &Key) -> Result<Vec<Item>, Problem> {
+        all_pages(None, |query| async move { self.versions(key, &query).await }).await
+    }
+
+    /// Returns the newest version of each name of an owner.
+    pub(crate) async fn all_names(&self, namespace: Namespace, owner: &str) -> Result<Vec<Item>, Problem> {
+        let read = |query| async move { self.list(ListFilter::new(namespace), &query).await };
+        all_pages(Some(format!("{owner}:")), read).await
+    }
+
     async fn read_name(&self, key: &Key, query: Query) -> Result<Listing, Problem> {
         self.read(query).await?.listing.map_err(|rejection| self.problem(rejection, key, ""))
     }
@@ -352,6 +363,22 @@ pub(super) fn bad_name(text: &str, error: InvalidInput) -> Problem {
 
 pub(crate) fn bad_field(error: InvalidInput) -> Problem {
     Problem::of(ErrorCode::BadField, error.to_string())
+}
+
+async fn all_pages<F: Future<Output = Result<Page<Item>, Problem>>>(
+    prefix: Option<String>,
+    read: impl Fn(NameQuery) -> F,
+) -> Result<Vec<Item>, Problem> {
+    let mut query = literal!(NameQuery { prefix, limit: Some(1000), ..NameQuery::default() });
+    let mut items = Vec::new();
+    loop {
+        let page = read(query.clone()).await?;
+        items.extend(page.items);
+        query.cursor = page.next_cursor;
+        if query.cursor.is_none() {
+            return Ok(items);
+        }
+    }
 }
 
 fn only_item(listing: Listing) -> Result<Item, Problem> {

@@ -29,6 +29,7 @@ mod quotas;
 pub mod record_annotations;
 mod registry;
 mod sharing;
+pub mod tracking;
 pub mod trainings;
 mod upload_permits;
 mod workflows;

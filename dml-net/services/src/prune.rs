@@ -17,7 +17,7 @@ use dml_net_protocol::{
 use dml_net_worker::audit;
 use tokio::time::{Instant, sleep};
 
-use crate::{Context, Requester, Services};
+use crate::{Context, Requester, Services, tracking};
 
 /// The time after which a request returns, however much remains.
 const TIME_LIMIT: Duration = Duration::from_secs(20);
@@ -41,12 +41,15 @@ impl Services {
         let owner = (self.is_guarded() && !request.all_owners).then(|| cx.own().to_owned());
         let confirmed_ms = cx.worker.link.clocks().await?.map(|clocks| clocks.prune_ms.max(0) as u64);
         let now = confirmed_ms.map_or_else(cluster_time, Duration::from_millis);
-        let policy = Policy::Prune { until_ms: now.saturating_sub(age).as_millis() as u64, owner };
+        let until_ms = now.saturating_sub(age).as_millis() as u64;
+        let policy = Policy::Prune { until_ms, owner: owner.clone() };
         let mut view = literal!(PruneView { dry_run: request.dry_run, ..PruneView::default() });
         let deadline = Instant::now() + TIME_LIMIT;
         let result = loop {
             match advance(&cx, &policy, &mut view).await {
-                Ok(()) if view.remaining == 0 => break Ok(()),
+                Ok(()) if view.remaining == 0 => {
+                    break tracking::prune(&cx, owner.as_deref(), until_ms as i64, &mut view).await;
+                }
                 Ok(()) if Instant::now() < deadline => sleep(REPLAN_DELAY).await,
                 Ok(()) => {
                     break Err(Problem::unavailable("the db nodes keep refusing the removals: try again"));

@@ -18,7 +18,7 @@ use dml_net_transport::{
     server::{BodyBudget, MountPath},
 };
 
-use super::{access, audit, online, range, remedies::Wording};
+use super::{access, audit, mlflow_json, online, range, remedies::Wording};
 
 /// The middleware's state, which all routes of a worker share.
 pub(super) struct Gate {
@@ -47,11 +47,13 @@ pub(super) async fn handle(
     next: Next,
 ) -> Response {
     let is_inference_protocol = online::is_protocol_path(request.method(), request.uri().path());
+    let is_tracking = mlflow_json::is_mlflow_path(request.uri().path());
     let head = (request.method(), request.headers());
     let requester =
         match access::authorize(&gate.services, permission, caller, request.extensions(), head).await {
             Ok(requester) => requester,
             Err(rejection) if is_inference_protocol => return online::add_error_field(rejection).await,
+            Err(rejection) if is_tracking => return mlflow_json::add_error_code(rejection).await,
             Err(rejection) => return rejection,
         };
     if permission != Permission::Public {
@@ -79,6 +81,9 @@ pub(super) async fn handle(
     if is_inference_protocol && !response.status().is_success() {
         // Not compressed, because tritonclient decompresses only successful responses.
         return online::add_error_field(response).await;
+    }
+    if is_tracking && !response.status().is_success() {
+        return mlflow_json::add_error_code(response).await;
     }
     let mut response = access::limit_stream(&gate.services, response);
     mount_path.prepend_to_location(&mut response);

@@ -8,6 +8,7 @@ mod call;
 mod chunk_tasks;
 mod extract;
 mod middleware;
+mod mlflow_json;
 mod negotiation;
 mod note_headers;
 mod online;

@@ -6,6 +6,7 @@ use axum::{
     Extension, Router,
     extract::{DefaultBodyLimit, Request, State},
     handler::Handler,
+    http::{Method, Uri},
     middleware::{from_fn_with_state, map_request_with_state, map_response},
     routing::post,
 };
@@ -24,6 +25,7 @@ use super::{
     browser_login::{self, BrowserLogin},
     call, chunk_tasks,
     middleware::{self, Gate},
+    mlflow_json::{is_mlflow_path, unsupported},
     operations::Operations,
     routes,
 };
@@ -137,11 +139,17 @@ async fn add_client(
     request
 }
 
-async fn no_route() -> Problem {
+async fn no_route(method: Method, uri: Uri) -> Problem {
+    if is_mlflow_path(uri.path()) {
+        return unsupported(&method, uri.path());
+    }
     Problem::not_found("there is no such route")
 }
 
-async fn no_method() -> Problem {
+async fn no_method(method: Method, uri: Uri) -> Problem {
+    if is_mlflow_path(uri.path()) {
+        return unsupported(&method, uri.path());
+    }
     Problem::of(ErrorCode::MethodNotAllowed, "this route does not support this method")
 }
 

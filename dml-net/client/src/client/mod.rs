@@ -35,6 +35,7 @@ mod space;
 pub mod table_prediction;
 mod tables;
 mod time_limit;
+mod tracking;
 mod train_file;
 mod trainings;
 mod workflows;

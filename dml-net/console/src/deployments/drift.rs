@@ -88,7 +88,7 @@ fn series(points: &[DriftPoint], value: fn(&DriftPoint) -> f64) -> Vec<Series> {
     let mut versions: BTreeMap<&str, Vec<Point>> = BTreeMap::new();
     for point in points {
         versions.entry(&point.model).or_default().push(Point {
-            time_ms: point.since_ms,
+            position: point.since_ms as i64,
             value: value(point),
             interval: None,
         });

@@ -6,7 +6,7 @@ mod comparison;
 mod detail;
 mod drift;
 pub(super) mod forms;
-mod history;
+pub(super) mod history;
 mod log_switch;
 mod outcomes;
 mod quality;

@@ -149,7 +149,11 @@ fn report(deployment: &DeploymentView, quality: &QualityView, metric: Option<&st
 fn series(version: &VersionQuality, metric: &str) -> Series {
     let points = version.periods.iter().filter_map(|period| {
         let value = *period.metrics.get(metric)?;
-        Some(Point { time_ms: period.start_ms, value, interval: period.intervals.get(metric).copied() })
+        Some(Point {
+            position: period.start_ms as i64,
+            value,
+            interval: period.intervals.get(metric).copied(),
+        })
     });
     Series {
         name: format!("{}{}", version.model, if version.shadow { " as a shadow" } else { "" }),

@@ -37,6 +37,8 @@ pub(super) struct List<'a> {
     noun: &'static str,
     /// The collection to which actions on selected rows apply.
     collection: Option<Collection>,
+    /// Without a collection: the path of the page that compares selected rows.
+    comparison: Option<&'static str>,
     rows: Vec<Row>,
     /// Set if the collection has items after `rows`.
     has_more: bool,
@@ -57,12 +59,18 @@ impl<'a> List<'a> {
             path,
             noun,
             collection: None,
+            comparison: None,
             rows,
             has_more: false,
             is_searched: false,
             is_stale: false,
             is_incomplete: false,
         }
+    }
+
+    /// Lets the user select rows, and compare them on the page at `path`.
+    pub(super) fn compared_at(self, path: &'static str) -> Self {
+        Self { comparison: Some(path), ..self }
     }
 
     /// Reads as much of a collection as `query` needs.

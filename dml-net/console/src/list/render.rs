@@ -66,9 +66,10 @@ impl List<'_> {
                 } @else if matches.is_empty() {
                     p.empty { "No " (self.noun) " match. " a href=(self.path) { "Show all" } }
                 } @else {
-                    @match self.collection {
-                        Some(collection) => (bulk::form(collection, self.noun, &self.query.encode(), self.table(&columns, page))),
-                        None => (self.table(&columns, page)),
+                    @match (self.collection, self.comparison) {
+                        (Some(collection), _) => (bulk::form(collection, self.noun, &self.query.encode(), self.table(&columns, page))),
+                        (None, Some(path)) => (bulk::comparison_form(path, self.table(&columns, page))),
+                        (None, None) => (self.table(&columns, page)),
                     }
                     (self.pager(matches.len(), page.len()))
                 }
@@ -201,7 +202,7 @@ impl List<'_> {
 
     fn table(&self, columns: &[Column], rows: &[&Row]) -> Markup {
         let columns: Vec<&Column> = columns.iter().filter(|column| column.is_shown).collect();
-        let is_selectable = self.collection.is_some();
+        let is_selectable = self.collection.is_some() || self.comparison.is_some();
         let namesakes = Namesakes::new(&self.rows);
         html! {
             div.wide tabindex="0" { table.list {

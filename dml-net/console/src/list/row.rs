@@ -16,7 +16,7 @@ pub(super) const NAME: &str = "Name";
 const MAIN_METRICS: [Metric; 5] =
     [Metric::Accuracy, Metric::RocAuc, Metric::LogLoss, Metric::Rmse, Metric::R2];
 
-/// Maximum number of characters of the notes in a cell.
+/// Maximum number of characters of the notes or of another long text in a cell.
 const NOTES_CHARS: usize = 60;
 
 /// The value by which a cell is sorted and filtered.
@@ -180,15 +180,22 @@ impl Row {
 
     /// Adds an optional column `param.NAME` for each hyperparameter.
     pub(crate) fn params(self, params: &Params) -> Self {
-        let add = |row: Self, (name, value): (String, dml_core::Value)| {
-            let column = format!("param.{name}");
-            let text = value.to_string();
-            match as_number(&text) {
-                Some(number) => row.number(&column, number, text),
-                None => row.text(&column, text),
-            }
-        };
+        let add = |row: Self, (name, value): (String, dml_core::Value)| row.param(&name, &value.to_string());
         self.optional(|row| params.hyperparameters().0.into_iter().fold(row, add))
+    }
+
+    /// Adds the column `param.NAME`, which is compared as a number if it is one.
+    pub(crate) fn param(self, name: &str, text: &str) -> Self {
+        let column = format!("param.{name}");
+        match as_number(text) {
+            Some(number) => self.number(&column, number, text),
+            None => self.brief(&column, text),
+        }
+    }
+
+    /// Like [`Self::text`], but shows only the start of a long text.
+    pub(crate) fn brief(self, column: &str, text: &str) -> Self {
+        self.cell(column, text, abbreviate(text, NOTES_CHARS))
     }
 
     /// Adds the notes, the tags, and an optional column `tag.KEY` for each tag.

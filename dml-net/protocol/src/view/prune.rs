@@ -51,7 +51,7 @@ pub struct PruneView {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Literal)]
 #[non_exhaustive]
 pub struct PrunedItem {
-    /// `dataset`, `training`, `study`, `prediction`, `task` or `file`.
+    /// `dataset`, `training`, `study`, `prediction`, `task`, `file`, `experiment`, `tracked run`, `logged model` or `artifact`.
     pub kind: String,
     /// The ID, or a file's `NAME@VERSION`.
     pub id: String,

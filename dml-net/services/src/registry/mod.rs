@@ -222,7 +222,7 @@ fn alias_view(ledger: &UserLedger, key: &Key, alias: String, state: Alias) -> Al
     literal!(AliasView { name: key.relative_to(ledger.own()), alias, version: state.version, history })
 }
 
-fn model_view(item: Item, own: &str) -> Result<RegisteredModelView, Problem> {
+pub(crate) fn model_view(item: Item, own: &str) -> Result<RegisteredModelView, Problem> {
     Ok(literal!(RegisteredModelView {
         latest: version_view(&item, own)?,
         name: item.key.relative_to(own),

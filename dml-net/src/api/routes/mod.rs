@@ -24,6 +24,7 @@ mod registry;
 mod studies;
 mod time_limit;
 mod tokens;
+mod tracking;
 mod trainings;
 mod workflows;
 
@@ -40,6 +41,7 @@ pub(super) fn declare(api: &mut Operations) {
     api.group("Batch predictions", predictions::declare);
     api.group("Files", files::declare);
     api.group("Registry", registry::declare);
+    api.group("Tracking", tracking::declare);
     api.group("Deployments", deployments::declare);
     api.group("Deployments", prediction_log::declare);
     api.group("Online inference", inference::declare);

@@ -1,5 +1,7 @@
 //! Merging and expiring segments. Any number of workers may do so at once, and may fail at any point.
 
+use arrow_array::{BooleanArray, RecordBatch};
+use arrow_select::filter::filter_record_batch;
 use dml_core::{
     Digest,
     stream::{Segment, plan_merges},
@@ -12,9 +14,13 @@ use tokio::sync::Mutex;
 use super::{
     blocking,
     chunk::{self, CHUNK_BYTES},
+    malformed,
     reader::StreamReader,
     segments::{self, SegmentUpload, Segments},
 };
+
+/// A function that selects rows.
+pub type RowFilter<'a> = dyn Fn(&RecordBatch) -> BooleanArray + Send + Sync + 'a;
 
 pub(super) struct Compactor {
     link: Link,
@@ -51,22 +57,45 @@ impl Compactor {
         for ids in plan_merges(&all, now_ms) {
             let inputs: Segments = ids.iter().filter_map(|id| all.remove_entry(id)).collect();
             // A merge that fails must not hold up the others.
-            let replaced = self.replace(&inputs).await;
+            let replaced = self.replace(&inputs, None).await;
             outcome = outcome.and(replaced);
         }
         outcome
     }
 
-    async fn replace(&self, inputs: &Segments) -> Result<(), Problem> {
+    /// Rewrites each segment of a stream that has rows which `keep` does not select.
+    pub(super) async fn retain(&self, stream: &str, keep: &RowFilter<'_>) -> Result<(), Problem> {
+        let _running = self.running.lock().await;
+        for (id, segment) in segments::list_consistently(&self.link, Some(stream)).await? {
+            let result = self.filter(&Segments::from([(id, segment)]), keep).await;
+            // Another worker may have merged it.
+            if result.is_err() && self.link.content_chunks(id).await?.is_some() {
+                return result;
+            }
+        }
+        Ok(())
+    }
+
+    async fn filter(&self, inputs: &Segments, keep: &RowFilter<'_>) -> Result<(), Problem> {
+        let mut reader = StreamReader::of_segments(&self.link, inputs);
+        while let Some(rows) = reader.next_batch().await? {
+            if keep(&rows).false_count() > 0 {
+                return self.replace(inputs, Some(keep)).await;
+            }
+        }
+        Ok(())
+    }
+
+    async fn replace(&self, inputs: &Segments, keep: Option<&RowFilter<'_>>) -> Result<(), Problem> {
         // The result is durable before any input is deleted.
-        self.merge(inputs).await?;
+        self.merge(inputs, keep).await?;
         // Concurrent deletions share their disk writes, for which a local command waits before it exits.
         let deletions: Vec<_> = inputs.keys().map(|id| segments::delete(&self.link, *id)).collect();
         try_join_all(deletions).await.map(drop)
     }
 
-    /// Stores the union of segments that have the same stream, retention and columns.
-    pub(super) async fn merge(&self, inputs: &Segments) -> Result<(), Problem> {
+    /// Stores the union of segments that have the same stream, retention and columns, or the rows of it that `keep` selects.
+    pub(super) async fn merge(&self, inputs: &Segments, keep: Option<&RowFilter<'_>>) -> Result<(), Problem> {
         let Some(like) = inputs.values().next() else { return Ok(()) };
         let mut segment = Segment::new(like.stream.clone(), like.retention_ms, like.columns.clone());
         segment.merged_from = Some(Digest::of_value(&Vec::from_iter(inputs.keys())));
@@ -77,7 +106,10 @@ impl Compactor {
             let mut batches = Vec::new();
             let mut size = 0;
             while size < CHUNK_BYTES {
-                let Some(rows) = reader.next_batch().await? else { break };
+                let Some(mut rows) = reader.next_batch().await? else { break };
+                if let Some(keep) = keep {
+                    rows = filter_record_batch(&rows, &keep(&rows)).map_err(malformed)?;
+                }
                 size += rows.get_array_memory_size();
                 batches.push(rows);
             }

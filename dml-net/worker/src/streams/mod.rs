@@ -2,9 +2,11 @@
 //!
 //! This layer authorizes nothing. A service derives a [`Stream`] from a resource that its user may access.
 
+mod attachments;
 mod buffer;
 mod chunk;
 mod compaction;
+mod follow;
 mod quota;
 mod reader;
 mod segments;
@@ -34,6 +36,8 @@ use tokio::{
 
 pub use self::{
     chunk::{DROPPED_COLUMN, TIME_COLUMN, positions},
+    compaction::RowFilter,
+    follow::RowSink,
     reader::{Selection, StreamReader},
 };
 use self::{compaction::Compactor, reader::Unstored, writer::Writer};
@@ -201,12 +205,23 @@ impl Streams {
                 writer.add_unstored_to(&mut unstored).await;
             }
         }
+        self.require_complete().await?;
+        StreamReader::open(&self.link, &stream.key, selection, Arc::new(unstored)).await
+    }
+
+    /// Fails if the reachable db nodes may lack some segments.
+    pub async fn require_complete(&self) -> Result<(), Problem> {
         if self.link.cluster_details().await?.iter().any(|node| node.lacks_resources && !node.has_all_logs) {
             return Err(Problem::unavailable(
                 "some rows may be only on unreachable db nodes: start those, or remove them if they are lost",
             ));
         }
-        StreamReader::open(&self.link, &stream.key, selection, Arc::new(unstored)).await
+        Ok(())
+    }
+
+    /// Erases the rows that `keep` does not select. Those that a concurrent merge has copied remain.
+    pub async fn retain(&self, stream: &Stream, keep: &RowFilter<'_>) -> Result<(), Problem> {
+        self.compactor.retain(&stream.key, keep).await
     }
 
     /// Returns the IDs of the segments of one owner or of all streams, after storing what this worker has buffered.

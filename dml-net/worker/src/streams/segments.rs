@@ -39,14 +39,19 @@ impl SegmentUpload {
         Ok(())
     }
 
-    /// Creates the record, and returns when it is durable.
+    /// Creates the record unless there are no rows, and returns when it is durable.
     pub(super) async fn finish(self) -> Result<(), Problem> {
-        let response = self.upload.create(Body::Dataset(self.segment.record()), None).await?;
-        // A compaction may merge the segment before its creation is acknowledged. The merged one is then durable.
-        let is_stored =
-            matches!(response, Response::Created { .. } | Response::Refused(Refusal::NotFound { .. }));
-        if is_stored { Ok(()) } else { Err(unexpected(response)) }
+        if self.segment.chunks.is_empty() { Ok(()) } else { create(&self.upload, &self.segment).await }
     }
+}
+
+/// Creates the record of a segment whose chunks `upload` has stored.
+pub(super) async fn create(upload: &Upload, segment: &Segment) -> Result<(), Problem> {
+    let response = upload.create(Body::Dataset(segment.record()), None).await?;
+    // A compaction may merge the segment before its creation is acknowledged. The merged one is then durable.
+    let is_stored =
+        matches!(response, Response::Created { .. } | Response::Refused(Refusal::NotFound { .. }));
+    if is_stored { Ok(()) } else { Err(unexpected(response)) }
 }
 
 /// Returns the segments of one stream or of all.

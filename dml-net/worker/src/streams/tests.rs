@@ -81,7 +81,7 @@ async fn overlapping_and_interrupted_compactions_neither_lose_nor_repeat_a_row()
     }
     let all = stored(&a).await;
     for skipped in [0, 2] {
-        a.compactor.merge(&all.clone().into_iter().skip(skipped).take(4).collect()).await.unwrap();
+        a.compactor.merge(&all.clone().into_iter().skip(skipped).take(4).collect(), None).await.unwrap();
     }
     assert_eq!(stored(&a).await.len(), 8);
     assert_eq!(column(open(&b).await, "n").await, Vec::from_iter(0..600));

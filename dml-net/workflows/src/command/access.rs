@@ -36,6 +36,12 @@ impl ClusterAccess {
         Ok(Self { address, token, _open: open })
     }
 
+    /// Returns the address for MLflow's clients. It includes the token, because they would also send a separate one to any
+    /// other server that the command chooses.
+    pub(super) fn tracking_uri(&self) -> String {
+        self.address.replacen("://", &format!("://step:{}@", self.token.reveal()), 1)
+    }
+
     /// Returns the command's variables. The last one tells clients that the token belongs to this address alone.
     pub(super) fn variables(&self) -> [(&str, &str); 3] {
         [

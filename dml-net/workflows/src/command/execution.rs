@@ -62,7 +62,7 @@ pub(super) async fn run(
         let mut command = host_command(program, interpreter.as_ref(), arguments, scratch.path()).await?;
         command.envs(code.map(|(directory, _)| ("PYTHONPATH", directory)));
         let access = ClusterAccess::open(context).await?;
-        command.args(args).envs(access.variables());
+        command.args(args).envs(access.variables()).env("MLFLOW_TRACKING_URI", access.tracking_uri());
         command.envs(environment::variables(arguments, context, &scratch, scratch.path())?);
         process::run(command, scratch.path(), &[], context).await?;
     }

@@ -1,0 +1,309 @@
+"""Copies an MLflow server or store into a cluster. A repeated import adds only what has changed."""
+
+from __future__ import annotations
+
+import hashlib
+import itertools
+import json
+import tempfile
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote
+
+from ._api import OperationFailed, View
+from ._http import Problem, Workers, with_query
+from ._progress import Progress
+
+API = "/api/2.0/mlflow"
+ARTIFACTS = "/api/2.0/mlflow-artifacts/artifacts"
+ARTIFACT_SCHEME = "mlflow-artifacts:/"
+
+# The tag that a complete copy gets. It identifies the state of the original.
+MARK = "dml.imported"
+
+# The limits of one batch.
+MAX_METRICS = 1000
+MAX_PAIRS = 100
+
+# MLflow's entities. It is an optional dependency, so its types are not imported.
+Entity = Any
+
+
+def import_mlflow(workers: Workers, uri: str, registry_uri: str | None) -> dict[str, int]:
+    try:
+        import mlflow
+    except ImportError as error:
+        raise ImportError("importing from MLflow needs its client: pip install mlflow") from error
+    # Some of MLflow's artifact stores ignore their client's URIs.
+    earlier = (mlflow.get_tracking_uri(), mlflow.get_registry_uri())
+    mlflow.set_tracking_uri(uri)
+    mlflow.set_registry_uri(registry_uri or uri)
+    try:
+        with Progress("Importing") as progress:
+            return Import(workers, mlflow, progress).run()
+    finally:
+        mlflow.set_tracking_uri(earlier[0])
+        mlflow.set_registry_uri(None if earlier[1] == earlier[0] else earlier[1])
+
+
+class Import:
+    def __init__(self, workers: Workers, mlflow: Entity, progress: Progress) -> None:
+        self._workers = workers
+        self._source = mlflow.MlflowClient()
+        self._artifacts = mlflow.artifacts
+        self._progress = progress
+        self._counts = Counter(dict.fromkeys(["experiments", "runs", "logged_models", "versions", "artifacts"], 0))
+        self._failures: list[str] = []
+
+    def run(self) -> dict[str, int]:
+        for experiment in _all(self._source.search_experiments):
+            self._attempt(f"the experiment {experiment.name!r}", self._copy_experiment, experiment)
+        for model in _all(self._source.search_registered_models):
+            self._attempt(f"the registered model {model.name!r}", self._copy_registered_model, model)
+        if self._failures:
+            listed = "\n".join(self._failures[:20])
+            raise OperationFailed(f"the import lacks {len(self._failures)} items, and has the rest:\n{listed}")
+        return dict(self._counts)
+
+    def _attempt(self, what: str, copy: Callable[..., None], *arguments: Entity) -> None:
+        self._progress.update(None, f"{what}, after {self._counts['runs']:,} runs")
+        try:
+            copy(*arguments)
+        except Exception as error:
+            if isinstance(error, Problem) and error.status in (401, 403, 507):
+                raise
+            self._failures.append(f"{what}: {error}")
+
+    def _send(self, route: str, method: str = "POST", **fields: object) -> View:
+        return self._workers.json(method, f"{API}/{route}", fields, timeout=600)
+
+    def _find(self, route: str, **query: object) -> View | None:
+        """Returns the one field of a response, or None if there is no such thing."""
+        try:
+            response = self._workers.json("GET", with_query(f"{API}/{route}", list(query.items())))
+        except Problem as problem:
+            if problem.status != 404:
+                raise
+            return None
+        return next(iter(response.values()))
+
+    def _copy_experiment(self, experiment: Entity) -> None:
+        known = self._find("experiments/get-by-name", experiment_name=experiment.name)
+        if known and known["lifecycle_stage"] == "deleted":
+            return
+        if not known:
+            known = self._send("experiments/create", name=experiment.name, experiment_id=experiment.experiment_id)
+            self._counts["experiments"] += 1
+        target = known["experiment_id"]
+        for tag in _pairs(experiment.tags):
+            if tag not in known.get("tags", []):
+                self._send("experiments/set-experiment-tag", experiment_id=target, **tag)
+        ids = [experiment.experiment_id]
+        for run in _all(self._source.search_runs, ids):
+            self._attempt(f"the run {run.info.run_id}", self._copy_run, run, target)
+        for model in self._logged_models(ids):
+            self._attempt(f"the logged model {model.model_id}", self._copy_logged_model, model, target)
+
+    def _logged_models(self, experiment_ids: list[str]) -> list[Entity]:
+        try:
+            return list(_all(self._source.search_logged_models, experiment_ids))
+        except Exception as error:
+            # Clients and servers of MLflow 2 have none.
+            if isinstance(error, AttributeError) or getattr(error, "error_code", "") == "ENDPOINT_NOT_FOUND":
+                return []
+            raise
+
+    def _copy_run(self, run: Entity, experiment_id: str) -> None:
+        info = run.info
+        copy = self._find("runs/get", run_id=info.run_id)
+        if copy and copy["info"]["lifecycle_stage"] == "deleted":
+            return
+        if not copy:
+            fields = {"run_name": info.run_name, "user_id": info.user_id, "start_time": info.start_time}
+            copy = self._send("runs/create", run_id=info.run_id, experiment_id=experiment_id, **fields)["run"]
+        self._copy_artifacts(info.artifact_uri, copy["info"]["artifact_uri"])
+        message = _message(run)
+        mark = {"key": MARK, "value": _fingerprint(message)}
+        if mark in copy["data"]["tags"]:
+            return
+        for key in run.data.metrics:
+            history = map(_point, self._source.get_metric_history(info.run_id, key))
+            for metrics in _batches(history, MAX_METRICS):
+                self._send("runs/log-batch", run_id=info.run_id, metrics=metrics)
+        for field, values in [("params", run.data.params), ("tags", run.data.tags)]:
+            for pairs in _batches(_pairs(values), MAX_PAIRS):
+                self._send("runs/log-batch", run_id=info.run_id, **{field: pairs})
+        for route, field in [("runs/log-inputs", "inputs"), ("runs/outputs", "outputs")]:
+            if message.get(field):
+                self._send(route, run_id=info.run_id, **message[field])
+        self._send("runs/update", run_id=info.run_id, status=info.status, end_time=info.end_time)
+        self._send("runs/set-tag", run_id=info.run_id, **mark)
+        self._counts["runs"] += 1
+
+    def _copy_logged_model(self, model: Entity, experiment_id: str) -> None:
+        route = f"logged-models/{model.model_id}"
+        message = _message(model)
+        copy = self._find(route)
+        if not copy:
+            kept = ["model_id", "name", "model_type", "source_run_id", "creation_timestamp_ms"]
+            fields = {name: message["info"].get(name) for name in kept}
+            try:
+                copy = self._send("logged-models", experiment_id=experiment_id, **fields)["model"]
+            except Problem as problem:
+                # Its copy has been deleted.
+                if problem.code == "version-conflict":
+                    return
+                raise
+        self._copy_artifacts(model.artifact_location, copy["info"]["artifact_uri"])
+        mark = {"key": MARK, "value": _fingerprint(message)}
+        if mark in copy["info"]["tags"]:
+            return
+        self._send(f"{route}/params", params=_pairs(model.params))
+        points = sorted(model.metrics or [], key=lambda point: point.run_id or "")
+        for run_id, of_run in itertools.groupby(points, lambda point: point.run_id):
+            run = run_id and self._find("runs/get", run_id=run_id)
+            if run and run["info"]["lifecycle_stage"] == "active":
+                for metrics in _batches((_model_point(point, model.model_id) for point in of_run), MAX_METRICS):
+                    self._send("runs/log-batch", run_id=run_id, metrics=metrics)
+        self._send(route, "PATCH", status=message["info"]["status"])
+        self._send(f"{route}/tags", "PATCH", tags=[*_pairs(model.tags), mark])
+        self._counts["logged_models"] += 1
+
+    def _copy_artifacts(self, source: str, target: str, directory: str = "") -> int:
+        """Copies the files that the target lacks, or has in another size. Returns the number of files."""
+        below = f"/{directory}" if directory else ""
+        path = target.removeprefix(ARTIFACT_SCHEME)
+        files = self._repository(source).list_artifacts(directory or None)
+        listing = self._workers.json("GET", with_query(ARTIFACTS, [("path", path + below)])) if files else {}
+        sizes = {file["path"]: file.get("file_size") for file in listing.get("files", [])}
+        count = 0
+        for file in files:
+            if file.is_dir:
+                count += self._copy_artifacts(source, target, file.path)
+                continue
+            count += 1
+            if sizes.get(file.path.rpartition("/")[2], -1) == file.file_size:
+                continue
+            with tempfile.TemporaryDirectory() as scratch:
+                with Path(self._repository(source).download_artifacts(file.path, scratch)).open("rb") as content:
+                    route = f"{ARTIFACTS}/{quote(f'{path}/{file.path}')}"
+                    with self._workers.send("PUT", route, content, "application/octet-stream") as answer:
+                        answer.read()
+            self._counts["artifacts"] += 1
+        return count
+
+    def _repository(self, uri: str) -> Entity:
+        return self._artifacts.get_artifact_repository(uri)
+
+    def _copy_registered_model(self, model: Entity) -> None:
+        name = model.name
+        if not self._find("registered-models/get", name=name):
+            self._send("registered-models/create", name=name, description=model.description, tags=_pairs(model.tags))
+        condition = f"name = '{name}'"
+        copies = {int(copy["version"]): copy for copy in self._find("model-versions/search", filter=condition) or []}
+        versions = {int(version.version): version for version in _all(self._source.search_model_versions, condition)}
+        for number, copy in list(copies.items()):
+            original = {tag["key"]: tag["value"] for tag in copy["tags"]}.get(MARK, "").partition(" ")[0]
+            if original.isdigit() and int(original) > number:
+                # An interrupted import has left this placeholder.
+                self._send("model-versions/delete", "DELETE", name=name, version=copies.pop(number)["version"])
+        for number, version in sorted(versions.items()):
+            mark = {"key": MARK, "value": f"{number} {version.creation_timestamp}"}
+            if number in copies and mark not in copies[number]["tags"]:
+                raise OperationFailed(f"the cluster has another model as version {number}: rename one of them")
+            if number not in copies and number < max(copies, default=0):
+                # Its copy has been deleted, and a number is never used again.
+                continue
+            if number not in copies:
+                copies[number] = self._copy_version(version, mark)
+            self._update_version(version, copies[number])
+        for alias, number in self._source.get_registered_model(name).aliases.items():
+            # An alias that the cluster has may be one that a deployment follows, so it moves only between copies.
+            current = self._find("registered-models/alias", name=name, alias=alias)
+            is_copy = not current or any(tag["key"] == MARK for tag in current["tags"])
+            if is_copy and (not current or current["version"] != str(number)):
+                self._send("registered-models/alias", name=name, alias=alias, version=str(number))
+
+    def _copy_version(self, version: Entity, mark: View) -> View:
+        """Registers a version under its number. Placeholders use up the numbers of deleted versions."""
+        location = self._source.get_model_version_download_uri(version.name, version.version)
+        staging = self._send("logged-models", name="import")["model"]["info"]
+        fields = {name: getattr(version, name, None) for name in ["name", "source", "run_id", "run_link", "model_id"]}
+        unwanted = []
+        try:
+            if not self._copy_artifacts(location, staging["artifact_uri"]):
+                raise OperationFailed(f"version {version.version} has no files at {location}")
+            while True:
+                created = self._send("model-versions/create", copied_source=staging["artifact_uri"], tags=[mark], **fields)
+                copy = created["model_version"]
+                if copy["version"] == str(version.version):
+                    self._counts["versions"] += 1
+                    return copy
+                unwanted.append(copy["version"])
+                if int(copy["version"]) > int(version.version):
+                    raise OperationFailed(f"the cluster has already used the number of version {version.version}")
+        finally:
+            for number in unwanted:
+                self._send("model-versions/delete", "DELETE", name=version.name, version=number)
+            self._workers.json("DELETE", f"{ARTIFACTS}/{staging['artifact_uri'].removeprefix(ARTIFACT_SCHEME)}")
+            self._send(f"logged-models/{staging['model_id']}", "DELETE")
+
+    def _update_version(self, version: Entity, copy: View) -> None:
+        key = {"name": version.name, "version": copy["version"]}
+        for tag in _pairs(version.tags):
+            if tag not in copy["tags"]:
+                self._send("model-versions/set-tag", "POST", **key, **tag)
+        if version.description and version.description != copy["description"]:
+            self._send("model-versions/update", "PATCH", description=version.description, **key)
+        if version.current_stage != copy["current_stage"]:
+            self._send("model-versions/transition-stage", "POST", stage=version.current_stage, **key)
+
+
+def _all(search: Callable[..., Entity], *arguments: object) -> Iterator[Entity]:
+    token = None
+    while True:
+        page = search(*arguments, page_token=token)
+        yield from page
+        token = page.token
+        if not token:
+            return
+
+
+def _batches(items: Iterable[View], size: int) -> Iterator[list[View]]:
+    remaining = iter(items)
+    while batch := list(itertools.islice(remaining, size)):
+        yield batch
+
+
+def _pairs(values: Mapping[str, str]) -> list[View]:
+    return [{"key": key, "value": value} for key, value in values.items() if key != MARK]
+
+
+def _point(metric: Entity) -> View:
+    # As a string, a value may also be NaN or infinite.
+    return {"key": metric.key, "value": repr(float(metric.value)), "timestamp": metric.timestamp, "step": metric.step}
+
+
+def _model_point(metric: Entity, model_id: str) -> View:
+    dataset = {"dataset_name": metric.dataset_name, "dataset_digest": metric.dataset_digest}
+    return _point(metric) | dataset | {"model_id": model_id}
+
+
+def _message(entity: Entity) -> View:
+    """Returns an entity as MLflow's API has it."""
+    from google.protobuf.json_format import MessageToDict
+
+    return MessageToDict(entity.to_proto(), preserving_proto_field_name=True)
+
+
+def _fingerprint(message: View) -> str:
+    def canonical(value: object) -> object:
+        if isinstance(value, dict):
+            return {key: canonical(item) for key, item in value.items()}
+        if isinstance(value, list):
+            return sorted(json.dumps(canonical(item), sort_keys=True) for item in value)
+        return value
+
+    return hashlib.sha256(json.dumps(canonical(message), sort_keys=True).encode()).hexdigest()[:16]

@@ -1,0 +1,224 @@
+//! The stored format of the tracking log. Each row has the changes that one request makes to one subject.
+
+use std::{collections::BTreeMap, fmt, sync::Arc};
+
+use arrow_array::{ArrayRef, Int64Array, RecordBatch, StringArray, cast::AsArray, types::Int64Type};
+use dml_core::Digest;
+use dml_net_protocol::problem::Problem;
+use serde::{Deserialize, Serialize};
+
+const SUBJECT_COLUMN: &str = "subject";
+const ORDER_COLUMN: &str = "order";
+const CHANGES_COLUMN: &str = "changes";
+
+/// A type of thing that tracking stores.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    /// A group of runs.
+    Experiment,
+    /// One execution of a script.
+    Run,
+    /// A logged model.
+    Model,
+    /// A registered model without versions, which the ledger cannot hold.
+    Name,
+    /// The original files of a registered version.
+    Version,
+}
+
+impl Kind {
+    const ALL: [Self; 5] = [Self::Experiment, Self::Run, Self::Model, Self::Name, Self::Version];
+
+    fn stored_name(self) -> &'static str {
+        match self {
+            Self::Experiment => "experiment",
+            Self::Run => "run",
+            Self::Model => "model",
+            Self::Name => "name",
+            Self::Version => "version",
+        }
+    }
+
+    pub(super) fn noun(self) -> &'static str {
+        match self {
+            Self::Experiment => "experiment",
+            Self::Run => "tracked run",
+            Self::Model => "logged model",
+            Self::Name => "registered model",
+            Self::Version => "model version",
+        }
+    }
+
+    /// Returns the subject of this kind that has an ID.
+    pub fn of(self, id: impl Into<String>) -> Subject {
+        Subject { kind: self, id: id.into() }
+    }
+}
+
+/// The thing that a change applies to. It is stored as `KIND/ID`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Subject {
+    pub(super) kind: Kind,
+    pub(super) id: String,
+}
+
+impl Subject {
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let (kind, id) = text.split_once('/')?;
+        Some(Kind::ALL.into_iter().find(|known| known.stored_name() == kind)?.of(id))
+    }
+}
+
+impl fmt::Display for Subject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.kind.stored_name(), self.id)
+    }
+}
+
+/// One change. Times are in Unix milliseconds, and `None` removes a value.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Change {
+    Create(Box<Origin>),
+    Name(String),
+    Description(String),
+    Status(String),
+    EndTime(i64),
+    UpdateTime(i64),
+    DeletionTime(Option<i64>),
+    Tag(String, Option<String>),
+    Param(String, String),
+    Point(String, Point),
+    Dataset(Box<UsedDataset>),
+    ModelInput(String),
+    ModelOutput(String, i64),
+    File(String, Option<StoredFile>),
+    /// Discards the subject for ever, whatever the order of its other changes.
+    Purge,
+}
+
+/// The fields that never change. Each kind of subject has some of them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Origin {
+    /// The time of the creation, or the start of a run.
+    pub(super) time: i64,
+    pub(super) experiment: String,
+    pub(super) artifacts: String,
+    pub(super) user: String,
+    pub(super) model_type: String,
+    pub(super) source_run: String,
+}
+
+/// One point of a metric.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Point {
+    pub(super) step: i64,
+    pub(super) time: i64,
+    /// The bits of the value, because JSON has no NaN.
+    pub(super) bits: u64,
+    /// Set for the points of a logged model.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) source: Option<Box<PointSource>>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct PointSource {
+    pub(super) dataset_name: String,
+    pub(super) dataset_digest: String,
+    pub(super) run: String,
+}
+
+impl Point {
+    pub(super) fn value(&self) -> f64 {
+        f64::from_bits(self.bits)
+    }
+
+    /// Returns a key that orders values. As in MLflow, NaN ranks as zero.
+    pub(super) fn value_rank(&self) -> (i64, bool) {
+        let is_nan = self.value().is_nan();
+        let bits = if is_nan { 0 } else { self.bits as i64 };
+        // The magnitude of a negative value counts downward, as in `f64::total_cmp`.
+        (if bits < 0 { bits ^ i64::MAX } else { bits }, is_nan)
+    }
+
+    /// Returns a key that is largest for a metric's latest point.
+    pub(super) fn recency(&self) -> (i64, i64, (i64, bool), Option<&PointSource>) {
+        (self.step, self.time, self.value_rank(), self.source.as_deref())
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct UsedDataset {
+    pub(super) name: String,
+    pub(super) digest: String,
+    pub(super) source_type: String,
+    pub(super) source: String,
+    pub(super) schema: Option<String>,
+    pub(super) profile: Option<String>,
+    pub(super) tags: BTreeMap<String, String>,
+}
+
+/// An artifact.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct StoredFile {
+    /// The attachment with the content, unless the file is empty. No other file has it.
+    pub(super) attachment: Option<Digest>,
+    pub(super) bytes: u64,
+}
+
+/// A row, ready to be stored.
+pub(super) struct Row {
+    subject: String,
+    /// A hybrid logical clock (Kulkarni et al. 2014): microseconds, but above every order that the writer has seen.
+    order: i64,
+    changes: String,
+}
+
+impl Row {
+    pub(super) fn new(subject: &Subject, order: i64, changes: &[Change]) -> Self {
+        let changes = serde_json::to_string(changes).expect("changes have string keys");
+        Self { subject: subject.to_string(), order, changes }
+    }
+
+    pub(super) fn table(rows: &[Self]) -> RecordBatch {
+        let texts = |text: fn(&Self) -> &str| Arc::new(StringArray::from_iter_values(rows.iter().map(text)));
+        let columns: [(&str, ArrayRef); 3] = [
+            (SUBJECT_COLUMN, texts(|row| &row.subject)),
+            (ORDER_COLUMN, Arc::new(Int64Array::from_iter_values(rows.iter().map(|row| row.order)))),
+            (CHANGES_COLUMN, texts(|row| &row.changes)),
+        ];
+        RecordBatch::try_from_iter(columns).expect("the columns have equal lengths")
+    }
+}
+
+/// The columns of stored rows.
+pub(super) struct Rows<'a> {
+    pub(super) subjects: &'a StringArray,
+    pub(super) orders: &'a Int64Array,
+    changes: &'a StringArray,
+}
+
+impl<'a> Rows<'a> {
+    pub(super) fn of(table: &'a RecordBatch) -> Result<Self, Problem> {
+        let texts = |name| table.column_by_name(name)?.as_string_opt();
+        let orders =
+            table.column_by_name(ORDER_COLUMN).and_then(|column| column.as_primitive_opt::<Int64Type>());
+        match (texts(SUBJECT_COLUMN), orders, texts(CHANGES_COLUMN)) {
+            (Some(subjects), Some(orders), Some(changes)) => Ok(Self { subjects, orders, changes }),
+            _ => Err(later_format()),
+        }
+    }
+
+    pub(super) fn subject(&self, row: usize) -> Result<Subject, Problem> {
+        Subject::parse(self.subjects.value(row)).ok_or_else(later_format)
+    }
+
+    pub(super) fn changes(&self, row: usize) -> Result<Vec<Change>, Problem> {
+        serde_json::from_str(self.changes.value(row)).map_err(|_| later_format())
+    }
+}
+
+fn later_format() -> Problem {
+    Problem::internal("the tracked runs have a later format: upgrade this worker")
+}

@@ -1,0 +1,315 @@
+//! The registry's versions, as MLflow's clients see them. The fields that only MLflow has are tags of the version.
+
+use std::collections::BTreeMap;
+
+use dml_core::{Scope, ledger::Namespace};
+use dml_net_protocol::{
+    compile_once, literal,
+    problem::Problem,
+    tracking::{ModelVersion, Pair, Registration, Search},
+    view::{AnnotationChange, ModelVersionView, NewAlias, NewModelVersion, Page},
+};
+use dml_net_worker::audit;
+
+use super::{
+    Tracking,
+    artifacts::Location,
+    change::Kind,
+    filter::{Field, Group, Schema, Test},
+    limits::{invalid, quoted},
+    model_files,
+    search::{Query, Value},
+    session::new_id,
+};
+use crate::{Requester, idempotency::IdempotencyKey};
+
+/// The tag with the ID of the version's original files.
+pub(super) const FILES_TAG: &str = "mlflow.files";
+const SOURCE_TAG: &str = "mlflow.source";
+const RUN_TAG: &str = "mlflow.run_id";
+const RUN_LINK_TAG: &str = "mlflow.run_link";
+const MODEL_TAG: &str = "mlflow.model_id";
+const STAGE_TAG: &str = "mlflow.stage";
+pub(super) const FIELD_TAGS: [&str; 6] = [FILES_TAG, SOURCE_TAG, RUN_TAG, RUN_LINK_TAG, MODEL_TAG, STAGE_TAG];
+
+/// The tag that makes a registered model a prompt. Clients exclude those from every search.
+pub(super) const PROMPT_TAG: &str = "mlflow.prompt.is_prompt";
+
+const STAGES: [&str; 4] = ["None", "Staging", "Production", "Archived"];
+
+const SCHEMA: Schema = Schema {
+    numbers: &["version_number", "creation_timestamp", "last_updated_timestamp"],
+    texts: &["name", "run_id", "source_path"],
+    aliases: &[],
+    groups: &[Group::Tag],
+    default_order: &[("last_updated_timestamp", true), ("name", false), ("version_number", true)],
+    default_results: 200_000,
+    max_results: 200_000,
+};
+
+#[compile_once]
+impl Tracking<'_> {
+    /// Registers the artifacts at a source as the next version of a registered model.
+    pub async fn create_version(
+        &self,
+        user: &Requester,
+        mut new: Registration,
+    ) -> Result<ModelVersion, Problem> {
+        let session = self.open(user, Scope::Write).await?;
+        audit::note("name", &new.name);
+        check_tags(&new.tags)?;
+        let pending = self.pending_name(&session, &new.name).await?;
+        let source = self.locate(user, new.copied_source.as_ref().unwrap_or(&new.source)).await?;
+        if source.subject.kind == Kind::Model && new.copied_source.is_none() {
+            new.model_id.clone_from(&source.subject.id);
+            if new.run_id.is_empty() {
+                new.run_id =
+                    session.find(&source.subject, |_, model| model.origin().source_run.clone()).await?;
+            }
+        }
+        let copy = Kind::Version.of(new_id("", None)?);
+        let fields = [
+            (FILES_TAG, copy.id.clone()),
+            (SOURCE_TAG, new.source),
+            (RUN_TAG, new.run_id),
+            (RUN_LINK_TAG, new.run_link),
+            (MODEL_TAG, new.model_id),
+        ];
+        let mut version =
+            literal!(NewModelVersion { description: new.description, ..NewModelVersion::default() });
+        version.tags.extend(new.tags.into_iter().map(|tag| (tag.key, tag.value)));
+        version.tags.extend(
+            fields.into_iter().filter(|(_, value)| !value.is_empty()).map(|(key, value)| (key.into(), value)),
+        );
+        let number = model_files::register(self.0, &session, &source, &copy, &new.name, version).await?;
+        audit::note("version", number);
+        if let Some(annotations) = pending {
+            self.adopt_name(&session, &new.name, annotations).await?;
+        }
+        self.version(user, &new.name, &number.to_string()).await
+    }
+
+    /// Returns the artifacts that the source of a version refers to.
+    async fn locate(&self, user: &Requester, source: &str) -> Result<Location, Problem> {
+        if let Some(rest) = source.strip_prefix("runs:/") {
+            let (run, path) = rest.split_once('/').unwrap_or((rest, ""));
+            return Location::new(Kind::Run.of(run), path);
+        }
+        if let Some(rest) = source.strip_prefix("models:/") {
+            let Some((name, version)) = rest.trim_end_matches('/').rsplit_once(['/', '@']) else {
+                return Location::new(Kind::Model.of(rest.trim_end_matches('/')), "");
+            };
+            return Location::new(Kind::Version.of(self.files_of(user, name, version).await?), "");
+        }
+        Location::of_uri(source).unwrap_or_else(|| {
+            Err(invalid(format!(
+                "the cluster cannot read the source {}: log the model to an experiment without an artifact_location of its \
+                 own, or run `dml registry register` on its directory",
+                quoted(source)
+            )))
+        })
+    }
+
+    /// Returns a version by number or by alias.
+    pub async fn version(
+        &self,
+        user: &Requester,
+        name: &str,
+        version: &str,
+    ) -> Result<ModelVersion, Problem> {
+        self.0.registry().version(user, name, version, false).await.map(version_view)
+    }
+
+    /// Returns the location of a version's original files.
+    pub async fn version_uri(&self, user: &Requester, name: &str, version: &str) -> Result<String, Problem> {
+        Ok(Location::version_uri(&self.files_of(user, name, version).await?))
+    }
+
+    async fn files_of(&self, user: &Requester, name: &str, version: &str) -> Result<String, Problem> {
+        let mut view = self.0.registry().version(user, name, version, false).await?;
+        // Another owner's files are in that owner's log.
+        view.tags.remove(FILES_TAG).filter(|_| !view.name.contains(':')).ok_or_else(|| {
+            invalid(format!(
+                "'{}@{}' was not registered through MLflow by your team, so MLflow cannot load it: use DML's client, or a deployment",
+                view.name, view.version
+            ))
+        })
+    }
+
+    /// Moves a version to a stage, and optionally archives the others in it. Deployments follow aliases, not stages.
+    pub async fn set_stage(
+        &self,
+        user: &Requester,
+        name: &str,
+        version: u64,
+        stage: &str,
+        archives_others: bool,
+    ) -> Result<(), Problem> {
+        user.require(Scope::Write)?;
+        let stage = canonical_stage(stage)?;
+        if archives_others && !STAGES[1..3].contains(&stage) {
+            return Err(invalid("archive_existing_versions needs the stage Staging or Production"));
+        }
+        let mut moves = vec![(version, stage)];
+        if archives_others {
+            let others =
+                self.all_versions(user, name).await?.into_iter().filter(|other| other.version != version);
+            let in_stage =
+                others.filter(|other| other.tags.get(STAGE_TAG).is_some_and(|other| other == stage));
+            moves.extend(in_stage.map(|other| (other.version, STAGES[3])));
+        }
+        for (version, stage) in moves {
+            let tags = BTreeMap::from([(STAGE_TAG.into(), Some(stage.into()))]);
+            let change = literal!(AnnotationChange { description: None, tags });
+            self.0.registry().annotate(user, name, Some(version), &IdempotencyKey::default(), change).await?;
+        }
+        Ok(())
+    }
+
+    /// Points an alias to a version, or removes it if it exists.
+    pub async fn set_alias(
+        &self,
+        user: &Requester,
+        name: &str,
+        alias: String,
+        version: Option<u64>,
+    ) -> Result<(), Problem> {
+        let registry = self.0.registry();
+        let key = IdempotencyKey::default();
+        audit::note("name", name);
+        audit::note("alias", &alias);
+        let Some(version) = version else {
+            return match registry.remove_alias(user, name, alias, &key).await {
+                Err(problem) if problem.status == 404 => self.registered_model(user, name).await.map(drop),
+                result => result,
+            };
+        };
+        registry
+            .set_alias(user, name, alias, &key, literal!(NewAlias { version, expect: None }))
+            .await
+            .map(drop)
+    }
+
+    /// Permanently removes one version or all, with their aliases. Those return if the removal is refused.
+    pub(super) async fn purge_versions(
+        &self,
+        user: &Requester,
+        name: &str,
+        version: Option<u64>,
+    ) -> Result<(), Problem> {
+        let session = self.open(user, Scope::Write).await?;
+        let mut versions = self.all_versions(user, name).await?;
+        versions.retain(|other| version.is_none_or(|version| other.version == version));
+        let aliases = Vec::from_iter(
+            versions.iter().flat_map(|view| view.aliases.iter().map(|alias| (alias.clone(), view.version))),
+        );
+        let purge = async {
+            for (alias, _) in &aliases {
+                self.set_alias(user, name, alias.clone(), None).await?;
+            }
+            self.0.registry().purge(user, name, version, &IdempotencyKey::default()).await
+        };
+        if let Err(refusal) = purge.await {
+            for (alias, version) in aliases {
+                self.set_alias(user, name, alias, Some(version)).await?;
+            }
+            return Err(refusal);
+        }
+        for id in versions.into_iter().filter_map(|mut view| view.tags.remove(FILES_TAG)) {
+            let copy = Kind::Version.of(id);
+            if session.log.read(|state| state.get(&copy).is_some()) {
+                model_files::release(&session, &copy).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a page of the versions that match.
+    pub async fn search_versions(
+        &self,
+        user: &Requester,
+        search: Search,
+    ) -> Result<Page<ModelVersion>, Problem> {
+        user.require(Scope::Read)?;
+        let query = Query::parse(&SCHEMA, &search)?;
+        let named = query.conditions.iter().find_map(|condition| match (&condition.field, &condition.test) {
+            (Field { group: Group::Attribute, key, .. }, Test::OneOf { values, is_negated: false })
+                if key == "name" =>
+            {
+                Some(values)
+            }
+            _ => None,
+        });
+        let mut versions = Vec::new();
+        for model in self.all_models(user).await? {
+            if named.is_none_or(|names| names.contains(&model.name)) {
+                versions.extend(self.all_versions(user, &model.name).await?.into_iter().map(version_view));
+            }
+        }
+        Ok(query.run(versions.iter(), value, ModelVersion::clone))
+    }
+
+    /// Returns a registered model's versions, newest first.
+    pub(super) async fn all_versions(
+        &self,
+        user: &Requester,
+        name: &str,
+    ) -> Result<Vec<ModelVersionView>, Problem> {
+        let ledger = self.0.ledger(user, Scope::Read)?;
+        let items = ledger.all_versions(&ledger.key(Namespace::Model, name)?).await?;
+        items.iter().map(|item| crate::registry::versions::version_view(item, ledger.own())).collect()
+    }
+}
+
+/// Refuses the tags of prompts, and those that stand for fields.
+pub(super) fn check_tags(tags: &[Pair]) -> Result<(), Problem> {
+    if tags.iter().any(|tag| tag.key == PROMPT_TAG && tag.value.eq_ignore_ascii_case("true")) {
+        return Err(invalid("DML does not support MLflow's prompts: log the text as an artifact"));
+    }
+    match tags.iter().find(|tag| FIELD_TAGS.contains(&tag.key.as_str())) {
+        Some(tag) => Err(invalid(format!("the tag {} is reserved: choose another key", quoted(&tag.key)))),
+        None => Ok(()),
+    }
+}
+
+pub(super) fn canonical_stage(stage: &str) -> Result<&'static str, Problem> {
+    let found = STAGES.into_iter().find(|known| known.eq_ignore_ascii_case(stage));
+    found.ok_or_else(|| invalid(format!("the stage {} is none of {}", quoted(stage), STAGES.join(", "))))
+}
+
+pub(super) fn version_view(mut view: ModelVersionView) -> ModelVersion {
+    let [_, source, run_id, run_link, model_id, stage] = FIELD_TAGS.map(|key| view.tags.remove(key));
+    ModelVersion {
+        name: view.name,
+        version: view.version.to_string(),
+        creation_timestamp: view.created_ms as i64,
+        last_updated_timestamp: view.created_ms as i64,
+        user_id: view.author,
+        current_stage: stage.unwrap_or_else(|| STAGES[0].into()),
+        description: view.description,
+        source: source.unwrap_or_default(),
+        // A training is a run too.
+        run_id: run_id.or(view.lineage.training.map(|id| id.to_string())).unwrap_or_default(),
+        run_link: run_link.unwrap_or_default(),
+        model_id: model_id.unwrap_or_default(),
+        status: "READY",
+        tags: view.tags.into_iter().map(|(key, value)| Pair { key, value }).collect(),
+        aliases: view.aliases,
+    }
+}
+
+pub(super) fn tag_value<'a>(tags: &'a [Pair], key: &str) -> Value<'a> {
+    let found = tags.iter().find(|tag| tag.key == key).map(|tag| tag.value.as_str());
+    found.or((key == PROMPT_TAG).then_some("false")).into()
+}
+
+fn value<'a>(version: &'a ModelVersion, field: &Field) -> Value<'a> {
+    match (field.group, field.key.as_str()) {
+        (Group::Tag, key) => tag_value(&version.tags, key),
+        (_, "name") => Value::Text(&version.name),
+        (_, "run_id") => Some(version.run_id.as_str()).filter(|id| !id.is_empty()).into(),
+        (_, "source_path") => Value::Text(&version.source),
+        (_, "version_number") => version.version.parse().map_or(Value::Missing, Value::Number),
+        _ => version.creation_timestamp.into(),
+    }
+}

@@ -1,0 +1,350 @@
+//! Tracked runs through failures, among teams, and in the console. `tests/tracking` has MLflow's own clients and server.
+
+use std::{net::SocketAddr, sync::Arc, time::Duration};
+
+use dml::{
+    Client, Cluster, Db, Peer, Registry, Worker,
+    compute::Engine,
+    core::Scope,
+    net::{
+        cluster::Options,
+        db::{self, Network},
+        discovery::StaticAddresses,
+        link::Link,
+        snapshot::Snapshot,
+        transport::peer::InProcess,
+    },
+    store::MemoryStore,
+    view::{AuditQuery, PruneRequest, Quota, SpaceQuery},
+};
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+
+use crate::{
+    common::cluster,
+    console::{Browser, link},
+    console_names::{assert_hides, assert_shows, train, user},
+    replicas::wait_for_members,
+};
+
+const MANIFEST: &str = "flavors:\n  python_function:\n    loader_module: mlflow.sklearn\n";
+
+/// A client of MLflow's routes.
+struct Mlflow(Browser);
+
+impl Mlflow {
+    fn new(api: &Peer) -> Self {
+        Self(Browser(api.clone()))
+    }
+
+    /// Returns a client of a new worker, which has no state yet.
+    fn of_db(db: &Db) -> (Self, Client) {
+        let link = Link::new([Peer::router(db.router())]);
+        let api = Peer::router(Worker::new(link, Engine::new(Registry::default()), Default::default()).router());
+        (Self::new(&api), Client::new([api]))
+    }
+
+    async fn call(&self, method: &str, route: &str, fields: Value) -> (u16, Value) {
+        let path = format!("/api/2.0/mlflow/{route}");
+        let page = self.0.send(method, &path, "application/json", fields.to_string().into()).await;
+        (page.status, serde_json::from_str(&page.text).unwrap())
+    }
+
+    async fn post(&self, route: &str, fields: Value) -> Value {
+        let (status, answer) = self.call("POST", route, fields).await;
+        assert_eq!(status, 200, "{route}: {answer}");
+        answer
+    }
+
+    async fn get(&self, route: &str) -> Value {
+        self.call("GET", route, Value::Null).await.1
+    }
+
+    async fn experiment(&self, name: &str) -> Value {
+        self.post("experiments/create", json!({"name": name})).await["experiment_id"].take()
+    }
+
+    async fn start(&self, experiment: &Value, name: &str) -> String {
+        let run = self.post("runs/create", json!({"experiment_id": experiment, "run_name": name})).await;
+        run["run"]["info"]["run_id"].as_str().unwrap().into()
+    }
+
+    async fn log(&self, run: &str, step: i64) {
+        let point = json!({"run_id": run, "key": "loss", "value": step as f64 / 2.0, "timestamp": 1, "step": step});
+        self.post("runs/log-metric", point).await;
+    }
+
+    async fn steps(&self, run: &str) -> Vec<i64> {
+        let history = self.get(&format!("metrics/get-history?run_id={run}&metric_key=loss")).await;
+        history["metrics"].as_array().into_iter().flatten().map(|point| point["step"].as_i64().unwrap()).collect()
+    }
+
+    async fn names(&self, experiment: &Value) -> Vec<String> {
+        let search = json!({"experiment_ids": [experiment], "order_by": ["run_name"], "run_view_type": "ALL"});
+        let (_, found) = self.call("POST", "runs/search", search).await;
+        found["runs"].as_array().into_iter().flatten().map(|run| run["info"]["run_name"].as_str().unwrap().into()).collect()
+    }
+
+    async fn artifact(&self, method: &str, run: &str, path: &str, content: &str) -> (u16, String) {
+        let path = format!("/api/2.0/mlflow-artifacts/artifacts/0/{run}/artifacts/{path}");
+        let page = self.0.send(method, &path, "text/html", content.into()).await;
+        (page.status, page.text)
+    }
+
+    async fn put(&self, run: &str, path: &str, content: &str) {
+        assert_eq!(self.artifact("PUT", run, path, content).await, (200, "{}".into()));
+    }
+
+    /// Registers a run's model, and returns the path of the version's `MLmodel`.
+    async fn register(&self, run: &str, name: &str) -> String {
+        self.put(run, "model/MLmodel", MANIFEST).await;
+        self.post("registered-models/create", json!({"name": name})).await;
+        self.post("model-versions/create", json!({"name": name, "source": format!("runs:/{run}/model")})).await;
+        let location = self.get(&format!("model-versions/get-download-uri?name={name}&version=1")).await;
+        let root = location["artifact_uri"].as_str().unwrap();
+        root.replace("mlflow-artifacts:", "/api/2.0/mlflow-artifacts/artifacts") + "/MLmodel"
+    }
+}
+
+async fn until(condition: impl AsyncFn() -> bool) {
+    let poll = async {
+        while !condition().await {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(120), poll).await.expect("the condition never held");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn both_sides_of_a_partition_accept_writes_and_merge() {
+    let transport = InProcess::default();
+    let at = |n| SocketAddr::from(([10, 0, 0, n], 7301));
+    let dbs = [1, 2].map(|n| {
+        let dials = transport.clone();
+        let network = Network::new(move || dials.dial(), at(n), vec![Box::new(StaticAddresses(vec![at(1), at(2)]))]);
+        let options = db::Options { network: Some(network), ..db::Options::default() };
+        Db::start(Arc::new(MemoryStore::default()), options).unwrap()
+    });
+    let sides = dbs.each_ref().map(Mlflow::of_db);
+    let connect = || (1..).zip(&dbs).for_each(|(n, db)| transport.insert(at(n), db.router()));
+    connect();
+    wait_for_members(&sides[0].1, 2).await;
+    let shared = sides[0].0.start(&json!("0"), "shared").await;
+    until(async || sides[1].0.names(&json!("0")).await == ["shared"]).await;
+
+    [1, 2].into_iter().for_each(|n| transport.remove(at(n)));
+    let mut experiments = Vec::new();
+    for ((mlflow, client), (step, side)) in sides.iter().zip([(1, "left"), (2, "right")]) {
+        wait_for_members(client, 1).await;
+        let experiment = mlflow.experiment("churn").await;
+        mlflow.start(&experiment, side).await;
+        experiments.push(experiment);
+        mlflow.log(&shared, step).await;
+        mlflow.post("runs/log-parameter", json!({"run_id": shared, "key": "side", "value": side})).await;
+        mlflow.put(&shared, side, side).await;
+    }
+
+    connect();
+    assert_eq!(experiments[0], experiments[1]);
+    for (mlflow, _) in &sides {
+        until(async || mlflow.names(&experiments[0]).await == ["left", "right"]).await;
+        until(async || mlflow.steps(&shared).await == [1, 2]).await;
+        for side in ["left", "right"] {
+            until(async || mlflow.artifact("GET", &shared, side, "").await == (200, side.into())).await;
+        }
+        let data = mlflow.get(&format!("runs/get?run_id={shared}")).await["run"]["data"].take();
+        assert_eq!(data["params"], json!([{"key": "side", "value": "left"}]));
+        assert_eq!(data["tags"][1], json!({"key": "dml.conflict.side", "value": "right"}));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn concurrent_writes_survive_the_loss_of_a_majority() {
+    let mut cluster = Cluster::start(Options { dbs: 3, workers: 2, slots: 1, ..Options::default() }).unwrap();
+    let client = cluster.client();
+    wait_for_members(&client, 3).await;
+    until(async || client.put_file("probe", "x", None).await.is_ok_and(|file| file.replicas == 3)).await;
+    let workers = [0, 1].map(|n: usize| Mlflow::new(&Peer::router(cluster.workers()[n].router())));
+    let run = workers[0].start(&json!("0"), "long").await;
+    // Enough writes for several compactions, each of which the other worker reads past.
+    let write = |worker: usize, first: i64| {
+        let mlflow = &workers[worker];
+        let run = &run;
+        async move {
+            for step in first..first + 20 {
+                mlflow.log(run, step).await;
+                assert!(step % 5 > 0 || mlflow.steps(run).await.contains(&step));
+            }
+        }
+    };
+    join_all((0..4).map(|n| write(n % 2, 20 * n as i64))).await;
+    workers[1].put(&run, "weights", "before").await;
+
+    cluster.kill_db(0);
+    cluster.kill_db(1);
+    let (survivor, client) = Mlflow::of_db(&cluster.dbs()[2]);
+    wait_for_members(&client, 1).await;
+    survivor.log(&run, 80).await;
+    survivor.put(&run, "more", "after").await;
+    survivor.start(&survivor.experiment("new").await, "new").await;
+    until(async || survivor.steps(&run).await == Vec::from_iter(0..=80)).await;
+    assert_eq!(survivor.artifact("GET", &run, "weights", "").await, (200, "before".into()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_keeps_runs_and_a_prune_erases_only_deleted_ones() {
+    let parts = cluster(1, 1);
+    let client = &parts.client;
+    let mlflow = Mlflow::new(&parts.api);
+    let large = "weights ".repeat(600_000);
+    let experiment = mlflow.experiment("churn").await;
+    let runs = [mlflow.start(&experiment, "gone").await, mlflow.start(&experiment, "kept").await];
+    for run in &runs {
+        mlflow.log(run, 3).await;
+        mlflow.put(run, "weights", "replaced").await;
+        mlflow.put(run, "weights", &large).await;
+    }
+    let manifest = mlflow.register(&runs[0], "churn").await;
+    mlflow.post("runs/delete", json!({"run_id": runs[0]})).await;
+
+    let used = async || client.space(&SpaceQuery::of_owner("default")).await.unwrap().total.bytes;
+    let before = used().await;
+    assert_eq!(client.prune(&PruneRequest::new("1h")).await.unwrap().count, 0);
+    let mut request = PruneRequest::new("1s");
+    request.dry_run = true;
+    until(async || client.prune(&request).await.unwrap().count == 1).await;
+    assert_eq!(mlflow.names(&experiment).await, ["gone", "kept"]);
+    let pruned = client.prune(&PruneRequest::new("1s")).await.unwrap().items;
+    assert_eq!((pruned[0].kind.as_str(), &pruned[0].id), ("tracked run", &runs[0]));
+    assert!(before - used().await > large.len() as u64 - 10_000);
+
+    let directory = tempfile::tempdir().unwrap();
+    let snapshot = Snapshot::in_directory(directory.path());
+    snapshot.save(client, Default::default()).await.unwrap();
+    let copy = cluster(1, 1);
+    snapshot.restore(&copy.client, Default::default()).await.unwrap();
+    for mlflow in [mlflow, Mlflow::new(&copy.api)] {
+        assert_eq!(mlflow.names(&experiment).await, ["kept"]);
+        assert_eq!(mlflow.steps(&runs[1]).await, [3]);
+        assert!(mlflow.artifact("GET", &runs[1], "weights", "").await == (200, large.clone()));
+        assert_eq!(mlflow.call("POST", "runs/restore", json!({"run_id": runs[0]})).await.0, 404);
+        // A version outlives its run.
+        assert_eq!(mlflow.0.get(&manifest).await.text, MANIFEST);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tokens_teams_quotas_and_the_audit_trail_cover_runs() {
+    let cluster = Cluster::start(Options { guarded: true, slots: 1, ..Options::default() }).unwrap();
+    let link = Link::new([Peer::router(cluster.dbs()[0].router())]);
+    let api = Peer::router(cluster.workers()[0].router());
+    let admin = Client::new([user(&link, &api, "ops", Scope::Admin).await]);
+    let hr = Mlflow::new(&user(&link, &api, "hr", Scope::Write).await);
+    let reader = Mlflow::new(&user(&link, &api, "hr", Scope::Read).await);
+    let sales = Mlflow::new(&user(&link, &api, "sales", Scope::Write).await);
+    let experiment = hr.experiment("pay").await;
+    let run = hr.start(&experiment, "secret").await;
+    let manifest = hr.register(&run, "pay").await;
+
+    let tag = json!({"run_id": run, "key": "k", "value": "v"});
+    for (user, code) in [
+        (&Mlflow::new(&api), "UNAUTHENTICATED"),
+        (&reader, "PERMISSION_DENIED"),
+        (&sales, "RESOURCE_DOES_NOT_EXIST"),
+    ] {
+        assert_eq!(user.call("POST", "runs/set-tag", tag.clone()).await.1["error_code"], code);
+    }
+    assert_eq!(reader.names(&experiment).await, ["secret"]);
+    assert!(sales.names(&experiment).await.is_empty());
+    for method in ["GET", "PUT", "DELETE"] {
+        assert_eq!(sales.artifact(method, &run, "model/MLmodel", "x").await.0, 404);
+    }
+    assert_eq!(sales.0.get(&manifest).await.status, 404);
+    assert_eq!(hr.0.send("PUT", &manifest, "text/plain", vec![1]).await.status, 400);
+    sales.post("registered-models/create", json!({"name": "copy"})).await;
+    for source in [format!("runs:/{run}/model"), "models:/hr:pay/1".into()] {
+        assert_eq!(sales.call("POST", "model-versions/create", json!({"name": "copy", "source": source})).await.0, 404);
+    }
+
+    let mut quota = Quota::default();
+    quota.storage = Some(1000);
+    admin.set_quota("hr", quota).await.unwrap();
+    let (_, refusal) = hr.call("POST", "runs/create", json!({})).await;
+    assert_eq!(refusal["error_code"], "RESOURCE_LIMIT_EXCEEDED");
+    assert_eq!(hr.artifact("PUT", &run, "more", "x").await.0, 507);
+    hr.log(&run, 1).await;
+
+    hr.post("runs/delete", json!({"run_id": run})).await;
+    let mut query = AuditQuery::default();
+    query.resource = Some(run);
+    query.owner = Some("hr".into());
+    let events = admin.audit(&query).await.unwrap().items;
+    let actions = Vec::from_iter(events.iter().filter_map(|event| event.action.strip_prefix("POST /api/2.0/mlflow/")));
+    assert_eq!(actions, ["runs/delete", "runs/create"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_limit_is_stated_and_a_refused_batch_stores_nothing() {
+    let parts = cluster(1, 1);
+    let mlflow = Mlflow::new(&parts.api);
+    let run = mlflow.start(&json!("0"), "limits").await;
+    let point = json!({"key": "loss", "value": 1, "timestamp": 1});
+    let pairs = |count| Vec::from_iter((0..count).map(|n| json!({"key": format!("k{n}"), "value": ""})));
+    for (route, mut fields, words) in [
+        ("runs/log-batch", json!({"metrics": vec![&point; 1001]}), "at most 1000"),
+        ("runs/log-batch", json!({"metrics": [point], "params": pairs(101)}), "at most 100 parameters"),
+        ("runs/log-batch", json!({"metrics": [point], "tags": [{"key": "k", "value": "é".repeat(65_536)}]}), "65,535"),
+        ("runs/set-tag", json!({"key": "k".repeat(251)}), "at most 250"),
+        ("runs/log-metric", json!({"key": "loss", "value": "high", "timestamp": 1}), "must be a number"),
+        ("runs/search", json!({"max_results": 0}), "from 1 to 50000"),
+        ("runs/search", json!({"filter": " ".repeat(70_000)}), "64 KiB"),
+        ("experiments/create", json!({"name": "n".repeat(501)}), "at most 500"),
+    ] {
+        fields["run_id"] = json!(run);
+        let (status, refusal) = mlflow.call("POST", route, fields).await;
+        assert_eq!((status, &refusal["error_code"]), (400, &json!("INVALID_PARAMETER_VALUE")));
+        assert!(refusal["message"].as_str().unwrap().contains(words), "{refusal}");
+    }
+    assert!(mlflow.steps(&run).await.is_empty());
+    mlflow.put(&run, "a/b", "x").await;
+    for path in ["a", "a/b/c", "../x", "%2e%2e%2fx", &"x".repeat(1025)] {
+        assert_eq!(mlflow.artifact("PUT", &run, path, "x").await.0, 400, "{path}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_console_compares_runs_with_trainings_and_keeps_their_text_inert() {
+    let parts = cluster(1, 1);
+    let training = train(&parts.client).await;
+    let mlflow = Mlflow::new(&parts.api);
+    let browser = &mlflow.0;
+    let script = "<script>alert(1)</script>";
+    let experiment = mlflow.experiment(script).await;
+    let runs = [mlflow.start(&experiment, script).await, mlflow.start(&experiment, "plain").await];
+    for (run, steps) in runs.iter().zip([3, 5]) {
+        join_all((0..steps).map(|step| mlflow.log(run, step))).await;
+        let params = json!([{"key": "depth", "value": steps.to_string()}, {"key": "note", "value": script}]);
+        let tags = json!([{"key": "mlflow.parentRunId", "value": format!("\"{script}")}]);
+        mlflow.post("runs/log-batch", json!({"run_id": run, "params": params, "tags": tags})).await;
+        mlflow.put(run, "plots/%3Cscript%3Ealert(1).html", script).await;
+    }
+
+    let list = browser.get("/experiments?sort=metric.loss&order=desc").await;
+    assert_shows(&list, &["DML trainings", &format!("trainings/{}", training.id), "experiments/compare"]);
+    assert!(link(&list, "experiments/run?").ends_with(&runs[1]));
+    let page = browser.get(&format!("/experiments/run?id={}", runs[0])).await;
+    let directory = browser.get(&link(&page, "experiments/artifacts?")).await;
+    let selection = format!("id={}&id={}&id={}", runs[0], runs[1], training.id);
+    let comparison = browser.get(&format!("/experiments/compare?{selection}")).await;
+    let lines = ["points=\"0.0,200.0 25.0,150.0 50.0,100.0\"", "75.0,50.0 100.0,0.0\""];
+    assert_shows(&comparison, &[lines[0], lines[1], ">accuracy</th>", ">depth</th>"]);
+    for page in [&list, &page, &directory, &comparison] {
+        assert_shows(page, &["&lt;script&gt;alert"]);
+        assert_hides(page, &["<script>alert"]);
+    }
+
+    let request = hyper::Request::get(link(&directory, "api/")).body(axum::body::Body::empty()).unwrap();
+    let download = parts.api.call(request).await.unwrap();
+    let headers = ["content-type", "content-disposition", "x-content-type-options"];
+    assert_eq!(headers.map(|name| &download.headers()[name]), ["application/octet-stream", "attachment", "nosniff"]);
+}

@@ -1,0 +1,86 @@
+"""Moving in from an MLflow server, and from a store."""
+
+import math
+
+import dml
+import mlflow
+import numpy as np
+import pytest
+from sklearn.linear_model import LinearRegression
+
+ROWS = np.arange(6.0).reshape(3, 2)
+
+
+@pytest.fixture(params=["server", "store"])
+def source(request, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    uri = request.getfixturevalue("mlflow_url") if request.param == "server" else f"sqlite:///{tmp_path}/old.db"
+    use(uri)
+    return uri
+
+
+def use(uri):
+    mlflow.set_tracking_uri(uri)
+    mlflow.set_registry_uri(uri)
+    return mlflow.MlflowClient()
+
+
+def train(slope):
+    with mlflow.start_run(run_name=f"slope {slope}", tags={"team": "ñandú"}) as run:
+        mlflow.log_params({"slope": slope, "empty": ""})
+        for step, value in enumerate([1.5, math.nan, 0.1 * slope]):
+            mlflow.log_metric("loss", value, step=step)
+        mlflow.log_text(str(slope), "notes/año 1.txt")
+        model = LinearRegression().fit(ROWS, slope * ROWS[:, 0])
+        options = {"pip_requirements": [], "serialization_format": "cloudpickle"}
+        logged = mlflow.sklearn.log_model(model, name="model", registered_model_name="moved", **options)
+        mlflow.log_metric("r2", 1, model_id=logged.model_id)
+    return run.info.run_id
+
+
+def describe(uri, run_ids):
+    client = use(uri)
+    described = []
+    for run in map(client.get_run, run_ids):
+        info = run.info
+        history = client.get_metric_history(info.run_id, "loss")
+        model = client.get_logged_model(run.outputs.model_outputs[0].model_id)
+        described += [
+            (info.run_name, info.user_id, info.status, info.start_time, info.end_time, run.data.params),
+            {key: value for key, value in run.data.tags.items() if key != "dml.imported"},
+            sorted((point.step, point.timestamp, repr(point.value)) for point in history),
+            mlflow.artifacts.load_text(f"runs:/{info.run_id}/notes/año 1.txt"),
+            (model.name, model.status, model.creation_timestamp, sorted(metric.key for metric in model.metrics)),
+        ]
+    for version in sorted(client.search_model_versions("name = 'moved'"), key=lambda version: int(version.version)):
+        predictions = mlflow.pyfunc.load_model(f"models:/moved/{version.version}").predict(ROWS).tolist()
+        described.append((int(version.version), version.run_id, version.current_stage, predictions))
+    return described, int(client.get_model_version_by_alias("moved", "champion").version)
+
+
+def test_an_import_keeps_ids_and_numbers_and_can_be_repeated(source, cluster):
+    mlflow.set_experiment("moving")
+    runs = [train(slope) for slope in (1, 2, 3)]
+    client = mlflow.MlflowClient()
+    client.delete_model_version("moved", "2")
+    client.set_registered_model_alias("moved", "champion", "3")
+    client.transition_model_version_stage("moved", "1", "Production")
+
+    target = dml.Cluster(cluster.url)
+    assert target.import_mlflow(source)["versions"] == 2
+    assert describe(cluster.url, runs) == describe(source, runs)
+    assert not any(target.import_mlflow(source).values())
+
+    runs.append(train(4))
+    client.log_metric(runs[0], "loss", 7, step=3)
+    client.set_registered_model_alias("moved", "champion", "4")
+    counts = target.import_mlflow(source)
+    assert (counts["runs"], counts["versions"]) == (2, 1)
+    assert describe(cluster.url, runs) == describe(source, runs)
+    assert target.registry.get("moved@champion").version == 4
+
+    # The cluster's next version takes a number that the source then uses for another model.
+    use(cluster.url).copy_model_version("models:/moved/1", "moved")
+    use(source).copy_model_version("models:/moved/3", "moved")
+    with pytest.raises(dml.OperationFailed, match="another model as version 5"):
+        target.import_mlflow(source)
