@@ -40,7 +40,8 @@ impl Mlflow {
     /// Returns a client of a new worker, which has no state yet.
     fn of_db(db: &Db) -> (Self, Client) {
         let link = Link::new([Peer::router(db.router())]);
-        let api = Peer::router(Worker::new(link, Engine::new(Registry::default()), Default::default()).router());
+        let api =
+            Peer::router(Worker::new(link, Engine::new(Registry::default()), Default::default()).router());
         (Self::new(&api), Client::new([api]))
     }
 
@@ -70,19 +71,31 @@ impl Mlflow {
     }
 
     async fn log(&self, run: &str, step: i64) {
-        let point = json!({"run_id": run, "key": "loss", "value": step as f64 / 2.0, "timestamp": 1, "step": step});
+        let point =
+            json!({"run_id": run, "key": "loss", "value": step as f64 / 2.0, "timestamp": 1, "step": step});
         self.post("runs/log-metric", point).await;
     }
 
     async fn steps(&self, run: &str) -> Vec<i64> {
         let history = self.get(&format!("metrics/get-history?run_id={run}&metric_key=loss")).await;
-        history["metrics"].as_array().into_iter().flatten().map(|point| point["step"].as_i64().unwrap()).collect()
+        history["metrics"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .map(|point| point["step"].as_i64().unwrap())
+            .collect()
     }
 
     async fn names(&self, experiment: &Value) -> Vec<String> {
-        let search = json!({"experiment_ids": [experiment], "order_by": ["run_name"], "run_view_type": "ALL"});
+        let search =
+            json!({"experiment_ids": [experiment], "order_by": ["run_name"], "run_view_type": "ALL"});
         let (_, found) = self.call("POST", "runs/search", search).await;
-        found["runs"].as_array().into_iter().flatten().map(|run| run["info"]["run_name"].as_str().unwrap().into()).collect()
+        found["runs"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .map(|run| run["info"]["run_name"].as_str().unwrap().into())
+            .collect()
     }
 
     async fn artifact(&self, method: &str, run: &str, path: &str, content: &str) -> (u16, String) {
@@ -99,7 +112,8 @@ impl Mlflow {
     async fn register(&self, run: &str, name: &str) -> String {
         self.put(run, "model/MLmodel", MANIFEST).await;
         self.post("registered-models/create", json!({"name": name})).await;
-        self.post("model-versions/create", json!({"name": name, "source": format!("runs:/{run}/model")})).await;
+        self.post("model-versions/create", json!({"name": name, "source": format!("runs:/{run}/model")}))
+            .await;
         let location = self.get(&format!("model-versions/get-download-uri?name={name}&version=1")).await;
         let root = location["artifact_uri"].as_str().unwrap();
         root.replace("mlflow-artifacts:", "/api/2.0/mlflow-artifacts/artifacts") + "/MLmodel"
@@ -121,7 +135,8 @@ async fn both_sides_of_a_partition_accept_writes_and_merge() {
     let at = |n| SocketAddr::from(([10, 0, 0, n], 7301));
     let dbs = [1, 2].map(|n| {
         let dials = transport.clone();
-        let network = Network::new(move || dials.dial(), at(n), vec![Box::new(StaticAddresses(vec![at(1), at(2)]))]);
+        let network =
+            Network::new(move || dials.dial(), at(n), vec![Box::new(StaticAddresses(vec![at(1), at(2)]))]);
         let options = db::Options { network: Some(network), ..db::Options::default() };
         Db::start(Arc::new(MemoryStore::default()), options).unwrap()
     });
@@ -263,7 +278,10 @@ async fn tokens_teams_quotas_and_the_audit_trail_cover_runs() {
     assert_eq!(hr.0.send("PUT", &manifest, "text/plain", vec![1]).await.status, 400);
     sales.post("registered-models/create", json!({"name": "copy"})).await;
     for source in [format!("runs:/{run}/model"), "models:/hr:pay/1".into()] {
-        assert_eq!(sales.call("POST", "model-versions/create", json!({"name": "copy", "source": source})).await.0, 404);
+        assert_eq!(
+            sales.call("POST", "model-versions/create", json!({"name": "copy", "source": source})).await.0,
+            404
+        );
     }
 
     let mut quota = Quota::default();
@@ -279,7 +297,8 @@ async fn tokens_teams_quotas_and_the_audit_trail_cover_runs() {
     query.resource = Some(run);
     query.owner = Some("hr".into());
     let events = admin.audit(&query).await.unwrap().items;
-    let actions = Vec::from_iter(events.iter().filter_map(|event| event.action.strip_prefix("POST /api/2.0/mlflow/")));
+    let actions =
+        Vec::from_iter(events.iter().filter_map(|event| event.action.strip_prefix("POST /api/2.0/mlflow/")));
     assert_eq!(actions, ["runs/delete", "runs/create"]);
 }
 
@@ -293,7 +312,11 @@ async fn each_limit_is_stated_and_a_refused_batch_stores_nothing() {
     for (route, mut fields, words) in [
         ("runs/log-batch", json!({"metrics": vec![&point; 1001]}), "at most 1000"),
         ("runs/log-batch", json!({"metrics": [point], "params": pairs(101)}), "at most 100 parameters"),
-        ("runs/log-batch", json!({"metrics": [point], "tags": [{"key": "k", "value": "é".repeat(65_536)}]}), "65,535"),
+        (
+            "runs/log-batch",
+            json!({"metrics": [point], "tags": [{"key": "k", "value": "é".repeat(65_536)}]}),
+            "65,535",
+        ),
         ("runs/set-tag", json!({"key": "k".repeat(251)}), "at most 250"),
         ("runs/log-metric", json!({"key": "loss", "value": "high", "timestamp": 1}), "must be a number"),
         ("runs/search", json!({"max_results": 0}), "from 1 to 50000"),
@@ -346,5 +369,8 @@ async fn the_console_compares_runs_with_trainings_and_keeps_their_text_inert() {
     let request = hyper::Request::get(link(&directory, "api/")).body(axum::body::Body::empty()).unwrap();
     let download = parts.api.call(request).await.unwrap();
     let headers = ["content-type", "content-disposition", "x-content-type-options"];
-    assert_eq!(headers.map(|name| &download.headers()[name]), ["application/octet-stream", "attachment", "nosniff"]);
+    assert_eq!(
+        headers.map(|name| &download.headers()[name]),
+        ["application/octet-stream", "attachment", "nosniff"]
+    );
 }

@@ -59,7 +59,7 @@ class Side:
         if not response.ok:
             return {"status": response.status_code, "error": response.json()["error_code"]}
         if method == "GET" and route.startswith("artifacts/<"):
-            return {"content": response.text}
+            return {"content": response.content}
         answer = response.json()
         if creates:
             field = {"exp": "experiment_id", "run": "run_id", "mod": "model_id"}[creates[1:4]]
@@ -70,10 +70,14 @@ class Side:
 
     def normalize(self, value, name="", is_top=False):
         if isinstance(value, dict):
-            # Only the order of a search or of a history is defined.
-            fields = {key: self.normalize(item, "" if is_top and key != "files" else key) for key, item in value.items()}
+            # The order of a history is defined.
+            fields = {key: self.normalize(item, "" if is_top and key == "metrics" else key) for key, item in value.items()}
             if "current_stage" in value:
+                # MLflow leaves out a version's user, and in a list its aliases.
                 fields.pop("user_id", None)
+                fields["aliases"] = fields.get("aliases", []) if name == "model_version" else []
+            if "is_dir" in value:
+                fields.setdefault("file_size", 0)
             return {key: item for key, item in fields.items() if key not in IGNORED and item not in ("", [], {})}
         if isinstance(value, list):
             items = [self.normalize(item) for item in value]

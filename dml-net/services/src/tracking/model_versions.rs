@@ -110,6 +110,17 @@ impl Tracking<'_> {
         })
     }
 
+    /// Returns the version that an alias points to. As in MLflow, only a missing model counts as not found.
+    pub async fn aliased_version(&self, user: &Requester, name: &str, alias: &str) -> Result<ModelVersion, Problem> {
+        match self.version(user, name, alias).await {
+            Err(problem) if problem.status == 404 => {
+                self.registered_model(user, name).await?;
+                Err(invalid(format!("the alias {} of {} was not found", quoted(alias), quoted(name))))
+            }
+            result => result,
+        }
+    }
+
     /// Returns a version by number or by alias.
     pub async fn version(
         &self,

@@ -18,7 +18,9 @@ fn every_change(variant: u64) -> Vec<Change> {
     let source = PointSource { dataset_name: text(), dataset_digest: "d".into(), run: "r".into() };
     let file = StoredFile { attachment: Some(Digest::from_bytes([1; 32])), bytes: variant };
     vec![
-        Change::Create(Origin { time: number, experiment: "0".into(), user: text(), ..Origin::default() }.into()),
+        Change::Create(
+            Origin { time: number, experiment: "0".into(), user: text(), ..Origin::default() }.into(),
+        ),
         Change::Name(text()),
         Change::Description(text()),
         Change::Status(text()),
@@ -65,7 +67,11 @@ fn the_state_does_not_depend_on_the_order_or_the_repetition_of_rows() {
         };
         let mut shuffled = Vec::from_iter(0..16);
         shuffled.sort_by_key(|number| mix(seed ^ number << 32));
-        assert_eq!(state(shuffled.iter().map(|number| number % 8).collect()), state((0..8).collect()), "{seed}");
+        assert_eq!(
+            state(shuffled.iter().map(|number| number % 8).collect()),
+            state((0..8).collect()),
+            "{seed}"
+        );
     }
 }
 
@@ -87,7 +93,21 @@ fn an_artifact_path_cannot_leave_its_run() {
     let parse = |path: &str| Location::parse(&format!("7/{run}/artifacts/{path}"));
     let location = parse("artifacts/año 1..2.txt").unwrap();
     assert_eq!((location.subject, location.path.as_str()), (Kind::Run.of(run), "artifacts/año 1..2.txt"));
-    for path in ["..", "../x", "a/../../x", "/etc/x", "a//b", "./a", "a\\..\\b", "%2E%2e/x", "%252e", "C:x", "a/c:/x", "a\0", "a#"] {
+    for path in [
+        "..",
+        "../x",
+        "a/../../x",
+        "/etc/x",
+        "a//b",
+        "./a",
+        "a\\..\\b",
+        "%2E%2e/x",
+        "%252e",
+        "C:x",
+        "a/c:/x",
+        "a\0",
+        "a#",
+    ] {
         assert!(parse(path).is_err(), "{path}");
     }
     for path in ["", "7", "7/x/artifacts/a", &format!("../{run}/artifacts/a"), &format!("7/{run}/other")] {

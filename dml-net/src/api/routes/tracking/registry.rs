@@ -90,7 +90,7 @@ async fn show_version(Call(services, user): Call, fields: Fields) -> ReplyResult
 async fn show_aliased(Call(services, user): Call, fields: Fields) -> ReplyResult<ModelVersion> {
     Reply::of(
         "model_version",
-        services.tracking().version(&user, fields.text("name")?, fields.text("alias")?).await,
+        services.tracking().aliased_version(&user, fields.text("name")?, fields.text("alias")?).await,
     )
 }
 
