@@ -1,6 +1,13 @@
 //! Tracked runs through failures, among teams, and in the console. `tests/tracking` has MLflow's own clients and server.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicI64, Ordering::SeqCst},
+    },
+    time::Duration,
+};
 
 use dml::{
     Client, Cluster, Db, Peer, Registry, Worker,
@@ -157,6 +164,7 @@ async fn both_sides_of_a_partition_accept_writes_and_merge() {
         mlflow.log(&shared, step).await;
         mlflow.post("runs/log-parameter", json!({"run_id": shared, "key": "side", "value": side})).await;
         mlflow.put(&shared, side, side).await;
+        assert_eq!(mlflow.steps(&shared).await, [step]);
     }
 
     connect();
@@ -246,6 +254,45 @@ async fn a_snapshot_keeps_runs_and_a_prune_erases_only_deleted_ones() {
         // A version outlives its run.
         assert_eq!(mlflow.0.get(&manifest).await.text, MANIFEST);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_among_busy_scripts_has_every_earlier_point() {
+    let parts = cluster(1, 1);
+    let mlflow = Mlflow::new(&parts.api);
+    let run = mlflow.start(&json!("0"), "busy").await;
+    let logged = AtomicI64::new(0);
+    let keep_logging = async {
+        loop {
+            mlflow.log(&run, logged.load(SeqCst)).await;
+            logged.fetch_add(1, SeqCst);
+        }
+    };
+    let directory = tempfile::tempdir().unwrap();
+    let snapshot = Snapshot::in_directory(directory.path());
+    let save = async {
+        until(async || logged.load(SeqCst) > 100).await;
+        let before = logged.load(SeqCst);
+        snapshot.save(&parts.client, Default::default()).await.unwrap();
+        before
+    };
+    let before = tokio::select! { saved = save => saved, never = keep_logging => never };
+    let copy = cluster(1, 1);
+    snapshot.restore(&copy.client, Default::default()).await.unwrap();
+    assert!(Mlflow::new(&copy.api).steps(&run).await.starts_with(&Vec::from_iter(0..before)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_runs_path_names_its_logged_model() {
+    let parts = cluster(1, 1);
+    let mlflow = Mlflow::new(&parts.api);
+    let run = mlflow.start(&json!("0"), "fit").await;
+    let logged = mlflow.post("logged-models", json!({"name": "model", "source_run_id": run})).await;
+    let id = logged["model"]["info"]["model_id"].as_str().unwrap();
+    mlflow.put(id, "MLmodel", MANIFEST).await;
+    mlflow.post("registered-models/create", json!({"name": "churn"})).await;
+    let source = json!({"name": "churn", "source": format!("runs:/{run}/model")});
+    assert_eq!(mlflow.post("model-versions/create", source).await["model_version"]["model_id"], id);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -43,6 +43,12 @@ def test_a_teams_script_runs_unchanged_and_its_models_are_served(tmp_path, major
             cluster.dml("deploy", f"{name}@champion")
             np.testing.assert_allclose(cluster.predict(name, rows)["prediction"], expected, rtol=1e-6)
 
+        # A refused deletion does not touch the alias that the deployment follows.
+        aliases = cluster.get(f"/v1/registry/{name}/aliases").json()
+        with pytest.raises(MlflowException, match="undeploy it first"):
+            client.delete_model_version(name, "1")
+        assert cluster.get(f"/v1/registry/{name}/aliases").json() == aliases
+
 
 def test_trainings_are_runs_that_cannot_change(cluster):
     cluster.dml("train", ROOT / "data/penguins.csv", "--target", "species", "--model", "decision_tree")

@@ -6,6 +6,7 @@ import dml
 import mlflow
 import numpy as np
 import pytest
+from server import until
 from sklearn.linear_model import LinearRegression
 
 ROWS = np.arange(6.0).reshape(3, 2)
@@ -78,6 +79,12 @@ def test_an_import_keeps_ids_and_numbers_and_can_be_repeated(source, cluster):
     assert (counts["runs"], counts["versions"]) == (2, 1)
     assert describe(cluster.url, runs) == describe(source, runs)
     assert target.registry.get("moved@champion").version == 4
+
+    # What the cluster has deleted does not return.
+    use(cluster.url).delete_model_version("moved", "4")
+    use(cluster.url).delete_run(runs[3])
+    until(lambda: runs[3] in cluster.dml("prune", "--older-than", "1s", "--json").stdout)
+    assert not any(target.import_mlflow(source).values())
 
     # The cluster's next version takes a number that the source then uses for another model.
     use(cluster.url).copy_model_version("models:/moved/1", "moved")

@@ -89,6 +89,15 @@ class Import:
             return None
         return next(iter(response.values()))
 
+    def _create(self, route: str, **fields: object) -> View | None:
+        """Returns a new run or logged model, or None if the cluster has deleted one with its ID."""
+        try:
+            return next(iter(self._send(route, "POST", **fields).values()))
+        except Problem as problem:
+            if problem.code != "version-conflict":
+                raise
+            return None
+
     def _copy_experiment(self, experiment: Entity) -> None:
         known = self._find("experiments/get-by-name", experiment_name=experiment.name)
         if known and known["lifecycle_stage"] == "deleted":
@@ -122,7 +131,9 @@ class Import:
             return
         if not copy:
             fields = {"run_name": info.run_name, "user_id": info.user_id, "start_time": info.start_time}
-            copy = self._send("runs/create", run_id=info.run_id, experiment_id=experiment_id, **fields)["run"]
+            copy = self._create("runs/create", run_id=info.run_id, experiment_id=experiment_id, **fields)
+        if not copy:
+            return
         self._copy_artifacts(info.artifact_uri, copy["info"]["artifact_uri"])
         message = _message(run)
         mark = {"key": MARK, "value": _fingerprint(message)}
@@ -149,13 +160,9 @@ class Import:
         if not copy:
             kept = ["model_id", "name", "model_type", "source_run_id", "creation_timestamp_ms"]
             fields = {name: message["info"].get(name) for name in kept}
-            try:
-                copy = self._send("logged-models", experiment_id=experiment_id, **fields)["model"]
-            except Problem as problem:
-                # Its copy has been deleted.
-                if problem.code == "version-conflict":
-                    return
-                raise
+            copy = self._create("logged-models", experiment_id=experiment_id, **fields)
+        if not copy:
+            return
         self._copy_artifacts(model.artifact_location, copy["info"]["artifact_uri"])
         mark = {"key": MARK, "value": _fingerprint(message)}
         if mark in copy["info"]["tags"]:
@@ -199,13 +206,15 @@ class Import:
 
     def _copy_registered_model(self, model: Entity) -> None:
         name = model.name
-        if not self._find("registered-models/get", name=name):
+        known = self._find("registered-models/get", name=name) or {}
+        if not known:
             self._send("registered-models/create", name=name, description=model.description, tags=_pairs(model.tags))
+        last_copied = int(_mark(known) or 0)
         condition = f"name = '{name}'"
         copies = {int(copy["version"]): copy for copy in self._find("model-versions/search", filter=condition) or []}
         versions = {int(version.version): version for version in _all(self._source.search_model_versions, condition)}
         for number, copy in list(copies.items()):
-            original = {tag["key"]: tag["value"] for tag in copy["tags"]}.get(MARK, "").partition(" ")[0]
+            original = _mark(copy).partition(" ")[0]
             if original.isdigit() and int(original) > number:
                 # An interrupted import has left this placeholder.
                 self._send("model-versions/delete", "DELETE", name=name, version=copies.pop(number)["version"])
@@ -213,17 +222,19 @@ class Import:
             mark = {"key": MARK, "value": f"{number} {version.creation_timestamp}"}
             if number in copies and mark not in copies[number]["tags"]:
                 raise OperationFailed(f"the cluster has another model as version {number}: rename one of them")
-            if number not in copies and number < max(copies, default=0):
+            if number not in copies and number <= max([last_copied, *copies]):
                 # Its copy has been deleted, and a number is never used again.
                 continue
             if number not in copies:
                 copies[number] = self._copy_version(version, mark)
+                self._send("registered-models/set-tag", name=name, key=MARK, value=str(number))
             self._update_version(version, copies[number])
-        for alias, number in self._source.get_registered_model(name).aliases.items():
+        aliased = {alias["alias"]: int(alias["version"]) for alias in known.get("aliases", [])}
+        imported = {number for number, copy in copies.items() if _mark(copy)}
+        for alias, target in self._source.get_registered_model(name).aliases.items():
             # An alias that the cluster has may be one that a deployment follows, so it moves only between copies.
-            current = self._find("registered-models/alias", name=name, alias=alias)
-            is_copy = not current or any(tag["key"] == MARK for tag in current["tags"])
-            if is_copy and (not current or current["version"] != str(number)):
+            number = int(target)
+            if aliased.get(alias) != number and {number, aliased.get(alias, number)} <= imported:
                 self._send("registered-models/alias", name=name, alias=alias, version=str(number))
 
     def _copy_version(self, version: Entity, mark: View) -> View:
@@ -279,6 +290,10 @@ def _batches(items: Iterable[View], size: int) -> Iterator[list[View]]:
 
 def _pairs(values: Mapping[str, str]) -> list[View]:
     return [{"key": key, "value": value} for key, value in values.items() if key != MARK]
+
+
+def _mark(copy: View) -> str:
+    return next((tag["value"] for tag in copy.get("tags", []) if tag["key"] == MARK), "")
 
 
 def _point(metric: Entity) -> View:

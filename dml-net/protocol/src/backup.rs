@@ -93,6 +93,14 @@ pub struct RecordQuery {
     pub chunk: bool,
 }
 
+/// The query of the route for segments.
+#[derive(Deserialize)]
+#[non_exhaustive]
+pub struct SegmentQuery {
+    /// Leaves out the segments whose rows are all younger than this.
+    pub min_age_ms: Option<u32>,
+}
+
 #[derive(Serialize, Deserialize)]
 pub struct RestoredRecord {
     /// The record's ID. Only content gets a new one.

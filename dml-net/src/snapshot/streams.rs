@@ -1,6 +1,6 @@
 //! The segments of streams, such as the audit trail. A row that is restored twice is still read once.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Instant};
 
 use dml_core::{
     Body, Digest, ErrorCode,
@@ -51,8 +51,15 @@ impl SavedSegments {
         report: &mut Report,
     ) -> Result<bool, SnapshotError> {
         self.only_owner = (!actor.is_admin).then(|| actor.owner.clone());
+        let mut first_listed_at: Option<Instant> = None;
         for listing in 1..=MAX_LISTINGS {
-            let mut ids = match client.export_segments().await {
+            // Later listings follow only the rows of the first. A busy stream merges its newest ones too soon to save them.
+            let listed = match first_listed_at {
+                None => client.export_segments().await,
+                Some(at) => client.export_older_segments(at.elapsed()).await,
+            };
+            first_listed_at.get_or_insert_with(Instant::now);
+            let mut ids = match listed {
                 Err(ClientError::Problem(problem)) if problem.is(ErrorCode::UpgradeIncomplete) => {
                     report.notes.push(format!("the audit trail was not saved: {problem}"));
                     return Ok(false);

@@ -1,5 +1,7 @@
 //! The [`Client`] calls behind snapshots.
 
+use std::time::Duration;
+
 use axum::body::{Body, Bytes};
 use dml_core::{
     Digest, RecordKind,
@@ -41,6 +43,12 @@ impl Client {
     #[doc(hidden)]
     pub async fn export_segments(&self) -> Result<Vec<Digest>, ClientError> {
         self.get(SEGMENTS).await
+    }
+
+    /// Lists the segments that have a row of at least this age.
+    #[doc(hidden)]
+    pub async fn export_older_segments(&self, age: Duration) -> Result<Vec<Digest>, ClientError> {
+        self.get(&format!("{SEGMENTS}?min_age_ms={}", age.as_millis().min(u32::MAX.into()))).await
     }
 
     /// Lists all resources of a type.

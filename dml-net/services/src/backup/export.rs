@@ -9,7 +9,7 @@ use dml_core::{
 };
 use dml_net_client::link::{LinkError, pointer_target};
 use dml_net_protocol::{
-    backup::{ExportRequest, LedgerExport, ListedResource, RecordQuery, SavedResource},
+    backup::{ExportRequest, LedgerExport, ListedResource, RecordQuery, SavedResource, SegmentQuery},
     compile_once,
     problem::Problem,
     routes::parse_digest,
@@ -62,9 +62,9 @@ impl Backup<'_> {
     }
 
     /// Returns the IDs of the segments of the user's streams, or of all streams for an administrator.
-    pub async fn segments(&self, user: &Requester) -> Result<Vec<Digest>, Problem> {
+    pub async fn segments(&self, user: &Requester, query: SegmentQuery) -> Result<Vec<Digest>, Problem> {
         let owner = (!user.actor.is_admin).then_some(user.actor.owner.as_str());
-        self.0.authorize(user, Scope::Read)?.worker.streams.segment_ids(owner).await
+        self.0.authorize(user, Scope::Read)?.worker.streams.segment_ids(owner, query.min_age_ms).await
     }
 
     /// Exports the records of a resource.

@@ -97,6 +97,13 @@ pub(super) enum Change {
     Purge,
 }
 
+impl Change {
+    /// Returns the changes that create a subject. They override an earlier deletion that the writer could not see.
+    pub(super) fn creation(origin: Origin) -> [Self; 2] {
+        [Self::Create(origin.into()), Self::DeletionTime(None)]
+    }
+}
+
 /// The fields that never change. Each kind of subject has some of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
@@ -157,6 +164,15 @@ pub(super) struct UsedDataset {
     pub(super) schema: Option<String>,
     pub(super) profile: Option<String>,
     pub(super) tags: BTreeMap<String, String>,
+}
+
+impl UsedDataset {
+    /// Returns the length of all texts.
+    pub(super) fn bytes(&self) -> usize {
+        let tags = self.tags.iter().flat_map(|(key, value)| [key, value]);
+        let texts = [&self.name, &self.digest, &self.source_type, &self.source].into_iter();
+        texts.chain(&self.schema).chain(&self.profile).chain(tags).map(String::len).sum()
+    }
 }
 
 /// An artifact.

@@ -52,7 +52,8 @@ impl Tracking<'_> {
         };
         let time = now_ms();
         let origin = Origin { time, artifacts, ..Origin::default() };
-        changes.extend([Change::Create(origin.into()), Change::Name(new.name), Change::UpdateTime(time)]);
+        changes.extend(Change::creation(origin));
+        changes.extend([Change::Name(new.name), Change::UpdateTime(time)]);
         session.change(&subject, changes).await?;
         Ok(id)
     }

@@ -116,6 +116,8 @@ fn place(point: &Point) -> Place {
 }
 
 /// Calls `add` with the run, the metric and each point that some runs have logged. A point may be repeated.
+///
+/// Points on unreachable db nodes are left out, because `log_model` reads histories, and must not fail in a partition.
 async fn fold_points<T: Send + 'static>(
     session: &Session,
     ids: &[String],
@@ -132,14 +134,14 @@ async fn fold_points<T: Send + 'static>(
         runs.insert(subject.to_string(), id.clone());
     }
     if times.is_empty() {
-        return session.require_complete().await.map(|()| result);
+        return Ok(result);
     }
     let range = Selection {
         since_ms: times.first().copied(),
         until_ms: times.last().copied(),
         ..Selection::default()
     };
-    let mut reader = session.cx.worker.streams.read(&session.log.stream, range).await?;
+    let mut reader = session.cx.worker.streams.read_reachable(&session.log.stream, range).await?;
     while let Some(table) = reader.next_batch().await? {
         let add = add.clone();
         let runs = runs.clone();

@@ -1,6 +1,6 @@
 //! The limits on what is tracked. They are MLflow's, except that long values are kept whole instead of being truncated.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, iter::successors};
 
 use dml_core::ErrorCode;
 use dml_net_protocol::{
@@ -8,6 +8,7 @@ use dml_net_protocol::{
     problem::Problem,
     tracking::Pair,
 };
+use percent_encoding::percent_decode_str;
 
 use super::change::Change;
 
@@ -26,6 +27,9 @@ pub(super) const MAX_ENTRIES: usize = 100_000;
 
 /// The limit on one owner's experiments, runs and logged models. A worker holds their state in memory.
 pub(super) const MAX_SUBJECTS: usize = 200_000;
+
+/// The limit on the memory of their tags, parameters, latest points, datasets and paths.
+pub(super) const MAX_STATE_BYTES: usize = 1 << 30;
 
 const MAX_PATH_BYTES: usize = 1024;
 
@@ -87,20 +91,24 @@ pub(super) fn check_path(path: &str) -> Result<(), Problem> {
             "the path of an artifact may have at most {MAX_PATH_BYTES} bytes: shorten it"
         )));
     }
-    // MLflow's client decodes a listed path again, and refuses the whole directory if the result is unsafe.
-    let lowercase = path.to_ascii_lowercase();
-    let is_encoded = ["%2e", "%2f", "%5c", "%23", "%25"].iter().any(|escape| lowercase.contains(escape));
-    let has_drive = path
-        .split('/')
-        .any(|part| matches!(part.as_bytes(), [letter, b':', ..] if letter.is_ascii_alphabetic()));
-    let has_special = path.contains(|c: char| c.is_control() || c == '\\' || c == '#');
-    if has_ambiguous_part(path) || is_encoded || has_drive || has_special {
+    // MLflow's client decodes a listed path repeatedly, and refuses the whole directory if the result is unsafe.
+    let decode = |text: &String| {
+        Some(percent_decode_str(text).decode_utf8_lossy().into_owned()).filter(|decoded| decoded != text)
+    };
+    if path.contains(char::is_control)
+        || successors(Some(path.to_owned()), decode).any(|form| may_escape(&form))
+    {
         return Err(invalid(format!(
-            "the artifact path {} is invalid: use a relative path without . or .., backslashes, # or percent-encoding",
+            "the artifact path {} is invalid: use a relative path without . or .., backslashes or #, even percent-encoded",
             quoted(path)
         )));
     }
     Ok(())
+}
+
+fn may_escape(path: &str) -> bool {
+    let is_drive = |part: &str| matches!(part.as_bytes(), [letter, b':', ..] if letter.is_ascii_alphabetic());
+    has_ambiguous_part(path) || path.split('/').any(is_drive) || path.contains(['\\', '#'])
 }
 
 fn has_ambiguous_part(path: &str) -> bool {

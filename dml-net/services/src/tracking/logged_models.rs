@@ -70,8 +70,8 @@ impl Tracking<'_> {
         let origin = origin_within(&session, new.experiment_id, &format!("models/{id}")).await?;
         let origin = Origin { time, model_type: new.model_type, source_run: new.source_run_id, ..origin };
         let name = if new.name.is_empty() { format!("model-{}", &id[2..8]) } else { new.name };
-        changes.extend([Change::Create(origin.into()), Change::Name(name)]);
-        changes.extend([Change::Status(STATUSES[0].into()), Change::UpdateTime(time)]);
+        changes.extend(Change::creation(origin));
+        changes.extend([Change::Name(name), Change::Status(STATUSES[0].into()), Change::UpdateTime(time)]);
         session.change(&subject, changes).await?;
         Ok(session.view(&subject, |_, entity| views::logged_model(&id, entity)))
     }

@@ -1,13 +1,13 @@
 //! The registry's versions, as MLflow's clients see them. The fields that only MLflow has are tags of the version.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use dml_core::{Scope, ledger::Namespace};
+use dml_core::{ErrorCode, Scope, ledger::Namespace};
 use dml_net_protocol::{
     compile_once, literal,
     problem::Problem,
     tracking::{ModelVersion, Pair, Registration, Search},
-    view::{AnnotationChange, ModelVersionView, NewAlias, NewModelVersion, Page},
+    view::{AnnotationChange, ModelVersionView, NameQuery, NewAlias, NewModelVersion, Page},
 };
 use dml_net_worker::audit;
 
@@ -19,7 +19,8 @@ use super::{
     limits::{invalid, quoted},
     model_files,
     search::{Query, Value},
-    session::new_id,
+    session::{Session, new_id},
+    state::State,
 };
 use crate::{Requester, idempotency::IdempotencyKey};
 
@@ -59,7 +60,7 @@ impl Tracking<'_> {
         audit::note("name", &new.name);
         check_tags(&new.tags)?;
         let pending = self.pending_name(&session, &new.name).await?;
-        let source = self.locate(user, new.copied_source.as_ref().unwrap_or(&new.source)).await?;
+        let source = self.locate(&session, new.copied_source.as_ref().unwrap_or(&new.source)).await?;
         if source.subject.kind == Kind::Model && new.copied_source.is_none() {
             new.model_id.clone_from(&source.subject.id);
             if new.run_id.is_empty() {
@@ -90,16 +91,20 @@ impl Tracking<'_> {
     }
 
     /// Returns the artifacts that the source of a version refers to.
-    async fn locate(&self, user: &Requester, source: &str) -> Result<Location, Problem> {
+    async fn locate(&self, session: &Session, source: &str) -> Result<Location, Problem> {
         if let Some(rest) = source.strip_prefix("runs:/") {
             let (run, path) = rest.split_once('/').unwrap_or((rest, ""));
-            return Location::new(Kind::Run.of(run), path);
+            let location = Location::new(Kind::Run.of(run), path)?;
+            return Ok(session.log.read(|state| logged_at(state, &location)).unwrap_or(location));
         }
         if let Some(rest) = source.strip_prefix("models:/") {
             let Some((name, version)) = rest.trim_end_matches('/').rsplit_once(['/', '@']) else {
                 return Location::new(Kind::Model.of(rest.trim_end_matches('/')), "");
             };
-            return Location::new(Kind::Version.of(self.files_of(user, name, version).await?), "");
+            return Location::new(
+                Kind::Version.of(self.files_of(&session.cx.user, name, version).await?),
+                "",
+            );
         }
         Location::of_uri(source).unwrap_or_else(|| {
             Err(invalid(format!(
@@ -111,7 +116,12 @@ impl Tracking<'_> {
     }
 
     /// Returns the version that an alias points to. As in MLflow, only a missing model counts as not found.
-    pub async fn aliased_version(&self, user: &Requester, name: &str, alias: &str) -> Result<ModelVersion, Problem> {
+    pub async fn aliased_version(
+        &self,
+        user: &Requester,
+        name: &str,
+        alias: &str,
+    ) -> Result<ModelVersion, Problem> {
         match self.version(user, name, alias).await {
             Err(problem) if problem.status == 404 => {
                 self.registered_model(user, name).await?;
@@ -133,7 +143,14 @@ impl Tracking<'_> {
 
     /// Returns the location of a version's original files.
     pub async fn version_uri(&self, user: &Requester, name: &str, version: &str) -> Result<String, Problem> {
-        Ok(Location::version_uri(&self.files_of(user, name, version).await?))
+        let id = self.files_of(user, name, version).await?;
+        let session = self.open(user, Scope::Read).await?;
+        match session.find(&Kind::Version.of(&id), |_, _| ()).await {
+            Err(problem) if problem.status == 404 => Err(invalid(format!(
+                "the cluster lacks MLflow's files of '{name}@{version}': restore a whole snapshot, or use a deployment"
+            ))),
+            result => result.map(|()| Location::version_uri(&id)),
+        }
     }
 
     async fn files_of(&self, user: &Requester, name: &str, version: &str) -> Result<String, Problem> {
@@ -214,6 +231,9 @@ impl Tracking<'_> {
         let aliases = Vec::from_iter(
             versions.iter().flat_map(|view| view.aliases.iter().map(|alias| (alias.clone(), view.version))),
         );
+        if !aliases.is_empty() {
+            self.check_undeployed(user, &versions).await?;
+        }
         let purge = async {
             for (alias, _) in &aliases {
                 self.set_alias(user, name, alias.clone(), None).await?;
@@ -222,7 +242,17 @@ impl Tracking<'_> {
         };
         if let Err(refusal) = purge.await {
             for (alias, version) in aliases {
-                self.set_alias(user, name, alias, Some(version)).await?;
+                // This fails for an alias that was not removed, or that someone has set since.
+                let unless_set = literal!(NewAlias { version, expect: Some(0) });
+                match self
+                    .0
+                    .registry()
+                    .set_alias(user, name, alias, &IdempotencyKey::default(), unless_set)
+                    .await
+                {
+                    Err(problem) if !problem.is(ErrorCode::VersionConflict) => return Err(problem),
+                    _ => {}
+                }
             }
             return Err(refusal);
         }
@@ -233,6 +263,28 @@ impl Tracking<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Fails if one of the user's deployments has one of the versions. The ledger checks that only after their aliases.
+    async fn check_undeployed(&self, user: &Requester, versions: &[ModelVersionView]) -> Result<(), Problem> {
+        let labels =
+            BTreeSet::from_iter(versions.iter().map(|view| format!("{}@{}", view.name, view.version)));
+        let mut query = NameQuery::default();
+        loop {
+            let page = self.0.deployments().list(user, &query).await?;
+            for view in page.items {
+                let models =
+                    [view.serving, view.loading, view.shadow, view.canary.map(|canary| canary.model)];
+                if let Some(model) = models.into_iter().flatten().find(|model| labels.contains(model)) {
+                    let detail = format!("the deployment '{}' uses '{model}': undeploy it first", view.name);
+                    return Err(Problem::of(ErrorCode::InUse, detail));
+                }
+            }
+            query.cursor = page.next_cursor;
+            if query.cursor.is_none() {
+                return Ok(());
+            }
+        }
     }
 
     /// Returns a page of the versions that match.
@@ -270,6 +322,20 @@ impl Tracking<'_> {
         let items = ledger.all_versions(&ledger.key(Namespace::Model, name)?).await?;
         items.iter().map(|item| crate::registry::versions::version_view(item, ledger.own())).collect()
     }
+}
+
+/// Returns the run's newest model whose name is a path without files. MLflow 3 stores a model apart from its run.
+fn logged_at(state: &State, in_run: &Location) -> Option<Location> {
+    if state.get(&in_run.subject)?.files_in(&in_run.path).next().is_some() {
+        return None;
+    }
+    let models = state.all(Kind::Model).filter(|(_, model)| {
+        model.origin().source_run == in_run.subject.id
+            && model.name.value == in_run.path
+            && !state.is_deleted(Kind::Model, model)
+    });
+    let (id, _) = models.max_by_key(|(_, model)| model.origin().time)?;
+    Some(Location { subject: Kind::Model.of(id), path: String::new() })
 }
 
 /// Refuses the tags of prompts, and those that stand for fields.

@@ -40,8 +40,9 @@ pub(crate) async fn prune(
     for owner in owners {
         cx.worker.streams.require_complete().await?;
         let log = cx.tracking_logs.open(&cx.worker.streams, owner);
-        log.catch_up().await?;
         let registered = registered_files(cx, owner).await?;
+        // This is the last wait before the purge, so that a restore has the least time to be missed.
+        log.catch_up().await?;
         let cutoff = Cutoff { deleted_ms: until_ms, unreferenced_ms: until_ms.min(now_ms() - GRACE_MS) };
         let (subjects, mut items): (Vec<_>, Vec<_>) =
             log.read(|state| expired(state, &registered, cutoff, owner));

@@ -235,9 +235,8 @@ async fn set_pending(session: &Session, name: &str, annotations: Option<Annotati
         return session.change(&subject, vec![Change::DeletionTime(Some(time))]).await;
     };
     let origin = Origin { time, ..Origin::default() };
-    let mut changes =
-        vec![Change::Create(origin.into()), Change::DeletionTime(None), Change::UpdateTime(time)];
-    changes.push(Change::Description(description));
+    let mut changes = Vec::from(Change::creation(origin));
+    changes.extend([Change::UpdateTime(time), Change::Description(description)]);
     let earlier = session.view(&subject, |_, entity| entity.tags()).into_iter();
     changes.extend(earlier.filter(|tag| !tags.contains_key(&tag.key)).map(|tag| Change::Tag(tag.key, None)));
     changes.extend(tags.into_iter().map(|(key, value)| Change::Tag(key, Some(value))));

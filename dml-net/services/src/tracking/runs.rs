@@ -76,7 +76,8 @@ impl Tracking<'_> {
         session.admit(&subject).await?;
         let origin = origin_within(&session, new.experiment_id, &id).await?;
         let origin = Origin { time: new.start_time, user: new.user_id, ..origin };
-        changes.extend([Change::Create(origin.into()), Change::Status(STATUSES[0].into())]);
+        changes.extend(Change::creation(origin));
+        changes.push(Change::Status(STATUSES[0].into()));
         session.change(&subject, changes).await?;
         Ok(session.view(&subject, |state, entity| views::run(state, &id, entity)))
     }

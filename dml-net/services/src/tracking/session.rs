@@ -8,7 +8,7 @@ use dml_net_worker::audit;
 
 use super::{
     change::{Change, Kind, Subject},
-    limits::{MAX_ENTRIES, MAX_SUBJECTS, invalid, quoted},
+    limits::{MAX_ENTRIES, MAX_STATE_BYTES, MAX_SUBJECTS, invalid, quoted},
     log::Log,
     state::{Entity, State},
 };
@@ -142,10 +142,15 @@ impl Session {
     }
 }
 
-fn check_size(state: &State, subject: &Subject, changes: &[Change]) -> Result<(), Problem> {
+pub(super) fn check_size(state: &State, subject: &Subject, changes: &[Change]) -> Result<(), Problem> {
     let empty = Entity::default();
     let entity = state.known(subject).unwrap_or(&empty);
     let added = changes.iter().filter(|change| entity.grows_by(change)).count();
+    if added > 0 && state.bytes >= MAX_STATE_BYTES {
+        let detail =
+            "an owner's tags, parameters and datasets may take 1 GiB: delete some runs, and run `dml prune`";
+        return Err(Problem::of(ErrorCode::QuotaExceeded, detail));
+    }
     if added == 0 || entity.entries() + added <= MAX_ENTRIES {
         return Ok(());
     }

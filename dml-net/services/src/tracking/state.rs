@@ -14,6 +14,9 @@ pub(super) const DEFAULT_EXPERIMENT: &str = "0";
 /// The start of the tag that shows a parameter's other value, if concurrent requests have logged two.
 const CONFLICT_TAG: &str = "dml.conflict.";
 
+/// The memory of an entry of an [`Entity`], without its texts.
+const ENTRY_BYTES: usize = 100;
+
 /// A value with the order of its change. Of two, the greater is the later.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Ordered<T> {
@@ -56,6 +59,8 @@ pub(super) struct Entity {
     pub(super) model_outputs: BTreeSet<(i64, String)>,
     files: BTreeMap<String, Ordered<Option<StoredFile>>>,
     pub(super) is_purged: bool,
+    /// The sum of [`Self::entry_bytes`].
+    bytes: usize,
 }
 
 impl Entity {
@@ -180,6 +185,30 @@ impl Entity {
         }
     }
 
+    /// Returns roughly the memory of the entry that a change applies to, or 0 if there is none.
+    fn entry_bytes(&self, change: &Change) -> usize {
+        let text_bytes = match change {
+            Change::Tag(key, _) => {
+                self.tags.contains_key(key).then(|| key.len() + self.tag(key).map_or(0, str::len))
+            }
+            Change::Param(key, _) => self.param(key).map(|value| key.len() + value.len()),
+            Change::Point(key, _) => {
+                self.metrics.get(key).map(|latest| key.len() + (latest.len() - 1) * 3 * ENTRY_BYTES)
+            }
+            Change::Dataset(dataset) => self
+                .datasets
+                .get(&(dataset.name.clone(), dataset.digest.clone()))
+                .map(|known| known.value.bytes()),
+            Change::ModelInput(id) => self.model_inputs.get(id).map(String::len),
+            Change::ModelOutput(id, step) => {
+                self.model_outputs.contains(&(*step, id.clone())).then_some(id.len())
+            }
+            Change::File(path, _) => self.files.contains_key(path).then_some(path.len()),
+            _ => None,
+        };
+        text_bytes.map_or(0, |bytes| bytes + ENTRY_BYTES)
+    }
+
     /// Returns the number of tags, parameters, metrics, artifacts, inputs and outputs, including removed ones.
     pub(super) fn entries(&self) -> usize {
         let links = self.datasets.len() + self.model_inputs.len() + self.model_outputs.len();
@@ -192,6 +221,8 @@ pub(super) struct State {
     entities: BTreeMap<Subject, Box<Entity>>,
     /// The number of entities that are not purged.
     pub(super) count: usize,
+    /// Roughly the memory of their entries.
+    pub(super) bytes: usize,
 }
 
 impl Default for State {
@@ -202,7 +233,7 @@ impl Default for State {
                 let entity = Entity::of([Change::Create(origin.into()), Change::Name(name.into())]);
                 (Kind::Experiment.of(id), Box::new(entity))
             });
-        Self { count: builtin.len(), entities: builtin.into() }
+        Self { count: builtin.len(), bytes: 0, entities: builtin.into() }
     }
 }
 
@@ -213,7 +244,13 @@ impl State {
             Box::default()
         });
         let was_purged = entity.is_purged;
-        changes.into_iter().for_each(|change| entity.apply(order, row_time, change));
+        self.bytes -= entity.bytes;
+        for change in changes {
+            entity.bytes -= entity.entry_bytes(&change);
+            entity.apply(order, row_time, change.clone());
+            entity.bytes += entity.entry_bytes(&change);
+        }
+        self.bytes += entity.bytes;
         self.count -= usize::from(entity.is_purged && !was_purged);
     }
 
@@ -246,7 +283,7 @@ impl State {
         match experiment.map(|experiment| &experiment.deletion_time) {
             // Restoring an experiment restores all its runs, but not a model that was deleted by itself.
             Some(inherited) if kind == Kind::Run => own.max(inherited).value,
-            Some(inherited) => own.value.or(inherited.value),
+            Some(inherited) => own.value.or(own.max(inherited).value),
             None => own.value,
         }
     }

@@ -4,6 +4,8 @@ use super::{
     artifacts::Location,
     change::{Change, Kind, Origin, Point, PointSource, StoredFile, UsedDataset},
     history::ThinnedCurve,
+    limits::MAX_STATE_BYTES,
+    session::check_size,
     state::State,
 };
 
@@ -93,6 +95,8 @@ fn an_artifact_path_cannot_leave_its_run() {
     let parse = |path: &str| Location::parse(&format!("7/{run}/artifacts/{path}"));
     let location = parse("artifacts/año 1..2.txt").unwrap();
     assert_eq!((location.subject, location.path.as_str()), (Kind::Run.of(run), "artifacts/año 1..2.txt"));
+    // MLflow 2 names images like this.
+    assert!(parse("images/cat%step%25%timestamp%1700000000000%k1.png").is_ok());
     for path in [
         "..",
         "../x",
@@ -113,4 +117,33 @@ fn an_artifact_path_cannot_leave_its_run() {
     for path in ["", "7", "7/x/artifacts/a", &format!("../{run}/artifacts/a"), &format!("7/{run}/other")] {
         assert!(Location::parse(path).is_err(), "{path}");
     }
+}
+
+#[test]
+fn what_is_created_after_an_unseen_deletion_of_its_experiment_stays() {
+    for kind in [Kind::Run, Kind::Model] {
+        let mut state = State::default();
+        for (id, order) in [("before", 1), ("after", 3)] {
+            let origin = Origin { experiment: "0".into(), ..Origin::default() };
+            state.apply(kind.of(id), order, 0, Change::creation(origin).into());
+        }
+        state.apply(Kind::Experiment.of("0"), 2, 0, vec![Change::DeletionTime(Some(9))]);
+        let times =
+            Vec::from_iter(state.all(kind).map(|(id, entity)| (id, state.deletion_time(kind, entity))));
+        assert_eq!(times, [("after", None), ("before", Some(9))]);
+    }
+}
+
+#[test]
+fn a_full_state_takes_no_new_entry_until_some_are_purged() {
+    let mut state = State::default();
+    let run = Kind::Run.of("r");
+    let tag = |key: &str| vec![Change::Tag(key.into(), Some("x".repeat(900)))];
+    state.apply(run.clone(), 1, 0, [tag("a"), tag("a"), tag("b")].concat());
+    assert_eq!(state.bytes, 2002);
+    state.bytes += MAX_STATE_BYTES - 1000;
+    assert!(check_size(&state, &run, &tag("c")).is_err());
+    assert!(check_size(&state, &run, &[Change::Status("FINISHED".into()), Change::Purge]).is_ok());
+    state.apply(run, 2, 0, vec![Change::Purge]);
+    assert!(check_size(&state, &Kind::Run.of("next"), &tag("c")).is_ok());
 }

@@ -9,7 +9,7 @@ use dml_core::{Digest, FeatureLevel, ledger::SavedItem};
 use dml_net_protocol::{
     backup::{
         BLOB, LEDGER, LIST, LedgerExport, ListedResource, MAX_ITEM_BYTES, READER_LEVEL_HEADER, RECORD,
-        RECORDS, RecordQuery, RestoredRecord, SEGMENTS, SavedResource,
+        RECORDS, RecordQuery, RestoredRecord, SEGMENTS, SavedResource, SegmentQuery,
     },
     health::SNAPSHOT_COMPLETED,
     json::Json,
@@ -49,6 +49,11 @@ pub(super) fn declare(api: &mut Operations) {
     api.get(SEGMENTS, Read, segments, "Lists the segments of the audit trail and other streams")
         .description(
             "For `dml snapshot`. Only an administrator gets the audit trail and the streams of other owners.",
+        )
+        .query(
+            "min_age_ms",
+            json!({ "type": "integer", "minimum": 0, "maximum": u32::MAX }),
+            "Leave out the segments whose rows are all younger than this.",
         )
         .json::<Vec<Digest>>("200", "The IDs of their records.");
     api.path_parameter("record", text(), "The full ID.");
@@ -108,8 +113,11 @@ async fn list(
     Ok(PageResponse::new(services.backup().list(&user, &kind, &query).await?, query))
 }
 
-async fn segments(Call(services, user): Call) -> JsonResult<Vec<Digest>> {
-    services.backup().segments(&user).await.map(Json)
+async fn segments(
+    Call(services, user): Call,
+    QueryParams(query): QueryParams<SegmentQuery>,
+) -> JsonResult<Vec<Digest>> {
+    services.backup().segments(&user, query).await.map(Json)
 }
 
 async fn records(

@@ -37,6 +37,6 @@ impl Streams {
 
     /// Returns the segments of all streams, including attachments.
     pub async fn all_segments(&self) -> Result<Vec<(Digest, Segment)>, Problem> {
-        Ok(segments::list_consistently(&self.link, None).await?.into_iter().collect())
+        Ok(segments::list_all_consistently(&self.link).await?.into_iter().collect())
     }
 }

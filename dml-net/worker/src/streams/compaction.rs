@@ -66,7 +66,7 @@ impl Compactor {
     /// Rewrites each segment of a stream that has rows which `keep` does not select.
     pub(super) async fn retain(&self, stream: &str, keep: &RowFilter<'_>) -> Result<(), Problem> {
         let _running = self.running.lock().await;
-        for (id, segment) in segments::list_consistently(&self.link, Some(stream)).await? {
+        for (id, segment) in segments::list_consistently(&self.link, stream).await? {
             let result = self.filter(&Segments::from([(id, segment)]), keep).await;
             // Another worker may have merged it.
             if result.is_err() && self.link.content_chunks(id).await?.is_some() {

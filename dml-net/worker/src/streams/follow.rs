@@ -27,7 +27,7 @@ impl Streams {
         sink: &RowSink,
     ) -> Result<(), Problem> {
         for _ in 0..MAX_PASSES {
-            let listed = list_consistently(&self.link, Some(&stream.key)).await?;
+            let listed = list_consistently(&self.link, &stream.key).await?;
             known.retain(|id| listed.contains_key(id));
             let mut unread = Vec::from_iter(listed.into_iter().filter(|(id, _)| !known.contains(id)));
             // Small segments are the first to be merged.

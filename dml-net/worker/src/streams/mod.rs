@@ -139,7 +139,7 @@ impl Streams {
     /// Replaces all rows of a stream by these, or by none.
     pub async fn replace(&self, stream: &Stream, rows: Option<RecordBatch>) -> Result<(), Problem> {
         self.flush(Some(stream)).await;
-        let earlier = segments::list_consistently(&self.link, Some(&stream.key)).await?;
+        let earlier = segments::list_consistently(&self.link, &stream.key).await?;
         if let Some(rows) = rows {
             self.write(stream, now_ms(), rows).await?;
         }
@@ -156,7 +156,7 @@ impl Streams {
         is_obsolete: impl Future<Output = Result<bool, Problem>>,
     ) -> Result<(), Problem> {
         self.flush(Some(stream)).await;
-        let earlier = segments::list_consistently(&self.link, Some(&stream.key)).await?;
+        let earlier = segments::list_consistently(&self.link, &stream.key).await?;
         if !earlier.is_empty() && is_obsolete.await? {
             for id in earlier.into_keys() {
                 segments::delete(&self.link, id).await?;
@@ -209,6 +209,15 @@ impl Streams {
         StreamReader::open(&self.link, &stream.key, selection, Arc::new(unstored)).await
     }
 
+    /// Opens the stored rows of a range that the reachable db nodes have, which may not be all.
+    pub async fn read_reachable(
+        &self,
+        stream: &Stream,
+        selection: Selection,
+    ) -> Result<StreamReader, Problem> {
+        StreamReader::open(&self.link, &stream.key, selection, Arc::default()).await
+    }
+
     /// Fails if the reachable db nodes may lack some segments.
     pub async fn require_complete(&self) -> Result<(), Problem> {
         if self.link.cluster_details().await?.iter().any(|node| node.lacks_resources && !node.has_all_logs) {
@@ -225,11 +234,22 @@ impl Streams {
     }
 
     /// Returns the IDs of the segments of one owner or of all streams, after storing what this worker has buffered.
-    pub async fn segment_ids(&self, owner: Option<&str>) -> Result<Vec<Digest>, Problem> {
+    /// Leaves out the segments whose rows are all younger than `min_age_ms`.
+    pub async fn segment_ids(
+        &self,
+        owner: Option<&str>,
+        min_age_ms: Option<u32>,
+    ) -> Result<Vec<Digest>, Problem> {
+        let cutoff_ms = min_age_ms.map_or(i64::MAX, |age| now_ms() - i64::from(age));
         self.link.require(Feature::Streams).await?;
         self.flush(None).await;
-        let mut all = segments::list_consistently(&self.link, None).await?;
+        let mut all = segments::list_all_consistently(&self.link).await?;
         all.retain(|_, segment| owner.is_none_or(|owner| segment.owner() == owner));
+        // A time in the future says nothing about a row's age.
+        let now_ms = now_ms();
+        all.retain(|_, segment| {
+            segment.bounds.first().is_none_or(|([time, ..], _)| *time <= cutoff_ms || *time > now_ms)
+        });
         Ok(all.into_keys().collect())
     }
 

@@ -115,7 +115,7 @@ impl StreamReader {
         selection: Selection,
         unstored: Arc<Unstored>,
     ) -> Result<Self, Problem> {
-        let mut segments = list_consistently(link, Some(stream)).await?;
+        let mut segments = list_consistently(link, stream).await?;
         segments.extend(unstored.segments.clone());
         let mut now_ms = now_ms();
         // As for deletions, a wrong clock must not hide rows.

@@ -1,6 +1,6 @@
 //! Creating, listing and deleting the records of segments.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dml_core::{
     Body, Chunk, Digest,
@@ -78,16 +78,34 @@ pub(super) async fn list(link: &Link, stream: Option<&str>) -> Result<Segments, 
 ///
 /// A listing is not atomic. It can miss both the result of a concurrent merge and its inputs, but then the next one
 /// shows a result that is new.
-pub(super) async fn list_consistently(link: &Link, stream: Option<&str>) -> Result<Segments, Problem> {
-    let mut segments = list(link, stream).await?;
+pub(super) async fn list_consistently(link: &Link, stream: &str) -> Result<Segments, Problem> {
+    let mut segments = list(link, Some(stream)).await?;
     for _ in 0..MAX_LISTINGS {
-        let next = list(link, stream).await?;
-        if next.iter().all(|(id, segment)| segment.merged_from.is_none() || segments.contains_key(id)) {
+        let next = list(link, Some(stream)).await?;
+        if new_merges(&segments, &next).next().is_none() {
             return Ok(segments);
         }
         segments = next;
     }
     Err(Problem::unavailable("the stream is being compacted: try again"))
+}
+
+/// Like [`list_consistently`], for all streams. A busy one is listed again by itself, which takes far less time.
+pub(super) async fn list_all_consistently(link: &Link) -> Result<Segments, Problem> {
+    let mut segments = list(link, None).await?;
+    let next = list(link, None).await?;
+    let busy = BTreeSet::from_iter(new_merges(&segments, &next).map(|segment| segment.stream.clone()));
+    segments.retain(|_, segment| !busy.contains(&segment.stream));
+    for stream in &busy {
+        segments.extend(list_consistently(link, stream).await?);
+    }
+    Ok(segments)
+}
+
+/// Returns the results of merges that only the later of two listings has.
+fn new_merges<'a>(earlier: &'a Segments, later: &'a Segments) -> impl Iterator<Item = &'a Segment> {
+    let new = later.iter().filter(|(id, _)| !earlier.contains_key(id));
+    new.map(|(_, segment)| segment).filter(|segment| segment.merged_from.is_some())
 }
 
 pub(super) async fn delete(link: &Link, id: Digest) -> Result<(), Problem> {
