@@ -64,6 +64,7 @@ mod rare_classes;
 mod reading;
 mod recipes;
 mod reference;
+mod reference_limits;
 mod registry;
 mod replicas;
 mod rest;
