@@ -64,6 +64,8 @@ mod rare_classes;
 mod reading;
 mod recipes;
 mod reference;
+mod reference_alerts;
+mod reference_fields;
 mod reference_limits;
 mod registry;
 mod replicas;

@@ -24,7 +24,7 @@ fn the_error_tables_are_current() {
 }
 
 /// Returns the Rust sources under a directory, without their tests.
-fn sources(path: &Path) -> String {
+pub(crate) fn sources(path: &Path) -> String {
     if path.file_stem().unwrap() == "tests" {
         return String::new();
     }

@@ -1,6 +1,6 @@
 //! The reference for commands and options, from the help that clap prints for each program.
 
-use std::process::Stdio;
+use std::{collections::BTreeMap, process::Stdio};
 
 use super::{markdown, table};
 use crate::{generated, help::PROGRAMS, support::cluster::program};
@@ -8,7 +8,8 @@ use crate::{generated, help::PROGRAMS, support::cluster::program};
 #[test]
 fn the_page_is_current() {
     for (name, executable) in PROGRAMS {
-        generated::check("docs/reference/commands.md", name, &describe(executable, &[name], &[]));
+        let text = describe(executable, &[name], &[], &mut BTreeMap::new());
+        generated::check("docs/reference/commands.md", name, &text);
     }
 }
 
@@ -71,8 +72,14 @@ impl Entry<'_> {
     }
 }
 
-/// Describes the command `path` and its subcommands, without the options that its parents have listed.
-fn describe(executable: &str, path: &[&str], inherited: &[&str]) -> String {
+/// Describes the command `path` and its subcommands, without the options that its parents have listed. `groups` has a link
+/// to the first command that showed each table, which later ones refer to.
+fn describe(
+    executable: &str,
+    path: &[&str],
+    inherited: &[&str],
+    groups: &mut BTreeMap<String, String>,
+) -> String {
     let mut command = program(executable);
     command.args(&path[1..]).arg("--help").env("NO_COLOR", "1").env("COLUMNS", "10000");
     // The width of a terminal on any stream would override COLUMNS.
@@ -96,13 +103,19 @@ fn describe(executable: &str, path: &[&str], inherited: &[&str]) -> String {
                 rows.push([format!("`{name}`"), markdown(description)]);
             }
         }
-        page += &table([heading, "Description"], rows);
+        let is_group = rows.len() > 2 && heading.to_lowercase().contains("options");
+        let table = table([heading, "Description"], rows);
+        match groups.get(&table).filter(|_| is_group) {
+            Some(first) => page += &format!("{heading}: as for {first}.\n\n"),
+            None => page += &table,
+        }
+        groups.entry(table).or_insert_with(|| format!("[`{}`](#{})", path.join(" "), path.join("-")));
     }
     if !help.epilogue.is_empty() {
         page += &format!("```text\n{}\n```\n\n", help.epilogue);
     }
     for name in subcommands {
-        page += &describe(executable, &[path, &[name]].concat(), &listed);
+        page += &describe(executable, &[path, &[name]].concat(), &listed, groups);
     }
     page
 }

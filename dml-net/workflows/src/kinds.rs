@@ -96,6 +96,12 @@ pub(super) fn built_in() -> &'static StepKinds {
     &KINDS
 }
 
+/// Returns the JSON Schema of each built-in kind's outputs, for the manual.
+#[doc(hidden)]
+pub fn output_schemas() -> impl Iterator<Item = (&'static str, &'static serde_json::Value)> {
+    built_in().iter().map(|(name, kind)| (*name, kind.outputs_schema.as_value()))
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;

@@ -38,6 +38,7 @@ pub use self::{
     connection::{Connections, ConnectionsError},
     context::StepContext,
     definition::{check, schema},
+    kinds::output_schemas,
     options::WorkflowOptions,
     step::{PLACEHOLDER, Step, StepCheck, StepError},
 };
