@@ -1,4 +1,7 @@
 //! The labels and the memory that a worker offers to work units.
+//!
+//! A worker divides its memory limit among the program itself, headroom for the allocator, the blob cache, and a share per
+//! slot for small work units. The rest is its memory budget, from which everything large must reserve.
 
 use std::{collections::BTreeSet, time::Duration};
 

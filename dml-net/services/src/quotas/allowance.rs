@@ -1,4 +1,6 @@
 //! Admits small writes far below a quota without measuring the owner's space, which visits every resource of the cluster.
+//!
+//! Workers do not see each other's allowances, so an owner can end up slightly above its quota.
 
 use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 

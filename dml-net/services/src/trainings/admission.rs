@@ -1,4 +1,8 @@
 //! Admission control: determines what the jobs of a new resource need, and refuses what no worker can hold.
+//!
+//! A boosted fit that exceeds every worker's memory keeps its rows in a worker's disk cache. Without enough disk space, and
+//! in recipes 3 and 4, it is divided into shards that each fit in memory. Recipes 1 and 2 are sharded too, but that gives a
+//! training another ID, and their studies are refused.
 
 use dml_compute::search::{self, History, Suggestion, Trial};
 use dml_core::{
