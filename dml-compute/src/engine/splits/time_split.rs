@@ -2,6 +2,8 @@
 //! window (Tashman 2000, "Out-of-sample tests of forecasting accuracy").
 //!
 //! The boundaries are quantiles of the time column, so rows with the same time stay on one side.
+//!
+//! The later half of the rows is cut into the periods. Rows before the target first varies do not count toward the halves.
 
 use dml_core::{Dataset, Gap, Params, Recipe, Split, recipe::RESERVED_FRACTION, rng};
 use serde::{Deserialize, Serialize};

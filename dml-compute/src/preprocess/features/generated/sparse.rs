@@ -1,4 +1,6 @@
 //! The target and frequency encoding of a combination of codes. Only combinations that occur in training are stored.
+//!
+//! A combination is stored as a 31-bit hash, so at most about one new combination in 4,000 is taken for a known one.
 
 use serde::{Deserialize, Serialize};
 
