@@ -1,4 +1,8 @@
 //! Calibrates final models on the predictions of their validation models.
+//!
+//! A final model has more training rows than its validation models, so its errors are smaller. The disagreement between
+//! the models of the folds, or between the holdout's model and the refit, estimates by how much. The intervals are
+//! narrowed accordingly, by up to 29%.
 
 use dml_core::{
     ColumnType, Dataset, JobKind, JobSpec, Recipe, Split, Summary, Task, Work, job::LearningProblem,

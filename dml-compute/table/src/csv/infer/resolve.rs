@@ -2,6 +2,12 @@
 //!
 //! An ambiguous value such as `1.234` or `01/02/2004` is settled by the first of these that applies: the other
 //! values of its column, the user's option, and the other columns.
+//!
+//! Failing those, a comma is a decimal comma only in a file delimited by semicolons. In a comma-delimited file that also
+//! has decimal points, `"1,2"` may be a list, and stays text.
+//!
+//! `None` or `NA` is not taken for a category if it also occurs in a column that is not text, if the table has only one
+//! column, or if the file quotes all other strings, as R does.
 
 use dml_core::ColumnType;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,7 @@
 //! Detection of the labeled rows of statistics at the end of a table, such as `Total`, `Average` and `Maximum`.
+//!
+//! Such rows are left out if their totals and averages match their columns, if their labels stand among dates, or if the
+//! table has a title.
 
 use arrow_array::RecordBatch;
 use dml_core::{Column, Summary};
