@@ -1,4 +1,7 @@
 //! The definition of a feature set: its file format, its checks, and running its query on one row at a time.
+//!
+//! The file is JSON with `format`, `query`, `inputs` and `outputs`. It has the oldest format that gives its query the same
+//! meaning, so that older workers can read it where possible.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,4 +1,7 @@
 //! The limits of a query, and the watchdog that enforces those on time and disk space.
+//!
+//! Time is checked between SQLite's instructions, so planning or one long function call can exceed it. On Linux, the disk
+//! limit covers all temporary files together. Elsewhere, it covers the tables and the result separately, but not sorts.
 
 use std::{
     fs,

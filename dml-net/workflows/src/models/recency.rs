@@ -1,4 +1,7 @@
 //! Keeps the model of an earlier interval from replacing a newer one.
+//!
+//! A version's time is the end of its interval, from its lineage. One that no run has registered counts as newer than the
+//! scheduled times before its registration. A run that a backfill's run has triggered takes that run's scheduled time.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
 //! The `register` step.
+//!
+//! A version gets a tag that identifies the step, and is registered only if no version has that tag. Repeated and
+//! overlapping attempts therefore add one version.
 
 use std::{collections::BTreeMap, time::Duration};
 

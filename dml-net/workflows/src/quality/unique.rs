@@ -1,4 +1,6 @@
 //! Finds repeated keys in bounded memory, by hash partitioning them into temporary files.
+//!
+//! Each row takes 24 bytes in those files, and a table of any size takes about 40 MiB of memory.
 
 use std::{
     collections::HashMap,

@@ -1,4 +1,7 @@
 //! Transfers with the bucket of an S3 connection.
+//!
+//! A write is conditional, and the object's metadata holds the step's idempotency key. A retry thus recognizes its own
+//! object, unless another run has replaced it since.
 
 use std::{borrow::Cow, io};
 

@@ -1,4 +1,7 @@
 //! Keeps an export to MySQL or MariaDB from changing other tables through their foreign keys.
+//!
+//! MySQL hides the keys of tables on which the account has no privileges. An export therefore warns if its table has an
+//! index, which a foreign key needs, and the account lacks `DELETE` on all schemas.
 
 use dml_core::Note;
 use mysql_async::{Conn, Error, Value, prelude::Queryable};
