@@ -1,7 +1,7 @@
 //! The db nodes' shares of the backlog, and their conversion into a number of workers.
 //!
 //! Only units that could start now count. Later rounds, items beyond a step's `max_parallel`, retries that are not due and
-//! steps that wait without a slot do not. The ledger's leader reports tasks and steps, so they are missing during an election.
+//! steps that wait without a slot do not. The ledger's leader reports tasks and steps, so an election hides them.
 //!
 //! A worker's online load is its mean number of requests in progress, up to its slots. An overloaded pool therefore at most
 //! doubles in one step.
