@@ -1,4 +1,7 @@
 //! The gradient-boosted model that learns Theta's scaled errors, for all series and steps.
+//!
+//! It is trained on a sample of past origins, and sees the step, the calendar, lags, seasonal estimates, attributes and
+//! known covariates. It fits the median error, or the mean if the metric is `rmse`.
 
 use std::{
     collections::BTreeMap,

@@ -1,4 +1,7 @@
 //! The regular times of a table, numbered as consecutive steps.
+//!
+//! One calendar is inferred from the times of all series, and continued into the future. Its steps have equal lengths,
+//! or fall on some days of the week, on one day of every few months, or on two days of each month.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,9 @@
 //! Fits the portfolio to a table and a budget, from recipe 3 on.
+//!
+//! Every table starts with the portfolio of its effort, and a wide one also gets a sparse linear model. A race then
+//! replaces the boosted models by the first entries of `tuning::PORTFOLIO` that suit the table. The numbers of entrants
+//! and finalists grow with the square root of the budget, and shrink as the table grows. A very large table loses its
+//! decision tree and its forests, which need all rows in one worker's memory.
 
 use dml_core::{Dataset, Effort, Params, Recipe, Summary, Task, Value, job::LearningProblem, recipe::Race};
 

@@ -1,4 +1,9 @@
 //! Summarizes the feature values of all rows, and decides each feature's role. It never reads a target.
+//!
+//! A text column is free text if its values have several words on average, and are either varied or often too long to
+//! be categories. Any other text whose values are nearly all distinct is an identifier, as is such an integer column
+//! with the name of one. Times and days that repeat often stand for one event, so they are target encoded, unless the
+//! split is by time.
 
 use std::borrow::Cow;
 
