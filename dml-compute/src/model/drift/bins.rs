@@ -1,4 +1,8 @@
 //! The division of a column's values into bins.
+//!
+//! Numbers have bins for the deciles, the outer percentiles, values outside the training range, and fractions among small
+//! integers. Categories have one for each of the most frequent, one for other known ones, and one for unseen ones. Times
+//! are tested only for missing values and for times before the training data.
 
 use std::{borrow::Cow, cmp::Reverse, collections::BTreeMap};
 

@@ -2,6 +2,9 @@
 //!
 //! A selection of ordinary rows has no novel values, and moves all features that depend on its criterion. A shift, another
 //! unit or a renamed category yields novel values, or moves one feature alone.
+//!
+//! A table that is sorted by a target which depends on one feature also moves that feature alone, without sorting it. If
+//! it is very large, or arrives in requests of a window or more, it looks steady and raises a false alarm.
 
 use dml_core::sort::SharedSort;
 

@@ -1,5 +1,7 @@
 //! Finds the queries that are too recent to be a fair sample, because the outcomes of one class take longer than those of
 //! another. A purchase is known at once, for example, and its absence only after weeks.
+//!
+//! The fair sample ends at the last query for which nine in ten outcomes of the slowest class have arrived.
 
 use std::collections::BTreeMap;
 

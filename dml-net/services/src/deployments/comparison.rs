@@ -1,4 +1,7 @@
 //! Compares two versions of a deployment on the logged queries that one answered and the other mirrored.
+//!
+//! The interval of each metric's difference is a paired jackknife over blocks of IDs. There is no verdict if the outcomes
+//! are too few, have almost only one class, or are ambiguous in over a tenth of the rows.
 
 use std::collections::BTreeMap;
 

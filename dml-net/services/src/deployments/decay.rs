@@ -1,4 +1,10 @@
 //! Finds how far a log's outcomes reach, and whether and since when a version is worse than expected.
+//!
+//! A period is mature if its share of outcomes is at least 80% of the share up to then. The recent quality covers the
+//! last seven mature days, and grows until it has 100 outcomes and, for two classes, enough of each for an interval.
+//!
+//! A version has decayed if the whole 95% interval of its recent loss is above both 1.1 times the expected loss and that
+//! value's own interval. A classifier whose log loss has no interval is tested on its error rate.
 
 use std::collections::BTreeMap;
 

@@ -3,6 +3,12 @@
 //! An outcome that names a time answers the nearest query. Any other answers the earlier queries that have no outcome yet,
 //! or else corrects the previous outcome. With repeated IDs that rule can be wrong: weekly outcomes that take 20 days look
 //! just like ones that take 6, once the first queries have expired. Each match therefore has a [`Certainty`].
+//!
+//! An outcome is ambiguous if it covers queries with different inputs. Without a time, it is also ambiguous if it follows
+//! an ambiguous one, answers inputs that had an outcome already, or changes an outcome of an ID that had several.
+//!
+//! A log that is older than its retention, or than the default of 30 days, may have lost an outcome's own query. From
+//! then on, every early outcome is ambiguous, as is every outcome of a repeated ID that names no time.
 
 use std::ops::Range;
 
@@ -103,6 +109,7 @@ pub(super) fn answer(outcomes: &[Outcome], queries: &mut [Query], horizon: Horiz
     for (position, outcome) in (0..).zip(outcomes) {
         let earlier = queries.partition_point(|query| query.time_ms <= outcome.arrival_ms);
         let (range, certainty) = if outcome.query_ms != UNTIMED {
+            // The outcome names its query, so earlier doubts do not affect it.
             let range = named(outcome.query_ms, queries, earlier, horizon);
             let Some(range) = range.filter(|range| !has_nearer(&queries[range.start], outcome, outcomes))
             else {
@@ -112,15 +119,18 @@ pub(super) fn answer(outcomes: &[Outcome], queries: &mut [Query], horizon: Horiz
             let is_ambiguous = differ(&queries[range.clone()]);
             (range, if is_ambiguous { Certainty::Ambiguous } else { Certainty::Certain })
         } else if earlier == 0 && previous.is_empty() {
+            // No query precedes it. It is matched after the loop, if no other outcome is.
             early = Some(position);
             (0..0, Certainty::Early)
         } else if let Some(open) = unanswered(&queries[..earlier]) {
+            // It answers all open queries. One wrong match shifts the later ones, so a doubt is never cleared.
             let is_resent = open.start > 0 && queries[open.start - 1].inputs == queries[open.start].inputs;
             is_doubtful |= is_resent || differ(&queries[open.clone()]);
             let is_only = !is_repeated && open.start == 0;
             let certainty = if is_doubtful { Certainty::Ambiguous } else { Certainty::Assumed };
             (open, if is_only { Certainty::Certain } else { certainty })
         } else {
+            // No query is open, so this is a correction. A new value could be meant for an older query.
             let Some(old) = queries[previous.start].answer else { continue };
             let is_same = outcomes[old.latest as usize].content() == outcome.content();
             let has_alternative = previous.len() < earlier;

@@ -1,4 +1,8 @@
 //! The states of the triggers on conditions. They follow from the deployment's log and the kept runs, and are not stored.
+//!
+//! The first run for a serving version, or after the condition was clear, does not wait for a trial. Later ones do, and
+//! then back off exponentially. Unless the previous run failed, they also need newer rows, or for `trial` a quarter more
+//! outcomes.
 
 use std::collections::BTreeMap;
 

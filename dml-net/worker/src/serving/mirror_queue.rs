@@ -1,4 +1,7 @@
 //! The bounded resources with which a worker predicts copies of the requests that it has answered.
+//!
+//! All shadows share one thread, which has a low priority on Linux. A request that does not fit into the queue, or into
+//! the memory budget, is skipped.
 
 use std::sync::{Arc, OnceLock};
 

@@ -2,6 +2,9 @@
 //!
 //! A table is a *panel* if its times are regular, and a few columns leave one row for each series and time. Any other is
 //! taken for a list of transactions, which are summed.
+//!
+//! Transactions without an amount are counted. Their period is a month from two years of history, a week from one year,
+//! and otherwise a day or an hour.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
