@@ -3,9 +3,9 @@
 Tables and results are kept in the scratch directory. DML is always rerun, and a peer only on tables for which
 it has no current result. The report covers all stored results of the selected tables.
 
-Each table is shuffled with a fixed seed, and split once into 75 percent training rows and 25 percent test rows. The loss
-is the RMSE or the log loss, and the loss ratio divides it by the lowest of the peers. DML gets the raw CSV
-file. The peers get it without identifiers and free text, with declared categories and with dates in parts.
+Each table is shuffled with a fixed seed, and a quarter of its rows are held out. The loss is the RMSE or the
+log loss, and the loss ratio divides it by the lowest of the peers. DML gets the raw CSV file. The peers get
+it without identifiers and free text, with declared categories and with dates in parts.
 """
 
 import os
