@@ -60,7 +60,10 @@ def log_metrics(url: str) -> int:
     while time.monotonic() < deadline:
         api.raw("runs/log-metric", run_id=run, key="loss", value=1 / (step + 1), timestamp=step, step=step)
         step += 1
-    assert len(api.call(f"metrics/get-history?run_id={run}&metric_key=loss&max_results=25000")["metrics"]) == step
+    assert (
+        len(api.call(f"metrics/get-history?run_id={run}&metric_key=loss&max_results=25000")["metrics"])
+        == step
+    )
     return step
 
 
@@ -89,8 +92,19 @@ def insert_runs(database: Path, experiment: str) -> None:
     with closing(sqlite3.connect(database)) as sql, sql:
         for number in range(RUNS):
             run = uuid.uuid4().hex
-            columns = "run_uuid, name, status, start_time, lifecycle_stage, artifact_uri, experiment_id, user_id"
-            row = (run, "run", "RUNNING", number, "active", f"mlflow-artifacts:/{experiment}/{run}", experiment, "")
+            columns = (
+                "run_uuid, name, status, start_time, lifecycle_stage, artifact_uri, experiment_id, user_id"
+            )
+            row = (
+                run,
+                "run",
+                "RUNNING",
+                number,
+                "active",
+                f"mlflow-artifacts:/{experiment}/{run}",
+                experiment,
+                "",
+            )
             sql.execute(f"INSERT INTO runs ({columns}) VALUES (?, ?, ?, ?, ?, ?, ?, ?)", row)
             sql.execute("INSERT INTO tags (key, value, run_uuid) VALUES ('mlflow.runName', 'run', ?)", (run,))
             data = content(number)
@@ -124,14 +138,18 @@ def measure_memory(directory: Path) -> None:
         idle = megabytes(server, "VmRSS")
         for first in range(0, POINTS, 1000):
             steps = range(first, first + 1000)
-            points = [{"key": "loss", "value": 1 / (step + 1), "timestamp": step, "step": step} for step in steps]
+            points = [
+                {"key": "loss", "value": 1 / (step + 1), "timestamp": step, "step": step} for step in steps
+            ]
             api.raw("runs/log-batch", run_id=run, metrics=points)
         assert api.call(f"runs/get?run_id={run}")["run"]["data"]["metrics"][0]["step"] == POINTS - 1
         start = time.perf_counter()
         api.raw(f"metrics/get-history?run_id={run}&metric_key=loss&max_results=25000")
         page = time.perf_counter() - start
         now, peak = (megabytes(server, field) for field in ("VmRSS", "VmHWM"))
-        print(f"{POINTS:,} points: {idle:.0f} MB before, {now:.0f} MB after, {peak:.0f} MB at most; a page in {page:.2f} s")
+        print(
+            f"{POINTS:,} points: {idle:.0f} MB before, {now:.0f} MB after, {peak:.0f} MB at most; a page in {page:.2f} s"
+        )
 
 
 def main(directory: Path) -> None:
@@ -140,14 +158,21 @@ def main(directory: Path) -> None:
     with tracking_server(directory / "mlflow") as theirs, Server(directory / "dml") as server:
         urls = [server.url, theirs]
         rates = [calls_per_second(url) for url in urls]
-        print(f"log_metric per second: DML {rates[0]:,.0f}, MLflow {rates[1]:,.0f}, ratio {rates[0] / rates[1]:.1f}")
+        print(
+            f"log_metric per second: DML {rates[0]:,.0f}, MLflow {rates[1]:,.0f}, ratio {rates[0] / rates[1]:.1f}"
+        )
         ids = [Api(url).call("experiments/create", name="many")["experiment_id"] for url in urls]
         with ProcessPoolExecutor(CLIENTS) as pool:
             shares = [range(first, RUNS, CLIENTS) for first in range(CLIENTS)]
             list(pool.map(add_runs, [server.url] * CLIENTS, [ids[0]] * CLIENTS, shares))
         insert_runs(directory / "mlflow/mlflow.db", ids[1])
-        for label, limit, condition in [("best 100", 100, "metrics.m0 > 0.5 AND params.p1 = '1'"), ("all", RUNS, "")]:
-            (ours, found), (peer, expected) = (search(*side, limit, condition) for side in zip(urls, ids, strict=True))
+        for label, limit, condition in [
+            ("best 100", 100, "metrics.m0 > 0.5 AND params.p1 = '1'"),
+            ("all", RUNS, ""),
+        ]:
+            (ours, found), (peer, expected) = (
+                search(*side, limit, condition) for side in zip(urls, ids, strict=True)
+            )
             assert found == expected and len(found) == limit
             print(f"{label} of {RUNS:,} runs: DML {ours:.3f} s, MLflow {peer:.3f} s, ratio {ours / peer:.2f}")
     measure_memory(directory / "memory")

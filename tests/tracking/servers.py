@@ -22,7 +22,13 @@ def tracking_server(directory, *flags):
     environment = os.environ | {"MLFLOW_SERVER_ENABLE_JOB_EXECUTION": "false"}
     url = f"http://127.0.0.1:{port}"
     with open(directory / "mlflow.log", "w") as log:
-        options = {"cwd": directory, "env": environment, "stdout": log, "stderr": log, "start_new_session": True}
+        options = {
+            "cwd": directory,
+            "env": environment,
+            "stdout": log,
+            "stderr": log,
+            "start_new_session": True,
+        }
         process = subprocess.Popen([*command, "--port", str(port), *flags], **options)
 
     def is_ready():

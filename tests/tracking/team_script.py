@@ -28,11 +28,14 @@ mlflow.models.infer_pip_requirements = lambda *_, **__: []
 
 def publish(name, flavor, model, **options):
     signature = infer_signature(test, model.predict(test))
-    flavor.log_model(model, "final", signature=signature, registered_model_name=name, pip_requirements=[], **options)
+    flavor.log_model(
+        model, "final", signature=signature, registered_model_name=name, pip_requirements=[], **options
+    )
     version = client.search_model_versions(f"name = '{name}'")[0]
     client.set_registered_model_alias(name, "champion", version.version)
     loaded = mlflow.pyfunc.load_model(f"models:/{name}@champion")
-    np.testing.assert_array_equal(loaded.predict(test), model.predict(test))
+    # MLflow copies the frame, and its layout in memory affects the last bit of a sum.
+    np.testing.assert_allclose(loaded.predict(test), model.predict(test), rtol=1e-14)
     return loaded.predict(test).tolist()
 
 
@@ -56,7 +59,9 @@ predictions = {}
 with mlflow.start_run(run_name="pipeline"):
     pipeline = make_pipeline(FunctionTransformer(np.log1p), StandardScaler(), Ridge(**study.best_params))
     pipeline.fit(train, train_target)
-    predictions["pipeline"] = publish("pipeline", mlflow.sklearn, pipeline, serialization_format="cloudpickle")
+    predictions["pipeline"] = publish(
+        "pipeline", mlflow.sklearn, pipeline, serialization_format="cloudpickle"
+    )
 with mlflow.start_run(run_name="lightgbm"):
     valid = [lightgbm.Dataset(test, test_target)]
     booster = lightgbm.train({"verbose": -1}, lightgbm.Dataset(train, train_target), 12, valid_sets=valid)
@@ -70,6 +75,6 @@ children = f"tags.mlflow.parentRunId = '{search.info.run_id}'"
 trials = mlflow.search_runs(filter_string=children, order_by=["metrics.mae"])
 assert len(trials) == 4 and trials["metrics.mae"][0] == study.best_value
 assert mlflow.artifacts.load_dict(f"runs:/{search.info.run_id}/reports/best.json") == study.best_params
-test.to_csv("test.csv", index=False)
+test.to_parquet("test.parquet", index=False)
 with open(sys.argv[1], "w") as result:
     json.dump(predictions, result)

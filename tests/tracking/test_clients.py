@@ -38,7 +38,7 @@ def test_a_teams_script_runs_unchanged_and_its_models_are_served(tmp_path, major
         for name, metric in [("lightgbm", "valid_0-l2"), ("xgboost", "validation_0-rmse")]:
             history = client.get_metric_history(runs[name].info.run_id, metric)
             assert [point.step for point in history] == list(range(12))
-        rows = pd.read_csv(tmp_path / "test.csv", float_precision="round_trip")
+        rows = pd.read_parquet(tmp_path / "test.parquet")
         for name, expected in json.loads((tmp_path / "expected.json").read_text()).items():
             cluster.dml("deploy", f"{name}@champion")
             np.testing.assert_allclose(cluster.predict(name, rows)["prediction"], expected, rtol=1e-6)
@@ -78,7 +78,9 @@ def test_traces_and_prompts_are_refused_by_name_and_stop_no_script(cluster):
 
 def test_a_step_tracks_to_its_own_cluster(cluster):
     script = "import mlflow; mlflow.start_run(run_name='step'); mlflow.log_text('done', 'note.txt')"
-    workflow = f"name = 'nightly'\n[steps.fit.command]\nprogram = 'python3'\nargs = ['-c', {json.dumps(script)}]\n"
+    workflow = (
+        f"name = 'nightly'\n[steps.fit.command]\nprogram = 'python3'\nargs = ['-c', {json.dumps(script)}]\n"
+    )
     (cluster.directory / "nightly.toml").write_text(workflow)
     cluster.dml("workflow", "apply", "nightly.toml")
     cluster.dml("workflow", "run", "nightly")

@@ -29,12 +29,27 @@ VIEWS = ["ACTIVE_ONLY", "DELETED_ONLY", "ALL"]
 PATHS = ["a.txt", "d/b.bin", "d/e/ñ 1.txt", "d/e/empty"]
 
 # The fields that hold the server's clock, or that only one server has.
-IGNORED = {"creation_time", "last_update_time", "creation_timestamp_ms", "last_updated_timestamp_ms", "workspace"}
+IGNORED = {
+    "creation_time",
+    "last_update_time",
+    "creation_timestamp_ms",
+    "last_updated_timestamp_ms",
+    "workspace",
+}
 IGNORED |= {"creation_timestamp", "last_updated_timestamp", "deployment_job_id", "deployment_job_state"}
 IGNORED |= {"model_params", "model_metrics"}
 
 # The lists whose order MLflow leaves open.
-UNORDERED = {"tags", "params", "metrics", "dataset_inputs", "model_inputs", "model_outputs", "aliases", "files"}
+UNORDERED = {
+    "tags",
+    "params",
+    "metrics",
+    "dataset_inputs",
+    "model_inputs",
+    "model_outputs",
+    "aliases",
+    "files",
+}
 UNORDERED |= {"latest_versions"}
 
 
@@ -47,7 +62,9 @@ class Side:
         self.ids = {}
 
     def fill(self, text):
-        return re.sub(r"<\w+>", lambda name: self.ids.get(name[0], "9" * (9 if "exp" in name[0] else 32)), text)
+        return re.sub(
+            r"<\w+>", lambda name: self.ids.get(name[0], "9" * (9 if "exp" in name[0] else 32)), text
+        )
 
     def call(self, method, route, fields, creates=None):
         fields = json.loads(self.fill(json.dumps(fields)))
@@ -66,22 +83,33 @@ class Side:
             self.ids[creates] = re.search(rf'"{field}": "([^"]+)"', json.dumps(answer))[1]
         token = answer.pop("next_page_token", None)
         answer = self.normalize(answer, is_top=True)
-        return answer | {"next": self.call(method, route, fields | {"page_token": token})} if token else answer
+        return (
+            answer | {"next": self.call(method, route, fields | {"page_token": token})} if token else answer
+        )
 
     def normalize(self, value, name="", is_top=False):
         if isinstance(value, dict):
             # The order of a history is defined.
-            fields = {key: self.normalize(item, "" if is_top and key == "metrics" else key) for key, item in value.items()}
+            fields = {
+                key: self.normalize(item, "" if is_top and key == "metrics" else key)
+                for key, item in value.items()
+            }
             if "current_stage" in value:
                 # MLflow leaves out a version's user, and in a list its aliases.
                 fields.pop("user_id", None)
                 fields["aliases"] = fields.get("aliases", []) if name == "model_version" else []
             if "is_dir" in value:
                 fields.setdefault("file_size", 0)
-            return {key: item for key, item in fields.items() if key not in IGNORED and item not in ("", [], {})}
+            return {
+                key: item for key, item in fields.items() if key not in IGNORED and item not in ("", [], {})
+            }
         if isinstance(value, list):
             items = [self.normalize(item) for item in value]
-            return sorted(items, key=lambda item: json.dumps(item, sort_keys=True)) if name in UNORDERED else items
+            return (
+                sorted(items, key=lambda item: json.dumps(item, sort_keys=True))
+                if name in UNORDERED
+                else items
+            )
         if isinstance(value, str):
             for alias, real in self.ids.items():
                 if not alias.startswith("<exp"):
@@ -107,7 +135,11 @@ class Calls:
         self.deleted = set()
 
     def some(self, kind):
-        return self.pick(self.created[kind]) if self.created[kind] and self.random.random() < 0.97 else f"<{kind}none>"
+        return (
+            self.pick(self.created[kind])
+            if self.created[kind] and self.random.random() < 0.97
+            else f"<{kind}none>"
+        )
 
     def new(self, kind):
         return f"<{kind}{next(self.names)}>"
@@ -123,7 +155,12 @@ class Calls:
         value = self.pick(NUMBERS)
         # MLflow leaves the order of zero and NaN open.
         timestamp = self.pick([1, 2, 3])
-        return {"key": self.key(), "value": value, "timestamp": 2 * timestamp + (value == "NaN"), "step": self.pick([-1, 0, 1])}
+        return {
+            "key": self.key(),
+            "value": value,
+            "timestamp": 2 * timestamp + (value == "NaN"),
+            "step": self.pick([-1, 0, 1]),
+        }
 
     def field(self, groups):
         key = self.pick(KEYS)
@@ -147,7 +184,14 @@ class Calls:
             f"run_id {self.pick(['IN', 'NOT IN'])} ('{self.some('run')}', '{self.some('run')}')",
             f"datasets.{self.pick(['name', 'context'])} {self.text_test(nulls=False)}",
         ]
-        invalid = ["metrics.a = 'x'", "params.a > '1'", "params.a = 1", "x.a = '1'", "nothing = '1'", "metrics.a"]
+        invalid = [
+            "metrics.a = 'x'",
+            "params.a > '1'",
+            "params.a = 1",
+            "x.a = '1'",
+            "nothing = '1'",
+            "metrics.a",
+        ]
         invalid += ["tags.a = '1' OR tags.b = '1'", "metrics.a LIKE '1'", "tags.a IN ('1')", "params.a = 'x"]
         return self.pick(conditions[:2] * 2 + conditions if self.random.random() < 0.95 else invalid)
 
@@ -157,15 +201,25 @@ class Calls:
     def experiment_call(self):
         experiment = {"experiment_id": self.some("exp")}
         name = f"{self.seed}-{self.pick(TEXTS)}"
-        search = {"filter": f"name LIKE '{self.seed}-%'", "view_type": self.pick(VIEWS), "max_results": self.pick([2, 50])}
-        search["filter"] += self.pick(["", f" AND {self.field(['tags'])} {self.text_test()}", " AND name ILIKE '%C'"])
+        search = {
+            "filter": f"name LIKE '{self.seed}-%'",
+            "view_type": self.pick(VIEWS),
+            "max_results": self.pick([2, 50]),
+        }
+        search["filter"] += self.pick(
+            ["", f" AND {self.field(['tags'])} {self.text_test()}", " AND name ILIKE '%C'"]
+        )
         return self.pick(
             [
                 ("POST", "experiments/create", {"name": name, "tags": self.pairs()}, self.new("exp")),
                 ("GET", "experiments/get", experiment),
                 ("GET", "experiments/get-by-name", {"experiment_name": name}),
                 ("POST", "experiments/search", search | {"order_by": ["name" + self.direction()]}),
-                ("POST", "experiments/set-experiment-tag", experiment | {"key": self.key(), "value": self.pick(TEXTS)}),
+                (
+                    "POST",
+                    "experiments/set-experiment-tag",
+                    experiment | {"key": self.key(), "value": self.pick(TEXTS)},
+                ),
                 ("POST", "experiments/delete-experiment-tag", experiment | {"key": self.pick(KEYS)}),
                 ("POST", "experiments/delete", experiment),
                 *[("POST", "experiments/restore", experiment)] * 3,
@@ -176,13 +230,20 @@ class Calls:
 
     def new_run(self):
         fields = {"experiment_id": self.some("exp"), "start_time": next(self.times), "user_id": "ana"}
-        return "POST", "runs/create", fields | {"run_name": self.pick(TEXTS[1:]), "tags": self.pairs()}, self.new("run")
+        return (
+            "POST",
+            "runs/create",
+            fields | {"run_name": self.pick(TEXTS[1:]), "tags": self.pairs()},
+            self.new("run"),
+        )
 
     def run_call(self):
         run = {"run_id": self.some("run")}
         pair = {"key": self.key(), "value": self.pick(TEXTS)}
         batch = {"metrics": [self.point() for _ in range(4)], "params": self.pairs(1), "tags": self.pairs()}
-        update = self.pick([{"status": "FINISHED", "end_time": self.pick([1, 9])}, {"run_name": self.pick(TEXTS)}])
+        update = self.pick(
+            [{"status": "FINISHED", "end_time": self.pick([1, 9])}, {"run_name": self.pick(TEXTS)}]
+        )
         dataset = {"name": self.pick(TEXTS[1:]), "digest": "d", "source_type": "local", "source": "{}"}
         used = {"dataset": dataset, "tags": [{"key": "mlflow.data.context", "value": self.pick(TEXTS[1:])}]}
         history = {"metric_key": self.pick(KEYS), "max_results": self.pick([2, 100])}
@@ -204,11 +265,18 @@ class Calls:
         )
 
     def search(self):
-        fields = [self.field(["metrics"]), self.field(["params", "tags"]), "attributes.end_time", "attributes.run_name"]
+        fields = [
+            self.field(["metrics"]),
+            self.field(["params", "tags"]),
+            "attributes.end_time",
+            "attributes.run_name",
+        ]
         search = {
             "experiment_ids": self.created["exp"][: self.pick([1, 9, 9])],
             "filter": " AND ".join(self.condition() for _ in range(self.pick([0, 1, 1, 1, 2]))),
-            "order_by": [field + self.direction() for field in self.random.sample(fields, self.pick([0, 1, 2]))],
+            "order_by": [
+                field + self.direction() for field in self.random.sample(fields, self.pick([0, 1, 2]))
+            ],
             "run_view_type": self.pick(VIEWS + ["ALL"]),
             "max_results": self.pick([3, 1000, 1000, 1000, 50_001]),
         }
@@ -234,17 +302,34 @@ class Calls:
     def model_call(self):
         model = self.some("mod")
         route = f"logged-models/{model}"
-        new = {"experiment_id": self.some("exp"), "name": f"m{next(self.names)}", "source_run_id": self.some("run")}
-        condition = self.pick([f"params.a {self.text_test(False)}", f"tags.b {self.text_test(False)}", "status = 'READY'"])
-        search = {"experiment_ids": self.created["exp"], "filter": self.pick(["", condition]), "max_results": 3}
+        new = {
+            "experiment_id": self.some("exp"),
+            "name": f"m{next(self.names)}",
+            "source_run_id": self.some("run"),
+        }
+        condition = self.pick(
+            [f"params.a {self.text_test(False)}", f"tags.b {self.text_test(False)}", "status = 'READY'"]
+        )
+        search = {
+            "experiment_ids": self.created["exp"],
+            "filter": self.pick(["", condition]),
+            "max_results": 3,
+        }
         order = [{"field_name": "name", "ascending": self.pick([True, False])}]
+        # If a deleted model changes while its experiment is deleted too, MLflow restores both together.
+        may_change = self.parents.get(model) not in self.deleted
         return self.pick(
             [
-                ("POST", "logged-models", new | {"params": self.pairs(), "tags": self.pairs()}, self.new("mod")),
+                (
+                    "POST",
+                    "logged-models",
+                    new | {"params": self.pairs(), "tags": self.pairs()},
+                    self.new("mod"),
+                ),
                 ("GET", route, {}),
                 ("POST", "logged-models/search", search | {"order_by": order}),
-                ("PATCH", route, {"model_id": model, "status": "LOGGED_MODEL_READY"}),
-                *[("DELETE", route, {})] * (self.random.random() < 0.3),
+                *[("PATCH", route, {"model_id": model, "status": "LOGGED_MODEL_READY"})] * may_change,
+                *[("DELETE", route, {})] * (self.random.random() < 0.3 and may_change),
             ]
         )
 
@@ -253,7 +338,14 @@ class Calls:
             return "POST", "experiments/create", {"name": f"{self.seed}-first"}, self.new("exp")
         if len(self.created["run"]) < 4:
             return self.new_run()
-        groups = [self.experiment_call, self.new_run, self.run_call, self.search, self.artifact_call, self.model_call]
+        groups = [
+            self.experiment_call,
+            self.new_run,
+            self.run_call,
+            self.search,
+            self.artifact_call,
+            self.model_call,
+        ]
         return self.random.choices(groups, [3, 1, 12, 6, 2, 2])[0]()
 
     def note_success(self, route, fields, creates):
@@ -281,7 +373,9 @@ def test_random_calls_get_mlflows_answers(urls, seed):
     for number in range(CALLS):
         method, route, fields, *creates = calls.next()
         expected = theirs.call(method, route, fields, *creates)
-        assert ours.call(method, route, fields, *creates) == expected, f"call {number}: {method} {route} {fields}"
+        assert ours.call(method, route, fields, *creates) == expected, (
+            f"call {number}: {method} {route} {fields}"
+        )
         outcomes["error" if "error" in expected else "found" if expected.get("runs") else "other"] += 1
         if "error" not in expected:
             calls.note_success(route, fields, *creates or [None])
@@ -312,17 +406,32 @@ def test_random_calls_to_the_registry_get_mlflows_answers(urls, seed):
                 ("PATCH", "registered-models/update", model | {"description": pick(TEXTS[1:])}),
                 ("POST", "registered-models/set-tag", model | tag),
                 ("DELETE", "registered-models/delete-tag", model | {"key": tag["key"]}),
-                ("GET", "registered-models/search", {"filter": condition, "order_by": ["name DESC"], "max_results": 1}),
+                (
+                    "GET",
+                    "registered-models/search",
+                    {"filter": condition, "order_by": ["name DESC"], "max_results": 1},
+                ),
                 ("POST", "registered-models/get-latest-versions", model | {"stages": ["Production"]}),
                 ("POST", "registered-models/alias", version | alias),
                 ("GET", "registered-models/alias", model | alias),
                 ("DELETE", "registered-models/alias", model | alias),
-                *[("POST", "model-versions/create", model | {"source": "runs:/<run0>/model", "run_id": "<run0>"})] * 2,
+                *[
+                    (
+                        "POST",
+                        "model-versions/create",
+                        model | {"source": "runs:/<run0>/model", "run_id": "<run0>"},
+                    )
+                ]
+                * 2,
                 ("GET", "model-versions/get", version),
                 ("PATCH", "model-versions/update", version | {"description": pick(TEXTS[1:])}),
                 ("POST", "model-versions/set-tag", version | tag),
                 ("POST", "model-versions/transition-stage", version | stage),
-                ("GET", "model-versions/search", {"filter": condition, "order_by": ["name", "version_number DESC"]}),
+                (
+                    "GET",
+                    "model-versions/search",
+                    {"filter": condition, "order_by": ["name", "version_number DESC"]},
+                ),
                 ("DELETE", "model-versions/delete", model | {"version": "2"}),
             ]
         )
@@ -340,6 +449,8 @@ def test_the_intended_differences(urls):
         side.call("POST", "runs/log-metric", run | {"key": "m", "value": "Infinity", "timestamp": 1})
         side.call("POST", "runs/log-parameter", run | {"key": "p", "value": "x" * 7000})
         data = side.call("GET", "runs/get", run)["run"]["data"]
-        experiments = side.call("POST", "experiments/search", {"filter": "name LIKE 'DML%'", "max_results": 9})
+        experiments = side.call(
+            "POST", "experiments/search", {"filter": "name LIKE 'DML%'", "max_results": 9}
+        )
         answers.append((data["metrics"][0]["value"], len(data["params"][0]["value"]), len(experiments)))
     assert answers == [("Infinity", 7000, 1), (sys.float_info.max, 6000, 0)]

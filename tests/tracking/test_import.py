@@ -15,7 +15,9 @@ ROWS = np.arange(6.0).reshape(3, 2)
 @pytest.fixture(params=["server", "store"])
 def source(request, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    uri = request.getfixturevalue("mlflow_url") if request.param == "server" else f"sqlite:///{tmp_path}/old.db"
+    uri = (
+        request.getfixturevalue("mlflow_url") if request.param == "server" else f"sqlite:///{tmp_path}/old.db"
+    )
     use(uri)
     return uri
 
@@ -51,9 +53,16 @@ def describe(uri, run_ids):
             {key: value for key, value in run.data.tags.items() if key != "dml.imported"},
             sorted((point.step, point.timestamp, repr(point.value)) for point in history),
             mlflow.artifacts.load_text(f"runs:/{info.run_id}/notes/año 1.txt"),
-            (model.name, model.status, model.creation_timestamp, sorted(metric.key for metric in model.metrics)),
+            (
+                model.name,
+                model.status,
+                model.creation_timestamp,
+                sorted(metric.key for metric in model.metrics),
+            ),
         ]
-    for version in sorted(client.search_model_versions("name = 'moved'"), key=lambda version: int(version.version)):
+    for version in sorted(
+        client.search_model_versions("name = 'moved'"), key=lambda version: int(version.version)
+    ):
         predictions = mlflow.pyfunc.load_model(f"models:/moved/{version.version}").predict(ROWS).tolist()
         described.append((int(version.version), version.run_id, version.current_stage, predictions))
     return described, int(client.get_model_version_by_alias("moved", "champion").version)

@@ -54,7 +54,9 @@ class Import:
         self._source = mlflow.MlflowClient()
         self._artifacts = mlflow.artifacts
         self._progress = progress
-        self._counts = Counter(dict.fromkeys(["experiments", "runs", "logged_models", "versions", "artifacts"], 0))
+        self._counts = Counter(
+            dict.fromkeys(["experiments", "runs", "logged_models", "versions", "artifacts"], 0)
+        )
         self._failures: list[str] = []
 
     def run(self) -> dict[str, int]:
@@ -64,7 +66,9 @@ class Import:
             self._attempt(f"the registered model {model.name!r}", self._copy_registered_model, model)
         if self._failures:
             listed = "\n".join(self._failures[:20])
-            raise OperationFailed(f"the import lacks {len(self._failures)} items, and has the rest:\n{listed}")
+            raise OperationFailed(
+                f"the import lacks {len(self._failures)} items, and has the rest:\n{listed}"
+            )
         return dict(self._counts)
 
     def _attempt(self, what: str, copy: Callable[..., None], *arguments: Entity) -> None:
@@ -103,7 +107,9 @@ class Import:
         if known and known["lifecycle_stage"] == "deleted":
             return
         if not known:
-            known = self._send("experiments/create", name=experiment.name, experiment_id=experiment.experiment_id)
+            known = self._send(
+                "experiments/create", name=experiment.name, experiment_id=experiment.experiment_id
+            )
             self._counts["experiments"] += 1
         target = known["experiment_id"]
         for tag in _pairs(experiment.tags):
@@ -172,7 +178,9 @@ class Import:
         for run_id, of_run in itertools.groupby(points, lambda point: point.run_id):
             run = run_id and self._find("runs/get", run_id=run_id)
             if run and run["info"]["lifecycle_stage"] == "active":
-                for metrics in _batches((_model_point(point, model.model_id) for point in of_run), MAX_METRICS):
+                for metrics in _batches(
+                    (_model_point(point, model.model_id) for point in of_run), MAX_METRICS
+                ):
                     self._send("runs/log-batch", run_id=run_id, metrics=metrics)
         self._send(route, "PATCH", status=message["info"]["status"])
         self._send(f"{route}/tags", "PATCH", tags=[*_pairs(model.tags), mark])
@@ -194,7 +202,9 @@ class Import:
             if sizes.get(file.path.rpartition("/")[2], -1) == file.file_size:
                 continue
             with tempfile.TemporaryDirectory() as scratch:
-                with Path(self._repository(source).download_artifacts(file.path, scratch)).open("rb") as content:
+                with Path(self._repository(source).download_artifacts(file.path, scratch)).open(
+                    "rb"
+                ) as content:
                     route = f"{ARTIFACTS}/{quote(f'{path}/{file.path}')}"
                     with self._workers.send("PUT", route, content, "application/octet-stream") as answer:
                         answer.read()
@@ -208,20 +218,30 @@ class Import:
         name = model.name
         known = self._find("registered-models/get", name=name) or {}
         if not known:
-            self._send("registered-models/create", name=name, description=model.description, tags=_pairs(model.tags))
+            self._send(
+                "registered-models/create", name=name, description=model.description, tags=_pairs(model.tags)
+            )
         last_copied = int(_mark(known) or 0)
         condition = f"name = '{name}'"
-        copies = {int(copy["version"]): copy for copy in self._find("model-versions/search", filter=condition) or []}
-        versions = {int(version.version): version for version in _all(self._source.search_model_versions, condition)}
+        copies = {
+            int(copy["version"]): copy for copy in self._find("model-versions/search", filter=condition) or []
+        }
+        versions = {
+            int(version.version): version for version in _all(self._source.search_model_versions, condition)
+        }
         for number, copy in list(copies.items()):
             original = _mark(copy).partition(" ")[0]
             if original.isdigit() and int(original) > number:
                 # An interrupted import has left this placeholder.
-                self._send("model-versions/delete", "DELETE", name=name, version=copies.pop(number)["version"])
+                self._send(
+                    "model-versions/delete", "DELETE", name=name, version=copies.pop(number)["version"]
+                )
         for number, version in sorted(versions.items()):
             mark = {"key": MARK, "value": f"{number} {version.creation_timestamp}"}
             if number in copies and mark not in copies[number]["tags"]:
-                raise OperationFailed(f"the cluster has another model as version {number}: rename one of them")
+                raise OperationFailed(
+                    f"the cluster has another model as version {number}: rename one of them"
+                )
             if number not in copies and number <= max([last_copied, *copies]):
                 # Its copy has been deleted, and a number is never used again.
                 continue
@@ -241,24 +261,33 @@ class Import:
         """Registers a version under its number. Placeholders use up the numbers of deleted versions."""
         location = self._source.get_model_version_download_uri(version.name, version.version)
         staging = self._send("logged-models", name="import")["model"]["info"]
-        fields = {name: getattr(version, name, None) for name in ["name", "source", "run_id", "run_link", "model_id"]}
+        fields = {
+            name: getattr(version, name, None)
+            for name in ["name", "source", "run_id", "run_link", "model_id"]
+        }
         unwanted = []
         try:
             if not self._copy_artifacts(location, staging["artifact_uri"]):
                 raise OperationFailed(f"version {version.version} has no files at {location}")
             while True:
-                created = self._send("model-versions/create", copied_source=staging["artifact_uri"], tags=[mark], **fields)
+                created = self._send(
+                    "model-versions/create", copied_source=staging["artifact_uri"], tags=[mark], **fields
+                )
                 copy = created["model_version"]
                 if copy["version"] == str(version.version):
                     self._counts["versions"] += 1
                     return copy
                 unwanted.append(copy["version"])
                 if int(copy["version"]) > int(version.version):
-                    raise OperationFailed(f"the cluster has already used the number of version {version.version}")
+                    raise OperationFailed(
+                        f"the cluster has already used the number of version {version.version}"
+                    )
         finally:
             for number in unwanted:
                 self._send("model-versions/delete", "DELETE", name=version.name, version=number)
-            self._workers.json("DELETE", f"{ARTIFACTS}/{staging['artifact_uri'].removeprefix(ARTIFACT_SCHEME)}")
+            self._workers.json(
+                "DELETE", f"{ARTIFACTS}/{staging['artifact_uri'].removeprefix(ARTIFACT_SCHEME)}"
+            )
             self._send(f"logged-models/{staging['model_id']}", "DELETE")
 
     def _update_version(self, version: Entity, copy: View) -> None:
@@ -298,7 +327,12 @@ def _mark(copy: View) -> str:
 
 def _point(metric: Entity) -> View:
     # As a string, a value may also be NaN or infinite.
-    return {"key": metric.key, "value": repr(float(metric.value)), "timestamp": metric.timestamp, "step": metric.step}
+    return {
+        "key": metric.key,
+        "value": repr(float(metric.value)),
+        "timestamp": metric.timestamp,
+        "step": metric.step,
+    }
 
 
 def _model_point(metric: Entity, model_id: str) -> View:
