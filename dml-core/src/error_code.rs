@@ -263,7 +263,7 @@ error_codes! {
         FeatureSetMissing "feature-set-missing" [409]
             "The version of the feature set that the model was trained with has been purged."
         BadSql "bad-sql" [422] "The query of a feature set is invalid, or fails on a row."
-        SqlLimit "sql-limit" [422] "The query of a feature set exceeds [a limit](../guides/sql.md#limits)."
+        SqlLimit "sql-limit" [422] "A query exceeds [a limit](limits.md#sql-queries)."
         BadModel "bad-model" [422] "The cluster cannot load the file as a model."
         ContentExpired "content-expired" [409]
             "More than an hour passed between storing the content and naming it. Send it again."

@@ -1,6 +1,6 @@
 //! Generates the tables of the REST API's fields and of the steps' arguments and outputs, from their JSON Schemas.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dml::workflows::{output_schemas, schema};
 use serde_json::Value;
@@ -13,6 +13,27 @@ async fn the_fields_are_current() {
     let types = api["components"]["schemas"].as_object().unwrap();
     let text: String = types.iter().map(|(name, schema)| section("##", name, schema)).collect();
     generated::check("docs/reference/fields.md", "fields", &text);
+    generated::check("docs/reference/fields.md", "parameters", &query_parameters(&api));
+}
+
+/// Formats each distinct query parameter once, with the first routes that have it.
+fn query_parameters(api: &Value) -> String {
+    let mut routes: BTreeMap<_, Vec<String>> = BTreeMap::new();
+    for (path, methods) in api["paths"].as_object().unwrap() {
+        for (method, operation) in methods.as_object().unwrap() {
+            let parameters = operation["parameters"].as_array().unwrap();
+            for parameter in parameters.iter().filter(|parameter| parameter["in"] == "query") {
+                let key = (parameter["name"].as_str().unwrap(), description(parameter).replace('|', "\\|"));
+                routes.entry(key).or_default().push(format!("`{} {path}`", method.to_uppercase()));
+            }
+        }
+    }
+    let mut table = String::from("| Parameter | Routes | Description |\n|---|---|---|\n");
+    for ((name, description), routes) in routes {
+        let shown = if routes.len() > 2 { format!("{} and others", routes[0]) } else { routes.join(", ") };
+        table += &format!("| `{name}` | {shown} | {description} |\n");
+    }
+    table
 }
 
 #[test]

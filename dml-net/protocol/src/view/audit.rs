@@ -11,7 +11,7 @@ use crate::{Literal, format::counted};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Literal)]
 #[non_exhaustive]
 pub struct AuditEvent {
-    /// The end of the request by the worker's clock, in milliseconds since the Unix epoch.
+    /// The end of the request in the cluster's time, in milliseconds since the Unix epoch.
     pub time_ms: u64,
     /// The owner for which the user acted.
     pub owner: Option<String>,

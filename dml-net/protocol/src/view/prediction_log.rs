@@ -231,7 +231,7 @@ pub struct StepQuality {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
 #[non_exhaustive]
 pub struct Decay {
-    /// The metric: `rmse`, `log_loss` or, where that has no interval, `accuracy`.
+    /// The metric: the loss that the model was trained on or, where that has no interval, `accuracy`.
     pub metric: String,
     /// The recent value.
     pub value: f64,
