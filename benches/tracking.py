@@ -3,8 +3,8 @@
     cargo build --release
     "$(.ci/python-env)/bin/python" benches/tracking.py target/release
 
-Both servers keep their defaults, and store on the same disk. The requests are those of MLflow's client, but come from
-`http.client`, because the real client would use most of the processors.
+Both servers keep their defaults, and store on the same disk. The requests are those of MLflow's client,
+but come from `http.client`, because the real client would use most of the processors.
 """
 
 import http.client
@@ -20,8 +20,9 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-os.environ["DML_PROGRAMS"] = os.path.abspath(sys.argv[1])
-sys.path[:0] = [str(Path(__file__).resolve().parents[1] / "tests" / name) for name in ("onnx", "tracking")]
+os.environ.update(DML_PROGRAMS=os.path.abspath(sys.argv[1]))
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests/onnx"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests/tracking"))
 
 from server import Server
 from servers import tracking_server
@@ -147,9 +148,8 @@ def measure_memory(directory: Path) -> None:
         api.raw(f"metrics/get-history?run_id={run}&metric_key=loss&max_results=25000")
         page = time.perf_counter() - start
         now, peak = (megabytes(server, field) for field in ("VmRSS", "VmHWM"))
-        print(
-            f"{POINTS:,} points: {idle:.0f} MB before, {now:.0f} MB after, {peak:.0f} MB at most; a page in {page:.2f} s"
-        )
+        print(f"{POINTS:,} points: {idle:.0f} MB before, {now:.0f} MB after, {peak:.0f} MB at most")
+        print(f"a page of their history: {page:.2f} s")
 
 
 def main(directory: Path) -> None:
@@ -158,9 +158,7 @@ def main(directory: Path) -> None:
     with tracking_server(directory / "mlflow") as theirs, Server(directory / "dml") as server:
         urls = [server.url, theirs]
         rates = [calls_per_second(url) for url in urls]
-        print(
-            f"log_metric per second: DML {rates[0]:,.0f}, MLflow {rates[1]:,.0f}, ratio {rates[0] / rates[1]:.1f}"
-        )
+        print(f"log_metric/s: DML {rates[0]:,.0f}, MLflow {rates[1]:,.0f}, ratio {rates[0] / rates[1]:.1f}")
         ids = [Api(url).call("experiments/create", name="many")["experiment_id"] for url in urls]
         with ProcessPoolExecutor(CLIENTS) as pool:
             shares = [range(first, RUNS, CLIENTS) for first in range(CLIENTS)]

@@ -12,6 +12,7 @@ import pandas as pd
 import pytest
 from mlflow.exceptions import MlflowException
 from server import ROOT, Server, environment
+from sklearn.linear_model import LinearRegression
 
 PYTHONS = {"2": f"{os.environ['DML_MLFLOW_2']}/bin/python", "3": sys.executable}
 
@@ -50,6 +51,16 @@ def test_a_teams_script_runs_unchanged_and_its_models_are_served(tmp_path, major
         assert cluster.get(f"/v1/registry/{name}/aliases").json() == aliases
 
 
+def test_a_model_without_a_signature_takes_rows_without_names(cluster, tmp_path):
+    rows = pd.DataFrame({"a": [0.0, 1.0, 2.0], "b": [1.0, 0.0, 5.0]})
+    model = LinearRegression().fit(rows, 2 * rows["a"])
+    mlflow.sklearn.save_model(model, tmp_path / "m", pip_requirements=[], serialization_format="cloudpickle")
+    cluster.dml("registry", "register", tmp_path / "m", "plain")
+    cluster.dml("deploy", "plain@1")
+    answer = cluster.post("/v1/deployments/plain/invocations", {"inputs": [[3.0, 1.0]]})
+    assert answer.json().get("predictions") == pytest.approx([6]), answer.text
+
+
 def test_trainings_are_runs_that_cannot_change(cluster):
     cluster.dml("train", ROOT / "data/penguins.csv", "--target", "species", "--model", "decision_tree")
     training = cluster.get("/v1/trainings/penguins-species").json()
@@ -70,7 +81,8 @@ def test_traces_and_prompts_are_refused_by_name_and_stop_no_script(cluster):
         mlflow.MlflowClient(cluster.url, cluster.url).register_prompt("greeting", "Hello {{name}}")
     with pytest.raises(MlflowException, match="ENDPOINT_NOT_FOUND.*traces"):
         mlflow.MlflowClient(cluster.url).delete_traces("0", max_timestamp_millis=1)
-    script = "import mlflow\nwith mlflow.start_run(run_name='traced'): mlflow.log_metric('m', mlflow.trace(abs)(-2))"
+    script = "import mlflow\nwith mlflow.start_run(run_name='traced'):\n"
+    script += "    mlflow.log_metric('m', mlflow.trace(abs)(-2))"
     variables = environment() | {"MLFLOW_TRACKING_URI": cluster.url}
     subprocess.run([sys.executable, "-c", script], cwd=cluster.directory, env=variables, check=True)
     assert runs_by_name(mlflow.MlflowClient(cluster.url), "Default")["traced"].data.metrics == {"m": 2}

@@ -25,6 +25,7 @@ BAD_KEYS = ["a$", "../a", "a//b", "/a", "k" * 251]
 TEXTS = ["", "1", "10", "9", "Abc", "abc", "a_c", "a%c", "ñ", "x y"]
 NUMBERS = [0, 1, -1.5, 0.1, 2, 1e-9, 1e12, "NaN"]
 PATTERNS = ["%", "a%", "%c", "a_c", "A%", "%b%", "_", "1%"]
+TIMES = ["start_time", "attributes.end_time", "attr.created"]
 VIEWS = ["ACTIVE_ONLY", "DELETED_ONLY", "ALL"]
 PATHS = ["a.txt", "d/b.bin", "d/e/ñ 1.txt", "d/e/empty"]
 
@@ -122,7 +123,7 @@ class Side:
 
 
 class Calls:
-    """Generates the calls of one seed, as the method, the route, the fields and the name of what is created."""
+    """Generates one seed's calls: the method, the route, the fields and the name of what is created."""
 
     def __init__(self, seed):
         self.random = random.Random(seed)
@@ -178,7 +179,7 @@ class Calls:
         conditions = [
             f"{self.field(['metrics', 'metric'])} {self.comparison([0, 1, -1.5, 0.1, '1e-9'])}",
             f"{self.field(['params', 'param', 'tags', 'tag'])} {self.text_test()}",
-            f"{self.pick(['start_time', 'attributes.end_time', 'attr.created'])} {self.comparison([5, 500_000])}",
+            f"{self.pick(TIMES)} {self.comparison([5, 500_000])}",
             f"attributes.status {self.pick(['=', '!='])} '{self.pick(['RUNNING', 'FINISHED'])}'",
             f"run_name {self.text_test(nulls=False)}",
             f"run_id {self.pick(['IN', 'NOT IN'])} ('{self.some('run')}', '{self.some('run')}')",

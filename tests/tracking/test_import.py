@@ -1,12 +1,14 @@
 """Moving in from an MLflow server, and from a store."""
 
 import math
+import os
+import subprocess
 
 import dml
 import mlflow
 import numpy as np
 import pytest
-from server import until
+from server import environment, until
 from sklearn.linear_model import LinearRegression
 
 ROWS = np.arange(6.0).reshape(3, 2)
@@ -100,3 +102,37 @@ def test_an_import_keeps_ids_and_numbers_and_can_be_repeated(source, cluster):
     use(source).copy_model_version("models:/moved/3", "moved")
     with pytest.raises(dml.OperationFailed, match="another model as version 5"):
         target.import_mlflow(source)
+
+
+@pytest.mark.parametrize("kind", ["sqlite", "directory"])
+def test_a_store_that_has_moved_keeps_its_artifacts_and_is_not_changed(kind, cluster, tmp_path):
+    old, new = tmp_path / "old", tmp_path / "new"
+    old.mkdir()
+    uri = "sqlite:///{}/mlflow.db" if kind == "sqlite" else "{}/mlruns"
+    # MLflow 2 writes the store, so that the installed one would migrate it.
+    script = "import mlflow; mlflow.log_metric('m', 1); mlflow.log_text('kept', 'a/b.txt'); mlflow.end_run()"
+    variables = environment() | {"MLFLOW_TRACKING_URI": uri.format(old)}
+    subprocess.run(
+        [f"{os.environ['DML_MLFLOW_2']}/bin/python", "-c", script], cwd=old, env=variables, check=True
+    )
+    old.rename(new)
+    for params in list(new.glob("mlruns/0/*/params")):
+        params.rmdir()
+
+    def files():
+        return {path: path.is_file() and path.read_bytes() for path in new.rglob("*")}
+
+    client = use(cluster.url)
+    target = dml.Cluster(cluster.url)
+    [artifacts] = new.glob("mlruns/0/*/artifacts")
+    artifacts.rename(tmp_path / "elsewhere")
+    with pytest.warns(dml.DMLWarning, match="found no artifacts below .*old/mlruns"):
+        assert target.import_mlflow(uri.format(new))["runs"] == 1
+    (tmp_path / "elsewhere").rename(artifacts)
+    before = files()
+    assert target.import_mlflow(uri.format(new))["artifacts"] == 1
+    assert files() == before
+    assert (mlflow.get_tracking_uri(), mlflow.get_registry_uri()) == (cluster.url, cluster.url)
+    [run] = client.search_runs(["0"])
+    assert run.data.metrics == {"m": 1}
+    assert mlflow.artifacts.load_text(f"runs:/{run.info.run_id}/a/b.txt") == "kept"

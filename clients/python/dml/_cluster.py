@@ -84,8 +84,8 @@ class Cluster:
     def import_mlflow(self, uri: str, *, registry_uri: str | None = None) -> dict[str, int]:
         """Copies the experiments, runs, artifacts and registered models of an MLflow server or store, and counts the changes.
 
-        ``uri`` is a tracking URI, such as ``http://mlflow:5000`` or ``sqlite:///mlflow.db``. Runs and versions keep their IDs and
-        numbers. A repeated call adds what is new. If some items fail, it copies the rest and then raises `OperationFailed`.
+        ``uri`` is a tracking URI, such as ``http://mlflow:5000``, ``sqlite:///mlflow.db`` or ``mlruns``. Runs and versions keep
+        their IDs and numbers. A repeated call adds what is new. If some items fail, it copies the rest and then raises `OperationFailed`.
         """
         return import_mlflow(self._workers, uri, registry_uri)
 

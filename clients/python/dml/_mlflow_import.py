@@ -6,14 +6,16 @@ import hashlib
 import itertools
 import json
 import tempfile
+import warnings
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
-from typing import Any
 from urllib.parse import quote
 
 from ._api import OperationFailed, View
 from ._http import Problem, Workers, with_query
+from ._mlflow_source import Entity, Source, open_source
+from ._notes import DMLWarning
 from ._progress import Progress
 
 API = "/api/2.0/mlflow"
@@ -27,32 +29,22 @@ MARK = "dml.imported"
 MAX_METRICS = 1000
 MAX_PAIRS = 100
 
-# MLflow's entities. It is an optional dependency, so its types are not imported.
-Entity = Any
-
 
 def import_mlflow(workers: Workers, uri: str, registry_uri: str | None) -> dict[str, int]:
-    try:
-        import mlflow
-    except ImportError as error:
-        raise ImportError("importing from MLflow needs its client: pip install mlflow") from error
-    # Some of MLflow's artifact stores ignore their client's URIs.
-    earlier = (mlflow.get_tracking_uri(), mlflow.get_registry_uri())
-    mlflow.set_tracking_uri(uri)
-    mlflow.set_registry_uri(registry_uri or uri)
-    try:
-        with Progress("Importing") as progress:
-            return Import(workers, mlflow, progress).run()
-    finally:
-        mlflow.set_tracking_uri(earlier[0])
-        mlflow.set_registry_uri(None if earlier[1] == earlier[0] else earlier[1])
+    with open_source(uri, registry_uri) as source, Progress("Importing") as progress:
+        try:
+            return Import(workers, source, progress).run()
+        finally:
+            for root in source.missing_roots():
+                advice = "if there are any, put them beside the store, and import it again"
+                warnings.warn(DMLWarning(f"found no artifacts below {root}: {advice}"), stacklevel=3)
 
 
 class Import:
-    def __init__(self, workers: Workers, mlflow: Entity, progress: Progress) -> None:
+    def __init__(self, workers: Workers, source: Source, progress: Progress) -> None:
         self._workers = workers
-        self._source = mlflow.MlflowClient()
-        self._artifacts = mlflow.artifacts
+        self._source = source.client
+        self._artifacts = source.artifacts
         self._progress = progress
         self._counts = Counter(
             dict.fromkeys(["experiments", "runs", "logged_models", "versions", "artifacts"], 0)
@@ -80,10 +72,10 @@ class Import:
                 raise
             self._failures.append(f"{what}: {error}")
 
-    def _send(self, route: str, method: str = "POST", **fields: object) -> View:
+    def _send(self, route: str, method: str = "POST", /, **fields: object) -> View:
         return self._workers.json(method, f"{API}/{route}", fields, timeout=600)
 
-    def _find(self, route: str, **query: object) -> View | None:
+    def _find(self, route: str, **query: object) -> Entity:
         """Returns the one field of a response, or None if there is no such thing."""
         try:
             response = self._workers.json("GET", with_query(f"{API}/{route}", list(query.items())))
@@ -96,7 +88,7 @@ class Import:
     def _create(self, route: str, **fields: object) -> View | None:
         """Returns a new run or logged model, or None if the cluster has deleted one with its ID."""
         try:
-            return next(iter(self._send(route, "POST", **fields).values()))
+            return next(iter(self._send(route, **fields).values()))
         except Problem as problem:
             if problem.code != "version-conflict":
                 raise
@@ -140,7 +132,7 @@ class Import:
             copy = self._create("runs/create", run_id=info.run_id, experiment_id=experiment_id, **fields)
         if not copy:
             return
-        self._copy_artifacts(info.artifact_uri, copy["info"]["artifact_uri"])
+        self._copy_artifacts(self._artifacts(info.artifact_uri), copy["info"]["artifact_uri"])
         message = _message(run)
         mark = {"key": MARK, "value": _fingerprint(message)}
         if mark in copy["data"]["tags"]:
@@ -169,7 +161,7 @@ class Import:
             copy = self._create("logged-models", experiment_id=experiment_id, **fields)
         if not copy:
             return
-        self._copy_artifacts(model.artifact_location, copy["info"]["artifact_uri"])
+        self._copy_artifacts(self._artifacts(model.artifact_location), copy["info"]["artifact_uri"])
         mark = {"key": MARK, "value": _fingerprint(message)}
         if mark in copy["info"]["tags"]:
             return
@@ -186,11 +178,11 @@ class Import:
         self._send(f"{route}/tags", "PATCH", tags=[*_pairs(model.tags), mark])
         self._counts["logged_models"] += 1
 
-    def _copy_artifacts(self, source: str, target: str, directory: str = "") -> int:
+    def _copy_artifacts(self, source: Entity, target: str, directory: str = "") -> int:
         """Copies the files that the target lacks, or has in another size. Returns the number of files."""
         below = f"/{directory}" if directory else ""
         path = target.removeprefix(ARTIFACT_SCHEME)
-        files = self._repository(source).list_artifacts(directory or None)
+        files = source.list_artifacts(directory or None) if source else []
         listing = self._workers.json("GET", with_query(ARTIFACTS, [("path", path + below)])) if files else {}
         sizes = {file["path"]: file.get("file_size") for file in listing.get("files", [])}
         count = 0
@@ -202,17 +194,12 @@ class Import:
             if sizes.get(file.path.rpartition("/")[2], -1) == file.file_size:
                 continue
             with tempfile.TemporaryDirectory() as scratch:
-                with Path(self._repository(source).download_artifacts(file.path, scratch)).open(
-                    "rb"
-                ) as content:
+                with Path(source.download_artifacts(file.path, scratch)).open("rb") as content:
                     route = f"{ARTIFACTS}/{quote(f'{path}/{file.path}')}"
                     with self._workers.send("PUT", route, content, "application/octet-stream") as answer:
                         answer.read()
             self._counts["artifacts"] += 1
         return count
-
-    def _repository(self, uri: str) -> Entity:
-        return self._artifacts.get_artifact_repository(uri)
 
     def _copy_registered_model(self, model: Entity) -> None:
         name = model.name
@@ -252,7 +239,7 @@ class Import:
         aliased = {alias["alias"]: int(alias["version"]) for alias in known.get("aliases", [])}
         imported = {number for number, copy in copies.items() if _mark(copy)}
         for alias, target in self._source.get_registered_model(name).aliases.items():
-            # An alias that the cluster has may be one that a deployment follows, so it moves only between copies.
+            # A deployment may follow the cluster's alias, so it moves only between copies.
             number = int(target)
             if aliased.get(alias) != number and {number, aliased.get(alias, number)} <= imported:
                 self._send("registered-models/alias", name=name, alias=alias, version=str(number))
@@ -267,7 +254,7 @@ class Import:
         }
         unwanted = []
         try:
-            if not self._copy_artifacts(location, staging["artifact_uri"]):
+            if not self._copy_artifacts(self._artifacts(location), staging["artifact_uri"]):
                 raise OperationFailed(f"version {version.version} has no files at {location}")
             while True:
                 created = self._send(
@@ -294,11 +281,11 @@ class Import:
         key = {"name": version.name, "version": copy["version"]}
         for tag in _pairs(version.tags):
             if tag not in copy["tags"]:
-                self._send("model-versions/set-tag", "POST", **key, **tag)
+                self._send("model-versions/set-tag", **key, **tag)
         if version.description and version.description != copy["description"]:
             self._send("model-versions/update", "PATCH", description=version.description, **key)
         if version.current_stage != copy["current_stage"]:
-            self._send("model-versions/transition-stage", "POST", stage=version.current_stage, **key)
+            self._send("model-versions/transition-stage", stage=version.current_stage, **key)
 
 
 def _all(search: Callable[..., Entity], *arguments: object) -> Iterator[Entity]:

@@ -78,6 +78,8 @@ class Model:
                 data = {tensor.name: data} if tensor.name else data
             elif isinstance(data, pd.DataFrame) and inputs is not None and self.manifest.get("image"):
                 data = data.set_axis(inputs.input_names(), axis=1)
+            elif isinstance(data, pd.DataFrame) and inputs is None and is_positional(data):
+                data = data.set_axis(range(data.shape[1]), axis=1)
             return model.predict(data)
 
         return predict
@@ -205,6 +207,11 @@ class Model:
         with pa.ipc.new_stream(sink, table.schema) as writer:
             writer.write_table(table.combine_chunks())
         return [sink.getvalue().to_pybytes(), json.dumps(form).encode()]
+
+
+def is_positional(frame: pd.DataFrame) -> bool:
+    """Returns True if a request had no column names, so that its columns are named by their positions."""
+    return list(frame.columns) == [str(position) for position in range(frame.shape[1])]
 
 
 def read_table(stream: bytes) -> pa.Table:
