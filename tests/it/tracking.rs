@@ -402,7 +402,13 @@ async fn the_console_compares_runs_with_trainings_and_keeps_their_text_inert() {
     let list = browser.get("/experiments?sort=metric.loss&order=desc").await;
     assert_shows(&list, &["DML trainings", &format!("trainings/{}", training.id), "experiments/compare"]);
     assert!(link(&list, "experiments/run?").ends_with(&runs[1]));
+    assert_shows(&list, &["sort=param.depth"]);
+    assert_hides(&list, &["sort=param.note"]);
+    mlflow
+        .post("runs/set-tag", json!({"run_id": runs[1], "key": "mlflow.parentRunId", "value": runs[0]}))
+        .await;
     let page = browser.get(&format!("/experiments/run?id={}", runs[0])).await;
+    assert_shows(&page, &["Nested runs", ">plain</a>"]);
     let directory = browser.get(&link(&page, "experiments/artifacts?")).await;
     let selection = format!("id={}&id={}&id={}", runs[0], runs[1], training.id);
     let comparison = browser.get(&format!("/experiments/compare?{selection}")).await;

@@ -111,7 +111,7 @@ def test_a_store_that_has_moved_keeps_its_artifacts_and_is_not_changed(kind, clu
     uri = "sqlite:///{}/mlflow.db" if kind == "sqlite" else "{}/mlruns"
     # MLflow 2 writes the store, so that the installed one would migrate it.
     script = "import mlflow; mlflow.log_metric('m', 1); mlflow.log_text('kept', 'a/b.txt'); mlflow.end_run()"
-    variables = environment() | {"MLFLOW_TRACKING_URI": uri.format(old)}
+    variables = environment() | {"MLFLOW_TRACKING_URI": uri.format(old), "MLFLOW_EXPERIMENT_ID": "0"}
     subprocess.run(
         [f"{os.environ['DML_MLFLOW_2']}/bin/python", "-c", script], cwd=old, env=variables, check=True
     )

@@ -4,7 +4,7 @@ mod artifacts;
 mod curves;
 mod pages;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use axum::{Router, extract::Extension};
 use dml_core::training::State;
@@ -24,12 +24,9 @@ use crate::{
 
 const PATH: &str = "experiments";
 
-/// The number of each run's metrics, and of its parameters, that have a column before the user chooses any.
+/// The number of metrics, and of parameters, that have a column before the user chooses any.
 const SHOWN_METRICS: usize = 3;
 const SHOWN_PARAMS: usize = 2;
-
-/// The number of runs on the first page whose columns are shown by default. Further ones would make the table too wide.
-const DEFINING_RUNS: usize = 2;
 
 pub(super) fn router() -> Router {
     Router::new()
@@ -57,14 +54,10 @@ async fn list(Extension(client): Extension<Client>, layout: Layout, query: ListQ
         let client = &client;
         async move { client.tracked_runs(&search).await }
     };
-    let mut position = 0;
+    let mut columns = DefaultColumns::default();
     let to_row = |run: &Run| {
-        position += 1;
-        row(
-            run,
-            names.get(&run.info.experiment_id).map_or("", |name| name.as_str()),
-            position <= DEFINING_RUNS,
-        )
+        let row = row(run, names.get(&run.info.experiment_id).map_or("", |name| name.as_str()));
+        columns.added_by(run).iter().fold(row, |row, column| row.showing(column))
     };
     let list = List::from_rows(&query, PATH, "runs", Vec::new()).compared_at("experiments/compare");
     let list = list.read(read_page, to_row).await.map_err(layout.error_page())?;
@@ -86,15 +79,43 @@ async fn list(Extension(client): Extension<Client>, layout: Layout, query: ListQ
     Ok(layout.page("Experiments", main))
 }
 
-/// Returns a run's row. If it `defines_columns`, its first metrics and parameters are shown by default.
-fn row(run: &Run, experiment: &str, defines_columns: bool) -> Row {
+/// Chooses the first metrics, and the first parameters whose values differ among the runs.
+#[derive(Default)]
+struct DefaultColumns {
+    metrics: BTreeSet<String>,
+    params: BTreeSet<String>,
+    first_values: BTreeMap<String, String>,
+}
+
+impl DefaultColumns {
+    fn added_by(&mut self, run: &Run) -> Vec<String> {
+        let mut added = Vec::new();
+        for metric in &run.data.metrics {
+            if self.metrics.len() < SHOWN_METRICS && self.metrics.insert(metric.key.clone()) {
+                added.push(format!("metric.{}", metric.key));
+            }
+        }
+        for param in &run.data.params {
+            let first = self.first_values.entry(param.key.clone()).or_insert_with(|| param.value.clone());
+            if *first != param.value
+                && self.params.len() < SHOWN_PARAMS
+                && self.params.insert(param.key.clone())
+            {
+                added.push(format!("param.{}", param.key));
+            }
+        }
+        added
+    }
+}
+
+fn row(run: &Run, experiment: &str) -> Row {
     let Run { info, data, .. } = run;
     let link = html! { a href={ (PATH) "?experiment=" (escape(&info.experiment_id)) } { (experiment) } };
-    let mut row = Row::new(&info.run_id, &info.run_name, href(info))
+    let row = Row::new(&info.run_id, &info.run_name, href(info))
         .cell("Experiment", experiment, link)
         .cell("Status", &info.status, status(info))
         .time("Started", info.start_time.max(0) as u64);
-    row = row.optional(|mut row| {
+    row.optional(|mut row| {
         for metric in &data.metrics {
             let value = metric.value.0;
             // A value that is not finite must not sort as the best one.
@@ -107,10 +128,7 @@ fn row(run: &Run, experiment: &str, defines_columns: bool) -> Row {
         tags.fold(row, |row, tag| row.brief(&format!("tag.{}", tag.key), &tag.value))
             .text("User", &info.user_id)
             .text("ID", &info.run_id)
-    });
-    let metrics = data.metrics.iter().take(SHOWN_METRICS).map(|metric| format!("metric.{}", metric.key));
-    let params = data.params.iter().take(SHOWN_PARAMS).map(|param| format!("param.{}", param.key));
-    metrics.chain(params).filter(|_| defines_columns).fold(row, |row, column| row.showing(&column))
+    })
 }
 
 fn is_training(info: &RunInfo) -> bool {

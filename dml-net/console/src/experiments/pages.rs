@@ -7,7 +7,7 @@ use dml_net_client::Client;
 use dml_net_protocol::{
     format::{abbreviate, elapsed, utc_time},
     routes::escape,
-    tracking::{Metric, Pair, Run},
+    tracking::{Metric, Pair, Run, Search},
 };
 use maud::{Markup, html};
 
@@ -21,6 +21,9 @@ use crate::{
 
 /// Maximum number of characters of a tag that are shown.
 const TAG_CHARS: usize = 300;
+
+const PARENT_TAG: &str = "mlflow.parentRunId";
+const SHOWN_CHILDREN: i64 = 50;
 
 fn ids(parameters: Vec<(String, String)>) -> Vec<String> {
     parameters.into_iter().filter(|(name, _)| name == "id").map(|(_, id)| id).collect()
@@ -36,7 +39,15 @@ pub(super) async fn run(
     let Run { info, data, inputs, outputs } = &run;
     let curves = curves::section(&client, slice::from_ref(&run)).await;
     let files = client.artifacts(&id, "").await;
-    let parent = data.tags.iter().find(|tag| tag.key == "mlflow.parentRunId");
+    let tag = |key: &str| data.tags.iter().find(|tag| tag.key == key);
+    let parent = tag(PARENT_TAG);
+    let search = Search {
+        experiment_ids: vec![info.experiment_id.clone()],
+        filter: format!("tags.{PARENT_TAG} = '{}'", info.run_id),
+        max_results: Some(SHOWN_CHILDREN),
+        ..Search::default()
+    };
+    let children = client.tracked_runs(&search).await;
     let scores = Vec::from_iter(data.metrics.iter().map(|metric| Pair::new(&metric.key, score(metric))));
     let tags =
         Vec::from_iter(data.tags.iter().map(|tag| Pair::new(&tag.key, abbreviate(&tag.value, TAG_CHARS))));
@@ -51,8 +62,17 @@ pub(super) async fn run(
             a href={ "experiments?experiment=" (escape(&info.experiment_id)) } { "All runs of its experiment" }
             @if let Some(parent) = parent { ", " a href=(run_href(&parent.value)) { "its parent run" } }
         }
+        @if let Some(description) = tag("mlflow.note.content") { p { (description.value) } }
         div.panels { (pairs("Scores", &scores)) (pairs("Parameters", &data.params)) }
         (curves)
+        @match &children {
+            Ok(children) if children.items.is_empty() => {},
+            Ok(children) => {
+                h2 { @if children.next_cursor.is_some() { "Latest nested runs" } @else { "Nested runs" } }
+                ul { @for Run { info, .. } in &children.items { li { a href=(href(info)) { (info.run_name) } " " (status(info)) } } }
+            },
+            Err(error) => p.bad { (error) },
+        }
         h2 { "Artifacts" }
         @match &files {
             Ok(files) => (artifacts::table(&id, files)),
@@ -114,7 +134,7 @@ pub(super) async fn comparison(
         @if runs.is_empty() { p.empty { "Select the " a href="experiments" { "runs" } " to compare." } } @else {
             @if runs.len() < ids.len() { p.notice { "Only the first " (MAX_COMPARED) " of " (ids.len()) " are compared." } }
             h2 { "Scores" }
-            div.wide tabindex="0" { table.differences {
+            div.wide tabindex="0" { table {
                 thead { tr { th scope="col" { "Metric" } @for run in &runs { th scope="col" { (heading(run)) } } } }
                 tbody { @for key in metrics { tr {
                     th scope="row" { (key) }
