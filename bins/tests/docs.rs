@@ -30,6 +30,14 @@ reached() {
     echo "nothing listens on port $1" >&2
     exit 1
 }
+# A member binds its port before it is ready. The brackets keep the pattern from matching its own trace.
+LOG=$PWD/log members=0
+greeted() {
+    ((++members))
+    for _ in $(seq 1200); do (($(grep -c 'of the cluste[r]; press' "$LOG") >= members)) && return || sleep 0.1; done
+    echo "member $members has not started" >&2
+    exit 1
+}
 # The programs are already built, so `cargo run` just runs dml.
 cargo() { while [ "$1" != -- ]; do shift; done; shift; dml "$@"; }
 curl() { command curl --fail --silent --show-error "$@"; }
@@ -69,14 +77,16 @@ fn command(line: &str) -> &str {
     line.split("  #").next().unwrap().split(" # ").next().unwrap().trim_end()
 }
 
-/// Converts a documented line to a script line. Servers run in the background, and the script waits for their
-/// port.
+/// Converts a documented line to a script line. Servers run in the background, and the script waits for them.
 fn script_line(line: &str) -> String {
     let command = command(line);
     let serves = command.starts_with("dml up");
     let Some(server) = command.strip_suffix('&').or(serves.then_some(command)) else {
         return line.into();
     };
+    if server.contains(" --share") || server.starts_with("dml join") {
+        return format!("{server} & greeted");
+    }
     let port = server.split_once("--listen 127.0.0.1:").map(|(_, rest)| rest.split(' ').next().unwrap());
     let port = port.unwrap_or(if command.starts_with("db") { "7301" } else { "7300" });
     format!("{server} & reached @{port}")
