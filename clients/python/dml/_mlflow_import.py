@@ -132,7 +132,12 @@ class Import:
             copy = self._create("runs/create", run_id=info.run_id, experiment_id=experiment_id, **fields)
         if not copy:
             return
+        # The values come first, so that a run whose artifacts are out of reach still has them.
+        self._copy_values(run, copy)
         self._copy_artifacts(self._artifacts(info.artifact_uri), copy["info"]["artifact_uri"])
+
+    def _copy_values(self, run: Entity, copy: View) -> None:
+        info = run.info
         message = _message(run)
         mark = {"key": MARK, "value": _fingerprint(message)}
         if mark in copy["data"]["tags"]:
