@@ -204,8 +204,8 @@ async fn concurrent_writes_survive_the_loss_of_a_majority() {
     workers[1].put(&run, "weights", "before").await;
 
     cluster.kill_db(0);
-    cluster.kill_db(1);
-    let (survivor, client) = Mlflow::of_db(&cluster.dbs()[2]);
+    cluster.kill_db(0);
+    let (survivor, client) = Mlflow::of_db(&cluster.dbs()[0]);
     wait_for_members(&client, 1).await;
     survivor.log(&run, 80).await;
     survivor.put(&run, "more", "after").await;

@@ -16,7 +16,7 @@ use crate::{
     lookup::check_readable,
     models::ensembles::members::EnsembleCache,
     quotas::{admission::PendingBytes, allowance::Allowances},
-    tracking::log::TrackingLogs,
+    tracking_log::log::TrackingLogs,
     trainings::stored_report::ReportCache,
     upload_permits::UploadPermits,
 };

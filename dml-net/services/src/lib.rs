@@ -30,6 +30,7 @@ pub mod record_annotations;
 mod registry;
 mod sharing;
 pub mod tracking;
+mod tracking_log;
 pub mod trainings;
 mod upload_permits;
 mod workflows;

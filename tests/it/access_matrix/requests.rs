@@ -54,9 +54,15 @@ fn fields() -> Value {
 
 /// The routes whose requests cannot be derived, each with what follows the path. A route may have several.
 const EXAMPLES: &str = r#"
+GET /api/2.0/mlflow-artifacts/artifacts?path=0/<tracked>/artifacts
+GET /api/2.0/mlflow/artifacts/list?run_id=<tracked>
+GET /api/2.0/mlflow/metrics/get-history?run_id=<tracked>&metric_key=m
+GET /api/2.0/mlflow/runs/get?run_id=<tracked>
 GET /compare?id=<trainings>&model=<models>
 GET /compare/plot.svg?id=<ensembles>&model=<models>
 GET /deployments/{name}/comparison?challenger=<registry>@1
+GET /experiments/compare?id=<tracked>
+GET /experiments/run?id=<tracked>
 GET /forecast?dataset=<datasets>
 GET /forecast?dataset=<datasets>&like=<trainings>
 GET /login/callback?state=unknown&code=unknown
@@ -81,6 +87,12 @@ GET /v1/models/{id}/forecast?future=<datasets>
 GET /v1/models/{id}/segments?by=x
 GET /v1/models/{id}/segments?by=x&dataset=<datasets>
 GET /v1/trainings/{id}/request
+PATCH /api/2.0/mlflow/logged-models/{model} {"status": "LOGGED_MODEL_READY"}
+PATCH /api/2.0/mlflow/logged-models/{model}/tags {"tags": [{"key": "k", "value": "changed"}]}
+POST /api/2.0/mlflow/logged-models/{model}/params {"params": [{"key": "p", "value": "changed"}]}
+POST /api/2.0/mlflow/logged-models/search {"experiment_ids": ["0"]}
+POST /api/2.0/mlflow/runs/search {"experiment_ids": ["0"]}
+POST /api/2.0/mlflow/runs/set-tag {"run_id": "<tracked>", "key": "k", "value": "changed"}
 POST /annotations/{collection}/{id} description=changed
 POST /bulk/{collection} action=delete&id={id}
 POST /bulk/{collection} action=tag&tag=changed&id={id}
@@ -234,6 +246,7 @@ fn fill(template: &str, path: &str) -> Vec<String> {
     let collections = match segment {
         "v2" | "kserve" => vec!["deployments"],
         _ if template.contains(":predict") => vec!["deployments"],
+        "api" => vec!["logged"],
         "models" => vec!["models", "trainings", "versions"],
         _ if segment.starts_with("file-") => vec!["files"],
         _ if COLLECTIONS.contains(&segment) => vec![segment],
@@ -256,6 +269,8 @@ fn fill(template: &str, path: &str) -> Vec<String> {
                 "{version}" => "1",
                 "{alias}" => "champion",
                 "{step}" => "a",
+                "{tag}" => "k",
+                "{artifact}" => "0/<tracked>/artifacts/a",
                 _ => slot.as_str(),
             };
             text = text.replace(*parameter, value);

@@ -15,6 +15,8 @@ use super::requests::{COLLECTIONS, Spelling};
 /// The collections that are stored as records, and can be shared.
 const RECORDS: [&str; 4] = ["datasets", "trainings", "studies", "predictions"];
 
+const MLFLOW: &str = "/api/2.0/mlflow";
+
 pub(super) struct User {
     pub(super) label: &'static str,
     pub(super) peer: Peer,
@@ -130,6 +132,9 @@ impl Team {
     pub(super) async fn state(&self) -> BTreeMap<String, String> {
         let mut paths =
             vec!["/v1/backup/ledger".to_string(), format!("/v1/annotations/models/{}", self.ids["models"])];
+        paths.push(format!("{MLFLOW}/runs/get?run_id={}", self.ids["tracked"]));
+        paths.push(format!("{MLFLOW}/artifacts/list?run_id={}", self.ids["tracked"]));
+        paths.push(format!("{MLFLOW}/logged-models/{}", self.ids["logged"]));
         for collection in RECORDS {
             let name = &self.names[collection];
             paths.push(format!("/v1/{collection}"));
@@ -162,7 +167,20 @@ impl Team {
     pub(super) async fn populate(&mut self) {
         self.populate_records().await;
         self.populate_ledger().await;
+        self.populate_tracking().await;
         self.replace_file().await;
+    }
+
+    async fn populate_tracking(&mut self) {
+        let tags = json!([{"key": "k", "value": self.content}]);
+        if !self.ids.contains_key("tracked") {
+            let run = self.user.ok("POST", &format!("{MLFLOW}/runs/create {}", json!({"tags": tags}))).await;
+            self.ids.insert("tracked", run["run"]["info"]["run_id"].as_str().unwrap().into());
+        }
+        let artifact = format!("{MLFLOW}-artifacts/artifacts/0/{}/artifacts/a", self.ids["tracked"]);
+        self.user.ok("PUT", &format!("{artifact} {}\n", self.content)).await;
+        let model = self.user.ok("POST", &format!("{MLFLOW}/logged-models {}", json!({"tags": tags}))).await;
+        self.ids.insert("logged", model["model"]["info"]["model_id"].as_str().unwrap().into());
     }
 
     async fn populate_records(&mut self) {

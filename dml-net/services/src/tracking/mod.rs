@@ -7,12 +7,10 @@
 //! Registered models and their versions are those of the [registry](Services::registry).
 
 mod artifacts;
-mod change;
 mod experiments;
 mod filter;
 mod history;
 mod limits;
-pub(crate) mod log;
 mod logged_models;
 mod model_files;
 mod model_versions;
@@ -21,7 +19,6 @@ mod registered_models;
 mod runs;
 mod search;
 mod session;
-mod state;
 #[cfg(test)]
 mod tests;
 mod trainings;
@@ -31,14 +28,17 @@ use dml_core::Scope;
 use dml_net_protocol::{compile_once, problem::Problem, tracking::Pair};
 use dml_net_worker::streams::now_ms;
 
-pub use self::change::{Kind, Subject};
 pub(crate) use self::purge::prune;
 use self::{
     change::Change,
     limits::{quoted, tag_changes},
     session::{Session, missing},
 };
-use crate::{Requester, Services};
+pub use crate::tracking_log::change::{Kind, Subject};
+use crate::{
+    Requester, Services,
+    tracking_log::{change, log, state},
+};
 
 /// Stores and searches tracked runs.
 pub struct Tracking<'a>(&'a Services);

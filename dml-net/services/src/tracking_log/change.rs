@@ -39,7 +39,7 @@ impl Kind {
         }
     }
 
-    pub(super) fn noun(self) -> &'static str {
+    pub(crate) fn noun(self) -> &'static str {
         match self {
             Self::Experiment => "experiment",
             Self::Run => "tracked run",
@@ -58,12 +58,12 @@ impl Kind {
 /// The thing that a change applies to. It is stored as `KIND/ID`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Subject {
-    pub(super) kind: Kind,
-    pub(super) id: String,
+    pub(crate) kind: Kind,
+    pub(crate) id: String,
 }
 
 impl Subject {
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let (kind, id) = text.split_once('/')?;
         Some(Kind::ALL.into_iter().find(|known| known.stored_name() == kind)?.of(id))
     }
@@ -78,7 +78,7 @@ impl fmt::Display for Subject {
 /// One change. Times are in Unix milliseconds, and `None` removes a value.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Change {
+pub(crate) enum Change {
     Create(Box<Origin>),
     Name(String),
     Description(String),
@@ -99,7 +99,7 @@ pub(super) enum Change {
 
 impl Change {
     /// Returns the changes that create a subject. They override an earlier deletion that the writer could not see.
-    pub(super) fn creation(origin: Origin) -> [Self; 2] {
+    pub(crate) fn creation(origin: Origin) -> [Self; 2] {
         [Self::Create(origin.into()), Self::DeletionTime(None)]
     }
 }
@@ -107,42 +107,42 @@ impl Change {
 /// The fields that never change. Each kind of subject has some of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Origin {
+pub(crate) struct Origin {
     /// The time of the creation, or the start of a run.
-    pub(super) time: i64,
-    pub(super) experiment: String,
-    pub(super) artifacts: String,
-    pub(super) user: String,
-    pub(super) model_type: String,
-    pub(super) source_run: String,
+    pub(crate) time: i64,
+    pub(crate) experiment: String,
+    pub(crate) artifacts: String,
+    pub(crate) user: String,
+    pub(crate) model_type: String,
+    pub(crate) source_run: String,
 }
 
 /// One point of a metric.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Point {
-    pub(super) step: i64,
-    pub(super) time: i64,
+pub(crate) struct Point {
+    pub(crate) step: i64,
+    pub(crate) time: i64,
     /// The bits of the value, because JSON has no NaN.
-    pub(super) bits: u64,
+    pub(crate) bits: u64,
     /// Set for the points of a logged model.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) source: Option<Box<PointSource>>,
+    pub(crate) source: Option<Box<PointSource>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct PointSource {
-    pub(super) dataset_name: String,
-    pub(super) dataset_digest: String,
-    pub(super) run: String,
+pub(crate) struct PointSource {
+    pub(crate) dataset_name: String,
+    pub(crate) dataset_digest: String,
+    pub(crate) run: String,
 }
 
 impl Point {
-    pub(super) fn value(&self) -> f64 {
+    pub(crate) fn value(&self) -> f64 {
         f64::from_bits(self.bits)
     }
 
     /// Returns a key that orders values. As in MLflow, NaN ranks as zero.
-    pub(super) fn value_rank(&self) -> (i64, bool) {
+    pub(crate) fn value_rank(&self) -> (i64, bool) {
         let is_nan = self.value().is_nan();
         let bits = if is_nan { 0 } else { self.bits as i64 };
         // The magnitude of a negative value counts downward, as in `f64::total_cmp`.
@@ -150,25 +150,25 @@ impl Point {
     }
 
     /// Returns a key that is largest for a metric's latest point.
-    pub(super) fn recency(&self) -> (i64, i64, (i64, bool), Option<&PointSource>) {
+    pub(crate) fn recency(&self) -> (i64, i64, (i64, bool), Option<&PointSource>) {
         (self.step, self.time, self.value_rank(), self.source.as_deref())
     }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct UsedDataset {
-    pub(super) name: String,
-    pub(super) digest: String,
-    pub(super) source_type: String,
-    pub(super) source: String,
-    pub(super) schema: Option<String>,
-    pub(super) profile: Option<String>,
-    pub(super) tags: BTreeMap<String, String>,
+pub(crate) struct UsedDataset {
+    pub(crate) name: String,
+    pub(crate) digest: String,
+    pub(crate) source_type: String,
+    pub(crate) source: String,
+    pub(crate) schema: Option<String>,
+    pub(crate) profile: Option<String>,
+    pub(crate) tags: BTreeMap<String, String>,
 }
 
 impl UsedDataset {
     /// Returns the length of all texts.
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         let tags = self.tags.iter().flat_map(|(key, value)| [key, value]);
         let texts = [&self.name, &self.digest, &self.source_type, &self.source].into_iter();
         texts.chain(&self.schema).chain(&self.profile).chain(tags).map(String::len).sum()
@@ -177,14 +177,14 @@ impl UsedDataset {
 
 /// An artifact.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct StoredFile {
+pub(crate) struct StoredFile {
     /// The attachment with the content, unless the file is empty. No other file has it.
-    pub(super) attachment: Option<Digest>,
-    pub(super) bytes: u64,
+    pub(crate) attachment: Option<Digest>,
+    pub(crate) bytes: u64,
 }
 
 /// A row, ready to be stored.
-pub(super) struct Row {
+pub(crate) struct Row {
     subject: String,
     /// A hybrid logical clock (Kulkarni et al. 2014): microseconds, but above every order that the writer has seen.
     order: i64,
@@ -192,12 +192,12 @@ pub(super) struct Row {
 }
 
 impl Row {
-    pub(super) fn new(subject: &Subject, order: i64, changes: &[Change]) -> Self {
+    pub(crate) fn new(subject: &Subject, order: i64, changes: &[Change]) -> Self {
         let changes = serde_json::to_string(changes).expect("changes have string keys");
         Self { subject: subject.to_string(), order, changes }
     }
 
-    pub(super) fn table(rows: &[Self]) -> RecordBatch {
+    pub(crate) fn table(rows: &[Self]) -> RecordBatch {
         let texts = |text: fn(&Self) -> &str| Arc::new(StringArray::from_iter_values(rows.iter().map(text)));
         let columns: [(&str, ArrayRef); 3] = [
             (SUBJECT_COLUMN, texts(|row| &row.subject)),
@@ -209,14 +209,14 @@ impl Row {
 }
 
 /// The columns of stored rows.
-pub(super) struct Rows<'a> {
-    pub(super) subjects: &'a StringArray,
-    pub(super) orders: &'a Int64Array,
+pub(crate) struct Rows<'a> {
+    pub(crate) subjects: &'a StringArray,
+    pub(crate) orders: &'a Int64Array,
     changes: &'a StringArray,
 }
 
 impl<'a> Rows<'a> {
-    pub(super) fn of(table: &'a RecordBatch) -> Result<Self, Problem> {
+    pub(crate) fn of(table: &'a RecordBatch) -> Result<Self, Problem> {
         let texts = |name| table.column_by_name(name)?.as_string_opt();
         let orders =
             table.column_by_name(ORDER_COLUMN).and_then(|column| column.as_primitive_opt::<Int64Type>());
@@ -226,11 +226,11 @@ impl<'a> Rows<'a> {
         }
     }
 
-    pub(super) fn subject(&self, row: usize) -> Result<Subject, Problem> {
+    pub(crate) fn subject(&self, row: usize) -> Result<Subject, Problem> {
         Subject::parse(self.subjects.value(row)).ok_or_else(later_format)
     }
 
-    pub(super) fn changes(&self, row: usize) -> Result<Vec<Change>, Problem> {
+    pub(crate) fn changes(&self, row: usize) -> Result<Vec<Change>, Problem> {
         serde_json::from_str(self.changes.value(row)).map_err(|_| later_format())
     }
 }

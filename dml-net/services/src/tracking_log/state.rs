@@ -9,7 +9,7 @@ use dml_net_protocol::tracking::{ARTIFACT_SCHEME, Pair, TRAININGS_EXPERIMENT};
 
 use super::change::{Change, Kind, Origin, Point, StoredFile, Subject, UsedDataset};
 
-pub(super) const DEFAULT_EXPERIMENT: &str = "0";
+pub(crate) const DEFAULT_EXPERIMENT: &str = "0";
 
 /// The start of the tag that shows a parameter's other value, if concurrent requests have logged two.
 const CONFLICT_TAG: &str = "dml.conflict.";
@@ -19,9 +19,9 @@ const ENTRY_BYTES: usize = 100;
 
 /// A value with the order of its change. Of two, the greater is the later.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Ordered<T> {
+pub(crate) struct Ordered<T> {
     order: i64,
-    pub(super) value: T,
+    pub(crate) value: T,
 }
 
 impl<T: Ord> Ordered<T> {
@@ -35,37 +35,37 @@ impl<T: Ord> Ordered<T> {
 
 /// The state of one subject.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct Entity {
+pub(crate) struct Entity {
     /// The first creation. A subject without one has changes whose creation is on unreachable db nodes.
     origin: Option<Ordered<Box<Origin>>>,
-    pub(super) name: Ordered<String>,
-    pub(super) description: Ordered<String>,
-    pub(super) status: Ordered<String>,
-    pub(super) end_time: Ordered<Option<i64>>,
-    pub(super) update_time: i64,
+    pub(crate) name: Ordered<String>,
+    pub(crate) description: Ordered<String>,
+    pub(crate) status: Ordered<String>,
+    pub(crate) end_time: Ordered<Option<i64>>,
+    pub(crate) update_time: i64,
     deletion_time: Ordered<Option<i64>>,
     tags: BTreeMap<String, Ordered<Option<String>>>,
     /// The first value of each parameter.
     params: BTreeMap<String, Ordered<String>>,
     conflicting_params: BTreeSet<(String, String)>,
     /// The latest point of each metric, and for a logged model of each dataset. Only the log has the others.
-    pub(super) metrics: BTreeMap<String, Vec<Point>>,
+    pub(crate) metrics: BTreeMap<String, Vec<Point>>,
     /// The times in the log of the first and the last row with points.
-    pub(super) point_times: Option<(i64, i64)>,
+    pub(crate) point_times: Option<(i64, i64)>,
     /// The first use of each dataset, by name and digest.
     datasets: BTreeMap<(String, String), Ordered<Box<UsedDataset>>>,
-    pub(super) model_inputs: BTreeSet<String>,
+    pub(crate) model_inputs: BTreeSet<String>,
     /// The steps and IDs of logged models.
-    pub(super) model_outputs: BTreeSet<(i64, String)>,
+    pub(crate) model_outputs: BTreeSet<(i64, String)>,
     files: BTreeMap<String, Ordered<Option<StoredFile>>>,
-    pub(super) is_purged: bool,
+    pub(crate) is_purged: bool,
     /// The sum of [`Self::entry_bytes`].
     bytes: usize,
 }
 
 impl Entity {
     /// Creates an entity that is not in the log.
-    pub(super) fn of(changes: impl IntoIterator<Item = Change>) -> Self {
+    pub(crate) fn of(changes: impl IntoIterator<Item = Change>) -> Self {
         let mut entity = Self::default();
         changes.into_iter().for_each(|change| entity.apply(0, 0, change));
         entity
@@ -126,40 +126,40 @@ impl Entity {
         }
     }
 
-    pub(super) fn origin(&self) -> &Origin {
+    pub(crate) fn origin(&self) -> &Origin {
         static UNKNOWN: LazyLock<Origin> = LazyLock::new(Origin::default);
         self.origin.as_ref().map_or(&*UNKNOWN, |origin| &origin.value)
     }
 
-    pub(super) fn tag(&self, key: &str) -> Option<&str> {
+    pub(crate) fn tag(&self, key: &str) -> Option<&str> {
         self.tags.get(key)?.value.as_deref()
     }
 
-    pub(super) fn tags(&self) -> Vec<Pair> {
+    pub(crate) fn tags(&self) -> Vec<Pair> {
         let set = self.tags.iter().filter_map(|(key, tag)| Some(Pair::new(key, tag.value.as_ref()?)));
         let conflicts = BTreeMap::from_iter(self.conflicting_params.iter().cloned());
         set.chain(conflicts.into_iter().map(|(key, value)| Pair::new(format!("{CONFLICT_TAG}{key}"), value)))
             .collect()
     }
 
-    pub(super) fn param(&self, key: &str) -> Option<&str> {
+    pub(crate) fn param(&self, key: &str) -> Option<&str> {
         self.params.get(key).map(|param| param.value.as_str())
     }
 
-    pub(super) fn params(&self) -> Vec<Pair> {
+    pub(crate) fn params(&self) -> Vec<Pair> {
         self.params.iter().map(|(key, param)| Pair::new(key, &param.value)).collect()
     }
 
-    pub(super) fn datasets(&self) -> impl Iterator<Item = &UsedDataset> {
+    pub(crate) fn datasets(&self) -> impl Iterator<Item = &UsedDataset> {
         self.datasets.values().map(|dataset| &*dataset.value)
     }
 
-    pub(super) fn file(&self, path: &str) -> Option<StoredFile> {
+    pub(crate) fn file(&self, path: &str) -> Option<StoredFile> {
         self.files.get(path)?.value
     }
 
     /// Returns the artifacts below a directory, or below the empty path, with their paths from there.
-    pub(super) fn files_in(&self, directory: &str) -> impl Iterator<Item = (&str, StoredFile)> + use<'_> {
+    pub(crate) fn files_in(&self, directory: &str) -> impl Iterator<Item = (&str, StoredFile)> + use<'_> {
         let prefix = if directory.is_empty() { String::new() } else { format!("{directory}/") };
         let from = self.files.range(prefix.clone()..);
         let below = from.map_while(move |(path, file)| Some((path.strip_prefix(&prefix)?, file.value)));
@@ -167,7 +167,7 @@ impl Entity {
     }
 
     /// Returns `true` if a change would take another entry, beyond those that [`Self::entries`] counts.
-    pub(super) fn grows_by(&self, change: &Change) -> bool {
+    pub(crate) fn grows_by(&self, change: &Change) -> bool {
         match change {
             Change::Tag(key, _) => !self.tags.contains_key(key),
             Change::Param(key, _) => !self.params.contains_key(key),
@@ -204,25 +204,32 @@ impl Entity {
                 self.model_outputs.contains(&(*step, id.clone())).then_some(id.len())
             }
             Change::File(path, _) => self.files.contains_key(path).then_some(path.len()),
-            _ => None,
+            Change::Create(_)
+            | Change::Name(_)
+            | Change::Description(_)
+            | Change::Status(_)
+            | Change::EndTime(_)
+            | Change::UpdateTime(_)
+            | Change::DeletionTime(_)
+            | Change::Purge => None,
         };
         text_bytes.map_or(0, |bytes| bytes + ENTRY_BYTES)
     }
 
     /// Returns the number of tags, parameters, metrics, artifacts, inputs and outputs, including removed ones.
-    pub(super) fn entries(&self) -> usize {
+    pub(crate) fn entries(&self) -> usize {
         let links = self.datasets.len() + self.model_inputs.len() + self.model_outputs.len();
         self.tags.len() + self.params.len() + self.metrics.len() + self.files.len() + links
     }
 }
 
 #[derive(Debug, PartialEq)]
-pub(super) struct State {
+pub(crate) struct State {
     entities: BTreeMap<Subject, Box<Entity>>,
     /// The number of entities that are not purged.
-    pub(super) count: usize,
+    pub(crate) count: usize,
     /// Roughly the memory of their entries.
-    pub(super) bytes: usize,
+    pub(crate) bytes: usize,
 }
 
 impl Default for State {
@@ -238,7 +245,7 @@ impl Default for State {
 }
 
 impl State {
-    pub(super) fn apply(&mut self, subject: Subject, order: i64, row_time: i64, changes: Vec<Change>) {
+    pub(crate) fn apply(&mut self, subject: Subject, order: i64, row_time: i64, changes: Vec<Change>) {
         let entity = self.entities.entry(subject).or_insert_with(|| {
             self.count += 1;
             Box::default()
@@ -255,21 +262,21 @@ impl State {
     }
 
     /// Returns a subject that has been created, and not purged.
-    pub(super) fn get(&self, subject: &Subject) -> Option<&Entity> {
+    pub(crate) fn get(&self, subject: &Subject) -> Option<&Entity> {
         self.known(subject).filter(|entity| entity.origin.is_some())
     }
 
     /// Returns a subject that has any change.
-    pub(super) fn known(&self, subject: &Subject) -> Option<&Entity> {
+    pub(crate) fn known(&self, subject: &Subject) -> Option<&Entity> {
         self.entities.get(subject).map(Box::as_ref)
     }
 
-    pub(super) fn all_known(&self) -> impl Iterator<Item = (&Subject, &Entity)> {
+    pub(crate) fn all_known(&self) -> impl Iterator<Item = (&Subject, &Entity)> {
         self.entities.iter().map(|(subject, entity)| (subject, entity.as_ref()))
     }
 
     /// Returns the IDs and states of the subjects of one kind, including deleted ones.
-    pub(super) fn all(&self, kind: Kind) -> impl Iterator<Item = (&str, &Entity)> {
+    pub(crate) fn all(&self, kind: Kind) -> impl Iterator<Item = (&str, &Entity)> {
         let of_kind = self.entities.range(kind.of("")..).take_while(move |(subject, _)| subject.kind == kind);
         of_kind
             .filter(|(_, entity)| entity.origin.is_some())
@@ -277,7 +284,7 @@ impl State {
     }
 
     /// Returns the time at which a subject was deleted, alone or with its experiment.
-    pub(super) fn deletion_time(&self, kind: Kind, entity: &Entity) -> Option<i64> {
+    pub(crate) fn deletion_time(&self, kind: Kind, entity: &Entity) -> Option<i64> {
         let own = &entity.deletion_time;
         let experiment = self.get(&Kind::Experiment.of(&entity.origin().experiment));
         match experiment.map(|experiment| &experiment.deletion_time) {
@@ -288,11 +295,11 @@ impl State {
         }
     }
 
-    pub(super) fn is_deleted(&self, kind: Kind, entity: &Entity) -> bool {
+    pub(crate) fn is_deleted(&self, kind: Kind, entity: &Entity) -> bool {
         self.deletion_time(kind, entity).is_some()
     }
 
-    pub(super) fn lifecycle_stage(&self, kind: Kind, entity: &Entity) -> &'static str {
+    pub(crate) fn lifecycle_stage(&self, kind: Kind, entity: &Entity) -> &'static str {
         if self.is_deleted(kind, entity) { "deleted" } else { "active" }
     }
 }

@@ -24,10 +24,9 @@ use super::{
     change::{Change, Row, Rows, Subject},
     state::State,
 };
-use crate::lookup::internal_error;
 
 /// The name of the stream, and the start of those of its attachments.
-pub(super) const STREAM: &str = "tracking";
+pub(crate) const STREAM: &str = "tracking";
 
 /// The time without a request after which a worker drops its copy of a state.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -37,7 +36,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 pub(crate) struct TrackingLogs(Mutex<BTreeMap<String, (Arc<Log>, Instant)>>);
 
 impl TrackingLogs {
-    pub(super) fn open(self: &Arc<Self>, streams: &Arc<Streams>, owner: &str) -> Arc<Log> {
+    pub(crate) fn open(self: &Arc<Self>, streams: &Arc<Streams>, owner: &str) -> Arc<Log> {
         let mut logs = self.0.lock().expect("lock poisoned");
         let (log, used_at) = logs.entry(owner.into()).or_insert_with(|| {
             tokio::spawn(Self::close_when_idle(Arc::downgrade(self), owner.into()));
@@ -62,8 +61,8 @@ impl TrackingLogs {
 /// The rows of one request, and the channel for its outcome.
 type PendingWrite = (Vec<Row>, oneshot::Sender<Result<(), Problem>>);
 
-pub(super) struct Log {
-    pub(super) stream: Stream,
+pub(crate) struct Log {
+    pub(crate) stream: Stream,
     streams: Arc<Streams>,
     state: RwLock<State>,
     /// The greatest order that this worker has read or assigned.
@@ -94,21 +93,23 @@ impl Log {
         }
     }
 
-    pub(super) fn read<T>(&self, read: impl FnOnce(&State) -> T) -> T {
+    pub(crate) fn read<T>(&self, read: impl FnOnce(&State) -> T) -> T {
         read(&self.state.read().expect("lock poisoned"))
     }
 
     /// Like [`Self::read`], for work that visits the whole state.
-    pub(super) async fn scan<T: Send + 'static>(
+    pub(crate) async fn scan<T: Send + 'static>(
         self: &Arc<Self>,
         read: impl FnOnce(&State) -> T + Send + 'static,
     ) -> Result<T, Problem> {
         let log = self.clone();
-        tokio::task::spawn_blocking(move || log.read(read)).await.map_err(internal_error)
+        tokio::task::spawn_blocking(move || log.read(read))
+            .await
+            .map_err(|error| Problem::internal(error.to_string()))
     }
 
     /// Reads every write that has been acknowledged so far, by any worker.
-    pub(super) async fn catch_up(self: &Arc<Self>) -> Result<(), Problem> {
+    pub(crate) async fn catch_up(self: &Arc<Self>) -> Result<(), Problem> {
         let called_at = Instant::now();
         let mut progress = self.progress.lock().await;
         if progress.current_at.is_some_and(|at| at > called_at) {
@@ -123,7 +124,7 @@ impl Log {
     }
 
     /// Returns `true` if the state is at most this old, or is being updated.
-    pub(super) fn is_within(&self, max_age: Duration) -> bool {
+    pub(crate) fn is_within(&self, max_age: Duration) -> bool {
         let Ok(progress) = self.progress.try_lock() else { return true };
         progress.current_at.is_some_and(|at| at.elapsed() <= max_age)
     }
@@ -141,7 +142,7 @@ impl Log {
     }
 
     /// Stores changes atomically, and returns when they are durable. They override all that this worker has read.
-    pub(super) async fn write(self: &Arc<Self>, changes: &[(Subject, Vec<Change>)]) -> Result<(), Problem> {
+    pub(crate) async fn write(self: &Arc<Self>, changes: &[(Subject, Vec<Change>)]) -> Result<(), Problem> {
         self.order.fetch_max(now_ms().saturating_mul(1000), SeqCst);
         let row = |(subject, changes): &(Subject, Vec<Change>)| {
             Row::new(subject, self.order.fetch_add(1, SeqCst) + 1, changes)
@@ -151,7 +152,7 @@ impl Log {
         self.pending.lock().expect("lock poisoned").push((rows, sender));
         // A task of its own, so that one client's disconnect does not fail the others' writes.
         tokio::spawn(self.clone().store_pending());
-        outcome.await.map_err(internal_error)?
+        outcome.await.map_err(|error| Problem::internal(error.to_string()))?
     }
 
     async fn store_pending(self: Arc<Self>) {
