@@ -191,7 +191,7 @@ async fn values_stay_data_and_the_workers_environment_stays_out() {
     let environment = log(&client, &run, "environment").await;
     let names = environment.lines().filter_map(|line| line.split_once('=')?.0.rsplit(' ').next());
     let names = Vec::from_iter(names.filter(|name| !name.starts_with("DML_")));
-    assert_eq!(names, ["HOME", "LANG", "PATH", "TMPDIR"]);
+    assert_eq!(names, ["HOME", "LANG", "MLFLOW_TRACKING_URI", "PATH", "TMPDIR"]);
     assert!(environment.contains(&format!("DML_RUN_ID={}\n", run.summary.id)));
 }
 

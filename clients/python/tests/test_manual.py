@@ -71,7 +71,7 @@ def test_the_pages_on_tracking(tmp_path, page):
     # MLflow keeps its settings in the process.
     script = "".join(re.findall(r"```python\n(.*?)```", (ROOT / page).read_text(), re.DOTALL))
     if "loaded" in script:
-        script += "served = cluster.deployments.deploy('diabetes@champion').predict(X)['prediction']\n"
+        script += "served = cluster.deployments.deploy('d', 'diabetes@champion').predict(X)['prediction']\n"
         script += "assert abs(served - loaded.predict(X)).max() < 1e-9"
     subprocess.run([sys.executable, "-c", script], cwd=tmp_path, check=True)
 
