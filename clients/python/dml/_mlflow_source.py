@@ -20,7 +20,9 @@ from urllib.request import url2pathname
 Entity = Any
 
 SQLITE = "sqlite:///"
-ALLOW_FILE_STORE = "MLFLOW_ALLOW_FILE_STORE"
+
+# By default, MLflow refuses an `mlruns` directory, and prints a progress bar for each file.
+SETTINGS = {"MLFLOW_ALLOW_FILE_STORE": "true", "MLFLOW_ENABLE_ARTIFACTS_PROGRESS_BAR": "false"}
 
 # The name of the directory of a run or a logged model.
 ID = re.compile("(m-)?[0-9a-f]{32}")
@@ -71,9 +73,9 @@ def open_source(uri: str, registry_uri: str | None) -> Iterator[Source]:
     except ImportError as error:
         raise ImportError("importing from MLflow needs its client: pip install mlflow") from error
     with ExitStack() as stack:
-        if ALLOW_FILE_STORE not in os.environ:
-            os.environ[ALLOW_FILE_STORE] = "true"
-            stack.callback(os.environ.pop, ALLOW_FILE_STORE)
+        for name in SETTINGS.keys() - os.environ.keys():
+            os.environ[name] = SETTINGS[name]
+            stack.callback(os.environ.pop, name)
         readable = stack.enter_context(_readable(uri))
         registry = stack.enter_context(_readable(registry_uri)) if registry_uri else readable
         # Some of MLflow's artifact stores ignore their client's URI.
