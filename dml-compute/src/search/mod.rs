@@ -1,7 +1,7 @@
 //! Hyperparameter search: trial suggestion and trial history. [`suggest`] depends only on the study and the
 //! trials that it is given, so every worker computes the same suggestions.
 //!
-//! TPE starts with a Latin hypercube (McKay, Beckman and Conover 1979), because it has no scores to learn from yet. The
+//! TPE starts with a Latin hypercube (McKay, Beckman and Conover 1979), because it has no scores to fit its model to. The
 //! other strategies are grid search, random search (Bergstra and Bengio 2012) and successive halving (Jamieson and
 //! Talwalkar 2016).
 

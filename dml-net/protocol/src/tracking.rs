@@ -119,7 +119,7 @@ pub struct RunInfo {
     pub lifecycle_stage: String,
 }
 
-/// What a run has logged, or a batch that it logs.
+/// The metrics, parameters and tags of a run, or of one request to log them.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RunData {
