@@ -1,6 +1,6 @@
 //! Removing machines: a copy of a removed machine's directory gives no access, and the others keep theirs.
 
-use std::fs;
+use std::{fs, process::Stdio, thread, time::Duration};
 
 use axum::body::Body;
 use dml_net::{
@@ -239,6 +239,29 @@ fn a_member_that_another_has_drained_can_leave() {
     drained.wait_for_exit();
     assert!(drained.ok("leave").contains("you can delete"));
     assert!(!drained.path(".dml/machine").exists());
+}
+
+#[test]
+fn a_machine_that_leaves_stores_what_its_worker_has_buffered() {
+    let [first, member] = members();
+    let mut worker = Machine::local();
+    worker.serve(&first.ok("invite --worker"));
+    for (mut machine, name) in [(worker, "worker"), (member, "member")] {
+        // The audit events of refused reads wait in the buffer.
+        let stranger = Machine::local();
+        fs::copy(machine.path(".dml/machine/ca.pem"), stranger.path("ca.pem")).unwrap();
+        let read = format!("--cluster {} --ca ca.pem registry versions {name}", url(&machine));
+        stranger.refuses(&read, "token");
+        let mut leave = Process(machine.command("leave").spawn().unwrap());
+        while leave.0.try_wait().unwrap().is_none() {
+            let _reader = Process(stranger.command(&read).stderr(Stdio::null()).spawn().unwrap());
+            thread::sleep(Duration::from_millis(300));
+        }
+        assert!(leave.0.wait().unwrap().success());
+        machine.wait_for_exit();
+        assert!(!machine.log().contains("could not be stored"), "{}", machine.log());
+        assert!(first.ok(&format!("audit --resource {name}")).contains("refused"), "{name}");
+    }
 }
 
 #[test]

@@ -84,6 +84,17 @@ impl Worker {
         self.shared.stop(timeout).await;
     }
 
+    /// Like [`Worker::stop`], but the cluster lists the worker as active until [`Worker::announce_stop`].
+    #[doc(hidden)]
+    pub async fn stop_unannounced(&self, timeout: Duration) {
+        self.shared.stop_unannounced(timeout).await;
+    }
+
+    #[doc(hidden)]
+    pub async fn announce_stop(&self) {
+        self.shared.announce_stop().await;
+    }
+
     /// Stores what requests have logged since [`Worker::stop`]. Call it when the server has answered the last of them.
     pub async fn flush(&self) {
         self.shared.flush_streams().await;

@@ -260,6 +260,18 @@ impl WorkerState {
 
     /// Gives running work until `timeout` to finish, releases the rest, and stores buffered rows.
     pub async fn stop(&self, timeout: Duration) {
+        self.end_work(timeout).await;
+        let is_connected = self.announce_stop().await;
+        self.close_streams(if is_connected { FLUSH_TIMEOUT } else { DISCONNECTED_FLUSH_TIMEOUT }).await;
+    }
+
+    /// Like [`Self::stop`], but the cluster lists the worker as active until [`Self::announce_stop`].
+    pub async fn stop_unannounced(&self, timeout: Duration) {
+        self.end_work(timeout).await;
+        self.close_streams(FLUSH_TIMEOUT).await;
+    }
+
+    async fn end_work(&self, timeout: Duration) {
         self.draining.send_replace(true);
         self.stop.send_replace(true);
         // The executor and the step runner hold receivers until their last work has finished.
@@ -267,16 +279,24 @@ impl WorkerState {
         let _ = tokio::time::timeout(timeout, idle).await;
         self.slots.cancel(&self.slots.leases());
         self.steps.abandon().await;
+    }
+
+    /// Releases the worker's leases. Returns `false` if no db node has responded.
+    pub async fn announce_stop(&self) -> bool {
         let leave = Request::Leave { worker: self.options.name.clone(), dead: false };
         // This takes the route of the claims, so that it does not overtake one.
         let announced = self.work_link.ask(&leave).await;
         if let Err(error) = &announced {
             tracing::debug!(%error, "failed to announce shutdown to a db node; leases will expire");
         }
+        announced.is_ok()
+    }
+
+    async fn close_streams(&self, timeout: Duration) {
         let _ = tokio::time::timeout(FLUSH_TIMEOUT, self.serving.mirrors().drain()).await;
         self.audit.close();
         serving::drift::flush(self, true);
-        self.streams.close(if announced.is_ok() { FLUSH_TIMEOUT } else { DISCONNECTED_FLUSH_TIMEOUT }).await;
+        self.streams.close(timeout).await;
     }
 }
 

@@ -1,7 +1,8 @@
 //! `dml leave`: takes this machine out of its cluster.
 
-use std::{path::Path, time::Duration};
+use std::{path::Path, sync::Arc, time::Duration};
 
+use axum::{Router, http::StatusCode, routing::post};
 use dml_core::ErrorCode;
 use dml_net::{
     db,
@@ -9,11 +10,14 @@ use dml_net::{
     view::{MachineRole, NewRemoval, Role},
 };
 use serde_json::json;
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep, timeout},
+};
 
 use super::share::open_store;
 use crate::cli::{
-    cluster_changes,
+    attach, cluster_changes,
     connect::Session,
     error::CliError,
     saved_cluster::{self, Machine, keys},
@@ -21,6 +25,9 @@ use crate::cli::{
 
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The route of the directory's socket that stops `dml up` on a machine that has only a worker.
+const STOP_WORKER: &str = "/attach/stop-worker";
 
 pub(crate) async fn run(session: &Session<'_>) -> Result<(), CliError> {
     let data = &session.connection.data;
@@ -94,6 +101,13 @@ async fn is_drained(data: &Path) -> bool {
 /// Asks the cluster to expel a worker or a client, which may also leave one that it cannot reach.
 async fn give_up_credentials(session: &Session<'_>, machine: &Machine) -> Result<String, CliError> {
     let data = &session.connection.data;
+    // A worker stores its last results and logs as it stops, for which it needs the credentials.
+    let stop = attach::take_if_granted(data, STOP_WORKER, session.console);
+    if machine.role == MachineRole::Worker
+        && let Ok(Ok(Some(holder))) = timeout(STOP_TIMEOUT, stop).await
+    {
+        holder.close().await;
+    }
     let report = Report { is_leaving: true, ..machine.report(data, Vec::new())? };
     let sent = machine.send(data, &report, LEAVE_TIMEOUT).await;
     saved_cluster::remove_directory(data)?;
@@ -103,4 +117,13 @@ async fn give_up_credentials(session: &Session<'_>, machine: &Machine) -> Result
     let why = error.message();
     session.console.eprint(&format!("warning: a copy of this machine's credentials may still work: {why}"));
     Ok(format!("To revoke its credentials, run `dml cluster remove {}` on a member.", machine.name))
+}
+
+/// Returns the route through which [`give_up_credentials`] notifies `stop`.
+pub(super) fn worker_route(stop: Arc<Notify>) -> Router {
+    let respond = move || async move {
+        stop.notify_one();
+        StatusCode::NO_CONTENT
+    };
+    Router::new().route(STOP_WORKER, post(respond))
 }

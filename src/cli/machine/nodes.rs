@@ -5,11 +5,13 @@
 use std::{
     net::{IpAddr, SocketAddr},
     path::Path,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
-use axum::Router;
 use dml_compute::Engine;
 use dml_net::{
     Db, Worker,
@@ -44,7 +46,7 @@ use super::{
     battery,
     contact::{Contact, Reported},
     greeting::Greeting,
-    last_member,
+    last_member, leave,
     listeners::{Listener, Listeners},
     local_console,
     location::Locator,
@@ -219,15 +221,15 @@ impl Process<'_> {
             connect_worker(&registration, &options.server, db.as_ref(), &listeners, &candidates)?;
         let is_paused = !options.works_on_battery && battery::should_pause(data).await;
         let worker = start_worker(connection, options, &identity, &link, address, is_paused);
-        let last_member_leaves = Arc::new(Notify::new());
+        let leaves = Arc::new(Notify::new());
         if let Some((db, _)) = &db {
             worker.expose_metrics_of(db);
-            let leave = last_member::route(db.clone(), machine.clone(), last_member_leaves.clone());
+            let leave = last_member::route(db.clone(), machine.clone(), leaves.clone());
             // Commands that were attached before the directory was shared finish through this endpoint.
             holder.publish(leave.fallback_service(worker.router()), &connection.steps, console_link);
         } else {
-            // This only tells a second `dml up` that the first is running.
-            holder.publish(Router::new(), &connection.steps, console_link);
+            // This also tells a second `dml up` that the first is running.
+            holder.publish(leave::worker_route(leaves.clone()), &connection.steps, console_link);
         }
         let url = format!("https://{address}{}", options.server.proxy().path_prefix);
         connection.logs.keep(Level::Info, "dml", format!("serving {url}"));
@@ -245,6 +247,8 @@ impl Process<'_> {
             failures: 0.into(),
         };
         let moved = Notify::new();
+        // The others revoke a drained member's credentials as soon as they hear that its worker has stopped.
+        let is_drained = AtomicBool::new(false);
         let mut outcome = Ok(None);
         let end = async {
             let greet = async {
@@ -262,14 +266,17 @@ impl Process<'_> {
             };
             outcome = tokio::select! {
                 () = signaled => Ok(None),
-                () = last_member_leaves.notified() => Ok(None),
+                () = leaves.notified() => Ok(None),
                 next = greet => next,
                 () = battery::follow(console, data, &worker, is_paused), if !options.works_on_battery => Ok(None),
                 () = registration.keep(&identity, db.as_ref().map(|(_, identity)| identity)) => {
                     console.eprint("stopping, because this machine has been removed from the cluster");
                     Ok(None)
                 }
-                failure = db_failure(console, db.as_ref()) => failure.map(|()| None),
+                failure = db_failure(console, db.as_ref()) => {
+                    is_drained.store(failure.is_ok(), Relaxed);
+                    failure.map(|()| None)
+                }
             };
             let mut grace = SHUTDOWN_GRACE;
             if matches!(outcome, Ok(Some(_))) {
@@ -280,7 +287,10 @@ impl Process<'_> {
                 grace = Duration::ZERO;
             }
             holder.unpublish().await;
-            worker.stop(grace).await;
+            match is_drained.load(Relaxed) {
+                true => worker.stop_unannounced(grace).await,
+                false => worker.stop(grace).await,
+            }
         };
         let server = Server {
             origins: options.server.allow_origin.clone(),
@@ -294,6 +304,9 @@ impl Process<'_> {
         let serve_worker = async {
             listeners.worker.serve(server, router, end).await;
             worker.flush().await;
+            if is_drained.load(Relaxed) {
+                worker.announce_stop().await;
+            }
             drop(stopped);
         };
         let served = tokio::select! {
@@ -410,7 +423,11 @@ async fn serve_db(
     let Some(((db, identity), listener)) = db else { return Ok(()) };
     let server = Server { tls: Some(identity.accept()?), ..Default::default() };
     let end = async {
-        let _ = end.await;
+        // A node that has been removed would still accept the worker's blobs, which no other node can then fetch.
+        tokio::select! {
+            _ = end => {}
+            _ = db.failed() => {}
+        }
         db.leave().await;
     };
     let server = || server.clone().behind(Default::default()).on_refusal(db.refusal_observer());

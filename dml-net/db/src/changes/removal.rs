@@ -100,7 +100,7 @@ async fn remove_db_node(
         Some(format!("{id} has been expelled, and the other db nodes are disconnecting from it"))
     } else if is_removed {
         if let Some(expulsion) = expulsion
-            && expulsion.has_active_worker().await?
+            && expulsion.may_have_running_worker().await?
         {
             return Ok(ChangeView::waiting(format!("{id} has left, and its worker is stopping")));
         }

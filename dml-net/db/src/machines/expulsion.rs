@@ -1,10 +1,6 @@
 //! Ends all credentials of a machine, and reports what the administrator should review.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Weak,
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::Weak, time::Duration};
 
 use dml_core::{Body, Digest, ErrorCode, Node, NodeId, Revocation, Scope, node::Request};
 use dml_net_protocol::{
@@ -83,12 +79,19 @@ impl Expulsion {
         Ok(matches.pop().map(|(id, machine)| Self { db: db.clone(), id, machine }))
     }
 
-    /// Returns `true` while the worker of a member that still has its credentials is running.
-    pub(crate) async fn has_active_worker(&self) -> Result<bool, Problem> {
-        let nodes = Inventory::take(&self.db).await?.nodes;
-        let is_active =
-            nodes.iter().any(|node| node.active && self.machine.profile.workers.contains(&node.id));
-        Ok(is_active && !self.machine.is_removed())
+    /// Returns `true` if the worker of a drained member may still need its credentials.
+    pub(crate) async fn may_have_running_worker(&self) -> Result<bool, Problem> {
+        if self.machine.is_removed() {
+            return Ok(false);
+        }
+        let mut workers = Inventory::take(&self.db).await?.nodes;
+        workers.retain(|node| self.machine.profile.workers.contains(&node.id));
+        if workers.iter().any(|worker| worker.active) {
+            return Ok(true);
+        }
+        // A worker may be unknown to this node, or count as failed once its port is closed, and still be storing rows.
+        let has_announced = workers.iter().any(|worker| worker.state == "left");
+        Ok(!has_announced && !is_shutdown_over(&self.db, self.id))
     }
 
     /// Expels the machine, and returns warnings. It can be repeated. With `force`, unlisted workers do not keep the
@@ -232,7 +235,6 @@ fn named(names: impl Iterator<Item = String>) -> Option<String> {
 
 /// Expels the machines whose node has been revoked, or has finished a drain that no command follows.
 pub(crate) async fn follow_removals(state: Weak<DbState>) {
-    let mut left_at = BTreeMap::new();
     loop {
         sleep(POLL_INTERVAL).await;
         let Some(db) = state.upgrade().map(|state| Db { state }) else { return };
@@ -244,12 +246,11 @@ pub(crate) async fn follow_removals(state: Weak<DbState>) {
             return;
         };
         list_earlier_removals(&db, &removed);
-        left_at.retain(|id, _| !list.is_removed(id));
+        db.state.machines.left_at.lock().expect("lock poisoned").retain(|id, _| !list.is_removed(id));
         let others = Vec::from_iter(list.current().filter(|(_, machine)| machine.node != db.id()));
         for (id, machine) in others {
             let has_left = machine.node.parse().is_ok_and(|node: NodeId| removed.contains(&node));
-            let is_due =
-                has_left && left_at.entry(*id).or_insert_with(Instant::now).elapsed() >= SHUTDOWN_TIME;
+            let is_due = has_left && is_shutdown_over(&db, *id);
             if (is_due || db.is_revoked(&machine.node)) && is_up_to_date(&db, machine).await {
                 for warning in Expulsion::of(&db, *id).run(false).await.unwrap_or_default() {
                     tracing::info!(name = machine.name(), warning, "removed a machine");
@@ -257,6 +258,12 @@ pub(crate) async fn follow_removals(state: Weak<DbState>) {
             }
         }
     }
+}
+
+/// Returns `true` once a drained member has had its time to stop. The first call starts that time.
+fn is_shutdown_over(db: &Db, machine: Digest) -> bool {
+    let mut left_at = db.state.machines.left_at.lock().expect("lock poisoned");
+    left_at.entry(machine).or_insert_with(Instant::now).elapsed() >= SHUTDOWN_TIME
 }
 
 /// Lists the members that release 0.4.0 has removed, so that an alert says that their cluster key is still valid.

@@ -18,7 +18,11 @@ use dml_net_transport::{
 };
 use dml_store::Store;
 use futures_util::future::join_all;
-use tokio::{sync::Mutex, task::spawn_blocking, time::timeout};
+use tokio::{
+    sync::Mutex,
+    task::spawn_blocking,
+    time::{Instant, timeout},
+};
 
 use crate::{Db, DbError, DbState, dispatch::store_problem, unwrap_join};
 
@@ -35,6 +39,8 @@ pub(crate) struct Replica {
     pub(crate) list: SharedMachines,
     /// The list on the disk. The lock orders the writes.
     saved: Arc<Mutex<Arc<MachineList>>>,
+    /// The time at which this node first saw that the db node of a listed member has left.
+    pub(super) left_at: std::sync::Mutex<BTreeMap<Digest, Instant>>,
 }
 
 impl Replica {
@@ -45,7 +51,7 @@ impl Replica {
         let saved = MachineList::from_stored(&bytes, identity.cluster()).map_err(DbError::Machines)?;
         let list = identity.revoked().machines().clone();
         list.merge(&saved);
-        Ok(Self { list, saved: Arc::new(Mutex::new(Arc::new(saved))) })
+        Ok(Self { list, saved: Arc::new(Mutex::new(Arc::new(saved))), ..Self::default() })
     }
 }
 
