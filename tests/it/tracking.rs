@@ -22,7 +22,7 @@ use dml::{
         transport::peer::InProcess,
     },
     store::MemoryStore,
-    view::{AuditQuery, PruneRequest, Quota, SpaceQuery},
+    view::{AnnotationChange, AuditQuery, PruneRequest, Quota, SpaceQuery},
 };
 use futures_util::future::join_all;
 use serde_json::{Value, json};
@@ -136,17 +136,23 @@ async fn until(condition: impl AsyncFn() -> bool) {
     tokio::time::timeout(Duration::from_secs(120), poll).await.expect("the condition never held");
 }
 
+fn at(n: u8) -> SocketAddr {
+    SocketAddr::from(([10, 0, 0, n], 7301))
+}
+
+/// Starts a db node that seeks the first two. Nothing reaches it until it is inserted into the transport.
+fn start_db(transport: &InProcess, n: u8) -> Db {
+    let dials = transport.clone();
+    let network =
+        Network::new(move || dials.dial(), at(n), vec![Box::new(StaticAddresses(vec![at(1), at(2)]))]);
+    let options = db::Options { network: Some(network), ..db::Options::default() };
+    Db::start(Arc::new(MemoryStore::default()), options).unwrap()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn both_sides_of_a_partition_accept_writes_and_merge() {
     let transport = InProcess::default();
-    let at = |n| SocketAddr::from(([10, 0, 0, n], 7301));
-    let dbs = [1, 2].map(|n| {
-        let dials = transport.clone();
-        let network =
-            Network::new(move || dials.dial(), at(n), vec![Box::new(StaticAddresses(vec![at(1), at(2)]))]);
-        let options = db::Options { network: Some(network), ..db::Options::default() };
-        Db::start(Arc::new(MemoryStore::default()), options).unwrap()
-    });
+    let dbs = [1, 2].map(|n| start_db(&transport, n));
     let sides = dbs.each_ref().map(Mlflow::of_db);
     let connect = || (1..).zip(&dbs).for_each(|(n, db)| transport.insert(at(n), db.router()));
     connect();
@@ -212,6 +218,58 @@ async fn concurrent_writes_survive_the_loss_of_a_majority() {
     survivor.start(&survivor.experiment("new").await, "new").await;
     until(async || survivor.steps(&run).await == Vec::from_iter(0..=80)).await;
     assert_eq!(survivor.artifact("GET", &run, "weights", "").await, (200, "before".into()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_outage_marks_a_run_and_refuses_the_history_of_a_finished_one() {
+    let transport = InProcess::default();
+    let dbs = [1, 2, 3, 4, 5].map(|n| start_db(&transport, n));
+    (1..).zip(&dbs).for_each(|(n, db)| transport.insert(at(n), db.router()));
+    let [(other, _), .., (mlflow, client)] = dbs.each_ref().map(Mlflow::of_db);
+    wait_for_members(&client, 5).await;
+    let earlier = other.start(&json!("0"), "before").await;
+    // Each artifact has four replicas, so the last node lacks about a fifth of them.
+    for n in 0..100 {
+        other.put(&earlier, &n.to_string(), &n.to_string()).await;
+    }
+    until(async || client.replication().await.is_ok_and(|view| view.waiting_for.is_none())).await;
+    let is_marked = async |run: &str| {
+        let tags = mlflow.get(&format!("runs/get?run_id={run}")).await["run"]["data"]["tags"].take();
+        tags.as_array().unwrap().iter().any(|tag| tag["key"] == "dml.incomplete")
+    };
+    assert!(!is_marked(&earlier).await);
+
+    (1..=5).for_each(|n| transport.remove(at(n)));
+    wait_for_members(&client, 1).await;
+    let run = mlflow.start(&json!("0"), "during").await;
+    mlflow.log(&run, 1).await;
+    assert!(is_marked(&run).await);
+    assert_eq!(mlflow.steps(&run).await, [1]);
+    assert!(mlflow.0.get(&format!("/experiments/run?id={run}")).await.text.contains("Values may be missing"));
+
+    mlflow.post("runs/update", json!({"run_id": run, "status": "FINISHED"})).await;
+    let history = format!("metrics/get-history?run_id={run}&metric_key=loss");
+    assert_eq!(mlflow.call("GET", &history, Value::Null).await.0, 503);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_version_keeps_its_files_without_the_tag_that_names_them() {
+    let parts = cluster(1, 1);
+    let mlflow = Mlflow::new(&parts.api);
+    mlflow.register(&mlflow.start(&json!("0"), "fit").await, "churn").await;
+    let route = "model-versions/get-download-uri?name=churn&version=1";
+    let location = mlflow.get(route).await;
+    let mut change = AnnotationChange::default();
+    change.tags.insert("mlflow.files".into(), None);
+    parts.client.annotate_model("churn", Some(1), &change).await.unwrap();
+    assert_eq!(mlflow.get(route).await, location);
+
+    // The same number of the same model is another version.
+    parts.client.purge_model("churn", None).await.unwrap();
+    mlflow.register(&mlflow.start(&json!("0"), "again").await, "churn").await;
+    parts.client.annotate_model("churn", Some(1), &change).await.unwrap();
+    let next = mlflow.get(route).await;
+    assert!(next["artifact_uri"].is_string() && next != location, "{next}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

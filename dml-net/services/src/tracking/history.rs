@@ -17,6 +17,7 @@ use super::{
     limits::{check_count, invalid},
     search::{bad_page_token, page_size},
     session::Session,
+    state::{Entity, State},
     trainings, views,
 };
 use crate::{Requester, lookup::internal_error};
@@ -58,6 +59,12 @@ impl Tracking<'_> {
                     .map(|point| (place(&point), point)),
             );
         } else {
+            // `log_model` reads the histories of its run, and must not fail. Only those are expected to be unfinished.
+            let is_running =
+                |state: &State, run: &Entity| views::run_info(state, id, run).status == "RUNNING";
+            if !session.find(&Kind::Run.of(id), is_running).await? {
+                session.require_complete().await?;
+            }
             let wanted = metric_key.clone();
             // One more than a page shows that another follows.
             let keep_first =
@@ -117,7 +124,7 @@ fn place(point: &Point) -> Place {
 
 /// Calls `add` with the run, the metric and each point that some runs have logged. A point may be repeated.
 ///
-/// Points on unreachable db nodes are left out, because `log_model` reads histories, and must not fail in a partition.
+/// Points on unreachable db nodes are left out.
 async fn fold_points<T: Send + 'static>(
     session: &Session,
     ids: &[String],

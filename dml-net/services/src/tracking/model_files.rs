@@ -19,6 +19,7 @@ use super::{
     change::{Change, Origin, StoredFile, Subject},
     limits::{invalid, quoted},
     session::Session,
+    state::Entity,
 };
 use crate::{
     Services, byte_stream, content::ContentUpload, idempotency::IdempotencyKey, lookup::internal_error,
@@ -57,6 +58,30 @@ pub(super) async fn register(
         release(session, copy).await?;
     }
     registered
+}
+
+/// The tag of a copy that identifies its version, in case someone removes the version's tag that identifies the copy.
+const VERSION_TAG: &str = "version";
+
+/// Returns what tells a version from every other of its model. Numbers start again after the last version is purged.
+pub(super) fn version_stamp(number: u64, created_ms: u64) -> String {
+    format!("{number} {created_ms}")
+}
+
+/// Records which version a copy belongs to.
+pub(super) async fn bind(
+    session: &Session,
+    copy: &Subject,
+    name: &str,
+    stamp: String,
+) -> Result<(), Problem> {
+    // The request may have spelled the name with its owner.
+    session.change(copy, vec![Change::Name(name.into()), Change::Tag(VERSION_TAG.into(), Some(stamp))]).await
+}
+
+/// Returns the name of a copy's model, and the stamp of its version.
+pub(super) fn bound_version(copy: &Entity) -> Option<(&str, &str)> {
+    Some((&copy.name.value, copy.tag(VERSION_TAG)?))
 }
 
 /// Marks the files of a version that no longer exists, so that a prune removes them.

@@ -20,7 +20,7 @@ use super::{
     model_files,
     search::{Query, Value},
     session::{Session, new_id},
-    state::State,
+    state::{Entity, State},
 };
 use crate::{Requester, idempotency::IdempotencyKey};
 
@@ -87,7 +87,10 @@ impl Tracking<'_> {
         if let Some(annotations) = pending {
             self.adopt_name(&session, &new.name, annotations).await?;
         }
-        self.version(user, &new.name, &number.to_string()).await
+        let created = self.version(user, &new.name, &number.to_string()).await?;
+        let stamp = model_files::version_stamp(number, created.creation_timestamp as u64);
+        model_files::bind(&session, &copy, &created.name, stamp).await?;
+        Ok(created)
     }
 
     /// Returns the artifacts that the source of a version refers to.
@@ -101,10 +104,7 @@ impl Tracking<'_> {
             let Some((name, version)) = rest.trim_end_matches('/').rsplit_once(['/', '@']) else {
                 return Location::new(Kind::Model.of(rest.trim_end_matches('/')), "");
             };
-            return Location::new(
-                Kind::Version.of(self.files_of(&session.cx.user, name, version).await?),
-                "",
-            );
+            return Location::new(Kind::Version.of(self.files_of(session, name, version).await?), "");
         }
         Location::of_uri(source).unwrap_or_else(|| {
             Err(invalid(format!(
@@ -143,8 +143,8 @@ impl Tracking<'_> {
 
     /// Returns the location of a version's original files.
     pub async fn version_uri(&self, user: &Requester, name: &str, version: &str) -> Result<String, Problem> {
-        let id = self.files_of(user, name, version).await?;
         let session = self.open(user, Scope::Read).await?;
+        let id = self.files_of(&session, name, version).await?;
         match session.find(&Kind::Version.of(&id), |_, _| ()).await {
             Err(problem) if problem.status == 404 => Err(invalid(format!(
                 "the cluster lacks MLflow's files of '{name}@{version}': restore a whole snapshot, or use a deployment"
@@ -153,10 +153,10 @@ impl Tracking<'_> {
         }
     }
 
-    async fn files_of(&self, user: &Requester, name: &str, version: &str) -> Result<String, Problem> {
-        let mut view = self.0.registry().version(user, name, version, false).await?;
+    async fn files_of(&self, session: &Session, name: &str, version: &str) -> Result<String, Problem> {
+        let view = self.0.registry().version(&session.cx.user, name, version, false).await?;
         // Another owner's files are in that owner's log.
-        view.tags.remove(FILES_TAG).filter(|_| !view.name.contains(':')).ok_or_else(|| {
+        copy_of(session, &view).filter(|_| !view.name.contains(':')).ok_or_else(|| {
             invalid(format!(
                 "'{}@{}' was not registered through MLflow by your team, so MLflow cannot load it: use DML's client, or a deployment",
                 view.name, view.version
@@ -256,7 +256,7 @@ impl Tracking<'_> {
             }
             return Err(refusal);
         }
-        for id in versions.into_iter().filter_map(|mut view| view.tags.remove(FILES_TAG)) {
+        for id in versions.iter().filter_map(|view| copy_of(&session, view)) {
             let copy = Kind::Version.of(id);
             if session.log.read(|state| state.get(&copy).is_some()) {
                 model_files::release(&session, &copy).await?;
@@ -322,6 +322,15 @@ impl Tracking<'_> {
         let items = ledger.all_versions(&ledger.key(Namespace::Model, name)?).await?;
         items.iter().map(|item| crate::registry::versions::version_view(item, ledger.own())).collect()
     }
+}
+
+/// Returns the ID of a version's original files.
+fn copy_of(session: &Session, view: &ModelVersionView) -> Option<String> {
+    let stamp = model_files::version_stamp(view.version, view.created_ms);
+    let is_bound = |copy: &Entity| model_files::bound_version(copy) == Some((&view.name, &stamp));
+    let find_bound =
+        |state: &State| state.all(Kind::Version).find(|(_, copy)| is_bound(copy)).map(|(id, _)| id.into());
+    view.tags.get(FILES_TAG).cloned().or_else(|| session.log.read(find_bound))
 }
 
 /// Returns the run's newest model whose name is a path without files. MLflow 3 stores a model apart from its run.

@@ -15,6 +15,7 @@ use dml_net_worker::{audit, streams::now_ms};
 use super::{
     change::{Change, Kind, Rows, Subject},
     log::{Log, STREAM},
+    model_files::{bound_version, version_stamp},
     model_versions::FILES_TAG,
     state::{DEFAULT_EXPERIMENT, Entity, State},
 };
@@ -40,7 +41,7 @@ pub(crate) async fn prune(
     for owner in owners {
         cx.worker.streams.require_complete().await?;
         let log = cx.tracking_logs.open(&cx.worker.streams, owner);
-        let registered = registered_files(cx, owner).await?;
+        let registered = Registered::read(cx, owner).await?;
         // This is the last wait before the purge, so that a restore has the least time to be missed.
         log.catch_up().await?;
         let cutoff = Cutoff { deleted_ms: until_ms, unreferenced_ms: until_ms.min(now_ms() - GRACE_MS) };
@@ -76,21 +77,38 @@ struct Cutoff {
     unreferenced_ms: i64,
 }
 
-/// Returns the IDs of the files that an owner's registered versions refer to.
-async fn registered_files(cx: &Context, owner: &str) -> Result<BTreeSet<String>, Problem> {
-    let ledger = UserLedger::new(cx, Consistency::Linearizable);
-    let mut ids = BTreeSet::new();
-    for name in ledger.all_names(Namespace::Model, owner).await? {
-        let versions = ledger.all_versions(&name.key).await?.into_iter();
-        ids.extend(versions.filter_map(|mut item| item.version.annotations.tags.remove(FILES_TAG)));
+/// The references of an owner's registered versions to their copies.
+#[derive(Default)]
+struct Registered {
+    copies: BTreeSet<String>,
+    /// The name of each version's model, and the version's stamp.
+    versions: BTreeSet<(String, String)>,
+}
+
+impl Registered {
+    async fn read(cx: &Context, owner: &str) -> Result<Self, Problem> {
+        let ledger = UserLedger::new(cx, Consistency::Linearizable);
+        let mut found = Self::default();
+        for name in ledger.all_names(Namespace::Model, owner).await? {
+            for mut item in ledger.all_versions(&name.key).await? {
+                found.copies.extend(item.version.annotations.tags.remove(FILES_TAG));
+                let stamp = version_stamp(item.version.number, item.version.created_ms);
+                found.versions.insert((name.key.name().into(), stamp));
+            }
+        }
+        Ok(found)
     }
-    Ok(ids)
+
+    fn needs(&self, id: &str, copy: &Entity) -> bool {
+        let is_live = |(name, stamp): (&str, &str)| self.versions.contains(&(name.into(), stamp.into()));
+        self.copies.contains(id) || bound_version(copy).is_some_and(is_live)
+    }
 }
 
 /// Returns the subjects to purge, each with its description.
 fn expired(
     state: &State,
-    registered: &BTreeSet<String>,
+    registered: &Registered,
     cutoff: Cutoff,
     owner: &str,
 ) -> (Vec<Subject>, Vec<PrunedItem>) {
@@ -107,7 +125,7 @@ fn expired(
         for (id, entity) in state.all(kind) {
             let time = match kind {
                 Kind::Experiment if needed.contains(id) => None,
-                Kind::Version if registered.contains(id) => None,
+                Kind::Version if registered.needs(id, entity) => None,
                 Kind::Version => deleted_at(kind, entity)
                     .or(Some(entity.origin().time).filter(|time| *time <= cutoff.unreferenced_ms)),
                 Kind::Experiment | Kind::Run | Kind::Model | Kind::Name => deleted_at(kind, entity),
@@ -181,4 +199,30 @@ async fn erase_rows(cx: &Context, log: &Log) -> Result<(), Problem> {
         BooleanArray::from_iter((0..table.num_rows()).map(|row| Some(!is_erased(row))))
     };
     cx.worker.streams.retain(&log.stream, &keep).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::change::Origin, *};
+
+    #[test]
+    fn an_old_copy_stays_while_its_version_exists() {
+        let mut state = State::default();
+        let changes = vec![
+            Change::Create(Origin::default().into()),
+            Change::Name("churn".into()),
+            Change::Tag("version".into(), Some(version_stamp(1, 5))),
+        ];
+        state.apply(Kind::Version.of("copy"), 1, 0, changes);
+        let is_purged = |name: &str, created_ms| {
+            let versions = [(name.into(), version_stamp(1, created_ms))].into();
+            let registered = Registered { versions, ..Registered::default() };
+            let cutoff = Cutoff { deleted_ms: 9, unreferenced_ms: 9 };
+            !expired(&state, &registered, cutoff, "me").0.is_empty()
+        };
+        assert_eq!(
+            [is_purged("churn", 5), is_purged("churn", 6), is_purged("other", 5)],
+            [false, true, true]
+        );
+    }
 }

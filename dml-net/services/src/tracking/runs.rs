@@ -7,8 +7,8 @@ use dml_net_protocol::{
     compile_once,
     problem::Problem,
     tracking::{
-        ARTIFACT_SCHEME, Dataset, DatasetInput, Metric, NewRun, Pair, Run, RunData, RunInfo, RunInputs,
-        RunOutputs, RunUpdate, Search, TRAININGS_EXPERIMENT,
+        ARTIFACT_SCHEME, Dataset, DatasetInput, INCOMPLETE_TAG, Metric, NewRun, Pair, Run, RunData, RunInfo,
+        RunInputs, RunOutputs, RunUpdate, Search, TRAININGS_EXPERIMENT,
     },
     view::Page,
 };
@@ -88,7 +88,12 @@ impl Tracking<'_> {
         if let Some(training) = trainings::find(&session.cx, id).await? {
             return Ok(session.log.read(|state| views::run(state, id, &training)));
         }
-        session.find(&Kind::Run.of(id), |state, entity| views::run(state, id, entity)).await
+        let mut run = session.find(&Kind::Run.of(id), |state, entity| views::run(state, id, entity)).await?;
+        // A refusal would stop the script that is logging to the run.
+        if let Err(outage) = session.require_complete().await {
+            run.data.tags.push(Pair::new(INCOMPLETE_TAG, outage.detail));
+        }
+        Ok(run)
     }
 
     /// Changes the status, the end time or the name of a run.
