@@ -2,6 +2,7 @@
 
 import math
 import os
+import shutil
 import subprocess
 
 import dml
@@ -9,6 +10,7 @@ import mlflow
 import numpy as np
 import pytest
 from server import environment, until
+from servers import tracking_server
 from sklearn.linear_model import LinearRegression
 
 ROWS = np.arange(6.0).reshape(3, 2)
@@ -136,3 +138,41 @@ def test_a_store_that_has_moved_keeps_its_artifacts_and_is_not_changed(kind, clu
     [run] = client.search_runs(["0"])
     assert run.data.metrics == {"m": 1}
     assert mlflow.artifacts.load_text(f"runs:/{run.info.run_id}/a/b.txt") == "kept"
+
+
+def test_a_model_keeps_the_metrics_of_other_experiments_when_requests_are_repeated(
+    cluster, tmp_path, monkeypatch
+):
+    monkeypatch.chdir(tmp_path)
+    uri = f"sqlite:///{tmp_path}/old.db"
+    client = use(uri)
+    experiments = [client.create_experiment(name) for name in ("a", "b")]
+    models = [client.create_logged_model(experiment).model_id for experiment in experiments]
+    for experiment, model in zip(experiments, reversed(models), strict=True):
+        client.log_metric(client.create_run(experiment).info.run_id, "r2", 0.5, model_id=model)
+
+    send = dml._http.Workers.json
+
+    def send_creations_twice(self, method, path, *arguments, **options):
+        if path.endswith(("runs/create", "/logged-models")):
+            send(self, method, path, *arguments, **options)
+        return send(self, method, path, *arguments, **options)
+
+    monkeypatch.setattr(dml._http.Workers, "json", send_creations_twice)
+    counts = dml.Cluster(cluster.url).import_mlflow(uri)
+    assert (counts["runs"], counts["logged_models"]) == (2, 2)
+    for model in map(use(cluster.url).get_logged_model, models):
+        assert [(point.key, point.value) for point in model.metrics] == [("r2", 0.5)]
+
+
+def test_files_that_only_the_servers_machine_has_are_reported(cluster, tmp_path):
+    with tracking_server(tmp_path, "--workers", "1") as url:
+        client = use(url)
+        experiment = client.create_experiment("local", str(tmp_path / "a/b/c/files"))
+        client.log_text(client.create_run(experiment).info.run_id, "text", "notes.txt")
+        client.finalize_logged_model(client.create_logged_model(experiment).model_id, "READY")
+        shutil.rmtree(tmp_path / "a")
+        with pytest.warns(dml.DMLWarning) as warned:
+            dml.Cluster(cluster.url).import_mlflow(url)
+    messages = " ".join(str(warning.message) for warning in warned)
+    assert "found no artifacts below" in messages and "no files for 1 of the logged models" in messages

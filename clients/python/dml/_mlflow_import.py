@@ -9,6 +9,7 @@ import tempfile
 import warnings
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import partial
 from pathlib import Path
 from urllib.parse import quote
 
@@ -32,12 +33,16 @@ MAX_PAIRS = 100
 
 def import_mlflow(workers: Workers, uri: str, registry_uri: str | None) -> dict[str, int]:
     with open_source(uri, registry_uri) as source, Progress("Importing") as progress:
+        job = Import(workers, source, progress)
         try:
-            return Import(workers, source, progress).run()
+            return job.run()
         finally:
+            advice = "if there are any, put them beside the store, or import on the server's machine"
             for root in source.missing_roots():
-                advice = "if there are any, put them beside the store, and import it again"
                 warnings.warn(DMLWarning(f"found no artifacts below {root}: {advice}"), stacklevel=3)
+            if empty := job.models_without_files:
+                message = f"found no files for {len(empty):,} of the logged models, such as {empty[0]}"
+                warnings.warn(DMLWarning(f"{message}: {advice}"), stacklevel=3)
 
 
 class Import:
@@ -50,10 +55,18 @@ class Import:
             dict.fromkeys(["experiments", "runs", "logged_models", "versions", "artifacts"], 0)
         )
         self._failures: list[str] = []
+        # The IDs of each experiment in the source and in the cluster.
+        self._experiments: list[tuple[str, str]] = []
+        self.models_without_files: list[str] = []
 
     def run(self) -> dict[str, int]:
         for experiment in _all(self._source.search_experiments):
             self._attempt(f"the experiment {experiment.name!r}", self._copy_experiment, experiment)
+        # A logged model's metrics belong to runs, which may be in any experiment.
+        for original, target in self._experiments:
+            self._attempt(
+                f"the logged models of the experiment {original}", self._copy_models, original, target
+            )
         for model in _all(self._source.search_registered_models):
             self._attempt(f"the registered model {model.name!r}", self._copy_registered_model, model)
         if self._failures:
@@ -85,14 +98,17 @@ class Import:
             return None
         return next(iter(response.values()))
 
-    def _create(self, route: str, **fields: object) -> View | None:
-        """Returns a new run or logged model, or None if the cluster has deleted one with its ID."""
+    def _find_or_create(self, find: Callable[[], Entity], route: str, **fields: object) -> View | None:
+        """Returns a run or a logged model, or None if the cluster has deleted one with its ID."""
+        if copy := find():
+            return copy
         try:
             return next(iter(self._send(route, **fields).values()))
         except Problem as problem:
             if problem.code != "version-conflict":
                 raise
-            return None
+            # The request may have been repeated after it had taken effect.
+            return find()
 
     def _copy_experiment(self, experiment: Entity) -> None:
         known = self._find("experiments/get-by-name", experiment_name=experiment.name)
@@ -107,10 +123,12 @@ class Import:
         for tag in _pairs(experiment.tags):
             if tag not in known.get("tags", []):
                 self._send("experiments/set-experiment-tag", experiment_id=target, **tag)
-        ids = [experiment.experiment_id]
-        for run in _all(self._source.search_runs, ids):
+        self._experiments.append((experiment.experiment_id, target))
+        for run in _all(self._source.search_runs, [experiment.experiment_id]):
             self._attempt(f"the run {run.info.run_id}", self._copy_run, run, target)
-        for model in self._logged_models(ids):
+
+    def _copy_models(self, experiment_id: str, target: str) -> None:
+        for model in self._logged_models([experiment_id]):
             self._attempt(f"the logged model {model.model_id}", self._copy_logged_model, model, target)
 
     def _logged_models(self, experiment_ids: list[str]) -> list[Entity]:
@@ -124,13 +142,12 @@ class Import:
 
     def _copy_run(self, run: Entity, experiment_id: str) -> None:
         info = run.info
-        copy = self._find("runs/get", run_id=info.run_id)
-        if copy and copy["info"]["lifecycle_stage"] == "deleted":
-            return
-        if not copy:
-            fields = {"run_name": info.run_name, "user_id": info.user_id, "start_time": info.start_time}
-            copy = self._create("runs/create", run_id=info.run_id, experiment_id=experiment_id, **fields)
-        if not copy:
+        find = partial(self._find, "runs/get", run_id=info.run_id)
+        fields = {"run_name": info.run_name, "user_id": info.user_id, "start_time": info.start_time}
+        copy = self._find_or_create(
+            find, "runs/create", run_id=info.run_id, experiment_id=experiment_id, **fields
+        )
+        if not copy or copy["info"]["lifecycle_stage"] == "deleted":
             return
         # The values come first, so that a run whose artifacts are out of reach still has them.
         self._copy_values(run, copy)
@@ -159,28 +176,33 @@ class Import:
     def _copy_logged_model(self, model: Entity, experiment_id: str) -> None:
         route = f"logged-models/{model.model_id}"
         message = _message(model)
-        copy = self._find(route)
-        if not copy:
-            kept = ["model_id", "name", "model_type", "source_run_id", "creation_timestamp_ms"]
-            fields = {name: message["info"].get(name) for name in kept}
-            copy = self._create("logged-models", experiment_id=experiment_id, **fields)
+        kept = ["model_id", "name", "model_type", "source_run_id", "creation_timestamp_ms"]
+        fields = {name: message["info"].get(name) for name in kept}
+        find = partial(self._find, route)
+        copy = self._find_or_create(find, "logged-models", experiment_id=experiment_id, **fields)
         if not copy:
             return
-        self._copy_artifacts(self._artifacts(model.artifact_location), copy["info"]["artifact_uri"])
+        files = self._copy_artifacts(self._artifacts(model.artifact_location), copy["info"]["artifact_uri"])
+        if not files and message["info"]["status"] == "LOGGED_MODEL_READY":
+            self.models_without_files.append(model.model_id)
         mark = {"key": MARK, "value": _fingerprint(message)}
         if mark in copy["info"]["tags"]:
             return
         self._send(f"{route}/params", params=_pairs(model.params))
         points = sorted(model.metrics or [], key=lambda point: point.run_id or "")
+        marks = [mark]
         for run_id, of_run in itertools.groupby(points, lambda point: point.run_id):
             run = run_id and self._find("runs/get", run_id=run_id)
+            if run_id and not run and self._failures:
+                # The run may be among the failures, so the next import must add these points.
+                marks = []
             if run and run["info"]["lifecycle_stage"] == "active":
                 for metrics in _batches(
                     (_model_point(point, model.model_id) for point in of_run), MAX_METRICS
                 ):
                     self._send("runs/log-batch", run_id=run_id, metrics=metrics)
         self._send(route, "PATCH", status=message["info"]["status"])
-        self._send(f"{route}/tags", "PATCH", tags=[*_pairs(model.tags), mark])
+        self._send(f"{route}/tags", "PATCH", tags=[*_pairs(model.tags), *marks])
         self._counts["logged_models"] += 1
 
     def _copy_artifacts(self, source: Entity, target: str, directory: str = "") -> int:

@@ -33,7 +33,7 @@ class Source:
         self.client = client
         self._mlflow = mlflow
         self._store = store
-        # For each root of artifacts that a local store names: whether its files were found anywhere.
+        # For each root of artifacts that is a directory: whether its files were found anywhere.
         self._roots: dict[str, bool] = {}
 
     def artifacts(self, uri: str) -> Entity | None:
@@ -45,6 +45,9 @@ class Source:
             if not directory:
                 return None
             uri = directory.absolute().as_uri()
+        elif path := _local_path(uri):
+            # A server names a directory on its own machine, which MLflow lists as empty on any other.
+            self._locate(path, uri)
         return self._mlflow.artifacts.get_artifact_repository(uri)
 
     def _locate(self, store: Path, uri: str) -> Path | None:
