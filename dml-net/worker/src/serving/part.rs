@@ -314,12 +314,16 @@ impl Predictor<'_> {
         let mut limit = usize::MAX;
         let mut faults = 0;
         while next < count {
-            if turn.as_ref().and_then(Turn::remaining).is_none() {
+            // A call of another process has a fixed cost, which would take up most of the rest of a turn.
+            if !model.is_blocking() || turn.as_ref().and_then(Turn::remaining).is_none() {
                 let next_turn = step.serving.turns.next(&step.grant.deployment, turn.take()).await;
                 charged_until = turn.insert(next_turn).started();
             }
             let time = turn.as_ref().and_then(Turn::remaining).unwrap_or(Duration::ZERO);
-            let size = model.queries_within(time).min(limit).min(count - next).min(max_size);
+            let largest = model.queries_within(time).min(limit).min(max_size);
+            // The calls are of equal size, because a small last one would overstate the cost of a query.
+            let rest = count - next;
+            let size = rest.div_ceil(rest.div_ceil(largest));
             let (done, failed) = match self.call(queries, next..next + size).await {
                 Ok((predicted, found)) => {
                     report.merge(found);
