@@ -82,7 +82,9 @@ fn workers_and_clients_get_no_more_than_their_role() {
     let (first, _) = shared();
     let (mut worker, client) = (Machine::local(), Machine::local());
     worker.serve(&first.ok("invite --worker"));
-    fs::write(client.path("invitation"), first.ok("invite --client").replace('\n', "\r\n")).unwrap();
+    // Windows prints an invitation in double quotes if it has several addresses.
+    let printed = format!("dml join \"{}\"\r\n", invitation(&first, "--client").reveal());
+    fs::write(client.path("invitation"), printed).unwrap();
     let stdin = fs::File::open(client.path("invitation")).unwrap();
     assert!(client.command("join -").stdin(stdin).output().unwrap().status.success());
     client.wait_for_nodes(1, 2);

@@ -30,6 +30,10 @@ impl AtomicFile {
 
     /// Like [`Self::create`], for a command that reads no file.
     pub(crate) fn replace(path: &Path) -> Result<Self, CliError> {
+        if cfg!(windows) && is_windows_device(path)? {
+            let file = File::create(path).map_err(|error| CliError::file(path, &error))?;
+            return Ok(Self { file, path: path.into(), temp_path: None });
+        }
         // Resolve symlinks so that the rename replaces the target and not the link.
         let path = fs::canonicalize(path).unwrap_or_else(|_| path.into());
         let is_regular = fs::metadata(&path).map_or(true, |metadata| metadata.is_file());
@@ -62,6 +66,21 @@ impl AtomicFile {
         self.temp_path = None;
         moved
     }
+}
+
+/// Returns `true` if Windows takes the path for a device, such as `NUL`. Fails if it does so for a name that looks like a
+/// file's, such as `aux.csv` before Windows 11.
+fn is_windows_device(path: &Path) -> Result<bool, CliError> {
+    let names_device = |path: &Path| path.to_string_lossy().starts_with(r"\\.\");
+    if names_device(path) || !std::path::absolute(path).is_ok_and(|full| names_device(&full)) {
+        return Ok(false);
+    }
+    if path.extension().is_none() {
+        return Ok(true);
+    }
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    Err(CliError::usage(format!("Windows takes {name} for a device"))
+        .hint(format!("choose another name, such as _{name}")))
 }
 
 /// Renames a file. On Windows, a virus scanner or an indexer often has one of the two open for a moment.

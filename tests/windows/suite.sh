@@ -30,7 +30,8 @@ windows_cargo() (
         mkdir -p "${object%/*}"
         [[ -f $object ]] || "$RUSTC" --target x86_64-pc-windows-gnu --emit=obj -o "$object" "$libraries/src/rust/library/rtstartup/$name.rs"
     done
-    "${RUSTC%/*}/cargo" "$1" --workspace --locked -Zbuild-std --target x86_64-pc-windows-gnu "${@:2}"
+    # The unit tests of dml-core have a package of their own, which compiles far faster.
+    "${RUSTC%/*}/cargo" "$1" --workspace --exclude dml-core --locked -Zbuild-std --target x86_64-pc-windows-gnu "${@:2}"
 )
 
 build_for_windows() {
@@ -43,7 +44,7 @@ PROGRAM_TESTS=(cli::attach:: laptops:: local_console:: machines::)
 
 test_under_wine() {
     wineserver --persistent || true
-    windows_cargo test --lib -- _golden
+    windows_cargo test --lib --test dml_core -- _golden
     windows_cargo test --test programs -- "${PROGRAM_TESTS[@]}"
     cargo build --workspace --locked --lib --bins --examples
     python_tools

@@ -89,6 +89,8 @@ def test_no_download_replaces_another_or_goes_to_a_device(machine):
         assert windows.read(file) == name
     assert "ignores case" in windows.run("file", "get", "report.txt", status=1)
     assert windows.read("Report.txt") == "Report.txt"
+    assert "such as _com9.csv" in windows.run("file", "get", "nul", "-o", "com9.csv", status=2)
+    windows.run("file", "get", "aux.csv", "-o", "NUL")
 
 
 def test_paths_longer_than_260_characters(machine):

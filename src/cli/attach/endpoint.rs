@@ -109,11 +109,14 @@ impl Endpoint {
         }
         let directory = profile::directory(&self.data);
         // The socket is missing if the data directory has been replaced. It may then have another holder.
-        if fs::remove_file(directory.join(&self.socket)).is_ok() {
-            let _ = fs::remove_dir_all(directory);
-        }
+        let is_ours = fs::remove_file(directory.join(&self.socket)).is_ok();
+        let remains = is_ours && fs::remove_dir_all(&directory).is_err();
         drop(self.open);
         let _ = self.server.await;
+        // Windows may keep a deleted file until it is closed, which the listener's marker now is.
+        if remains {
+            let _ = fs::remove_dir_all(directory);
+        }
     }
 }
 

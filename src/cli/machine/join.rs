@@ -128,9 +128,11 @@ fn read_invitation(mut text: String) -> Result<Invitation, CliError> {
         let read = std::io::stdin().take(MAX_INVITATION_BYTES).read_to_string(&mut text);
         read.map_err(|error| CliError::usage(format!("cannot read the invitation from stdin: {error}")))?;
     }
-    // This also accepts the whole line that `dml invite` prints.
+    // This also accepts the whole line that `dml invite` prints, in the quotes of any system.
     let word = text.trim_start_matches('\u{feff}').split_whitespace().last().unwrap_or_default();
-    word.trim_matches('\'').parse().map_err(|error: ParseInvitationError| CliError::usage(error.to_string()))
+    word.trim_matches(['\'', '"'])
+        .parse()
+        .map_err(|error: ParseInvitationError| CliError::usage(error.to_string()))
 }
 
 /// Refuses an invitation that would change a machine's cluster or role.
