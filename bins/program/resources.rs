@@ -16,7 +16,7 @@ const MIN_SPOOL: u64 = 1 << 20;
 /// The resources that workers advertise.
 #[derive(Debug, clap::Args)]
 pub struct ResourceArgs {
-    /// Use at most this much memory, such as 4GiB [default: the limit of the container or machine]
+    /// Set the memory budget, such as 4GiB [default: the limit of the container or machine]
     #[arg(long, value_name = "SIZE", env = "DML_MEMORY", hide_env_values = true, value_parser = parse_limit)]
     memory: Option<u64>,
     /// Cache at most this much of large tables in $TMPDIR, or 0 for nothing [default: a quarter of the free space]

@@ -443,7 +443,9 @@ fn top_once_shows_cluster_activity() {
     let here = directory.path();
     dml(here, &["train", PENGUINS, "--target", "species", "--model", "logistic"]).done();
     let frame = dml(here, &["top", "--once"]).done();
-    for fragment in ["1 of 1 db nodes", "units/s", "in this process", "penguins-species", "1 of 1", "100 %"] {
+    for fragment in
+        ["1 of 1 db nodes", " 0.0 units/s", "in this process", "penguins-species", "1 of 1", "100 %"]
+    {
         assert!(frame.contains(fragment), "no {fragment} in {frame}");
     }
     let document = dml(here, &["top", "--json"]).json();

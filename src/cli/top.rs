@@ -218,7 +218,7 @@ impl ClusterSample {
             })
         });
         json!({
-            "nodes": self.nodes, "slots": slots, "busy": busy, "units_per_second": throughput.values().sum::<f64>(),
+            "nodes": self.nodes, "slots": slots, "busy": busy, "units_per_second": total(throughput),
             "trainings": trainings.collect::<Vec<_>>(), "studies": studies.collect::<Vec<_>>(),
             "predictions": predictions.collect::<Vec<_>>(), "deployments": self.deployments.items,
             "deployments_error": self.deployments.error,
@@ -245,7 +245,7 @@ impl ClusterSample {
             self.nodes_with_role(Role::Db).count(),
             counted(workers, "worker"),
             counted(slots.into(), "slot"),
-            throughput.values().sum::<f64>(),
+            total(throughput),
         );
         let mut parts = vec![summary, self.draw_nodes(session, lines)];
         parts.extend(self.deployments.draw(session.console, lines));
@@ -383,6 +383,11 @@ fn bar(fraction: f64) -> String {
     const WIDTH: usize = 20;
     let full = (fraction.clamp(0.0, 1.0) * WIDTH as f64).round() as usize;
     "━".repeat(full) + &"─".repeat(WIDTH - full)
+}
+
+/// Adds up the rates. `sum` would give -0.0 for none.
+fn total(throughput: &Throughput) -> f64 {
+    throughput.values().fold(0.0, |total, rate| total + rate)
 }
 
 #[cfg(test)]
