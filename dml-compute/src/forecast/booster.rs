@@ -75,6 +75,7 @@ impl Booster {
         let plan = learner.plan(&params, &shape);
         let fit =
             Fit { task: Task::Regression, classes: 0, params: &params, seed: job.seed, plan, rows: &rows };
+        // The sample is a single block in memory, so run the learner's rounds here instead of distributing them.
         let mut state = learner.state(&fit, None)?;
         for round in 0..plan.rounds {
             let partials = (0..plan.units).map(|unit| learner.unit(&fit, round, unit, &state));
@@ -133,10 +134,13 @@ impl<'a> Examples<'a> {
         let available: i64 = eligible.iter().map(|series| origins(series)).sum();
         let draw = |number: usize| {
             (job.interrupt)()?;
+            // Take the series in turn, in a shuffled order, so that no part of the panel is favored when there are more
+            // series than draws.
             let count = eligible.len() as u64;
             let series = eligible[rng::permute(job.seed, number as u64 % count, count) as usize];
             let seed = rng::draw(job.seed, number as u64);
             let fraction = rng::uniform(seed, 0);
+            // Squaring favors recent origins: half of the draws fall in the latest quarter of the history.
             let age = (fraction * fraction * origins(series) as f64) as i64;
             let origin = series.start + origins(series) - 1 - age;
             let horizon = panel.horizon as u64;
@@ -144,6 +148,7 @@ impl<'a> Examples<'a> {
                 (0..horizon.min(STEPS_PER_ORIGIN)).map(|at| 1 + rng::permute(seed, at, horizon) as usize);
             let adjusted = |time: i64| panel.effect(cutoff, series, time).remove(series.value(time));
             let extremes = panel.effects(cutoff).map_or(&[][..], |effects| &effects.extremes[series.index]);
+            // No target may lie after the cutoff, or a backtest would train on the values that it is scored on.
             let has_target = |step: &usize| {
                 let time = origin + *step as i64;
                 time <= cutoff && !adjusted(time).is_nan() && !extremes.contains(&time)
@@ -163,6 +168,7 @@ impl<'a> Examples<'a> {
             Ok((cells, targets))
         };
         let count = ORIGINS.min(2 * available as usize);
+        // Each draw is seeded by its number and collected in order, so the rows do not depend on the threads.
         let parts = (0..count).into_par_iter().map(draw).collect::<Result<Vec<_>, WorkError>>()?;
         let (y, scales): (Vec<f64>, Vec<f64>) =
             parts.iter().flat_map(|(_, targets)| targets).copied().unzip();

@@ -55,10 +55,12 @@ impl Calendar {
                 times.iter().fold(usual, |length, time| greatest_common_divisor(length, last - time)),
             );
         }
+        // A day has only 23 hours when daylight saving starts, so such a step still counts as daily.
         if usual < DAY - HOUR {
             return fixed(usual);
         }
         let days = (usual + DAY / 2) / DAY;
+        // List the calendars in order of preference. The mean month has 487 / 16 days.
         let candidates = match days {
             1 => vec![Self::occurring_days(times, time)],
             2..7 => vec![fixed(days * DAY), Self::occurring_days(times, time)],
@@ -171,6 +173,7 @@ impl Calendar {
             Self::Weekdays { days, time } => {
                 let day = nearest_day(local, time)?;
                 let bit = 1_u8 << weekday(day);
+                // Count only the calendar's days, in earlier weeks and then in this one, so that steps have no gaps.
                 let week = (day + EPOCH_WEEKDAY).div_euclid(7);
                 let earlier = (days & (bit - 1)).count_ones();
                 (days & bit != 0).then(|| week * i64::from(days.count_ones()) + i64::from(earlier))

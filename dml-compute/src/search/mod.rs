@@ -262,9 +262,11 @@ const RANDOM_ATTEMPTS: u64 = 64;
 fn suggest_in_window(spec: &StudySpec, done: &[Trial], window: u32, number: u32) -> Option<Suggestion> {
     let startup = STARTUP_TRIALS.max(window.saturating_add(MIN_SCORES_IN_WINDOW - 1).min(spec.trials));
     let is_scored_for = |n: u32, trial: &Trial| trial.number.saturating_add(window) <= n;
+    // Drop the trials within the window even if they have finished, so that timing cannot change the result.
     let mut trials = Vec::from_iter(done.iter().filter(|trial| is_scored_for(number, trial)).cloned());
     trials.shared_sort_by_key(|trial| trial.number);
     let suggest_one = |n: u32, trials: &[Trial]| {
+        // An earlier trial saw fewer scores than `number` does. Hide the others, to get its suggestion again.
         let (scored, pending) = trials.split_at(trials.partition_point(|trial| is_scored_for(n, trial)));
         let without_score = |trial: &Trial| Trial { score: None, metrics: BTreeMap::new(), ..trial.clone() };
         let pending = Vec::from_iter(pending.iter().map(without_score));
@@ -273,6 +275,8 @@ fn suggest_in_window(spec: &StudySpec, done: &[Trial], window: u32, number: u32)
         suggest_tpe(spec, trials, estimator, startup, n..n + 1).pop()
     };
 
+    // A discrete space needs the pending trials to avoid repeating one. In a continuous space, only the estimator needs
+    // them. They are replayed in order, because each depends on those before it.
     let needs_pending = !is_continuous(&spec.spaces) || (startup..MAX_TRIALS_WITH_PENDING).contains(&number);
     if needs_pending {
         for n in trials.last().map_or(0, |trial| trial.number + 1)..number {
@@ -305,6 +309,8 @@ fn suggest_tpe(
         let grid = (0..size(&spec.spaces).unwrap_or(0)).filter_map(|place| space::grid_point(spec, n, place));
         let is_new =
             |candidate: &Suggestion| seen.insert(trial_id(study, candidate.space, &candidate.params));
+        // Take the first unseen point. The chain is lazy, so `is_new` marks only that one as seen. For a finite space
+        // it ends with the whole grid, so finding none means that the space is exhausted.
         match modeled.chain(hypercube).chain(sampled).chain(grid).find(is_new) {
             Some(suggestion) => suggestions.push(suggestion),
             None => break,

@@ -126,6 +126,7 @@ impl FeatureSet {
             let r#type = r#type.unwrap_or(if is_uncertain { ColumnType::Float } else { inferred });
             set.outputs.push(FeatureColumn { name: column.name.clone(), r#type });
         }
+        // Convert the example's results, so that a type that they do not fit fails now instead of at prediction.
         let outputs: Vec<_> = set.outputs.iter().map(|output| (output.name.clone(), output.r#type)).collect();
         rows.finish(&outputs, 0)?;
         Ok(set)
@@ -289,6 +290,7 @@ impl FeatureSet {
         {
             return Err(bad_feature_set("the outputs of the feature set are not the columns of its query"));
         }
+        // Name the outputs by position, so that each can be selected on its own without quoting its name.
         let aliases: Vec<String> = (0..self.outputs.len()).map(|index| format!("c{index}")).collect();
         let view = format!("with \"dml result\"({}) as ({})", aliases.join(", "), prepared.sql);
         let mut all = Vec::new();
@@ -301,6 +303,7 @@ impl FeatureSet {
             }
             // The planner drops whatever this output does not need, so its program reads only the dependencies.
             let program = explain(&database, &format!("{view} select {alias} from \"dml result\""))?;
+            // Count only the reads through `OpenRead` cursors. The columns of a temporary table are not inputs.
             let opened = program.iter().filter(|(opcode, ..)| opcode == "OpenRead");
             let cursors: BTreeSet<i64> = opened.map(|(_, cursor, _)| *cursor).collect();
             let reads = program.iter().filter_map(|(opcode, cursor, column)| {
@@ -341,6 +344,7 @@ impl FeatureSet {
         let mut buffer = RowBuffer::new(prepared.columns.len());
         let mut run_row = |row: usize, buffer: &mut RowBuffer| {
             let failed = |error| database.problem(error);
+            // Clear the table first, so that a row that failed halfway leaves nothing in it for the next.
             clear.raw_execute().map_err(failed)?;
             bind_row(&mut insert, inputs, row).map_err(failed)?;
             insert.raw_execute().map_err(failed)?;
@@ -350,6 +354,8 @@ impl FeatureSet {
                     "the feature set returns {count} for it, but must return one: filter or repeat rows in a sql step"
                 ))
             };
+            // An error from here on can leave all or part of the row in `buffer`, so an `after_row` that continues must
+            // discard it.
             buffer.push(cursor.next().map_err(failed)?.ok_or_else(|| wrong_count("no row"))?)?;
             if cursor.next().map_err(failed)?.is_some() {
                 return Err(wrong_count("several rows"));

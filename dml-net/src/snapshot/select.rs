@@ -43,8 +43,10 @@ pub(super) async fn narrow(
     for reference in references {
         selection.add(&index, reference)?;
     }
+    // Dependents come before inputs, because the models that a deployment adds may need feature sets.
     let logs = selection.add_dependents(&index);
     selection.add_inputs(store, &index).await?;
+    // Keep the isolation record, if there is one, so that even a partial restore isolates the cluster.
     selection.resources.insert(Revocation::isolation().id());
     index.resources.retain(|resource| selection.resources.contains(&resource.id));
     index.ledger.retain(|item| selection.items.contains(&item.key));
@@ -79,10 +81,12 @@ impl Selection {
                     && (has_id(resource.id) || resource.names.all().any(|other| other == name))
             };
             let mut matches = Vec::from_iter(index.resources.iter().filter(is_match));
+            // Prefer an exact match of the owner: the named owner's resources, or the shared ones if none is named.
             if matches.iter().any(|resource| resource.owner() == owner) {
                 matches.retain(|resource| resource.owner() == owner);
             }
             owners.extend(matches.iter().map(|resource| resource.owner().unwrap_or_default()));
+            // Several resources may have had the name. It means the one that received it last.
             let latest = matches.iter().map(|resource| bearer(resource.id, &resource.names, name)).max();
             self.resources.extend(latest.map(|(_, id)| id));
         } else if let Some(namespace) = NAMESPACES.into_iter().find(|known| known.name() == kind) {
@@ -101,6 +105,7 @@ impl Selection {
             );
             return Err(invalid(&format!("write TYPE/NAME, with one of the types {}", types.join(", "))));
         }
+        // An ambiguous name has already changed the selection. That is safe, because an error discards it.
         match owners.len() {
             0 => Err(invalid(
                 "it is not in this snapshot; `dml snapshot --list` shows the others, and --at selects one",

@@ -78,6 +78,7 @@ impl Engine {
             })
         };
         let entries = tuning::PORTFOLIO.iter().filter(|entry| lineup.suits(entry) && is_usable(entry.kind));
+        // Set the sparse linear models apart first, because a wide table gets them even without a race.
         let (sparse, entrants): (Vec<&Entry>, Vec<&Entry>) =
             entries.partition(|entry| entry.condition == Condition::Wide);
         models.extend(sparse.into_iter().map(|entry| lineup.model(entry)));
@@ -90,6 +91,7 @@ impl Engine {
         if lineup.is_large() {
             models.retain(|(kind, _)| !["decision_tree", FOREST, EXTRA_TREES].contains(&kind.as_str()));
         }
+        // The portfolio starts with its most generally useful entries, so a small budget keeps those.
         models.extend(entrants.into_iter().take(lineup.entrants()).map(|entry| lineup.model(entry)));
         (models, Some(Race::new(lineup.finalists(), lineup.trial_permille())))
     }
@@ -212,11 +214,13 @@ impl Lineup<'_> {
     fn schedule(&self, given: &Params) -> Params {
         let columns = self.shape.columns.max(1) as f64;
         let generated: i64 = GENERATED_COLUMNS.iter().map(|name| given.int(name)).sum();
+        // Limit the iterations by the work, to which generated columns add, and by the size of the model.
         let by_work =
             self.passes(self.level.fit_cells * self.growth) * columns / (columns + generated as f64);
         let by_size = self.total_leaves() / given.int("max_leaves") as f64;
         let iterations = self.scale_count(self.level.iterations).min(by_work).min(by_size);
         let iterations = iterations.clamp(tuning::ITERATIONS.0, tuning::ITERATIONS.1);
+        // The rate follows from the iterations: fewer of them need larger steps to get as far.
         let lowest_rate = self.level.learning_rate / self.budget.sqrt();
         let rate = lowest_rate.max(tuning::TOTAL_STEP / iterations);
         let rate = rate.min(tuning::MAX_LEARNING_RATE);

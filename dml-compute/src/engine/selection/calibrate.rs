@@ -80,6 +80,8 @@ impl Engine {
         if problem.task != Task::Regression {
             return Ok(result);
         }
+        // The selection job has fitted an ensemble's intervals. Those of a holdout can be narrowed only now that the
+        // refitted members exist.
         if let JobKind::Stage { stage: Stage::Assemble { selection, .. }, .. } = &kind {
             let Some(sample) = Selection::training_sample(&inputs.blob(*selection)?)? else {
                 return Ok(result);
@@ -89,6 +91,8 @@ impl Engine {
             sample.adapt_intervals(&mut model, &self.registry, &*inputs.dataset(problem.dataset)?, inputs)?;
             return Ok(model.to_bytes());
         }
+        // Find the validation models, whose errors on their test rows give the intervals. A fit on a holdout is its own
+        // validation model.
         let (models, splits) = if let JobKind::Stage { stage: Stage::Finish { candidate, .. }, .. } = &kind {
             (load_models(&candidate.models, inputs)?, candidate.splits.clone())
         } else if kind == JobKind::Fit && matches!(split, Split::Holdout { .. }) && !recipe.has_final_stage()
@@ -106,6 +110,8 @@ impl Engine {
         sample.add(models, 1.0)?;
         let mut model = Model::from_bytes(&result)?;
         drop(result);
+        // Fit the intervals, then narrow them. `set_intervals` does so for folds, and `adapt_intervals` for a holdout,
+        // so they are never narrowed twice.
         sample.set_intervals(&recipe, &mut model.pipeline.sections);
         if let Some(training) = sample.into_holdout_sample() {
             training.adapt_intervals(&mut model, &self.registry, &dataset, inputs)?;
@@ -185,6 +191,8 @@ impl<'a> ValidationSample<'a> {
                     let rows = scorer.sample(0..chunk.truth.len(), false, SAMPLE_SEED, training_fraction);
                     training.add(scorer, &rows, split, weight)?;
                 }
+                // All candidates share the seed and the fraction, so they predict the same rows in the same order. Only
+                // the first records the rows, and the predictions are added up by position.
                 let sampled = scorer.sample(0..chunk.truth.len(), true, SAMPLE_SEED, fraction);
                 let (_, columns) = scorer.features();
                 for &row in sampled.iter().filter(|_| is_first) {

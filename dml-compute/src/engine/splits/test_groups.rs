@@ -50,6 +50,8 @@ impl GroupSpans {
         let mut spanning = BTreeMap::new();
         let mut has_training_rows = false;
         let mut has_test_rows = false;
+        // Settle the buckets that leave no choice, and shuffle those with rows on both sides by a seeded key. The key
+        // depends on the period, so each fold draws its own groups.
         for (&bucket, &(first, last)) in &self.0 {
             let is_earlier = first < from;
             let is_in_period = last >= from && until.is_none_or(|until| first < until);
@@ -61,11 +63,14 @@ impl GroupSpans {
             has_test_rows |= is_in_period;
             tested.extend((is_in_period && bucket != UNGROUPED).then_some(bucket));
         }
+        // A side that is still empty must get a spanning bucket. There is no split if they are too few for that, which
+        // also keeps `clamp` from panicking.
         let least = usize::from(!has_test_rows);
         let most =
             spanning.len().checked_sub(usize::from(!has_training_rows)).filter(|most| *most >= least)?;
         let count = (TESTED_SHARE * spanning.len() as f64).round() as usize;
         tested.extend(spanning.into_values().take(count.clamp(least, most)));
+        // Encode the bit set as `TestGroups::contains` reads it. `UNGROUPED`, which has no digit, is never in it.
         let mut digits = vec![0_u32; usize::from(BUCKETS / 4)];
         tested.into_iter().for_each(|bucket| digits[usize::from(bucket / 4)] |= 1 << (bucket % 4));
         Some(TestGroups(digits.into_iter().filter_map(|digit| char::from_digit(digit, 16)).collect()))

@@ -89,6 +89,8 @@ impl Deployments<'_> {
         query: &VersionComparisonQuery,
     ) -> Result<VersionComparison, Problem> {
         let versions = versions(&key, &deployment, query);
+        // Forecasters are compared on their actual values if there are any, which needs no log. Otherwise they use the
+        // log, if there is one.
         let mut panel = None;
         if let Ok(versions) = &versions
             && let Some(forecasters) = Forecasters::find(&ledger, &key, versions.clone()).await?
@@ -112,6 +114,7 @@ impl Deployments<'_> {
         let training_rows = if panel.is_some() { Vec::new() } else { training_rows(&log, &versions).await? };
         let options = JoinOptions { training_rows, ..JoinOptions::default() };
         let mut join = Join::new(&log, LogPart::Shadow, range, options).await?;
+        // The first pass leaves out the rows with the inputs of a training row, and measures each class's delay.
         tally.add(&mut join).await?;
         // Known inputs with new labels are no training rows, but the same customers or machines at another time.
         let keeps_known_inputs = tally.relabeled > tally.trained / 100;
@@ -124,12 +127,14 @@ impl Deployments<'_> {
             Note::warning("training-rows", message)
         });
         let until_ms = join.fair_until_ms();
+        // Both corrections are known only after a whole pass, so tally the same rows again from the start.
         if keeps_known_inputs || until_ms.is_some() {
             tally = PairTally { keeps_known_inputs, panel, ..PairTally::new(&log, versions).await? };
             join.end_at(until_ms.unwrap_or(i64::MAX));
             join.rewind();
             tally.add(&mut join).await?;
         }
+        // Add the owner only after the last pass, which matches the versions by their names in the log.
         if log.key.owner() != ledger.own() {
             tally.versions = tally.versions.map(|version| format!("{}:{version}", log.key.owner()));
         }
@@ -267,6 +272,7 @@ impl PairTally {
         let mirrored = batch.side(Side::Own);
         let ids = strings(&batch.rows, ID);
         for row in 0..batch.rows.num_rows() {
+            // Either version may have served the query. Put the champion first, and skip the rows of other pairs.
             let mut orders = [[&served, &mirrored], [&mirrored, &served]].into_iter();
             let Some(sides) = orders.find(|sides| self.versions == sides.map(|side| side.model(row))) else {
                 continue;
@@ -422,6 +428,8 @@ impl PairTally {
             paired_differences(self.blocks.len(), |omitted| self.metrics_without(omitted))
         {
             if let Some(by_panel) = &by_panel {
+                // Forecast errors are correlated within a series and a time, which blocks of IDs ignore. Use the
+                // panel's interval, or none.
                 paired.interval = None;
                 paired = by_panel.metrics.get(&name).copied().unwrap_or(paired);
             }

@@ -108,6 +108,7 @@ pub(super) async fn admit_training(
     let requested = &request.options.requires;
     let mut notes = Vec::new();
     let mut admission = assess(cx, body, requested).await?;
+    // First make the boosters shardable. That loses no model, and models can be left out only if a booster fits.
     if let (Admission::TooLarge(requirements, capacity), Body::Training(training)) = (&admission, &mut *body)
         && has_oversized_booster(&training.spec, requirements, capacity.memory)
         && request.make_shardable(&mut training.spec)
@@ -117,11 +118,13 @@ pub(super) async fn admit_training(
         notes.push(Note::warning("objective-replaced", message));
         admission = assess(cx, body, requested).await?;
     }
+    // Then leave out the default models that are still too large, but never one that the user named.
     if let (Admission::TooLarge(requirements, capacity), Body::Training(training)) = (&admission, &mut *body)
         && request.models.is_empty()
         && let Some(note) = omit_oversized_models(&mut training.spec, requirements, capacity.memory)
     {
         notes.push(note);
+        // The evaluation was planned for the costliest model, which may be gone now.
         let dataset = cx.dataset(training.spec.problem.dataset).await?;
         training.spec.evaluate = cx.worker.engine.plan_evaluate_models(&dataset, &training.spec);
         admission = assess(cx, body, requested).await?;

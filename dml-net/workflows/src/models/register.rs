@@ -133,12 +133,14 @@ pub(super) async fn register_once(
     let run = client.run(context.run_id(), Duration::ZERO).await?;
     let required = new.expect;
     new.tags.extend(lineage::tags(context));
+    // Compare with the latest version before registering, which makes this model the latest.
     let newer = NewerVersion::find(context, &new.model, name).await?;
     let version = loop {
         let newest = match search(context, name, run.summary.created_ms).await? {
             Search::Found(version) => break *version,
             Search::Missing { newest } => newest,
         };
+        // Check `expect` only after the search, or a repeated attempt would fail on its own version.
         if let Some(required) = required.filter(|required| *required != newest) {
             return Err(StepError::permanent(format!(
                 "the newest version of '{name}' is {newest}, not {required}"
@@ -151,6 +153,7 @@ pub(super) async fn register_once(
                 context.add_notes(&registered.notes);
                 break client.model_version(name, &registered.version.to_string()).await?;
             }
+            // Another writer came first. Search again, because it may be another attempt at this step.
             Err(error) if is_version_conflict(&error) => {}
             Err(error) => return Err(error.into()),
         }
@@ -164,6 +167,7 @@ pub(super) async fn register_once(
         );
         context.add_notes(&[Note::warning("older-model-registered", message)]);
     }
+    // Also for a version that was found: its attempt may have stopped before it stored the lineage.
     lineage::store(context, &run, &version).await?;
     Ok(version)
 }

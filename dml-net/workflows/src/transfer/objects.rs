@@ -123,6 +123,7 @@ impl Location<'_, Bucket> {
         let key = context.idempotency_key();
         let is_ours =
             |object: &GetResult| object.attributes.get(&EXPORT_METADATA).is_some_and(|tag| **tag == *key);
+        // Recognize this step's own object first, or a retry without `replace` would fail because it exists.
         let previous = match self.head().await? {
             Some(object) if is_ours(&object) => return Ok(false),
             Some(_) if !replace => {
@@ -137,6 +138,7 @@ impl Location<'_, Bucket> {
             }
             None => None,
         };
+        // The key is written with the content, so an object that has it is complete.
         let attributes = Attributes::from_iter([
             (Attribute::ContentType, table.content_type.to_string()),
             (EXPORT_METADATA, key.to_string()),

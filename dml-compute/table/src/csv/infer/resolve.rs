@@ -125,6 +125,8 @@ impl<'a> TableEvidence<'a> {
         };
         for column in evidence {
             let Some(family) = family(column, rows) else { continue };
+            // Only a column that rules out exactly one mark is evidence. It uses the other: a comma (1) if it rules out
+            // the point (0).
             if family == ColumnType::Float && column.numbers.excluded[0] != column.numbers.excluded[1] {
                 table.marks[usize::from(column.numbers.excluded[0])] = true;
             }
@@ -319,6 +321,7 @@ impl ColumnResolver<'_> {
     fn infer_numbers(&mut self) -> Option<ColumnFormat> {
         let numbers = &self.evidence.numbers;
         let strings = &self.evidence.strings;
+        // Rule out codes, mixed formats and lists before `decimal_mark`, which notes that the column is numeric.
         let is_integral = numbers.is_float == [false; 2];
         if numbers.long_integers.any() && is_integral {
             self.note_codes(&format!(
@@ -365,6 +368,8 @@ impl ColumnResolver<'_> {
     /// Returns the column's decimal separator, or `None` if it has numbers with both.
     fn decimal_mark(&mut self) -> Option<DecimalMark> {
         let numbers = &self.evidence.numbers;
+        // `excluded` is `[point, comma]`. The column's own values come first, so that the option settles only ambiguous
+        // columns, and a file may use both conventions.
         let mark = match (numbers.excluded, self.table.rules.decimal) {
             ([true, true], _) => return None,
             ([false, true], _) => DecimalMark::Point,
