@@ -130,5 +130,11 @@ other dataset add --example penguins >/dev/null
 DML_STORAGE=$storage "$programs/dml" --data backup dataset rm table >/dev/null 2>backup.log
 grep -q /forked backup.log || fail "the copy was not reported"
 other snapshot after-fork >/dev/null
+
+step "the manual's example"
+example=$(sed -n '/^```text/,/^```$/{/^```$/q;/```\|AWS_/!p}' "$root/docs/reference/object-storage.md")
+(mkdir manual && cd manual && PATH=$programs:$PATH bash -ec "${example//my-bucket/dml}")
+keys >remaining
+grep -q '^tables/' remaining || fail "the example stores nothing"
 stop_seaweedfs
 step "passed"

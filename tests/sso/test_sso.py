@@ -6,6 +6,7 @@ import os
 import pty
 import re
 import shutil
+import socket
 import subprocess
 import termios
 import time
@@ -336,3 +337,22 @@ def test_an_outage_and_a_key_rotation(site, monkeypatch):
         assert browser.get(f"{site.url}/login-with-token", auth=("", own)).status_code == 200
     assert site.call(session_token(site, "writer")).ok
     assert site.call(session).status_code == 401
+
+
+def test_the_manuals_settings_give_a_group_its_owner(site):
+    page = (Path(__file__).parents[2] / "docs/reference/sso.md").read_text()
+    settings = re.search(r"```toml\n(.*?)```", page, re.DOTALL)[1]
+    settings = settings.replace("https://id.example.com/realms/main", site.provider.issuer)
+    (site.directory / "manual.toml").write_text(settings)
+    shutil.copy(site.directory / "client-secret", site.directory / "oidc-secret")
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        address = f"127.0.0.1:{probe.getsockname()[1]}"
+    options = ["--listen", address, "--identity", "cluster.pem", "--oidc", "manual.toml", "--in-memory"]
+    token = site.provider.token(aud="dml", groups=["payroll"])
+    with subprocess.Popen([PROGRAM, "up", *options], cwd=site.directory, stdout=subprocess.PIPE) as server:
+        try:
+            server.stdout.readline()
+            user = site.session(authorization=f"Bearer {token}").get(f"https://{address}/v1/whoami").json()
+        finally:
+            server.kill()
+    assert (user["owner"], user["scope"]) == ("hr", "write")

@@ -32,6 +32,19 @@ expect 'out["rows"] == 1' dml dataset export moods --connection warehouse --tabl
 expect 'out["rows"] == 1' dml dataset export moods --connection warehouse --table latest --partition mood=ok
 test "$(postgres 'select id, mood from latest order by id' | xargs)" = '1|ok 2|'
 
+# The manual's example replaces the rows of its week, however often it runs.
+postgres 'create schema if not exists ml'
+{
+    cat <<'TOML'
+name = "manual"
+trigger = { cron = "0 3 * * MON" }
+steps.scores.sql = { query = "select :start_date as week, price from small", tables = { small = "small" } }
+TOML
+    sed -n '/^```toml/,/^```$/{/^```$/q;/```/!p}' docs/reference/databases.md
+} >"$TRANSFERS_DIRECTORY/manual.toml"
+for _ in 1 2; do dml workflow run "$TRANSFERS_DIRECTORY/manual.toml"; done
+test "$(postgres 'select count(*) from ml.scores')" = 2
+
 # These settings affect the whole server, so no other test may run meanwhile.
 WAREHOUSE_URL=mysql://dml@127.0.0.1:$TRANSFERS_MYSQL_PORT/dml
 mysql_admin() { mariadb --no-defaults --socket="$TRANSFERS_DIRECTORY/mariadb/socket" --user=root -e "$1"; }
