@@ -36,6 +36,13 @@ fn wait_for_paused_workers(machine: &Machine, count: usize) {
     });
 }
 
+fn wait_for_state(machine: &Machine, wanted: &str) {
+    until(LIMIT, &format!("the training is {wanted}"), || {
+        let state = machine.json("training show m")["state"].clone();
+        if state == wanted { Ok(()) } else { Err(state.to_string()) }
+    });
+}
+
 #[test]
 fn machines_on_battery_take_no_work_unless_alone_or_told_to() {
     let supplies = tempfile::tempdir().unwrap();
@@ -56,17 +63,15 @@ fn machines_on_battery_take_no_work_unless_alone_or_told_to() {
     });
     // An idle worker would claim it at once.
     std::thread::sleep(std::time::Duration::from_secs(3));
-    assert_eq!(first.json("training show m")["state"], "queued");
+    // A claim from before the pause may hold a lease for a moment. Any progress would rule this state out for good.
+    wait_for_state(&first, "queued");
     assert!(
         fs::read_to_string(second.path("training")).unwrap().contains("every running machine is on battery")
     );
 
     second.stop();
     second.serve("up --work-on-battery");
-    until(LIMIT, "the training succeeds", || {
-        let state = first.json("training show m")["state"].clone();
-        if state == "succeeded" { Ok(()) } else { Err(state.to_string()) }
-    });
+    wait_for_state(&first, "succeeded");
     training.0.wait().unwrap();
 
     set_battery(supplies.path(), "Charging");
