@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Weak, time::Duration};
 use dml_core::{Body, Digest, ErrorCode, Node, NodeId, Revocation, Scope, node::Request};
 use dml_net_protocol::{
     problem::Problem,
-    view::{MachineRole, Role},
+    view::{MachineRole, NodeView, Role},
 };
 use dml_net_transport::identity::{
     Principal,
@@ -24,6 +24,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The time that the worker of a drained member gets to store its last results and logs.
 const SHUTDOWN_TIME: Duration = Duration::from_secs(10);
+
+/// The same, for a worker that is listed as active. It covers the grace of running work, and each flush after it.
+const ACTIVE_SHUTDOWN_TIME: Duration = Duration::from_secs(40);
 
 /// The number of items that one warning names.
 const MAX_NAMED: usize = 50;
@@ -84,14 +87,8 @@ impl Expulsion {
         if self.machine.is_removed() {
             return Ok(false);
         }
-        let mut workers = Inventory::take(&self.db).await?.nodes;
-        workers.retain(|node| self.machine.profile.workers.contains(&node.id));
-        if workers.iter().any(|worker| worker.active) {
-            return Ok(true);
-        }
-        // A worker may be unknown to this node, or count as failed once its port is closed, and still be storing rows.
-        let has_announced = workers.iter().any(|worker| worker.state == "left");
-        Ok(!has_announced && !is_shutdown_over(&self.db, self.id))
+        let nodes = Inventory::take(&self.db).await?.nodes;
+        Ok(time_since_leaving(&self.db, self.id) < shutdown_time(&self.machine.profile.workers, &nodes))
     }
 
     /// Expels the machine, and returns warnings. It can be repeated. With `force`, unlisted workers do not keep the
@@ -250,7 +247,9 @@ pub(crate) async fn follow_removals(state: Weak<DbState>) {
         let others = Vec::from_iter(list.current().filter(|(_, machine)| machine.node != db.id()));
         for (id, machine) in others {
             let has_left = machine.node.parse().is_ok_and(|node: NodeId| removed.contains(&node));
-            let is_due = has_left && is_shutdown_over(&db, *id);
+            let is_due = has_left
+                && time_since_leaving(&db, *id) >= SHUTDOWN_TIME
+                && !Expulsion::of(&db, *id).may_have_running_worker().await.unwrap_or(false);
             if (is_due || db.is_revoked(&machine.node)) && is_up_to_date(&db, machine).await {
                 for warning in Expulsion::of(&db, *id).run(false).await.unwrap_or_default() {
                     tracing::info!(name = machine.name(), warning, "removed a machine");
@@ -260,10 +259,20 @@ pub(crate) async fn follow_removals(state: Weak<DbState>) {
     }
 }
 
-/// Returns `true` once a drained member has had its time to stop. The first call starts that time.
-fn is_shutdown_over(db: &Db, machine: Digest) -> bool {
+/// Returns the time since the first call for a drained member.
+fn time_since_leaving(db: &Db, machine: Digest) -> Duration {
     let mut left_at = db.state.machines.left_at.lock().expect("lock poisoned");
-    left_at.entry(machine).or_insert_with(Instant::now).elapsed() >= SHUTDOWN_TIME
+    left_at.entry(machine).or_insert_with(Instant::now).elapsed()
+}
+
+/// Returns the time for which a drained member keeps its credentials. Its current worker is the first of `workers`.
+fn shutdown_time(workers: &[String], nodes: &[NodeView]) -> Duration {
+    match nodes.iter().find(|node| workers.first() == Some(&node.id)) {
+        Some(worker) if worker.active => ACTIVE_SHUTDOWN_TIME,
+        Some(worker) if worker.state == "left" => Duration::ZERO,
+        // A worker may be unknown to this node, or count as failed once its port is closed, and still be storing rows.
+        _ => SHUTDOWN_TIME,
+    }
 }
 
 /// Lists the members that release 0.4.0 has removed, so that an alert says that their cluster key is still valid.
@@ -292,4 +301,25 @@ async fn is_up_to_date(db: &Db, machine: &MachineRecord) -> bool {
     let reached =
         others.iter().filter(|other| other.health.is_active() && !unconfirmed.contains(&other.member.id));
     2 * (reached.count() + 1) > others.len() + 1
+}
+
+#[cfg(test)]
+mod tests {
+    use dml_core::swim::Health;
+
+    use super::*;
+
+    #[test]
+    fn only_the_current_worker_decides_when_the_credentials_end() {
+        let node = |id, health| NodeView::db(id, None, health, 0, Duration::ZERO);
+        let time = |id, health| {
+            let nodes = [node("earlier", Health::Left), node(id, health)];
+            shutdown_time(&["current".into(), "earlier".into()], &nodes).as_secs()
+        };
+        assert_eq!(
+            [Health::Active, Health::Failed, Health::Left].map(|state| time("current", state)),
+            [40, 10, 0]
+        );
+        assert_eq!(time("another", Health::Left), 10);
+    }
 }
