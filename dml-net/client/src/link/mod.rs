@@ -287,8 +287,18 @@ impl Link {
     /// Like [`Self::cluster`], with the resources of the workers.
     #[doc(hidden)]
     pub async fn cluster_details(&self) -> Result<Vec<NodeDetails>, LinkError> {
-        let rpc = RpcRequest::get("/v1/nodes?each=true");
-        let bytes = self.call(&rpc, FAST_RETRY_TIMEOUT).await?;
+        self.node_details("/v1/nodes?each=true").await
+    }
+
+    /// Returns `true` if the db nodes in reach may lack some stream segments. Only one of them is asked.
+    #[doc(hidden)]
+    pub async fn may_lack_segments(&self) -> Result<bool, LinkError> {
+        let nodes = self.node_details("/v1/nodes?each=true&here=true").await?;
+        Ok(nodes.iter().any(|node| node.lacks_resources && !node.has_all_logs))
+    }
+
+    async fn node_details(&self, path: &str) -> Result<Vec<NodeDetails>, LinkError> {
+        let bytes = self.call(&RpcRequest::get(path), FAST_RETRY_TIMEOUT).await?;
         let page = serde_json::from_slice::<Page<NodeDetails>>(&bytes);
         Ok(page.map_err(|_| LinkError::Garbled("a malformed node list"))?.items)
     }

@@ -220,7 +220,7 @@ impl Streams {
 
     /// Fails if the reachable db nodes may lack some segments.
     pub async fn require_complete(&self) -> Result<(), Problem> {
-        if self.link.cluster_details().await?.iter().any(|node| node.lacks_resources && !node.has_all_logs) {
+        if self.link.may_lack_segments().await? {
             return Err(Problem::unavailable(
                 "some rows may be only on unreachable db nodes: start those, or remove them if they are lost",
             ));
