@@ -168,10 +168,10 @@ def test_a_model_keeps_the_metrics_of_other_experiments_when_requests_are_repeat
 def test_files_that_only_the_servers_machine_has_are_reported(cluster, tmp_path):
     with tracking_server(tmp_path, "--workers", "1") as url:
         client = use(url)
-        experiment = client.create_experiment("local", str(tmp_path / "a/b/c/files"))
+        experiment = client.create_experiment("local", str(tmp_path / "files"))
         client.log_text(client.create_run(experiment).info.run_id, "text", "notes.txt")
         client.finalize_logged_model(client.create_logged_model(experiment).model_id, "READY")
-        shutil.rmtree(tmp_path / "a")
+        shutil.rmtree(tmp_path / "files")
         with pytest.warns(dml.DMLWarning) as warned:
             dml.Cluster(cluster.url).import_mlflow(url)
     messages = " ".join(str(warning.message) for warning in warned)

@@ -59,9 +59,12 @@ class Source:
         tails = [Path(*parts[start:]) for start in range(own, 0, -1) if ".." not in parts]
         bases = [store, store.parent, store.parent / "mlruns", store.parent / "mlartifacts"]
         candidates = [*filter(None, [written]), *(base / tail for tail in tails for base in bases)]
-        found = next((path for path in candidates if path.is_dir()), None)
+        # `Path.is_dir` raises an error below a directory that this user cannot read.
+        found = next(filter(os.path.isdir, candidates), None)
         root = re.sub(r"/\d+(/models)?$", "", "/".join(parts[:own])) or uri
-        is_in_place = written is not None and any(path.is_dir() for path in list(written.parents)[:3])
+        # A run may have no artifacts. Of a server's path, the part above the experiment may exist here by chance.
+        parents = list(written.parents)[: 3 if self._store else 2] if written else []
+        is_in_place = any(map(os.path.isdir, parents))
         self._roots[root] = self._roots.get(root, False) or found is not None or is_in_place
         return found
 
