@@ -62,7 +62,7 @@ class Source:
         # `Path.is_dir` raises an error below a directory that this user cannot read.
         found = next(filter(os.path.isdir, candidates), None)
         root = re.sub(r"/\d+(/models)?$", "", "/".join(parts[:own])) or uri
-        # A run may have no artifacts. Of a server's path, the part above the experiment may exist here by chance.
+        # A run may have no artifacts. A server's directories above the experiment may exist here by chance.
         parents = list(written.parents)[: 3 if self._store else 2] if written else []
         is_in_place = any(map(os.path.isdir, parents))
         self._roots[root] = self._roots.get(root, False) or found is not None or is_in_place
