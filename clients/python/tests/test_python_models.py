@@ -5,6 +5,7 @@ import json
 import os
 import subprocess
 import sys
+import time
 import zipfile
 
 import dml
@@ -139,6 +140,29 @@ def test_nothing_runs_where_python_is_not_allowed(remote, tmp_path):
         assert requests.get(url + page).ok
     remote.deployments.get("forbidden").delete()
     assert not (tmp_path / "ran").exists()
+
+
+@pytest.mark.filterwarnings("ignore:.*drift needs at least")
+def test_a_restored_model_has_its_weights_and_reference_and_runs_only_when_deployed(tmp_path):
+    ran = tmp_path / "ran"
+    code = f"open({str(ran)!r}, 'w')\nk = float(open('weights/k').read())\npredict = lambda f: f['x'] * k"
+    source = directory(tmp_path, "model", {"model.py": code, "weights/k": "3"})
+    rows = pd.DataFrame({"x": np.linspace(0, 1, 300)})
+    allowing = ["--allow-exec", f"python3={sys.executable}"]
+    with dml.local(options=allowing) as first:
+        first.registry.register("m", source, spec={"columns": ["x"]}, reference=first.upload(rows))
+        # Predicting the reference has run the model.
+        ran.unlink()
+        command_line(first, tmp_path, "snapshot", "backup")
+    with dml.local(options=allowing) as second:
+        command_line(second, tmp_path, "restore", "backup")
+        assert not ran.exists()
+        deployment = second.deployments.deploy("m", "m@1").wait()
+        deadline = time.monotonic() + 60
+        while not (drift := deployment.drift()) and time.monotonic() < deadline:
+            np.testing.assert_allclose(deployment.predict(rows + 5)["prediction"], (rows["x"] + 5) * 3)
+        levels = {column["name"]: column["level"] for column in drift}
+        assert levels == {"x": "significant", "prediction": "significant"}
 
 
 def test_requests_that_share_a_call_get_their_own_answers(allowing_python):
