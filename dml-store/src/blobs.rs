@@ -150,10 +150,21 @@ impl BlobStore {
         }
         // Sync the content before the rename. Otherwise a power loss could keep the name and lose the content.
         files.into_iter().try_for_each(|(tmp, file)| self.sync_tmp(tmp, &*file))?;
-        for NewBlob { digest, tmp, .. } in blobs {
+        for NewBlob { digest, bytes, tmp } in blobs {
             let (_, path) = bucket_and_path(*digest);
             let _guard = self.lock_metadata();
-            self.disk.rename(tmp, &path).map_err(self.io_error(&path))?;
+            match self.disk.rename(tmp, &path) {
+                // A concurrent `put` has stored the blob, and Windows may not replace a file that is being read.
+                Err(error)
+                    if error.kind() == ErrorKind::PermissionDenied
+                        && self.disk.read(&path).is_ok_and(|stored| stored == *bytes) =>
+                {
+                    self.disk.touch(&path).map_err(self.io_error(&path))?;
+                    // If this fails, the file is removed at the next startup.
+                    let _ = self.disk.remove(tmp);
+                }
+                renamed => renamed.map_err(self.io_error(&path))?,
+            }
             // Count the rename before unlocking, so that a thread that touches the new file also sees a dirty bucket.
             self.lock_bucket(*digest).renames += 1;
         }

@@ -3,4 +3,5 @@
 mod conformance;
 mod directory;
 mod faults;
+mod open_files;
 mod power_loss;
