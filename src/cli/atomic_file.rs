@@ -31,7 +31,9 @@ impl AtomicFile {
     /// Like [`Self::create`], for a command that reads no file.
     pub(crate) fn replace(path: &Path) -> Result<Self, CliError> {
         if cfg!(windows) && is_windows_device(path)? {
-            let file = File::create(path).map_err(|error| CliError::file(path, &error))?;
+            // A device can be neither created nor truncated.
+            let opened = File::options().write(true).open(path);
+            let file = opened.map_err(|error| CliError::file(path, &error))?;
             return Ok(Self { file, path: path.into(), temp_path: None });
         }
         // Resolve symlinks so that the rename replaces the target and not the link.
