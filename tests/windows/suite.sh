@@ -44,7 +44,8 @@ PROGRAM_TESTS=(cli::attach:: laptops:: local_console:: machines::)
 
 test_under_wine() {
     wineserver --persistent || true
-    windows_cargo test --lib --test dml_core -- _golden
+    # The test harness of the Python extension does not start without python3.dll.
+    WINEPATH=Z:$windows/python windows_cargo test --lib --test dml_core -- _golden
     windows_cargo test --test programs -- "${PROGRAM_TESTS[@]}"
     cargo build --workspace --locked --lib --bins --examples
     python_tools
