@@ -65,9 +65,10 @@ fn machines_on_battery_take_no_work_unless_alone_or_told_to() {
     std::thread::sleep(std::time::Duration::from_secs(3));
     // A claim from before the pause may hold a lease for a moment. Any progress would rule this state out for good.
     wait_for_state(&first, "queued");
-    assert!(
-        fs::read_to_string(second.path("training")).unwrap().contains("every running machine is on battery")
-    );
+    until(LIMIT, "the command warns", || {
+        let printed = fs::read_to_string(second.path("training")).unwrap();
+        printed.contains("every running machine is on battery").then_some(()).ok_or(printed)
+    });
 
     second.stop();
     second.serve("up --work-on-battery");

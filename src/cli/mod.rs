@@ -91,6 +91,7 @@ use dml_net::{
     telemetry::logs::LogBuffer,
     view::{Collection, Role},
 };
+use futures_util::FutureExt;
 use program::log;
 use tracing_subscriber::filter::LevelFilter;
 
@@ -226,13 +227,15 @@ async fn run(
             let session = connection.connect(console, command.writes(), command.step_use()).await?;
             let starts_jobs = matches!(command, Command::Train(_) | Command::Tune(_) | Command::Forecast(_))
                 || command.step_use() != args::StepUse::None;
+            let mut running = run_on_cluster(&session, command).boxed_local();
             if starts_jobs && connection.cluster.is_none() && !connection.is_local() {
-                machine::warn_if_nobody_works(console, &session.client).await;
+                let warn = |warning: &str| console.eprint(warning);
+                running = machine::warn_if_nobody_works(&session.client, warn, running).boxed_local();
             }
             // The command is polled first, so that one with its own Ctrl-C handling can print how to resume.
             let outcome = tokio::select! {
                 biased;
-                outcome = run_on_cluster(&session, command) => outcome,
+                outcome = running => outcome,
                 () = session.unhandled_interrupt() => Err(CliError::interrupted("interrupted")),
             };
             if connection.cluster.is_none() && outcome.is_ok() {

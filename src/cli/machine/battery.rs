@@ -1,12 +1,13 @@
 //! Pauses a machine's worker while it runs on battery.
 
-use std::{env, fs, path::Path, time::Duration};
+use std::{env, fs, future::pending, path::Path, pin::pin, time::Duration};
 
 use dml_net::{
     Client, Worker,
     view::{MachineRole, Role},
     worker::PAUSED_LABEL,
 };
+use futures_util::FutureExt;
 use tokio::{
     task::spawn_blocking,
     time::{sleep, timeout},
@@ -22,8 +23,8 @@ const SUPPLIES_VARIABLE: &str = "DML_POWER_SUPPLIES";
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The time that a command spends on its warning if the cluster does not respond.
-const LISTING_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time that a command waits for the list of nodes before it starts.
+const LISTING_HEAD_START: Duration = Duration::from_secs(1);
 
 const REMEDY: &str = "plug it in, or start it with --work-on-battery";
 
@@ -57,17 +58,34 @@ pub(super) async fn should_pause(data: &Path) -> bool {
     is_on_battery().await && is_alone() != Some(true)
 }
 
-/// Tells the user that work will wait, if all machines are paused or off.
-pub(crate) async fn warn_if_nobody_works(console: &Console, client: &Client) {
-    let Ok(Ok(mut workers)) = timeout(LISTING_TIMEOUT, client.list_nodes()).await else { return };
+/// Runs a command that starts jobs. Calls `warn` if these will wait, because all machines are paused or off.
+pub(crate) async fn warn_if_nobody_works<T>(
+    client: &Client,
+    warn: impl FnOnce(&str),
+    command: impl Future<Output = T>,
+) -> T {
+    let check = async {
+        if are_all_paused(client).await {
+            warn(&format!(
+                "warning: jobs wait, because every running machine is on battery; choose one, and {REMEDY}"
+            ));
+        }
+    };
+    let mut check = pin!(check.fuse());
+    // The warning should precede the progress bars, but a slow or unreachable cluster must not delay the command.
+    let _ = timeout(LISTING_HEAD_START, &mut check).await;
+    tokio::select! {
+        outcome = command => outcome,
+        never = check.then(|()| pending()) => never,
+    }
+}
+
+async fn are_all_paused(client: &Client) -> bool {
+    let mut workers = client.list_nodes().await.unwrap_or_default();
     workers.retain(|node| node.node.role == Role::Worker && node.active);
     let paused = workers.iter().filter_map(|worker| worker.resources.as_ref());
     let paused = paused.filter(|resources| resources.labels.contains(PAUSED_LABEL)).count();
-    if paused > 0 && paused == workers.len() {
-        console.eprint(&format!(
-            "warning: jobs wait, because every running machine is on battery; choose one, and {REMEDY}"
-        ));
-    }
+    paused > 0 && paused == workers.len()
 }
 
 async fn is_on_battery() -> bool {
@@ -120,7 +138,35 @@ fn supplies_discharge(directory: &Path) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use axum::{Json, Router, routing::get};
+    use dml_net::Peer;
+    use serde_json::json;
+    use tokio::time::Instant;
+
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_cluster_loses_no_warning_and_hardly_delays_the_command() {
+        for (delay, command_time) in [(0, 0), (3, 60)] {
+            let list_nodes = move || async move {
+                sleep(Duration::from_secs(delay)).await;
+                Json(json!({ "items": [{
+                    "id": "laptop", "role": "worker", "active": true, "state": "active", "slots": 1, "busy": 0,
+                    "data": 0, "age_ms": 0, "resources": { "labels": [PAUSED_LABEL] },
+                }] }))
+            };
+            let router = Router::new().route("/v1/nodes", get(list_nodes)).route("/readyz", get("ready"));
+            let client = Client::new([Peer::router(router)]);
+            let start = Instant::now();
+            let command = async {
+                assert!(start.elapsed() < Duration::from_secs(2));
+                sleep(Duration::from_secs(command_time)).await;
+            };
+            let mut warning = String::new();
+            warn_if_nobody_works(&client, |text| warning.push_str(text), command).await;
+            assert!(warning.contains("every running machine is on battery"), "after {delay} s");
+        }
+    }
 
     #[test]
     fn only_the_systems_battery_without_a_charger_counts() {
