@@ -59,6 +59,7 @@ mod prune;
 mod quick_build;
 mod registry;
 mod remedies;
+mod runtime;
 mod s3;
 mod saved_cluster;
 mod saved_sessions;
@@ -114,15 +115,7 @@ pub(crate) fn main(additions: Additions) -> ExitCode {
     };
     let logs = log::init(level, log::Format::Text);
     let console = Console::new(args.json).wide(args.wide);
-    let runtime = match tokio::runtime::Runtime::new() {
-        Ok(runtime) => runtime,
-        Err(error) => {
-            return CliError::failed(format!("cannot start the async runtime: {error}")).report(&console);
-        }
-    };
-    let outcome = runtime.block_on(run(args, additions, &console, logs));
-    // A normal shutdown would wait for any blocking read from the terminal.
-    runtime.shutdown_background();
+    let outcome = runtime::run(run(args, additions, &console, logs));
     log::flush();
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

@@ -45,7 +45,7 @@ PROGRAM_TESTS=(cli::attach:: laptops:: local_console:: machines::)
 test_under_wine() {
     wineserver --persistent || true
     # The test harness of the Python extension does not start without python3.dll.
-    WINEPATH=Z:$windows/python windows_cargo test --lib --test dml_core -- _golden
+    WINEPATH=Z:$windows/python windows_cargo test --lib --test dml_core -- _golden cli::runtime::
     windows_cargo test --test programs -- "${PROGRAM_TESTS[@]}"
     cargo build --workspace --locked --lib --bins --examples
     python_tools

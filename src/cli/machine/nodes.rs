@@ -37,8 +37,8 @@ use program::{
     node::ServerArgs,
 };
 use tokio::{
-    runtime::Runtime,
     sync::{Notify, oneshot},
+    task::block_in_place,
     time::{sleep, timeout},
 };
 
@@ -59,6 +59,7 @@ use crate::cli::{
     connect::ConnectOptions,
     console::Console,
     error::CliError,
+    runtime,
     saved_cluster::{self, Machine},
 };
 
@@ -137,7 +138,9 @@ pub(super) async fn run(
         listeners.record_in(&mut machine);
         machine.save(data)?;
         let mut locator = listeners.locator.clone();
-        let outcome = on_own_runtime(process.serve(&machine, &store, listeners, &mut locator));
+        // A runtime of their own ends every task that the nodes have spawned.
+        let outcome =
+            block_in_place(|| runtime::run(process.serve(&machine, &store, listeners, &mut locator)));
         let Ok(Some(ip)) = outcome else {
             process.holder.close().await;
             return outcome.map(drop);
@@ -148,17 +151,6 @@ pub(super) async fn run(
         machine = saved;
         listeners = Listeners::move_to(ip, &machine, locator).await?;
     }
-}
-
-/// Runs `nodes`, and then ends every task that they have spawned.
-fn on_own_runtime<T>(nodes: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {
-    tokio::task::block_in_place(|| {
-        let runtime = Runtime::new()
-            .map_err(|error| CliError::failed(format!("cannot start the async runtime: {error}")))?;
-        let outcome = runtime.block_on(nodes);
-        runtime.shutdown_background();
-        outcome
-    })
 }
 
 /// Opens the store again, once no thread of the stopped db node can write to it.
