@@ -10,7 +10,7 @@ use crate::cli::error::CliError;
 ///
 /// When a process exits, Windows kills its other threads, and then runs the libraries' cleanup. That can wait forever for
 /// a lock that a killed thread held, as it does for the heap under Wine. Other systems need no wait.
-const JOIN_TIMEOUT: Duration = Duration::from_secs(if cfg!(windows) { 2 } else { 0 });
+const JOIN_TIMEOUT: Duration = Duration::from_secs(if cfg!(windows) { 1 } else { 0 });
 
 /// Runs `work`, and then ends every task that it has spawned.
 pub(super) fn run<T>(work: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {

@@ -59,6 +59,8 @@ pub(super) async fn should_pause(data: &Path) -> bool {
 }
 
 /// Runs a command that starts jobs. Calls `warn` if these will wait, because all machines are paused or off.
+///
+/// A command that ends before a slow cluster has listed its nodes gets no warning.
 pub(crate) async fn warn_if_nobody_works<T>(
     client: &Client,
     warn: impl FnOnce(&str),
@@ -146,7 +148,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_cluster_loses_no_warning_and_hardly_delays_the_command() {
+    async fn a_waiting_command_is_warned_although_the_cluster_is_slow() {
         for (delay, command_time) in [(0, 0), (3, 60)] {
             let list_nodes = move || async move {
                 sleep(Duration::from_secs(delay)).await;

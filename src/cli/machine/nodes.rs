@@ -138,7 +138,7 @@ pub(super) async fn run(
         listeners.record_in(&mut machine);
         machine.save(data)?;
         let mut locator = listeners.locator.clone();
-        // A runtime of their own ends every task that the nodes have spawned.
+        // The nodes get their own runtime, so that all their tasks end with it.
         let outcome =
             block_in_place(|| runtime::run(process.serve(&machine, &store, listeners, &mut locator)));
         let Ok(Some(ip)) = outcome else {
