@@ -1,4 +1,4 @@
-//! Tests on a disk that, like some of Windows, does not replace a file that another thread is reading.
+//! Tests on a disk that, like some Windows file systems, does not replace a file that another thread is reading.
 
 use std::{any::Any, io, path::PathBuf, sync::Arc};
 
