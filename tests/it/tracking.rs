@@ -223,23 +223,33 @@ async fn concurrent_writes_survive_the_loss_of_a_majority() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_outage_marks_a_run_and_refuses_the_history_of_a_finished_one() {
     let transport = InProcess::default();
-    let dbs = [1, 2, 3, 4, 5].map(|n| start_db(&transport, n));
-    (1..).zip(&dbs).for_each(|(n, db)| transport.insert(at(n), db.router()));
-    let [(other, _), .., (mlflow, client)] = dbs.each_ref().map(Mlflow::of_db);
-    wait_for_members(&client, 5).await;
+    let join = |n| {
+        let db = start_db(&transport, n);
+        transport.insert(at(n), db.router());
+        db
+    };
+    let holders = [1, 2, 3, 4].map(join);
+    let (other, first) = Mlflow::of_db(&holders[0]);
+    wait_for_members(&first, 4).await;
     let earlier = other.start(&json!("0"), "before").await;
-    // Each artifact has four replicas, so the last node lacks about a fifth of them.
-    for n in 0..100 {
+    for n in 0..20 {
         other.put(&earlier, &n.to_string(), &n.to_string()).await;
     }
-    until(async || client.replication().await.is_ok_and(|view| view.waiting_for.is_none())).await;
+    until(async || first.replication().await.is_ok_and(|view| view.waiting_for.is_none())).await;
+    // Each artifact has its four replicas, so a later node lacks it. If a slow holder is taken for dead, two of them share
+    // the repair, whereas one alone would receive everything.
+    let latecomers = [5, 6].map(join);
+    let (mlflow, client) = Mlflow::of_db(&latecomers[1]);
+    wait_for_members(&client, 6).await;
+    until(async || mlflow.call("GET", &format!("runs/get?run_id={earlier}"), Value::Null).await.0 == 200)
+        .await;
     let is_marked = async |run: &str| {
         let tags = mlflow.get(&format!("runs/get?run_id={run}")).await["run"]["data"]["tags"].take();
         tags.as_array().unwrap().iter().any(|tag| tag["key"] == "dml.incomplete")
     };
     assert!(!is_marked(&earlier).await);
 
-    (1..=5).for_each(|n| transport.remove(at(n)));
+    (1..=6).rev().for_each(|n| transport.remove(at(n)));
     wait_for_members(&client, 1).await;
     let run = mlflow.start(&json!("0"), "during").await;
     mlflow.log(&run, 1).await;
