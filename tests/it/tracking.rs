@@ -236,8 +236,8 @@ async fn an_outage_marks_a_run_and_refuses_the_history_of_a_finished_one() {
         other.put(&earlier, &n.to_string(), &n.to_string()).await;
     }
     until(async || first.replication().await.is_ok_and(|view| view.waiting_for.is_none())).await;
-    // Each artifact has its four replicas, so a later node lacks it. If a slow holder is taken for dead, two of them share
-    // the repair, whereas one alone would receive everything.
+    // Each artifact has its four replicas, so a later node lacks it. Two nodes join, because one alone would receive
+    // everything if a slow holder were declared dead.
     let latecomers = [5, 6].map(join);
     let (mlflow, client) = Mlflow::of_db(&latecomers[1]);
     wait_for_members(&client, 6).await;
