@@ -1,8 +1,9 @@
 //! Hyperparameter importance: the share of the variation in trial scores that each hyperparameter explains.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use dml_core::{Dimension, StudySpec};
+use dml_compute_learners::linear_models::symmetric::dot;
+use dml_core::{Dimension, Strategy, StudySpec, sort::SharedSort};
 
 use super::{Trial, space};
 
@@ -12,11 +13,23 @@ const GROUPS: usize = 5;
 /// Minimum number of completed trials for a meaningful estimate.
 const MIN_TRIALS: usize = 10;
 
+/// A group whose indicator keeps at most this squared length is determined by earlier groups, up to rounding.
+const MIN_SQUARED_LENGTH: f64 = 1e-9;
+
+/// The effect of one hyperparameter on the scores.
+struct Effect<'a> {
+    name: &'a str,
+    /// The group of each trial.
+    groups: Vec<usize>,
+    share: f64,
+}
+
 /// Returns the importance of each hyperparameter, from 0 to 1, keyed by `algorithm.hyperparameter` if the
 /// study has several spaces.
 ///
 /// Importance is η² of the score ranks across groups of the hyperparameter's values (Kruskal and Wallis 1952;
 /// Tomczak and Tomczak 2014, "The need to report effect size estimates revisited"). Interactions are ignored.
+/// With TPE, variation that several hyperparameters explain counts only for the most important of them.
 /// Spaces with too few completed trials are omitted.
 pub fn importance(spec: &StudySpec, trials: &[Trial]) -> BTreeMap<String, f64> {
     let mut importances = BTreeMap::new();
@@ -29,14 +42,71 @@ pub fn importance(spec: &StudySpec, trials: &[Trial]) -> BTreeMap<String, f64> {
             continue;
         }
         let ranks = ranks(&scored.iter().map(|(_, score)| *score).collect::<Vec<_>>());
+        let mut effects = Vec::new();
         for (name, dimension) in &space.dimensions {
             let coordinates: Vec<f64> =
                 scored.iter().map(|(trial, _)| space::encode(dimension, trial.params.0.get(name))).collect();
-            let key = if spec.spaces.len() == 1 { name.clone() } else { format!("{}.{name}", space.kind) };
-            importances.insert(key, eta_squared(&groups(dimension, &coordinates), &ranks));
+            let groups = groups(dimension, &coordinates);
+            effects.push(Effect { name, share: eta_squared(&groups, &ranks), groups });
+        }
+        if spec.strategy == Strategy::Tpe {
+            count_shared_variation_once(&mut effects, &ranks);
+        }
+        for Effect { name, share, .. } in effects {
+            let key = if spec.spaces.len() == 1 { name.into() } else { format!("{}.{name}", space.kind) };
+            importances.insert(key, share);
         }
     }
     importances
+}
+
+/// Limits each share to what its hyperparameter adds to the more important ones, by sequential sums of squares.
+///
+/// TPE narrows all hyperparameters at once as the scores improve. On its own, even one without any effect therefore
+/// tells good trials from bad ones. The first share has nothing to add to, and stays as it is.
+fn count_shared_variation_once(effects: &mut [Effect], ranks: &[f64]) {
+    effects.shared_sort_by(|a, b| b.share.total_cmp(&a.share));
+    let n = ranks.len();
+    // An orthonormal basis of what is accounted for: the mean, and the groups so far.
+    let mut basis = vec![vec![1.0 / (n as f64).sqrt(); n]];
+    let mut residual = ranks.to_vec();
+    remove_projection(&mut residual, &basis);
+    let total = dot(&residual, &residual);
+    for (place, effect) in effects.iter_mut().take_while(|effect| effect.share > 0.0).enumerate() {
+        let known = basis.len();
+        let unexplained_before = dot(&residual, &residual);
+        extend_basis(&mut basis, &effect.groups);
+        remove_projection(&mut residual, &basis[known..]);
+        let unexplained = dot(&residual, &residual);
+        let degrees_of_freedom = n.saturating_sub(basis.len());
+        if degrees_of_freedom == 0 {
+            effect.share = 0.0;
+        } else if place > 0 {
+            // Each new direction also explains some noise, which is subtracted as in ω².
+            let by_chance = (basis.len() - known) as f64 * unexplained / degrees_of_freedom as f64;
+            let added = (unexplained_before - unexplained - by_chance) / total;
+            effect.share = added.clamp(0.0, effect.share);
+        }
+    }
+}
+
+/// Adds the indicator of each group to an orthonormal basis, by the modified Gram–Schmidt process.
+fn extend_basis(basis: &mut Vec<Vec<f64>>, groups: &[usize]) {
+    for group in BTreeSet::from_iter(groups) {
+        let mut indicator: Vec<f64> = groups.iter().map(|other| f64::from(other == group)).collect();
+        remove_projection(&mut indicator, basis);
+        let squared_length = dot(&indicator, &indicator);
+        if squared_length > MIN_SQUARED_LENGTH {
+            basis.push(indicator.iter().map(|x| x / squared_length.sqrt()).collect());
+        }
+    }
+}
+
+fn remove_projection(vector: &mut [f64], basis: &[Vec<f64>]) {
+    for direction in basis {
+        let length = dot(vector, direction);
+        vector.iter_mut().zip(direction).for_each(|(x, unit)| *x -= length * unit);
+    }
 }
 
 /// Returns 1-based ranks. Ties get their mean rank.

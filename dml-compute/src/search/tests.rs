@@ -285,6 +285,23 @@ fn importance_identifies_the_influential_hyperparameter() {
 }
 
 #[test]
+fn tpe_gives_no_importance_to_a_hyperparameter_without_effect() {
+    let mut spaces = mixed();
+    spaces[0].dimensions.insert("unused".into(), Dimension::Uniform(0.0, 1.0));
+    let mut spec = study(Strategy::Tpe, 200, spaces);
+    for seed in 0..5 {
+        spec.training.seed = seed;
+        let done = run_study(&spec);
+        let shares = importance(&spec, &done);
+        assert!(shares["unused"] < 0.03, "seed {seed}: {shares:?}");
+        assert!(shares["x"] > 0.1 && shares.values().sum::<f64>() <= 1.0, "seed {seed}: {shares:?}");
+        // The four hyperparameters together have more groups than ten trials can tell apart.
+        let early = importance(&spec, &done[..10]);
+        assert!(early.len() == 4 && early.values().all(|share| (0.0..=1.0).contains(share)), "{early:?}");
+    }
+}
+
+#[test]
 fn truncated_or_reordered_history_is_rejected() {
     let spec = study(Strategy::Random, 4, mixed());
     let mut history = History { trials: run_study(&spec), ..History::default() };
