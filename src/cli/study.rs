@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use comfy_table::Cell;
-use dml_compute::{plot, search::Trial};
+use dml_compute::{
+    plot,
+    search::{IMPORTANCE_CAVEAT, Trial},
+};
 use dml_core::{record::RecordKind, training::State};
 use dml_net::{
     protocol::leaderboard::{SELECTION_SCORES, hyperparameters, study_result, study_score},
@@ -335,6 +338,7 @@ fn render(console: &Console, study: &StudyDetails) -> String {
     if !shares.is_empty() {
         let shares = shares.into_iter().map(|(name, share)| format!("{name} {:.0} %", share * 100.0));
         text.push_str(&format!("\nhyperparameter importance: {}\n", shares.collect::<Vec<_>>().join(", ")));
+        text.push_str(&format!("{}\n", console.wrap(IMPORTANCE_CAVEAT)));
     }
     if study.failed > 0 {
         let failed = study.leaders.iter().find_map(|trial| trial.error.as_deref());

@@ -8,7 +8,7 @@ use super::{
     Frame,
     svg::{Anchor, Svg, truncate},
 };
-use crate::search::Trial;
+use crate::search::{IMPORTANCE_CAVEAT, Trial};
 
 /// Maximum number of trials to draw. The best ones are kept.
 const MAX_TRIALS: usize = 300;
@@ -91,6 +91,8 @@ pub fn draw_study(
     }
     if !shares.is_empty() {
         svg.text(TRIALS_FRAME.x, BARS_FRAME.y - 14.0, Anchor::Start, "head", "Hyperparameter importance");
+        let right = TRIALS_FRAME.x + TRIALS_FRAME.width;
+        svg.text(right, BARS_FRAME.y - 14.0, Anchor::End, "faint", IMPORTANCE_CAVEAT);
     }
     for (row, (name, share)) in shares.into_iter().enumerate() {
         let y = BARS_FRAME.y + BARS_FRAME.height * row as f64;

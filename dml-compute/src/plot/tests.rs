@@ -197,6 +197,7 @@ fn study_plot_shows_hyperparameters_and_importance() {
     assert_well_formed(&svg);
     assert!(!svg.contains(">same<"), "a constant hyperparameter has no axis");
     assert!(svg.contains(">rate<") && svg.contains("&lt;log&gt;") && svg.contains("90 %"));
+    assert!(svg.contains("Importance is rough"));
     assert_eq!(svg.matches("curve c1").count(), 2, "the best tenth of 19 trials is highlighted");
     assert_eq!(draw_study("none", "rmse", &trials[7..9], &BTreeMap::new()), None);
 }

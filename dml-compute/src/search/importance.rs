@@ -13,8 +13,12 @@ const GROUPS: usize = 5;
 /// Minimum number of completed trials for a meaningful estimate.
 const MIN_TRIALS: usize = 10;
 
-/// A group whose indicator keeps at most this squared length is determined by earlier groups, up to rounding.
+/// A vector with at most this squared length outside the basis adds nothing but rounding errors.
 const MIN_SQUARED_LENGTH: f64 = 1e-9;
+
+/// Shown wherever importance is.
+#[doc(hidden)]
+pub const IMPORTANCE_CAVEAT: &str = "Importance is rough with fewer than 100 complete trials per algorithm.";
 
 /// The effect of one hyperparameter on the scores.
 struct Effect<'a> {
@@ -49,6 +53,7 @@ pub fn importance(spec: &StudySpec, trials: &[Trial]) -> BTreeMap<String, f64> {
             let groups = groups(dimension, &coordinates);
             effects.push(Effect { name, share: eta_squared(&groups, &ranks), groups });
         }
+        // The other strategies choose each value independently of the scores.
         if spec.strategy == Strategy::Tpe {
             count_shared_variation_once(&mut effects, &ranks);
         }
@@ -63,7 +68,7 @@ pub fn importance(spec: &StudySpec, trials: &[Trial]) -> BTreeMap<String, f64> {
 /// Limits each share to what its hyperparameter adds to the more important ones, by sequential sums of squares.
 ///
 /// TPE narrows all hyperparameters at once as the scores improve. On its own, even one without any effect therefore
-/// tells good trials from bad ones. The first share has nothing to add to, and stays as it is.
+/// tells good trials from bad ones. The largest share stays as it is.
 fn count_shared_variation_once(effects: &mut [Effect], ranks: &[f64]) {
     effects.shared_sort_by(|a, b| b.share.total_cmp(&a.share));
     let n = ranks.len();
@@ -82,7 +87,7 @@ fn count_shared_variation_once(effects: &mut [Effect], ranks: &[f64]) {
         if degrees_of_freedom == 0 {
             effect.share = 0.0;
         } else if place > 0 {
-            // Each new direction also explains some noise, which is subtracted as in ω².
+            // Each new direction also explains some noise, which is subtracted.
             let by_chance = (basis.len() - known) as f64 * unexplained / degrees_of_freedom as f64;
             let added = (unexplained_before - unexplained - by_chance) / total;
             effect.share = added.clamp(0.0, effect.share);
@@ -90,7 +95,7 @@ fn count_shared_variation_once(effects: &mut [Effect], ranks: &[f64]) {
     }
 }
 
-/// Adds the indicator of each group to an orthonormal basis, by the modified Gram–Schmidt process.
+/// Extends an orthonormal basis by the modified Gram–Schmidt process, with a vector per group that is 1 for its trials.
 fn extend_basis(basis: &mut Vec<Vec<f64>>, groups: &[usize]) {
     for group in BTreeSet::from_iter(groups) {
         let mut indicator: Vec<f64> = groups.iter().map(|other| f64::from(other == group)).collect();

@@ -27,7 +27,7 @@ mod tpe;
 pub use crate::compat::search::*;
 pub use halving::rungs;
 pub(crate) use halving::{fit_budget, rung_trials};
-pub use importance::importance;
+pub use importance::{IMPORTANCE_CAVEAT, importance};
 pub use report::table;
 pub use space::{is_continuous, size};
 
