@@ -114,7 +114,7 @@ full_wheel() {
     bash tests/wheel/run.sh
 }
 
-# The Python tests with unpinned packages, on the newest Python for which they all exist.
+# The Python tests and the comparison of imported models with unpinned packages, on the newest Python for which they all exist.
 full_newest-python() {
     local python=$target/newest-python/bin/python wanted=python attempt
     for attempt in 1 2; do
@@ -128,6 +128,7 @@ full_newest-python() {
     "$python" -m pip list
     cp clients/python/tests/unpinned.py "$target"/newest-python/lib/python3.??/site-packages
     DML_PYTHON_ENV=$target/newest-python PYTEST_PLUGINS=unpinned gate_python
+    OMP_NUM_THREADS=1 "$python" -B tests/import/differential.py "$target/debug/dml" "$target/tmp/newest-imports"
 }
 
 full_upgrade() {

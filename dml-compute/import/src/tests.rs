@@ -135,6 +135,18 @@ fn unreliable_xgboost_categories_become_codes() {
 }
 
 #[test]
+fn xgboost_categories_may_be_utf8_bytes() {
+    // This is how XGBoost 3.5 saves the categories "éa" and "b".
+    let encoding = json!({"offsets": [0, 3, 4], "utf8_bytes": [195, 169, 97, 98]});
+    let mut file: Value =
+        serde_json::from_str(&xgboost_with(&format!("{ENSEMBLE}/cats/enc/1"), encoding)).unwrap();
+    file["version"] = json!([3, 5, 1]);
+    let model = parse(file.to_string());
+    let codes = ["éa", "b"].map(|name| model.inputs()[1].encode(Some(name)).unwrap());
+    assert_eq!(codes, [0.0, 1.0]);
+}
+
+#[test]
 fn xgboost_json_may_have_non_finite_numbers() {
     let file = String::from_utf8(fixture("xgboost-dart.json")).unwrap();
     assert!(file.contains("1E-45"), "the unused threshold of a categorical split");

@@ -121,6 +121,8 @@ pub(super) struct Encoding {
     #[serde(rename = "type")]
     pub(super) integer_type: Option<u8>,
     pub(super) offsets: Option<Vec<u32>>,
+    /// XGBoost 3.5 has another name for the bytes.
+    #[serde(alias = "utf8_bytes")]
     pub(super) values: Vec<i64>,
 }
 
