@@ -42,7 +42,7 @@ gate_changed-tests() {
 # The generated pages, the snapshots of the help, and the checks that read the sources.
 gate_pages() {
     run_tests --test programs -- docs:: help:: reference::
-    run_tests --test it -- docs:: exhaustive_types:: import_cycles:: reference::
+    run_tests --test it -- docs:: import_cycles:: reference::
 }
 
 gate_changed-files() {

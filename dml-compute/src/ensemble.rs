@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use dml_core::Method;
 use ndarray::{Array1, Array2};
 
-pub use crate::compat::ensemble::*;
 use crate::{learner::Scores, metrics::argmax};
 
 /// Returns equal weights that sum to 1.

@@ -18,5 +18,3 @@ pub use dml_compute_learners::{
     trees::{decision_tree, extra_trees, gradient_boosting, random_forest},
 };
 pub(crate) use dml_compute_learners::{neural_network, text};
-
-pub use crate::compat::learners::*;

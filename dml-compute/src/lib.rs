@@ -44,7 +44,6 @@
 //! [`model`] the model file and its exports, and [`metrics`] the evaluation. [`plan`] turns a request into jobs, and
 //! [`Engine`] runs the work units of any [`dml_core::Job`].
 
-mod compat;
 pub mod engine;
 pub mod ensemble;
 #[doc(hidden)]
@@ -81,7 +80,6 @@ pub use {dml_compute_base::kernels::speed, dml_compute_learners::interface::host
 
 pub use {arrow_array, arrow_schema, ndarray};
 
-pub use compat::root::*;
 pub use dml_core::{Effort, ForecastOptions, Gap, Metric, Note, SuggestedOption, Task};
 pub use engine::{Engine, Inputs, MemoryInputs, RoundOutcome};
 #[doc(hidden)]

@@ -6,7 +6,6 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::compat::dataset::*;
 use crate::id::Digest;
 
 /// The data type of a column.

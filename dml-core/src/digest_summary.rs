@@ -5,7 +5,6 @@
 
 use alloc::{collections::BTreeMap, vec::Vec};
 
-pub use crate::compat::digest_summary::*;
 use crate::{
     id::{Digest, Digester},
     record::Record,

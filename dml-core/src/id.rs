@@ -10,8 +10,6 @@ use core::{
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-pub use crate::compat::id::*;
-
 /// A 256-bit BLAKE3 digest, formatted as 64 lowercase hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Digest([u8; 32]);

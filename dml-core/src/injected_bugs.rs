@@ -1,9 +1,6 @@
 //! Injected bugs that test the simulator ([`crate::sim`]), which must detect each of them. Without the `planted`
 //! feature they are compiled out.
 
-#[cfg(feature = "planted")]
-pub use crate::compat::injected_bugs::*;
-
 /// A bug that can be injected into a db node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]

@@ -11,7 +11,6 @@ use core::cmp::{Ordering, Reverse};
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::{compat::job::*, stored::JobKind, task::Task};
 use crate::{
     ensemble::Bag,
     id::Digest,
@@ -24,6 +23,7 @@ use crate::{
     split::Split,
     study::StudySpec,
 };
+pub use crate::{stored::JobKind, task::Task};
 
 /// The partitioning of a job into rounds and work units.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

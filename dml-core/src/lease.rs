@@ -40,7 +40,6 @@ use core::{
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::compat::lease::*;
 use crate::{
     deadline_map::DeadlineMap,
     id::Digest,

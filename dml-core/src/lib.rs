@@ -52,7 +52,6 @@ extern crate alloc;
 
 #[doc(hidden)]
 pub mod capabilities;
-mod compat;
 mod coverage;
 pub mod dataset;
 mod deadline_map;
@@ -103,7 +102,6 @@ pub mod token;
 pub mod training;
 pub mod workflow;
 
-pub use compat::root::*;
 pub use coverage::IntervalCoverage;
 pub use dataset::{Chunk, Column, ColumnType, Dataset, Summary};
 pub use ensemble::{Bag, EnsembleSpec, Method};

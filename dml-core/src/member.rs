@@ -5,8 +5,6 @@ use core::{fmt, net::SocketAddr, str::FromStr};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-pub use crate::compat::member::*;
-
 /// The ID of a db node, generated randomly once and stored on its disk. Formatted as `db-` and 12 hexadecimal digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(u64);

@@ -11,7 +11,7 @@ use core::cmp::Ordering;
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::{compat::record::*, stored::Metadata};
+pub use crate::stored::Metadata;
 use crate::{
     dataset::Dataset,
     id::Digest,

@@ -22,7 +22,6 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-pub use crate::compat::replication::*;
 use crate::{
     id::Digest,
     injected_bugs::{self, Bug},

@@ -3,8 +3,6 @@
 //! A draw does not depend on earlier draws, so work can be partitioned and ordered freely. The mixing function is the
 //! finalizer of SplitMix64 (Steele, Lea, Flood 2014, "Fast splittable pseudorandom number generators").
 
-pub use crate::compat::rng::*;
-
 /// Mixes 64 bits so that each output bit depends on each input bit.
 #[inline]
 pub const fn mix(mut z: u64) -> u64 {

@@ -28,7 +28,6 @@ use alloc::{
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::compat::routing::*;
 use crate::{
     id::{Digest, DigestMap},
     injected_bugs::{self, Bug},

@@ -12,7 +12,6 @@ use alloc::{
 };
 use core::cmp::Reverse;
 
-pub use crate::compat::schedule::*;
 use crate::{id::Digest, resources::Requirements};
 
 /// The sort key of a job. The job with the smallest key is scheduled first.

@@ -17,7 +17,6 @@
 
 pub mod api;
 pub mod cluster;
-mod compat;
 pub mod snapshot;
 pub mod worker;
 
@@ -43,7 +42,6 @@ pub use dml_net_workflows as workflows;
 
 pub use client::{Client, ClientError};
 pub use cluster::Cluster;
-pub use compat::root::*;
 pub use db::Db;
 pub use dml_net_transport::{Storage, StorageError, peer::Peer};
 pub use protocol::problem::Problem;

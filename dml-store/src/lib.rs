@@ -25,7 +25,6 @@
 
 mod blobs;
 mod change_set;
-mod compat;
 pub mod conformance;
 mod disk;
 mod disk_store;
@@ -43,7 +42,6 @@ use std::{sync::Arc, time::Duration};
 
 use dml_core::Digest;
 
-pub use compat::root::*;
 pub use disk::{DirEntry, Disk, DiskFile, DiskSpace};
 pub use disk_store::{DiskStore, FORMAT};
 pub use error::StoreError;

@@ -1,7 +1,6 @@
 //! Checks that the top-level modules of each crate import each other in one direction only, by reading the sources.
 //!
-//! Tests are exempt, and so is `compat`, whose deprecated names belong to every module. This file needs only `std`, so
-//! `rustc --test` can build it.
+//! Tests are exempt. This file needs only `std`, so `rustc --test` can build it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -189,7 +188,7 @@ fn resolved_imports(sources: &Sources) -> Vec<(&ModulePath, Import)> {
 fn cycles(sources: &Sources) -> BTreeSet<String> {
     let mut edges: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for (module, import) in resolved_imports(sources) {
-        let target = import.path.into_iter().next().filter(|target| target != "compat");
+        let target = import.path.into_iter().next();
         edges.entry(module[0].clone()).or_default().extend(target);
     }
     let mut reachable = BTreeMap::new();

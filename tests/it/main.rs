@@ -31,7 +31,6 @@ mod docs;
 mod drift;
 mod empty_tables;
 mod ensembles;
-mod exhaustive_types;
 mod explanations;
 mod feature_sets;
 mod files;

@@ -1,21 +1,13 @@
 //! Training without a cluster, and the JSON of the extensible requests.
 
-use axum::extract::{FromRequest, Request};
 use dml::{
     Registry,
     compute::{Engine, plan},
     core::{Effort, Scope, Threshold},
-    net::{
-        ClientError,
-        protocol::{json::parse, problem::Problem},
-    },
-    view::{
-        self, NewModel, NewPrediction, NewStudy, NewToken, NewTraining, NewValidation, PredictionRequest,
-        StudyRequest, TokenRequest, TrainingRequest,
-    },
+    net::{ClientError, protocol::problem::Problem},
+    view::{self, NewModel, NewValidation, PredictionRequest, StudyRequest, TokenRequest, TrainingRequest},
 };
-use serde::{Serialize, de::DeserializeOwned};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::common::{cluster, penguins, upload};
 
@@ -128,32 +120,6 @@ async fn an_invalid_request_gives_the_error_of_a_cluster() {
     assert_eq!(Problem::from(local), remote);
 }
 
-#[tokio::test]
-#[allow(deprecated, reason = "the deprecated methods are under test")]
-async fn deprecated_methods_forward_their_options() {
-    let cluster = cluster(1, 0);
-    let client = &cluster.client;
-    upload(client, "penguins", penguins()).await;
-    let mut options = view::RecipeOptions::default();
-    options.weight = Some("year".into());
-    options.time = Some("body_mass_g".into());
-    options.threshold = Some(Threshold::Fixed(0.25));
-    options.positive = Some("male".into());
-
-    let basic = NewStudy::new("penguins", "sex");
-    let body = json!(view::WithRecipe::new(&basic, options.clone()));
-    let request: StudyRequest = serde_json::from_value(body).unwrap();
-    let forwarded = client.tune_with_options(&basic, &options, Default::default()).await.unwrap();
-    assert_eq!(forwarded.id, client.create_study(&request).await.unwrap().id);
-
-    options.effort = Some(Effort::Fast);
-    let basic = NewTraining::new("penguins", "sex");
-    let body = json!(view::WithRecipe::new(&basic, options.clone()));
-    let request: TrainingRequest = serde_json::from_value(body).unwrap();
-    let forwarded = client.train_with_options(&basic, &options, Default::default()).await.unwrap();
-    assert_eq!(forwarded.id, client.create_training(&request).await.unwrap().id);
-}
-
 #[test]
 fn unset_options_are_not_sent() {
     let basic = json!({"dataset": "d", "target": "y"});
@@ -161,79 +127,4 @@ fn unset_options_are_not_sent() {
     assert_eq!(json!(StudyRequest::new("d", "y")), basic);
     assert_eq!(json!(PredictionRequest::new("m", "d")), json!({"model": "m", "dataset": "d"}));
     assert_eq!(json!(TokenRequest::new("ci", Scope::Read)), json!({"label": "ci", "scope": "read"}));
-}
-
-/// Asserts that a request type accepts the bodies in `valid`, and reads them and their invalid variants as the wrapper
-/// of release 0.2.0 does.
-async fn assert_read_alike<New, Old>(valid: &[Value])
-where
-    New: DeserializeOwned + Serialize,
-    Old: FromRequest<(), Rejection = Problem> + Serialize,
-{
-    let mut bodies = vec![json!(3), json!([]), json!({})];
-    for body in valid {
-        assert!(parse::<New>(&body.to_string()).is_ok(), "{body}");
-        bodies.push(body.clone());
-        let Some(fields) = body.as_object() else { continue };
-        for name in fields.keys().map(String::as_str).chain(["unknown"]) {
-            for value in [json!(null), json!(true), json!({"unknown": 1})] {
-                let mut changed = body.clone();
-                changed[name] = value;
-                bodies.push(changed);
-            }
-        }
-    }
-    // The wrappers report positions in a rewritten body, and do not list later fields among the expected ones.
-    let comparable = |problem: Problem| {
-        let detail = problem
-            .detail
-            .replace(", `budget`", "")
-            .replace(", `deployments`", "")
-            .replace(", `fold_column`, `validate_on`", "")
-            .replace(", `formats`", "")
-            .replace(", `monotone`, `gap`, `timezone`, `text`", "")
-            .replace(", `time_limit`", "")
-            .replace(", `horizon`, `series`, `known`, `frequency`, `season`, `gaps`", "")
-            .replace(", `aggregate`, `until`, `time_of_day`", "")
-            .replace(", `invitation`", "")
-            .replace(", `max_failed`", "")
-            .replace(", `interval`", "");
-        detail.split(" at line ").next().map(String::from)
-    };
-    for body in bodies {
-        let request = Request::builder().header("content-type", "application/json");
-        let request = request.body(body.to_string().into()).expect("the header is valid");
-        let old = Old::from_request(request, &()).await.map(|old| json!(old));
-        let new = parse::<New>(&body.to_string()).map(|new| json!(new));
-        assert_eq!(new.map_err(comparable), old.map_err(comparable), "{body}");
-    }
-}
-
-#[tokio::test]
-#[allow(deprecated, reason = "the wrappers are the reference")]
-async fn requests_are_read_as_in_earlier_releases() {
-    use dml::view::{WithOwner, WithRecipe, WithRequirements};
-
-    let shared = json!({
-        "dataset": "d", "target": "y", "name": "n", "models": [{"kind": "ridge"}], "task": "regression",
-        "features": ["x"], "group": "g", "validation": {"folds": 3}, "metric": "mae", "seed": 1, "priority": 2,
-        "effort": "best", "weight": "w", "time": "t", "threshold": 0.5, "positive": "p", "recipe": 2,
-        "requires": {"slots": 2},
-    });
-    let ensemble = json!({"dataset": "d", "target": "y", "ensemble": {"method": "bagging"}});
-    let trainings = [shared.clone(), ensemble, json!([null, "d", "y", [], ["x"]])];
-    assert_read_alike::<TrainingRequest, WithRequirements<WithRecipe<NewTraining>>>(&trainings).await;
-
-    let search = json!({
-        "dataset": "d", "target": "y", "strategy": "tpe", "trials": 9, "batch": 2, "reduction": 3, "keep": 4,
-    });
-    let studies = [shared, search, json!([null, "d", "y"])];
-    assert_read_alike::<StudyRequest, WithRequirements<WithRecipe<NewStudy>>>(&studies).await;
-
-    let prediction = json!({"model": "m", "dataset": "d", "name": "n", "requires": {"slots": 2}});
-    assert_read_alike::<PredictionRequest, WithRequirements<NewPrediction>>(&[prediction, json!(["m", "d"])])
-        .await;
-
-    let token = json!({"label": "ci", "scope": "read", "expires_in": "1d", "owner": "ann"});
-    assert_read_alike::<TokenRequest, WithOwner<NewToken>>(&[token, json!(["ci", "read"])]).await;
 }

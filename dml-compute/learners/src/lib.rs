@@ -2,7 +2,6 @@
 //!
 //! A learner sees only encoded rows. It knows nothing of tables, files or the cluster.
 
-mod compat;
 pub mod interface;
 pub mod knn;
 pub mod linear_models;

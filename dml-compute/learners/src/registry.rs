@@ -8,6 +8,7 @@ use dml_core::{Params, Plan, Recipe, Task, Value, sort::SharedSort};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::value::RawValue;
 
+pub use crate::interface::algorithm_error::AlgorithmError;
 #[doc(hidden)]
 pub use crate::interface::algorithm_error::{closest_match, did_you_mean};
 use crate::{
@@ -15,7 +16,6 @@ use crate::{
     SizeError, TrainingSize, WorkError, interface::explain::background, knn, linear_models, naive_bayes,
     neural_network, text, trees,
 };
-pub use crate::{compat::registry::*, interface::algorithm_error::AlgorithmError};
 
 /// A type-erased [`Learner::State`].
 pub type AnyState = Arc<dyn Any + Send + Sync>;

@@ -49,7 +49,6 @@ mod validation_predictions;
 mod watch;
 mod weights;
 
-pub use crate::compat::engine::*;
 use crate::{
     error::WorkError,
     learner::Shape,

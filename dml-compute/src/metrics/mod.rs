@@ -106,7 +106,6 @@ pub use warnings::{baseline_warning, leakage_warning};
 pub(crate) use warnings::{joint_leakage_warning, perfect_score_features};
 pub(crate) use weights::{Weight, WeightScale};
 
-pub use crate::compat::metrics::*;
 use crate::learner::Scores;
 
 /// Sufficient statistics of predictions and their true targets.

@@ -97,7 +97,6 @@ use self::{
     ensemble::{Ensemble, LoadedMember},
     explain::LazyExplainer,
 };
-pub use crate::compat::model::*;
 use crate::{
     error::WorkError,
     explain::ExplainError,

@@ -47,7 +47,6 @@ use multiversion::multiversion;
 use ndarray::{Array2, ShapeBuilder};
 use serde::{Deserialize, Serialize};
 
-pub use crate::compat::pipeline::*;
 use crate::{
     algorithm::Encoding,
     error::WorkError,

@@ -24,7 +24,6 @@ mod space;
 mod tests;
 mod tpe;
 
-pub use crate::compat::search::*;
 pub use halving::rungs;
 pub(crate) use halving::{fit_budget, rung_trials};
 pub use importance::{IMPORTANCE_CAVEAT, importance};

@@ -30,7 +30,6 @@ mod arrow;
 #[doc(hidden)]
 pub mod clauses;
 mod columnar;
-mod compat;
 mod convert;
 mod csv;
 mod error;
@@ -60,7 +59,6 @@ use dml_core::ColumnType;
 
 pub use self::{
     arrow::{ArrowTable, is_arrow, read_arrow},
-    compat::*,
     convert::{canonical_text, cast},
     csv::{
         chunks::{CHUNK_BYTES, CHUNK_CELLS},

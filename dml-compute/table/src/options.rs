@@ -67,10 +67,6 @@ pub struct ReadOptions {
 }
 
 impl ReadOptions {
-    /// The first 13 of [`Self::DESCRIPTIONS`].
-    #[deprecated(since = "0.5.0", note = "use `DESCRIPTIONS`, which has all options")]
-    pub const NAMES: [(&str, &str); 13] = *Self::DESCRIPTIONS.first_chunk().expect("there are more");
-
     /// The names that [`Self::set`] accepts, each with a description.
     pub const DESCRIPTIONS: &[(&str, &str)] = &[
         (

@@ -107,8 +107,6 @@ use watches::{PendingWatch, Recovery};
 use workers::KnownWorker;
 use write_quorum::PendingWrite;
 
-pub use crate::compat::node::*;
-
 /// The state machine of a db node.
 pub struct Node {
     settings: Settings,

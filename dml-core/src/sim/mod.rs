@@ -57,8 +57,6 @@ pub use machines::MachineCounts;
 use crate::node::Settings;
 use world::World;
 
-pub use crate::compat::sim::*;
-
 /// The configuration of a simulation. An injected [`Bug`](crate::injected_bugs::Bug) affects every run in the process.
 #[derive(Debug, Clone)]
 pub struct Setup {

@@ -54,7 +54,6 @@ pub use self::{
     settings::Settings,
     table::{Health, MemberStatus},
 };
-pub use crate::compat::swim::*;
 use crate::{
     member::{Member, NodeId},
     seeded_rng::SeededRng,

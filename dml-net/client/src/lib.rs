@@ -27,7 +27,6 @@
 
 pub mod autoscale;
 pub mod client;
-mod compat;
 pub mod link;
 pub mod source;
 

@@ -26,7 +26,6 @@ mod blobs;
 mod builder;
 mod changes;
 mod clocks;
-mod compat;
 mod disk_health;
 mod dispatch;
 mod health;
@@ -104,7 +103,6 @@ use self::{
 };
 
 pub use self::{builder::DbBuilder, ledger::LedgerOptions};
-pub use crate::compat::root::*;
 pub use dml_core::node::Settings;
 
 /// An error that prevents a db node from starting or continuing.

@@ -220,8 +220,6 @@ pub fn parse_constraint(text: &str) -> Result<(String, Monotone), String> {
     constraint.ok_or_else(|| "expected COLUMN=up or COLUMN=down".into())
 }
 
-pub use crate::compat::format::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

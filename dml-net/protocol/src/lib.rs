@@ -23,7 +23,6 @@ pub mod backup;
 pub mod calendar;
 #[doc(hidden)]
 pub mod clock;
-mod compat;
 #[cfg(feature = "compute")]
 mod compute_errors;
 #[doc(hidden)]

@@ -22,5 +22,4 @@ mod table_query;
 mod upload;
 
 pub(crate) use self::routers::Routers;
-pub use crate::compat::api::*;
 pub use dml_net_services::lookup::DB_NODE_EXPIRY;

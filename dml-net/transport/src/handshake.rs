@@ -23,7 +23,6 @@ use crate::{
     peer::{Peer, PeerError},
 };
 
-pub use crate::compat::handshake::*;
 pub use dml_net_protocol::VERSION;
 
 /// Path of the handshake.

@@ -11,7 +11,6 @@
 //! | Use TLS | [`identity::Identity`] for a node, [`identity::Trust`] for a client |
 //! | Keep tables in an object store | [`Storage`] |
 
-mod compat;
 #[doc(hidden)]
 pub mod database_tls;
 pub mod discovery;

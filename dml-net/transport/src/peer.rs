@@ -37,8 +37,6 @@ use crate::{
     identity::{Identity, NodeTlsConnector, RevocationList, Trust, UnknownAuthority, admin_proof},
 };
 
-pub use crate::compat::peer::*;
-
 /// An error from a request to a peer.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]

@@ -3,8 +3,6 @@
 use dml_core::{Params, Task, Value};
 use serde::Serialize;
 
-pub use crate::compat::algorithm::*;
-
 /// An algorithm, as listed by `GET /v1/kinds`.
 #[derive(Debug, Clone, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -17,6 +17,7 @@ pub use accumulate::CHUNKS_PER_THREAD;
 pub(crate) use accumulate::NARROW_CHUNKS_PER_THREAD;
 pub use limits::{SizeError, TrainingSize};
 
+pub use crate::interface::algorithm::Encoding;
 use crate::{
     Moments, SearchDomain, SparseMatrix, WorkError,
     interface::{
@@ -27,7 +28,6 @@ use crate::{
         onnx,
     },
 };
-pub use crate::{compat::learner::*, interface::algorithm::Encoding};
 
 /// Table dimensions, known before the table is read and sufficient to plan a job.
 #[derive(Debug, Clone, Copy)]

@@ -8,7 +8,6 @@ use ndarray::Array2;
 use serde::{Deserialize, Serialize};
 
 use super::neighbors::{self, Neighbors};
-pub use crate::compat::knn_classifier::*;
 use crate::{
     Algorithm, Encoding, Fit, FitMemory, FitSize, Learner, Predict, Reduced, Scores, SearchDomain, Shape,
     SizeError, TrainingSize, WorkError, interface::onnx,

@@ -9,7 +9,6 @@ use ndarray::Array2;
 use rayon::prelude::*;
 use serde::{Deserialize, Serialize};
 
-pub use crate::compat::neighbors::*;
 use crate::{
     Domain, Fit, FitMemory, FitSize, Param, Shape, SizeError, TrainingSize, WorkError,
     interface::{memory::GROWTH, onnx},

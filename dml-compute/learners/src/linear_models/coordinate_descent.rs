@@ -3,7 +3,6 @@
 //! in turn with the others fixed. Soft thresholding sets weak coordinates to exactly 0.
 
 use super::symmetric::{SymmetricMatrix, dot};
-pub use crate::compat::coordinate_descent::*;
 use crate::{WorkError, interface::learner::Interrupt};
 
 /// A solver that minimizes `gradient' d + d' matrix d / 2 + l1' |point|`, where `d` is the displacement from

@@ -16,7 +16,6 @@ use super::{
     gram::LinearModel,
     panel::Column,
 };
-pub use crate::compat::glm::*;
 use crate::{
     Algorithm, Domain, Encoding, Fit, Param, Predict, Rows, Scores, SearchDomain, WorkError,
     interface::{

@@ -16,7 +16,6 @@ use super::{
     softmax::outputs,
     symmetric::{SymmetricMatrix, dot},
 };
-pub use crate::compat::gram::*;
 use crate::{
     Algorithm, Block, Encoding, Fit, FitMemory, FitSize, Learner, Param, Predict, Reduced, Rows, Scores,
     SearchDomain, Shape, SizeError, TrainingSize, WorkError,

@@ -16,7 +16,6 @@ use dml_core::{Params, Plan, Task, rng};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::symmetric::dot;
-pub use crate::compat::sgd::*;
 use crate::{
     Algorithm, Block, Domain, Fit, FitMemory, FitSize, Learner, Param, Predict, Reduced, SearchDomain, Shape,
     WorkError, interface::memory::GROWTH, trees::mean, weights::is_weighted,

@@ -9,7 +9,6 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::compat::symmetric::*;
 use crate::{WorkError, interface::learner::Interrupt};
 
 /// Number of partial sums per dot product.

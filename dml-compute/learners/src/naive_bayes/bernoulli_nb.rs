@@ -9,7 +9,6 @@ use ndarray::Array2;
 use serde::{Deserialize, Serialize};
 
 use super::counts::{self, ClassCounts};
-pub use crate::compat::bernoulli_nb::*;
 use crate::{
     Algorithm, Domain, Encoding, Fit, FitMemory, FitSize, Learner, Param, Predict, Reduced, Scores,
     SearchDomain, Shape, WorkError, interface::onnx, linear_models::softmax::Softmax,

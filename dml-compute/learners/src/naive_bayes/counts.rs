@@ -3,7 +3,6 @@
 use dml_core::Plan;
 use serde::{Deserialize, Serialize};
 
-pub use crate::compat::counts::*;
 use crate::{
     Block, Domain, Fit, FitMemory, FitSize, Param, Shape, WorkError, interface::memory::GROWTH,
     linear_models::descent::MAX_SCORE, weights::row_weight,

@@ -14,7 +14,6 @@ use ndarray::{Array2, ArrayView1};
 use serde::{Deserialize, Serialize};
 
 use super::counts;
-pub use crate::compat::gaussian_nb::*;
 use crate::{
     Algorithm, Block, Domain, Encoding, Fit, FitMemory, FitSize, Learner, Param, Predict, Reduced, Scores,
     SearchDomain, Shape, WorkError,

@@ -11,7 +11,6 @@ use ndarray::Array2;
 use serde::{Deserialize, Serialize};
 
 use super::counts::{self, ClassCounts};
-pub use crate::compat::multinomial_nb::*;
 use crate::{
     Algorithm, Encoding, Fit, FitMemory, FitSize, Learner, Predict, Reduced, Rows, Scores, SearchDomain,
     Shape, WorkError,

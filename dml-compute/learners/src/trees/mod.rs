@@ -40,6 +40,5 @@ pub use self::{
     prediction::ensemble::{self, TreeEnsemble},
     stored::tree::{self, Tree, TreeNode},
 };
-pub use crate::compat::trees::*;
 #[doc(hidden)]
 pub use group::{assist, can_shard};

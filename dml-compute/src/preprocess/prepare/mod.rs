@@ -26,7 +26,6 @@ use sample::RowSample;
 pub use targets::TargetStats;
 pub(crate) use targets::TargetValue;
 
-pub use crate::compat::prepare::*;
 pub(crate) use values::{ColumnValues, is_number};
 pub(crate) use weighted::WeightedMoments;
 

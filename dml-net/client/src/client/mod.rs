@@ -80,7 +80,6 @@ pub use self::{
     files::FileDownload, log_search::LogFollower, sources::UrlUploadError, time_limit::LimitedTraining,
     train_file::TrainFileError,
 };
-pub use crate::compat::client::*;
 pub use axum::body::Body;
 pub use dml_net_protocol::routes::{FILE_PREFIX, escape};
 

@@ -47,8 +47,6 @@ use tokio::{
 
 use self::driver::{DriverCommand, MembershipDriver};
 
-pub use crate::compat::membership::*;
-
 /// Maximum size of a datagram, in bytes.
 const MAX_DATAGRAM_BYTES: usize = 16 << 10;
 

@@ -74,7 +74,6 @@ use serde_json::Value as Json;
 
 use crate::secret::Secret;
 
-pub use crate::compat::view::*;
 pub use activity::{
     Bottleneck, DiskUsage, JobTiming, NodeUsage, Timeline, UnitOutcome, UnitSpan, UsageSample,
 };

@@ -13,8 +13,6 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::compat::address_cache::*;
-
 /// Maximum number of cached addresses.
 pub const MAX_ENTRIES: usize = 1024;
 

@@ -25,8 +25,6 @@ use tokio::time::Instant;
 
 use self::address_cache::{AddressCache, is_valid_node_address};
 
-pub use crate::compat::discovery::*;
-
 /// A source of addresses.
 #[async_trait]
 pub trait Discover: Send + Sync + 'static {

@@ -62,7 +62,6 @@ use crate::{
     peer::{self, Dialer},
 };
 
-pub use crate::compat::identity::*;
 pub use certificate::{CertificateOptionError, CertificateOptions, SubjectName};
 pub use dml_net_protocol::secret::{ParseSecretError, Secret};
 pub use join::{JoinError, JoinToken, ParseJoinTokenError, join, request_renewal, scope};

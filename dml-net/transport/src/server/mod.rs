@@ -58,8 +58,6 @@ use crate::{
     telemetry::{metrics, trace::Trace},
 };
 
-pub use crate::compat::server::*;
-
 #[doc(hidden)]
 pub use body_budget::BodyBudget;
 #[doc(hidden)]

@@ -27,7 +27,6 @@ use optimizer::MAX_HALVINGS;
 use pass::Pass;
 
 use super::panel::Column;
-pub use crate::compat::descent::*;
 use crate::{
     Algorithm, Domain, Fit, FitMemory, FitSize, Learner, Param, Predict, Reduced, SearchDomain, Shape,
     SizeError, TrainingSize, WorkError, weights::is_weighted,

@@ -31,7 +31,6 @@ use super::{
     early_stopping::{best_iteration, keeps_best},
     objective::{BoostingObjective, GradientBounds, StatsLayout},
 };
-pub use crate::compat::gradient_boosting::*;
 use crate::{
     Algorithm, Encoding, Fit, FitMemory, FitSize, Learner, ParamError, Reduced, SearchDomain, Shape,
     WorkError,

@@ -9,7 +9,6 @@ use rayon::prelude::*;
 use serde::{Deserialize, Serialize};
 
 use super::{flat_node::MAX_FEATURES, quickscorer::QuickScorer, traversal::FlatTrees};
-pub use crate::compat::trees_ensemble::*;
 use crate::{
     Predict, Rows, Scores, WorkError,
     interface::{

@@ -9,7 +9,6 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::compact::{CompactTree, CompactWriter, MAX_OUTPUTS};
-pub use crate::compat::trees_tree::*;
 use crate::trees::prediction::flat_node::SplitTest;
 
 /// A node of a [`Tree`].

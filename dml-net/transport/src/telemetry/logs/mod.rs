@@ -23,7 +23,6 @@ use tokio::sync::Semaphore;
 use self::journal::Journal;
 
 pub use self::{directory::LogDirectory, fields::LogFields};
-pub use crate::compat::logs::*;
 
 /// Severity of a log line, from highest to lowest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
