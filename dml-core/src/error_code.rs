@@ -275,12 +275,6 @@ error_codes! {
         SlowNode "slow-node" [503]
             "The named db nodes did not store the write in time. It may still take effect. Retry, and check `dml cluster` \
              for a slow disk."
-        UpgradeIncomplete "upgrade-incomplete" [503]
-            "A db node runs a version without the ledger, or the request needs a [feature \
-             level](upgrade-steps.md#feature-level) that a node lacks. Finish the \
-             [upgrade](../operations/upgrade.md)."
-        ClientTooOld "client-too-old" [409]
-            "The ledger has items that this client would drop from a snapshot. Upgrade `dml`."
         LedgerConflict "ledger-conflict" [409]
             "The db nodes have two ledgers. [Keep one](ledger.md#recovery)."
         LedgerChanged "ledger-changed" [409]

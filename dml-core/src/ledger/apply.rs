@@ -10,14 +10,12 @@ use super::{
     name::{Key, Namespace},
     task::TaskChange,
 };
-use crate::level::Feature;
 
 impl Ledger {
     pub(super) fn execute(&mut self, command: &Command, batch: &Batch) -> Outcome {
         let Command { actor, key, operation, notes, .. } = command;
         self.check_write_access(actor, key)?;
-        // An earlier replica does not see the notes, so until the barrier they must affect neither state nor outcome.
-        if !notes.is_empty() && self.level() < Feature::StoredNotes.level() {
+        if !notes.is_empty() && self.has_original_rules() {
             return self.execute(&command.clone().with_notes(Vec::new()), batch);
         }
         if self.needs_memory(command) {
@@ -228,7 +226,7 @@ impl Ledger {
 
     /// Returns the limit on the aliases of a name. After the barrier, only the quota limits them.
     fn max_aliases(&self) -> usize {
-        if self.level() < Feature::ManyAliases.level() { MAX_ITEMS } else { usize::MAX }
+        if self.has_original_rules() { MAX_ITEMS } else { usize::MAX }
     }
 
     fn set_alias(&mut self, key: &Key, alias: &str, expect: Option<u64>, step: AliasMove) -> Outcome {

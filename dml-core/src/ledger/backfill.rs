@@ -7,18 +7,13 @@ use serde_json::Value;
 use super::{Batch, Key, Ledger, Rejection, Workflow, WorkflowChange, run::NewRun};
 use crate::{
     id::Digest,
-    level::Feature,
     workflow::{Cause, Coverage, Interval, Run, RunRequest, RunState, resolve_parameters},
 };
 
 impl Ledger {
-    /// Returns a workflow's finished intervals, or `None` if the ledger's level is too low to record them.
+    /// Returns a workflow's finished intervals.
     pub fn coverage(&self, key: &Key) -> Option<&Coverage> {
-        self.workflow(key).filter(|_| self.records_coverage()).map(|workflow| &workflow.coverage)
-    }
-
-    pub(super) fn records_coverage(&self) -> bool {
-        self.level() >= Feature::Reruns.level()
+        self.workflow(key).map(|workflow| &workflow.coverage)
     }
 
     /// Returns a run for each interval, and marks those that would repeat a finished one.
@@ -68,7 +63,7 @@ impl Ledger {
 
     /// Records the outcome of an interval. `None` stands for an unknown one.
     pub(super) fn cover(&mut self, key: &Key, interval: Interval, state: Option<RunState>) {
-        if self.records_coverage()
+        if !self.has_original_rules()
             && let Some(workflow) = self.data.workflows.get_mut(key)
         {
             self.bytes -= workflow.coverage.bytes();

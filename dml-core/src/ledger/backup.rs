@@ -9,7 +9,6 @@ use super::{
     MAX_PARTS, Namespace, Outcome, Quota, Rejection, Version, Workflow, run::workflow_key,
 };
 use crate::{
-    level::{Feature, FeatureLevel},
     sort::SharedSort,
     workflow::{AttemptLog, Run, RunState},
 };
@@ -116,19 +115,6 @@ impl SavedState {
             Self::Workflow(workflow) => workflow.is_paused = true,
             Self::Run(run) => run.cancel(now_ms),
             Self::Versions(..) | Self::Deployment(_) | Self::Task(_) | Self::Quota(_) => {}
-        }
-    }
-
-    /// Returns the level that a ledger needs to import the state without dropping any of it.
-    #[doc(hidden)]
-    pub fn level(&self) -> FeatureLevel {
-        let least = Feature::Restore.level();
-        match self {
-            Self::Workflow(workflow) => {
-                workflow.versions.iter().map(|version| version.definition.level()).fold(least, Ord::max)
-            }
-            Self::Run(run) => run.request.cause.level().max(least),
-            Self::Versions(..) | Self::Deployment(_) | Self::Task(_) | Self::Quota(_) => least,
         }
     }
 

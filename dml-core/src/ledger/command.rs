@@ -17,12 +17,7 @@ use super::{
     task::{TaskChange, reserved_bytes},
     workflow::WorkflowChange,
 };
-use crate::{
-    id::Digest,
-    level::{Feature, FeatureLevel},
-    note::Note,
-    retention::RunStamp,
-};
+use crate::{id::Digest, note::Note, retention::RunStamp};
 
 /// The authenticated user behind a command or a query.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,9 +65,9 @@ pub struct Batch {
     /// Set if a new epoch starts before the commands.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub ends_epoch: bool,
-    /// The [level](super::Ledger::level) to which the ledger rises before the commands.
+    /// The [version](super::Ledger::level) to which the ledger rises before the commands.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub barrier: Option<FeatureLevel>,
+    pub barrier: Option<u32>,
     /// The commands, in order.
     pub commands: Vec<Command>,
 }
@@ -96,8 +91,7 @@ pub struct Command {
     pub key: Key,
     /// The change.
     pub operation: Operation,
-    /// The notes for the task that the change submits or ends, or for the attempt that it ends. A ledger that lacks
-    /// [`Feature::StoredNotes`] applies the change without them.
+    /// The notes for the task that the change submits or ends, or for the attempt that it ends.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<Note>,
 }
@@ -256,34 +250,6 @@ impl Operation {
                 | Self::SetQuota(_)
                 | Self::Workflow(WorkflowChange::Define { .. })
         )
-    }
-
-    /// Returns the [level](super::Ledger::level) that the ledger must have before the operation is proposed.
-    pub fn level(&self) -> FeatureLevel {
-        if let Self::Deployment(DeploymentChange::Compared { .. } | DeploymentChange::Review { .. }) = self {
-            return Feature::StrictInputs.level();
-        }
-        if let Self::Deployment(DeploymentChange::Monitored { .. } | DeploymentChange::Withdraw(_)) = self {
-            return Feature::Monitoring.level();
-        }
-        if let Self::Deployment(DeploymentChange::RollBackAndPause | DeploymentChange::ResumePromotions) =
-            self
-        {
-            return Feature::KeptContracts.level();
-        }
-        if let Self::SetQuota(_) = self {
-            return Feature::Quotas.level();
-        }
-        if let Self::Expire(_) = self {
-            return Feature::Retention.level();
-        }
-        if let Self::Workflow(change) = self {
-            return change.level();
-        }
-        if matches!(self, Self::Restore { header, .. } if header.aliases.len() > super::entry::MAX_ITEMS) {
-            return Feature::ManyAliases.level();
-        }
-        if let Self::Import(state) = self { state.level() } else { FeatureLevel::UNSTATED }
     }
 
     /// Returns `true` if applying the operation again changes nothing, and no user waits for its outcome.

@@ -16,7 +16,7 @@ use super::{
 /// The reader that stands for all owners.
 pub const EVERYONE: &str = "*";
 
-/// The maximum number of tags and of readers, and that of aliases before [`ManyAliases`](crate::Feature::ManyAliases).
+/// The maximum number of tags and of readers, and that of aliases before the ledger's first barrier.
 pub(super) const MAX_ITEMS: usize = 64;
 
 /// The number of moves that an alias remembers.

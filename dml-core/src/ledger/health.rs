@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{Key, Ledger, Workflow, run::workflow_key};
 use crate::{
-    level::Feature,
     sort::SharedSort,
     workflow::{Calendar, Cause, GRACE_MS, MAX_SKEW_MS, Overlap, Run, RunState, StepState},
 };
@@ -132,7 +131,7 @@ impl Ledger {
 
     /// Counts a run that has just ended. It must not be among the kept runs yet.
     pub(super) fn count_outcome(&mut self, run: &Run) {
-        if self.level() < Feature::RunOutcomes.level() {
+        if self.has_original_rules() {
             return;
         }
         let key = workflow_key(run);

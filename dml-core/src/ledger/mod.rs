@@ -16,6 +16,7 @@ mod content;
 mod deployment;
 mod displaced;
 mod entry;
+mod format;
 mod health;
 mod monitoring;
 mod name;
@@ -44,6 +45,7 @@ pub use command::{Actor, Batch, Command, Operation, Outcome, Rejection};
 pub use content::{ContentRef, LedgerId, REPLICAS, Stamp};
 pub use deployment::{Deployment, DeploymentChange, MAX_REASON_BYTES, ModelVersion, Rollout};
 pub use entry::{Alias, AliasMove, Annotations, EVERYONE, Header, Version};
+pub use format::FORMAT;
 pub use health::{Delay, RunOutcomes, WorkflowHealth};
 pub use monitoring::{LogSettings, MonitoringChange};
 pub use name::{DEFAULT_OWNER, InvalidInput, Key, Namespace, Reference, Selector, check_alias, check_owner};
@@ -57,11 +59,7 @@ pub use voters::{MAX_VOTERS, Presence, best_tolerance, next_voters, tolerated_fa
 pub use workflow::{Workflow, WorkflowChange, WorkflowVersion};
 
 use self::{entry::Entry, quota::Accounts, run::RunIndex, task::TaskIndex};
-use crate::{
-    id::Digest,
-    level::{Feature, FeatureLevel},
-    workflow::Run,
-};
+use crate::{id::Digest, workflow::Run};
 
 /// The number of outcomes that are kept, so that a retried command is not applied twice.
 const MAX_OUTCOMES: usize = 1 << 16;
@@ -98,9 +96,9 @@ pub struct Ledger {
 /// The part of a [`Ledger`] that is stored in snapshots.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct LedgerData {
-    /// The level of the latest barrier.
+    /// The version of the latest barrier.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    level: Option<FeatureLevel>,
+    level: Option<u32>,
     stamp: Stamp,
     /// The leader's time at the start of the current epoch.
     epoch_started_ms: u64,
@@ -183,9 +181,9 @@ impl Ledger {
 
     /// Applies a batch and returns the outcome of each command.
     pub fn apply(&mut self, batch: &Batch) -> Vec<Outcome> {
-        let had_coverage = self.records_coverage();
+        let had_original_rules = self.has_original_rules();
         self.data.level = self.data.level.max(batch.barrier);
-        if !had_coverage && self.records_coverage() {
+        if had_original_rules && !self.has_original_rules() {
             self.derive_coverage(batch);
             self.accounts = Accounts::new(&self.data);
         }
@@ -218,7 +216,7 @@ impl Ledger {
     fn remember(&mut self, command: &Command, outcome: Outcome) {
         let id = command.id;
         // A busy workflow's own commands would take most of the space, and push out those of users.
-        if self.level() >= Feature::Retention.level() {
+        if !self.has_original_rules() {
             if matches!((&command.operation, outcome), (Operation::Run(RunChange::Begin { .. }), Ok(1))) {
                 self.data.begun.entry(command.key.clone()).or_default().insert(id);
                 return;
@@ -268,14 +266,6 @@ impl Ledger {
     /// Returns a value that changes whenever more content may have become garbage.
     pub fn garbage_version(&self) -> (u64, usize) {
         (self.data.stamp.epoch, self.data.released.len())
-    }
-
-    /// Returns the feature level that a replica needs. It rises with a [barrier](Batch::barrier), and never falls.
-    ///
-    /// An earlier replica would drop the state that it does not know, and then take its content for garbage. A runtime must
-    /// therefore keep the barrier, and everything after it, from such replicas.
-    pub fn level(&self) -> FeatureLevel {
-        self.data.level.unwrap_or(FeatureLevel::UNSTATED)
     }
 
     /// Returns the stamp for new content.

@@ -53,7 +53,7 @@ pub enum InvalidInput {
     )]
     Tag,
     /// A list has too many items.
-    #[error("a name or a version may have at most 64 tags and 64 readers, and 64 aliases during an upgrade")]
+    #[error("a name or a version may have at most 64 tags and 64 readers")]
     TooMany,
     /// A restored version has metadata that this program would not have written.
     #[error("the metadata of this version is invalid or too large")]

@@ -11,7 +11,7 @@ use super::{
     Batch, Command, InvalidInput, Key, Ledger, LedgerData, Namespace, Operation, Outcome, Rejection, Version,
     Workflow, check_owner,
 };
-use crate::{id::Digest, level::Feature};
+use crate::id::Digest;
 
 /// The maximum number of owners that have a [`Quota`].
 pub const MAX_QUOTAS: usize = 10_000;
@@ -170,9 +170,9 @@ impl Ledger {
         capacity / 8 / (known.len() as u64 + u64::from(!known.contains_key(owner)))
     }
 
-    /// Returns `true` once every replica applies shares. Until then, outcomes must be those of the earlier replicas.
+    /// Returns `true` if owners are limited to their shares.
     pub(super) fn has_shares(&self) -> bool {
-        self.level() >= Feature::Quotas.level()
+        !self.has_original_rules()
     }
 
     /// Returns `true` unless the owner may use all free space, as the only owner may.

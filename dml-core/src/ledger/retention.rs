@@ -11,7 +11,6 @@ use super::{
 };
 use crate::{
     id::Digest,
-    level::Feature,
     retention::{LedgerItem, LedgerState, Protection, References, Removal, RunHistory, Target},
     workflow::{Definition, Run, RunState},
 };
@@ -48,7 +47,7 @@ impl Ledger {
 
     /// Returns `true` if what the actor adds is to be removed with its run.
     pub(super) fn is_temporary(&self, actor: &Actor) -> bool {
-        self.level() >= Feature::Retention.level() && actor.run.as_ref().is_some_and(|run| run.is_temporary)
+        !self.has_original_rules() && actor.run.as_ref().is_some_and(|run| run.is_temporary)
     }
 
     /// Records that a run of a workflow has expired, or that the workflow is about to be removed.

@@ -19,7 +19,6 @@ use super::{
     workflow::Workflow,
 };
 use crate::{
-    level::Feature,
     note::Note,
     workflow::{
         AttemptEnd, AttemptId, AttemptLog, Cause, Definition, MAX_INLINE_LOG_BYTES, Overlap, Run, RunRequest,
@@ -320,8 +319,7 @@ impl Ledger {
             finished_ms: None,
             steps: vec![StepRun { generation, ..StepRun::default() }; definition.steps.len()],
         };
-        if self.level() < Feature::LocalDates.level() {
-            // An earlier replica does not see this field.
+        if self.has_original_rules() {
             run.request.interval.start_offset_s = None;
         }
         if overlap == Overlap::Skip || queued >= MAX_QUEUED_RUNS {
@@ -355,7 +353,7 @@ impl Ledger {
         let is_skipped = (overlaps && definition.triggers.overlap == Overlap::Skip)
             || queued >= MAX_QUEUED_RUNS
             || (queued > 0 && self.exceeds_share(key.owner(), batch));
-        is_skipped && self.level() >= Feature::Monitoring.level()
+        is_skipped && !self.has_original_rules()
     }
 
     /// Makes space for a new run by removing the record of its workflow's oldest.

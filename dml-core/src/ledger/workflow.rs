@@ -25,7 +25,6 @@ use super::{
 };
 use crate::{
     id::Digest,
-    level::{Feature, FeatureLevel},
     workflow::{
         Cause, Coverage, Definition, Interval, MAX_NESTING, RunRequest, Triggers, nesting,
         resolve_parameters, value_bytes,
@@ -227,23 +226,6 @@ impl WorkflowChange {
     /// Creates a [`Self::Rerun`].
     pub fn rerun(version: u64, params: BTreeMap<String, Value>, intervals: Vec<Interval>) -> Self {
         Self::Rerun { version, params, intervals }
-    }
-
-    /// Returns the level that the ledger needs for the change.
-    pub(super) fn level(&self) -> FeatureLevel {
-        if let Self::Define { definition, .. } = self {
-            return definition.level();
-        }
-        if let Self::Start { request, .. } = self {
-            return request.cause.level();
-        }
-        if let Self::Condition { .. } = self {
-            return Feature::Retraining.level();
-        }
-        if let Self::Quality { .. } | Self::RearmDrift | Self::RearmQuality = self {
-            return Feature::Monitoring.level();
-        }
-        if let Self::Rerun { .. } = self { Feature::Reruns.level() } else { FeatureLevel::UNSTATED }
     }
 
     pub(super) fn check(&self) -> Result<(), InvalidInput> {

@@ -19,7 +19,7 @@ use super::{
     schedule::{CatchUp, Schedule},
     value_bytes,
 };
-use crate::{level::FeatureLevel, resources::Requirements};
+use crate::resources::Requirements;
 
 /// The maximum size of a definition's text.
 pub const MAX_SOURCE_BYTES: usize = 128 << 10;
@@ -62,13 +62,6 @@ impl Definition {
             && self.steps.len() <= MAX_STEPS
             && self.max_active_runs.min(self.keep_runs) > 0
             && self.steps.iter().enumerate().all(is_well_formed)
-    }
-
-    /// Returns the level that a ledger needs to hold the definition.
-    pub(crate) fn level(&self) -> FeatureLevel {
-        let steps = self.steps.iter().filter_map(|step| step.requires.level);
-        let triggers = self.triggers.conditions().map(|(cause, _)| cause.level());
-        steps.chain(triggers).fold(FeatureLevel::UNSTATED, Ord::max)
     }
 
     /// Returns the estimated memory in bytes.

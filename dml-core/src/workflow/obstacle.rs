@@ -34,7 +34,6 @@ impl Obstacle<'_> {
     }
 }
 
-/// The clients of releases up to 0.4.0 look for the prefixes `no worker` and `no worker has DuckDB`.
 impl fmt::Display for Obstacle<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

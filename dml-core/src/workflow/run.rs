@@ -18,7 +18,6 @@ use super::{
 };
 use crate::{
     ledger::{ContentRef, Key, notes_bytes},
-    level::{Feature, FeatureLevel},
     note::Note,
 };
 
@@ -158,22 +157,6 @@ impl Cause {
             Self::Quality => "quality",
             Self::Decay => "decay",
             Self::Trial => "trial",
-        }
-    }
-
-    /// Returns the level that a ledger needs to hold such a run, or its trigger.
-    pub(crate) fn level(self) -> FeatureLevel {
-        match self {
-            Self::Manual
-            | Self::Schedule
-            | Self::Backfill
-            | Self::Webhook
-            | Self::File
-            | Self::Alias
-            | Self::Run
-            | Self::Drift => FeatureLevel::UNSTATED,
-            Self::Quality => Feature::Monitoring.level(),
-            Self::Decay | Self::Trial => Feature::Retraining.level(),
         }
     }
 }

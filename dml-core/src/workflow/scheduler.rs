@@ -23,7 +23,6 @@ use super::{
 use crate::{
     id::Digest,
     ledger::{Key, Ledger, MAX_QUEUED_RUNS, Namespace, Operation, RunChange, WorkflowChange},
-    level::Feature,
     resources::{Requirements, UnitCounts, WorkerResources},
     retention::RunStamp,
     sort::SharedSort,
@@ -197,14 +196,11 @@ impl Scheduler {
             let is_cancelled = item.is_none_or(|item| item.state == StepState::Cancelled);
             (id.clone(), if is_cancelled { StopReason::Cancelled } else { StopReason::Ended })
         });
-        // An earlier worker ignores the triggers that it does not know, so the first of the newest ones watches all.
-        let watcher = self.workers.iter().min_by_key(|(_, worker)| Reverse(worker.resources.level));
-        let is_watcher = watcher.is_some_and(|(name, _)| *name == claim.worker);
+        // One worker watches all triggers.
+        let is_watcher = self.workers.keys().next() == Some(&claim.worker);
         let watches = if is_watcher { drift_watches(ledger) } else { Vec::new() };
         let quality = if is_watcher { quality_watches(ledger) } else { Vec::new() };
-        // An earlier worker never confirms these, so each of its claims would be answered at once.
-        let knows_retraining = claim.resources.level >= Some(Feature::Retraining.level());
-        let watched = if is_watcher && knows_retraining { watched_workflows(ledger) } else { Vec::new() };
+        let watched = if is_watcher { watched_workflows(ledger) } else { Vec::new() };
         Some(Assignment {
             grants,
             stops: stops.collect(),

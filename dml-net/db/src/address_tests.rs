@@ -8,7 +8,7 @@ use dml_core::{
     node::{Request, Response},
 };
 use dml_net_protocol::{
-    ledger::write_route,
+    ledger::WRITE,
     view::{LedgerState, NodeView, Page},
 };
 use dml_net_transport::{
@@ -97,8 +97,7 @@ async fn commits(db: &Db) -> bool {
         Operation::Append { content, details: "{}".into(), annotations: Default::default(), expect: None };
     let command =
         Command::new(id, Actor::new("team", "admin", true), "file:team:a".parse().unwrap(), append).unwrap();
-    let route = write_route(dml_core::FeatureLevel::CURRENT);
-    let request = RpcRequest::post(route, JSON, serde_json::to_vec(&command).unwrap().into());
+    let request = RpcRequest::post(WRITE, JSON, serde_json::to_vec(&command).unwrap().into());
     call(&Peer::router(db.router()), &request, TIMEOUT).await.is_ok_and(|(status, _)| status.is_success())
 }
 

@@ -2,7 +2,7 @@
 
 use axum::body::Bytes;
 use dml_core::{
-    Body, Digest, FeatureLevel, Job, Record,
+    Body, Digest, Job, Record,
     ledger::{Actor, Key, SavedItem, Stamp},
     record::Names,
 };
@@ -29,8 +29,8 @@ pub const BLOB: &str = "/v1/backup/records/{record}/content/{digest}";
 /// Returns a [`LedgerExport`], or takes a part of a [`SavedItem`].
 pub const LEDGER: &str = "/v1/backup/ledger";
 
-/// The request header with the [`FeatureLevel`] of a client that reads [`LEDGER`]. Releases 0.3.0 and 0.4.0 send none.
-pub const READER_LEVEL_HEADER: &str = "dml-feature-level";
+/// The version of the stored types in exports and snapshots. A program of a lower one would drop parts of them.
+pub const LEVEL: u32 = 6;
 
 /// A db node's route that takes an [`ExportRequest`] and returns a [`LedgerExport`].
 pub const EXPORT: &str = "/v1/ledger/export";
@@ -118,11 +118,8 @@ pub struct ExportRequest {
 /// The ledger's state at one point in its log.
 #[derive(Serialize, Deserialize)]
 pub struct LedgerExport {
-    /// The feature level that a reader needs to copy the items whole.
-    pub level: FeatureLevel,
-    /// The level that content and streams may have. Any reader can copy them, but a restore needs a cluster of this level.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cluster_level: Option<FeatureLevel>,
+    /// The [`LEVEL`] of the cluster.
+    pub level: u32,
     /// The user whose items these are.
     pub actor: Actor,
     pub items: Vec<SavedItem>,

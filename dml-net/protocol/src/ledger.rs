@@ -3,23 +3,15 @@
 use std::time::Duration;
 
 use dml_core::{
-    ErrorCode, FeatureLevel,
+    ErrorCode,
     ledger::{Actor, Listing, Query, Rejection},
 };
 use serde::{Deserialize, Serialize};
 
 use crate::problem::Problem;
 
-/// Returns the route that takes a [`Command`](dml_core::ledger::Command) of a feature level and returns its
-/// [`Outcome`](dml_core::ledger::Outcome).
-///
-/// Each level has its own, because an earlier db node would apply the command without the fields that it does not know.
-pub fn write_route(level: FeatureLevel) -> String {
-    match level.stated() {
-        Some(level) => format!("/v1/ledger/write/{level}"),
-        None => "/v1/ledger/write".into(),
-    }
-}
+/// Takes a [`Command`](dml_core::ledger::Command) and returns its [`Outcome`](dml_core::ledger::Outcome).
+pub const WRITE: &str = "/v1/ledger/write";
 
 /// Takes a [`ReadRequest`] and returns a [`ReadResponse`].
 pub const READ: &str = "/v1/ledger/read";
@@ -80,9 +72,6 @@ pub struct ReadResponse {
     /// The number of db nodes that must store content before it may be named. Content is replicated without a quorum,
     /// so it can end up with fewer on the minority side of a partition.
     pub min_replicas: u32,
-    /// The feature level of the db node that responds to the worker, if it states one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub level: Option<FeatureLevel>,
 }
 
 pub fn slow_nodes(nodes: impl IntoIterator<Item = impl ToString>) -> Problem {
@@ -94,11 +83,6 @@ pub fn slow_nodes(nodes: impl IntoIterator<Item = impl ToString>) -> Problem {
     Problem::of(ErrorCode::SlowNode, detail)
 }
 
-/// Returns the error for a request that needs a later feature level.
-pub fn level_too_low(detail: impl Into<String>) -> Problem {
-    Problem::of(ErrorCode::UpgradeIncomplete, detail.into())
-}
-
 pub fn no_quorum(why: impl std::fmt::Display) -> Problem {
     let detail = format!(
         "files, the model registry, workflows and changes to deployments need a majority of the db nodes, but {why}: \
@@ -106,12 +90,4 @@ pub fn no_quorum(why: impl std::fmt::Display) -> Problem {
          or with `dml join` and a new invitation); only if they are lost for good, run `dml cluster recover`"
     );
     Problem::of(ErrorCode::NoQuorum, detail)
-}
-
-pub fn upgrade_incomplete(node: impl std::fmt::Display) -> Problem {
-    let detail = format!(
-        "files, the model registry and deployments become available when every db node is upgraded, but {node} runs an earlier \
-         version"
-    );
-    level_too_low(detail)
 }

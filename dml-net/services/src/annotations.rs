@@ -110,8 +110,6 @@ impl Annotator<'_> {
 }
 
 async fn edit_record(cx: &Context, id: Digest, change: AnnotationChange) -> Result<(), Problem> {
-    // An earlier db node would take the edit for a new submission, and restart a cancelled training.
-    cx.worker.link.require(dml_core::Feature::Annotations).await?;
     check_writable(cx, id).await?;
     let names = fetch_record(cx, id).await?.names;
     if let Some(edit) = record_annotations::next_edit(&names, change)? {

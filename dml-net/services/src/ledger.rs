@@ -1,7 +1,7 @@
 //! A user's reads and writes of the ledger, with its rejections as API errors.
 
 use dml_core::{
-    Digest, ErrorCode, Feature, Note, Scope,
+    Digest, ErrorCode, Note, Scope,
     ledger::{
         Actor, Command, InvalidInput, Item, Key, ListFilter, Listing, MAX_QUEUED_RUNS, MAX_QUOTAS, Namespace,
         Operation, Position, Query, Reference, Rejection, Selector, Stamp,
@@ -189,10 +189,6 @@ impl UserLedger {
         operation: Operation,
         notes: Vec<Note>,
     ) -> Result<NamedVersion, Problem> {
-        // The ledger's level does not wait for workers, and an earlier one would export a workflow without its new triggers.
-        if operation.is_addition() && operation.level() >= Feature::Retraining.level() {
-            self.cx.worker.link.require(Feature::Retraining).await?;
-        }
         let id = idempotency.command_id(&(key, request));
         self.cx.idempotency.register(idempotency, &id)?;
         let subject = subject(&operation);

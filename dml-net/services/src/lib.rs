@@ -36,6 +36,4 @@ mod upload_permits;
 mod workflows;
 
 use self::context::Context;
-pub use self::{
-    access::requester::Requester, backup::complete_saved_state, context::Services, pagination::Listing,
-};
+pub use self::{access::requester::Requester, context::Services, pagination::Listing};

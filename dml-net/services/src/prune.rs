@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dml_core::{
-    ErrorCode, Feature, Scope,
+    ErrorCode, Scope,
     ledger::Namespace,
     retention::{Policy, Removal, Target},
 };
@@ -35,8 +35,6 @@ impl Services {
             age.map_err(|why| Problem::of(ErrorCode::BadField, format!("older_than is invalid: {why}")))?;
         audit::note("older_than", request.older_than.as_str());
         audit::note("dry_run", request.dry_run);
-        // An earlier worker would use resources without marking them.
-        cx.worker.link.require(Feature::Retention).await?;
         // Without authentication there is only one user, who is also the unknown creator of earlier resources.
         let owner = (self.is_guarded() && !request.all_owners).then(|| cx.own().to_owned());
         let confirmed_ms = cx.worker.link.clocks().await?.map(|clocks| clocks.prune_ms.max(0) as u64);

@@ -1,7 +1,6 @@
 //! The definition of a feature set: its file format, its checks, and running its query on one row at a time.
 //!
-//! The file is JSON with `format`, `query`, `inputs` and `outputs`. It has the oldest format that gives its query the same
-//! meaning, so that older workers can read it where possible.
+//! The file is JSON with `format`, `query`, `inputs` and `outputs`.  The format decides the dialect of the query.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,7 +10,7 @@ use std::{
 use arrow_array::{ArrayRef, RecordBatch, new_null_array};
 use arrow_schema::DataType;
 use dml_compute::table::{InputColumn, Note, TimeSpellings, find_columns};
-use dml_core::{ColumnType, ErrorCode, Feature};
+use dml_core::{ColumnType, ErrorCode};
 use dml_net_protocol::{format::size, problem::Problem};
 use rusqlite::types::ValueRef;
 use serde::{Deserialize, Serialize};
@@ -25,7 +24,6 @@ use crate::{
     over_limit,
     query::{PreparedQuery, ResultColumn},
     result::TypeEvidence,
-    syntax::tokenize,
     values::{RowBuffer, bind_row},
 };
 
@@ -39,10 +37,6 @@ pub const MAX_FEATURE_SET_BYTES: u64 = 1 << 20;
 /// The format whose queries run in [`Dialect::Original`].
 const ORIGINAL_FORMAT: u32 = 1;
 const FORMAT: u32 = 2;
-
-/// The registered functions that every reader of the original format has.
-const ORIGINAL_FUNCTIONS: &str = "pi ln log log10 log2 log1p exp sqrt floor ceil ceiling trunc sin cos tan asin acos atan \
-    tanh radians degrees pow power mod atan2 lower upper date time datetime julianday unixepoch strftime timediff";
 
 /// The table that the query reads.
 const TABLE: &str = "input";
@@ -104,16 +98,7 @@ impl FeatureSet {
         let mut set = Self::without_outputs(query, example)?;
         let (columns, analysis, rows) = on_query_thread(|| {
             let (columns, analysis) = set.analyze(example, types, &TimeSpellings::default())?;
-            // Where possible, keep the format that older nodes can read.
-            if !(analysis.depends_on_dialect || analysis.is_incomplete || set.calls_added_function()?) {
-                set.format = ORIGINAL_FORMAT;
-            }
-            let run = |set: &Self| set.run(example.columns(), example.num_rows().min(EXAMPLE_ROWS), 0);
-            let rows = run(&set).or_else(|problem| {
-                // The example may have an unknown date modifier, for which the original dialect gives null.
-                set.format = ORIGINAL_FORMAT;
-                run(&set).map_err(|_| problem)
-            })?;
+            let rows = set.run(example.columns(), example.num_rows().min(EXAMPLE_ROWS), 0)?;
             Ok((columns, analysis, rows))
         })?;
         for (position, (column, values)) in columns.iter().zip(rows.columns()).enumerate() {
@@ -172,23 +157,17 @@ impl FeatureSet {
         })
     }
 
-    fn calls_added_function(&self) -> Result<bool, Problem> {
-        let database = self.database(0)?;
-        let mut list = database.prepare("select name from pragma_function_list where not builtin")?;
-        let names = list.query_map([], |row| row.get::<_, String>(0));
-        let mut added: BTreeSet<String> =
-            names.and_then(Iterator::collect).map_err(|error| database.problem(error))?;
-        added.retain(|name| !ORIGINAL_FUNCTIONS.split(' ').any(|original| original == name.as_str()));
-        let tokens = tokenize(&self.query);
-        Ok(tokens
-            .windows(2)
-            .any(|pair| pair[1].is("(") && pair[0].name().is_some_and(|name| added.contains(&name))))
-    }
-
-    /// Returns what every node must support before the definition is stored.
+    /// Returns `true` if a stored definition computes the same as this new one, which was defined with `example`. Their
+    /// formats may differ, unless the query depends on the dialect. This blocks.
     #[doc(hidden)]
-    pub fn required_feature(&self) -> Option<Feature> {
-        (self.format > ORIGINAL_FORMAT).then_some(Feature::FeatureSet2)
+    pub fn is_equivalent(&self, stored: &Self, example: &RecordBatch) -> Result<bool, Problem> {
+        let is_same_query = *stored == Self { format: stored.format, ..self.clone() };
+        if !is_same_query || stored.format == self.format {
+            return Ok(is_same_query);
+        }
+        let (_, analysis) =
+            on_query_thread(|| self.analyze(example, &BTreeMap::new(), &TimeSpellings::default()))?;
+        Ok(!analysis.depends_on_dialect && !analysis.is_incomplete)
     }
 
     /// Returns the warnings for the query. The raw `rows` can add to them, but cannot rule one out. This blocks.

@@ -28,9 +28,8 @@ use crate::{
     sql::DuckDb,
 };
 
-/// The delay after a claim that failed, and after one that the db nodes are too old for.
+/// The delay after a claim that failed.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
-const OUTDATED_DELAY: Duration = Duration::from_secs(5);
 
 /// The time for which news waits for the pending claim, whose response may be on its way.
 const NEWS_DELAY: Duration = Duration::from_millis(2);
@@ -170,8 +169,7 @@ impl Agent<'_> {
                 let response = runner.link.claim_steps(&claim).await;
                 if let Err(error) = &response {
                     tracing::debug!(%error, "failed to reach the scheduler of workflows");
-                    sleep(if error.is(ErrorCode::UpgradeIncomplete) { OUTDATED_DELAY } else { RETRY_DELAY })
-                        .await;
+                    sleep(RETRY_DELAY).await;
                 }
                 response.ok()
             };

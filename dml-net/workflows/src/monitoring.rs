@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use dml_core::{
-    Digest, Feature,
+    Digest,
     ledger::{Actor, Command, Key, Operation, WorkflowChange},
     workflow::{Assignment, Cause, Claim, DriftWatch, QualityTrigger},
 };
@@ -96,12 +96,6 @@ async fn check(
         }
         armed.remove(&trigger);
         for change in changes(state) {
-            // Until every node is upgraded, a trigger fires once per episode.
-            if matches!(change, WorkflowChange::Condition { .. })
-                && link.require(Feature::Retraining).await.is_err()
-            {
-                continue;
-            }
             let id = Digest::of_value(&(random(), random()));
             let command = Command::new(id, actor.clone(), workflow.clone(), Operation::Workflow(change));
             // A rejection means that the workflow has been removed.

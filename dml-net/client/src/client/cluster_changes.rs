@@ -2,8 +2,8 @@
 
 use dml_net_protocol::{
     compile_once,
-    routes::{CLUSTER_LEVEL, REBALANCE, REMOVE_NODE, REPLICATED, REPLICATION},
-    view::{ChangeView, LevelView, NewRebalance, NewRemoval, ReplicationView},
+    routes::{REBALANCE, REMOVE_NODE, REPLICATED, REPLICATION},
+    view::{ChangeView, NewRebalance, NewRemoval, ReplicationView},
 };
 use hyper::Method;
 
@@ -11,11 +11,6 @@ use crate::{Client, ClientError};
 
 #[compile_once]
 impl Client {
-    /// Returns the cluster's feature level, and the nodes that hold it back.
-    pub async fn feature_level(&self) -> Result<LevelView, ClientError> {
-        self.get(CLUSTER_LEVEL).await
-    }
-
     /// Returns the state of replication, which tells whether the next db node may be stopped.
     pub async fn replication(&self) -> Result<ReplicationView, ClientError> {
         self.get(REPLICATION).await

@@ -6,13 +6,11 @@ use std::collections::BTreeMap;
 
 use dml_compute::table::{BadRows, InputFormats, Note, OutputFormat};
 use dml_core::{
-    ColumnType, ErrorCode, FeatureLevel,
+    ColumnType, ErrorCode,
     ledger::{Key, Namespace, Reference, Selector},
 };
 use dml_net_protocol::{
-    compile_once,
-    ledger::level_too_low,
-    literal,
+    compile_once, literal,
     problem::Problem,
     view::{DatasetDetails, DatasetView, FileQuery, NameQuery},
 };
@@ -55,46 +53,35 @@ impl Client {
         types: BTreeMap<String, ColumnType>,
     ) -> Result<(FeatureSetVersion, FeatureSet), ClientError> {
         let example = self.get_dataset(example).await?;
+        let newest = match self.feature_set(name).await {
+            Ok(newest) => Some(newest),
+            Err(ClientError::Problem(_)) => None,
+            Err(error) => return Err(error),
+        };
         let client = self.clone();
         let query = query.to_owned();
+        let stored = newest.clone();
         let define = move || {
-            let mut set = None;
+            let mut defined = None;
             client.read_batches(&Handle::current(), &example, |rows| {
-                let text_columns = FeatureSet::uses_as_text(&query, &rows, &example.time_spellings)?;
-                set = Some(FeatureSet::define(&query, &text_columns.apply(&rows), &types)?);
+                let rows = FeatureSet::uses_as_text(&query, &rows, &example.time_spellings)?.apply(&rows);
+                let set = FeatureSet::define(&query, &rows, &types)?;
+                let is_stored =
+                    stored.as_ref().map_or(Ok(false), |(_, stored)| set.is_equivalent(stored, &rows))?;
+                defined = Some((set, is_stored));
                 Ok(false)
             })?;
-            set.ok_or_else(|| Problem::internal("the example has no rows"))
+            defined.ok_or_else(|| Problem::internal("the example has no rows"))
         };
-        let set = blocking(define).await?;
+        let (set, is_stored) = blocking(define).await?;
+        // A new version would change the IDs of the datasets and trainings that use the feature set.
+        if let Some(newest) = newest.filter(|_| is_stored) {
+            return Ok(newest);
+        }
         let content = set.to_bytes();
         check_size(name, content.len() as u64)?;
-        match self.feature_set(name).await {
-            Ok(newest) if newest.1 == set => return Ok(newest),
-            Ok(_) | Err(ClientError::Problem(_)) => {}
-            Err(error) => return Err(error),
-        }
-        if let Some(feature) = set.required_feature()
-            && self.lowest_node_level().await? < feature.level()
-        {
-            let detail =
-                format!("{feature} need feature level {}: upgrade every node first", feature.level());
-            return Err(level_too_low(detail).into());
-        }
         let stored = self.put_file(&file_name(name), content, None).await?;
         self.feature_set(&format!("{name}@{}", stored.version)).await
-    }
-
-    /// Returns the lowest level of the active nodes. The ledger's own level does not limit the content of a file.
-    async fn lowest_node_level(&self) -> Result<FeatureLevel, ClientError> {
-        match self.feature_level().await {
-            Ok(view) => {
-                Ok(view.held_back_by.iter().filter_map(|node| node.level).fold(view.latest, Ord::min))
-            }
-            // Only a worker that states no level lacks the route.
-            Err(ClientError::Problem(problem)) if problem.status == 404 => Ok(FeatureLevel::UNSTATED),
-            Err(error) => Err(error),
-        }
     }
 
     /// Returns a version of a feature set, given as `[OWNER:]NAME[@VERSION]`. The default is the newest.

@@ -44,9 +44,8 @@ use std::{sync::Arc, time::Duration};
 
 use axum::body::Bytes;
 use dml_compute::metrics::Report;
-use dml_core::{Digest, FeatureLevel, Note, RecordKind};
+use dml_core::{Digest, Note, RecordKind};
 use dml_net_protocol::{
-    backup::READER_LEVEL_HEADER,
     compile_once, literal,
     problem::Problem,
     routes::INTERFACE_HEADER,
@@ -122,10 +121,8 @@ impl Client {
     pub fn new(workers: impl IntoIterator<Item = Peer>) -> Self {
         // Messages arrive as they are stored, because commands, pages and steps each reword them.
         let as_stored = |peer: Peer| peer.with_header(INTERFACE_HEADER, HeaderValue::from_static("cli"));
-        let with_level =
-            |peer: Peer| peer.with_header(READER_LEVEL_HEADER, FeatureLevel::CURRENT.number().into());
         Self {
-            workers: workers.into_iter().map(as_stored).map(with_level).map(WorkerEndpoint::new).collect(),
+            workers: workers.into_iter().map(as_stored).map(WorkerEndpoint::new).collect(),
             idempotency_key: None,
             outages: None,
             on_notes: None,

@@ -25,16 +25,7 @@ impl Client {
         options: &PredictOptions,
     ) -> Result<OnlinePredictions, ClientError> {
         let query = options.query(&ReadOptions::default());
-        let response: OnlinePredictions =
-            self.post(&format!("/v1/models/{}/predict{query}", escape(id)), rows).await?;
-        // Earlier releases ignore unknown parameters on this route.
-        let rows = &response.predictions;
-        if options.interval.is_some() && !rows.is_empty() && !rows.iter().any(|row| row.contains_key("lower"))
-        {
-            let detail = "the worker returned no prediction intervals: upgrade the cluster";
-            return Err(Problem::of(ErrorCode::NoIntervals, detail).into());
-        }
-        Ok(response)
+        self.post(&format!("/v1/models/{}/predict{query}", escape(id)), rows).await
     }
 
     /// Creates a batch prediction.

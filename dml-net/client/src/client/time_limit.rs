@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use axum::body::Body;
-use dml_compute::plan::internal::budget_notes;
-use dml_core::{ErrorCode, RecordKind, training::State};
+use dml_core::ErrorCode;
 use dml_net_protocol::{
     problem::Problem,
     random::random,
@@ -77,14 +76,7 @@ impl Client {
         for _ in 0..=MAX_RECONNECTS {
             let remaining = limit.saturating_sub(started.elapsed());
             request.time_limit = Some(TimeLimit::new(remaining));
-            let updates = match client.send_limited(&request).await {
-                Err(ClientError::Problem(problem))
-                    if problem.detail.contains("unknown field `time_limit`") =>
-                {
-                    return self.enforce_time_limit(&request, remaining, on_update).await;
-                }
-                updates => updates?,
-            };
+            let updates = client.send_limited(&request).await?;
             match self.last_update(updates, &mut on_update).await {
                 Some(TimeLimitUpdate::Result { training, budget }) => {
                     request.time_limit = None;
@@ -152,66 +144,5 @@ impl Client {
             Err(ClientError::Problem(problem)) if problem.is(ErrorCode::NotCancellable) => Ok(()),
             result => result.map(drop),
         }
-    }
-
-    /// Does the work of a worker that knows no time limit, as in release 0.3.0.
-    async fn enforce_time_limit(
-        &self,
-        request: &TrainingRequest,
-        limit: Duration,
-        mut on_update: impl FnMut(&TrainingDetails),
-    ) -> Result<LimitedTraining, ClientError> {
-        let started = Instant::now();
-        let mut best: Option<LimitedTraining> = None;
-        for request in request.budget_ladder().map_err(Problem::from)? {
-            let remaining = limit.saturating_sub(started.elapsed());
-            let Some(training) = self.train_or_abandon(&request, remaining, &mut on_update).await? else {
-                break;
-            };
-            if training.state != State::Succeeded {
-                let Some(best) = &mut best else { return Ok(LimitedTraining { training, request }) };
-                best.training.notes.insert(0, TimeLimitUpdate::failure_note(&training));
-                break;
-            }
-            best = Some(LimitedTraining { training, request });
-        }
-        let mut best = best.ok_or_else(|| Problem::of(ErrorCode::NoModelYet, TimeLimitUpdate::TOO_SHORT))?;
-        let budget = best.request.options.budget.unwrap_or(1.0);
-        best.training.notes.extend(budget_notes(budget, budget));
-        Ok(best)
-    }
-
-    /// Returns a training's final state, or `None` if it takes longer than `limit`. Only a success gets the request's name.
-    async fn train_or_abandon(
-        &self,
-        request: &TrainingRequest,
-        limit: Duration,
-        mut on_update: impl FnMut(&TrainingDetails),
-    ) -> Result<Option<TrainingDetails>, ClientError> {
-        let started = Instant::now();
-        let temporary_name = format!("{}{:016x}", TimeLimitUpdate::TEMPORARY_PREFIX, random());
-        let mut temporary = request.clone();
-        temporary.name = Some(temporary_name.clone());
-        let mut training = self.create_training(&temporary).await?;
-        if !training.state.is_final() {
-            on_update(&training);
-            let id = training.id.to_string();
-            let remaining = limit.saturating_sub(started.elapsed());
-            let Ok(ended) = timeout(remaining, self.watch_training(&id, on_update)).await else {
-                return self.abandon_training(&training).await.map(|()| None);
-            };
-            training = ended?;
-        }
-        if training.state == State::Succeeded {
-            let named = self.create_training(request).await?;
-            if named.id != training.id {
-                let detail = "the dataset was replaced during the training: repeat the request";
-                return Err(Problem::of(ErrorCode::NoModelYet, detail).into());
-            }
-            training = named;
-            // The training now has another name, so this removes only the name. If it fails, the result still stands.
-            drop(self.delete(RecordKind::Training, &temporary_name).await);
-        }
-        Ok(Some(training))
     }
 }

@@ -6,7 +6,7 @@ use axum::{
     Form,
     extract::{Extension, Path, Query},
 };
-use dml_core::{ErrorCode, Feature};
+use dml_core::ErrorCode;
 use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{
     literal,
@@ -153,14 +153,9 @@ pub(super) async fn deploy(
         min_workers: optional_value(&form.min_workers, "a number of workers").map_err(layout.error_page())?,
         strict_inputs: form.strict_inputs,
         shadow: form.shadow,
+        champion: form.champion,
         ..NewDeployment::new(form.model.trim())
     });
-    // A canary must remain promotable during an upgrade, when the ledger cannot check its champion.
-    if form.champion.is_some()
-        && client.feature_level().await.map_err(layout.error_page())?.level >= Feature::Monitoring.level()
-    {
-        new.champion = form.champion;
-    }
     settings::apply(&form.settings, &mut new).map_err(layout.error_page())?;
     let deployment = client.deploy(form.name.trim(), &new).await.map_err(layout.error_page())?;
     let path = deployment_path(&deployment.name);

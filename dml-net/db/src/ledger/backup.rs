@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use dml_core::{Digest, Feature, ledger::Key};
+use dml_core::{Digest, ledger::Key};
 use dml_net_protocol::{
-    backup::{ExportRequest, LedgerExport},
-    ledger::{REQUEST_TIMEOUT, level_too_low},
+    backup::{ExportRequest, LEVEL, LedgerExport},
+    ledger::REQUEST_TIMEOUT,
     problem::Problem,
 };
 
@@ -26,16 +26,8 @@ impl Context {
     pub(super) async fn export(&self, request: ExportRequest) -> Result<LedgerExport, Problem> {
         let replica =
             if request.is_stale { self.local.replica().await } else { self.current_replica().await? };
-        let least = Feature::Restore.level();
-        let mut export =
-            LedgerExport { level: least, cluster_level: None, actor: request.actor, items: Vec::new() };
-        if let Some(replica) = replica {
-            let state = replica.machine.read();
-            export.items = state.ledger.export(&export.actor);
-            export.level = export.items.iter().map(|item| item.state.level()).fold(least, Ord::max);
-            export.cluster_level = Some(state.ledger.level());
-        }
-        Ok(export)
+        let items = replica.map(|replica| replica.machine.read().ledger.export(&request.actor));
+        Ok(LedgerExport { level: LEVEL, actor: request.actor, items: items.unwrap_or_default() })
     }
 
     /// Returns `true` if the item under a key refers to a content record.
@@ -53,14 +45,7 @@ impl Context {
             let Some(replica) = self.find_or_create(false).await? else { return Ok(None) };
             let index = match self.leader_of(&replica)? {
                 leader if leader == replica.id => read_index(&replica).await?,
-                leader => match ask_leader(&replica, leader, ReplicaRequest::ReadIndex).await {
-                    Err(problem) if problem.status == 400 => {
-                        return Err(level_too_low(
-                            "the ledger's leader runs an earlier version: upgrade it first",
-                        ));
-                    }
-                    index => index?,
-                },
+                leader => ask_leader(&replica, leader, ReplicaRequest::ReadIndex).await?,
             };
             let mut applied = replica.raft.data_metrics();
             applied

@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 
 use dml_core::{NodeId, ledger::LedgerId};
 use dml_net_protocol::{
-    ledger::{REQUEST_TIMEOUT, no_quorum, upgrade_incomplete},
+    ledger::{REQUEST_TIMEOUT, no_quorum},
     problem::Problem,
     random::random,
 };
@@ -43,9 +43,6 @@ impl Context {
         // After a pledge, a ledger may be running on unreachable nodes, so even a read must complete the bootstrap.
         if !creates && survey.statuses().all(|(_, status)| status.identity.pledge.is_none()) {
             return Ok(None);
-        }
-        if let Some(node) = survey.outdated().next() {
-            return Err(upgrade_incomplete(node));
         }
         let pledge = self.collect_pledges(&survey).await?;
         self.create(pledge).await?;
@@ -154,7 +151,7 @@ impl Context {
     ) -> Vec<Problem> {
         let invitations = nodes.into_iter().filter(|node| *node != self.peers.me.id).map(|node| {
             let request = PeerRequest::Adopt { snapshot: Box::new(snapshot.clone()), force };
-            self.peers.ask::<()>(node, request.at_level(snapshot.ledger.level()), SNAPSHOT_TIMEOUT)
+            self.peers.ask::<()>(node, request, SNAPSHOT_TIMEOUT)
         });
         join_all(invitations).await.into_iter().filter_map(Result::err).collect()
     }

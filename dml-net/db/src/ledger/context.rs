@@ -8,7 +8,7 @@ use std::{
 
 use async_trait::async_trait;
 use dml_core::{
-    Digest, ErrorCode, FeatureLevel, NodeId,
+    Digest, NodeId,
     ledger::{LedgerId, Stamp},
     serving::Coordinator,
     workflow::Scheduler,
@@ -105,7 +105,7 @@ pub(super) struct Findings {
     pub(super) minority_since: Option<Instant>,
     /// An active node that has another ledger, with that ledger's ID.
     pub(super) conflict: Option<(NodeId, LedgerId)>,
-    /// Active nodes that writes do not wait for, because they run an earlier version or their disks are full or slow.
+    /// Active nodes that writes do not wait for, because their disks are full or slow.
     pub(super) excused: BTreeSet<NodeId>,
     /// Set if this node is drained, and about to leave the cluster.
     pub(super) is_leaving: bool,
@@ -157,18 +157,10 @@ impl Survey {
         self.statuses().filter_map(|(node, status)| Some((node, status.replica.as_ref()?)))
     }
 
-    /// Returns the nodes that run a version without a ledger.
-    pub(super) fn outdated(&self) -> impl Iterator<Item = NodeId> {
-        let errors = self.0.iter().filter_map(|(node, status)| Some((*node, status.as_ref().err()?)));
-        errors.filter(|(_, error)| error.is(ErrorCode::UpgradeIncomplete)).map(|(node, _)| node)
-    }
-
     /// Fails if an active node did not respond, so that its ledger is unknown.
     pub(super) fn require_complete(&self) -> Result<(), Problem> {
         let mut errors = self.0.values().filter_map(|status| status.as_ref().err());
-        errors
-            .find(|error| !error.is(ErrorCode::UpgradeIncomplete))
-            .map_or(Ok(()), |error| Err(error.clone()))
+        errors.next().map_or(Ok(()), |error| Err(error.clone()))
     }
 
     /// Returns the replica with the most recent log, of `ledger` if that is given.
@@ -208,7 +200,6 @@ impl Context {
         let is_writable = self.host.is_writable().await;
         NodeStatus {
             node: self.peers.me.id,
-            level: FeatureLevel::CURRENT,
             identity,
             is_writable,
             is_leaving: self.findings().is_leaving,

@@ -10,18 +10,12 @@ use std::{
 };
 
 use async_trait::async_trait;
-use dml_core::{Digest, FeatureLevel};
+use dml_core::{Digest, ledger::FORMAT};
 use dml_store::StoreError;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::sync::{Mutex, watch};
 
 use super::format::{Ballot, LedgerSnapshot, LogEntry, LogPosition, ReplicaIdentity};
-
-/// The latest version of the stored format. Each version only adds to the earlier ones, which are read as they are.
-///
-/// A barrier and a snapshot have their feature level as their version, and all other records have version 2. An earlier
-/// program can therefore open the data directory until the barrier is stored, and refuses it from then on.
-const FORMAT: u32 = FeatureLevel::CURRENT.number();
 
 /// The record version that ledger records claim, so that a program without a ledger refuses the data directory and
 /// asks for a newer program.
@@ -48,9 +42,8 @@ impl Slot {
         Digest::from_bytes(key)
     }
 
-    fn write(self, index: u64, value: &impl Serialize, level: Option<FeatureLevel>) -> RecordWrite {
-        let ledger_format = level.unwrap_or(FeatureLevel::UNSTATED).number();
-        let record = VersionedRecord { v: RECORD_VERSION, ledger_format, value };
+    fn write(self, index: u64, value: &impl Serialize) -> RecordWrite {
+        let record = VersionedRecord { v: RECORD_VERSION, ledger_format: FORMAT, value };
         (self.key(index), Some(serde_json::to_vec(&record).expect("the ledger has string and integer keys")))
     }
 }
@@ -213,7 +206,7 @@ impl LedgerDisk {
     }
 
     async fn put(&self, slot: Slot, value: &(impl Serialize + Sync)) -> Result<(), DiskError> {
-        let write = slot.write(0, value, None);
+        let write = slot.write(0, value);
         self.write(|_| vec![write]).await
     }
 
@@ -231,10 +224,7 @@ impl LedgerDisk {
 
     pub(super) async fn append(&self, entries: &[LogEntry]) -> Result<(), DiskError> {
         let indices: Vec<u64> = entries.iter().map(|entry| entry.position.index).collect();
-        let batch = entries
-            .iter()
-            .map(|entry| Slot::Entry.write(entry.position.index, entry, entry.barrier()))
-            .collect();
+        let batch = entries.iter().map(|entry| Slot::Entry.write(entry.position.index, entry)).collect();
         self.write(|contents| {
             contents.entries.extend(indices);
             batch
@@ -285,7 +275,7 @@ impl LedgerDisk {
         let (record, snapshot) = encode_snapshot(snapshot).await?;
         let index = snapshot.position.index;
         let cleared = [Slot::Vote, Slot::Applied].map(|slot| (slot.key(0), None));
-        let written = [record, Slot::Identity.write(0, &identity, None)];
+        let written = [record, Slot::Identity.write(0, &identity)];
         self.write(move |contents| {
             contents.snapshot_index = index;
             let mut batch = deletions(std::mem::take(&mut contents.entries));
@@ -303,6 +293,6 @@ fn deletions(entries: BTreeSet<u64>) -> Vec<RecordWrite> {
 
 /// Encodes a snapshot on a blocking thread, because it can take a second.
 async fn encode_snapshot(snapshot: LedgerSnapshot) -> Result<(RecordWrite, LedgerSnapshot), DiskError> {
-    let encode = move || (Slot::Snapshot.write(0, &snapshot, Some(snapshot.ledger.level())), snapshot);
+    let encode = move || (Slot::Snapshot.write(0, &snapshot), snapshot);
     tokio::task::spawn_blocking(encode).await.map_err(|_| DiskError::Replaced)
 }

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dml_core::{
-    FeatureLevel, NodeId,
+    NodeId,
     ledger::{Batch, Ledger, LedgerId, MAX_VOTERS, Outcome},
 };
 use openraft::{
@@ -140,11 +140,6 @@ pub(super) enum Payload {
 }
 
 impl LogEntry {
-    /// Returns the level to which the entry raises the ledger, if it is a barrier.
-    pub(super) fn barrier(&self) -> Option<FeatureLevel> {
-        if let Payload::Batch(batch) = &self.payload { batch.barrier } else { None }
-    }
-
     /// Returns the estimated size in bytes.
     pub(super) fn bytes(&self) -> u64 {
         const OVERHEAD: u64 = 128;

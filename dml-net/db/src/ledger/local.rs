@@ -43,8 +43,7 @@ impl LocalState {
         store: Arc<dyn RecordStore>,
         peers: Peers,
     ) -> (Self, impl Future<Output = ()> + use<>) {
-        // A new identity is stored only when a ledger is proposed or joined, so a node that never uses the ledger
-        // leaves its data directory readable by earlier versions.
+        // A new identity is stored only when a ledger is proposed or joined.
         let identity = stored.identity.clone().unwrap_or_else(new_identity);
         let standing = Standing { identity, replica: None, disk: LedgerDisk::new(store, &stored) };
         let local = Self { standing: Arc::new(RwLock::new(standing)), started: Arc::default(), peers };

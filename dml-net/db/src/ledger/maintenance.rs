@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use dml_core::{Digest, ledger::Batch};
+use dml_core::{Digest, ledger::FORMAT};
 use dml_net_protocol::{clock::cluster_time, ledger::REQUEST_TIMEOUT};
 use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, sleep, timeout};
@@ -91,10 +91,14 @@ pub(super) async fn collect(context: &Context) {
     let mut ended_epoch = None;
     loop {
         let replica = context.local.running().await;
-        if is_epoch_over(context, &replica, ended_epoch) {
-            let mut batch = Batch::new(cluster_time().as_millis() as u64, context.options.quota, Vec::new());
-            batch.ends_epoch = true;
-            ended_epoch = Some(Instant::now());
+        let ends_epoch = is_epoch_over(context, &replica, ended_epoch);
+        // Any batch raises a ledger that was stored in an earlier format, and reads should not have to wait for a write.
+        let is_outdated =
+            replica.leader() == Some(replica.id) && replica.machine.read().ledger.level() < FORMAT;
+        if ends_epoch || is_outdated {
+            let mut batch = context.batch(Vec::new());
+            batch.ends_epoch = ends_epoch;
+            ended_epoch = ends_epoch.then(Instant::now).or(ended_epoch);
             // If this fails, the epoch lasts longer.
             let _ = timeout(REQUEST_TIMEOUT, replica.raft.client_write(batch)).await;
         }

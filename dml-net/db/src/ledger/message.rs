@@ -1,7 +1,7 @@
 //! The messages between the ledger's replicas.
 
 use dml_core::{
-    FeatureLevel, NodeId,
+    NodeId,
     ledger::{Command, LedgerId},
     serving::Heartbeat,
     workflow::Claim,
@@ -30,24 +30,11 @@ pub(super) enum PeerRequest {
     Impose { ledger: LedgerId, recover: bool },
     /// A request that only this replica of this ledger may handle.
     Replica { ledger: LedgerId, replica: ReplicaId, request: ReplicaRequest },
-    /// A request that only a node with this feature level may handle. A node of release 0.2.0 cannot decode it.
-    AtLevel(FeatureLevel, Box<PeerRequest>),
 }
 
 impl PeerRequest {
-    /// Restricts the request to nodes that have this level.
-    pub(super) fn at_level(self, level: FeatureLevel) -> Self {
-        match level.stated() {
-            Some(level) => Self::AtLevel(level, Box::new(self)),
-            None => self,
-        }
-    }
-
     /// Returns `true` if encoding the request may take too long for an async task.
     pub(super) fn is_large(&self) -> bool {
-        if let Self::AtLevel(_, request) = self {
-            return request.is_large();
-        }
         matches!(self, Self::Adopt { .. } | Self::Replica { request: ReplicaRequest::Snapshot { .. }, .. })
     }
 }
@@ -107,8 +94,6 @@ pub(super) struct VoteResult {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct NodeStatus {
     pub(super) node: NodeId,
-    #[serde(default = "unstated")]
-    pub(super) level: FeatureLevel,
     pub(super) identity: ReplicaIdentity,
     /// Unset while its disk is full, hung or slow.
     pub(super) is_writable: bool,
@@ -122,9 +107,8 @@ pub(super) struct NodeStatus {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct ReplicaStatus {
     pub(super) lineage: Lineage,
-    /// The level of the applied state.
-    #[serde(default = "unstated")]
-    pub(super) level: FeatureLevel,
+    /// The version of the applied state.
+    pub(super) level: u32,
     pub(super) term: u64,
     pub(super) leader: Option<ReplicaId>,
     pub(super) members: Members,
@@ -134,8 +118,4 @@ pub(super) struct ReplicaStatus {
     pub(super) names: u64,
     pub(super) bytes: u64,
     pub(super) quota: u64,
-}
-
-fn unstated() -> FeatureLevel {
-    FeatureLevel::UNSTATED
 }

@@ -4,10 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use axum::{body::Bytes, http::StatusCode};
 use dml_core::{Member, NodeId, ledger::LedgerId};
-use dml_net_protocol::{
-    ledger::{PEER, upgrade_incomplete},
-    problem::Problem,
-};
+use dml_net_protocol::{ledger::PEER, problem::Problem};
 use dml_net_transport::rpc::{JSON, RpcError, RpcRequest, call};
 use openraft::{
     LogId, RaftNetwork, RaftNetworkFactory, Snapshot, Vote,
@@ -19,9 +16,8 @@ use serde::de::DeserializeOwned;
 use tokio::task::JoinHandle;
 
 use super::{
-    format::{Ballot, LogEntry, RaftTypes, ReplicaHost, ReplicaId},
+    format::{Ballot, RaftTypes, ReplicaHost, ReplicaId},
     message::{AppendResult, PeerRequest, ReplicaRequest, VoteResult},
-    storage::StateMachine,
 };
 use crate::{membership::Membership, messaging::MessageSender};
 
@@ -97,7 +93,6 @@ impl Peers {
         let (status, bytes) = response.map_err(|error| unreachable(&error))?;
         match status {
             StatusCode::OK => serde_json::from_slice(&bytes).map_err(|error| unreachable(&error)),
-            StatusCode::NOT_FOUND => Err(upgrade_incomplete(node)),
             _ => Err(serde_json::from_slice(&bytes).unwrap_or_else(|_| unreachable(&status))),
         }
     }
@@ -108,8 +103,6 @@ impl Peers {
 pub(super) struct ReplicaNetwork {
     pub(super) peers: Peers,
     pub(super) ledger: LedgerId,
-    /// The local state, whose level every receiver must have.
-    pub(super) machine: StateMachine,
 }
 
 impl ReplicaNetwork {
@@ -140,13 +133,8 @@ impl ReplicaConnection {
         request: ReplicaRequest,
         idle_timeout: Duration,
     ) -> Result<T, Problem> {
-        let mut level = self.network.machine.read().ledger.level();
-        // The barrier itself is sent before it is applied.
-        if let ReplicaRequest::Append { entries, .. } = &request {
-            level = entries.iter().filter_map(LogEntry::barrier).fold(level, Ord::max);
-        }
         let request = PeerRequest::Replica { ledger: self.network.ledger, replica: self.replica, request };
-        self.network.peers.ask(self.host, request.at_level(level), idle_timeout).await
+        self.network.peers.ask(self.host, request, idle_timeout).await
     }
 
     /// Sends a request that goes on if openraft gives up, which it does after one heartbeat interval. Dropping the request

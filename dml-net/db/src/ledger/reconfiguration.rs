@@ -1,5 +1,5 @@
 //! The leader's management of the ledger's members: it invites new nodes, promotes them, and replaces lost or
-//! removed ones. It raises the feature level once all of them have the next one.
+//! removed ones.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,12 +8,9 @@ use std::{
 
 use dml_core::{
     NodeId,
-    ledger::{Batch, Presence, best_tolerance, next_voters, tolerated_failures},
+    ledger::{Presence, best_tolerance, next_voters, tolerated_failures},
 };
-use dml_net_protocol::{
-    clock::cluster_time,
-    ledger::{REQUEST_TIMEOUT, upgrade_incomplete},
-};
+use dml_net_protocol::ledger::REQUEST_TIMEOUT;
 use openraft::ChangeMembers;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -54,14 +51,11 @@ pub(super) async fn run(context: &Context) {
             context.findings().conflict = None;
         } else if is_due {
             // Without a leader, any replica invites the others, because they may be voters that missed the bootstrap.
-            let survey = survey_members(context, &replica).await;
+            let survey = context.survey().await;
             record_findings(context, &replica, &survey);
             let has_invited = invite_outsiders(context, &replica, &survey).await;
             let has_changed =
                 is_leader && change_members(context, &replica, &survey, &mut absent_since).await;
-            if is_leader {
-                raise_level(context, &replica, &survey).await;
-            }
             // Each step enables the next, so follow one up promptly.
             last_survey = (!has_invited && !has_changed).then(|| (Instant::now(), view));
             if has_changed {
@@ -70,30 +64,6 @@ pub(super) async fn run(context: &Context) {
         }
         drop(replica);
         sleep(POLL_INTERVAL).await;
-    }
-}
-
-/// Surveys the active nodes. Those below the ledger's level count as outdated, so they are neither invited nor waited for.
-async fn survey_members(context: &Context, replica: &Replica) -> Survey {
-    let mut survey = context.survey().await;
-    let level = replica.machine.read().ledger.level();
-    for (node, status) in &mut survey.0 {
-        if status.as_ref().is_ok_and(|status| status.level < level) {
-            *status = Err(upgrade_incomplete(node));
-        }
-    }
-    survey
-}
-
-/// Commits a barrier if all members and all active nodes have a higher level than the ledger.
-async fn raise_level(context: &Context, replica: &Replica, survey: &Survey) {
-    let nodes = replica.members().hosts.into_values().chain(survey.0.keys().copied());
-    let lowest = nodes.map(|node| Some(survey.0.get(&node)?.as_ref().ok()?.level)).min().flatten();
-    let Some(level) = lowest.filter(|lowest| *lowest > replica.machine.read().ledger.level()) else { return };
-    let mut batch = Batch::new(cluster_time().as_millis() as u64, context.options.quota, Vec::new());
-    batch.barrier = Some(level);
-    if let Ok(Ok(_)) = timeout(REQUEST_TIMEOUT, replica.raft.client_write(batch)).await {
-        tracing::info!(%level, "raised the ledger's feature level");
     }
 }
 
@@ -107,9 +77,9 @@ fn record_findings(context: &Context, replica: &Replica, survey: &Survey) {
         tracing::error!(own = %replica.lineage.id, %other, %node, "two ledgers have met: run `dml cluster recover --keep LEDGER`");
     }
     findings.conflict = conflict;
-    let excused: BTreeSet<NodeId> = unwritable.chain(survey.outdated()).collect();
+    let excused: BTreeSet<NodeId> = unwritable.collect();
     for node in excused.difference(&findings.excused) {
-        tracing::warn!(%node, "writes to the ledger do not wait for a db node that is slow, full or not upgraded");
+        tracing::warn!(%node, "writes to the ledger do not wait for a db node that is slow or full");
     }
     findings.excused = excused;
 }

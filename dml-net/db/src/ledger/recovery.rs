@@ -8,7 +8,7 @@ use dml_core::{
     ledger::{LedgerId, MAX_VOTERS},
 };
 use dml_net_protocol::{
-    ledger::{RECOVERY_TIMEOUT, upgrade_incomplete},
+    ledger::RECOVERY_TIMEOUT,
     problem::Problem,
     view::{LedgerState, LedgerView},
 };
@@ -60,10 +60,7 @@ impl Context {
                 }
             }
             // The nodes that the bootstrap was waiting for are gone.
-            (None, _) => match survey.outdated().next() {
-                Some(node) => return Err(upgrade_incomplete(node)),
-                None => self.create(self.propose(&survey).await?).await?,
-            },
+            (None, _) => self.create(self.propose(&survey).await?).await?,
         }
         Ok(self.wait_for_growth(survey.statuses().filter(|(_, status)| status.is_writable).count()).await)
     }

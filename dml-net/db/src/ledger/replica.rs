@@ -86,7 +86,7 @@ impl Replica {
         let log = Log::new(disk.clone(), LogContents { vote, purged: start, committed, entries });
         let lineage = snapshot.lineage.clone();
         let machine = StateMachine::new(disk.clone(), snapshot);
-        let network = ReplicaNetwork { peers, ledger: lineage.id, machine: machine.clone() };
+        let network = ReplicaNetwork { peers, ledger: lineage.id };
         let config = Config {
             cluster_name: lineage.id.to_string(),
             heartbeat_interval: HEARTBEAT_MS,

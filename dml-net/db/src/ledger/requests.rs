@@ -3,8 +3,8 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use dml_core::{
-    ErrorCode, Feature,
-    ledger::{Batch, Command, Ledger, LedgerId, Outcome, Query, REPLICAS},
+    ErrorCode,
+    ledger::{Batch, Command, FORMAT, Ledger, LedgerId, Outcome, Query, REPLICAS},
 };
 use dml_net_protocol::{
     clock::cluster_time,
@@ -32,10 +32,6 @@ pub(super) const AVAILABLE_READ_TIMEOUT: Duration = Duration::from_millis(500);
 /// [`REQUEST_TIMEOUT`].
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The time for which a command with notes waits for the barrier that follows the creation of a ledger. During an
-/// upgrade, it is then applied without them.
-const BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
-
 fn timed_out() -> Problem {
     no_quorum("they did not confirm the request in time, and a write may still take effect")
 }
@@ -47,22 +43,11 @@ pub(super) fn no_leader() -> Problem {
 impl Context {
     /// Applies a command exactly once, and returns its outcome when it is durable.
     pub(super) async fn write(&self, command: Command) -> Result<Outcome, Problem> {
-        let started = Instant::now();
         let attempt = || async {
             // Only a command that adds a version can succeed on an empty ledger, so no other creates one.
             let Some(replica) = self.find_or_create(command.operation.is_addition()).await? else {
                 return Ok(empty_ledger().apply(&Batch::new(0, u64::MAX, vec![command.clone()])));
             };
-            let mut level = command.operation.level();
-            if !command.notes.is_empty() && started.elapsed() < BARRIER_TIMEOUT {
-                level = level.max(Feature::StoredNotes.level());
-            }
-            if level > replica.machine.read().ledger.level() {
-                // The barrier follows within a second of the last upgrade, or of the ledger's creation.
-                return Err(Problem::unavailable(format!(
-                    "the ledger has not reached feature level {level}: `dml cluster` shows the node that holds it back"
-                )));
-            }
             let batcher =
                 if self.leader_of(&replica)? == replica.id { &self.proposed } else { &self.forwarded };
             batcher.submit(vec![command.clone()]).await
@@ -123,7 +108,7 @@ impl Context {
         let deadline = Instant::now() + limit;
         loop {
             let problem = match timeout_at(deadline, attempt()).await.map_err(|_| timed_out())? {
-                Err(problem) if problem.status == 503 && !problem.is(ErrorCode::UpgradeIncomplete) => problem,
+                Err(problem) if problem.status == 503 => problem,
                 result => return result,
             };
             let is_hopeless = self.findings().minority_since.is_some_and(|since| since.elapsed() > limit);
@@ -171,6 +156,13 @@ impl Context {
         }
     }
 
+    /// Returns a batch that this node can propose as the leader.
+    pub(super) fn batch(&self, commands: Vec<Command>) -> Batch {
+        let mut batch = Batch::new(cluster_time().as_millis() as u64, self.options.quota, commands);
+        batch.barrier = Some(FORMAT);
+        batch
+    }
+
     /// Commits a batch of commands as the leader.
     pub(super) async fn commit(&self, commands: Vec<Command>) -> BatchResult {
         let replica = self.running_replica().await?;
@@ -179,7 +171,7 @@ impl Context {
         }
         // A leader in a minority would keep the entry in its log, and might commit it long after the client gave up.
         self.leader_of(&replica)?;
-        let batch = Batch::new(cluster_time().as_millis() as u64, self.options.quota, commands);
+        let batch = self.batch(commands);
         let commit = async {
             let committed = replica.raft.client_write(batch).await.map_err(|_| no_leader())?;
             self.wait_for_replicas(&replica, committed.log_id.index).await?;
@@ -225,11 +217,7 @@ fn empty_ledger() -> Ledger {
 }
 
 fn read_empty(request: &ReadRequest) -> ReadResponse {
-    ReadResponse {
-        listing: empty_ledger().read(&request.actor, &request.query),
-        min_replicas: 1,
-        level: None,
-    }
+    ReadResponse { listing: empty_ledger().read(&request.actor, &request.query), min_replicas: 1 }
 }
 
 /// Returns the error for a cluster with two ledgers.
@@ -249,7 +237,7 @@ pub(super) async fn read_replica(replica: &Replica, request: &ReadRequest) -> Re
     }
     let voters = replica.members().voters.iter().map(|voters| voters.len()).min().unwrap_or(0);
     let listing = replica.machine.read().ledger.read(&request.actor, &request.query);
-    Ok(ReadResponse { listing, min_replicas: REPLICAS.min(voters as u32 / 2 + 1), level: None })
+    Ok(ReadResponse { listing, min_replicas: REPLICAS.min(voters as u32 / 2 + 1) })
 }
 
 /// Sends a request to the leader, and gives up as soon as another is elected.

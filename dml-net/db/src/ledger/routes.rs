@@ -9,7 +9,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use dml_core::{
-    Digest, ErrorCode, FeatureLevel,
+    Digest, ErrorCode,
     ledger::{Command, Key, Outcome},
     serving::{Directive, Heartbeat, RouteTable},
     workflow::{Assignment, Claim},
@@ -18,10 +18,7 @@ use dml_net_protocol::{
     backup::{EXPORT, ExportRequest, LedgerExport, MAX_ITEM_BYTES, REFERS},
     handlers::{get, post},
     json::Json,
-    ledger::{
-        LedgerStage, PEER, READ, RECOVER, ReadRequest, ReadResponse, STAGE, STATUS, level_too_low,
-        slow_nodes, write_route,
-    },
+    ledger::{LedgerStage, PEER, READ, RECOVER, ReadRequest, ReadResponse, STAGE, STATUS, WRITE, slow_nodes},
     problem::Problem,
     routes::MAX_BLOB_BYTES,
     serving::{self, RoutesRequest, StatusRequest, StatusResponse},
@@ -53,12 +50,8 @@ pub(super) fn router(context: Arc<Context>, leaving: watch::Receiver<bool>) -> R
     let claim = move |context, caller, request| claim(context, caller, request, for_claims);
     let for_stages = leaving.clone();
     let stage = move |context, known| stage(context, known, for_stages);
-    let mut router = Router::new();
-    for level in FeatureLevel::UNSTATED.number()..=FeatureLevel::CURRENT.number() {
-        let handler = post(write).layer(DefaultBodyLimit::max(2 * MAX_ITEM_BYTES));
-        router = router.route(&write_route(FeatureLevel::new(level)), handler);
-    }
-    router
+    Router::new()
+        .route(WRITE, post(write).layer(DefaultBodyLimit::max(2 * MAX_ITEM_BYTES)))
         .route(EXPORT, post(export))
         .route(REFERS, post(refers))
         .route(READ, post(read))
@@ -85,7 +78,7 @@ async fn read(
     State(context): State<Arc<Context>>,
     Json(request): Json<ReadRequest>,
 ) -> Result<Json<ReadResponse>, Problem> {
-    Ok(Json(ReadResponse { level: Some(FeatureLevel::CURRENT), ..context.read(request).await? }))
+    context.read(request).await.map(Json)
 }
 
 async fn export(
@@ -181,20 +174,8 @@ async fn receive(State(context): State<Arc<Context>>, body: Bytes) -> Result<Res
     let decode = move || serde_json::from_slice(&body);
     let request =
         if is_large { tokio::task::spawn_blocking(decode).await.map_err(replica_failed)? } else { decode() };
-    let mut request = request.map_err(|error| Problem::of(ErrorCode::BadJson, error.to_string()))?;
-    if let PeerRequest::AtLevel(level, inner) = request {
-        if level > FeatureLevel::CURRENT {
-            return Err(level_too_low(format!(
-                "the ledger has feature level {level}: upgrade {}",
-                context.peers.me.id
-            )));
-        }
-        request = *inner;
-    }
+    let request = request.map_err(|error| Problem::of(ErrorCode::BadJson, error.to_string()))?;
     Ok(match request {
-        PeerRequest::AtLevel(..) => {
-            return Err(Problem::of(ErrorCode::BadJson, "the request states two levels"));
-        }
         PeerRequest::Status => Json(context.status().await).into_response(),
         PeerRequest::Enlist => Json(context.local.enlist().await?).into_response(),
         PeerRequest::Pledge(pledge) => Json(context.local.pledge(pledge).await?).into_response(),

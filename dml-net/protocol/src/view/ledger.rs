@@ -26,9 +26,9 @@ pub struct LedgerView {
     pub bytes: u64,
     /// The limit on `bytes`.
     pub quota: u64,
-    /// The feature level that a replica needs. Absent if there is no ledger.
+    /// The version of the ledger's stored format. Absent if there is no ledger.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub level: Option<dml_core::FeatureLevel>,
+    pub level: Option<u32>,
     /// The replicas.
     pub members: Vec<LedgerMember>,
     /// The other ledgers on active db nodes. Writes fail until only one remains.

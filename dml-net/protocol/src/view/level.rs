@@ -1,31 +1,35 @@
 //! The cluster's feature level.
 
-use dml_core::FeatureLevel;
+use dml_core::ledger::FORMAT;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::Literal;
-
-/// The feature level of a cluster, and the nodes that hold it back.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
+/// The feature level of a cluster. All its nodes run one release, so it is a constant.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct LevelView {
-    /// The level whose features can all be used: the lowest of the active nodes and the ledger.
-    pub level: FeatureLevel,
-    /// The highest level of any node.
-    pub latest: FeatureLevel,
-    /// The ledger's level, which never falls. Null if there is no ledger.
-    pub ledger: Option<FeatureLevel>,
-    /// The nodes that keep `level` below `latest`.
+    /// The level.
+    pub level: u32,
+    /// The same as `level`.
+    pub latest: u32,
+    /// The same as `level`.
+    pub ledger: Option<u32>,
+    /// Always empty.
     pub held_back_by: Vec<NodeLevel>,
 }
 
+impl LevelView {
+    /// The level of every cluster of this release.
+    pub const CURRENT: Self =
+        Self { level: FORMAT, latest: FORMAT, ledger: Some(FORMAT), held_back_by: Vec::new() };
+}
+
 /// A node's feature level.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct NodeLevel {
-    /// The node's ID or, if that is unknown, its address.
+    /// The node's ID.
     pub node: String,
-    /// Its level. Null for a member of the ledger that does not respond.
-    pub level: Option<FeatureLevel>,
+    /// Its level.
+    pub level: Option<u32>,
 }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use dml_core::{
-    Body, Digest, ErrorCode, Feature, RecordKind, Scope, Token,
+    Body, Digest, ErrorCode, RecordKind, Scope, Token,
     ledger::{DEFAULT_OWNER, Key, Namespace, check_owner},
     node::{RecordEntry, Request, Response},
     record::Metadata,
@@ -53,7 +53,6 @@ impl Credentials<'_> {
         let is_limited = !deployments.is_empty();
         if is_limited {
             dml_net_worker::audit::note("deployments", deployments.join(", "));
-            cx.worker.link.require(Feature::DeploymentTokens).await?;
         }
         let created = now();
         let expires = new.expires_in.as_deref().map(parse_lifetime).transpose()?.map(|ttl| created + ttl);

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dml_core::{
-    Body, Digest, ErrorCode, FeatureLevel, Job, Parent, Record, RecordKind, Scope, Work, ledger::Stamp,
-    stream::Segment,
+    Body, Digest, ErrorCode, Job, Parent, Record, RecordKind, Scope, Work, ledger::Stamp, stream::Segment,
 };
 use dml_net_client::link::{LinkError, pointer_target};
 use dml_net_protocol::{
@@ -18,7 +17,7 @@ use dml_net_protocol::{
 use dml_net_transport::memory::Reservation;
 use dml_net_worker::audit;
 
-use super::{Backup, earlier_clients::export_for};
+use super::Backup;
 use crate::{
     Context, Requester,
     lookup::{check_requested, fetch_family, fetch_record, unexpected_response},
@@ -27,16 +26,11 @@ use crate::{
 
 #[compile_once]
 impl Backup<'_> {
-    /// Exports the items of the ledger, for a client that has stated this level or none.
-    pub async fn ledger(
-        &self,
-        user: &Requester,
-        stale: bool,
-        reader: Option<FeatureLevel>,
-    ) -> Result<LedgerExport, Problem> {
+    /// Exports the items of the ledger.
+    pub async fn ledger(&self, user: &Requester, stale: bool) -> Result<LedgerExport, Problem> {
         let cx = self.0.authorize(user, Scope::Read)?;
         let request = ExportRequest { actor: user.actor.clone(), is_stale: stale };
-        export_for(reader, cx.worker.link.export_ledger(&request).await?)
+        cx.worker.link.export_ledger(&request).await
     }
 
     /// Returns a page of the resources of a kind, with all their names.
@@ -47,7 +41,7 @@ impl Backup<'_> {
         paging: &Paging,
     ) -> Result<Page<ListedResource>, Problem> {
         let cx = self.0.authorize(user, Scope::Read)?;
-        // A list of jobs leads to the segments of streams, if it passes an earlier db node, which drops its user.
+        // Jobs are saved with their resources.
         let kind = serde_json::from_value::<RecordKind>(kind.into())
             .ok()
             .filter(|kind| *kind != RecordKind::Job)

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use dml_core::{
-    Body, Digest, ErrorCode, Feature, FeatureLevel, Scope,
+    Body, Digest, ErrorCode, Scope,
     ledger::{Namespace, Operation, SavedItem, Stamp},
     stream::{MIN_BUCKET_BYTES, Segment},
 };
@@ -17,7 +17,7 @@ use dml_net_protocol::{
 };
 use dml_net_transport::identity::admin_proof::Credential;
 
-use super::{Backup, complete_saved_state};
+use super::Backup;
 use crate::{
     Requester,
     access::tokens::require_authentication,
@@ -34,10 +34,9 @@ impl Backup<'_> {
         &self,
         user: &Requester,
         idempotency: &IdempotencyKey,
-        mut item: SavedItem,
+        item: SavedItem,
     ) -> Result<(), Problem> {
         let ledger = self.0.ledger(user, Scope::Admin)?;
-        complete_saved_state(&mut item.state);
         ledger.write(idempotency, &item.key, Operation::Import(Box::new(item.state))).await.map(drop)
     }
 
@@ -54,9 +53,6 @@ impl Backup<'_> {
         let mut frames = Frames { stream, unread: Bytes::new() };
         let resource: SavedResource = serde_json::from_slice(&frames.next().await?).map_err(invalid)?;
         let body = resource.root.body.as_ref().ok_or_else(|| invalid("its record is deleted"))?;
-        if body.feature_level() > FeatureLevel::CURRENT {
-            return Err(invalid("its recipe needs a later version of DML"));
-        }
         if matches!(body, Body::Token(_) | Body::Revocation(_)) {
             require_authentication(&ledger.cx)?;
         }
@@ -65,7 +61,6 @@ impl Backup<'_> {
         if content.is_some() != query.key.is_some() {
             return Err(invalid("content needs a key, and other records have none"));
         }
-        link.require(Feature::Restore).await?;
         if resource.root.owner().is_some() && !link.is_isolated().await? {
             return Err(invalid("it is private, which needs `dml cluster isolate`"));
         }

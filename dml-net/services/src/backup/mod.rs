@@ -1,11 +1,9 @@
 //! The export and import of a cluster's state as it is stored.
 
-mod earlier_clients;
 mod entries;
 mod export;
 mod import;
 
-pub use self::earlier_clients::complete_saved_state;
 use crate::Services;
 
 /// Exports and restores records and the ledger.

@@ -20,10 +20,10 @@ impl Cluster<'_> {
         Ok(cx.worker.link.replication().await?)
     }
 
-    /// Returns the feature level, and the nodes that hold it back.
-    pub async fn level(&self, user: &Requester) -> Result<LevelView, Problem> {
-        let cx = self.0.authorize(user, Scope::Read)?;
-        Ok(cx.worker.link.level().await)
+    /// Returns the feature level.
+    pub fn level(&self, user: &Requester) -> Result<LevelView, Problem> {
+        self.0.authorize(user, Scope::Read)?;
+        Ok(LevelView::CURRENT)
     }
 
     /// Starts or continues the removal of a db node.

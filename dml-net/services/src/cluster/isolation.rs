@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dml_core::{Body, Feature, Note, RecordKind, Revocation, Scope, ledger::DEFAULT_OWNER, node::Request};
+use dml_core::{Body, Note, RecordKind, Revocation, Scope, ledger::DEFAULT_OWNER, node::Request};
 use dml_net_protocol::{
     compile_once,
     problem::Problem,
@@ -43,7 +43,6 @@ impl Cluster<'_> {
             )));
         }
         if !view.is_isolated {
-            cx.worker.link.require(Feature::Isolation).await?;
             let create = Request::Create { body: Body::Revocation(Revocation::isolation()), name: None };
             db_request_as(&cx, create, credential).await?;
         }

@@ -13,7 +13,7 @@ use dml_compute::table::{
     TimeSpellings, ValueFormat,
 };
 use dml_core::{
-    Body, Chunk, Dataset, Digest, ErrorCode, Feature, RecordKind, Scope,
+    Body, Chunk, Dataset, Digest, ErrorCode, RecordKind, Scope,
     ledger::{Namespace, Stamp},
     node::Response,
     retention::Marks,
@@ -158,11 +158,6 @@ impl TableImport {
             is_typed = false;
             time_spellings = source.time_spellings(false);
             (notes, formats) = source.inherit(&dataset, notes, &formats);
-        }
-        // An earlier node would make the name of a zone part of the IDs of its trainings.
-        let unnamed = formats.without_time_zones();
-        if unnamed != formats && cx.worker.link.node_without(Feature::Recipe5).await.is_some() {
-            formats = unnamed;
         }
         if self.require_rows && dataset.rows == 0 {
             return Err(Problem::of(ErrorCode::HeaderOnly, "the table has no rows"));
@@ -315,9 +310,6 @@ pub(crate) async fn create(
     if Stamp::of(dataset).is_some() {
         let detail = "the table has no rows, and its only column has a reserved name: rename the column";
         return Err(Problem::of(ErrorCode::HeaderOnly, detail));
-    }
-    if dataset.rows == 0 {
-        cx.worker.link.require(Feature::EmptyTables).await?;
     }
     let destination = destination.owned_by(cx.new_owner().await?).marked(Marks::created_by(&cx.user.actor));
     let body = Body::Dataset(dataset.clone());

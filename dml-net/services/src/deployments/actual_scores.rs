@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use arrow_array::{ArrayRef, RecordBatch, StringArray};
 use dml_compute::model::actuals::{ErrorSums, StepErrors};
-use dml_core::{Digest, Feature, ledger::Key};
+use dml_core::{Digest, ledger::Key};
 use dml_net_protocol::{
     literal,
     problem::Problem,
@@ -172,9 +172,7 @@ fn view(mut version: VersionErrors, range: Selection) -> VersionQuality {
 pub(super) async fn discard(ledger: &UserLedger, deployment: &Key) {
     let worker = &ledger.cx.worker;
     let is_removed = async { status::find_deployment(ledger, deployment).await.map(|found| found.is_none()) };
-    if worker.link.require(Feature::Actuals).await.is_ok()
-        && let Err(error) = worker.streams.clear_if(&stream(deployment), Box::pin(is_removed)).await
-    {
+    if let Err(error) = worker.streams.clear_if(&stream(deployment), Box::pin(is_removed)).await {
         tracing::warn!(%error, %deployment, "failed to delete the scores on actual values; they will expire");
     }
 }
@@ -183,7 +181,7 @@ pub(super) async fn discard(ledger: &UserLedger, deployment: &Key) {
 mod tests {
     use super::*;
 
-    /// Rows as feature level 5 stores them. The second corrects February.
+    /// Rows as release 0.5.0 stores them. The second corrects February.
     const STORED: &str = include_str!("actual-errors-1.ndjson");
 
     #[test]

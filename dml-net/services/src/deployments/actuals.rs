@@ -16,7 +16,7 @@ use dml_compute::{
     table::{ChunkSpool, InputSignature, ReadOptions, RowDecoder},
 };
 use dml_core::{
-    Digest, ErrorCode, Feature, Metric, Note,
+    Digest, ErrorCode, Metric, Note,
     ledger::{Deployment, Key, Namespace, Selector},
 };
 use dml_net_protocol::{
@@ -120,7 +120,6 @@ impl ActualsTable {
         is_json: bool,
     ) -> Result<OutcomesView, Problem> {
         let runtime = Handle::current();
-        runtime.block_on(self.cx.worker.link.require(Feature::Actuals))?;
         let (mut spool, mut notes) = self.read(options, body, is_json)?;
         let stored = runtime.block_on(ActualScores::load(&self.cx, &self.key))?;
         let serving = self.deployment.serving.as_ref().map(ToString::to_string);

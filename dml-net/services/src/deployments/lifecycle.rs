@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dml_core::{
-    Digest, ErrorCode, Feature, Note, Scope,
+    Digest, ErrorCode, Note, Scope,
     ledger::{
         DeploymentChange, Key, ModelVersion, MonitoringChange, Namespace, Operation, Reference, Selector,
     },
@@ -64,12 +64,6 @@ impl Deployments<'_> {
         ledger.command(Digest::MIN, &key, Operation::Deployment(trial))?;
         if canary.is_some() || new.shadow {
             status::deployment(&ledger, &key, false).await?;
-        }
-        if new.strict_inputs == Some(true) {
-            ledger.cx.worker.link.require(Feature::StrictInputs).await?;
-        }
-        if monitoring != MonitoringChange::default() {
-            ledger.cx.worker.link.require(Feature::Monitoring).await?;
         }
         let (model, selector) = registered_version(&ledger, &key, &new.model).await?;
         let registered = ledger.key(Namespace::Model, &format!("{}:{model}", key.owner()))?;
@@ -178,8 +172,8 @@ impl Deployments<'_> {
         // Workflows promote only on a log, or on a forecaster's actual values.
         let is_promotable = before.log.is_some()
             || serving_kind(&ledger, &key, &before).await.is_ok_and(|kind| kind.capabilities().forecasts);
-        let pauses = is_promotable && ledger.cx.worker.link.require(Feature::KeptContracts).await.is_ok();
-        let change = if pauses { DeploymentChange::RollBackAndPause } else { DeploymentChange::RollBack };
+        let change =
+            if is_promotable { DeploymentChange::RollBackAndPause } else { DeploymentChange::RollBack };
         let request = Digest::of_value(&Operation::Deployment(DeploymentChange::RollBack));
         ledger.write_for(idempotency, request, &key, Operation::Deployment(change)).await?;
         let mut view = changed_view(&ledger, &key).await?;
@@ -221,7 +215,6 @@ impl Deployments<'_> {
         let found = before.models().find(|version| version.to_string() == wanted).cloned();
         let mut notes = Vec::new();
         if let Some(version) = found {
-            ledger.cx.worker.link.require(Feature::Monitoring).await?;
             ledger
                 .write(idempotency, &key, Operation::Deployment(DeploymentChange::Withdraw(version)))
                 .await?;

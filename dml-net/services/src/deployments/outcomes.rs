@@ -18,7 +18,7 @@ use dml_compute::{
         self, ChunkSpool, InputSignature, OutputFormat, ReadOptions, RowDecoder, TableError, TableReader,
     },
 };
-use dml_core::{ColumnType, ErrorCode, Feature, Note, Scope, ledger::Namespace};
+use dml_core::{ColumnType, ErrorCode, Note, Scope, ledger::Namespace};
 use dml_net_protocol::{
     format::{abbreviate, counted, span},
     literal,
@@ -96,9 +96,6 @@ impl Deployments<'_> {
             true => Some(Box::pin(ActualsTable::new(&ledger, key, deployment, query.clone())).await?),
             false => None,
         };
-        if query.time.is_some() {
-            ledger.cx.worker.link.require(Feature::OutcomeTimes).await?;
-        }
         let permit = ledger.cx.upload_permits.acquire().await?;
         let upload = match &query.dataset {
             Some(dataset) => TableUpload::new(stored_table(&ledger, dataset).await?, false),

@@ -1,7 +1,7 @@
 //! Writes the workflows that keep a deployment current.
 
 use dml_core::{
-    Digest, ErrorCode, Feature, Metric, Note, Params, Recipe, Scope,
+    Digest, ErrorCode, Metric, Note, Params, Recipe, Scope,
     capabilities::ModelKind,
     ledger::{Deployment, Key, Namespace, Selector},
 };
@@ -112,15 +112,6 @@ impl Deployments<'_> {
             view.notes.push(Note::warning("idle-trigger", message));
         }
         let output = meaning.declared_output();
-        if !new.dry_run {
-            ledger.cx.worker.link.require(Feature::Retraining).await?;
-            if output.is_some() || meaning.objective.metric().is_some() {
-                ledger.cx.worker.link.require(Feature::KeptContracts).await?;
-            }
-            if new.code.is_some() {
-                ledger.cx.worker.link.require(Feature::PythonCode).await?;
-            }
-        }
         let metric = meaning.objective.metric().unwrap_or_else(|| metric(&contract));
         for (suffix, template) in TEMPLATES {
             let template = match new.code {
@@ -165,9 +156,6 @@ impl Deployments<'_> {
                 abbreviate(history, 80)
             );
             return Err(Problem::of(ErrorCode::BadField, detail));
-        }
-        if !new.dry_run {
-            ledger.cx.worker.link.require(Feature::Actuals).await?;
         }
         let mut view = RetrainingView::default();
         let options = Recipe::from_params(&serving.params).and_then(|recipe| recipe.forecast);

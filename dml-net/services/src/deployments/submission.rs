@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use arrow_array::{RecordBatch, new_empty_array};
 use dml_compute::table::{self, ALL_COLUMNS, OutputFormat, TimeSpellings};
 use dml_core::{
-    Chunk, Dataset, ErrorCode, Feature, Note,
+    Chunk, Dataset, ErrorCode, Note,
     ledger::{Item, Key, ListFilter, MAX_PARTS, Namespace, TaskChange},
 };
 use dml_net_client::link::Upload;
@@ -91,9 +91,6 @@ pub(crate) async fn prepare(
         return Err(bad_task("reading options apply to files: give them when you upload the dataset"));
     }
     let options = read_options(&new.read)?;
-    if new.max_failed.is_some() {
-        cx.worker.link.require(Feature::TaskInput2).await?;
-    }
     let response =
         status::read(cx, StatusQuery::Deployment { key: deployment.clone(), samples: true }, false).await?;
     let current = response.deployments.first().ok_or_else(|| not_found(deployment, ledger.own()))?;
@@ -104,7 +101,6 @@ pub(crate) async fn prepare(
         let imported =
             || Problem::of(ErrorCode::NoIntervals, "an imported model has no prediction intervals");
         model.signature().trained.ok_or_else(imported)?.check_interval(coverage)?;
-        cx.worker.link.require(Feature::Recipe3).await?;
     }
 
     // A model that takes its columns by position gets only those that are not kept.
@@ -282,7 +278,6 @@ async fn row_parts(
     let first =
         sources.iter().find(|source| source.table.rows > 0).and_then(|source| source.table.chunks.first());
     let Some(first) = first else {
-        cx.worker.link.require(Feature::EmptyTables).await?;
         return Ok(Vec::from_iter(sources.first().and_then(empty_part)));
     };
     let bytes = match input.dataset {

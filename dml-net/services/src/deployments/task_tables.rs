@@ -203,10 +203,6 @@ impl<'a> TaskTables<'a> {
 
     fn add(&mut self, mut source: Source, input: &mut TaskInput) {
         let table = &source.table;
-        // An earlier worker would predict the marked rows, and pass the column to a model that takes all by position.
-        if let Some(errors) = table.columns.iter().find(|column| column.name == ERROR_COLUMN) {
-            input.has_row_errors |= errors.nulls < table.rows || self.model.signature().table.is_none();
-        }
         if let Some(column) = input.id_column() {
             let names: Vec<&str> = table.columns.iter().map(|column| column.name.as_str()).collect();
             if !find_columns(&[column.into()], &names).is_ok_and(|found| table.columns[found[0]].nulls == 0) {

@@ -70,10 +70,8 @@ pub(crate) async fn resolve_uncached(
             Err(problem)
         }
         // A training's name may contain `@` too.
-        Err(problem) if matches!(problem.status, 400 | 404) || problem.is(ErrorCode::UpgradeIncomplete) => {
-            resolve_trained(cx, text)
-                .await
-                .map_err(|other| if other.status == 404 && problem.status != 503 { problem } else { other })
+        Err(problem) if matches!(problem.status, 400 | 404) => {
+            resolve_trained(cx, text).await.map_err(|other| if other.status == 404 { problem } else { other })
         }
         Err(problem) => Err(problem),
     }

@@ -4,7 +4,7 @@ pub(crate) mod admission;
 pub(crate) mod allowance;
 
 use dml_core::{
-    ErrorCode, Feature, Note, Scope,
+    ErrorCode, Note, Scope,
     ledger::{DEFAULT_OWNER, Operation, check_owner},
 };
 use dml_net_protocol::{
@@ -59,7 +59,6 @@ impl Quotas<'_> {
         for (name, limit) in [("storage", quota.storage), ("ledger", quota.ledger)] {
             audit::note(name, limit.map_or_else(|| "none".into(), |bytes| bytes.to_string()));
         }
-        ledger.cx.worker.link.require(Feature::Quotas).await?;
         ledger.write(idempotency, &key, Operation::SetQuota(quota)).await?;
         report(&ledger.cx, &SpaceQuery::of_owner(owner)).await
     }

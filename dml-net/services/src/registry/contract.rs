@@ -61,7 +61,7 @@ pub(crate) struct Contract {
     /// The warnings from importing the model, or the checks that a forecaster has failed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) warnings: Vec<Note>,
-    /// `None` for a version from before feature level 4. It is stored beside the contract, which may be too large to store.
+    /// `None` for a version from before release 0.4.0. It is stored beside the contract, which may be too large to store.
     #[serde(skip)]
     pub(crate) rule: Option<DecisionRule>,
     /// Set only if the contract was derived. See [`Meaning::of_version`].

@@ -35,7 +35,7 @@ pub(crate) struct DecisionRule {
 }
 
 impl DecisionRule {
-    /// Returns the rule in a version's details. A version from before feature level 4 has none.
+    /// Returns the rule in a version's details. A version from before release 0.4.0 has none.
     pub(super) fn stored(item: &Item) -> Option<Self> {
         serde_json::from_str::<StoredRule>(&item.version.details).ok()?.rule
     }

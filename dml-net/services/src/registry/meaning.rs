@@ -32,7 +32,7 @@ pub(crate) struct Meaning {
 }
 
 impl Meaning {
-    /// Returns the meaning in a version's details or, for one from before feature level 5, that of its model file.
+    /// Returns the meaning in a version's details or, for one from before release 0.5.0, that of its model file.
     pub(crate) async fn of_version(cx: &Context, item: &Item) -> Result<Self, Problem> {
         match serde_json::from_str(&item.version.details) {
             Ok(StoredMeaning { meaning: Some(stored) }) => Ok(stored),

@@ -7,7 +7,7 @@ use dml_compute::{
     model::drift::Baseline,
 };
 use dml_core::{
-    Digest, ErrorCode, Feature, Note, Params, Recipe, RecordKind, Scope, Task,
+    Digest, ErrorCode, Note, Params, Recipe, RecordKind, Scope, Task,
     ledger::{Annotations, Key, Namespace, Operation},
     training::State,
 };
@@ -313,17 +313,10 @@ async fn describe(cx: &Context, uploaded: &UploadedChunks, origin: Origin) -> Re
         _ => cx.worker.blob(blob).await?,
     };
     if python::has_magic(&bytes) {
-        cx.worker.link.require(Feature::PythonCode).await?;
         return describe_python(&bytes, origin.source);
     }
     if onnx::has_magic(&bytes) {
         let model = load_imported(cx, bytes, memory).await?;
-        if model.declares_target() {
-            cx.worker.link.require(Feature::ImportedModels).await?;
-        }
-        if model.declares_rule() {
-            cx.worker.link.require(Feature::DecisionRules).await?;
-        }
         return Ok(Description {
             lineage: imported_lineage(&model, origin.source),
             contract: Some(Contract::of_imported(&model)),
@@ -335,13 +328,6 @@ async fn describe(cx: &Context, uploaded: &UploadedChunks, origin: Origin) -> Re
     let cache = cx.worker.serving.model_cache();
     let loaded = cache.insert(blob, bytes, memory).await.map_err(|problem| bad_model(problem.detail))?;
     let Model { kind, task, target, params, .. } = loaded.model();
-    if loaded.model().is_imported() {
-        let declares_rule = Recipe::from_params(params).is_some();
-        let feature = if declares_rule { Feature::DecisionRules } else { Feature::ImportedModels };
-        cx.worker.link.require(feature).await?;
-    } else if LibraryOutput::of(loaded.model()).is_some() {
-        cx.worker.link.require(Feature::KeptContracts).await?;
-    }
     let (training, training_name) = origin.training.unzip();
     let (dataset, dataset_name) = origin.dataset.unzip();
     let lineage = literal!(Lineage {

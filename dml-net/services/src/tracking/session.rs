@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use dml_core::{Digest, ErrorCode, Feature};
+use dml_core::{Digest, ErrorCode};
 use dml_net_protocol::{format::count, problem::Problem, random::random, tracking::TRAININGS_EXPERIMENT};
 use dml_net_worker::audit;
 
@@ -99,7 +99,6 @@ impl Session {
     /// Admits a new subject. Later changes to it are never refused for the quota, unless they add an artifact.
     pub(super) async fn admit(&self, subject: &Subject) -> Result<(), Problem> {
         audit::note("id", &subject.id);
-        self.cx.worker.link.require(Feature::Streams).await?;
         if self.log.read(|state| state.count) >= MAX_SUBJECTS {
             let detail = format!(
                 "an owner may have {} experiments, runs and logged models: delete some, and run `dml prune`",

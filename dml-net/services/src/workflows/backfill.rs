@@ -1,11 +1,9 @@
 //! Backfills and reruns of past scheduled times.
 
-use std::time::Duration;
-
 use dml_core::{
-    Digest, Feature, Note, Scope,
+    Digest, Note, Scope,
     ledger::{Key, MAX_QUEUED_RUNS, Namespace, Operation, Workflow, WorkflowChange},
-    workflow::{Coverage, Interval, RunState, Schedule},
+    workflow::{Interval, RunState, Schedule},
 };
 use dml_net_protocol::{
     calendar::{CronCalendar, format_time, parse_time},
@@ -20,17 +18,9 @@ use dml_net_protocol::{
 
 use super::{
     Workflows, query,
-    start::{bad_field, inputs, resolve},
+    start::{self, bad_field, resolve},
 };
-use crate::{
-    Requester,
-    deployments::status::{own_key, poll},
-    idempotency::IdempotencyKey,
-    ledger::UserLedger,
-};
-
-/// The longest wait for a new or just upgraded ledger to reach the level at which it records finished intervals.
-const LEVEL_TIMEOUT: Duration = Duration::from_secs(5);
+use crate::{Requester, deployments::status::own_key, idempotency::IdempotencyKey, ledger::UserLedger};
 
 #[compile_once]
 impl Workflows<'_> {
@@ -44,28 +34,18 @@ impl Workflows<'_> {
     ) -> Result<BackfillView, Problem> {
         let ledger = self.0.ledger(user, Scope::Write)?;
         let key = own_key(&ledger, Namespace::Workflow, name)?;
-        let inputs = inputs(&ledger, &key, None).await?;
+        let inputs = start::inputs(&ledger, &key, None).await?;
         let schedule = inputs.triggers.schedule.as_ref();
         let schedule = schedule.ok_or_else(|| {
             bad_field(format!("'{name}' has no schedule: add cron or every to its [trigger]"))
         })?;
         let intervals = intervals(schedule, &new)?;
         let params = resolve(&inputs.params, &new.params)?;
-        if new.rerun {
-            ledger.cx.worker.link.require(Feature::Reruns).await?;
-        }
         let keys: Vec<Key> =
             intervals.iter().map(|interval| Workflow::run_key(&key, &interval.end_ms)).collect();
         // In this order, a run that ends and expires in between is in at least one of the two.
         let existing = query::read(&ledger, WorkflowQuery::Existing(keys.clone()), false).await?.existing;
-        let coverage = coverage(&ledger, &key).await?;
-        let mut notes = Vec::new();
-        if coverage.is_none() {
-            let message =
-                "until every db node is upgraded, a backfill repeats the times whose runs are no longer kept";
-            notes.push(Note::warning("intervals-not-recorded", message));
-        }
-        let coverage = coverage.unwrap_or_default();
+        let coverage = start::inputs(&ledger, &key, None).await?.coverage.unwrap_or_default();
         let mut runs = Vec::new();
         let mut expired = Vec::new();
         for (key, interval) in keys.iter().zip(&intervals) {
@@ -82,7 +62,7 @@ impl Workflows<'_> {
             }
             runs.push(run);
         }
-        notes.extend(skip_warnings(&expired));
+        let mut notes = skip_warnings(&expired);
         if new.rerun && intervals.iter().any(|interval| coverage.overlaps(*interval)) {
             let definition = self.version(user, name, inputs.version, false).await?.definition;
             notes.extend(definition.steps.iter().filter_map(append_warning));
@@ -123,18 +103,6 @@ fn intervals(schedule: &Schedule, new: &NewBackfill) -> Result<Vec<Interval>, Pr
         return Err(bad_field(detail));
     }
     Ok(times.into_iter().map(|time| schedule.interval(&CronCalendar, time)).collect())
-}
-
-/// Returns a workflow's finished intervals, unless an incomplete upgrade keeps the ledger from recording them.
-async fn coverage(ledger: &UserLedger, key: &Key) -> Result<Option<Coverage>, Problem> {
-    let read = || inputs(ledger, key, None);
-    let first = read().await?.coverage;
-    if first.is_some() || ledger.cx.worker.link.node_without(Feature::Reruns).await.is_some() {
-        return Ok(first);
-    }
-    let latest =
-        poll(&ledger.cx, read, |latest, waited| latest.coverage.is_some() || waited >= LEVEL_TIMEOUT).await?;
-    Ok(latest.coverage)
 }
 
 /// Returns warnings for the times that are left out although they are not known to have succeeded.

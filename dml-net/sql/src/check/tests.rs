@@ -303,18 +303,20 @@ fn a_harmless_example_hides_no_trap_of_a_feature_set() {
 }
 
 #[test]
-fn a_feature_set_has_format_2_only_if_it_needs_it() {
+fn a_stored_feature_set_of_format_1_is_replaced_only_if_its_dialect_matters() {
     for (expression, expected) in [
         ("round(ln(id), 2)", false),
         ("date(day, '-7 days')", false),
         ("lower(name)", true),
-        ("year(day)", true),
         ("date(day, id || ' days')", true),
         ("at > '2026-02-01T00:00:00+02:00'", true),
     ] {
         let query = format!("select {expression} as x from input");
         let set = FeatureSet::define(&query, &table(), &BTreeMap::new()).unwrap();
-        assert_eq!(set.required_feature().is_some(), expected, "{expression}");
+        let mut file = serde_json::to_value(&set).unwrap();
+        assert_eq!(std::mem::replace(&mut file["format"], 1.into()), 2);
+        let stored = serde_json::from_value(file).unwrap();
+        assert_eq!(!set.is_equivalent(&stored, &table()).unwrap(), expected, "{expression}");
     }
 }
 

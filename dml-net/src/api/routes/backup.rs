@@ -5,11 +5,11 @@ use axum::{
     extract::Path,
     http::{HeaderMap, StatusCode},
 };
-use dml_core::{Digest, FeatureLevel, ledger::SavedItem};
+use dml_core::{Digest, ledger::SavedItem};
 use dml_net_protocol::{
     backup::{
-        BLOB, LEDGER, LIST, LedgerExport, ListedResource, MAX_ITEM_BYTES, READER_LEVEL_HEADER, RECORD,
-        RECORDS, RecordQuery, RestoredRecord, SEGMENTS, SavedResource, SegmentQuery,
+        BLOB, LEDGER, LIST, LedgerExport, ListedResource, MAX_ITEM_BYTES, RECORD, RECORDS, RecordQuery,
+        RestoredRecord, SEGMENTS, SavedResource, SegmentQuery,
     },
     health::SNAPSHOT_COMPLETED,
     json::Json,
@@ -99,10 +99,8 @@ async fn record_snapshot(Call(services, user): Call) -> Result<StatusCode, Probl
 async fn ledger(
     Call(services, user): Call,
     QueryParams(query): QueryParams<StaleQuery>,
-    headers: HeaderMap,
 ) -> JsonResult<LedgerExport> {
-    let stated = headers.get(READER_LEVEL_HEADER).and_then(|level| level.to_str().ok()?.parse().ok());
-    services.backup().ledger(&user, query.stale, stated.map(FeatureLevel::new)).await.map(Json)
+    services.backup().ledger(&user, query.stale).await.map(Json)
 }
 
 async fn list(

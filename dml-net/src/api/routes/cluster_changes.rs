@@ -19,7 +19,7 @@ pub(super) fn declare(api: &mut Operations) {
         .description("Stop or replace the next db node only while `is_replicated` is true.")
         .json::<ReplicationView>("200", "The state of replication, including the ledger's.");
     api.get(CLUSTER_LEVEL, Read, level, "Shows the feature level")
-        .json::<LevelView>("200", "The level, and the nodes that hold it back.");
+        .json::<LevelView>("200", "The level, which is a constant.");
     api.post(REMOVE_NODE, Admin, remove_node, "Expels a machine, or removes a db node after moving its data")
         .body_limit(MAX_REQUEST_BYTES)
         .description(
@@ -43,7 +43,7 @@ async fn replication(Call(services, user): Call) -> JsonResult<ReplicationView> 
 }
 
 async fn level(Call(services, user): Call) -> JsonResult<LevelView> {
-    services.cluster().level(&user).await.map(Json)
+    services.cluster().level(&user).map(Json)
 }
 
 async fn remove_node(

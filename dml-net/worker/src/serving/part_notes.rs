@@ -1,4 +1,4 @@
-//! The doubtful values that a part of a task has found. They are the second blob of its result, which earlier workers ignore.
+//! The doubtful values that a part of a task has found. They are the second blob of its result.
 
 use dml_compute::{
     model::{CategoryReport, EmptyReport},

@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use dml_compute::table::{OutputFormat, find_columns};
+use dml_compute::table::find_columns;
 use dml_core::{
     Chunk, Digest, IntervalCoverage,
     ledger::{Key, LogSettings},
@@ -13,7 +13,7 @@ use dml_core::{
 use dml_net_protocol::view::{MaxFailed, TimeSpellings};
 use serde::{Deserialize, Serialize};
 
-/// The latest version of the format. An input has the earliest one whose workers treat it correctly.
+/// The version of the format. Each only adds to the earlier ones, which are read as they are.
 const FORMAT: u32 = 4;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -35,9 +35,6 @@ pub struct TaskInput {
     /// The coverage of the prediction intervals.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub interval: Option<IntervalCoverage>,
-    /// Set if a worker must understand the column that marks the rows which could not be read.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_row_errors: bool,
     /// The chunks that the kept columns of the only table come from, if not from those of the parts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub kept_chunks: Vec<Chunk>,
@@ -50,8 +47,7 @@ pub struct TaskInput {
     /// The kept months and times of day, which keep their spelling in an output without types.
     #[serde(default, skip_serializing_if = "TimeSpellings::is_empty")]
     pub kept_spellings: TimeSpellings,
-    /// The canary and the shadow at the submission of a logged task. They do not affect its output, so any worker may
-    /// ignore them.
+    /// The canary and the shadow at the submission of a logged task.  They do not affect its output.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub trials: Vec<TaskTrial>,
 }
@@ -124,7 +120,7 @@ impl TaskPart {
 impl TaskInput {
     pub fn new(dataset: Option<Digest>, keep: Vec<String>, extension: String, parts: Vec<TaskPart>) -> Self {
         Self {
-            format: 1,
+            format: FORMAT,
             dataset,
             keep,
             extension,
@@ -132,7 +128,6 @@ impl TaskInput {
             missing: Vec::new(),
             max_failed: None,
             interval: None,
-            has_row_errors: false,
             kept_chunks: Vec::new(),
             log: None,
             text_inputs: TimeSpellings::default(),
@@ -156,21 +151,7 @@ impl TaskInput {
         self.log.as_ref()?.settings.id_column.as_deref()
     }
 
-    pub fn encode(mut self) -> Vec<u8> {
-        if self.max_failed.is_some()
-            || self.interval.is_some()
-            || self.has_row_errors
-            || self.log.is_some()
-            || !self.kept_chunks.is_empty()
-        {
-            self.format = 2;
-        }
-        if !self.text_inputs.is_empty() {
-            self.format = 3;
-        }
-        if OutputFormat::from_extension(&self.extension) == Some(OutputFormat::Xlsx) {
-            self.format = FORMAT;
-        }
+    pub fn encode(self) -> Vec<u8> {
         serde_json::to_vec(&self).expect("a task's input has string keys")
     }
 
@@ -212,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn version_1_is_written_and_read() {
+    fn version_1_is_read() {
         let digest = Digest::from_bytes([1; 32]);
         let image =
             ImageFile { key: "file:team:a.png".parse().unwrap(), version: 2, content: digest, bytes: 9 };
@@ -223,8 +204,7 @@ mod tests {
             "csv".into(),
             vec![rows, TaskPart::Images(vec![image])],
         );
-        assert_eq!(String::from_utf8(input.clone().encode()).unwrap(), VERSION_1.trim_end());
-        assert_eq!(TaskInput::decode(VERSION_1.as_bytes()), Ok(input));
+        assert_eq!(TaskInput::decode(VERSION_1.as_bytes()), Ok(TaskInput { format: 1, ..input }));
         assert!(TaskInput::decode(VERSION_1.replace(r#""format":1"#, r#""format":5"#).as_bytes()).is_err());
     }
 
@@ -241,22 +221,21 @@ mod tests {
             let stream = Stream::new(Some("team"), &name, std::time::Duration::from_secs(60));
             assert_eq!(part.stream(&key, settings), stream.within_quota());
         }
-        assert_eq!(input.encode(), stored.as_bytes());
+        assert_eq!(input.encode(), stored.replace(r#""has_row_errors":true,"#, "").as_bytes());
     }
 
     #[test]
-    fn trials_need_no_later_format() {
+    fn trials_keep_their_format() {
         let stored = include_str!("../../tests/fixtures/task-input-2-trials.json").trim_end();
         let input = TaskInput::decode(stored.as_bytes()).unwrap();
         assert_eq!(input.trials[0].tables[1].error.as_deref(), Some("missing-column"));
-        assert_eq!(input.encode(), stored.as_bytes());
+        assert_eq!(input.encode(), stored.replace(r#""has_row_errors":true,"#, "").as_bytes());
     }
 
     #[test]
-    fn version_3_is_written_and_read() {
+    fn version_3_is_read() {
         let mut input = TaskInput::new(None, Vec::new(), "csv".into(), Vec::new());
         input.text_inputs = serde_json::from_str(r#"{"month": "%Y-%m"}"#).unwrap();
-        assert_eq!(String::from_utf8(input.clone().encode()).unwrap(), VERSION_3.trim_end());
         assert_eq!(TaskInput::decode(VERSION_3.as_bytes()), Ok(TaskInput { format: 3, ..input }));
     }
 
@@ -264,21 +243,21 @@ mod tests {
     fn version_4_is_written_and_read() {
         let input = TaskInput::new(None, Vec::new(), "xlsx".into(), Vec::new());
         assert_eq!(String::from_utf8(input.clone().encode()).unwrap(), VERSION_4.trim_end());
-        assert_eq!(TaskInput::decode(VERSION_4.as_bytes()), Ok(TaskInput { format: 4, ..input }));
+        assert_eq!(TaskInput::decode(VERSION_4.as_bytes()), Ok(input));
+        let plain = TaskInput::new(None, Vec::new(), "csv".into(), Vec::new());
+        assert_eq!(plain.encode(), VERSION_4.trim_end().replace("xlsx", "csv").as_bytes());
     }
 
     #[test]
-    fn version_2_is_written_and_read() {
+    fn version_2_is_read() {
         let digest = Digest::from_bytes([1; 32]);
         let rows = TaskPart::Rows { file: None, chunk: digest, rows: 0..5, offset: 0 };
         let input = TaskInput {
             missing: vec!["-1".into()],
             max_failed: MaxFailed::new(0.25),
-            has_row_errors: true,
             kept_chunks: vec![Chunk { digest, rows: 5, bytes: 9 }],
             ..TaskInput::new(None, vec!["id".into()], "csv".into(), vec![rows])
         };
-        assert_eq!(String::from_utf8(input.clone().encode()).unwrap(), VERSION_2.trim_end());
         assert_eq!(TaskInput::decode(VERSION_2.as_bytes()), Ok(TaskInput { format: 2, ..input }));
     }
 }

@@ -24,7 +24,7 @@ use std::{
 };
 
 use arrow_array::{RecordBatch, cast::AsArray, types::Int64Type};
-use dml_core::{Digest, Feature, stream::Position};
+use dml_core::{Digest, stream::Position};
 use dml_net_client::link::Link;
 use dml_net_protocol::{clock::cluster_time, compile_once, problem::Problem, random::random};
 use futures_util::future::join_all;
@@ -198,7 +198,6 @@ impl Streams {
 
     /// Opens a range of a stream as a table. It includes what this worker has buffered, even if that cannot be stored.
     pub async fn read(&self, stream: &Stream, selection: Selection) -> Result<StreamReader, Problem> {
-        self.link.require(Feature::Streams).await?;
         let mut unstored = Unstored::default();
         if !self.flush(Some(stream)).await {
             for writer in self.writers().iter().filter(|writer| writer.stream.key == stream.key) {
@@ -241,7 +240,6 @@ impl Streams {
         min_age_ms: Option<u32>,
     ) -> Result<Vec<Digest>, Problem> {
         let cutoff_ms = min_age_ms.map_or(i64::MAX, |age| now_ms() - i64::from(age));
-        self.link.require(Feature::Streams).await?;
         self.flush(None).await;
         let mut all = segments::list_all_consistently(&self.link).await?;
         all.retain(|_, segment| owner.is_none_or(|owner| segment.owner() == owner));

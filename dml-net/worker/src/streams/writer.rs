@@ -13,10 +13,7 @@ use std::{
 };
 
 use arrow_array::{ArrayRef, Int64Array, RecordBatch};
-use dml_core::{
-    Feature,
-    stream::{FAN_IN, Position, Segment},
-};
+use dml_core::stream::{FAN_IN, Position, Segment};
 use dml_net_client::link::Link;
 use dml_net_protocol::{problem::Problem, random::random};
 use dml_net_transport::telemetry::metrics::Counter;
@@ -60,8 +57,6 @@ pub(super) struct Writer {
     flushes: AtomicUsize,
     /// The number of segments that were stored since the last compaction.
     uncompacted: AtomicUsize,
-    /// Set once the feature levels of the nodes have allowed a segment.
-    is_supported: AtomicBool,
     is_failing: AtomicBool,
     has_rows: Notify,
     is_filling: Notify,
@@ -90,7 +85,6 @@ impl Writer {
             unstored: tokio::sync::Mutex::default(),
             flushes: AtomicUsize::new(0),
             uncompacted: AtomicUsize::new(0),
-            is_supported: AtomicBool::new(false),
             is_failing: AtomicBool::new(false),
             has_rows: Notify::new(),
             is_filling: Notify::new(),
@@ -254,14 +248,10 @@ impl Writer {
     }
 
     async fn store(&self, encoded: &EncodedSegment) -> Result<(), Problem> {
-        if !self.is_supported.load(Relaxed) {
-            self.link.require(Feature::Segments).await?;
-        }
         let segment = self.empty_segment(encoded);
         let mut upload = SegmentUpload::begin(&self.link, segment, encoded.bytes() as u64).await?;
         upload.add(encoded.chunks.clone()).await?;
         upload.finish().await?;
-        self.is_supported.store(true, Relaxed);
         if self.uncompacted.fetch_add(1, Relaxed) + 1 >= FAN_IN {
             self.needs_compaction.notify_one();
         }

@@ -11,7 +11,6 @@ mod types;
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
 use dml_core::{
-    Feature,
     ledger::{Annotations, DEFAULT_OWNER, Key, Namespace},
     workflow::{Definition, MAX_INPUT_BYTES, MAX_SOURCE_BYTES, MAX_STEPS, Parameter, RunState},
 };
@@ -143,12 +142,6 @@ fn workflow(document: &mut Document, syntax: WorkflowSyntax, custom: &StepKinds)
         types::check(document, &definition.params, &mut steps);
         forecasts::check(document, &steps);
         definition.steps = steps.into_iter().map(|step| step.definition).collect();
-    }
-    if definition.cleanup {
-        // An earlier worker would not mark what it creates.
-        for step in &mut definition.steps {
-            step.requires.level = step.requires.level.max(Some(Feature::Retention.level()));
-        }
     }
     definition
 }

@@ -16,7 +16,7 @@ use super::{
     syntax::{CUSTOM, CustomSyntax, RequiresSyntax, StepSyntax},
 };
 use crate::{
-    kinds::{built_in, level_of},
+    kinds::built_in,
     registry::{StepKind, StepKinds},
     template::{Part, Path, split, templates},
 };
@@ -149,7 +149,6 @@ impl ParsedStep {
                     self.arguments = (with.into(), child(&path, ["with"]));
                     self.definition.capabilities.insert(format!("step={kind}"));
                 }
-                self.definition.requires.level = level_of(&key, &arguments);
                 self.definition.kind = key;
                 self.definition.arguments = arguments;
             }

@@ -2,10 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dml_core::{
-    Feature, FeatureLevel,
-    workflow::{Expression, FanOut, Parameter, Type},
-};
+use dml_core::workflow::{Expression, FanOut, Parameter, Type};
 use serde_json::{Value, json};
 
 use super::{
@@ -57,28 +54,10 @@ pub(super) fn check(document: &mut Document, params: &BTreeMap<String, Parameter
         }
         check_arguments(document, step, &scope, &mut check);
         step.definition.capabilities.extend(check.capabilities);
-        step.definition.requires.level = required_level(step, params).max(step.definition.requires.level);
         scope.remove("item");
         scope.remove("index");
         scope.insert(step.definition.name.clone(), step_type(step));
     }
-}
-
-/// Returns the feature level of the run's values that a step reads, if earlier nodes do not provide them.
-fn required_level(step: &ParsedStep, params: &BTreeMap<String, Parameter>) -> Option<FeatureLevel> {
-    let expressions = step.all_expressions();
-    let references: Vec<_> = expressions.iter().flat_map(|(_, expression)| expression.references()).collect();
-    let reads =
-        |wanted: &str| references.iter().any(|(name, field, _)| *name == "run" && *field == Some(wanted));
-    let arguments = &step.definition.arguments;
-    let text = arguments.to_string();
-    let reads_date = ["start_date", "end_date"].into_iter().any(|name| {
-        let is_shadowed = params.contains_key(name) || arguments["bind"].get(name).is_some();
-        let is_mentioned =
-            text.contains(&format!(":{name}")) || text.contains(&format!("DML_{}", name.to_uppercase()));
-        reads(name) || is_mentioned && !is_shadowed
-    });
-    reads_date.then_some(Feature::LocalDates.level()).max(reads("rerun").then_some(Feature::Reruns.level()))
 }
 
 fn type_of(document: &mut Document, path: &[String], expression: &Expression, scope: &Scope) -> Type {

@@ -148,12 +148,7 @@ impl OnnxModel {
         self.signature.tabular.as_ref().map_or("", |model| &model.target)
     }
 
-    /// Returns `true` if the declaration has a `target`, which earlier releases refuse.
-    pub fn declares_target(&self) -> bool {
-        self.signature.declares_target
-    }
-
-    /// Returns `true` if the declaration has `positive` or `threshold`, which nodes below feature level 4 refuse.
+    /// Returns `true` if the declaration has `positive` or `threshold`.
     pub fn declares_rule(&self) -> bool {
         self.signature.declares_rule
     }

@@ -46,7 +46,6 @@ pub(super) struct Signature {
     pub(super) label_type: Option<ElementType>,
     /// Set for a model of MLflow whose declaration leaves its outputs as they are.
     pub(super) output_names: Option<OutputNames>,
-    pub(super) declares_target: bool,
     /// True if the declaration has `positive` or `threshold`.
     pub(super) declares_rule: bool,
     /// The description of the model as one of DML's own, or the reason why it has none.
@@ -82,7 +81,6 @@ impl Signature {
         let selection = (declaration.output.clone(), declaration.top_k);
         let image = declaration.image.as_ref().map(|image| image_input::pipeline(image, &model.inputs));
         let image = image.transpose().map_err(mismatch)?;
-        let declares_target = declaration.target.is_some();
         let target = declaration.target.clone().or_else(|| model.metadata.get("dml.target")?.last().cloned());
         let params: Params = metadata(&model, "dml.params").unwrap_or_default();
         let exported_classes: Option<Vec<String>> = metadata(&model, "dml.classes");
@@ -132,7 +130,6 @@ impl Signature {
             predictions,
             label_type,
             output_names,
-            declares_target,
             declares_rule,
             tabular,
         })
