@@ -1,6 +1,6 @@
 # Sourced by .ci/run: the long suites. Suite NAME is the function full_NAME.
 FULL=(simulation injected-bugs fuzz openapi fair-scaling drift python-models disks chaos faults memory static release containers
-    kubernetes install library wheel newest-python upgrade aarch64 windows semver advisories test-times)
+    kubernetes install library wheel newest-python upgrade aarch64 windows advisories test-times)
 
 full_simulation() {
     DML_SEEDS=5000 run_tests --test it cluster::
@@ -146,10 +146,6 @@ full_windows() {
     install_wine
     build_for_windows
     test_under_wine
-}
-
-full_semver() {
-    bash tests/compat/semver.sh
 }
 
 # Downloads the RustSec advisory database, unless DML_ADVISORY_DB is the path of a git clone of it.

@@ -39,7 +39,7 @@ gate_python-lint() {
     # Source files that ruff checks, and the client, must also pass mypy. Tests need no annotations.
     local sources
     mapfile -t sources < <(ruff check --no-cache --show-files | grep '\.py$' | grep -v -e '/tests/' -e '/clients/python/dml/')
-    sources+=(tests/compat/freeze/*.py)
+    sources+=(tests/compat/freeze.py)
     mypy --cache-dir "$target/mypy" --ignore-missing-imports clients/python/dml "${sources[@]}"
 }
 
@@ -120,7 +120,7 @@ test_workspace() {
 
 gate_examples() {
     local example
-    for example in examples/*.rs building_blocks three_nodes train release_examples; do
+    for example in examples/*.rs building_blocks three_nodes train; do
         echo "-- $example"
         "$target/debug/examples/$(basename "$example" .rs)" </dev/null
     done

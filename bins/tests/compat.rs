@@ -1,5 +1,6 @@
 //! Checks the programs against the frozen fixtures of every release. See `tests/compat/README.md`.
 
+mod breaks;
 mod bucket;
 mod checksums;
 mod cli;
@@ -8,14 +9,15 @@ mod errors;
 mod fixtures;
 mod help;
 mod ledger;
-pub(crate) mod level_4;
+mod level_4;
 pub(crate) mod metrics;
 mod model_files;
 mod openapi;
 mod recording;
 mod rest;
-pub(crate) mod server;
+mod server;
 mod snapshot;
 mod stored;
 mod teams;
+mod tracked;
 mod unfinished;

@@ -4,6 +4,8 @@
 //! running until the page ends. Documented ports are remapped to free ones. A block that cannot run here is
 //! marked `sh no-run`. A block marked `text output` is an excerpt of what the `sh` block before it prints.
 
+mod rust;
+
 use std::{
     collections::BTreeMap,
     fs,

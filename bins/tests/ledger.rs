@@ -1,6 +1,4 @@
-//! The ledger on real db node processes that are killed, lose their disks and are upgraded.
-
-mod upgrade;
+//! The ledger on real db node processes that are killed and lose their disks.
 
 use std::{
     collections::BTreeMap,

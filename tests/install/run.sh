@@ -39,7 +39,7 @@ git clone --quiet "$root" repository
     cd repository
     cargo vendor --quiet --locked --versioned-dirs "$work/registry" >/dev/null
     cargo package --quiet --workspace --locked --no-verify \
-        --exclude=dml-{compat,core-unit-tests,features,python}
+        --exclude=dml-{core-unit-tests,features,python}
 )
 for crate in target/package/*.crate; do
     tar -xzf "$crate" -C registry

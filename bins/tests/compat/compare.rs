@@ -2,9 +2,13 @@
 
 use serde_json::{Number, Value, json};
 
-/// Fails with the first hundred of `problems`, if there are any.
+use super::breaks;
+
+/// Fails with the first hundred of `problems`, unless all of them are declared breaks.
 #[track_caller]
 pub(super) fn assert_none(problems: &[String]) {
+    let problems: Vec<&str> =
+        problems.iter().map(String::as_str).filter(|problem| !breaks::is_declared(problem)).collect();
     let shown = problems[..problems.len().min(100)].join("\n");
     assert!(
         problems.is_empty(),
@@ -28,7 +32,7 @@ fn differences(old: &Value, new: &Value, location: &str) -> Vec<String> {
                 let location = format!("{location}/{key}");
                 match new.get(key) {
                     Some(new) => found.extend(differences(old, new, &location)),
-                    None => found.push(format!("{location} was removed")),
+                    None => found.push(format!("{location}: is gone")),
                 }
             }
         }
@@ -41,11 +45,11 @@ fn differences(old: &Value, new: &Value, location: &str) -> Vec<String> {
             }
         }
         (Value::Array(old), Value::Array(new)) => {
-            found.push(format!("{location} had {} items, has {}", old.len(), new.len()));
+            found.push(format!("{location}: had {} items, has {}", old.len(), new.len()));
         }
         (Value::Number(old), Value::Number(new)) if old.is_f64() && is_close(old, new) => {}
         _ if old == new => {}
-        _ => found.push(format!("{location} was {:.200}, is {:.200}", old.to_string(), new.to_string())),
+        _ => found.push(format!("{location}: was {:.200}, is {:.200}", old.to_string(), new.to_string())),
     }
     found
 }
@@ -88,10 +92,10 @@ fn removed_fields_and_changed_values_are_reported() {
     let old = json!({"error": null, "models": [{"r2": 0.5}], "names": ["a"], "time": 1_800_000_000_000_u64});
     let new = json!({"models": [{"r2": 0.500001}], "names": [], "time": 1_800_000_000_001_u64});
     let expected = [
-        "training/error was removed",
-        "training/models/0/r2 was 0.5, is 0.500001",
-        "training/names had 1 items, has 0",
-        "training/time was 1800000000000, is 1800000000001",
+        "training/error: is gone",
+        "training/models/0/r2: was 0.5, is 0.500001",
+        "training/names: had 1 items, has 0",
+        "training/time: was 1800000000000, is 1800000000001",
     ];
     assert_eq!(differences(&old, &new, "training"), expected);
 }

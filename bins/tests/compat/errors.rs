@@ -1,28 +1,22 @@
-//! The release's error codes still exist, with their statuses.
+//! The latest release's error codes still exist, with their statuses.
 //!
 //! This checks the tables in the manual, which `tests/it/reference.rs` generates from the source.
 
 use std::{collections::BTreeMap, fs};
 
-use super::{
-    compare::assert_none,
-    fixtures::{Release, test_each_release},
-};
+use super::{compare::assert_none, fixtures::interface};
 
-test_each_release!(every_error_code_exists);
-
-fn every_error_code_exists(release: &Release) {
+#[test]
+fn every_error_code_exists() {
     let manual =
         fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/errors.md")).unwrap();
     let documented: BTreeMap<&str, &str> = manual.lines().filter_map(parse_row).collect();
     let mut problems = Vec::new();
-    for line in release.text("error-codes.txt").lines() {
+    for line in interface("error-codes.txt").lines() {
         let (code, statuses) = line.split_once(' ').unwrap();
         for status in statuses.split(' ') {
             if !documented.get(code).is_some_and(|statuses| statuses.contains(status)) {
-                problems.push(format!(
-                    "docs/reference/errors.md does not list error {code} with status {status}"
-                ));
+                problems.push(format!("error {code}: status {status} is gone"));
             }
         }
     }

@@ -16,19 +16,22 @@ use serde_json::Value;
 /// The directory of all frozen files.
 pub(super) const FROZEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/compat/release");
 
-pub(super) static V0_1: Release = Release::new("0.1.0", "fixtures", 1);
-pub(super) static V0_2: Release = Release::new("0.2.0", "0.2.0/fixtures", 2);
-pub(super) static V0_3: Release = Release::new("0.3.0", "0.3.0/fixtures", 3);
-pub(super) static V0_4: Release = Release::new("0.4.0", "0.4.0/fixtures", 4);
-pub(super) static RELEASES: [&Release; 4] = [&V0_1, &V0_2, &V0_3, &V0_4];
+pub(super) static V0_1: Release = Release::new("0.1.0");
+pub(super) static V0_2: Release = Release::new("0.2.0");
+pub(super) static V0_3: Release = Release::new("0.3.0");
+pub(super) static V0_4: Release = Release::new("0.4.0");
+pub(super) static V0_5: Release = Release::new("0.5.0");
+pub(super) static RELEASES: [&Release; 5] = [&V0_1, &V0_2, &V0_3, &V0_4, &V0_5];
+/// The only release whose interfaces are listed.
+pub(super) static LATEST: &Release = &V0_5;
 
 /// Makes a test for each release out of functions that take a [`Release`]. `since 0.3:` leaves out the earlier ones.
 macro_rules! test_each_release {
     (since 0.3: $($check:ident),+ $(,)?) => {
-        $(test_each_release!(@tests $check: v0_3 V0_3, v0_4 V0_4);)+
+        $(test_each_release!(@tests $check: v0_3 V0_3, v0_4 V0_4, v0_5 V0_5);)+
     };
     ($($check:ident),+ $(,)?) => {
-        $(test_each_release!(@tests $check: v0_1 V0_1, v0_2 V0_2, v0_3 V0_3, v0_4 V0_4);)+
+        $(test_each_release!(@tests $check: v0_1 V0_1, v0_2 V0_2, v0_3 V0_3, v0_4 V0_4, v0_5 V0_5);)+
     };
     (@tests $check:ident: $($test:ident $release:ident),+) => {
         mod $check {$(
@@ -43,9 +46,6 @@ pub(super) use test_each_release;
 
 pub(super) struct Release {
     pub(super) version: &'static str,
-    directory: &'static str,
-    /// The recipe of the requests that name none.
-    pub(super) recipe: u32,
     expected: OnceLock<Expected>,
 }
 
@@ -81,6 +81,9 @@ pub(super) struct Expected {
     /// The outcome of the interrupted training. Since release 0.3.0.
     #[serde(default)]
     pub(super) unfinished: Value,
+    /// The requests that read the tracked runs, a Python model and a forecaster, with their responses. Since release 0.5.0.
+    #[serde(default)]
+    pub(super) tracked: Vec<((String, Value, Form), Value)>,
 }
 
 /// The name of a table and the predictions for its test rows, by model file and options of `dml predict`.
@@ -128,16 +131,17 @@ pub(super) enum Form {
 }
 
 impl Release {
-    const fn new(version: &'static str, directory: &'static str, recipe: u32) -> Self {
-        Self { version, directory, recipe, expected: OnceLock::new() }
+    const fn new(version: &'static str) -> Self {
+        Self { version, expected: OnceLock::new() }
     }
 
     pub(super) fn expected(&self) -> &Expected {
-        self.expected.get_or_init(|| serde_json::from_slice(&self.decompress("expected.json.gz")).unwrap())
+        self.expected
+            .get_or_init(|| serde_json::from_slice(&decompress(&self.path("expected.json.gz"))).unwrap())
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {
-        Path::new(FROZEN).join(self.directory).join(name)
+        Path::new(FROZEN).join(self.version).join("fixtures").join(name)
     }
 
     pub(super) fn text(&self, name: &str) -> String {
@@ -148,24 +152,33 @@ impl Release {
         fs::read(self.path(&format!("tables/{name}.csv"))).unwrap()
     }
 
-    pub(super) fn openapi(&self) -> Value {
-        serde_json::from_slice(&self.decompress("openapi.json.gz")).unwrap()
-    }
-
     /// Extracts `NAME.tar.gz` into `destination`, and returns the directory `NAME` that it contains.
     pub(super) fn unpack(&self, name: &str, destination: &Path) -> PathBuf {
-        let archive = self.decompress(&format!("{name}.tar.gz"));
+        let archive = decompress(&self.path(&format!("{name}.tar.gz")));
         tar::Archive::new(archive.as_slice()).unpack(destination).unwrap();
         destination.join(name)
     }
+}
 
-    /// Reads a gzip file to its end, which verifies its CRC.
-    fn decompress(&self, name: &str) -> Vec<u8> {
-        let mut decoder = GzDecoder::new(File::open(self.path(name)).unwrap());
-        let mut bytes = Vec::new();
-        decoder.read_to_end(&mut bytes).unwrap_or_else(|error| panic!("{name} is damaged: {error}"));
-        bytes
-    }
+/// Returns the path of one of the latest release's lists of interfaces.
+pub(super) fn interface_path(name: &str) -> PathBuf {
+    Path::new(FROZEN).join(LATEST.version).join("interfaces").join(name)
+}
+
+pub(super) fn interface(name: &str) -> String {
+    fs::read_to_string(interface_path(name)).unwrap()
+}
+
+pub(super) fn released_openapi() -> Value {
+    serde_json::from_slice(&decompress(&interface_path("openapi.json.gz"))).unwrap()
+}
+
+/// Reads a gzip file to its end, which verifies its CRC.
+fn decompress(path: &Path) -> Vec<u8> {
+    let mut decoder = GzDecoder::new(File::open(path).unwrap());
+    let mut bytes = Vec::new();
+    decoder.read_to_end(&mut bytes).unwrap_or_else(|error| panic!("{} is damaged: {error}", path.display()));
+    bytes
 }
 
 /// Returns the SHA-256 digest in hexadecimal.

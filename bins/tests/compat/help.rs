@@ -1,21 +1,20 @@
-//! The commands, flags, environment variables and values in the release's help texts still exist.
+//! The commands, flags, environment variables and values in the latest release's help texts still exist.
 
 use std::{collections::BTreeSet, fs};
 
 use super::{
     cli,
     compare::assert_none,
-    fixtures::{Release, V0_1, test_each_release},
+    fixtures::{interface, interface_path},
 };
 use crate::support::cluster::{DB, DML, WORKER};
 
-test_each_release!(every_command_flag_variable_and_value_exists);
-
-fn every_command_flag_variable_and_value_exists(release: &Release) {
+#[test]
+fn every_command_flag_variable_and_value_exists() {
     let directory = tempfile::tempdir().unwrap();
     let mut problems = Vec::new();
     // The file `dml.model.ls.txt` holds the output of `dml model ls --help`.
-    for entry in fs::read_dir(release.path("help")).unwrap() {
+    for entry in fs::read_dir(interface_path("help")).unwrap() {
         let path = entry.unwrap().path();
         let command: Vec<&str> = path.file_stem().unwrap().to_str().unwrap().split('.').collect();
         let executable = match command[0] {
@@ -27,7 +26,7 @@ fn every_command_flag_variable_and_value_exists(release: &Release) {
         let old = fs::read_to_string(&path).unwrap();
         let new = cli::run(executable, directory.path(), command[1..].iter().chain(&["--help"]));
         for feature in removed(&old, &new) {
-            problems.push(format!("{}: {feature} was removed", command.join(" ")));
+            problems.push(format!("{}: {feature} is gone", command.join(" ")));
         }
     }
     assert_none(&problems);
@@ -145,7 +144,7 @@ fn features_are_parsed_from_both_layouts() {
 
 #[test]
 fn a_removed_flag_is_reported() {
-    let old = V0_1.text("help/dml.up.txt");
+    let old = interface("help/dml.up.txt");
     let kept: Vec<&str> = old.lines().filter(|line| !line.contains("--dbs <N>")).collect();
     assert_eq!(removed(&old, &kept.join("\n")), ["flag --dbs", "variable DML_DBS of --dbs"]);
 }

@@ -1,11 +1,12 @@
-//! The releases' Prometheus metrics are still served, with their types and labels.
+//! The latest release's Prometheus metrics are still served, with their types and labels.
 
 use std::{collections::BTreeSet, sync::LazyLock};
 
 use serde_json::json;
 
 use super::{
-    fixtures::{RELEASES, V0_2},
+    breaks,
+    fixtures::{V0_2, interface},
     ledger,
     server::{Server, TIMEOUT},
 };
@@ -19,7 +20,7 @@ fn every_metric_is_served() {
     LazyLock::force(&PAGES);
 }
 
-/// Exercises a db node and a worker, and returns their pages. Panics if a metric of a release does not appear.
+/// Exercises a db node and a worker, and returns their pages. Panics if a metric of the release does not appear.
 fn scrape_until_complete() -> [String; 2] {
     let directory = tempfile::tempdir().unwrap();
     let db = Server::db(&V0_2.unpack("db", directory.path()));
@@ -36,10 +37,11 @@ fn scrape_until_complete() -> [String; 2] {
     }
 
     [("db", &db), ("worker", &worker)].map(|(program, server)| {
-        let lists = RELEASES.map(|release| release.text(&format!("metrics-{program}.txt"))).concat();
+        let list = interface(&format!("metrics-{program}.txt"));
         // Process metrics are read from /proc.
+        let expected = list.lines().filter(|line| cfg!(target_os = "linux") || !line.starts_with("process_"));
         let expected =
-            lists.lines().filter(|line| cfg!(target_os = "linux") || !line.starts_with("process_"));
+            expected.filter(|line| !breaks::is_declared(&format!("{program} metric {line}: is gone")));
         // These follow the first sample of the disk, and the first report of the ledger.
         let late = ["dml_worker_disk_free_bytes gauge", "dml_workflow_runs_total workflow="];
         let expected = expected.chain(late.into_iter().filter(|_| program == "worker"));

@@ -4,18 +4,17 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::{compare::assert_none, fixtures::V0_1};
+use super::{compare::assert_none, fixtures::released_openapi};
 
 /// Describes each change from `old` to `new` that can break a client. Descriptions and schema names are ignored.
 pub(super) fn breaking_changes(old: &Value, new: &Value) -> Vec<String> {
     let old = Contract::of(old);
     let new = Contract::of(new);
-    let removed = old.features.difference(&new.features);
-    let mut changes: Vec<String> = removed.map(|feature| format!("removed: {feature}")).collect();
-    for (parent, input) in new.required_inputs.difference(&old.required_inputs) {
+    let mut changes: Vec<String> = old.features.difference(&new.features).cloned().collect();
+    for (parent, requirement) in new.required_inputs.difference(&old.required_inputs) {
         // Old clients do not use a new operation or a new optional object, so those may require anything.
-        if old.features.contains(parent) {
-            changes.push(format!("now required: {parent} {input}"));
+        if old.locations.contains(parent) {
+            changes.push(requirement.clone());
         }
     }
     changes
@@ -43,9 +42,11 @@ enum Direction {
 /// A document flattened into sets, so that comparing two documents is a set difference.
 struct Contract<'a> {
     document: &'a Value,
-    /// Everything that a client may rely on, such as `GET /v1/kinds 200 application/json $.items`.
+    /// Everything that a client may rely on, each as the message that reports its loss.
     features: BTreeSet<String>,
-    /// The inputs that a client must send, each after the feature that it belongs to.
+    /// The operations and schemas, such as `openapi GET /v1/kinds 200 application/json: $.items`.
+    locations: BTreeSet<String>,
+    /// The inputs that a client must send, each as its location and the message that reports it as new.
     required_inputs: BTreeSet<(String, String)>,
     /// The references being expanded, which ends the traversal of recursive schemas.
     expanding: Vec<&'a str>,
@@ -56,11 +57,12 @@ impl<'a> Contract<'a> {
         let mut contract = Self {
             document,
             features: BTreeSet::new(),
+            locations: BTreeSet::new(),
             required_inputs: BTreeSet::new(),
             expanding: Vec::new(),
         };
         for (method, path, operation) in operations(document) {
-            let route = format!("{method} {path}");
+            let route = format!("openapi {method} {path}");
             let shared_parameters = &document["paths"][path]["parameters"];
             for parameter in items(shared_parameters).iter().chain(items(&operation["parameters"])) {
                 contract.add_parameter(&route, parameter);
@@ -72,21 +74,23 @@ impl<'a> Contract<'a> {
 
     fn add_parameter(&mut self, route: &str, parameter: &'a Value) {
         let parameter = self.resolve(parameter);
-        let name = format!("{} parameter {}", parameter["in"].as_str().unwrap(), parameter["name"]);
-        self.add_schema(&format!("{route} {name}"), &parameter["schema"], Direction::Request, true);
+        let name = parameter["name"].as_str().unwrap();
+        self.features.insert(format!("{route}: parameter {name} is gone"));
+        self.add_schema(&format!("{route} {name}: $"), &parameter["schema"], Direction::Request, true);
         if parameter["required"] == true {
-            self.required_inputs.insert((route.into(), name));
+            self.required_inputs.insert((route.into(), format!("{route}: parameter {name} is now required")));
         }
     }
 
     fn add_operation(&mut self, route: &str, operation: &'a Value) {
-        self.features.insert(route.into());
-        self.features.insert(format!("{route} operationId {}", operation["operationId"]));
+        self.locations.insert(route.into());
+        self.features.insert(format!("{route}: is gone"));
+        self.features.insert(format!("{route}: operationId {} is gone", operation["operationId"]));
 
         let request = self.resolve(&operation["requestBody"]);
         self.add_content(&format!("{route} request"), request, Direction::Request);
         if request["required"] == true {
-            self.required_inputs.insert((route.into(), "body".into()));
+            self.required_inputs.insert((route.into(), format!("{route}: the body is now required")));
         }
 
         for (status, response) in entries(&operation["responses"]) {
@@ -94,21 +98,22 @@ impl<'a> Contract<'a> {
             let response = self.resolve(response);
             self.add_content(&location, response, Direction::Response);
             for (header, _) in entries(&response["headers"]) {
-                self.features.insert(format!("{location} header {}", header.to_lowercase()));
+                self.features.insert(format!("{location}: header {} is gone", header.to_lowercase()));
             }
-            self.features.insert(location);
+            self.features.insert(format!("{route}: answer {status} is gone"));
         }
     }
 
     fn add_content(&mut self, location: &str, message: &'a Value, direction: Direction) {
         for (media_type, content) in entries(&message["content"]) {
-            self.add_schema(&format!("{location} {media_type} $"), &content["schema"], direction, true);
+            self.features.insert(format!("{location}: {media_type} is gone"));
+            self.add_schema(&format!("{location} {media_type}: $"), &content["schema"], direction, true);
         }
     }
 
     /// Adds the types, values and fields of a schema, and its required fields if `with_required` is set.
     fn add_schema(&mut self, location: &str, schema: &'a Value, direction: Direction, with_required: bool) {
-        self.features.insert(location.into());
+        self.locations.insert(location.into());
         if let Some(reference) = schema["$ref"].as_str() {
             if !self.expanding.contains(&reference) {
                 self.expanding.push(reference);
@@ -121,24 +126,25 @@ impl<'a> Contract<'a> {
         for name in items(&schema["type"]) {
             // A response that is no longer nullable breaks no client.
             if direction == Direction::Request || name != "null" {
-                self.features.insert(format!("{location} type {name}"));
+                self.features.insert(format!("{location} lost type {}", text(name)));
             }
         }
         for value in items(&schema["enum"]).iter().chain(schema.get("const")) {
-            self.features.insert(format!("{location} value {value}"));
+            self.features.insert(format!("{location} lost value {value}"));
         }
         if with_required {
-            for field in items(&schema["required"]) {
+            for field in items(&schema["required"]).iter().map(text) {
                 match direction {
-                    Direction::Request => {
-                        self.required_inputs.insert((location.into(), format!("field {field}")))
-                    }
-                    Direction::Response => self.features.insert(format!("{location} always has {field}")),
+                    Direction::Request => self
+                        .required_inputs
+                        .insert((location.into(), format!("{location} now requires {field}"))),
+                    Direction::Response => self.features.insert(format!("{location} lost required {field}")),
                 };
             }
         }
 
         for (name, field) in entries(&schema["properties"]) {
+            self.features.insert(format!("{location} lost field {name}"));
             self.add_schema(&format!("{location}.{name}"), field, direction, true);
         }
         for keyword in ["items", "additionalProperties"] {
@@ -164,6 +170,10 @@ impl<'a> Contract<'a> {
     }
 }
 
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap()
+}
+
 /// Returns the entries of an object, or none if it is absent.
 fn entries(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
     value.as_object().into_iter().flatten()
@@ -179,7 +189,7 @@ fn items(value: &Value) -> &[Value] {
 
 /// Returns the breaking changes that `edit` makes to the release's document.
 fn changes_after(edit: impl FnOnce(&mut Value)) -> Vec<String> {
-    let old = V0_1.openapi();
+    let old = released_openapi();
     let mut new = old.clone();
     edit(&mut new);
     breaking_changes(&old, &new)
@@ -198,16 +208,16 @@ fn additions_are_accepted() {
 #[test]
 fn a_removed_route_is_reported() {
     let changes = changes_after(|document| document["paths"]["/v1/kinds"] = json!({}));
-    assert_eq!(changes[0], "removed: GET /v1/kinds");
+    assert!(changes.iter().any(|change| change == "openapi GET /v1/kinds: is gone"), "{changes:#?}");
 }
 
 #[test]
 fn a_removed_field_is_reported() {
     let changes = changes_after(|document| {
-        let fields = &mut document["components"]["schemas"]["DatasetView"]["properties"];
-        fields.as_object_mut().unwrap().remove("rows");
+        let fields = &mut document["components"]["schemas"]["NewTraining"]["properties"];
+        fields.as_object_mut().unwrap().remove("seed");
     });
-    let expected = "removed: GET /v1/datasets/{id} 200 application/json $.rows";
+    let expected = "openapi POST /v1/trainings request application/json: $ lost field seed";
     assert!(changes.iter().any(|change| change == expected), "{changes:#?}");
 }
 
@@ -217,5 +227,5 @@ fn a_newly_required_field_is_reported() {
         let required = &mut document["components"]["schemas"]["NewTraining"]["required"];
         required.as_array_mut().unwrap().push(json!("seed"));
     });
-    assert_eq!(changes, [r#"now required: POST /v1/trainings request application/json $ field "seed""#]);
+    assert_eq!(changes, ["openapi POST /v1/trainings request application/json: $ now requires seed"]);
 }

@@ -1,28 +1,24 @@
-//! The release's routes and algorithms are still described and served.
+//! The latest release's routes and algorithms are still described and served.
 
 use serde_json::json;
 
 use super::{
     compare::{assert_none, assert_preserved},
-    fixtures::{Release, test_each_release},
+    fixtures::{LATEST, released_openapi},
     openapi,
     server::Server,
 };
 
-test_each_release!(
-    the_openapi_document_covers_the_release,
-    every_route_is_served,
-    every_algorithm_and_hyperparameter_is_offered
-);
-
-fn the_openapi_document_covers_the_release(release: &Release) {
+#[test]
+fn the_openapi_document_covers_the_release() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::embedded(directory.path());
-    assert_none(&openapi::breaking_changes(&release.openapi(), &server.get("/openapi.json")));
+    assert_none(&openapi::breaking_changes(&released_openapi(), &server.get("/openapi.json")));
 }
 
 /// The OpenAPI document is written separately from the router, so it may describe a route that was removed.
-fn every_route_is_served(release: &Release) {
+#[test]
+fn every_route_is_served() {
     let directory = tempfile::tempdir().unwrap();
     let db = Server::db(directory.path());
     let worker = Server::worker(&db);
@@ -42,15 +38,16 @@ fn every_route_is_served(release: &Release) {
     assert!(!is_served("DELETE", "/v1/kinds"), "a missing method must be detected");
 
     let mut problems = Vec::new();
-    for (method, path, _) in openapi::operations(&release.openapi()) {
+    for (method, path, _) in openapi::operations(&released_openapi()) {
         if !is_served(&method, path) {
-            problems.push(format!("{method} {path} is not served"));
+            problems.push(format!("openapi {method} {path}: is gone"));
         }
     }
     assert_none(&problems);
 }
 
-fn every_algorithm_and_hyperparameter_is_offered(release: &Release) {
+#[test]
+fn every_algorithm_and_hyperparameter_is_offered() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::embedded(directory.path());
     let mut offered = json!({});
@@ -59,5 +56,5 @@ fn every_algorithm_and_hyperparameter_is_offered(release: &Release) {
         let names = hyperparameters.map(|hyperparameter| (hyperparameter["name"].as_str().unwrap(), true));
         offered[algorithm["name"].as_str().unwrap()] = names.collect();
     }
-    assert_preserved(&release.expected().algorithms, &offered, "algorithms");
+    assert_preserved(&LATEST.expected().algorithms, &offered, "kinds");
 }

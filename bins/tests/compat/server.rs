@@ -22,7 +22,7 @@ const ANY_PORT: &str = "127.0.0.1:0";
 pub(super) const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A running program, which is killed when dropped.
-pub(crate) struct Server {
+pub(super) struct Server {
     _process: Process,
     pub(super) address: SocketAddr,
     log: NamedTempFile,
@@ -32,7 +32,7 @@ pub(crate) struct Server {
 
 impl Server {
     /// Starts `dml up`.
-    pub(crate) fn embedded(data: &Path) -> Self {
+    pub(super) fn embedded(data: &Path) -> Self {
         Self::start(DML, &["--data", data.to_str().unwrap(), "up"], None)
     }
 
@@ -68,7 +68,7 @@ impl Server {
         server
     }
 
-    pub(crate) fn url(&self) -> String {
+    pub(super) fn url(&self) -> String {
         let scheme = if self.trust.is_some() { "https" } else { "http" };
         format!("{scheme}://{}", self.address)
     }
@@ -133,7 +133,7 @@ impl Server {
         form.read(response)
     }
 
-    pub(crate) fn get(&self, path: &str) -> Value {
+    pub(super) fn get(&self, path: &str) -> Value {
         self.request("GET", path, &Value::Null, Form::Json)
     }
 

@@ -7,17 +7,19 @@ use serde_json::{Value, json};
 use super::{
     cli,
     compare::{assert_preserved, csv_rows},
-    fixtures::{Release, sha256, test_each_release},
+    fixtures::{LATEST, Release, sha256, test_each_release},
     ledger,
     server::Server,
 };
 use crate::support::cluster::DML;
 
+const PREDICTIONS: &str = "/v1/predictions";
+const CURRENT_RECIPE: u32 = 5;
+
 test_each_release!(
     an_embedded_directory_opens_with_dml_up,
     a_db_directory_opens_with_a_db_node_and_a_worker,
-    commands_print_the_same_json,
-    old_requests_with_their_recipe_get_the_same_ids_on_an_empty_cluster
+    commands_print_the_same_json
 );
 
 fn an_embedded_directory_opens_with_dml_up(release: &Release) {
@@ -44,22 +46,32 @@ fn commands_print_the_same_json(release: &Release) {
     }
 }
 
-fn old_requests_with_their_recipe_get_the_same_ids_on_an_empty_cluster(release: &Release) {
+#[test]
+fn requests_of_the_current_recipe_get_the_same_ids_on_an_empty_cluster() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::embedded(directory.path());
-    release.expected().inputs.uploads.keys().for_each(|table| drop(server.upload(release, table)));
-    // This table has a marker for missing values, which the recorded uploads cannot express.
-    if let Ok(flats) = fs::read(release.path("tables/flats.csv")) {
-        let headers = [("content-type", "text/csv")];
-        assert_eq!(server.send("POST", "/v1/datasets?name=flats&missing=-999", &headers, &flats).0, 201);
+    LATEST.expected().inputs.uploads.keys().for_each(|table| drop(server.upload(LATEST, table)));
+    let mut requests = repeatable_requests(LATEST);
+    requests.retain(|(path, ..)| *path != PREDICTIONS);
+    assert!(requests.len() > 10);
+    for (path, body, id) in requests {
+        assert_eq!(server.post(path, &body)["id"], id, "POST {path} {}", body["name"]);
     }
-    for (path, body, id) in
-        release.expected().inputs.requests.iter().filter(|(path, ..)| path != "/v1/predictions")
-    {
-        let mut body = body.clone();
-        body.as_object_mut().unwrap().entry("recipe").or_insert(release.recipe.into());
-        assert_eq!(server.post(path, &body)["id"], **id, "POST {path} {}", body["name"]);
+}
+
+/// Returns the path, body and resulting ID of the release's requests, except those that trained with a retired recipe.
+fn repeatable_requests(release: &Release) -> Vec<(&str, Value, &str)> {
+    let expected = release.expected();
+    let mut requests = Vec::new();
+    for (path, body, id) in &expected.inputs.requests {
+        let resource = &expected.embedded[path.trim_start_matches("/v1/")][id];
+        if path == PREDICTIONS || resource["recipe"] == CURRENT_RECIPE {
+            let mut body = body.clone();
+            body.as_object_mut().unwrap().remove("recipe");
+            requests.push((path.as_str(), body, id.as_str()));
+        }
     }
+    requests
 }
 
 fn check_contents(release: &Release, server: &Server, name: &str, expected: &Value) {
@@ -74,9 +86,9 @@ fn check_contents(release: &Release, server: &Server, name: &str, expected: &Val
     ledger::check_changes(release, server, name);
 
     // IDs derive from content, so repeating an old request must find the old resource.
-    for (path, body, id) in &release.expected().inputs.requests {
+    for (path, body, id) in repeatable_requests(release) {
         let location = format!("POST {path} {}", body["name"]);
-        assert_preserved(&json!({"id": id}), &server.post(path, body), &location);
+        assert_preserved(&json!({"id": id}), &server.post(path, &body), &location);
     }
     for (table, id) in &release.expected().inputs.uploads {
         assert_preserved(

@@ -117,13 +117,9 @@ impl<const N: usize> DbCluster<N> {
 
     /// Returns the command that starts db node `n`.
     pub(crate) fn command(&self, n: usize) -> Command {
-        self.command_of(DB, n)
-    }
-
-    fn command_of(&self, path: &str, n: usize) -> Command {
         let log = File::options().create(true).append(true).open(self.path(&format!("{n}.log"))).unwrap();
         let join = self.dbs.map(|db| db.to_string()).join(",");
-        let mut command = program(path);
+        let mut command = program(DB);
         // With `--join`, a single node would wait for a second one before creating the ledger.
         command.args(if N == 1 { ["--expect", "1"] } else { ["--join", join.as_str()] });
         command.args(["--listen", &self.dbs[n].to_string(), "--data"]);
@@ -132,12 +128,7 @@ impl<const N: usize> DbCluster<N> {
     }
 
     pub(crate) fn run(&mut self, n: usize) {
-        self.run_program(DB, n);
-    }
-
-    /// Starts db node `n` from the program at `path`.
-    pub(crate) fn run_program(&mut self, path: &str, n: usize) {
-        let child = self.command_of(path, n).spawn().unwrap();
+        let child = self.command(n).spawn().unwrap();
         assert!(self.processes[n].replace(Process(child)).is_none(), "the node is already running");
     }
 

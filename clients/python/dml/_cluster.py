@@ -23,7 +23,7 @@ from ._index import for_upload, with_levels, without_index
 from ._login import sign_in
 from ._notes import header_notes, lasting, read_warned, warn, warn_once, warned
 from ._operations import Admin, Logs
-from ._predict import batch_size as _most_rows, predict, require_bounds
+from ._predict import batch_size as _most_rows, predict
 from ._preview import Preview
 from ._progress import Progress
 from ._mlflow_import import import_mlflow
@@ -241,7 +241,7 @@ class Cluster:
         ``"precision=0.9"``, ``"recall=0.8"``, or ``"cost=1:20"`` for a false positive and a false negative. With
         ``ensemble`` (averaging, voting, stacking or bagging), the models also predict together: see :meth:`Training.predict`.
         With ``monotone={"debt": "up"}``, the prediction, or the probability of the positive class, never falls as that column
-        rises; with ``"down"``, it never rises. ``recipe`` 1 to 4 selects the procedure of release 0.1.0 to 0.4.0.
+        rises; with ``"down"``, it never rises. A ``recipe`` other than the current one is refused.
 
         ``gap`` is the time until a label is known, as in ``"56d"``, or a number for a numeric ``time``. The rows of that time
         before each validation period are not trained on. ``text`` names the columns that are free text, however often their values
@@ -288,7 +288,7 @@ class Cluster:
             raise TypeError("Cluster.train() missing 1 required positional argument: 'target'")
         dataset = for_upload(dataset, [target, *wanted])
         examples = time_examples(dataset, times)
-        if horizon is not None and zone is None and (recipe is None or recipe >= 5):
+        if horizon is not None and zone is None:
             timezone = zone = zone_name(examples)
         dataset, task = with_task(dataset, target, task)
         # A frame has its own types.
@@ -303,7 +303,7 @@ class Cluster:
             roles = [target, None if group in (text or ()) else group, weight]
             new["features"] = features_without(columns, without, features, roles, inherited)
         new |= {"task": task, "seed": seed, "name": name, "metric": metric, "priority": priority, "requires": requires}
-        new |= {"effort": effort, **recipe_options(weight, time, threshold, positive, monotone, recipe)}
+        new |= {"effort": effort, **recipe_options(weight, time, threshold, positive, monotone)}
         new |= {"gap": gap_field(gap), "text": text, "timezone": timezone}
         new |= own_validation(self, new, fold_column, validate_on, wanted)
         new |= {"horizon": horizon, "series": series, "known": known}
@@ -318,13 +318,13 @@ class Cluster:
             name = new.get("name")
 
         def start(budget: float | None, name: str | None = name) -> Training:
-            request = _given({**new, "budget": budget, "name": name})
+            request = _given({**new, "budget": budget, "name": name, "recipe": recipe})
             created = Training(self, self._workers.json("POST", "/v1/trainings", request))
             created._submission_notes = lasting(created.notes)
             return created
 
         if seconds is not None:
-            limited = train_limited(self, _given({**new, "budget": budget, "name": name}), seconds)
+            limited = train_limited(self, _given({**new, "budget": budget, "name": name, "recipe": recipe}), seconds)
             return limited or train_within(start, 1 if budget is None else budget, seconds)
         training = start(budget)
         training._time_examples = dict(examples)
@@ -394,7 +394,7 @@ class Cluster:
             new["features"] = features_without(self.dataset(new["dataset"]).columns, without, features, roles)
         new |= {"strategy": strategy, "trials": trials, "metric": metric, "keep": keep, "batch": batch}
         new |= {"reduction": reduction, "task": task, "seed": seed, "name": name, "priority": priority, "requires": requires}
-        new |= recipe_options(weight, time, threshold, positive, monotone, recipe)
+        new |= {"recipe": recipe, **recipe_options(weight, time, threshold, positive, monotone)}
         new |= {"gap": gap_field(gap), "text": text, "timezone": timezone}
         new |= own_validation(self, new, fold_column, validate_on, wanted)
         study = Study(self, self._workers.json("POST", "/v1/studies", _given(new)))
@@ -512,8 +512,7 @@ class Model(Stored):
         pairs = [*options.items(), ("interval", interval), ("max_failed", max_failed), *read_options(reading)]
         path = with_query(f"/v1/models/{segment(self._reference)}/predict", pairs)
         table = with_levels(table, self._feature_names)
-        predictions = predict(self._cluster._workers, path, table, lambda: self._output_types, _most_rows)
-        return predictions if interval is None else require_bounds(predictions)
+        return predict(self._cluster._workers, path, table, lambda: self._output_types, _most_rows)
 
     @property
     def signature(self) -> dict[str, Any] | None:

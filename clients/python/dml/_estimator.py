@@ -98,15 +98,7 @@ class DMLEstimator(FittedModel):
 
     _task: str
     _is_clone = False
-    # Defaults for estimators that were pickled before these attributes existed.
-    effort: str | None = None
-    holdout: float | None = None
-    token: str | None = None
-    ca: str | None = None
-    identity: str | None = None
-    keep: bool | None = None
-    budget: float | None = None
-    time_limit: float | str | None = None
+    # `__setattr__` reads this before `__init__` has set it.
     _hyperparameters: dict[str, Any] = {}
     model_file_: bytes
     model_id_: str
@@ -243,6 +235,20 @@ class DMLEstimator(FittedModel):
                 state["cluster"] = self.cluster._workers.addresses
                 state |= self.cluster._workers.certificates
         return state
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        """Adds the attributes that the pickles of earlier releases lack."""
+        later = ["effort", "holdout", "token", "ca", "identity", "keep", "budget", "time_limit"]
+        defaults: dict[str, Any] = dict.fromkeys(later)
+        if self._task == "classification":
+            defaults["threshold"] = None
+        if "n_features_in_" in state:
+            defaults["_training_sample_"] = None
+        if "classes_" in state:
+            defaults |= {"threshold_": None, "_has_decision_weights_": False}
+            # Release 0.1.0 numbered all classes.
+            defaults["_labels"] = _estimator_input.numbered_labels(len(state["classes_"]))
+        super().__setstate__(defaults | state)
 
     def fit(
         self,
@@ -399,9 +405,8 @@ class DMLEstimator(FittedModel):
         return frame
 
     def _warn_of_training_rows(self, X: ArrayLike) -> None:
-        # The pickles of releases up to 0.4.0 have no sample.
-        if training := vars(self).get("_training_sample_"):
-            _training_sample.warn_if_scored(training, self._frame(X))
+        if self._training_sample_:
+            _training_sample.warn_if_scored(self._training_sample_, self._frame(X))
 
     def _take_options(self, params: dict[str, Any], frame: Frame) -> dict[str, Any]:
         """Removes the options of the training from `params`, and returns them."""

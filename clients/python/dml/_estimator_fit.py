@@ -26,8 +26,8 @@ if _loaded_model.HAS_MODULE:
 
 NO_VALIDATION = {"folds": 0, "holdout": None}
 
-_NEEDS_VALIDATION = ("bad-folds", "bad-recipe", "upgrade-incomplete")
-"""The codes with which a request, or a cluster of an earlier release, refuses a fit without validation."""
+_NEEDS_VALIDATION = ("bad-folds", "bad-recipe")
+"""The codes with which a request refuses a fit without validation."""
 
 _NEEDS_DENSE = "needs a dense table"
 """The end of the message with which the extension module refuses a sparse matrix."""
@@ -71,11 +71,8 @@ class Job:
 
     def fit(self, watch: Watch | None) -> Trained | None:
         """Fits one model on all rows, and keeps a copy of those. Returns None if that needs validation."""
-        # Released programs get this warning of a regressor from its validation, and may treat it as an error.
-        is_deferred = self.options.get("task") == "regression" and self.options.get("folds") != 0
         try:
-            with _notes.deferring_predictors(is_deferred):
-                trained = self._run(self.options | NO_VALIDATION, watch)
+            trained = self._run(self.options | NO_VALIDATION, watch)
         except Problem as problem:
             if watch is not None or problem.code not in _NEEDS_VALIDATION:
                 raise
@@ -85,11 +82,8 @@ class Job:
             trained.view["notes"][:0] = self._find_sparse_leaks(self.table, trained.view["importance"] or {})
         if isinstance(self.table, Frame):
             self.table = self.table.take(np.arange(len(self.table)))
-        # Without its recipe, the request could resolve to an existing training of an earlier one.
-        params = trained.view["params"]
-        self.options["recipe"] = params["dml.recipe"]
         if watch is not None:
-            self.options["models"][0]["params"]["n_estimators"] = params["n_estimators"]
+            self.options["models"][0]["params"]["n_estimators"] = trained.view["params"]["n_estimators"]
         return trained
 
     def _find_sparse_leaks(self, table: SparseFrame, importance: dict[str, float]) -> list[_notes.Note]:

@@ -13,20 +13,20 @@ from ._types import DataFrame
 class Leaderboard(Listing[View]):
     """The rows of :attr:`Training.leaderboard`, as a :class:`Listing` of dicts that prints as a table."""
 
-    # A pickle of an earlier release has no remark.
-    _remark = ""
-
     def __init__(self, items: Iterable[View] = (), columns: Sequence[str] = (), remark: str = "") -> None:
         super().__init__(items, columns)
         self._remark = remark
+
+    def __setstate__(self, state: dict[str, object]) -> None:
+        # The pickles of early releases have no remark.
+        vars(self).update({"_remark": ""} | state)
 
     def to_pandas(self) -> DataFrame:
         """Returns a frame with a row for each model, and one for the baseline."""
         return super().to_pandas().astype({"rank": "Int64"})
 
     def __repr__(self) -> str:
-        # Released programs compare this text, so only the HTML has the remark.
-        return text_table(self, self._columns)
+        return text_table(self, self._columns) + (self._remark and f"\n{self._remark}")
 
     def _repr_html_(self) -> str:
         return super()._repr_html_() + (self._remark and f"<p>{html.escape(self._remark)}</p>")

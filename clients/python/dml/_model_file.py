@@ -17,7 +17,7 @@ from ._cluster import Cluster
 from ._frames import ARROW_STREAM, Frame, has_pyarrow
 from ._http import Body, Problem, with_query
 from ._notes import read_warned, warn, without_flags
-from ._predict import INTERVAL_IGNORED, batch_size
+from ._predict import batch_size
 from ._upload import in_batches, multipart
 
 
@@ -109,19 +109,10 @@ def _columns(content: bytes, names: Sequence[str]) -> np.ndarray:
 
         table = pyarrow.ipc.open_stream(content).read_all()
         present = set(table.column_names)
-        return np.column_stack(
-            [table[name] if name in present else np.full(len(table), _absent(name)) for name in names]
-        )
+        return np.column_stack([table[name] if name in present else np.zeros(len(table)) for name in names])
     rows: Iterable[dict[str, Any]] = map(json.loads, io.BytesIO(content))
-    values = [[row[name] if name in row else _absent(name) for name in names] for row in rows]
+    values = [[row.get(name, 0.0) for name in names] for row in rows]
     return np.array(values, dtype="float64")
-
-
-def _absent(name: str) -> float:
-    """Returns the value of a column that the predictions lack. An earlier release ignores `interval`."""
-    if name in ("lower", "upper"):
-        raise RuntimeError(INTERVAL_IGNORED)
-    return 0.0
 
 
 def _failure(program: str, done: subprocess.CompletedProcess[bytes]) -> Exception:

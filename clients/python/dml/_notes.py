@@ -6,7 +6,6 @@ import contextlib
 import contextvars
 import inspect
 import json
-import logging
 import re
 import warnings
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -19,11 +18,7 @@ Note: TypeAlias = Mapping[str, Any]
 _QUOTED = r"(?<![^ (])'.*?'(?![^ ,;:.)])"
 _CLAUSE = re.compile(rf"(?:^|[;:] )(?:{_QUOTED}|(?![;:] ).)*", re.DOTALL)
 
-_WHILE_RUNNING = ("training-joined", "more-shards-than-workers")
-"""The codes of the notes that describe only the moment of a submission."""
-
 _ISSUED: contextvars.ContextVar[list[Note] | None] = contextvars.ContextVar("issued", default=None)
-_DEFERS_PREDICTORS = contextvars.ContextVar("defers_predictors", default=False)
 
 
 class DMLWarning(UserWarning):
@@ -39,29 +34,11 @@ def warn(notes: Iterable[Note] | None) -> None:
     """Issues the warnings among the notes, at the line that called this package."""
     issued = _ISSUED.get()
     for note in notes or ():
-        if _DEFERS_PREDICTORS.get() and _is_strong_predictor(note):
-            logging.getLogger("dml").warning("%s [%s]", describe(note), note["code"])
-        elif note.get("warning") and not any(_repeats(note, earlier) for earlier in issued or ()):
+        if note.get("warning") and not any(_repeats(note, earlier) for earlier in issued or ()):
             if issued is not None:
                 issued.append(note)
             warning = DMLWarning(f"{describe(note)} [{note['code']}]", note["code"], note.get("columns", ()))
             warnings.warn(warning, stacklevel=_caller_level())
-
-
-def _is_strong_predictor(note: Note) -> bool:
-    """Returns True for a suspected leak whose only sign is that its columns predict the target."""
-    signs = ("it alone predicts", "each alone predicts")
-    return note["code"] == "target-leakage" and note["message"].startswith(signs)
-
-
-@contextlib.contextmanager
-def deferring_predictors(is_enabled: bool) -> Iterator[None]:
-    """Within the block, `warn` only logs a column that predicts the target without being equal to it."""
-    previous = _DEFERS_PREDICTORS.set(is_enabled)
-    try:
-        yield
-    finally:
-        _DEFERS_PREDICTORS.reset(previous)
 
 
 def _repeats(note: Note, earlier: Note) -> bool:
@@ -73,7 +50,7 @@ def _repeats(note: Note, earlier: Note) -> bool:
 
 def lasting(notes: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
     """Returns those notes of a submission that still apply when its work has ended."""
-    return [note for note in notes if note["code"] not in _WHILE_RUNNING]
+    return [note for note in notes if note["code"] != "training-joined"]
 
 
 @contextlib.contextmanager

@@ -17,8 +17,6 @@ from ._upload import Table, encode_table, in_batches, json_rows
 MAX_VALUES = 500_000
 """Values in one request, which keeps it below a worker's limit of 32 MiB unless they are long."""
 
-INTERVAL_IGNORED = "the worker returned no prediction intervals: upgrade the cluster"
-
 
 def batch_size(columns: int) -> int:
     """Returns the number of rows in one request."""
@@ -50,17 +48,6 @@ def predict(
     size = batch_size(max(map(len, rows), default=0))
     parts = in_batches(rows, size, lambda part: warned(workers.json("POST", path, {"rows": part})))
     return [row for part in parts for row in part["predictions"]]
-
-
-def require_bounds(predictions: DataFrame) -> DataFrame:
-    """Returns the predictions if they have intervals. A worker of an earlier release ignores `interval`."""
-    if isinstance(predictions, list):
-        has_bounds = any("lower" in row for row in predictions)
-    else:
-        has_bounds = "lower" in getattr(predictions, "column_names", predictions.columns)
-    if len(predictions) and not has_bounds:
-        raise RuntimeError(INTERVAL_IGNORED)
-    return predictions
 
 
 def _send_frame(workers: Workers, path: str, frame: Frame, size: int, accept: str) -> list[bytes]:

@@ -76,10 +76,8 @@ def _wait(run: Run) -> None:
         with contextlib.suppress(TimeoutError):
             return run._until_succeeded(timeout)
         step = run.view["steps"]["sql"]
-        note = step.get("note") or ""
-        # A cluster of a release up to 0.4.0 has only the note.
-        if step.get("obstacle") == "duckdb" or note.startswith("no worker has DuckDB"):
-            raise OperationFailed(note)
+        if step.get("obstacle") == "duckdb":
+            raise OperationFailed(step["note"])
         timeout *= 2
 
 

@@ -25,14 +25,11 @@ def call(function: Callable[..., Any], readers: dict[str, Callable[[str], DataFr
 
 
 def warn(message: str) -> None:
-    """Adds a warning to the step. An older worker has only the log for it."""
+    """Adds a warning to the step."""
     import os
 
-    if path := os.environ.get("DML_WARNINGS"):
-        with open(path, "a") as file:
-            print(message, file=file)
-    else:
-        print("warning:", message)
+    with open(os.environ["DML_WARNINGS"], "a") as file:
+        print(message, file=file)
 
 
 def read_pandas(path: str, seen: dict[str, Any], nullable: bool) -> DataFrame:

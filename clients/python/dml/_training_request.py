@@ -131,7 +131,6 @@ def recipe_options(
     threshold: float | str | None,
     positive: str | float | None,
     monotone: Mapping[str, str] | None,
-    recipe: int | None,
 ) -> dict[str, Any]:
     """Returns the options of a recipe that trainings and studies have in common."""
     # The cluster matches class labels such as True and 1.0 in any spelling.
@@ -142,7 +141,6 @@ def recipe_options(
         "threshold": json_value(threshold),
         "positive": label,
         "monotone": {str(column): direction for column, direction in monotone.items()} if monotone else None,
-        "recipe": recipe,
     }
 
 

@@ -132,7 +132,6 @@ class DMLClassifier(ClassifierMixin, DMLEstimator):
     """
 
     _task = "classification"
-    threshold: float | str | None = None
 
     def __init__(
         self,
@@ -207,8 +206,8 @@ class DMLClassifier(ClassifierMixin, DMLEstimator):
             try:
                 return self._train(samples, target, replace(plan, params=plan.params | named))
             except Problem as problem:
-                # A cluster of an earlier release does not have them, and they have a limit.
-                if "class_weight." not in problem.detail and problem.code != "upgrade-incomplete":
+                # They have a limit, which sample weights do not.
+                if "class_weight." not in problem.detail:
                     raise
         if isinstance(self.threshold, str):
             message = "the class weights act as sample weights here, so the threshold is tuned for the weighted rows"
@@ -223,7 +222,7 @@ class DMLClassifier(ClassifierMixin, DMLEstimator):
         self._check_can_predict(num_iteration)
         if raw_score or pred_contrib:
             return self.predict_proba(X, raw_score=raw_score, pred_contrib=pred_contrib)
-        if vars(self).get("_has_decision_weights_"):
+        if self._has_decision_weights_:
             labels, rows = np.unique(self._predict_labels(X), return_inverse=True)
             return self.classes_[[self._labels.index(label) for label in labels]][rows]
         return self.classes_[self._decide(self.predict_proba(X))]
@@ -236,11 +235,9 @@ class DMLClassifier(ClassifierMixin, DMLEstimator):
 
     def _decide(self, probabilities: np.ndarray) -> np.ndarray:
         """Returns the index of each row's predicted class."""
-        # An estimator that was pickled by release 0.1.0 does not have the attribute.
-        threshold = getattr(self, "threshold_", None)
-        if threshold is None:
+        if self.threshold_ is None:
             return np.argmax(probabilities, axis=1)
-        return (probabilities[:, 1] >= threshold).astype(int)
+        return (probabilities[:, 1] >= self.threshold_).astype(int)
 
     def predict_proba(
         self, X: Any, *, raw_score: bool = False, num_iteration: int | None = None, pred_contrib: bool = False
@@ -254,6 +251,4 @@ class DMLClassifier(ClassifierMixin, DMLEstimator):
             return self._pred_contrib(X)
         if raw_score:
             return self._raw_scores(X)
-        # Release 0.1.0 numbered all classes.
-        labels = getattr(self, "_labels", None) or _estimator_input.numbered_labels(len(self.classes_))
-        return self._predict(X, [f"probability_{label}" for label in labels])
+        return self._predict(X, [f"probability_{label}" for label in self._labels])

@@ -184,14 +184,13 @@ def test_the_pure_client_survives_the_deletion_of_its_training(remote, customers
     assert np.array_equal(pickle.loads(pickle.dumps(fitted)).predict_proba(X), expected)
 
 
-def test_a_pickle_of_the_release_still_predicts(remote):
+def test_a_pickle_of_release_0_1_0_still_predicts(remote):
     rows = [{"x0": float(n % 2), "target": f"class {n % 2:06}"} for n in range(20)]
-    model = remote.train(rows, "target", "logistic", recipe=1).wait(120).best
+    model = remote.train(rows, "target", "logistic").wait(120).best
+    state = dict(kind="logistic", params=None, folds=2, random_state=0, cluster=os.environ["DML_TEST_URL"])
+    state |= dict(model_id_=model.id, n_features_in_=1, classes_=np.array(["no", "yes"]))
     old = DMLClassifier.__new__(DMLClassifier)
-    vars(old).update(
-        kind="logistic", params=None, folds=2, random_state=0, cluster=os.environ["DML_TEST_URL"]
-    )
-    vars(old).update(model_id_=model.id, n_features_in_=1, classes_=np.array(["no", "yes"]))
+    old.__setstate__(state)
     assert list(old.predict([[1], [0]])) == ["yes", "no"]
     assert clone(old).kind == "logistic"
 

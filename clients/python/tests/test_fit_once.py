@@ -148,9 +148,8 @@ def test_a_cluster_runs_one_fit_for_zero_folds(remote):
     assert best.metrics == {} and next(iter(best.feature_importance)) == "x0"
     validated = remote.train(table, "y", "ridge", folds=2).wait().best
     assert best.predict(table).equals(validated.predict(table))
-    for options in ({"recipe": 3}, {"effort": "default"}):
-        with pytest.raises(dml.Problem, match="bad-folds"):
-            remote.train(table, "y", "ridge", folds=0, **options)
+    with pytest.raises(dml.Problem, match="bad-folds"):
+        remote.train(table, "y", "ridge", folds=0, effort="default")
 
 
 def test_registering_a_regressor_includes_its_intervals(remote):
@@ -192,13 +191,12 @@ def test_early_stopping_scores_the_predictions_of_the_model():
     assert model.evals_result_["valid_0"]["l2"][-1] == pytest.approx(model.best_score_["valid_0"]["l2"])
 
 
-def test_each_warning_is_issued_once(caplog):
+def test_each_warning_is_issued_once():
     rows = pd.DataFrame({"leak": 2 * Y, "x": X[:, 3], "customer_id": RNG.permutation(5000)[:400]})
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         model = DMLRegressor("linear").fit(rows, Y)
-        assert [each.message.code for each in caught] == ["identifier-column"]
-        assert "column 'leak'" in caplog.text
+        assert [each.message.code for each in caught] == ["identifier-column", "target-leakage"]
         assert {"identifier-column", "target-leakage"} <= {note["code"] for note in model.notes_}
     assert [each.message.code for each in caught] == ["identifier-column", "target-leakage"]
     assert {each.filename for each in caught} == {__file__}

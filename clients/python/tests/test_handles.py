@@ -145,7 +145,8 @@ def test_only_comparable_scores_have_a_rank(cluster, training):
         (None, "d", "no memory"),
     ]
     assert rows[0]["rmse"] == 1.0
-    assert "selected ensemble. Corrected for that, as in best.metrics, its rmse is 9." in rows._repr_html_()
+    remark = "selected ensemble. Corrected for that, as in best.metrics, its rmse is 9."
+    assert remark in rows._repr_html_() and str(rows).endswith(remark)
     view["selection"]["validation"] = {"rmse": 9.0}
     assert "Corrected" not in dml.Training(cluster, view).leaderboard._repr_html_()
 

@@ -37,12 +37,3 @@ def test_the_default_folds_cover_a_model_that_improves_with_more_rows(remote: dm
     assert 0.88 <= np.mean((lower <= y[4000:]) & (y[4000:] <= upper)) <= 0.93
     with pytest.warns(dml.DMLWarning, match="too wide"):
         estimator.set_params(folds=2).fit(X[:100], y[:100]).predict_interval(X[:1])
-
-
-def test_an_ignored_interval_is_an_error(remote: dml.Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    rows = table(0).head(200)
-    model = remote.train(rows, "y", "linear").wait().best
-    monkeypatch.setattr("dml._cluster.with_query", lambda path, _: path)
-    for new in (rows, [{"x": 2.0}]):
-        with pytest.raises(RuntimeError, match="upgrade the cluster"):
-            model.predict(new, interval=0.9)

@@ -45,10 +45,18 @@ def test_options_reach_the_training(cluster, loans):
     assert training.view["features"] == ["risk", "day"]
     assert training.best.view["threshold"] == 0.25
     assert training.best.metrics["log_loss"] < training.baseline["log_loss"]
-    assert cluster.train(loans, "bad", "logistic", recipe=1).wait(120).baseline is None
     with pytest.raises(dml.Problem) as error:
         cluster.train(loans, "bad", weight="amont")
     assert (error.value.code, error.value.column) == ("bad-weight", "amont")
+
+
+def test_only_the_current_recipe_is_accepted(cluster, loans):
+    assert cluster.train(loans, "bad", "ridge_classifier", recipe=5).id == (
+        cluster.train(loans, "bad", "ridge_classifier").id
+    )
+    for start in (cluster.train, cluster.tune):
+        with pytest.raises(dml.Problem, match="recipe 4 is retired"):
+            start(loans, "bad", recipe=4)
 
 
 def test_leakage_is_noted(cluster):

@@ -43,7 +43,7 @@ def test_rare_classes():
 @pytest.mark.parametrize(
     ("estimator", "exceptions"),
     [
-        # On embedded clusters. The frozen tests of the release cover a remote one.
+        (DMLClassifier(kind="logistic", cluster=URL), {}),
         (DMLClassifier(n_estimators=10, learning_rate=0.5), {}),
         (DMLRegressor(n_estimators=10, learning_rate=0.5), {}),
     ],

@@ -2,7 +2,6 @@
 
 import datetime
 import pickle
-import subprocess
 import sys
 import warnings
 
@@ -220,14 +219,12 @@ def test_a_moved_name_and_an_unused_future_column_reach_python(remote):
     assert [(each.code, each.columns) for each in warned] == [("future-columns-unused", ["offer"])]
 
 
-def test_a_program_without_logging_shows_the_leak_that_a_regressor_logs():
-    program = (
-        "import numpy as np; from dml.sklearn import DMLRegressor;"
-        "X = np.random.default_rng(0).normal(size=(300, 3)); DMLRegressor().fit(X, 2 * X[:, 1] + 1)"
-    )
-    command = [sys.executable, "-c", program]
-    printed = subprocess.run(command, capture_output=True, text=True, check=True).stderr
-    assert "'x1'" in printed and "[target-leakage]" in printed
+@pytest.mark.parametrize("is_remote", [False, True])
+def test_a_regressors_fit_warns_of_a_column_that_predicts_the_target(remote, is_remote):
+    rows = np.random.default_rng(0).normal(size=(300, 3))
+    model = DMLRegressor(cluster=remote if is_remote else None)
+    warned = issued(lambda: model.fit(rows, 2 * rows[:, 1] + 1))
+    assert [(each.code, each.columns) for each in warned] == [("target-leakage", ["x1"])]
 
 
 @pytest.mark.parametrize("is_remote", [False, True])
