@@ -52,7 +52,7 @@ async fn main() -> Result<(), BoxError> {
     let client = Client::new([Peer::router(healthy.router())]);
     let healthy = listen(&healthy).await?;
     let fitted = post_json(healthy, "/v1/ml-distributed/fit", b"").await?;
-    let training = client.training(fitted["training"].as_str().ok_or("no training")?).await?;
+    let training = client.get_training(fitted["training"].as_str().ok_or("no training")?).await?;
     let lost = training.models.iter().find_map(|model| model.digest).ok_or("no member was fitted")?;
     time_first_request("healthy", healthy, &house).await?;
     store.remove_blob(lost, Duration::ZERO)?;

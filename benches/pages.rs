@@ -22,7 +22,7 @@ use dml::{
     },
     net::{db, link::Link, worker},
     store::{MemoryStore, Store},
-    view::{NewModel, NewTraining},
+    view::{NewModel, TrainingRequest},
 };
 use futures_util::stream;
 use http_body_util::BodyExt;
@@ -134,8 +134,9 @@ async fn train(deployment: &Deployment) -> Result<(), BoxError> {
     let table = std::fs::read("data/penguins.csv")?;
     client.upload("penguins", "text/csv", stream::iter([Ok(table.into())])).await?;
     let models = vec![NewModel { kind: "gaussian_nb".into(), ..NewModel::default() }];
-    let training = client.train(&NewTraining { models, ..NewTraining::new("penguins", "species") }).await?;
-    client.watch(&training.id.to_string(), |_| ()).await?;
+    let training =
+        client.create_training(&TrainingRequest::new("penguins", "species").models(models)).await?;
+    client.watch_training(&training.id.to_string(), |_| ()).await?;
     running.abort();
     Ok(())
 }

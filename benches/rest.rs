@@ -37,7 +37,7 @@ use dml::{
     cluster::Options,
     compute::table,
     net::transport::server::serve,
-    view::{NewModel, NewTraining},
+    view::{NewModel, TrainingRequest},
 };
 use futures_util::{StreamExt, stream};
 use http_body_util::BodyExt;
@@ -98,8 +98,9 @@ async fn requests(cluster: &Cluster, dml: SocketAddr, missed: &mut MissedTargets
     let penguins = fs::read("data/penguins.csv")?;
     let dataset = client.upload("penguins", "text/csv", stream::iter([Ok(penguins.into())])).await?;
     let models = vec![NewModel { kind: "logistic".into(), ..NewModel::default() }];
-    let training = client.train(&NewTraining { models, ..NewTraining::new("penguins", "species") }).await?;
-    let training = client.watch(&training.id.to_string(), |_| ()).await?;
+    let training =
+        client.create_training(&TrainingRequest::new("penguins", "species").models(models)).await?;
+    let training = client.watch_training(&training.id.to_string(), |_| ()).await?;
     let model = training.best.ok_or("no model finished training")?;
     let row = json!({ "rows": [{ "island": "Biscoe", "bill_length_mm": 50, "bill_depth_mm": 15, "sex": "male",
         "flipper_length_mm": 225, "body_mass_g": 5600, "year": 2008 }] });

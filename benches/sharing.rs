@@ -27,8 +27,8 @@ use std::{
 
 use dml::{
     Client, Peer,
-    core::{Params, training::State},
-    view::{NewModel, NewStudy, NewTraining},
+    core::training::State,
+    view::{StudyRequest, TrainingRequest},
 };
 use nodes::Process;
 use serde_json::json;
@@ -116,15 +116,11 @@ impl Bench {
 
     /// Returns the seconds from submitting a small training to its result.
     async fn small_job(&self, priority: i32) -> Result<f64, BoxError> {
-        let request = NewTraining {
-            models: vec![NewModel { kind: "ridge".into(), params: Params::default() }],
-            seed: Some(self.next_seed()),
-            priority: Some(priority),
-            ..NewTraining::new("small", "x0")
-        };
+        let mut request = TrainingRequest::new("small", "x0").model("ridge").seed(self.next_seed());
+        request.options.priority = Some(priority);
         let start = Instant::now();
-        let id = self.client.train(&request).await?.id.to_string();
-        match self.client.watch(&id, |_| ()).await?.state {
+        let id = self.client.create_training(&request).await?.id.to_string();
+        match self.client.watch_training(&id, |_| ()).await?.state {
             State::Succeeded => Ok(start.elapsed().as_secs_f64()),
             state @ (State::Queued | State::Running | State::Failed | State::Cancelled) => {
                 Err(format!("the small job is {state:?}").into())
@@ -134,11 +130,11 @@ impl Bench {
 
     async fn start_study(&self) -> Result<String, BoxError> {
         let space = json!({ "learning_rate": [0.02, 0.021] });
-        let request: NewStudy = serde_json::from_value(json!({
+        let request: StudyRequest = serde_json::from_value(json!({
             "dataset": "large", "target": data::TARGET, "strategy": "grid", "seed": self.next_seed(),
             "models": [{ "kind": "gradient_boosting", "params": { "n_estimators": 800 }, "space": space }],
         }))?;
-        Ok(self.client.tune(&request).await?.id.to_string())
+        Ok(self.client.create_study(&request).await?.id.to_string())
     }
 
     /// Returns the seconds that the trials of a study take.

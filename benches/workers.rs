@@ -42,7 +42,7 @@ use dml::{
         transport::{peer, server::Server},
         worker,
     },
-    view::{NewModel, NewTraining, Role},
+    view::{NewModel, Role, TrainingRequest},
 };
 use ndarray::{Array1, Array2};
 use nodes::{Cluster, Process};
@@ -132,7 +132,7 @@ async fn run(size: usize) -> Result<(), BoxError> {
         let params = serde_json::from_value(serde_json::json!({ "millis": millis }))?;
         let models = vec![NewModel { kind: "sleeper".into(), params }];
         let id =
-            client.train(&NewTraining { models, ..NewTraining::new("table", "x0") }).await?.id.to_string();
+            client.create_training(&TrainingRequest::new("table", "x0").models(models)).await?.id.to_string();
         measure(&cluster, &hosts, size, Duration::from_millis(millis), &log).await?;
         client.cancel(&id).await?;
     }

@@ -12,9 +12,7 @@ use std::{
 };
 
 use dml_core::serving::TOLERANCE;
-use dml_net::view::{
-    DeploymentView, FileView, LedgerView, OnlinePredictions, Page, PredictedRows, TaskState, TaskView,
-};
+use dml_net::view::{DeploymentView, FileView, LedgerView, OnlinePredictions, Page, TaskState, TaskView};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -95,7 +93,7 @@ fn twenty_rollouts_under_load_fail_no_request_and_use_only_serving_versions() {
     train(api, "even", 200);
     let expected = ["even", "odd"].map(|model| {
         let path = format!("/v1/models/{model}/predict");
-        call::<PredictedRows>(api, "POST", &path, serde_json::from_slice(ROW).unwrap()).predictions
+        call::<OnlinePredictions>(api, "POST", &path, serde_json::from_slice(ROW).unwrap()).predictions
     });
     assert_ne!(expected[0], expected[1]);
     assert_eq!(deploy(api, "d", "odd"), "d@1");
@@ -211,7 +209,7 @@ fn deployed_models_serve_without_a_quorum_and_without_any_db_node() {
     let refused =
         send(api, "PUT", "/v1/deployments/e", "application/json", br#"{"model": "d@1"}"#).unwrap_err();
     assert!(refused.contains("no-quorum"), "{refused}");
-    let expected = predict(api).unwrap().view.predictions;
+    let expected = predict(api).unwrap().predictions;
     assert_eq!(get::<DeploymentView>(api, "/v1/deployments/d?stale=true").serving.unwrap(), "d@1");
     let (_newcomer, newcomer) = worker(&cluster);
     until(TIMEOUT, "a new worker serves", || predict(newcomer).map(drop));

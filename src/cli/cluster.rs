@@ -3,7 +3,7 @@
 use comfy_table::Cell;
 use dml_net::{
     transport::identity::{JoinToken, Principal},
-    view::{DiskView, LevelView, MachineRole, NewToken, Role},
+    view::{DiskView, LevelView, MachineRole, Role, TokenRequest},
 };
 use serde_json::json;
 
@@ -141,8 +141,8 @@ pub(crate) async fn token(
     expires: String,
 ) -> Result<(), CliError> {
     let cluster = session.connection.cluster_id()?;
-    let request =
-        NewToken { label, scope: dml_net::transport::identity::scope(role), expires_in: Some(expires) };
+    let mut request = TokenRequest::new(label, dml_net::transport::identity::scope(role));
+    request.expires_in = Some(expires);
     let created = session.client.create_token(&request).await?;
     let secret =
         created.secret.clone().ok_or_else(|| CliError::failed("the cluster did not return a secret"))?;

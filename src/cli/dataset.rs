@@ -7,7 +7,7 @@ use dml_core::{
     dataset::{Count, Summary},
     record::RecordKind,
 };
-use dml_net::view::{Collection, DatasetDetails, DatasetView, RowsView};
+use dml_net::view::{Collection, DatasetView, RowsView};
 use serde_json::Value as Json;
 
 use crate::cli::{
@@ -61,7 +61,7 @@ pub(crate) async fn run(session: &Session<'_>, command: DatasetCommand) -> Resul
             })
         }
         DatasetCommand::Show { dataset } => {
-            let dataset = session.client.get_dataset(&dataset).await?;
+            let dataset = session.client.dataset(&dataset).await?;
             let first = session.client.rows(&dataset.id.to_string(), 0, PREVIEW_ROWS).await?;
             console.show(&dataset, || describe(console, &dataset, &first))
         }
@@ -93,7 +93,7 @@ async fn add(session: &Session<'_>, options: DatasetAddArgs) -> Result<(), CliEr
     Ok(())
 }
 
-fn describe(console: &Console, dataset: &DatasetDetails, first: &RowsView) -> String {
+fn describe(console: &Console, dataset: &DatasetView, first: &RowsView) -> String {
     let name = name_or_id(dataset.name.as_ref(), &dataset.id);
     let row_count = counted(dataset.rows, "row");
     let column_count = counted(dataset.columns.len() as u64, "column");

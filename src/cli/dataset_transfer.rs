@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dml_net::{protocol::format::is_name_char, view::DatasetDetails};
+use dml_net::{protocol::format::is_name_char, view::DatasetView};
 use serde_json::{Value, json};
 
 use crate::cli::{
@@ -14,10 +14,7 @@ use crate::cli::{
 };
 
 /// Imports a table, and returns the new dataset.
-pub(crate) async fn import(
-    session: &Session<'_>,
-    args: DatasetImportArgs,
-) -> Result<DatasetDetails, CliError> {
+pub(crate) async fn import(session: &Session<'_>, args: DatasetImportArgs) -> Result<DatasetView, CliError> {
     let arguments = json!({
         "name": args.name.clone().or_else(|| default_name(&args)),
         "connection": args.connection,
@@ -34,7 +31,7 @@ pub(crate) async fn import(
     let outputs =
         one_step::execute(session, "dataset-import", "import", arguments, params, &mut notes).await?;
     let id = outputs.get("dataset").and_then(Value::as_str).unwrap_or_default();
-    let mut dataset = session.client.get_dataset(id).await?;
+    let mut dataset = session.client.dataset(id).await?;
     // The step has the dataset's notes in other words, and also those on its source.
     notes.retain(|note| dataset.notes.iter().all(|known| known.code != note.code));
     notes.append(&mut dataset.notes);

@@ -58,7 +58,7 @@ async fn explanation_hint(session: &Session<'_>, name_or_id: &str) -> Option<Str
 /// Describes the resource's status in a sentence.
 async fn status(session: &Session<'_>, routing: &RoutingDetails, nodes: &[NodeDetails]) -> String {
     let id = routing.root.to_string();
-    let (noun, state, progress) = if let Ok(training) = session.client.training(&id).await {
+    let (noun, state, progress) = if let Ok(training) = session.client.get_training(&id).await {
         ("training", training.state, training.progress)
     } else if let Ok(study) = session.client.study(&id, Duration::ZERO).await {
         ("study", study.state, study.progress)

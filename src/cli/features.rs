@@ -3,7 +3,7 @@
 use comfy_table::Cell;
 use dml_net::{
     sql::{FEATURE_SET_PREFIX, FeatureSet, FeatureSetVersion},
-    view::{DatasetDetails, DatasetView, NameQuery, ReadOptions},
+    view::{DatasetView, NameQuery, ReadOptions},
 };
 use serde_json::json;
 
@@ -62,11 +62,15 @@ pub(crate) fn file_name(name: &str) -> String {
 pub(crate) async fn training_dataset(
     session: &Session<'_>,
     fit: &mut FitArgs,
-) -> Result<DatasetDetails, CliError> {
+) -> Result<DatasetView, CliError> {
     let mut dataset = input::dataset(session, &fit.table, fit.read_options()?).await?;
     upload_validation_table(session, fit, &dataset).await?;
     if let Some(feature_set) = &fit.feature_set {
-        dataset.view = apply(session, feature_set, &dataset, None).await?;
+        let derived = apply(session, feature_set, &dataset, None).await?;
+        let raw = std::mem::replace(&mut dataset, derived);
+        dataset.notes = raw.notes;
+        dataset.formats = raw.formats;
+        dataset.time_spellings = raw.time_spellings;
     }
     Ok(dataset)
 }

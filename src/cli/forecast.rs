@@ -11,8 +11,8 @@ use dml_net::{
         leaderboard::{NAME_MOVED, backtest_facts, forecast_facts, forecast_verdict},
     },
     view::{
-        DatasetDetails, ForecastQuery, ForecastSummary, PredictOptions, ReadOptions, TrainingDetails,
-        TrainingRequest,
+        DatasetView, ForecastQuery, ForecastSummary, PredictOptions, ReadOptions, TrainingRequest,
+        TrainingView,
     },
 };
 use serde_json::json;
@@ -122,10 +122,10 @@ pub(crate) async fn run(session: &Session<'_>, args: ForecastArgs) -> Result<(),
 async fn inspect_future(
     session: &Session<'_>,
     table: &str,
-    history: &DatasetDetails,
+    history: &DatasetView,
     time: &str,
     read: &ReadOptions,
-) -> Result<(Option<DatasetDetails>, Vec<String>), CliError> {
+) -> Result<(Option<DatasetView>, Vec<String>), CliError> {
     if !Path::new(table).is_file() {
         let read = if input::is_file(table) { read.clone() } else { ReadOptions::default() };
         let dataset = input::dataset(session, table, read).await?;
@@ -148,14 +148,14 @@ async fn inspect_future(
 }
 
 /// Returns the one or two names in `--time`.
-fn time_columns<'a>(time: &'a str, dataset: &DatasetDetails) -> Vec<&'a str> {
+fn time_columns<'a>(time: &'a str, dataset: &DatasetView) -> Vec<&'a str> {
     match time.split_once(',').filter(|_| dataset.columns.iter().all(|column| column.name != time)) {
         Some((date, time_of_day)) => vec![date.trim(), time_of_day.trim()],
         None => vec![time],
     }
 }
 
-fn request(args: &ForecastArgs, dataset: &DatasetDetails, future_columns: &[String]) -> TrainingRequest {
+fn request(args: &ForecastArgs, dataset: &DatasetView, future_columns: &[String]) -> TrainingRequest {
     let mut options = ForecastOptions::new(args.horizon).series(&args.series).known(&args.known);
     if args.known.is_empty() {
         let index = NameIndex::new(dataset.columns.iter().map(|column| column.name.as_str()));
@@ -184,8 +184,8 @@ fn request(args: &ForecastArgs, dataset: &DatasetDetails, future_columns: &[Stri
 async fn train(
     session: &Session<'_>,
     request: &TrainingRequest,
-    dataset: &DatasetDetails,
-) -> Result<TrainingDetails, CliError> {
+    dataset: &DatasetView,
+) -> Result<TrainingView, CliError> {
     let holder = NameHolder::find(
         session,
         request.name.clone().unwrap_or_else(|| default_name(dataset, &request.target)),

@@ -19,7 +19,7 @@ use dml_net::{
     protocol::format::{MAX_NAME_LEN, is_name_char},
     protocol::remedies::Interface,
     transport::source::{TableUrl, table_log::known_member},
-    view::{DatasetDetails, DatasetView, PredictOptions, ReadOptions, UploadOptions},
+    view::{DatasetView, PredictOptions, ReadOptions, UploadOptions},
 };
 use futures_util::stream;
 
@@ -49,7 +49,7 @@ pub(crate) async fn dataset(
     session: &Session<'_>,
     table: &str,
     read: ReadOptions,
-) -> Result<DatasetDetails, CliError> {
+) -> Result<DatasetView, CliError> {
     dataset_using(session, table, read, |_| true).await
 }
 
@@ -59,11 +59,11 @@ pub(crate) async fn dataset_using(
     table: &str,
     read: ReadOptions,
     is_used: impl Fn(&str) -> bool,
-) -> Result<DatasetDetails, CliError> {
+) -> Result<DatasetView, CliError> {
     if is_file(table) {
         return upload(session, table, None, read).await;
     }
-    let found = session.client.get_dataset(table).await.map_err(CliError::from);
+    let found = session.client.dataset(table).await.map_err(CliError::from);
     let dataset = found.map_err(|error| match error.is_not_found() {
         true => CliError::missing_resource(format!("no file or dataset named '{table}'"))
             .hint(format!("`{} dataset ls` lists datasets", session.connection.command_prefix())),
@@ -90,7 +90,7 @@ pub(crate) async fn prediction_dataset(
     model: String,
     predict_options: &PredictOptions,
     read: ReadOptions,
-) -> Result<DatasetDetails, CliError> {
+) -> Result<DatasetView, CliError> {
     if !is_file(table) {
         return dataset(session, table, read).await;
     }
@@ -108,7 +108,7 @@ pub(crate) async fn upload(
     file: &str,
     name: Option<&str>,
     read: ReadOptions,
-) -> Result<DatasetDetails, CliError> {
+) -> Result<DatasetView, CliError> {
     let mut options = UploadOptions::default();
     options.name =
         Some(name.map_or_else(|| dataset_name(Path::new(file)), Into::into)).filter(|name| !name.is_empty());
@@ -136,7 +136,7 @@ pub(crate) async fn upload_like(
     file: &str,
     model: &str,
     read: ReadOptions,
-) -> Result<DatasetDetails, CliError> {
+) -> Result<DatasetView, CliError> {
     let mut options = UploadOptions::default();
     options.name = Some(dataset_name(Path::new(file)));
     options.model = Some(model.into());
@@ -150,7 +150,7 @@ pub(crate) async fn upload_like_dataset(
     file: &str,
     dataset: &DatasetView,
     read: &ReadOptions,
-) -> Result<DatasetDetails, CliError> {
+) -> Result<DatasetView, CliError> {
     let mut options = UploadOptions::default();
     options.like = Some(dataset.id.to_string());
     let layout = read.pairs().filter(|(name, _)| !matches!(*name, "type" | "keep" | "target"));
@@ -159,11 +159,7 @@ pub(crate) async fn upload_like_dataset(
 }
 
 /// Streams the input, so that memory use does not depend on its size.
-async fn send(
-    session: &Session<'_>,
-    file: &str,
-    options: &UploadOptions,
-) -> Result<DatasetDetails, CliError> {
+async fn send(session: &Session<'_>, file: &str, options: &UploadOptions) -> Result<DatasetView, CliError> {
     let media_type =
         if is_json(file) { OutputFormat::NdJson.media_type() } else { "application/octet-stream" };
     if TableUrl::is_url(file) {
@@ -278,7 +274,7 @@ pub(crate) async fn upload_example(
     example: Example,
     name: Option<&str>,
     read: ReadOptions,
-) -> Result<DatasetDetails, CliError> {
+) -> Result<DatasetView, CliError> {
     let mut options = UploadOptions::default();
     options.name = Some(name.unwrap_or(example.name()).into());
     options.read = read;
@@ -289,8 +285,8 @@ pub(crate) async fn upload_example(
 }
 
 /// Prints the name, the size and the notes of an uploaded dataset.
-fn announce(session: &Session<'_>, dataset: &DatasetDetails) {
-    let DatasetView { rows, columns, .. } = &dataset.view;
+fn announce(session: &Session<'_>, dataset: &DatasetView) {
+    let DatasetView { rows, columns, .. } = dataset;
     let columns = count(columns.len() as u64);
     let name = name_or_id(dataset.name.as_ref(), &dataset.id);
     session.console.eprint(&format!("dataset {name}: {}, {columns} columns", counted(*rows, "row")));

@@ -19,7 +19,7 @@ use dml_net::{
             unsuspected_features, validation_report, verdict,
         },
     },
-    view::{EnsembleView, ModelDetails, NewValidation, TrainedView, TrainingDetails, TrainingView},
+    view::{EnsembleView, ModelView, NewValidation, TrainedView, TrainingView},
 };
 use serde_json::Value as Json;
 
@@ -91,8 +91,8 @@ pub(crate) fn scored_steps(params: &Params, report: &Report, rows: u64) -> Strin
 /// words the remedy of a leak.
 pub(crate) fn render(
     console: &Console,
-    training: &TrainingDetails,
-    best: Option<&ModelDetails>,
+    training: &TrainingView,
+    best: Option<&ModelView>,
     notes: &NotePrinter<'_>,
 ) -> String {
     let (failed, rest): (Vec<_>, Vec<_>) =
@@ -124,7 +124,7 @@ pub(crate) fn render(
 }
 
 /// Formats a suspected leak, with the flags that train without its columns.
-fn leak_paragraph(console: &Console, training: &TrainingDetails, notes: &NotePrinter<'_>) -> Option<String> {
+fn leak_paragraph(console: &Console, training: &TrainingView, notes: &NotePrinter<'_>) -> Option<String> {
     let leak = suspected_leak(training)?;
     let finding = leak_verdict(leak, &training.target);
     let Some(kept) = unsuspected_features(training) else { return Some(console.wrap(&finding)) };
@@ -140,7 +140,7 @@ fn leak_paragraph(console: &Console, training: &TrainingDetails, notes: &NotePri
 }
 
 /// Formats the winner's score and bias in each validation period, if there are several.
-fn periods(console: &Console, training: &TrainingDetails) -> Option<String> {
+fn periods(console: &Console, training: &TrainingView) -> Option<String> {
     let (headings, rows) = period_table(training)?;
     let alignment =
         |index: usize| if index < PERIOD_TIME_COLUMNS { CellAlignment::Left } else { CellAlignment::Right };
@@ -175,7 +175,7 @@ pub(crate) fn ensemble_summary(ensemble: &EnsembleView, name: &str) -> String {
     )
 }
 
-fn title(training: &TrainingDetails) -> String {
+fn title(training: &TrainingView) -> String {
     let task = match training.task {
         Task::Classification => "classification",
         Task::Regression => "regression",
@@ -237,7 +237,7 @@ impl<'a> Column<'a> {
     }
 }
 
-fn table(console: &Console, training: &TrainingDetails, models: &[&TrainedView]) -> Table {
+fn table(console: &Console, training: &TrainingView, models: &[&TrainedView]) -> Table {
     let (eliminated, finalists): (Vec<&TrainedView>, Vec<_>) =
         models.iter().partition(|model| is_eliminated(training, model));
     let mut rows = Vec::from_iter((1..).zip(finalists).map(|(rank, model)| Row::of_model(Some(rank), model)));
@@ -269,7 +269,7 @@ fn table(console: &Console, training: &TrainingDetails, models: &[&TrainedView])
 }
 
 /// Returns the headings of the columns that may be dropped, the least important first.
-fn drop_order(training: &TrainingDetails) -> Vec<&str> {
+fn drop_order(training: &TrainingView) -> Vec<&str> {
     let main = MAIN_METRICS.map(Metric::label);
     let others = columns(training).into_iter().rev().map(|(_, heading)| heading);
     let order = others.filter(|heading| !main.contains(heading)).chain([INTERVAL]).chain(main);
@@ -277,7 +277,7 @@ fn drop_order(training: &TrainingDetails) -> Vec<&str> {
 }
 
 /// Returns every column that a leaderboard may have.
-fn table_columns<'a>(training: &'a TrainingDetails, rows: &[Row]) -> Vec<Column<'a>> {
+fn table_columns<'a>(training: &'a TrainingView, rows: &[Row]) -> Vec<Column<'a>> {
     let rank = Column::new("#", rows, |row| row.report.as_ref().and(row.rank).map(|rank| rank.to_string()));
     let name =
         Column::new("model", rows, |row| Some(row.model.map_or("baseline", |model| &model.name).into()));

@@ -11,7 +11,7 @@ use dml_core::{Params, Task};
 use dml_net::{
     Problem,
     sql::FeatureSetVersion,
-    view::{InputSignature, Lineage, ModelDetails, ModelVersionView},
+    view::{InputSignature, Lineage, ModelVersionView, ModelView},
 };
 use serde_json::{Value as Json, json};
 
@@ -65,7 +65,7 @@ pub(crate) async fn run(session: &Session<'_>, command: ModelCommand) -> Result<
             )
         }
         ModelCommand::Show { model, plot } => {
-            let model = session.client.get_model(&model).await?;
+            let model = session.client.model(&model).await?;
             // Without a majority of the db nodes, the model is still known but its lineage is not.
             let version =
                 if model.is_registered() { registry::version(session, &model.name).await.ok() } else { None };
@@ -100,13 +100,13 @@ pub(crate) async fn run(session: &Session<'_>, command: ModelCommand) -> Result<
 #[derive(serde::Serialize)]
 struct ShownModel<'a> {
     #[serde(flatten)]
-    model: &'a ModelDetails,
+    model: &'a ModelView,
     #[serde(skip_serializing_if = "Option::is_none")]
     registered: Option<&'a ModelVersionView>,
 }
 
 /// Returns a model's evaluation plots as SVG.
-fn plot_svg(model: &ModelDetails) -> Result<String, CliError> {
+fn plot_svg(model: &ModelView) -> Result<String, CliError> {
     let report = leaderboard::report(model.metrics.as_ref()).unwrap_or_default();
     let title = format!("{} on {}", model.name, leaderboard::evaluated_rows(&report));
     let svg = model.plot(&title, &report);
@@ -114,7 +114,7 @@ fn plot_svg(model: &ModelDetails) -> Result<String, CliError> {
     svg.ok_or_else(no_data)
 }
 
-fn describe(console: &Console, model: &ModelDetails, version: Option<&ModelVersionView>) -> String {
+fn describe(console: &Console, model: &ModelView, version: Option<&ModelVersionView>) -> String {
     let mut text = format!("{}\n", model.name);
     let task = match model.task {
         Task::Regression => "regression",
@@ -350,8 +350,8 @@ async fn write_report(
     output: Option<PathBuf>,
     by: Option<&str>,
 ) -> Result<(), CliError> {
-    let model = session.client.get_model(model).await?;
-    let bytes = session.client.model_report_by(&model.reference(), by).await?;
+    let model = session.client.model(model).await?;
+    let bytes = session.client.model_report(&model.reference(), by).await?;
     let path = output.map_or_else(|| default_path(&format!("{}.html", file_name(&model.name))), Ok)?;
     if path.as_os_str() == "-" {
         return session.console.bytes(&bytes);
@@ -367,7 +367,7 @@ async fn download(
     format: ModelFormat,
     output: Option<PathBuf>,
 ) -> Result<(), CliError> {
-    let model = session.client.get_model(model).await?;
+    let model = session.client.model(model).await?;
     let is_imported = model.kind == Lineage::ONNX;
     let format =
         if is_imported && matches!(format, ModelFormat::Native) { ModelFormat::Onnx } else { format };

@@ -22,7 +22,8 @@ pub(crate) struct NameHolder {
 impl NameHolder {
     /// Call this before creating the training, because the cluster does not report a name's earlier holders.
     pub(crate) async fn find(session: &Session<'_>, name: String) -> Self {
-        let training = if session.console.json { None } else { session.client.training(&name).await.ok() };
+        let training =
+            if session.console.json { None } else { session.client.get_training(&name).await.ok() };
         Self { name, training }
     }
 

@@ -22,11 +22,8 @@ pub(crate) async fn run(session: &Session<'_>) -> Result<(), CliError> {
     let newest = Paging::newest(LIMIT);
     // A stale read needs no quorum.
     let first = literal!(NameQuery { stale: true, limit: Some(LIMIT), ..NameQuery::default() });
-    let (datasets, trainings, deployments) = tokio::try_join!(
-        client.datasets(&newest),
-        client.list_trainings(&newest),
-        client.deployments(&first)
-    )?;
+    let (datasets, trainings, deployments) =
+        tokio::try_join!(client.datasets(&newest), client.trainings(&newest), client.deployments(&first))?;
 
     let mut rows = Vec::new();
     for dataset in &datasets.items {

@@ -9,7 +9,7 @@ use std::{
 use dml_core::{Digest, Effort, training::State};
 use dml_net::{
     protocol::{format::metric_mean, leaderboard::validation_report},
-    view::{NewValidation, TrainedView, TrainingDetails},
+    view::{NewValidation, TrainedView, TrainingView},
 };
 use indicatif::{
     HumanDuration, MultiProgress, ProgressBar, ProgressDrawTarget, ProgressState, ProgressStyle,
@@ -153,7 +153,7 @@ impl<'a> TrainingProgress<'a> {
     }
 
     /// Updates the display to the training's current state.
-    pub(crate) fn show(&mut self, training: &TrainingDetails, machines: &MachineUse) {
+    pub(crate) fn show(&mut self, training: &TrainingView, machines: &MachineUse) {
         machines.update(training.id, training.progress, &self.total);
         if self.console.show_progress {
             self.update_total(training);
@@ -178,7 +178,7 @@ impl<'a> TrainingProgress<'a> {
         let _ = self.bars.clear();
     }
 
-    fn update_total(&self, training: &TrainingDetails) {
+    fn update_total(&self, training: &TrainingView) {
         if fits_once(training) {
             let counts: Vec<(u64, u64)> = training.models.iter().map(unit_counts).collect();
             self.total.set_style(style("{pos} of {len} units, {per_sec}, {left}{prefix}"));
@@ -192,7 +192,7 @@ impl<'a> TrainingProgress<'a> {
         }
     }
 
-    fn update_bar(&mut self, training: &TrainingDetails, model: &TrainedView, width: usize) {
+    fn update_bar(&mut self, training: &TrainingView, model: &TrainedView, width: usize) {
         let bar = self.models.entry(model.id).or_insert_with(|| {
             let style = style("{prefix} {bar:24} {percent:>3}% {wide_msg}");
             let bar = self.bars.insert_before(&self.total, ProgressBar::new(1000).with_style(style));
@@ -208,7 +208,7 @@ impl<'a> TrainingProgress<'a> {
 }
 
 /// Returns `true` if each model is fitted once. Otherwise its rounds and units describe only the last of its fits.
-fn fits_once(training: &TrainingDetails) -> bool {
+fn fits_once(training: &TrainingView) -> bool {
     training.effort == Effort::Fast && matches!(training.validation, NewValidation::Holdout(_))
 }
 
@@ -218,7 +218,7 @@ fn is_validated(model: &TrainedView) -> bool {
 }
 
 /// Describes what a training is doing.
-fn phase(training: &TrainingDetails) -> String {
+fn phase(training: &TrainingView) -> String {
     // The weighted ensemble has no validation of its own.
     let candidates = training.models.iter().filter(|model| model.kind != dml_core::recipe::ENSEMBLE);
     let validated = candidates.clone().filter(|model| is_validated(model)).count();
@@ -242,7 +242,7 @@ fn unit_counts(model: &TrainedView) -> (u64, u64) {
 }
 
 /// Returns a short status for a model.
-fn status(training: &TrainingDetails, model: &TrainedView) -> String {
+fn status(training: &TrainingView, model: &TrainedView) -> String {
     let name = training.ranked_by();
     let score =
         validation_report(training, model).map(|report| format!("{name} {}", metric_mean(&report, name)));

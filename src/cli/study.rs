@@ -10,7 +10,7 @@ use dml_compute::{
 use dml_core::{record::RecordKind, training::State};
 use dml_net::{
     protocol::leaderboard::{SELECTION_SCORES, hyperparameters, study_result, study_score},
-    view::{Collection, DatasetDetails, NewSpace, StudyDetails, StudyRequest, StudyView, TrainingDetails},
+    view::{Collection, DatasetView, NewSpace, StudyRequest, StudyView, TrainingView},
 };
 
 use crate::cli::{
@@ -81,7 +81,7 @@ pub(crate) async fn tune(session: &Session<'_>, mut options: TuneArgs) -> Result
     outcome(&study)
 }
 
-fn study_request(options: &TuneArgs, dataset: &DatasetDetails) -> Result<StudyRequest, CliError> {
+fn study_request(options: &TuneArgs, dataset: &DatasetView) -> Result<StudyRequest, CliError> {
     let mut request = StudyRequest::new(dataset.id.to_string(), options.fit.target());
     request.models = search_spaces(&options.models, &options.kinds, &options.params)?;
     request.strategy = Some(options.strategy.into());
@@ -129,7 +129,7 @@ pub(crate) async fn run(session: &Session<'_>, command: StudyCommand) -> Result<
     let console = session.console;
     match command {
         StudyCommand::Ls(list_args) => {
-            let page = session.client.list_studies(&list_args.paging()).await?;
+            let page = session.client.studies(&list_args.paging()).await?;
             let headings = ["name", "id", "state", "trials", "result", "created"];
             let hint = format!(
                 "no studies yet: `{} tune FILE --target COLUMN` creates one",
@@ -147,7 +147,7 @@ pub(crate) async fn run(session: &Session<'_>, command: StudyCommand) -> Result<
             })
         }
         StudyCommand::Show { study, plot } => {
-            let study = session.client.get_study(&study, Duration::ZERO).await?;
+            let study = session.client.study(&study, Duration::ZERO).await?;
             match plot {
                 Some(path) if path.as_os_str() == "-" => {
                     return console.bytes(plot_svg(session, &study).await?.as_bytes());
@@ -212,7 +212,7 @@ async fn plot_svg(session: &Session<'_>, study: &StudyView) -> Result<String, Cl
 }
 
 /// Prints a study and its notes.
-fn show(console: &Console, study: &StudyDetails) -> Result<(), CliError> {
+fn show(console: &Console, study: &StudyView) -> Result<(), CliError> {
     console.show(study, || render(console, study))?;
     if !console.json {
         NotePrinter::new(console, false).print(&study.notes);
@@ -221,10 +221,7 @@ fn show(console: &Console, study: &StudyDetails) -> Result<(), CliError> {
 }
 
 /// Shows the progress of a study's trials and then of its final training, and returns both when they have finished.
-async fn watch(
-    session: &Session<'_>,
-    name: &str,
-) -> Result<(StudyDetails, Option<TrainingDetails>), CliError> {
+async fn watch(session: &Session<'_>, name: &str) -> Result<(StudyView, Option<TrainingView>), CliError> {
     let machines = MachineUse::new(session);
     let study = watch_trials(session, name, &machines).await?;
     let final_training = match study.training.filter(|_| study.state == State::Succeeded) {
@@ -232,7 +229,7 @@ async fn watch(
         None => None,
     };
     // The study's result comes from the final training, so it is known only now.
-    let study = session.client.get_study(&study.id.to_string(), Duration::ZERO).await?;
+    let study = session.client.study(&study.id.to_string(), Duration::ZERO).await?;
     Ok((study, final_training))
 }
 
@@ -306,7 +303,7 @@ fn state(study: &StudyView) -> String {
 }
 
 /// Formats a study's status, best trials, hyperparameter importance and result.
-fn render(console: &Console, study: &StudyDetails) -> String {
+fn render(console: &Console, study: &StudyView) -> String {
     let name = name_or_id(study.name.as_ref(), &study.id);
     let mut text = format!(
         "{name}: {} of {} by {}, {}\n",

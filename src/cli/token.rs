@@ -27,7 +27,7 @@ pub(crate) async fn run(session: &Session<'_>, command: TokenCommand) -> Result<
             request.deployments = deployment;
             // A worker of an earlier version rejects the field, so it is sent only if it matters.
             request.owner = (owner != DEFAULT_OWNER).then(|| owner.clone());
-            let mut token = session.client.issue_token(&request).await?;
+            let mut token = session.client.create_token(&request).await?;
             warn_of_missing(session, &owner, &token.deployments).await;
             token.owner = Some(owner);
             session.console.notes(&token.notes);
@@ -40,7 +40,7 @@ pub(crate) async fn run(session: &Session<'_>, command: TokenCommand) -> Result<
             })
         }
         TokenCommand::Ls(list_args) => {
-            let page = session.client.list_tokens(&list_args.paging()).await?;
+            let page = session.client.tokens(&list_args.paging()).await?;
             let headings = ["label", "scope", "owner", "created", "expires", "id"];
             listing::show(session.console, &list_args, &page, &headings, "no tokens yet", |token| {
                 let expires = token.expires_ms.map_or_else(|| "never".into(), until);

@@ -4,7 +4,7 @@ use dml_compute::plan::internal::{inferred_task_note, numeric_text_notes};
 use dml_core::{Task, training::State};
 use dml_net::{
     protocol::leaderboard::unsuspected_features,
-    view::{DatasetDetails, DatasetView, FitOptions, NewEnsemble, Note, TrainingRequest, TrainingView},
+    view::{DatasetView, FitOptions, NewEnsemble, Note, TrainingRequest, TrainingView},
 };
 
 use crate::cli::{
@@ -93,7 +93,7 @@ pub(crate) async fn run(session: &Session<'_>, mut options: TrainArgs) -> Result
 }
 
 /// Returns notes about columns that will be treated in a way the user may not expect.
-fn data_notes(dataset: &DatasetDetails, request: &TrainingRequest) -> Vec<Note> {
+fn data_notes(dataset: &DatasetView, request: &TrainingRequest) -> Vec<Note> {
     let features = request.options.features.as_ref();
     let is_used =
         |name: &String| *name == request.target || features.is_none_or(|features| features.contains(name));
@@ -105,7 +105,7 @@ fn task_note(dataset: &DatasetView, request: &TrainingRequest, task: Task) -> Op
     inferred_task_note(request, target, dataset.rows, task, "pass --task")
 }
 
-fn training_request(options: &TrainArgs, dataset: &DatasetDetails) -> Result<TrainingRequest, CliError> {
+fn training_request(options: &TrainArgs, dataset: &DatasetView) -> Result<TrainingRequest, CliError> {
     let mut request = stated_request(options, options.fit.fit_options(dataset)?);
     request.dataset = dataset.id.to_string();
     request.options.match_columns(&mut request.target, &dataset.columns);
@@ -131,7 +131,7 @@ async fn request_like(
     model: &str,
     options: &mut TrainArgs,
     notes: &mut NotePrinter<'_>,
-) -> Result<(DatasetDetails, TrainingRequest), CliError> {
+) -> Result<(DatasetView, TrainingRequest), CliError> {
     // The model decides how the table is read, so it is resolved first.
     let mut given = stated_request(options, options.fit.stated_options());
     let champion = session.client.request_like(model, &given).await?;
@@ -195,17 +195,8 @@ mod tests {
         let table = dml_compute::table::TableReader::new(Default::default())
             .read(csv.as_bytes(), &mut Vec::new())
             .unwrap();
-        let view = DatasetView {
-            id: Digest::of(b""),
-            name: None,
-            rows: table.rows,
-            bytes: 0,
-            columns: table.columns,
-            created_ms: 0,
-            replicas: None,
-        };
         // A warning of the upload would take the place of the note on the same column.
-        let dataset = DatasetDetails::new(view, Vec::new());
+        let dataset = DatasetView::new(Digest::of(b""), table);
         let args = ["dml", "train", "t.csv", "--target", "y"].iter().chain(args);
         let Some(Command::Train(options)) = Args::parse_from(args).command else { panic!() };
         let request = training_request(&options, &dataset).unwrap();

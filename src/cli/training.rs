@@ -5,7 +5,7 @@ use std::time::Duration;
 use comfy_table::Cell;
 use dml_compute::table::OutputFormat;
 use dml_core::{record::RecordKind, training::State};
-use dml_net::view::{Collection, ModelDetails, TrainingDetails, TrainingRequest, TrainingView};
+use dml_net::view::{Collection, ModelView, TrainingRequest, TrainingView};
 use serde_json::json;
 
 use crate::cli::{
@@ -25,7 +25,7 @@ pub(crate) async fn run(session: &Session<'_>, command: TrainingCommand) -> Resu
     let console = session.console;
     match command {
         TrainingCommand::Ls(list_args) => {
-            let page = session.client.list_trainings(&list_args.paging()).await?;
+            let page = session.client.trainings(&list_args.paging()).await?;
             let headings = ["name", "id", "state", "models", "best", "created"];
             let hint = format!(
                 "no trainings yet: `{} train FILE --target COLUMN` creates one",
@@ -66,7 +66,7 @@ pub(crate) async fn run(session: &Session<'_>, command: TrainingCommand) -> Resu
 }
 
 /// Prints a training's leaderboard and notes.
-async fn show(session: &Session<'_>, training: &TrainingDetails) -> Result<(), CliError> {
+async fn show(session: &Session<'_>, training: &TrainingView) -> Result<(), CliError> {
     let console = session.console;
     let best = best_model(session, training).await;
     let mut notes = NotePrinter::new(console, false);
@@ -96,9 +96,9 @@ async fn predictions(session: &Session<'_>, name: &str, output: &OutputArgs) -> 
 
 /// Fetches the best model for its main features and its decision threshold. If that fails, the leaderboard is still
 /// worth showing.
-pub(crate) async fn best_model(session: &Session<'_>, training: &TrainingDetails) -> Option<ModelDetails> {
+pub(crate) async fn best_model(session: &Session<'_>, training: &TrainingView) -> Option<ModelView> {
     let best = training.best.filter(|_| !session.console.json)?;
-    session.client.get_model(&best.to_string()).await.ok()
+    session.client.model(&best.to_string()).await.ok()
 }
 
 pub(crate) fn state(training: &TrainingView) -> String {
@@ -112,7 +112,7 @@ pub(crate) fn state(training: &TrainingView) -> String {
 }
 
 /// Shows a training's progress until it finishes or the user presses Ctrl-C.
-pub(crate) async fn watch(session: &Session<'_>, name: &str) -> Result<TrainingDetails, CliError> {
+pub(crate) async fn watch(session: &Session<'_>, name: &str) -> Result<TrainingView, CliError> {
     watch_with(session, name, &MachineUse::new(session)).await
 }
 
@@ -121,7 +121,7 @@ pub(crate) async fn watch_with(
     session: &Session<'_>,
     name: &str,
     machines: &MachineUse<'_>,
-) -> Result<TrainingDetails, CliError> {
+) -> Result<TrainingView, CliError> {
     let mut progress = TrainingProgress::new(session.console);
     let ended = tokio::select! {
         ended = session.client.watch_training(name, |training| progress.show(training, machines)) => Some(ended),
@@ -153,11 +153,11 @@ pub(crate) async fn train_within(
     session: &Session<'_>,
     request: &TrainingRequest,
     limit: Duration,
-) -> Result<TrainingDetails, CliError> {
+) -> Result<TrainingView, CliError> {
     let mut progress = TrainingProgress::new(session.console);
     let machines = MachineUse::new(session);
-    let mut running: Option<TrainingDetails> = None;
-    let show = |training: &TrainingDetails| {
+    let mut running: Option<TrainingView> = None;
+    let show = |training: &TrainingView| {
         let is_new = running.as_ref().is_none_or(|created| created.id != training.id);
         if is_new && running.replace(training.clone()).is_some() {
             std::mem::replace(&mut progress, TrainingProgress::new(session.console)).clear();

@@ -3,7 +3,7 @@
 use dml_core::Remedy;
 use dml_net::{
     protocol::leaderboard::{NAME_MOVED, training_notes, with_remedy},
-    view::{Note, TrainingDetails},
+    view::{Note, TrainingView},
 };
 
 use crate::cli::{
@@ -31,7 +31,7 @@ impl<'a> NotePrinter<'a> {
     }
 
     /// Prints the notes that belong below a training's leaderboard.
-    pub(crate) fn print_results(&mut self, training: &TrainingDetails) {
+    pub(crate) fn print_results(&mut self, training: &TrainingView) {
         let notes = training_notes(training, &|remedy| self.word(remedy));
         self.print_new("\n", notes);
     }

@@ -8,11 +8,11 @@ use dml::{
     compute::Engine,
     core::node::{Claim, Request},
     net::{cluster::Options, link::Link, worker},
-    view::{NewStudy, NodeUsage, Timeline, UnitOutcome},
+    view::{NodeUsage, StudyRequest, Timeline, UnitOutcome},
 };
 
 use crate::{
-    common::{cluster, fast_training, penguins, upload},
+    common::{cluster, edited, fast_training, penguins, upload},
     console::{Browser, link},
     console_names::assert_shows,
 };
@@ -111,11 +111,11 @@ async fn a_finished_job_keeps_its_timeline_after_its_worker_has_left() {
     let parts = cluster(1, 2);
     let client = &parts.client;
     upload(client, "penguins", penguins()).await;
-    let study = NewStudy { trials: Some(2), name: Some("search".into()), ..NewStudy::new("penguins", "sex") };
-    let study = client.tune(&study).await.unwrap().id.to_string();
+    let study = edited!(StudyRequest::new("penguins", "sex"), trials = Some(2), name = Some("search".into()));
+    let study = client.create_study(&study).await.unwrap().id.to_string();
     client.watch_study(&study, |_| ()).await.unwrap();
-    let training = client.train(&fast_training("penguins", "species")).await.unwrap();
-    client.watch("penguins-species", |_| ()).await.unwrap();
+    let training = client.create_training(&fast_training("penguins", "species")).await.unwrap();
+    client.watch_training("penguins-species", |_| ()).await.unwrap();
     let is_complete = |timeline: &Timeline| {
         let succeeded = |role| {
             timeline.spans.iter().any(|span| span.role == role && span.outcome == UnitOutcome::Succeeded)
@@ -169,7 +169,7 @@ async fn a_queued_job_links_to_an_empty_timeline() {
     let client = &parts.client;
     upload(client, "penguins", penguins()).await;
 
-    let id = client.train(&fast_training("penguins", "species")).await.unwrap().id;
+    let id = client.create_training(&fast_training("penguins", "species")).await.unwrap().id;
     let browser = Browser(parts.api.clone());
     assert_shows(&browser.get(&format!("/jobs/{id}")).await, &["queued", "No work units are on record"]);
     assert_shows(&browser.get("/jobs").await, &[&format!("href=\"jobs/{id}\">Timeline")]);

@@ -10,14 +10,14 @@ use dml::{
         cluster::{Cluster, Options},
     },
     view::{
-        AnnotationChange, Annotations, Collection, NewModelVersion, NewPrediction, NewStudy, NewTask,
-        NewWorkflow,
+        AnnotationChange, Annotations, Collection, NewModelVersion, NewTask, NewWorkflow, PredictionRequest,
+        StudyRequest,
     },
 };
 use serde_json::{Value, json};
 
 use crate::{
-    common::{cluster, fast_training, penguins, upload},
+    common::{cluster, edited, fast_training, penguins, upload},
     console::Browser,
     console_names::train,
     deployments::{deploy, until},
@@ -36,13 +36,13 @@ fn problem(error: ClientError) -> (u16, String) {
 pub(crate) async fn one_of_each(client: &Client) -> Vec<(Collection, String)> {
     let wait = Duration::from_secs(120);
     let training = train(client).await;
-    let study = NewStudy { trials: Some(2), ..NewStudy::new("penguins", "species") };
-    let study = client.tune(&study).await.unwrap().id.to_string();
+    let study = edited!(StudyRequest::new("penguins", "species"), trials = Some(2));
+    let study = client.create_study(&study).await.unwrap().id.to_string();
     let study_training = client.study(&study, wait).await.unwrap().training.unwrap();
-    client.watch(&study_training.to_string(), |_| ()).await.unwrap();
-    let prediction: NewPrediction =
+    client.watch_training(&study_training.to_string(), |_| ()).await.unwrap();
+    let prediction: PredictionRequest =
         serde_json::from_value(json!({ "model": "birds", "dataset": "penguins" })).unwrap();
-    let prediction = client.predict(&prediction).await.unwrap().id.to_string();
+    let prediction = client.create_prediction(&prediction).await.unwrap().id.to_string();
     client.prediction(&prediction, 60).await.unwrap();
     client.put_file("raw/año #1.csv", "a\n1\n", None).await.unwrap();
     client.register("species", &NewModelVersion::new("birds")).await.unwrap();
@@ -105,14 +105,14 @@ async fn an_edit_changes_nothing_else() {
     let parts = cluster(0, 1);
     let client = &parts.client;
     upload(client, "penguins", penguins()).await;
-    let id = client.train(&fast_training("penguins", "species")).await.unwrap().id.to_string();
+    let id = client.create_training(&fast_training("penguins", "species")).await.unwrap().id.to_string();
     let before = client.cancel(&id).await.unwrap();
     client.delete(RecordKind::Dataset, "penguins").await.unwrap();
     client
         .annotate(Collection::Trainings, &id, &change(json!({ "description": "Wrong target" })))
         .await
         .unwrap();
-    let after = client.training(&id).await.unwrap();
+    let after = client.get_training(&id).await.unwrap();
     assert_eq!(
         (after.state, after.name, after.created_ms),
         (State::Cancelled, before.name, before.created_ms)
@@ -121,7 +121,7 @@ async fn an_edit_changes_nothing_else() {
     // The same training starts without them when it is created again.
     client.delete(RecordKind::Training, &id).await.unwrap();
     upload(client, "penguins", penguins()).await;
-    client.train(&fast_training("penguins", "species")).await.unwrap();
+    client.create_training(&fast_training("penguins", "species")).await.unwrap();
     assert_eq!(client.annotations(Collection::Trainings, &id).await.unwrap(), Annotations::default());
 }
 

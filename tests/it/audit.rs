@@ -266,8 +266,8 @@ async fn a_batch_prediction_is_found_by_its_model() {
     let client = &cluster.client;
     let id = client.model("ridge").await.unwrap().id.to_string();
     for model in [id.as_str(), "m@2"] {
-        let request = dml::view::NewPrediction { model: model.into(), dataset: "houses".into(), name: None };
-        client.predict(&request).await.unwrap();
+        let request = dml::view::PredictionRequest::new(model, "houses");
+        client.create_prediction(&request).await.unwrap();
         let found = events(client, json!({"resource": model})).await;
         assert!(found.iter().any(|event| event.action == "POST /v1/predictions"), "{model}");
     }

@@ -2,11 +2,11 @@
 
 use dml::{
     Client,
-    view::{NewDeployment, NewModel, NewModelVersion, NewTraining, Note},
+    view::{NewDeployment, NewModel, NewModelVersion, Note, TrainingRequest},
 };
 
 use crate::{
-    common::{TestCluster, cluster, training, upload},
+    common::{TestCluster, cluster, edited, training, upload},
     deployments::{WAIT, deploy},
     files::refusal,
 };
@@ -21,8 +21,11 @@ async fn with_versions() -> TestCluster {
         let rows = (0..80).map(|n| format!("{}{fraction},{},{}.5\n", n % 13, n % 7, n % 13 * 9 + n % 7));
         upload(client, name, format!("{header},y\n{}", rows.collect::<String>()).into()).await;
         let models = vec![NewModel { kind: "ridge".into(), ..NewModel::default() }];
-        let request = NewTraining { models, name: Some(name.into()), ..training(name, "y") };
-        client.watch(&client.train(&request).await.unwrap().id.to_string(), |_| ()).await.unwrap();
+        let request = edited!(training(name, "y").models(models), name = Some(name.into()));
+        client
+            .watch_training(&client.create_training(&request).await.unwrap().id.to_string(), |_| ())
+            .await
+            .unwrap();
         assert_eq!(client.register("m", &NewModelVersion::new(name)).await.unwrap().notes, []);
     }
     promote(client, 1).await;

@@ -17,10 +17,20 @@ use dml::{
     core::{Body, Dataset, Job, Params, Task, TrainingSpec, job::Plan, node::Settings, training},
     net::{db, link::Link, worker::Options},
     store::{MemoryStore, Store},
-    view::{NewModel, NewTraining, TrainingView},
+    view::{NewModel, TrainingRequest, TrainingView},
 };
 use futures_util::stream;
 use tokio::task::JoinHandle;
+
+/// Returns a request with some fields replaced. Requests are non-exhaustive, so `..base` is not available.
+macro_rules! edited {
+    ($request:expr, $($($field:ident).+ = $value:expr),+ $(,)?) => {{
+        let mut request = $request;
+        $(request.$($field).+ = $value;)+
+        request
+    }};
+}
+pub(crate) use edited;
 
 pub(crate) fn penguins() -> Vec<u8> {
     std::fs::read("data/penguins.csv").expect("the dataset is in the repository")
@@ -114,19 +124,19 @@ pub(crate) async fn upload_whole(client: &Client, name: &str, table: Vec<u8>) ->
     client.upload(name, "text/csv", whole).await.expect("the table is valid")
 }
 
-pub(crate) fn training(dataset: &str, target: &str) -> NewTraining {
-    NewTraining::new(dataset, target)
+pub(crate) fn training(dataset: &str, target: &str) -> TrainingRequest {
+    TrainingRequest::new(dataset, target)
 }
 
 /// Like [`training`], with two named models, for tests that need no model selection.
-pub(crate) fn fast_training(dataset: &str, target: &str) -> NewTraining {
+pub(crate) fn fast_training(dataset: &str, target: &str) -> TrainingRequest {
     let models = ["decision_tree", "gradient_boosting"]
         .map(|kind| NewModel { kind: kind.into(), ..NewModel::default() });
-    NewTraining { models: models.into(), ..training(dataset, target) }
+    training(dataset, target).models(models)
 }
 
 /// Like [`training`], with every deterministic algorithm that supports `task`.
-pub(crate) fn training_of_all_algorithms(dataset: &str, target: &str, task: Task) -> NewTraining {
+pub(crate) fn training_of_all_algorithms(dataset: &str, target: &str, task: Task) -> TrainingRequest {
     let algorithms = Registry::default().algorithms().into_iter();
     let algorithms =
         algorithms.filter(|algorithm| algorithm.deterministic && algorithm.tasks.contains(&task));
@@ -137,7 +147,7 @@ pub(crate) fn training_of_all_algorithms(dataset: &str, target: &str, task: Task
     let models = algorithms
         .map(|algorithm| NewModel { kind: algorithm.name.into(), params: params(algorithm.name) })
         .collect();
-    NewTraining { models, ..training(dataset, target) }
+    training(dataset, target).models(models)
 }
 
 /// Returns each model's digest and metrics, which must not depend on the cluster.

@@ -7,7 +7,7 @@ use dml::Peer;
 use http_body_util::BodyExt;
 use hyper::{Request, header};
 
-use crate::common::{cluster, penguins};
+use crate::common::{cluster, edited, penguins};
 
 const FORM: &str = "application/x-www-form-urlencoded";
 
@@ -166,10 +166,10 @@ async fn full_workflow_in_the_browser() {
     assert_eq!(predicted.status, 303, "{}", predicted.text);
     browser.wait_for(&predicted.location, "<td>Adelie</td>").await;
 
-    let new = dml::view::NewStudy { trials: Some(4), ..dml::view::NewStudy::new("penguins", "species") };
-    let study = parts.client.tune(&new).await.unwrap().id;
+    let new = edited!(dml::view::StudyRequest::new("penguins", "species"), trials = Some(4));
+    let study = parts.client.create_study(&new).await.unwrap().id;
     let page = browser.wait_for(&format!("/studies/{study}"), "which no trial saw").await;
-    let score = parts.client.get_study(&study.to_string(), Duration::ZERO).await.unwrap().test_score.unwrap();
+    let score = parts.client.study(&study.to_string(), Duration::ZERO).await.unwrap().test_score.unwrap();
     let result = format!("</strong>log_loss {} on a reserved", dml::net::protocol::format::number(score));
     assert!(page.text.contains(&result) && page.text.contains("Selection log_loss"), "{}", page.text);
     assert!(!page.text.contains("dml.recipe"), "{}", page.text);
@@ -178,9 +178,10 @@ async fn full_workflow_in_the_browser() {
     let plot = browser.get(&format!("/studies/{study}/plot.svg")).await;
     assert!(plot.status == 200 && plot.text.contains("class=\"trial\""), "{}", plot.text);
 
-    let other = dml::view::NewTraining { seed: Some(4), ..crate::common::training("penguins", "species") };
-    let other = parts.client.train(&other).await.unwrap().id;
-    let price = parts.client.train(&crate::common::training("penguins", "body_mass_g")).await.unwrap().id;
+    let other = edited!(crate::common::training("penguins", "species"), options.seed = Some(4));
+    let other = parts.client.create_training(&other).await.unwrap().id;
+    let price =
+        parts.client.create_training(&crate::common::training("penguins", "body_mass_g")).await.unwrap().id;
     let first = created.location.rsplit('/').next().unwrap();
     let both = browser.get(&format!("/compare?id={first}&id={other}&id={price}")).await.text;
     for expected in [&other.to_string(), first, "<h2>body_mass_g (regression)", "evaluated on different rows"]
@@ -369,9 +370,10 @@ async fn jobs_page_lists_unfinished_jobs() {
     let browser = Browser(parts.api.clone());
     assert!(browser.get("/jobs").await.text.contains("No queued or running jobs"));
     crate::common::upload(&parts.client, "penguins", penguins()).await;
-    let training = parts.client.train(&crate::common::training("penguins", "species")).await.unwrap();
-    let study = dml::view::NewStudy { trials: Some(3), ..dml::view::NewStudy::new("penguins", "species") };
-    let study = parts.client.tune(&study).await.unwrap();
+    let training =
+        parts.client.create_training(&crate::common::training("penguins", "species")).await.unwrap();
+    let study = edited!(dml::view::StudyRequest::new("penguins", "species"), trials = Some(3));
+    let study = parts.client.create_study(&study).await.unwrap();
     let waiting = browser.get("/jobs").await.text;
     assert!(waiting.contains("penguins-species") && waiting.contains("No running work units"), "{waiting}");
     assert!(waiting.contains("0 of 3 trials completed"), "{waiting}");
@@ -388,10 +390,10 @@ async fn jobs_page_lists_unfinished_jobs() {
     let leased = browser.get("/jobs").await.text;
     assert!(leased.contains("<td>silent</td>") && leased.contains("preparation or evaluation"), "{leased}");
     parts.work();
-    parts.client.watch(&training.id.to_string(), |_| ()).await.unwrap();
+    parts.client.watch_training(&training.id.to_string(), |_| ()).await.unwrap();
     parts.client.watch_study(&study.id.to_string(), |_| ()).await.unwrap();
     // The best trial becomes a model.
-    parts.client.watch("penguins-species-tuned", |_| ()).await.unwrap();
+    parts.client.watch_training("penguins-species-tuned", |_| ()).await.unwrap();
     let finished = browser.get("/jobs").await.text;
     assert!(
         finished.contains("No queued or running jobs")

@@ -4,7 +4,7 @@ use dml::{
     Client,
     core::{ColumnType, RecordKind},
     net::protocol::routes::escape,
-    view::{DependenceQuery, RetypeRequest, TrainingDetails, report},
+    view::{DependenceQuery, RetypeRequest, TrainingView, report},
 };
 use serde_json::{Value, json};
 
@@ -14,7 +14,7 @@ use crate::{
     console_names::{assert_shows, submit},
 };
 
-async fn create(client: &Client, dataset: &str, target: &str, mut request: Value) -> TrainingDetails {
+async fn create(client: &Client, dataset: &str, target: &str, mut request: Value) -> TrainingView {
     request["dataset"] = json!(dataset);
     request["target"] = json!(target);
     client.create_training(&serde_json::from_value(request).unwrap()).await.unwrap()
@@ -23,7 +23,7 @@ async fn create(client: &Client, dataset: &str, target: &str, mut request: Value
 /// Trains one model, and returns its ID.
 pub(crate) async fn train(client: &Client, dataset: &str, target: &str, kind: &str) -> String {
     let id = create(client, dataset, target, json!({"models": [{"kind": kind}]})).await.id;
-    client.watch(&id.to_string(), |_| ()).await.unwrap().best.unwrap().to_string()
+    client.watch_training(&id.to_string(), |_| ()).await.unwrap().best.unwrap().to_string()
 }
 
 /// Returns what a browser sends for the untouched training form.
@@ -66,7 +66,7 @@ async fn a_retyped_copy_keeps_the_other_columns_and_their_formats() {
         {"store": "7", "price": 4.25, "size": 1250.0},
     ]);
     assert_eq!(json!(client.rows("clean", 0, 9).await.unwrap().rows), expected);
-    let formats = client.get_dataset("clean").await.unwrap().formats;
+    let formats = client.dataset("clean").await.unwrap().formats;
     assert!(formats.column("price").has_decimal_comma() && formats.column("size").has_decimal_comma());
     assert_eq!(formats.missing, ["ask"]);
 
@@ -74,7 +74,7 @@ async fn a_retyped_copy_keeps_the_other_columns_and_their_formats() {
         assert!(client.retype_column("shop", &RetypeRequest::new(column, r#type)).await.is_err(), "{column}");
     }
     client.retype_column("shop", &RetypeRequest::new("store", "integer")).await.unwrap();
-    let after = client.get_dataset("shop").await.unwrap();
+    let after = client.dataset("shop").await.unwrap();
     assert_eq!((after.id, after.columns[0].r#type), (original, ColumnType::Integer));
     assert!(after.formats.column("price").has_decimal_comma());
 }
@@ -118,12 +118,12 @@ async fn the_slider_shows_the_confusion_matrix_of_a_training_with_that_threshold
     let client = &parts.client;
     upload_whole(client, "penguins", penguins()).await;
     let id = train(client, "penguins", "sex", "gaussian_nb").await;
-    let model = client.get_model(&id).await.unwrap();
+    let model = client.model(&id).await.unwrap();
     assert!(model.metrics.as_ref().unwrap().get("thresholds").is_none());
     let threshold = model.thresholds.as_ref().unwrap().points[22][0];
     let request = json!({"models": [{"kind": "gaussian_nb"}], "threshold": threshold});
     let moved = create(client, "penguins", "sex", request).await.id;
-    let moved = client.watch(&moved.to_string(), |_| ()).await.unwrap();
+    let moved = client.watch_training(&moved.to_string(), |_| ()).await.unwrap();
     let confusion = report(moved.models[0].metrics.as_ref()).unwrap().confusion.unwrap();
     let mut counts = confusion.matrix.concat();
     if model.positive.as_ref() == confusion.labels.first() {
@@ -189,7 +189,7 @@ async fn a_weighted_regression_shows_weighted_dependence_and_its_intervals() {
     );
     upload_whole(client, "t", format!("x,z,w,y\n{}\n", rows.join("\n")).into()).await;
     let training = create(client, "t", "y", json!({"models": [{"kind": "linear"}], "weight": "w"})).await.id;
-    let id = client.watch(&training.to_string(), |_| ()).await.unwrap().best.unwrap().to_string();
+    let id = client.watch_training(&training.to_string(), |_| ()).await.unwrap().best.unwrap().to_string();
     let mut query = DependenceQuery::default();
     query.feature = Some("x".into());
     let found = client.partial_dependence(&id, &query).await.unwrap().dependence;

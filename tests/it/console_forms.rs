@@ -130,18 +130,18 @@ async fn the_sliders_threshold_is_applied_to_a_model_with_the_same_probabilities
     let browser = Browser(parts.api.clone());
     upload_whole(client, "penguins", penguins()).await;
     let id = console_exploration::train(client, "penguins", "sex", "gaussian_nb").await;
-    let model = client.get_model(&id).await.unwrap();
+    let model = client.model(&id).await.unwrap();
     let page = browser.get(&format!("/models/{id}")).await;
     assert_shows(&page, &["value=\"penguins-sex-threshold\""]);
     let form = action(&page, "/threshold");
     assert_eq!(browser.post(&form, "cut=9999&name=moved").await.status, 422);
 
     submit(&browser, &form, "cut=22&name=moved").await;
-    client.watch("moved", |_| ()).await.unwrap();
-    let moved = client.get_model("moved").await.unwrap();
+    client.watch_training("moved", |_| ()).await.unwrap();
+    let moved = client.model("moved").await.unwrap();
     let threshold = model.thresholds.as_ref().unwrap().points[22][0];
     assert_eq!((moved.threshold, &moved.positive), (Some(threshold), &model.positive));
-    assert_eq!(client.get_model("penguins-sex").await.unwrap().id, model.id);
+    assert_eq!(client.model("penguins-sex").await.unwrap().id, model.id);
 
     let positive = model.positive.clone().unwrap();
     let probability = format!("probability_{positive}");

@@ -4,14 +4,14 @@ use dml::{
     Client,
     core::Value,
     net::protocol::format::utc_time,
-    view::{Collection, NewModel, NewModelVersion, NewTraining, TrainingView},
+    view::{Collection, NewModel, NewModelVersion, TrainingRequest, TrainingView},
 };
 use futures_util::{StreamExt, stream};
 use serde_json::json;
 
 use crate::{
     annotations::{change, one_of_each},
-    common::{cluster, houses, penguins, training, upload},
+    common::{cluster, edited, houses, penguins, training, upload},
     console::{Browser, Page, link},
     console_names::{assert_hides, assert_shows, submit},
 };
@@ -38,8 +38,8 @@ async fn tree(client: &Client, depth: i64, seed: u64) -> TrainingView {
     model.params.0.insert("max_depth".into(), Value::Int(depth));
     model.params.0.insert("min_samples_leaf".into(), Value::Int(2));
     let name = Some(format!("depth{depth}"));
-    let new = NewTraining { name, models: vec![model], seed: Some(seed), ..training("houses", "price") };
-    client.watch(&client.train(&new).await.unwrap().id.to_string(), |_| ()).await.unwrap()
+    let new = edited!(training("houses", "price").models([model]), name = name, options.seed = Some(seed));
+    client.watch_training(&client.create_training(&new).await.unwrap().id.to_string(), |_| ()).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -168,7 +168,7 @@ async fn a_bulk_delete_reports_what_it_kept() {
     let used = upload(client, "penguins", penguins()).await.id;
     let unused = upload(client, "houses", houses()).await.id;
     upload(client, "other", b"a,b\n1,2\n".into()).await;
-    client.train(&training("penguins", "species")).await.unwrap();
+    client.create_training(&training("penguins", "species")).await.unwrap();
     let report = browser.post("/bulk/datasets", &format!("id={used}&id={unused}&action=delete")).await;
     assert_eq!(report.status, 409);
     assert_shows(&report, &["1 of 2 items could not be deleted", &format!("datasets/{used}")]);

@@ -12,13 +12,13 @@ use dml::{
         link::Link,
         worker,
     },
-    view::{NameQuery, NewModel, NewModelVersion, NewTraining, TrainingView},
+    view::{NameQuery, NewModel, NewModelVersion, TrainingRequest, TrainingView},
 };
 use http_body_util::BodyExt;
 use hyper::{Request, StatusCode, header};
 
 use crate::{
-    common::{cluster, penguins, training, upload},
+    common::{cluster, edited, penguins, training, upload},
     console::{Browser, Page, link},
 };
 
@@ -73,9 +73,9 @@ pub(crate) fn assert_hides(page: &Page, unexpected: &[&str]) {
 pub(crate) async fn train(client: &Client) -> TrainingView {
     upload(client, "penguins", penguins()).await;
     let models = vec![NewModel { kind: "logistic".into(), params: Default::default() }];
-    let new = NewTraining { name: Some("birds".into()), models, ..training("penguins", "species") };
-    let created = client.train(&new).await.unwrap();
-    client.watch(&created.id.to_string(), |_| {}).await.unwrap()
+    let new = edited!(training("penguins", "species").models(models), name = Some("birds".into()));
+    let created = client.create_training(&new).await.unwrap();
+    client.watch_training(&created.id.to_string(), |_| {}).await.unwrap()
 }
 
 /// Returns the first live update of a page.
@@ -247,7 +247,7 @@ async fn an_ensemble_is_registered_from_its_training() {
     let fitted = browser.send("POST", "/v1/ml-distributed/fit", "application/json", fit.into()).await;
     assert_eq!(fitted.status, 200, "{}", fitted.text);
     let page = browser.wait_for("/trainings/team", "Register this ensemble").await;
-    let id = parts.client.training("team").await.unwrap().id;
+    let id = parts.client.get_training("team").await.unwrap().id;
     assert_shows(&page, &[&format!("name=\"model\" value=\"{id}\"")]);
     let version = submit(&browser, "/registry", &format!("model={id}&name=team")).await;
     assert_shows(&version, &["ensemble (classification)", "accuracy"]);

@@ -9,11 +9,11 @@ use dml::{
         node::{Claim, Request},
     },
     net::{link::Link, protocol::model_spec},
-    view::{NewModelVersion, NewPrediction, NewTraining, TrainingView},
+    view::{NewModelVersion, PredictionRequest, TrainingRequest, TrainingView},
 };
 
 use crate::{
-    common::{cluster, penguins, training, upload, upload_whole},
+    common::{cluster, edited, penguins, training, upload, upload_whole},
     console::{Browser, Page, link},
     console_names::{assert_hides, assert_shows, submit},
 };
@@ -22,10 +22,9 @@ use crate::{
 const MAX_PAGE_BYTES: usize = 200_000;
 
 async fn train(client: &Client, dataset: &str, target: &str, model: &str) -> TrainingView {
-    let request =
-        NewTraining { models: vec![model_spec::parse(model).unwrap()], ..training(dataset, target) };
-    let id = client.train(&request).await.unwrap().id;
-    client.watch(&id.to_string(), |_| ()).await.unwrap()
+    let request = training(dataset, target).models([model_spec::parse(model).unwrap()]);
+    let id = client.create_training(&request).await.unwrap().id;
+    client.watch_training(&id.to_string(), |_| ()).await.unwrap()
 }
 
 fn position(page: &Page, text: &str) -> usize {
@@ -83,10 +82,7 @@ async fn the_model_page_starts_with_metrics_actions_and_an_explained_prediction(
     // The categories are the model's own, so they outlast the dataset.
     parts.client.delete(RecordKind::Dataset, "penguins").await.unwrap();
     assert_shows(&browser.get(&path).await, &["<option value=\"Dream\">"]);
-    assert_eq!(
-        parts.client.get_model("penguins-species").await.unwrap().categories["sex"],
-        ["female", "male"]
-    );
+    assert_eq!(parts.client.model("penguins-species").await.unwrap().categories["sex"], ["female", "male"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -133,8 +129,8 @@ async fn predictions_are_a_paged_table_with_names_and_ids() {
     );
 
     client.register("churn", &NewModelVersion::new("customers-churn")).await.unwrap();
-    let request = NewPrediction { model: "churn@1".into(), dataset: "customers".into(), name: None };
-    let path = format!("/predictions/{}", client.predict(&request).await.unwrap().id);
+    let request = PredictionRequest::new("churn@1", "customers");
+    let path = format!("/predictions/{}", client.create_prediction(&request).await.unwrap().id);
     browser.wait_for(&path, "succeeded").await;
     client.delete(RecordKind::Dataset, "customers").await.unwrap();
     let page = browser.wait_for(&format!("{path}?page=3"), "customers (unavailable)").await;
@@ -153,8 +149,8 @@ async fn ranges_of_results_match_the_download_across_work_units() {
     upload_whole(client, "large", format!("x{padding}\n{}", (0..50_000).map(row).collect::<String>()).into())
         .await;
     train(client, "small", "y", "linear").await;
-    let request = NewPrediction { model: "small-y".into(), dataset: "large".into(), name: Some("p".into()) };
-    client.predict(&request).await.unwrap();
+    let request = edited!(PredictionRequest::new("small-y", "large"), name = Some("p".into()));
+    client.create_prediction(&request).await.unwrap();
     assert!(client.watch_prediction("p", |_| ()).await.unwrap().units > 1);
     let mut offset = 0;
     while offset < 50_000 {
@@ -236,7 +232,8 @@ async fn pages_stay_small_with_5000_columns() {
             && rejected.text.contains("no column 'c2x'")
             && rejected.text.contains("c1\r\nc2x</textarea>")
     );
-    let training = parts.client.watch(&create(&browser, "/train", fields).await, |_| ()).await.unwrap();
+    let training =
+        parts.client.watch_training(&create(&browser, "/train", fields).await, |_| ()).await.unwrap();
     assert_eq!((training.features.len(), training.features[1].as_str()), (4997, "c3"));
 
     let path = format!("/models/{}", training.best.unwrap());

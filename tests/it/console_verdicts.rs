@@ -4,7 +4,7 @@ use dml::{
     Client,
     core::rng::uniform,
     net::protocol::format::{metric_mean, metric_value},
-    view::{TrainingDetails, report},
+    view::{TrainingView, report},
 };
 use serde_json::{Value, json};
 
@@ -15,16 +15,16 @@ use crate::{
 };
 
 /// Trains on the dataset `t` for the target `y`, and waits for the result.
-async fn train(client: &Client, mut request: Value) -> TrainingDetails {
+async fn train(client: &Client, mut request: Value) -> TrainingView {
     request["dataset"] = "t".into();
     request["target"] = "y".into();
     let created = client.create_training(&serde_json::from_value(request).unwrap()).await.unwrap();
     client.watch_training(&created.id.to_string(), |_| ()).await.unwrap()
 }
 
-async fn report_of(client: &Client, training: &TrainingDetails) -> String {
+async fn report_of(client: &Client, training: &TrainingView) -> String {
     let model = training.best.unwrap().to_string();
-    String::from_utf8(client.model_report(&model).await.unwrap().into()).unwrap()
+    String::from_utf8(client.model_report(&model, None).await.unwrap().into()).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -104,7 +104,7 @@ async fn the_main_features_are_in_view_and_many_coefficients_are_folded() {
     let header = String::from_iter((0..14).map(|column| format!("n{column},")));
     upload(client, "t", format!("{header}x,y\n{}", String::from_iter((0..400).map(row))).into()).await;
     let best = train(client, json!({"models": [{"kind": "ridge"}]})).await.best.unwrap().to_string();
-    let model = client.get_model(&best).await.unwrap();
+    let model = client.model(&best).await.unwrap();
     let mut ranked = Vec::from_iter(&model.permutation.as_ref().unwrap().worse);
     ranked.sort_by(|a, b| b.1.total_cmp(a.1));
 

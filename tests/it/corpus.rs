@@ -26,7 +26,7 @@ use dml::{
         handshake::ClusterId,
         identity::{ClusterKey, JoinToken, Principal},
     },
-    view::{NewModel, NewTraining, Role},
+    view::{NewModel, Role, TrainingRequest},
 };
 use entries::{drive, member, node_with_peer};
 use flate2::write::GzEncoder;
@@ -311,9 +311,9 @@ async fn snapshots() {
     let cluster = cluster(1, 1);
     let dataset = upload(&cluster.client, "t", penguins()).await;
     let models = vec![NewModel { kind: "gaussian_nb".into(), ..NewModel::default() }];
-    let training = NewTraining { models, ..NewTraining::new("t", "species") };
-    let training = cluster.client.train(&training).await.unwrap();
-    let training = cluster.client.watch(&training.id.to_string(), |_| ()).await.unwrap();
+    let training = TrainingRequest::new("t", "species").models(models);
+    let training = cluster.client.create_training(&training).await.unwrap();
+    let training = cluster.client.watch_training(&training.id.to_string(), |_| ()).await.unwrap();
     let seeds = vec![serde_json::to_vec(&dataset).unwrap(), serde_json::to_vec(&training).unwrap()];
     fuzz_seeds("snapshot", seeds, entries::snapshot);
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use dml::{
     Client,
-    view::{FileQuery, NameQuery, NewDeployment, NewModelVersion, NewPrediction, NewTask, Note},
+    view::{FileQuery, NameQuery, NewDeployment, NewModelVersion, NewTask, Note, PredictionRequest},
 };
 use http_body_util::BodyExt;
 use serde_json::{Value, json};
@@ -65,7 +65,7 @@ async fn train(cluster: &TestCluster, dataset: &str, mut options: Value) -> Stri
     options["models"] = json!([{"kind": "logistic"}]);
     let training = send(cluster, "POST", "/v1/trainings", options).await;
     let id = training["id"].as_str().unwrap();
-    cluster.client.watch(id, |_| ()).await.unwrap();
+    cluster.client.watch_training(id, |_| ()).await.unwrap();
     cluster.client.register("m", &NewModelVersion::new(id)).await.unwrap().to_string()
 }
 
@@ -100,10 +100,10 @@ async fn assert_labels_everywhere(cluster: &TestCluster, version: &str, expected
     assert_eq!(csv_labels(&output.body.collect().await.unwrap().to_bytes()), expected);
 
     assert_eq!(csv_labels(&client.predict_csv(version, QUERIES.into()).await.unwrap()), expected);
-    let batch = NewPrediction { model: version.into(), dataset: "queries".into(), name: None };
-    let id = client.predict(&batch).await.unwrap().id.to_string();
+    let batch = PredictionRequest::new(version, "queries");
+    let id = client.create_prediction(&batch).await.unwrap().id.to_string();
     client.watch_prediction(&id, |_| ()).await.unwrap();
-    let results = client.results(&id, "text/csv").await.unwrap();
+    let results = client.download_results(&id, "text/csv", &Default::default()).await.unwrap();
     assert_eq!(csv_labels(&results.collect().await.unwrap().to_bytes()), expected);
 }
 
@@ -149,7 +149,7 @@ async fn an_imported_model_keeps_its_declared_rule() {
     let client = &cluster.client;
     let classes = ["fraud", "legit"];
     upload(client, "labeled", "x,y\n-1,fraud\n1,fraud\n2,legit\n3,legit\n4,legit\n".into()).await;
-    let recall = async |version| client.evaluate(version, "labeled").await.unwrap().get("recall").unwrap();
+    let recall = async |version| client.evaluate(version, "labeled").await.unwrap().0.get("recall").unwrap();
 
     let bare = client.register("m", &stump(classes, json!({}))).await.unwrap();
     assert_warns(&bare.notes, "default-positive-class", "the positive class is 'legit'");
@@ -167,7 +167,7 @@ async fn an_imported_model_keeps_its_declared_rule() {
     client.register("m", &cautious).await.unwrap();
     assert_labels_everywhere(&cluster, "m@3", ["fraud", "fraud"]).await;
     assert_eq!(online_labels(&cluster, &format!("{PREDICT}?threshold=0.8")).await, json!(["legit", "legit"]));
-    assert_eq!(client.evaluate("m@3", "labeled").await.unwrap().get("precision"), Some(0.4));
+    assert_eq!(client.evaluate("m@3", "labeled").await.unwrap().0.get("precision"), Some(0.4));
 
     let rule = "positive class fraud, threshold 0.2";
     assert_eq!(client.deployment("d", WAIT).await.unwrap().rule.unwrap().to_string(), rule);

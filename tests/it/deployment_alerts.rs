@@ -8,11 +8,11 @@ use dml::{
     cluster::Options,
     core::{Scope, rng},
     net::link::Link,
-    view::{NewDeployment, NewModel, NewTraining, NewWorkflow},
+    view::{NewDeployment, NewModel, NewWorkflow, TrainingRequest},
 };
 
 use crate::{
-    common::{cluster, training, upload_whole},
+    common::{cluster, edited, training, upload_whole},
     console::Browser,
     console_names::{assert_hides, assert_shows, user},
     deployments::{WAIT, until},
@@ -31,13 +31,15 @@ fn table(rows: Range<u64>, low: f64, slope: f64) -> String {
 async fn serve(client: &Client) {
     upload_whole(client, "t", table(0..600, 0.0, 3.0).into()).await;
     let models = vec![NewModel { kind: "ridge".into(), ..NewModel::default() }];
-    let request = NewTraining {
-        models,
-        name: Some("t".into()),
-        features: Some(vec!["x".into()]),
-        ..training("t", "y")
-    };
-    client.watch(&client.train(&request).await.unwrap().id.to_string(), |_| ()).await.unwrap();
+    let request = edited!(
+        training("t", "y").models(models),
+        name = Some("t".into()),
+        options.features = Some(vec!["x".into()])
+    );
+    client
+        .watch_training(&client.create_training(&request).await.unwrap().id.to_string(), |_| ())
+        .await
+        .unwrap();
     let mut new = NewDeployment::new("t");
     new.log_predictions = Some(true);
     new.id_column = Some("id".into());

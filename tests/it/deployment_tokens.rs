@@ -33,15 +33,15 @@ async fn a_deployment_token_reaches_only_the_online_routes_of_its_deployments() 
         (request(Scope::Read, &[""]), "deployment ''"),
         (request(Scope::Read, &["pay"; 101]), "at most 100"),
     ] {
-        let error = admin.issue_token(&invalid).await.unwrap_err().to_string();
+        let error = admin.create_token(&invalid).await.unwrap_err().to_string();
         assert!(error.contains(reason), "{error}");
     }
     let empty = json!({ "label": "shop", "scope": "read", "deployments": [] }).to_string();
     assert!(serde_json::from_str::<TokenRequest>(&empty).is_err());
 
-    let token = admin.issue_token(&request(Scope::Read, &["hr:pay", "leave"])).await.unwrap();
+    let token = admin.create_token(&request(Scope::Read, &["hr:pay", "leave"])).await.unwrap();
     let secret = token.secret.as_ref().unwrap().reveal();
-    let listed = admin.list_tokens(&Default::default()).await.unwrap().items;
+    let listed = admin.tokens(&Default::default()).await.unwrap().items;
     assert_eq!(listed.iter().find(|other| other.id == token.id).unwrap().deployments, ["pay", "leave"]);
     assert!(listed.iter().all(|other| other.id != Token::id_of(secret)), "an earlier release would find it");
 

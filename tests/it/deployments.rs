@@ -9,13 +9,13 @@ use dml::{
     net::{link::Link, worker::Options},
     view::{
         DeploymentState, DeploymentView, NameQuery, NewDeployment, NewModel, NewModelVersion, NewTask,
-        NewTraining, RowsToPredict,
+        RowsToPredict, TrainingRequest,
     },
 };
 use serde_json::json;
 
 use crate::{
-    common::{TestCluster, cluster, houses, training, upload},
+    common::{TestCluster, cluster, edited, houses, training, upload},
     files::{call, refusal},
 };
 
@@ -24,8 +24,11 @@ pub(crate) const WAIT: Duration = Duration::from_secs(120);
 /// Trains one algorithm on `houses`, under the algorithm's name.
 pub(crate) async fn train(client: &Client, algorithm: &str) {
     let models = vec![NewModel { kind: algorithm.into(), ..NewModel::default() }];
-    let request = NewTraining { models, name: Some(algorithm.into()), ..training("houses", "price") };
-    client.watch(&client.train(&request).await.unwrap().id.to_string(), |_| ()).await.unwrap();
+    let request = edited!(training("houses", "price").models(models), name = Some(algorithm.into()));
+    client
+        .watch_training(&client.create_training(&request).await.unwrap().id.to_string(), |_| ())
+        .await
+        .unwrap();
 }
 
 /// Returns a cluster whose registry has `m@1`, a linear model, and `m@2`, a tree.
@@ -96,7 +99,7 @@ async fn a_deployment_refuses_queries_until_its_workers_have_loaded_the_model() 
     assert_eq!((view.state, view.serving), (DeploymentState::Deployed, Some("m@1".into())));
     assert!(view.workers.len() == 2 && view.assignments.iter().all(|assignment| assignment.loaded));
     // Every worker answers, whether it is assigned, unassigned or not running at all.
-    let expected = client.predict_rows("m@1", &house()).await.unwrap().predictions;
+    let expected = client.predict_online("m@1", &house(), &Default::default()).await.unwrap().predictions;
     for worker in workers.iter().chain([&worker(&cluster, "api", Registry::default())]) {
         let answer = Client::new([Peer::router(worker.router())]).query("d", &house()).await.unwrap();
         assert_eq!(answer.predictions, expected);

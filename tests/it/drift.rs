@@ -7,11 +7,11 @@ use dml::{
     cluster::Options,
     core::{Note, rng},
     snapshot::Snapshot,
-    view::{NewDeployment, NewModel, NewTask, NewTraining, NewWorkflow, RunQuery},
+    view::{NewDeployment, NewModel, NewTask, NewWorkflow, RunQuery, TrainingRequest},
 };
 
 use crate::{
-    common::{cluster, training, upload_whole},
+    common::{cluster, edited, training, upload_whole},
     console::Browser,
     console_names::assert_shows,
     deployments::{WAIT, deploy, until},
@@ -31,8 +31,11 @@ fn table(rows: Range<u64>, shift: f64) -> String {
 async fn train(client: &Client, algorithm: &str) {
     upload_whole(client, "t", table(0..1000, 0.0).into()).await;
     let models = vec![NewModel { kind: algorithm.into(), ..NewModel::default() }];
-    let request = NewTraining { models, name: Some("t".into()), ..training("t", "y") };
-    client.watch(&client.train(&request).await.unwrap().id.to_string(), |_| ()).await.unwrap();
+    let request = edited!(training("t", "y").models(models), name = Some("t".into()));
+    client
+        .watch_training(&client.create_training(&request).await.unwrap().id.to_string(), |_| ())
+        .await
+        .unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -160,7 +160,7 @@ async fn an_empty_file_never_takes_a_name_silently() {
 
     for (name, warns) in [("new", false), ("orders", true)] {
         store(&client, name, file.clone()).await.unwrap();
-        let notes = client.get_dataset(name).await.unwrap().notes;
+        let notes = client.dataset(name).await.unwrap().notes;
         assert_eq!(
             notes.iter().any(|note| note.warning && note.code == "replaced-by-empty"),
             warns,

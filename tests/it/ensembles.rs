@@ -103,7 +103,7 @@ async fn fit_without_a_body_trains_on_the_houses_dataset() {
     assert_eq!(serde_json::to_value(&by_id.predictions).unwrap(), predicted.json["predictions"]);
     let small = NewFit { members: Some(2), name: Some("small".into()), ..NewFit::default() };
     assert_eq!(cluster.client.fit_ensemble(&small).await.unwrap().members_used, 2);
-    let view = cluster.client.training("ml-distributed").await.unwrap();
+    let view = cluster.client.get_training("ml-distributed").await.unwrap();
     let page = Request::get(format!("/trainings/{}", view.id)).body(Body::empty()).unwrap();
     let page = cluster.api.call(page).await.unwrap().into_body().collect().await.unwrap().to_bytes();
     for text in ["averaging ensemble", "Ensemble of <strong>5 of 5</strong> models: rmse"] {
@@ -152,7 +152,7 @@ fn predictions(response: &Value) -> Vec<f64> {
 
 /// Returns the digest of each member's model file, in member order.
 async fn member_digests(cluster: &TestCluster, fitted: &EnsembleResponse) -> Vec<Digest> {
-    let training = cluster.client.training(fitted.json["training"].as_str().unwrap()).await.unwrap();
+    let training = cluster.client.get_training(fitted.json["training"].as_str().unwrap()).await.unwrap();
     let of = |name: &str| training.models.iter().find(|model| model.name == name).unwrap().digest.unwrap();
     fitted.members().into_iter().map(of).collect()
 }
@@ -309,7 +309,7 @@ async fn every_method_reports_quality_and_all_workers_agree() {
     let votes = species[1]["probability_Gentoo"].as_f64().unwrap() * 5.0;
     assert!((votes - votes.round()).abs() < 1e-9, "probabilities are fractions of five votes: {votes}");
     // Each member of a bagged ensemble trains on its own sample.
-    let bagged = cluster.client.training("t-bagging").await.unwrap();
+    let bagged = cluster.client.get_training("t-bagging").await.unwrap();
     let mut digests: Vec<Digest> = bagged.models.iter().map(|model| model.digest.unwrap()).collect();
     digests.sort_unstable();
     digests.dedup();
@@ -404,8 +404,8 @@ async fn invalid_ensemble_requests_are_rejected() {
     assert_eq!(response.status(), 422, "cross-validation leaves no held-out rows");
 
     let plain = crate::common::fast_training("t", "y");
-    let view = cluster.client.train(&plain).await.unwrap();
-    cluster.client.watch(&view.id.to_string(), |_| ()).await.unwrap();
+    let view = cluster.client.create_training(&plain).await.unwrap();
+    cluster.client.watch_training(&view.id.to_string(), |_| ()).await.unwrap();
     assert_eq!(send(&cluster.api, "evaluate?name=t-y", "").await.code(), (409, "not-an-ensemble"));
     assert_eq!(send(&cluster.api, "fit", with(json!({"members": 2})).to_string()).await.status, 200);
     for (code, body) in [

@@ -37,7 +37,7 @@ async fn train(cluster: &TestCluster, name: &str, target: &str, models: Vec<NewM
     request.models = models;
     request.options = options;
     let created = cluster.client.create_training(&request).await.unwrap();
-    let finished = cluster.client.watch(&created.id.to_string(), |_| {}).await.unwrap();
+    let finished = cluster.client.watch_training(&created.id.to_string(), |_| {}).await.unwrap();
     assert!(finished.models.iter().all(|model| model.error.is_none()), "{:?}", finished.models);
 }
 
@@ -137,7 +137,8 @@ async fn contributions_add_up_for_single_models_and_their_ensembles() {
         let mut members = Vec::new();
         for (new, scale) in &models {
             let name = format!("{target}/{}", new.kind);
-            let plain = cluster.client.predict_rows(&name, &rows).await.unwrap().predictions;
+            let plain =
+                cluster.client.predict_online(&name, &rows, &Default::default()).await.unwrap().predictions;
             let explained = cluster.client.predict_online(&name, &rows, &options(true, None, None)).await;
             for (plain, explained) in plain.iter().zip(&explained.unwrap().predictions) {
                 assert!(plain.iter().all(|(column, value)| explained[column] == *value), "{name}");
@@ -215,11 +216,11 @@ async fn a_threshold_changes_only_the_label_and_the_explained_class() {
     let client = &cluster.client;
     train(&cluster, "sex", "sex", vec![model("logistic")], fast()).await;
     let rows = rows(&cluster, "sex").await;
-    let plain = client.predict_rows("sex", &rows).await.unwrap().predictions;
+    let plain = client.predict_online("sex", &rows, &Default::default()).await.unwrap().predictions;
     // The rarer class is the positive one by default.
     for (positive, class) in [(None, "female"), (Some("male"), "male")] {
         let moved = client.predict_online("sex", &rows, &options(true, Some(0.05), positive)).await;
-        let moved = moved.unwrap().view.predictions;
+        let moved = moved.unwrap().predictions;
         let column = format!("probability_{class}");
         for (plain, moved) in plain.iter().zip(&moved) {
             assert_eq!(moved[&column], plain[&column]);

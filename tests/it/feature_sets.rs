@@ -7,15 +7,15 @@ use dml::{
     core::{Method, RecordKind},
     net::workflows::WorkflowOptions,
     view::{
-        DownloadOptions, FileQuery, NewEnsemble, NewModel, NewModelVersion, NewPrediction, NewTask,
-        NewTraining, RowsToPredict,
+        DownloadOptions, FileQuery, NewEnsemble, NewModel, NewModelVersion, NewTask, PredictionRequest,
+        RowsToPredict, TrainingRequest,
     },
 };
 use http_body_util::BodyExt;
 use serde_json::{Value, json};
 
 use crate::{
-    common::{TestCluster, cluster, training, upload_whole},
+    common::{TestCluster, cluster, edited, training, upload_whole},
     deployments::{WAIT, deploy},
     files::{call, refusal},
     workflow_support,
@@ -43,14 +43,17 @@ async fn put(client: &Client, query: &str) -> Result<u64, ClientError> {
     Ok(client.put_feature_set("f", query, "raw", BTreeMap::new()).await?.0.number())
 }
 
-fn linear_training(name: &str, dataset: &str) -> NewTraining {
+fn linear_training(name: &str, dataset: &str) -> TrainingRequest {
     let models = vec![NewModel { kind: "linear".into(), ..NewModel::default() }];
     let features = Some(["x", "is_bond", "dom"].map(String::from).to_vec());
-    NewTraining { models, features, name: Some(name.into()), ..training(dataset, "y") }
+    edited!(training(dataset, "y").models(models), options.features = features, name = Some(name.into()))
 }
 
-async fn train(client: &Client, request: &NewTraining) {
-    client.watch(&client.train(request).await.unwrap().id.to_string(), |_| ()).await.unwrap();
+async fn train(client: &Client, request: &TrainingRequest) {
+    client
+        .watch_training(&client.create_training(request).await.unwrap().id.to_string(), |_| ())
+        .await
+        .unwrap();
 }
 
 /// Returns a cluster with the training `m` on version 1 of `f`, which version 2 has since replaced.
@@ -109,8 +112,8 @@ async fn predict_dataset(
     dataset: &str,
     keep: &[&str],
 ) -> Result<Vec<u8>, ClientError> {
-    let request = NewPrediction { model: model.into(), dataset: dataset.into(), name: None };
-    let id = client.predict(&request).await?.id.to_string();
+    let request = PredictionRequest::new(model, dataset);
+    let id = client.create_prediction(&request).await?.id.to_string();
     client.watch_prediction(&id, |_| ()).await?;
     let mut options = DownloadOptions::default();
     options.keep = keep.iter().map(|name| (*name).into()).collect();
@@ -122,7 +125,9 @@ async fn the_prediction_routes_apply_the_pinned_version_once() {
     let cluster = trained().await;
     let client = &cluster.client;
     assert_expected(csv_predictions(&client.predict_csv("m", NEW_ROWS.into()).await.unwrap()));
-    assert_expected(numbers(&json!(client.predict_rows("m", &rows(json_rows())).await.unwrap().predictions)));
+    assert_expected(numbers(&json!(
+        client.predict_online("m", &rows(json_rows()), &Default::default()).await.unwrap().predictions
+    )));
     let features = client.model("m").await.unwrap().features.unwrap();
     let needed = features.iter().filter(|feature| feature.unused.is_none()).map(|feature| &feature.name);
     assert_eq!(needed.collect::<Vec<_>>(), ["x", "zip", "day"]);
@@ -140,7 +145,7 @@ async fn the_prediction_routes_apply_the_pinned_version_once() {
     client.apply_feature_set("f@2", "new", "other", |_| ()).await.unwrap();
     assert_eq!(refusal(predict_dataset(client, "m", "other", &[]).await), (422, "bad-feature-set".into()));
     for dataset in ["raw", "derived"] {
-        assert!(client.evaluate("m", dataset).await.unwrap().get("rmse").unwrap() < 1e-3, "{dataset}");
+        assert!(client.evaluate("m", dataset).await.unwrap().0.get("rmse").unwrap() < 1e-3, "{dataset}");
     }
 
     assert_eq!(
@@ -148,7 +153,10 @@ async fn the_prediction_routes_apply_the_pinned_version_once() {
         (422, "missing-column".into())
     );
     let derived = json!([{"x": 9, "is_bond": true, "dom": 5}]);
-    assert_eq!(refusal(client.predict_rows("m", &rows(derived)).await), (422, "unknown-column".into()));
+    assert_eq!(
+        refusal(client.predict_online("m", &rows(derived), &Default::default()).await),
+        (422, "unknown-column".into())
+    );
 }
 
 #[tokio::test]
@@ -163,7 +171,8 @@ async fn an_ensemble_applies_the_feature_set() {
         &json!(client.predict_ensemble("e", &rows(json_rows())).await.unwrap())["predictions"],
     ));
     upload_whole(client, "new", NEW_ROWS.into()).await;
-    let (body, _) = client.predict_dataset_with_ensemble("e", "new", "text/csv").await.unwrap();
+    let (body, _) =
+        client.download_ensemble_results("e", "new", "text/csv", &Default::default()).await.unwrap();
     assert_expected(csv_predictions(&body.collect().await.unwrap().to_bytes()));
     client.register("e", &NewModelVersion::new("e")).await.unwrap();
     assert_expected(csv_predictions(&client.predict_csv("e@1", NEW_ROWS.into()).await.unwrap()));
@@ -328,7 +337,7 @@ async fn a_task_gives_months_their_spelling() {
     upload_whole(client, "raw", format!("month,y\n{table}").into()).await;
     put(client, "select cast(substr(month, -2) as integer) as x, y from input").await.unwrap();
     client.apply_feature_set("f", "raw", "derived", |_| ()).await.unwrap();
-    train(client, &NewTraining { features: None, ..linear_training("m", "derived") }).await;
+    train(client, &edited!(linear_training("m", "derived"), options.features = None)).await;
     client.register("m", &NewModelVersion::new("m")).await.unwrap();
     deploy(client, "d", "m@1").await;
 

@@ -11,7 +11,7 @@ use dml::{
         link::Link,
     },
     store::{DiskStore, MemoryStore, Store},
-    view::{FileQuery, NameQuery, NewPrediction, Paging, UploadOptions},
+    view::{FileQuery, NameQuery, Paging, PredictionRequest, UploadOptions},
 };
 use futures_util::stream;
 use http_body_util::BodyExt;
@@ -152,18 +152,14 @@ async fn a_file_works_wherever_a_table_does() {
     client.put_file("tables/birds.csv", "x\n1\n", None).await.unwrap();
     let file = "file:tables/birds.csv@1";
     let models = vec![dml::view::NewModel { kind: "logistic".into(), ..Default::default() }];
-    let started =
-        client.train(&dml::view::NewTraining { models, ..training(file, "species") }).await.unwrap();
-    let trained = client.watch(&started.id.to_string(), |_| ()).await.unwrap();
+    let started = client.create_training(&training(file, "species").models(models)).await.unwrap();
+    let trained = client.watch_training(&started.id.to_string(), |_| ()).await.unwrap();
     assert_eq!(trained.name.as_deref(), Some("birds-species"));
     assert_eq!(trained.dataset, crate::common::upload(client, "uploaded", penguins()).await.id);
-    assert!(client.evaluate("birds-species", file).await.unwrap().get("accuracy").unwrap() > 0.9);
-    client
-        .predict(&NewPrediction { model: "birds-species".into(), dataset: file.into(), name: None })
-        .await
-        .unwrap();
+    assert!(client.evaluate("birds-species", file).await.unwrap().0.get("accuracy").unwrap() > 0.9);
+    client.create_prediction(&PredictionRequest::new("birds-species", file)).await.unwrap();
     assert_eq!(client.import_file("tables/birds.csv", &UploadOptions::default()).await.unwrap().rows, 1);
-    assert_eq!(refusal(client.train(&training("file:missing", "x")).await).0, 404);
+    assert_eq!(refusal(client.create_training(&training("file:missing", "x")).await).0, 404);
 }
 
 #[tokio::test]

@@ -20,7 +20,7 @@ use dml::{
         training::State,
     },
     net::{link::Link, worker::Options},
-    view::{ForecastQuery, NewModelVersion, OutcomesQuery, QualityQuery, TrainingDetails},
+    view::{ForecastQuery, NewModelVersion, OutcomesQuery, QualityQuery, TrainingView},
 };
 use serde_json::{Value, json};
 
@@ -32,7 +32,7 @@ use crate::{
 };
 
 /// Uploads five years of monthly sales in two shops, and starts a forecast of the first quarter of 2025.
-pub(crate) async fn start(client: &Client) -> TrainingDetails {
+pub(crate) async fn start(client: &Client) -> TrainingView {
     let mut csv = "shop,month,units\n".to_string();
     for (seed, shop) in [(1, "north"), (2, "<blink>south")] {
         for step in 0..60 {
@@ -47,14 +47,14 @@ pub(crate) async fn start(client: &Client) -> TrainingDetails {
 }
 
 /// Waits until a training has succeeded, and returns the digest of its model's file.
-pub(crate) async fn finish(client: &Client, training: &TrainingDetails) -> Digest {
+pub(crate) async fn finish(client: &Client, training: &TrainingView) -> Digest {
     let done = client.watch_training(&training.id.to_string(), |_| ()).await.unwrap();
     assert_eq!(done.state, State::Succeeded, "{done:#?}");
     done.models[0].digest.unwrap()
 }
 
 /// Like [`finish`], and also returns the forecasts as CSV.
-pub(crate) async fn results(client: &Client, training: &TrainingDetails) -> (Digest, Bytes) {
+pub(crate) async fn results(client: &Client, training: &TrainingView) -> (Digest, Bytes) {
     let digest = finish(client, training).await;
     let model = training.models[0].id.to_string();
     let (rows, _) = client.forecast(&model, &ForecastQuery::default(), "text/csv").await.unwrap();
@@ -153,7 +153,7 @@ async fn an_outdated_worker_gets_no_work_of_a_forecast_and_prevents_a_new_one() 
     cluster.work();
     let state = until("the training has ended", async || {
         assert_eq!(claim(&cluster, 3, 200).await, 0);
-        Some(cluster.client.training(&id).await.unwrap().state).filter(|state| state.is_final())
+        Some(cluster.client.get_training(&id).await.unwrap().state).filter(|state| state.is_final())
     });
     assert_eq!(state.await, State::Succeeded);
 }

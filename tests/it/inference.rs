@@ -8,7 +8,7 @@ use axum::{
 };
 use dml::{
     core::{Params, Task},
-    view::{NewDeployment, NewModel, NewTraining},
+    view::{NewDeployment, NewModel, TrainingRequest},
 };
 use flate2::{
     Compression,
@@ -18,7 +18,7 @@ use http_body_util::BodyExt;
 use hyper::Request;
 use serde_json::{Value, json};
 
-use crate::common::{TestCluster, cluster, penguins, training, upload};
+use crate::common::{TestCluster, cluster, edited, penguins, training, upload};
 
 const WAIT: Duration = Duration::from_secs(120);
 const JSON: (&str, &str) = ("content-type", "application/json");
@@ -62,22 +62,27 @@ impl Server {
     /// Deploys a classifier of the species from `bill_length_mm` and `island`.
     async fn penguins() -> Self {
         let features = Some(vec!["island".into(), "bill_length_mm".into()]);
-        Self::new(penguins(), NewTraining { features, ..training("table", "species") }).await
+        Self::new(penguins(), edited!(training("table", "species"), options.features = features)).await
     }
 
-    async fn new(table: Vec<u8>, new: NewTraining) -> Self {
+    async fn new(table: Vec<u8>, new: TrainingRequest) -> Self {
         let server = Self(cluster(1, 1));
         upload(&server.0.client, "table", table).await;
         server.deploy("logistic", new, None).await;
         server
     }
 
-    async fn deploy(&self, kind: &str, new: NewTraining, canary: Option<u8>) {
+    async fn deploy(&self, kind: &str, new: TrainingRequest, canary: Option<u8>) {
         let client = &self.0.client;
         let models = vec![NewModel { kind: kind.into(), params: Params::default() }];
-        let new = NewTraining { models, name: Some(kind.into()), task: Some(Task::Classification), ..new };
-        let id = client.train(&new).await.unwrap().id.to_string();
-        client.watch(&id, |_| {}).await.unwrap();
+        let new = edited!(
+            new,
+            models = models,
+            name = Some(kind.into()),
+            options.task = Some(Task::Classification)
+        );
+        let id = client.create_training(&new).await.unwrap().id.to_string();
+        client.watch_training(&id, |_| {}).await.unwrap();
         let mut deployment = NewDeployment::new(kind);
         deployment.canary = canary;
         client.deploy("m", &deployment).await.unwrap();
@@ -386,7 +391,9 @@ async fn labels_keep_the_type_of_the_target() {
 async fn a_version_in_the_path_selects_the_serving_version_or_the_canary() {
     let server = Server::penguins().await;
     let features = Some(vec!["island".into(), "bill_length_mm".into()]);
-    server.deploy("gaussian_nb", NewTraining { features, ..training("table", "sex") }, Some(99)).await;
+    server
+        .deploy("gaussian_nb", edited!(training("table", "sex"), options.features = features), Some(99))
+        .await;
     let canary = async {
         while server.get("/v2/models/m/versions/2/ready").await.status != 200 {
             tokio::time::sleep(Duration::from_millis(20)).await;

@@ -177,7 +177,8 @@ async fn typed_predictions_are_those_of_a_cluster() {
     penguins.extend((30..60).map(|mass| Penguin { species: "Adelie", body_mass_g: Some(100 * mass) }));
     let local = TrainedModel::load(&path).unwrap().predict(Table::from_rows(&penguins)).unwrap();
     let body = serde_json::from_value(json!({"rows": penguins})).unwrap();
-    let remote = cluster.client.predict_rows(&id.to_string(), &body).await.unwrap().predictions;
+    let remote =
+        cluster.client.predict_online(&id.to_string(), &body, &Default::default()).await.unwrap().predictions;
 
     let labels = local.labels().unwrap();
     let male = local.probabilities().unwrap().column(1);

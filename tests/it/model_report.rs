@@ -22,7 +22,7 @@ const PASSIVE: &str = "!DOCTYPE html head meta title style body main section div
 
 /// Returns a model's report, after checking that it is self-contained.
 async fn download(client: &Client, model: &str) -> String {
-    let page = String::from_utf8(client.model_report(model).await.unwrap().into()).unwrap();
+    let page = String::from_utf8(client.model_report(model, None).await.unwrap().into()).unwrap();
     let (head, rest) = page.split_once("<style>").unwrap();
     let (styles, body) = rest.split_once("</style>").unwrap();
     assert!(!styles.contains("url(") && !styles.contains("@import"));
@@ -48,7 +48,7 @@ async fn a_report_has_data_method_scores_and_plots_and_outlives_its_training() {
     let client = &parts.client;
     upload_whole(client, "houses", houses()).await;
     let id = train(client, "houses", "price", "ridge").await;
-    let model = client.get_model(&id).await.unwrap();
+    let model = client.model(&id).await.unwrap();
     let rmse = metric_mean(&report(model.metrics.as_ref()).unwrap(), "rmse");
     let page = download(client, "houses-price").await;
     let plot = "src=\"data:image/svg+xml,%3Csvg";
@@ -83,7 +83,7 @@ async fn a_report_shows_warnings_and_keeps_the_users_text_as_text() {
     let request =
         json!({"dataset": "t", "target": "<script>y", "name": "m", "models": [{"kind": "logistic"}]});
     client.create_training(&serde_json::from_value(request).unwrap()).await.unwrap();
-    client.watch("m", |_| ()).await.unwrap();
+    client.watch_training("m", |_| ()).await.unwrap();
     let mut new = NewModelVersion::new("m");
     new.description = "<script>alert(1)</script><a href=\"//example.org\">".into();
     client.register("v", &new).await.unwrap();
@@ -130,16 +130,16 @@ async fn a_report_names_the_worst_segment_and_a_page_breaks_the_scores_down() {
     let segments = &scores.breakdown.as_ref().unwrap().segments;
     let squares: f64 =
         segments.iter().map(|segment| segment.rows as f64 * segment.metrics["rmse"].powi(2)).sum();
-    let validation = report(client.get_model(&id).await.unwrap().metrics.as_ref()).unwrap();
+    let validation = report(client.model(&id).await.unwrap().metrics.as_ref()).unwrap();
     assert_eq!((scores.rows, scores.worst.len()), (validation.rows, 1));
     assert!(((squares / scores.rows as f64).sqrt() - validation.values["rmse"]).abs() < 1e-4);
     client.register("v", &NewModelVersion::new(&id)).await.unwrap();
     assert_eq!(client.segment_scores("v@1", &query).await.unwrap(), scores);
 
-    let by_region = client.model_report_by(&id, Some("region")).await.unwrap();
+    let by_region = client.model_report(&id, Some("region")).await.unwrap();
     let page = Browser(parts.api.clone()).get(&format!("/models/{id}?by=region")).await;
     for page in [str::from_utf8(&by_region).unwrap(), page.text.as_str()] {
         assert_has(page, &["<th scope=\"row\">west</th>", ">bias<", ">coverage<"]);
     }
-    assert!(client.model_report_by(&id, Some("absent")).await.unwrap_err().to_string().contains("absent"));
+    assert!(client.model_report(&id, Some("absent")).await.unwrap_err().to_string().contains("absent"));
 }

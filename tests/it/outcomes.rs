@@ -3,8 +3,8 @@
 use dml::{
     Client,
     view::{
-        ComparisonVerdict, NewLogDataset, NewModel, NewModelVersion, NewTraining, NewWorkflow, Note,
-        OutcomesQuery, PredictionLogView, QualityView, RunQuery, RunState, TriggerPhase, VersionComparison,
+        ComparisonVerdict, NewLogDataset, NewModel, NewModelVersion, NewWorkflow, Note, OutcomesQuery,
+        PredictionLogView, QualityView, RunQuery, RunState, TrainingRequest, TriggerPhase, VersionComparison,
     },
 };
 use serde_json::{Value, json};
@@ -56,8 +56,8 @@ impl Setup {
         upload(self.client(), "t", table.into()).await;
         let models = vec![NewModel::new("logistic")];
         let id =
-            self.client().train(&NewTraining { models, ..training("t", "y") }).await.unwrap().id.to_string();
-        self.client().watch(&id, |_| ()).await.unwrap();
+            self.client().create_training(&training("t", "y").models(models)).await.unwrap().id.to_string();
+        self.client().watch_training(&id, |_| ()).await.unwrap();
         self.client().register("m", &NewModelVersion::new(id)).await.unwrap();
     }
 

@@ -69,7 +69,7 @@ async fn the_library_and_the_api_have_the_notes_of_the_terminal() {
 
     let cluster = cluster(1, 1);
     upload(&cluster.client, "penguins", table.into_bytes()).await;
-    let uploaded = cluster.client.get_dataset("penguins").await.unwrap();
+    let uploaded = cluster.client.dataset("penguins").await.unwrap();
     assert_has_type_notes(&cluster.client.create_training(&request).await.unwrap().notes, &uploaded.notes);
 }
 

@@ -7,7 +7,7 @@ use dml::{
     Client, Peer, Registry, Worker,
     compute::Engine,
     net::{link::Link, worker::Options},
-    view::{NewModel, NewModelVersion, NewTask, NewTraining, QualityQuery, QualityView},
+    view::{NewModel, NewModelVersion, NewTask, QualityQuery, QualityView, TrainingRequest},
 };
 use serde_json::{Value, json};
 
@@ -28,8 +28,8 @@ impl Setup {
         upload(&cluster.client, "t", format!("x,k,y\n{}", String::from_iter(rows)).into()).await;
         let models = vec![NewModel { kind: "ridge".into(), ..NewModel::default() }];
         let id =
-            cluster.client.train(&NewTraining { models, ..training("t", "y") }).await.unwrap().id.to_string();
-        cluster.client.watch(&id, |_| ()).await.unwrap();
+            cluster.client.create_training(&training("t", "y").models(models)).await.unwrap().id.to_string();
+        cluster.client.watch_training(&id, |_| ()).await.unwrap();
         cluster.client.register("m", &NewModelVersion::new(id)).await.unwrap();
         Self(cluster)
     }
@@ -171,7 +171,7 @@ async fn outcomes_in_a_dataset_join_ids_that_are_months_or_times_of_day() {
     s.ok("POST", "predict", "order,x,k\n2025-01,1,0\n2025-02,2,0\n08:30,3,0\n09:15,4,0\n".into()).await;
     for table in ["order,y\n2025-01,4\n2025-02,8\n", "order,y\n08:30,12\n09:15,16\n"] {
         upload(&s.0.client, "paid", table.into()).await;
-        assert!(!s.0.client.get_dataset("paid").await.unwrap().time_spellings.is_empty());
+        assert!(!s.0.client.dataset("paid").await.unwrap().time_spellings.is_empty());
         s.ok("POST", "outcomes?dataset=paid", "".into()).await;
     }
     let mut log = s.log("").await;

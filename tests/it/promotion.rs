@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use dml::{
     Client, Peer, Registry,
     view::{
-        ComparisonVerdict, NewModel, NewModelVersion, NewTraining, OutcomesQuery, VersionComparison,
+        ComparisonVerdict, NewModel, NewModelVersion, OutcomesQuery, TrainingRequest, VersionComparison,
         VersionComparisonQuery,
     },
 };
@@ -33,8 +33,8 @@ pub(crate) fn csv(header: &str, line: impl Fn(usize) -> String) -> String {
 pub(crate) async fn register(client: &Client, name: &str, kind: &str, table: String) {
     upload(client, name, table.into()).await;
     let models = vec![NewModel { kind: kind.into(), ..NewModel::default() }];
-    let id = client.train(&NewTraining { models, ..training(name, "y") }).await.unwrap().id.to_string();
-    client.watch(&id, |_| ()).await.unwrap();
+    let id = client.create_training(&training(name, "y").models(models)).await.unwrap().id.to_string();
+    client.watch_training(&id, |_| ()).await.unwrap();
     client.register("m", &NewModelVersion::new(id)).await.unwrap();
 }
 

@@ -5,13 +5,13 @@ use std::io::Write;
 use axum::body::Body;
 use dml::{
     compute::table::{OutputFormat, ReadOptions, TableReader, to_json_rows},
-    view::{NewModel, NewPrediction, NewTraining},
+    view::{NewModel, PredictionRequest, TrainingRequest},
 };
 use http_body_util::BodyExt;
 use hyper::{HeaderMap, Request};
 use serde_json::{Value, json};
 
-use crate::common::{TestCluster, cluster, upload, upload_whole};
+use crate::common::{TestCluster, cluster, edited, upload, upload_whole};
 
 struct Reply {
     status: u16,
@@ -88,9 +88,9 @@ async fn train_on_customers(cluster: &TestCluster) {
 
 async fn train(cluster: &TestCluster, dataset: &str, target: &str, algorithm: &str) {
     let models = vec![NewModel { kind: algorithm.into(), ..NewModel::default() }];
-    let request = NewTraining { models, name: Some("shop".into()), ..NewTraining::new(dataset, target) };
-    cluster.client.train(&request).await.unwrap();
-    assert!(cluster.client.watch("shop", |_| {}).await.unwrap().best.is_some());
+    let request = edited!(TrainingRequest::new(dataset, target).models(models), name = Some("shop".into()));
+    cluster.client.create_training(&request).await.unwrap();
+    assert!(cluster.client.watch_training("shop", |_| {}).await.unwrap().best.is_some());
 }
 
 const CUSTOMER: &str = "id,zip,member,day,size\nc7,01067,true,2024-03-18,1234.5\n";
@@ -226,9 +226,8 @@ async fn every_spelling_of_a_row_gets_the_same_prediction() {
         assert_eq!(predict(media_type, body.clone()).await, expected, "{}", String::from_utf8_lossy(&body));
         if !body.starts_with(b"{\"rows") {
             post(&cluster, "/v1/datasets?name=new&model=shop", media_type, body).await.json();
-            let request =
-                NewPrediction { model: "shop".into(), dataset: "new".into(), name: Some("p".into()) };
-            cluster.client.predict(&request).await.unwrap();
+            let request = edited!(PredictionRequest::new("shop", "new"), name = Some("p".into()));
+            cluster.client.create_prediction(&request).await.unwrap();
             cluster.client.prediction("p", 30).await.unwrap();
             let results =
                 call(&cluster, "GET", "/v1/predictions/p/results", &[("accept", "application/json")], "")
@@ -272,8 +271,8 @@ async fn unseen_categories_are_counted_by_column() {
     assert_eq!(online.headers["dml-warnings"], format!("column 'zip': {}", expected.replace('ö', "\\u{f6}")));
 
     upload(&cluster.client, "new", table.into()).await;
-    let request = NewPrediction { model: "shop".into(), dataset: "new".into(), name: Some("p".into()) };
-    cluster.client.predict(&request).await.unwrap();
+    let request = edited!(PredictionRequest::new("shop", "new"), name = Some("p".into()));
+    cluster.client.create_prediction(&request).await.unwrap();
     cluster.client.prediction("p", 30).await.unwrap();
     let notes = cluster.client.prediction_notes("p").await.unwrap();
     assert_eq!(
@@ -299,8 +298,8 @@ async fn kept_columns_line_up_with_their_predictions_in_every_format() {
     train(&cluster, "small", "y", "linear").await;
     // These rows fill three chunks.
     upload_whole(&cluster.client, "large", rows(5_000).into()).await;
-    let request = NewPrediction { model: "shop".into(), dataset: "large".into(), name: Some("p".into()) };
-    cluster.client.predict(&request).await.unwrap();
+    let request = edited!(PredictionRequest::new("shop", "large"), name = Some("p".into()));
+    cluster.client.create_prediction(&request).await.unwrap();
     cluster.client.prediction("p", 60).await.unwrap();
     for format in OutputFormat::ALL {
         let path = "/v1/predictions/p/results?keep=ID&keep=x&escape=formulas";
@@ -363,6 +362,6 @@ async fn the_task_follows_the_target_and_the_request() {
     }
     let lonely = create(json!({"target": "class", "validation": {"folds": 3}})).await;
     assert_eq!(codes(&lonely), ["class-with-one-row"]);
-    let finished = cluster.client.watch(lonely["id"].as_str().unwrap(), |_| {}).await.unwrap();
+    let finished = cluster.client.watch_training(lonely["id"].as_str().unwrap(), |_| {}).await.unwrap();
     assert!(finished.models.iter().all(|model| model.metrics.is_some()), "{finished:?}");
 }

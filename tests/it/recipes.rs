@@ -15,7 +15,7 @@ mod upgrade;
 use dml::{
     Client, Peer,
     core::{rng, training::State},
-    view::TrainingDetails,
+    view::TrainingView,
 };
 use serde_json::{Value, json};
 
@@ -66,12 +66,12 @@ async fn submit(api: &Peer, resources: &str, fields: Value) -> Value {
 }
 
 /// Submits a training, and waits until all its models have succeeded.
-async fn train(cluster: &TestCluster, fields: Value) -> TrainingDetails {
+async fn train(cluster: &TestCluster, fields: Value) -> TrainingView {
     let created = submit(&cluster.api, "trainings", fields).await;
     wait(&cluster.client, created["id"].as_str().unwrap()).await
 }
 
-async fn wait(client: &Client, id: &str) -> TrainingDetails {
+async fn wait(client: &Client, id: &str) -> TrainingView {
     let training = client.watch_training(id, |_| ()).await.unwrap();
     assert!(training.models.iter().all(|model| model.state == State::Succeeded), "{training:#?}");
     training

@@ -5,27 +5,27 @@ use dml::{
     Client, Digest,
     core::{Method, RecordKind, training::State},
     view::{
-        AnnotationChange, NameQuery, NewEnsemble, NewModel, NewModelVersion, NewPrediction, NewTraining,
-        Paging, PredictionRequest, TrainingRequest, TrainingView,
+        AnnotationChange, NameQuery, NewEnsemble, NewModel, NewModelVersion, Paging, PredictionRequest,
+        TrainingRequest, TrainingView,
     },
 };
 use futures_util::stream;
 use http_body_util::BodyExt;
 
 use crate::{
-    common::{TestCluster, cluster, houses, training, upload},
+    common::{TestCluster, cluster, edited, houses, training, upload},
     files::{call, refusal},
 };
 
-fn request(name: &str, algorithms: &[&str]) -> NewTraining {
+fn request(name: &str, algorithms: &[&str]) -> TrainingRequest {
     let models =
         algorithms.iter().map(|kind| NewModel { kind: kind.to_string(), ..NewModel::default() }).collect();
-    NewTraining { models, name: Some(name.into()), ..training("houses", "price") }
+    edited!(training("houses", "price").models(models), name = Some(name.into()))
 }
 
-async fn train(client: &Client, request: &NewTraining) -> TrainingView {
-    let started = client.train(request).await.unwrap();
-    client.watch(&started.id.to_string(), |_| ()).await.unwrap()
+async fn train(client: &Client, request: &TrainingRequest) -> TrainingView {
+    let started = client.create_training(request).await.unwrap();
+    client.watch_training(&started.id.to_string(), |_| ()).await.unwrap()
 }
 
 async fn with_houses() -> TestCluster {
@@ -39,10 +39,17 @@ async fn predict(client: &Client, model: &str) -> Bytes {
 }
 
 async fn batch_predict(client: &Client, model: &str) -> Bytes {
-    let new = NewPrediction { model: model.into(), dataset: "houses".into(), name: None };
-    let id = client.predict(&new).await.unwrap().id.to_string();
+    let new = PredictionRequest::new(model, "houses");
+    let id = client.create_prediction(&new).await.unwrap().id.to_string();
     assert_eq!(client.watch_prediction(&id, |_| ()).await.unwrap().state, State::Succeeded);
-    client.results(&id, "text/csv").await.unwrap().collect().await.unwrap().to_bytes()
+    client
+        .download_results(&id, "text/csv", &Default::default())
+        .await
+        .unwrap()
+        .collect()
+        .await
+        .unwrap()
+        .to_bytes()
 }
 
 #[tokio::test]
@@ -164,8 +171,9 @@ async fn an_ensemble_is_registered_as_one_model() {
     let cluster = with_houses().await;
     let client = &cluster.client;
     let ensemble = Some(NewEnsemble { method: Method::Stacking, min_members: None });
-    train(client, &NewTraining { ensemble, ..request("team", &["ridge", "decision_tree", "lasso"]) }).await;
-    let (expected, _) = client.predict_dataset_with_ensemble("team", "houses", "text/csv").await.unwrap();
+    train(client, &edited!(request("team", &["ridge", "decision_tree", "lasso"]), ensemble = ensemble)).await;
+    let (expected, _) =
+        client.download_ensemble_results("team", "houses", "text/csv", &Default::default()).await.unwrap();
     let expected = expected.collect().await.unwrap().to_bytes();
     let quality = client.evaluate_ensemble("team").await.unwrap().quality.unwrap();
     client.register("price", &NewModelVersion::new("team")).await.unwrap();
@@ -216,7 +224,7 @@ async fn a_reused_training_name_keeps_its_last_finished_model() {
     let client = &cluster.client;
     // No worker has this label, so these trainings stay queued.
     let queue = async |name, algorithm| {
-        let mut request = TrainingRequest::from(request(name, &[algorithm]));
+        let mut request = request(name, &[algorithm]);
         request.options.requires.labels.push("absent".into());
         client.create_training(&request).await.unwrap()
     };
@@ -232,7 +240,7 @@ async fn a_reused_training_name_keeps_its_last_finished_model() {
     train(client, &request("production", &["decision_tree"])).await;
     let expected = predict(client, "prod").await;
     let retraining = queue("prod", "lasso").await;
-    assert_eq!(client.training("prod").await.unwrap().id, retraining.id);
+    assert_eq!(client.get_training("prod").await.unwrap().id, retraining.id);
     assert_eq!(
         (client.model("prod").await.unwrap().kind, predict(client, "prod").await),
         ("ridge".into(), expected.clone())
@@ -269,7 +277,7 @@ async fn an_imported_file_is_an_ordinary_model() {
         str::from_utf8(&online).unwrap().lines().filter_map(|line| line.split(',').next()).collect();
     assert_eq!(labels, ["prediction", "no", "yes", "yes", "yes", "no"]);
     assert_eq!(batch_predict(client, "m@2").await, online);
-    assert_eq!(client.evaluate("m@2", "houses").await.unwrap().rows, 5);
+    assert_eq!(client.evaluate("m@2", "houses").await.unwrap().0.rows, 5);
     assert_eq!(refusal(client.download("m@2", "onnx").await), (422, "not-exportable".into()));
 
     upload(client, "extremes", "age years,plan\n1.5,10\ninf,10\n".into()).await;

@@ -96,9 +96,9 @@ async fn wait_for_full_replication(cluster: &Cluster) {
 async fn models_are_identical_after_two_of_three_db_nodes_die() {
     let undisturbed = cluster(1, 2);
     upload(&undisturbed.client, "houses", houses()).await;
-    let view = undisturbed.client.train(&training("houses", "price")).await.unwrap();
+    let view = undisturbed.client.create_training(&training("houses", "price")).await.unwrap();
     let expected =
-        digests_and_metrics(&undisturbed.client.watch(&view.id.to_string(), |_| ()).await.unwrap());
+        digests_and_metrics(&undisturbed.client.watch_training(&view.id.to_string(), |_| ()).await.unwrap());
 
     let mut cluster = three_dbs();
     let client = cluster.client();
@@ -106,12 +106,12 @@ async fn models_are_identical_after_two_of_three_db_nodes_die() {
     wait_for_full_replication(&cluster).await;
     let dataset = upload(&client, "houses", houses()).await;
     assert_eq!(dataset.replicas, Some(3), "durable on three nodes before the response");
-    let view = client.train(&training("houses", "price")).await.unwrap();
+    let view = client.create_training(&training("houses", "price")).await.unwrap();
     for _ in 0..2 {
         tokio::time::sleep(Duration::from_millis(60)).await;
         cluster.kill_db(0);
     }
-    let view = client.watch(&view.id.to_string(), |_| ()).await.unwrap();
+    let view = client.watch_training(&view.id.to_string(), |_| ()).await.unwrap();
     assert_eq!(view.state, State::Succeeded, "{view:#?}");
     assert_eq!(digests_and_metrics(&view), expected);
     let table = client.dataset("houses").await.unwrap();
@@ -178,8 +178,8 @@ async fn resources_are_replicated_and_deleted_on_all_nodes() {
     let client = cluster.client();
     wait_for_members(&client, 3).await;
     upload(&client, "penguins", penguins()).await;
-    let view = client.train(&fast_training("penguins", "species")).await.unwrap();
-    let view = client.watch(&view.id.to_string(), |_| ()).await.unwrap();
+    let view = client.create_training(&fast_training("penguins", "species")).await.unwrap();
+    let view = client.watch_training(&view.id.to_string(), |_| ()).await.unwrap();
     assert_eq!(view.state, State::Succeeded);
     for name in ["penguins", "penguins-species", &view.best.unwrap().to_string()] {
         wait_for_replicas(&client, name, 3).await;
@@ -231,7 +231,7 @@ async fn a_training_fails_if_its_dataset_was_deleted_during_a_partition() {
         wait_for_members(client, 1).await;
     }
     clients[0].delete(RecordKind::Dataset, "penguins").await.unwrap();
-    let view = clients[1].train(&training("penguins", "species")).await.unwrap();
+    let view = clients[1].create_training(&training("penguins", "species")).await.unwrap();
 
     // The deletion now reaches the second node.
     connect();
@@ -243,7 +243,7 @@ async fn a_training_fails_if_its_dataset_was_deleted_during_a_partition() {
     // Use a new worker: one that has the dataset cached would finish the training.
     let other = worker_of(dbs[1].router());
     tokio::spawn(async move { other.run().await });
-    let view = clients[1].watch(&view.id.to_string(), |_| ()).await.unwrap();
+    let view = clients[1].watch_training(&view.id.to_string(), |_| ()).await.unwrap();
     assert_eq!(view.state, State::Failed);
     assert!(format!("{view:?}").contains("was deleted while in use"), "{view:#?}");
 }

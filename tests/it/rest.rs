@@ -8,13 +8,13 @@ use dml::{
     Peer,
     core::node::{self, Claim, Response, WorkOutcome},
     net::link::Link,
-    view::{DatasetView, NewModel, NewPrediction, NewTraining, Paging},
+    view::{DatasetView, NewModel, Paging, PredictionRequest, TrainingRequest},
 };
 use http_body_util::BodyExt;
 use hyper::{HeaderMap, Request};
 use serde_json::{Value, json};
 
-use crate::common::{TestCluster, cluster, penguins, training, upload, upload_whole};
+use crate::common::{TestCluster, cluster, edited, penguins, training, upload, upload_whole};
 
 pub(crate) struct TestResponse {
     pub(crate) status: u16,
@@ -62,14 +62,10 @@ pub(crate) async fn trained() -> TestCluster {
     let client = &cluster.client;
     upload(client, "penguins", penguins()).await;
     let models = vec![NewModel { kind: "logistic".into(), ..NewModel::default() }];
-    let view = client.train(&NewTraining { models, ..training("penguins", "species") }).await.unwrap();
-    client.watch(&view.id.to_string(), |_| ()).await.unwrap();
-    let new = NewPrediction {
-        model: "penguins-species".into(),
-        dataset: "penguins".into(),
-        name: Some("all".into()),
-    };
-    client.predict(&new).await.unwrap();
+    let view = client.create_training(&training("penguins", "species").models(models)).await.unwrap();
+    client.watch_training(&view.id.to_string(), |_| ()).await.unwrap();
+    let new = edited!(PredictionRequest::new("penguins-species", "penguins"), name = Some("all".into()));
+    client.create_prediction(&new).await.unwrap();
     client.prediction("all", 60).await.unwrap();
     cluster
 }
@@ -359,15 +355,15 @@ async fn prediction_results_are_readable_after_the_first_batch() {
     let lines: String = (0..50).map(|x| format!("{x},{}\n", 2 * x)).collect();
     upload(&cluster.client, "line", format!("x,y\n{lines}").into_bytes()).await;
     let models = vec![NewModel { kind: "linear".into(), ..NewModel::default() }];
-    let view = cluster.client.train(&NewTraining { models, ..training("line", "y") }).await.unwrap();
-    cluster.client.watch(&view.id.to_string(), |_| ()).await.unwrap();
+    let view = cluster.client.create_training(&training("line", "y").models(models)).await.unwrap();
+    cluster.client.watch_training(&view.id.to_string(), |_| ()).await.unwrap();
     let rows = 1_100_000;
     let long: String = (0..rows).map(|x| format!("{}\n", x % 10)).collect();
     upload_whole(&cluster.client, "long", format!("x\n{long}").into_bytes()).await;
     cluster.running[0].abort();
 
-    let new = NewPrediction { model: "line-y".into(), dataset: "long".into(), name: None };
-    assert_eq!(cluster.client.predict(&new).await.unwrap().units, 2);
+    let new = PredictionRequest::new("line-y", "long");
+    assert_eq!(cluster.client.create_prediction(&new).await.unwrap().units, 2);
     let link = Link::new([Peer::router(cluster.db.router())]);
     let claim = Claim {
         worker: "slow".into(),

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use crate::common::{
-    cluster, counter, digests_and_metrics, houses, penguins, stored_spec, train_sequentially, training,
-    training_of_all_algorithms, upload, upload_whole,
+    cluster, counter, digests_and_metrics, edited, houses, penguins, stored_spec, train_sequentially,
+    training, training_of_all_algorithms, upload, upload_whole,
 };
 use dml::{
     core::{Params, Task, Value, rng, training::State},
-    view::{NewModel, NewTraining, NewValidation, TrainingRequest},
+    view::{NewModel, NewValidation, TrainingRequest},
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -21,9 +21,10 @@ async fn models_are_identical_for_any_number_of_workers_and_slots() {
         for (workers, slots) in [(1, 1), (1, 4), (2, 2), (7, 1)] {
             let cluster = cluster(workers, slots);
             upload(&cluster.client, name, table.clone()).await;
-            let new = NewTraining { validation, ..training_of_all_algorithms(name, target, task) };
-            let view = cluster.client.train(&new).await.unwrap();
-            let view = cluster.client.watch(&view.id.to_string(), |_| ()).await.unwrap();
+            let new =
+                edited!(training_of_all_algorithms(name, target, task), options.validation = validation);
+            let view = cluster.client.create_training(&new).await.unwrap();
+            let view = cluster.client.watch_training(&view.id.to_string(), |_| ()).await.unwrap();
             assert_eq!(view.state, State::Succeeded, "{view:#?}");
             let results = digests_and_metrics(&view);
             // The other clusters are compared with the first.
@@ -58,8 +59,8 @@ fn wide() -> Vec<u8> {
 }
 
 /// Chooses the last recipe in which `shards` has an effect.
-fn with_manual_shards(new: NewTraining) -> TrainingRequest {
-    let mut request = TrainingRequest::from(new);
+fn with_manual_shards(new: TrainingRequest) -> TrainingRequest {
+    let mut request = new;
     request.options.recipe = Some(4);
     request
 }
@@ -73,12 +74,8 @@ async fn the_model_file_does_not_depend_on_shards() {
         let params = [("n_estimators", 2), ("shards", shards)]
             .map(|(name, value)| (name.to_string(), Value::Int(value)));
         let boosting = NewModel { kind: "gradient_boosting".into(), params: Params(params.into()) };
-        let view = cluster
-            .client
-            .train(&NewTraining { models: vec![boosting], ..training("wide", "y") })
-            .await
-            .unwrap();
-        let view = cluster.client.watch(&view.id.to_string(), |_| ()).await.unwrap();
+        let view = cluster.client.create_training(&training("wide", "y").models([boosting])).await.unwrap();
+        let view = cluster.client.watch_training(&view.id.to_string(), |_| ()).await.unwrap();
         digests.push(view.models[0].digest.unwrap());
     }
     assert_eq!(digests[0], digests[1]);
@@ -95,9 +92,9 @@ async fn sharded_boosting_is_reproducible() {
         let given = [("n_estimators", 8), ("max_leaves", 12), ("shards", 7)];
         let params = given.map(|(name, value)| (name.to_string(), Value::Int(value)));
         let boosting = NewModel { kind: "gradient_boosting".into(), params: Params(params.into()) };
-        let new = NewTraining { models: vec![boosting], ..training("wide", "y") };
+        let new = training("wide", "y").models([boosting]);
         let view = cluster.client.create_training(&with_manual_shards(new)).await.unwrap();
-        let view = cluster.client.watch(&view.id.to_string(), |_| ()).await.unwrap();
+        let view = cluster.client.watch_training(&view.id.to_string(), |_| ()).await.unwrap();
         assert_eq!(view.state, State::Succeeded, "{view:#?}");
         let spec = stored_spec(&cluster.store, view.id);
         assert_eq!(spec.models[0].plan.units, 3, "one shard per chunk");
@@ -123,7 +120,7 @@ async fn a_stopping_worker_leaves_a_shared_fit() {
     let given = [("n_estimators", 10_000), ("shards", 2)];
     let params = given.map(|(name, value)| (name.to_string(), Value::Int(value)));
     let boosting = NewModel { kind: "gradient_boosting".into(), params: Params(params.into()) };
-    let new = NewTraining { models: vec![boosting], ..training("wide", "y") };
+    let new = training("wide", "y").models([boosting]);
     let id = cluster.client.create_training(&with_manual_shards(new)).await.unwrap().id.to_string();
     // Wait for the preparation, and then for each worker to report after a second of fitting.
     let long = Duration::from_secs(100);
@@ -136,7 +133,7 @@ async fn a_stopping_worker_leaves_a_shared_fit() {
     tokio::time::timeout(long, cluster.stop_first(long * 3))
         .await
         .expect("the worker releases its work unit");
-    let view = cluster.client.training(&id).await.unwrap();
+    let view = cluster.client.get_training(&id).await.unwrap();
     assert_eq!(view.state, State::Running, "the other worker continues");
 }
 
@@ -149,7 +146,7 @@ async fn thread_count_does_not_affect_models() {
             runtime.block_on(async {
                 let cluster = cluster(1, 1);
                 upload(&cluster.client, "penguins", penguins()).await;
-                let view = cluster.client.train(&training("penguins", "species")).await.unwrap();
+                let view = cluster.client.create_training(&training("penguins", "species")).await.unwrap();
                 (cluster.store.clone(), stored_spec(&cluster.store, view.id))
             })
         });
@@ -163,13 +160,13 @@ async fn thread_count_does_not_affect_models() {
 async fn killing_workers_does_not_affect_models() {
     let undisturbed = cluster(1, 2);
     upload(&undisturbed.client, "houses", houses()).await;
-    let view = undisturbed.client.train(&training("houses", "price")).await.unwrap();
+    let view = undisturbed.client.create_training(&training("houses", "price")).await.unwrap();
     let expected =
-        digests_and_metrics(&undisturbed.client.watch(&view.id.to_string(), |_| ()).await.unwrap());
+        digests_and_metrics(&undisturbed.client.watch_training(&view.id.to_string(), |_| ()).await.unwrap());
     for (kill_after_ms, survivor) in [(1, 2), (40, 1), (150, 0)] {
         let cluster = cluster(3, 1);
         upload(&cluster.client, "houses", houses()).await;
-        let view = cluster.client.train(&training("houses", "price")).await.unwrap();
+        let view = cluster.client.create_training(&training("houses", "price")).await.unwrap();
         tokio::time::sleep(Duration::from_millis(kill_after_ms)).await;
         // Kill all workers but one while they hold leases.
         cluster
@@ -178,7 +175,7 @@ async fn killing_workers_does_not_affect_models() {
             .enumerate()
             .filter(|(n, _)| *n != survivor)
             .for_each(|(_, worker)| worker.abort());
-        let view = cluster.client.watch(&view.id.to_string(), |_| ()).await.unwrap();
+        let view = cluster.client.watch_training(&view.id.to_string(), |_| ()).await.unwrap();
         assert_eq!(digests_and_metrics(&view), expected, "killed after {kill_after_ms} ms");
     }
 }

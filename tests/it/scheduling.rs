@@ -26,14 +26,14 @@ use dml::{
     },
     store::MemoryStore,
     view::{
-        Bottleneck, DownloadOptions, NewModel, NewPrediction, NewRequirements, NewStudy, NewTraining,
-        NodeDetails, StudyRequest, TrainingRequest, TrainingView, UnitSpan,
+        Bottleneck, DownloadOptions, NewModel, NewRequirements, NodeDetails, PredictionRequest, StudyRequest,
+        TrainingRequest, TrainingView, UnitSpan,
     },
 };
 use serde_json::json;
 
 use self::gated::{Gate, Gated};
-use crate::common::{digests_and_metrics, penguins, training, upload_whole};
+use crate::common::{digests_and_metrics, edited, penguins, training, upload_whole};
 
 const MIB: u64 = 1 << 20;
 
@@ -86,12 +86,13 @@ impl Fixture {
         self.worker(name).await.unwrap().resources.unwrap()
     }
 
-    async fn start(&self, request: &NewTraining) -> String {
-        self.client.train(request).await.unwrap().id.to_string()
+    async fn start(&self, request: &TrainingRequest) -> String {
+        self.client.create_training(request).await.unwrap().id.to_string()
     }
 
     async fn finish(&self, id: &str) -> TrainingView {
-        let view = tokio::time::timeout(TIMEOUT, self.client.watch(id, |_| ())).await.unwrap().unwrap();
+        let view =
+            tokio::time::timeout(TIMEOUT, self.client.watch_training(id, |_| ())).await.unwrap().unwrap();
         assert_eq!(view.state, State::Succeeded, "{view:?}");
         view
     }
@@ -118,19 +119,19 @@ fn model(kind: &str, params: &[(&str, i64)]) -> NewModel {
     NewModel { kind: kind.into(), params: Params(params.collect()) }
 }
 
-fn on_penguins(models: impl Into<Vec<NewModel>>) -> NewTraining {
-    NewTraining { models: models.into(), ..training("penguins", "body_mass_g") }
+fn on_penguins(models: impl Into<Vec<NewModel>>) -> TrainingRequest {
+    training("penguins", "body_mass_g").models(models.into())
 }
 
 /// Returns a grid search over one hyperparameter.
-fn grid(kind: &str, param: &str, values: &[i64]) -> NewStudy {
+fn grid(kind: &str, param: &str, values: &[i64]) -> StudyRequest {
     let models = json!([{ "kind": kind, "space": { param: values } }]);
     let study =
         json!({ "dataset": "penguins", "target": "body_mass_g", "strategy": "grid", "models": models });
     serde_json::from_value(study).unwrap()
 }
 
-fn gated_study() -> NewStudy {
+fn gated_study() -> StudyRequest {
     grid("gated", "peak_mib", &[1, 2, 3, 4])
 }
 
@@ -142,8 +143,8 @@ fn requiring(labels: &[&str], slots: Option<u32>, memory: Option<u64>) -> NewReq
     requirements
 }
 
-fn constrained(training: &NewTraining, requires: NewRequirements) -> TrainingRequest {
-    let mut request = TrainingRequest::from(training.clone());
+fn constrained(training: &TrainingRequest, requires: NewRequirements) -> TrainingRequest {
+    let mut request = training.clone();
     request.options.requires = requires;
     request
 }
@@ -158,7 +159,7 @@ async fn cancelling_or_deleting_a_study_stops_its_trials() {
     for stop in [|id| Request::Cancel { id }, |id| Request::Delete { id, name: None }] {
         let fixture = Fixture::new().await;
         fixture.add_worker("w", 2, &[], None).await;
-        let study = fixture.client.tune(&gated_study()).await.unwrap();
+        let study = fixture.client.create_study(&gated_study()).await.unwrap();
         fixture.until_running(2).await;
         fixture.db.ask(stop(study.id)).await.unwrap();
         fixture.until_running(0).await;
@@ -166,7 +167,7 @@ async fn cancelling_or_deleting_a_study_stops_its_trials() {
 
         // The interrupted trials did not fail: they run again.
         fixture.gate.is_open.store(true, SeqCst);
-        let id = fixture.client.tune(&gated_study()).await.unwrap().id.to_string();
+        let id = fixture.client.create_study(&gated_study()).await.unwrap().id.to_string();
         let resumed = fixture.client.study(&id, TIMEOUT).await.unwrap();
         assert_eq!((resumed.state, resumed.failed), (State::Succeeded, 0));
     }
@@ -175,8 +176,8 @@ async fn cancelling_or_deleting_a_study_stops_its_trials() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_trial_that_kills_its_workers_does_not_fail_the_study() {
     let fixture = Fixture::with_lease(Duration::from_secs(2)).await;
-    let new = NewStudy { batch: Some(1), ..grid("gated", "peak_mib", &[1, 2]) };
-    let id = fixture.client.tune(&new).await.unwrap().id.to_string();
+    let new = edited!(grid("gated", "peak_mib", &[1, 2]), batch = Some(1));
+    let id = fixture.client.create_study(&new).await.unwrap().id.to_string();
     let is_idle = async || fixture.client.routing(&id).await.unwrap().leases.is_empty();
     for killed in 0..MAX_LOST_LEASES as usize {
         let options = Options { name: format!("w{killed}"), slots: 1, ..Options::default() };
@@ -208,8 +209,8 @@ async fn tpe_runs_a_window_of_trials_at_once_and_each_trial_once() {
         "dataset": "penguins", "target": "body_mass_g", "trials": 30, "validation": { "holdout": 0.2 },
         "models": [{ "kind": "gated", "space": { "peak_mib": Vec::from_iter(0..30) } }],
     });
-    let study: NewStudy = serde_json::from_value(study).unwrap();
-    let id = fixture.client.tune(&study).await.unwrap().id.to_string();
+    let study: StudyRequest = serde_json::from_value(study).unwrap();
+    let id = fixture.client.create_study(&study).await.unwrap().id.to_string();
     fixture.until_running(12).await;
     fixture.gate.is_open.store(true, SeqCst);
     let study = fixture.client.study(&id, TIMEOUT).await.unwrap();
@@ -243,9 +244,9 @@ async fn a_small_job_finishes_while_a_study_occupies_every_slot() {
         let fixture = Fixture::new().await;
         fixture.add_worker("a", 1, &[], None).await;
         fixture.add_worker("b", 1, &[], None).await;
-        let study = fixture.client.tune(&gated_study()).await.unwrap();
+        let study = fixture.client.create_study(&gated_study()).await.unwrap();
         fixture.until_running(2).await;
-        let id = fixture.start(&NewTraining { priority: Some(priority), ..small.clone() }).await;
+        let id = fixture.start(&edited!(small.clone(), options.priority = Some(priority))).await;
         assert_eq!(digests_and_metrics(&fixture.finish(&id).await), expected);
         assert_eq!(fixture.gate.started.load(SeqCst), 2, "the trials were suspended, not restarted");
         fixture.gate.is_open.store(true, SeqCst);
@@ -263,7 +264,7 @@ async fn a_suspended_unit_can_be_cancelled() {
     let low = fixture.start(&on_penguins([model("gated", &[])])).await;
     fixture.until_running(1).await;
     fixture
-        .start(&NewTraining { priority: Some(1), ..on_penguins([model("gated", &[("peak_mib", 1)])]) })
+        .start(&edited!(on_penguins([model("gated", &[("peak_mib", 1)])]), options.priority = Some(1)))
         .await;
     fixture.until_running(2).await;
     until(async || fixture.resources("w").await.suspended == 1).await;
@@ -289,8 +290,8 @@ async fn a_study_and_its_training_wait_for_a_worker_with_their_label() {
     let fixture = Fixture::new().await;
     fixture.add_worker("plain", 1, &[], None).await;
     let request =
-        NewStudy { priority: Some(7), name: Some("tuned".into()), ..grid("ridge", "alpha", &[1, 2]) };
-    let mut request = StudyRequest::from(request);
+        edited!(grid("ridge", "alpha", &[1, 2]), options.priority = Some(7), name = Some("tuned".into()));
+    let mut request = request;
     request.options.requires = requiring(&["gpu"], None, None);
     let id = fixture.client.create_study(&request).await.unwrap().id.to_string();
     fixture.finish(&fixture.start(&on_penguins([model("lasso", &[])])).await).await;
@@ -347,7 +348,7 @@ async fn a_model_that_no_worker_can_hold_is_refused_at_once() {
     fixture.gate.is_open.store(true, SeqCst);
     fixture.add_worker("small", 1, &[], Some(512 * MIB)).await;
     let request = on_penguins([model("ridge", &[]), model("gated", &[("peak_mib", 1000)])]);
-    let (code, detail) = refusal(fixture.client.train(&request).await);
+    let (code, detail) = refusal(fixture.client.create_training(&request).await);
     assert_eq!(code, "not-enough-memory");
     assert_eq!(
         detail,
@@ -355,7 +356,7 @@ async fn a_model_that_no_worker_can_hold_is_refused_at_once() {
          worker with more memory, or train only the models that fit: ridge"
     );
     assert!(fixture.client.trainings(&Default::default()).await.unwrap().items.is_empty());
-    assert_eq!(refusal(fixture.client.tune(&grid("gated", "peak_mib", &[1, 1000])).await).0, code);
+    assert_eq!(refusal(fixture.client.create_study(&grid("gated", "peak_mib", &[1, 1000])).await).0, code);
 
     let overridden = fixture
         .client
@@ -364,7 +365,7 @@ async fn a_model_that_no_worker_can_hold_is_refused_at_once() {
         .unwrap();
     fixture.finish(&overridden.id.to_string()).await;
     fixture.add_worker("large", 1, &[], Some(2048 * MIB)).await;
-    fixture.finish(&fixture.start(&NewTraining { seed: Some(1), ..request }).await).await;
+    fixture.finish(&fixture.start(&edited!(request, options.seed = Some(1))).await).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -398,8 +399,8 @@ async fn a_model_larger_than_a_blob_is_stored_evaluated_and_used() {
     assert!(file.len() as u64 > 257 * MIB);
     assert_eq!(view.models[0].digest, Some(Digest::of(&file)));
     assert_eq!(Some(fixture.client.model(&id).await.unwrap().digest), view.models[0].digest);
-    let request = NewPrediction { model: id, dataset: "penguins".into(), name: None };
-    let prediction = fixture.client.predict(&request).await.unwrap().id.to_string();
+    let request = PredictionRequest::new(id, "penguins");
+    let prediction = fixture.client.create_prediction(&request).await.unwrap().id.to_string();
     until(async || fixture.client.prediction(&prediction, 1).await.unwrap().state == State::Succeeded).await;
 }
 
@@ -422,8 +423,8 @@ fn noise(rows: u64, columns: u64, classes: Option<u64>) -> Vec<u8> {
 async fn a_table_that_is_too_wide_for_an_algorithm_is_refused_at_once() {
     let fixture = Fixture::new().await;
     upload_whole(&fixture.client, "wide", noise(60, 5000, None)).await;
-    let request = NewTraining { models: vec![model("ridge", &[])], ..training("wide", "y") };
-    let (code, detail) = refusal(fixture.client.train(&request).await);
+    let request = training("wide", "y").models([model("ridge", &[])]);
+    let (code, detail) = refusal(fixture.client.create_training(&request).await);
     assert_eq!(code, "too-many-features");
     assert!(detail.contains("select at most") && !detail.contains("text"), "{detail}");
 }
@@ -433,10 +434,10 @@ async fn a_prediction_in_slices_of_a_chunk_keeps_its_rows_aligned() {
     let fixture = Fixture::new().await;
     fixture.add_worker("w", 2, &[], None).await;
     let dataset = upload_whole(&fixture.client, "classes", noise(6000, 2, Some(400))).await;
-    let request = NewTraining { models: vec![model("gaussian_nb", &[])], ..training("classes", "y") };
+    let request = training("classes", "y").models([model("gaussian_nb", &[])]);
     let model = fixture.finish(&fixture.start(&request).await).await.models[0].id.to_string();
-    let request = NewPrediction { model, dataset: dataset.id.to_string(), name: None };
-    let prediction = fixture.client.predict(&request).await.unwrap();
+    let request = PredictionRequest::new(model, dataset.id.to_string());
+    let prediction = fixture.client.create_prediction(&request).await.unwrap();
     assert_eq!(prediction.units, 2, "the table is one chunk");
     let id = prediction.id.to_string();
     until(async || fixture.client.prediction(&id, 1).await.unwrap().state == State::Succeeded).await;
@@ -451,10 +452,8 @@ async fn a_prediction_in_slices_of_a_chunk_keeps_its_rows_aligned() {
 #[tokio::test(flavor = "multi_thread")]
 async fn boosting_uses_the_disk_of_a_small_worker_and_gives_the_same_model() {
     let table = noise(1_500_000, 2, None);
-    let request = NewTraining {
-        models: vec![model("gradient_boosting", &[("n_estimators", 2), ("max_leaves", 4)])],
-        ..training("long", "y")
-    };
+    let request =
+        training("long", "y").models([model("gradient_boosting", &[("n_estimators", 2), ("max_leaves", 4)])]);
     let fit = async |memory| {
         let fixture = Fixture::new().await;
         fixture.add_worker("w", 1, &[], memory).await;

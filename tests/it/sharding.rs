@@ -118,8 +118,10 @@ impl Fixture {
     }
 
     async fn finish(&self, id: Digest) -> TrainingView {
-        let view =
-            tokio::time::timeout(TIMEOUT, self.client.watch(&id.to_string(), |_| ())).await.unwrap().unwrap();
+        let view = tokio::time::timeout(TIMEOUT, self.client.watch_training(&id.to_string(), |_| ()))
+            .await
+            .unwrap()
+            .unwrap();
         assert!(view.models.iter().all(|model| model.state == State::Succeeded), "{view:?}");
         view
     }

@@ -129,7 +129,7 @@ async fn formats_survive_a_study_and_a_snapshot() {
     let request = json!({"dataset": "local", "target": "y", "trials": 2, "models": [{"kind": "ridge"}]});
     let study = api.finish("/v1/studies", request.clone()).await;
     let tuned = study["training"].as_str().unwrap();
-    api.client.watch(tuned, |_| ()).await.unwrap();
+    api.client.watch_training(tuned, |_| ()).await.unwrap();
     let expected = api.assert_local(tuned, "amount").await;
     deploy(&api.client, "d", tuned).await;
 
@@ -238,7 +238,7 @@ async fn an_evaluation_has_its_notes_in_a_header() {
     let headers = [("content-type", "application/json")];
     let response = call(&api.peer, "POST", "/v1/models/m/evaluate", &headers, r#"{"dataset": "far"}"#).await;
     assert!(response.headers()["dml-notes"].to_str().unwrap().contains("outside-training-range"));
-    assert_eq!(api.client.evaluate("m", "far").await.unwrap().rows, 2);
+    assert_eq!(api.client.evaluate("m", "far").await.unwrap().0.rows, 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -252,7 +252,7 @@ async fn markers_apply_to_datasets_and_targets_unless_a_request_replaces_them() 
     )
     .await;
     assert_eq!(api.batch("m", "new").await[0], missing[0]);
-    assert_eq!(api.client.evaluate("m", "new").await.unwrap().rows, 2);
+    assert_eq!(api.client.evaluate("m", "new").await.unwrap().0.rows, 2);
 
     let literal = predictions(&api.post("/v1/models/m/predict?missing=none", LOCAL_ROW).await["predictions"]);
     assert_ne!(literal, missing);

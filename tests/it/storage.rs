@@ -15,15 +15,15 @@ use dml::{
     core::{RecordKind, training::State},
     net::worker::Resources,
     view::{
-        DownloadOptions, FileQuery, NewModel, NewModelVersion, NewPrediction, NewTask, NewTraining,
-        TaskState, TrainingView,
+        DownloadOptions, FileQuery, NewModel, NewModelVersion, NewTask, PredictionRequest, TaskState,
+        TrainingRequest, TrainingView,
     },
 };
 use http_body_util::BodyExt;
 
 use self::store::MockStore;
 use crate::{
-    common::{digests_and_metrics, houses, training, upload_whole},
+    common::{digests_and_metrics, edited, houses, training, upload_whole},
     deployments::{WAIT, deploy, until},
 };
 
@@ -81,15 +81,14 @@ impl DiskCluster {
 
     /// Trains a ridge model on a dataset of houses, under the name `ridge`.
     async fn train(&self, dataset: &str) -> TrainingView {
-        let id = self.client.train(&ridge(dataset)).await.unwrap().id;
-        self.client.watch(&id.to_string(), |_| ()).await.unwrap()
+        let id = self.client.create_training(&ridge(dataset)).await.unwrap().id;
+        self.client.watch_training(&id.to_string(), |_| ()).await.unwrap()
     }
 
     /// Runs a batch prediction with the model `ridge`, under the name `prices`.
     async fn predict(&self, dataset: &str) {
-        let new =
-            NewPrediction { model: "ridge".into(), dataset: dataset.into(), name: Some("prices".into()) };
-        let id = self.client.predict(&new).await.unwrap().id.to_string();
+        let new = edited!(PredictionRequest::new("ridge", dataset), name = Some("prices".into()));
+        let id = self.client.create_prediction(&new).await.unwrap().id.to_string();
         assert_eq!(self.client.watch_prediction(&id, |_| ()).await.unwrap().state, State::Succeeded);
     }
 
@@ -116,9 +115,9 @@ async fn whole(body: Body) -> Bytes {
     body.collect().await.unwrap().to_bytes()
 }
 
-fn ridge(dataset: &str) -> NewTraining {
+fn ridge(dataset: &str) -> TrainingRequest {
     let models = vec![NewModel { kind: "ridge".into(), ..NewModel::default() }];
-    NewTraining { models, name: Some("ridge".into()), ..training(dataset, "price") }
+    edited!(training(dataset, "price").models(models), name = Some("ridge".into()))
 }
 
 /// Returns the houses, repeated. From 161 times on, they fill more than one chunk.
@@ -158,7 +157,7 @@ async fn results_are_those_from_local_disks_and_chunks_are_stored_once() {
         let trained = fixture.train("houses").await;
         assert_eq!(trained.state, State::Succeeded, "{trained:#?}");
         fixture.predict("houses").await;
-        let report = fixture.client.evaluate("ridge", "houses").await.unwrap();
+        let report = fixture.client.evaluate("ridge", "houses").await.unwrap().0;
         let last = fixture.client.prediction_rows("prices", dataset.rows - 1, 1).await.unwrap().rows;
         let tables = [fixture.csv("houses").await, fixture.predictions().await].map(|csv| Digest::of(&csv));
         seen.push((

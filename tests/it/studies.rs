@@ -5,12 +5,10 @@ use std::time::Duration;
 use dml::{
     Client, ClientError,
     core::{Params, Strategy, Value, training::State},
-    view::{
-        NewSpace, NewStudy, NewValidation, Paging, Range, SearchDomain, StudyRequest, StudyView, TrialsView,
-    },
+    view::{NewSpace, NewValidation, Paging, Range, SearchDomain, StudyRequest, StudyView, TrialsView},
 };
 
-use crate::common::{TestCluster, cluster, houses, penguins, upload};
+use crate::common::{TestCluster, cluster, edited, houses, penguins, upload};
 
 const LONG: Duration = Duration::from_secs(120);
 
@@ -31,20 +29,20 @@ fn boosting() -> NewSpace {
     space("gradient_boosting", &domain, &[("n_estimators", Value::Int(8))])
 }
 
-fn study(strategy: Strategy, trials: u32) -> NewStudy {
+fn study(strategy: Strategy, trials: u32) -> StudyRequest {
     let models = vec![boosting()];
     let validation = Some(NewValidation::Holdout(0.2));
-    NewStudy {
-        models,
-        validation,
-        strategy: Some(strategy),
-        trials: Some(trials),
-        ..NewStudy::new("houses", "price")
-    }
+    edited!(
+        StudyRequest::new("houses", "price"),
+        models = models,
+        options.validation = validation,
+        strategy = Some(strategy),
+        trials = Some(trials)
+    )
 }
 
-async fn run_study(cluster: &TestCluster, new: &NewStudy) -> (StudyView, TrialsView) {
-    let study = cluster.client.tune(new).await.unwrap();
+async fn run_study(cluster: &TestCluster, new: &StudyRequest) -> (StudyView, TrialsView) {
+    let study = cluster.client.create_study(new).await.unwrap();
     let mut done = Vec::new();
     let study =
         cluster.client.watch_study(&study.id.to_string(), |study| done.push(study.done)).await.unwrap();
@@ -76,7 +74,7 @@ async fn killing_workers_does_not_affect_trials() {
     let undisturbed = run_study(&baseline, &study(Strategy::Tpe, 24)).await;
     let cluster = cluster(3, 1);
     upload(&cluster.client, "houses", houses()).await;
-    let id = cluster.client.tune(&study(Strategy::Tpe, 24)).await.unwrap().id.to_string();
+    let id = cluster.client.create_study(&study(Strategy::Tpe, 24)).await.unwrap().id.to_string();
     for killed in &cluster.running[..2] {
         let so_far = cluster.client.study(&id, Duration::from_millis(50)).await.unwrap();
         assert!(so_far.state != State::Failed, "{so_far:#?}");
@@ -88,22 +86,22 @@ async fn killing_workers_does_not_affect_trials() {
 }
 
 /// Returns a study with slow trials.
-fn slow_study() -> NewStudy {
+fn slow_study() -> StudyRequest {
     let fixed = [("n_estimators", Value::Int(400)), ("max_leaves", Value::Int(31))];
     let models = vec![space("gradient_boosting", &[("learning_rate", range(0.02, 0.5, true))], &fixed)];
-    NewStudy {
-        models,
-        trials: Some(4),
-        validation: Some(NewValidation::Folds(5)),
-        ..NewStudy::new("houses", "price")
-    }
+    edited!(
+        StudyRequest::new("houses", "price"),
+        models = models,
+        trials = Some(4),
+        options.validation = Some(NewValidation::Folds(5))
+    )
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leases_of_a_dead_worker_expire() {
     let cluster = cluster(2, 1);
     upload(&cluster.client, "houses", houses()).await;
-    let id = cluster.client.tune(&slow_study()).await.unwrap().id.to_string();
+    let id = cluster.client.create_study(&slow_study()).await.unwrap().id.to_string();
     let holds = async |worker: &str| {
         let routing = cluster.client.routing(&id).await.unwrap();
         routing.leases.iter().any(|lease| lease.worker == worker)
@@ -130,18 +128,18 @@ async fn the_best_trials_are_trained_under_the_name_of_the_study() {
             &[],
         ),
     ];
-    let new = NewStudy {
-        models,
-        strategy: Some(Strategy::Random),
-        trials: Some(12),
-        metric: Some("macro_f1".into()),
-        keep: Some(3),
-        validation: Some(NewValidation::Folds(3)),
-        ..NewStudy::new("penguins", "species")
-    };
+    let new = edited!(
+        StudyRequest::new("penguins", "species"),
+        models = models,
+        strategy = Some(Strategy::Random),
+        trials = Some(12),
+        options.metric = Some("macro_f1".into()),
+        keep = Some(3),
+        options.validation = Some(NewValidation::Folds(3))
+    );
     let (study, trials) = run_study(&cluster, &new).await;
     assert_eq!(study.name.as_deref(), Some("penguins-species-tuned"));
-    let training = cluster.client.watch("penguins-species-tuned", |_| ()).await.unwrap();
+    let training = cluster.client.watch_training("penguins-species-tuned", |_| ()).await.unwrap();
     assert_eq!((Some(training.id), training.models.len()), (study.training, 3));
     for model in &training.models {
         let trial = &trials.items[model.place];
@@ -164,12 +162,12 @@ async fn the_best_trials_are_trained_under_the_name_of_the_study() {
     );
     assert_eq!(csv.lines().count(), 13);
     // The same request returns the same study. Deleting the study keeps its training.
-    assert_eq!(cluster.client.tune(&new).await.unwrap().id, study.id);
+    assert_eq!(cluster.client.create_study(&new).await.unwrap().id, study.id);
     let listed = cluster.client.studies(&Paging::newest(10)).await.unwrap();
     assert_eq!(listed.items.iter().map(|study| study.id).collect::<Vec<_>>(), [study.id]);
     cluster.client.delete(dml::core::record::RecordKind::Study, "penguins-species-tuned").await.unwrap();
     assert!(cluster.client.studies(&Paging::newest(10)).await.unwrap().items.is_empty());
-    assert_eq!(cluster.client.training("penguins-species-tuned").await.unwrap().id, training.id);
+    assert_eq!(cluster.client.get_training("penguins-species-tuned").await.unwrap().id, training.id);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -177,11 +175,11 @@ async fn with_recipe_1_the_final_model_reproduces_the_score_of_its_trial() {
     let cluster = cluster(1, 1);
     let client = &cluster.client;
     upload(client, "houses", houses()).await;
-    let mut request = StudyRequest::from(study(Strategy::Random, 4));
+    let mut request = study(Strategy::Random, 4);
     request.options.recipe = Some(1);
     let created = client.create_study(&request).await.unwrap();
-    let study = client.get_study(&created.id.to_string(), LONG).await.unwrap();
-    let training = client.watch(&study.training.unwrap().to_string(), |_| ()).await.unwrap();
+    let study = client.study(&created.id.to_string(), LONG).await.unwrap();
+    let training = client.watch_training(&study.training.unwrap().to_string(), |_| ()).await.unwrap();
     let rmse = dml::view::report(training.models[0].metrics.as_ref()).unwrap().get("rmse");
     assert_eq!((rmse, study.nested), (study.leaders[0].score, false));
 }
@@ -192,7 +190,7 @@ async fn a_canceled_study_can_be_resumed() {
     let cluster = cluster(0, 1);
     upload(&cluster.client, "houses", houses()).await;
     let new = study(Strategy::Tpe, 8);
-    let id = cluster.client.tune(&new).await.unwrap().id.to_string();
+    let id = cluster.client.create_study(&new).await.unwrap().id.to_string();
     let busy = cluster.client.delete(dml::core::record::RecordKind::Dataset, "houses").await.unwrap_err();
     assert!(matches!(&busy, ClientError::Problem(problem) if problem.code == "in-use"), "{busy}");
     let cancelled = cluster.client.cancel_study(&id).await.unwrap();
@@ -204,15 +202,15 @@ async fn a_canceled_study_can_be_resumed() {
         0,
         "a canceled study makes no progress"
     );
-    assert_ne!(cluster.client.tune(&new).await.unwrap().state, State::Cancelled);
+    assert_ne!(cluster.client.create_study(&new).await.unwrap().state, State::Cancelled);
     let study = cluster.client.study(&id, LONG).await.unwrap();
     assert_eq!((study.state, study.done), (State::Succeeded, 8));
     let over = cluster.client.cancel_study(&id).await.unwrap_err();
     assert!(matches!(&over, ClientError::Problem(problem) if problem.code == "not-cancellable"), "{over}");
 }
 
-async fn rejection(client: &Client, new: NewStudy) -> (String, String) {
-    match client.tune(&new).await {
+async fn rejection(client: &Client, new: StudyRequest) -> (String, String) {
+    match client.create_study(&new).await {
         Err(ClientError::Problem(problem)) => (problem.code.to_string(), problem.detail.clone()),
         other => panic!("expected a rejection: {other:?}"),
     }
@@ -222,7 +220,7 @@ async fn rejection(client: &Client, new: NewStudy) -> (String, String) {
 async fn invalid_studies_are_rejected_with_a_reason() {
     let cluster = cluster(0, 1);
     upload(&cluster.client, "houses", houses()).await;
-    let with = |models: Vec<NewSpace>| NewStudy { models, ..NewStudy::new("houses", "price") };
+    let with = |models: Vec<NewSpace>| edited!(StudyRequest::new("houses", "price"), models = models);
     let ridge = |name, domain| with(vec![space("ridge", &[(name, domain)], &[])]);
     let values =
         |values: &[f64]| SearchDomain::Values(values.iter().map(|value| Value::Float(*value)).collect());
@@ -247,23 +245,23 @@ async fn invalid_studies_are_rejected_with_a_reason() {
             "integer",
         ),
         (with(vec![boosting(), boosting()]), "model-twice", "gradient_boosting"),
-        (NewStudy { strategy: Some(Strategy::Grid), ..with(vec![boosting()]) }, "grid-of-ranges", "random"),
+        (edited!(with(vec![boosting()]), strategy = Some(Strategy::Grid)), "grid-of-ranges", "random"),
         (
-            NewStudy { strategy: Some(Strategy::Halving), ..ridge("alpha", values(&[1.0])) },
+            edited!(ridge("alpha", values(&[1.0])), strategy = Some(Strategy::Halving)),
             "kind-not-gradual",
             "gradient_boosting",
         ),
-        (NewStudy { metric: Some("roc_auc".into()), ..with(vec![]) }, "metric-unknown", "rmse"),
+        (edited!(with(vec![]), options.metric = Some("roc_auc".into())), "metric-unknown", "rmse"),
         (ridge("alpha", values(&[1.0; 1_001])), "bad-study", "1001"),
         (with(vec![boosting(); 101]), "bad-study", "101"),
-        (NewStudy { trials: Some(0), ..with(vec![]) }, "bad-study", "trials"),
-        (NewStudy { trials: Some(10_001), ..with(vec![]) }, "bad-study", "10000"),
-        (NewStudy { batch: Some(0), ..with(vec![]) }, "bad-study", "batch"),
-        (NewStudy { reduction: Some(1), ..with(vec![]) }, "bad-study", "reduction"),
-        (NewStudy { keep: Some(0), ..with(vec![]) }, "bad-study", "keep"),
-        (NewStudy { target: "prise".into(), ..with(vec![]) }, "target-missing", "prise"),
-        (NewStudy { validation: Some(NewValidation::Holdout(1.5)), ..with(vec![]) }, "bad-holdout", "1.5"),
-        (NewStudy { name: Some("a/b".into()), ..with(vec![]) }, "bad-name", "name"),
+        (edited!(with(vec![]), trials = Some(0)), "bad-study", "trials"),
+        (edited!(with(vec![]), trials = Some(10_001)), "bad-study", "10000"),
+        (edited!(with(vec![]), batch = Some(0)), "bad-study", "batch"),
+        (edited!(with(vec![]), reduction = Some(1)), "bad-study", "reduction"),
+        (edited!(with(vec![]), keep = Some(0)), "bad-study", "keep"),
+        (edited!(with(vec![]), target = "prise".into()), "target-missing", "prise"),
+        (edited!(with(vec![]), options.validation = Some(NewValidation::Holdout(1.5))), "bad-holdout", "1.5"),
+        (edited!(with(vec![]), name = Some("a/b".into())), "bad-name", "name"),
     ];
     for (new, code, fragment) in cases {
         let (given, detail) = rejection(&cluster.client, new).await;
@@ -279,9 +277,14 @@ async fn fixed_hyperparameters_are_not_searched() {
     let cluster = cluster(0, 1);
     upload(&cluster.client, "houses", houses()).await;
     let models = vec![space("gradient_boosting", &[], &[("learning_rate", Value::Float(0.1))])];
-    cluster.client.tune(&NewStudy { models, ..NewStudy::new("houses", "price") }).await.unwrap();
+    cluster
+        .client
+        .create_study(&edited!(StudyRequest::new("houses", "price"), models = models))
+        .await
+        .unwrap();
     let models = vec![space("ridge", &[], &[("alpha", Value::Float(0.1))])];
-    let (code, _) = rejection(&cluster.client, NewStudy { models, ..NewStudy::new("houses", "price") }).await;
+    let (code, _) =
+        rejection(&cluster.client, edited!(StudyRequest::new("houses", "price"), models = models)).await;
     assert_eq!(code, "space-empty");
 }
 
@@ -297,7 +300,8 @@ async fn every_algorithm_has_a_default_space_or_reports_none() {
             false => ("penguins", "species"),
         };
         let models = vec![space(algorithm.name, &[], &[])];
-        match cluster.client.tune(&NewStudy { models, ..NewStudy::new(dataset, target) }).await {
+        match cluster.client.create_study(&edited!(StudyRequest::new(dataset, target), models = models)).await
+        {
             Ok(study) => assert_eq!(study.kinds, [algorithm.name]),
             Err(ClientError::Problem(problem)) => {
                 assert_eq!(problem.code, "space-empty", "{}", problem.detail);

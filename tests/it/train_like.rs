@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::Range};
 use dml::{
     Client,
     core::{RecordKind, rng::uniform},
-    view::{NewModelVersion, RepeatedRequest, TrainingDetails, TrainingRequest},
+    view::{NewModelVersion, RepeatedRequest, TrainingRequest, TrainingView},
 };
 use serde_json::{Value, json};
 
@@ -56,13 +56,13 @@ fn request(dataset: &str, target: &str, mut fields: Value) -> TrainingRequest {
     serde_json::from_value(fields).unwrap()
 }
 
-async fn train(client: &Client, request: &TrainingRequest) -> TrainingDetails {
+async fn train(client: &Client, request: &TrainingRequest) -> TrainingView {
     let id = client.create_training(request).await.unwrap().id.to_string();
     client.watch_training(&id, |_| ()).await.unwrap()
 }
 
 /// Trains, and registers the winner as the next version of `m`.
-async fn register(client: &Client, request: &TrainingRequest) -> TrainingDetails {
+async fn register(client: &Client, request: &TrainingRequest) -> TrainingView {
     let training = train(client, request).await;
     client.register("m", &NewModelVersion::new(training.id.to_string())).await.unwrap();
     training

@@ -3,7 +3,7 @@
 use dml::{
     Client, Peer, Registry,
     core::Note,
-    view::{FileQuery, NewModel, NewModelVersion, NewTask, NewTraining, VersionComparisonQuery},
+    view::{FileQuery, NewModel, NewModelVersion, NewTask, TrainingRequest, VersionComparisonQuery},
 };
 use http_body_util::BodyExt;
 use serde_json::{Value, json};
@@ -23,10 +23,10 @@ async fn register(client: &Client, name: &str, added: Option<&str>) {
     let dataset = added.unwrap_or("other");
     upload(client, dataset, format!("x,{dataset},y\n{}", String::from_iter(rows)).into()).await;
     let models = vec![NewModel { kind: "ridge".into(), ..NewModel::default() }];
-    let mut new = NewTraining { models, ..training(dataset, "y") };
+    let mut new = training(dataset, "y").models(models);
     new.features = Some(["x"].into_iter().chain(added).map(String::from).collect());
-    let id = client.train(&new).await.unwrap().id.to_string();
-    client.watch(&id, |_| ()).await.unwrap();
+    let id = client.create_training(&new).await.unwrap().id.to_string();
+    client.watch_training(&id, |_| ()).await.unwrap();
     client.register(name, &NewModelVersion::new(id)).await.unwrap();
 }
 

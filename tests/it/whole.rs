@@ -1,11 +1,11 @@
 //! User workflows through the REST API, from upload to results.
 
-use crate::common::{cluster, fast_training, houses, penguins, training, upload};
+use crate::common::{cluster, edited, fast_training, houses, penguins, training, upload};
 use axum::{Router, body::Body, response::IntoResponse};
 use dml::{
     Client, ClientError, Model, Peer, Registry,
     core::{Params, Task, Value, record::RecordKind, training::State},
-    view::{NewModel, NewPrediction, NewTraining, NewValidation, Paging},
+    view::{NewModel, NewValidation, Paging, PredictionRequest, TrainingRequest},
 };
 use http_body_util::BodyExt;
 use hyper::{Method, Request, StatusCode};
@@ -29,14 +29,14 @@ async fn upload_train_predict_and_delete() {
     assert_eq!(upload(&client, "birds", penguins()).await.id, dataset.id, "same content, same dataset");
     assert_eq!(client.dataset("birds").await.unwrap().id, dataset.id);
 
-    let view = client.train(&training("penguins", "species")).await.unwrap();
+    let view = client.create_training(&training("penguins", "species")).await.unwrap();
     assert_eq!(
-        client.train(&training("birds", "species")).await.unwrap().id,
+        client.create_training(&training("birds", "species")).await.unwrap().id,
         view.id,
         "same request, same training"
     );
     let mut progress = Vec::new();
-    let view = client.watch(&view.id.to_string(), |now| progress.push(now.progress)).await.unwrap();
+    let view = client.watch_training(&view.id.to_string(), |now| progress.push(now.progress)).await.unwrap();
     assert!(progress.is_sorted() && progress.last() == Some(&1.0), "{progress:?}");
     assert_eq!(view.state, State::Succeeded);
     assert!(view.models[0].metrics.as_ref().unwrap()["accuracy"].as_f64().unwrap() >= 0.97, "{view:#?}");
@@ -48,18 +48,17 @@ async fn upload_train_predict_and_delete() {
         client.model("birds-species/random_forest").await.unwrap().importance.unwrap().values().sum();
     assert!((shares - 1.0).abs() < 1e-9);
 
-    let new =
-        NewPrediction { model: "birds-species".into(), dataset: "birds".into(), name: Some("all".into()) };
-    client.predict(&new).await.unwrap();
+    let new = edited!(PredictionRequest::new("birds-species", "birds"), name = Some("all".into()));
+    client.create_prediction(&new).await.unwrap();
     let prediction = client.prediction("all", 60).await.unwrap();
     assert_eq!(prediction.state, State::Succeeded);
-    let batch = text(client.results("all", "text/csv").await.unwrap()).await;
+    let batch = text(client.download_results("all", "text/csv", &Default::default()).await.unwrap()).await;
     let online = client.predict_csv("birds-species", penguins().into()).await.unwrap();
     assert_eq!(batch.as_bytes(), &online[..], "batch and online predictions are identical");
     assert_eq!(batch.lines().count(), 345);
 
     // Evaluate the model on a labeled dataset, here all rows of the one that it was trained on.
-    let report = client.evaluate("birds-species", "birds").await.unwrap();
+    let report = client.evaluate("birds-species", "birds").await.unwrap().0;
     let table = String::from_utf8(penguins()).unwrap();
     let column = table.lines().next().unwrap().split(',').position(|name| name == "species").unwrap();
     let truth = table.lines().skip(1).map(|line| line.split(',').nth(column).unwrap());
@@ -69,7 +68,7 @@ async fn upload_train_predict_and_delete() {
     assert_eq!((report.rows, report.get("accuracy")), (344, Some(right.count() as f64 / 344.0)));
     // A class that was not seen in training still counts.
     let others = upload(&client, "others", table.replace("Gentoo", "Dodo").into_bytes()).await;
-    let evaluated = client.evaluate("birds-species", &others.id.to_string()).await.unwrap();
+    let evaluated = client.evaluate("birds-species", &others.id.to_string()).await.unwrap().0;
     assert_eq!(evaluated.confusion.unwrap().labels, ["Adelie", "Chinstrap", "Gentoo", "(other)"]);
     assert!(
         evaluated.values["macro_f1"] < 0.7 && evaluated.values["accuracy"] < 0.7,
@@ -95,8 +94,8 @@ async fn upload_train_predict_and_delete() {
     assert_eq!(client.models(&Paging::newest(10)).await.unwrap().items.len(), 0);
     let again = upload(&client, "birds", penguins()).await;
     assert_eq!(again.id, dataset.id, "a deleted dataset can be recreated");
-    assert_eq!(client.train(&training("birds", "species")).await.unwrap().id, view.id);
-    let after = client.watch(&view.id.to_string(), |_| ()).await.unwrap();
+    assert_eq!(client.create_training(&training("birds", "species")).await.unwrap().id, view.id);
+    let after = client.watch_training(&view.id.to_string(), |_| ()).await.unwrap();
     assert_eq!(after.models[0].digest, view.models[0].digest);
 }
 
@@ -122,10 +121,12 @@ async fn cross_validation_evaluates_every_row() {
     let client = cluster(1, 2).client;
     upload(&client, "houses", houses()).await;
     let models = vec![NewModel { kind: "linear".into(), ..NewModel::default() }];
-    let new =
-        NewTraining { models, validation: Some(NewValidation::Folds(5)), ..training("houses", "price") };
-    let view = client.train(&new).await.unwrap();
-    let view = client.watch(&view.id.to_string(), |_| ()).await.unwrap();
+    let new = edited!(
+        training("houses", "price").models(models),
+        options.validation = Some(NewValidation::Folds(5))
+    );
+    let view = client.create_training(&new).await.unwrap();
+    let view = client.watch_training(&view.id.to_string(), |_| ()).await.unwrap();
     let metrics = view.models[0].metrics.as_ref().unwrap();
     assert!(metrics["r2"].as_f64().unwrap() >= 0.62, "{metrics}");
     assert_eq!(metrics["rows"].as_u64(), Some(546));
@@ -137,19 +138,19 @@ async fn a_canceled_training_can_be_resumed() {
     let cluster = cluster(0, 1);
     let client = &cluster.client;
     upload(client, "houses", houses()).await;
-    let view = client.train(&fast_training("houses", "price")).await.unwrap();
+    let view = client.create_training(&fast_training("houses", "price")).await.unwrap();
     assert_eq!(view.state, State::Queued);
     assert_eq!(code(client.delete(RecordKind::Dataset, "houses").await.unwrap_err()), "in-use");
     assert_eq!(client.cancel("houses-price").await.unwrap().state, State::Cancelled);
     cluster.work();
     tokio::time::sleep(std::time::Duration::from_millis(300)).await;
     assert_eq!(
-        client.training("houses-price").await.unwrap().progress,
+        client.get_training("houses-price").await.unwrap().progress,
         0.0,
         "a canceled training makes no progress"
     );
-    assert!(!client.train(&fast_training("houses", "price")).await.unwrap().state.is_final());
-    let view = client.watch("houses-price", |_| ()).await.unwrap();
+    assert!(!client.create_training(&fast_training("houses", "price")).await.unwrap().state.is_final());
+    let view = client.watch_training("houses-price", |_| ()).await.unwrap();
     assert_eq!(view.state, State::Succeeded);
     assert_eq!(code(client.cancel("houses-price").await.unwrap_err()), "not-cancellable");
 }
@@ -201,9 +202,10 @@ async fn a_name_takes_precedence_over_an_id_prefix() {
     upload(&client, "penguins", penguins()).await;
     let train = async |kind: &str, name: &str| {
         let models = vec![NewModel { kind: kind.into(), ..Default::default() }];
-        let new = NewTraining { models, name: Some(name.into()), ..NewTraining::new("penguins", "species") };
-        let view = client.train(&new).await.unwrap();
-        client.watch(&view.id.to_string(), |_| ()).await.unwrap().best.unwrap()
+        let new =
+            edited!(TrainingRequest::new("penguins", "species").models(models), name = Some(name.into()));
+        let view = client.create_training(&new).await.unwrap();
+        client.watch_training(&view.id.to_string(), |_| ()).await.unwrap().best.unwrap()
     };
     let bayes = train("gaussian_nb", "bayes").await.to_string();
     assert_eq!(client.model(&bayes[..8]).await.unwrap().kind, "gaussian_nb");
@@ -231,9 +233,14 @@ async fn the_chosen_metric_selects_the_best_model() {
         let metric = metric.map(Into::into);
         let task = Some(Task::Classification);
         let validation = Some(NewValidation::Holdout(0.2));
-        let new = NewTraining { task, models, metric, validation, ..NewTraining::new("rare", "y") };
-        let view = client.train(&new).await.map_err(code)?;
-        let view = client.watch(&view.id.to_string(), |_| ()).await.unwrap();
+        let new = edited!(
+            TrainingRequest::new("rare", "y").models(models),
+            options.task = task,
+            options.metric = metric,
+            options.validation = validation
+        );
+        let view = client.create_training(&new).await.map_err(code)?;
+        let view = client.watch_training(&view.id.to_string(), |_| ()).await.unwrap();
         assert_eq!(view.best, Some(view.models[0].id));
         Ok::<_, String>((view.metric, view.models[0].place))
     };
@@ -251,8 +258,8 @@ async fn a_model_can_be_exported() {
     let client = &cluster.client;
     upload(client, "houses", houses()).await;
     let models = vec![NewModel { kind: "ridge".into(), ..NewModel::default() }];
-    let view = client.train(&NewTraining { models, ..training("houses", "price") }).await.unwrap();
-    client.watch(&view.id.to_string(), |_| ()).await.unwrap();
+    let view = client.create_training(&training("houses", "price").models(models)).await.unwrap();
+    client.watch_training(&view.id.to_string(), |_| ()).await.unwrap();
 
     let native = client.download("houses-price", "native").await.unwrap();
     let model = Model::from_bytes(&native).unwrap();

@@ -153,7 +153,7 @@ async fn months_keep_their_spelling_and_a_typed_format_warns() {
         let finished = succeed(&client, &definition(steps)).await;
         let warns = finished.steps["copy"].status.notes.iter().any(|note| note.code == "date-as-text");
         assert_eq!(warns, format != "csv", "{format}");
-        let output = client.get_dataset("w.copy.b").await.unwrap();
+        let output = client.dataset("w.copy.b").await.unwrap();
         assert_eq!(
             (output.rows, json!(output.time_spellings)),
             (rows, json!({"month": "%b %Y"})),

@@ -146,14 +146,14 @@ async fn a_tuned_model_is_evaluated_registered_and_followed_through_an_alias() {
     for number in 1..=2 {
         let run = succeed(&client, source).await;
         assert_eq!(outputs(&run, "search")["params"]["alpha"], 0.1);
-        let report = client.evaluate(&text(&run, "search", "model"), "houses").await.unwrap();
+        let report = client.evaluate(&text(&run, "search", "model"), "houses").await.unwrap().0;
         assert_eq!(outputs(&run, "score")["metrics"], json!(report.values));
         let version = client.model_version("price", "champion").await.unwrap();
         assert_eq!((version.version, version.description.as_str()), (number, "Tuned"));
         assert_eq!(version.tags["rows"], "546 rows");
         assert_eq!(text(&run, "serve", "model"), format!("price@{number}"));
     }
-    assert_eq!(client.training("price.search").await.unwrap().features, ["lotsize", "bedrooms"]);
+    assert_eq!(client.get_training("price.search").await.unwrap().features, ["lotsize", "bedrooms"]);
     let deployment = client.deployment("web", Default::default()).await.unwrap();
     assert_eq!(
         (deployment.serving.unwrap(), deployment.follows.unwrap()),

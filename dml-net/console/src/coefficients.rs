@@ -1,6 +1,6 @@
 //! The table of a linear model's coefficients.
 
-use dml_net_protocol::view::ModelDetails;
+use dml_net_protocol::view::ModelView;
 use maud::{Markup, html};
 
 use crate::format;
@@ -12,7 +12,7 @@ const MAX_TERMS: usize = 500;
 const MAX_UNFOLDED_TERMS: usize = 20;
 
 /// Like [`render`], but folds the tables if they are long.
-pub(crate) fn render_folded(model: &ModelDetails) -> Markup {
+pub(crate) fn render_folded(model: &ModelView) -> Markup {
     let equations = model.coefficients.iter().flat_map(|coefficients| &coefficients.equations);
     let terms: usize = equations.map(|equation| equation.terms.len() + equation.omitted).sum();
     if terms <= MAX_UNFOLDED_TERMS {
@@ -22,7 +22,7 @@ pub(crate) fn render_folded(model: &ModelDetails) -> Markup {
 }
 
 /// Renders the coefficients, if the model is linear.
-pub(crate) fn render(model: &ModelDetails) -> Markup {
+pub(crate) fn render(model: &ModelView) -> Markup {
     let Some(coefficients) = &model.coefficients else { return html! {} };
     let factor_heading = coefficients.link.factor_heading();
     let shown = MAX_TERMS / coefficients.equations.len().max(1);

@@ -11,7 +11,7 @@ use dml_net_protocol::{
     leaderboard::{training_split, validation_report},
     problem::Problem,
     routes::query,
-    view::{TrainedView, TrainingDetails, report},
+    view::{TrainedView, TrainingView, report},
 };
 use maud::{Markup, html};
 use serde_json::json;
@@ -38,7 +38,7 @@ pub(super) async fn page(
 ) -> PageResult {
     selection.retain(|(name, _)| name == "id" || name == "model");
     let shown = &selection[..selection.len().min(MAX_COMPARED)];
-    let mut by_target = BTreeMap::<_, Vec<TrainingDetails>>::new();
+    let mut by_target = BTreeMap::<_, Vec<TrainingView>>::new();
     let mut trainings = read(&client, shown).await.map_err(layout.error_page())?;
     distinguish_names(&mut trainings);
     for training in trainings {
@@ -62,8 +62,8 @@ pub(super) async fn page(
 }
 
 /// Reads the selected trainings, and those of the selected models without their other models.
-async fn read(client: &Client, selection: &[(String, String)]) -> Result<Vec<TrainingDetails>, ClientError> {
-    let mut trainings: Vec<TrainingDetails> = Vec::new();
+async fn read(client: &Client, selection: &[(String, String)]) -> Result<Vec<TrainingView>, ClientError> {
+    let mut trainings: Vec<TrainingView> = Vec::new();
     let mut selected_models = BTreeSet::<Digest>::new();
     for (parameter, id) in selection {
         let training = if parameter == "model" {
@@ -79,16 +79,16 @@ async fn read(client: &Client, selection: &[(String, String)]) -> Result<Vec<Tra
             trainings.push(training);
         }
     }
-    for details in &mut trainings {
-        details.training.models.retain(|model| selected_models.contains(&model.id));
+    for training in &mut trainings {
+        training.models.retain(|model| selected_models.contains(&model.id));
     }
     Ok(trainings)
 }
 
 /// Adds the ID and the age to the names that several trainings have.
-fn distinguish_names(trainings: &mut [TrainingDetails]) {
+fn distinguish_names(trainings: &mut [TrainingView]) {
     let names: Vec<String> = trainings.iter().filter_map(|training| training.name.clone()).collect();
-    for TrainingDetails { training, .. } in trainings {
+    for training in trainings {
         if let Some(name) = &training.name
             && names.iter().filter(|other| *other == name).count() > 1
         {
@@ -99,21 +99,21 @@ fn distinguish_names(trainings: &mut [TrainingDetails]) {
 }
 
 /// Returns the settings that determine the held-out rows.
-fn split_key(training: &TrainingDetails) -> impl PartialEq + use<> {
+fn split_key(training: &TrainingView) -> impl PartialEq + use<> {
     let columns = [&training.group, &training.time, &training.fold_column].map(Option::clone);
     (training.dataset, training.validation, training.seed, training.gap, columns)
 }
 
 /// Renders a table for each algorithm that has several models. Different algorithms have no hyperparameters in common.
-fn hyperparameters(trainings: &[TrainingDetails]) -> Markup {
-    let mut by_algorithm = BTreeMap::<&str, Vec<(&TrainingDetails, &TrainedView)>>::new();
+fn hyperparameters(trainings: &[TrainingView]) -> Markup {
+    let mut by_algorithm = BTreeMap::<&str, Vec<(&TrainingView, &TrainedView)>>::new();
     for training in trainings {
         for model in &training.models {
             by_algorithm.entry(&model.kind).or_default().push((training, model));
         }
     }
     let metric = trainings[0].ranked_by();
-    let column = |(training, model): &(&TrainingDetails, &TrainedView)| {
+    let column = |(training, model): &(&TrainingView, &TrainedView)| {
         let heading = html! {
             (link(training)) @if model.name != model.kind { br; (model.name) }
             @if let Some(report) = report(model.metrics.as_ref()) { br; (metric) " " (format::metric(&report, metric)) }
@@ -132,7 +132,7 @@ fn hyperparameters(trainings: &[TrainingDetails]) -> Markup {
 }
 
 /// Renders the image of [`plot_svg`], if there are enough different models for it to show more than their table.
-fn plot_image(algorithm: &str, models: &[(&TrainingDetails, &TrainedView)]) -> Markup {
+fn plot_image(algorithm: &str, models: &[(&TrainingView, &TrainedView)]) -> Markup {
     let metric = models[0].0.ranked_by();
     let mut scored: Vec<&TrainedView> = Vec::new();
     for (training, model) in models {
@@ -181,12 +181,12 @@ pub(super) async fn plot_svg(
     Ok(([(header::CONTENT_TYPE, "image/svg+xml")], svg).into_response())
 }
 
-fn training_settings(trainings: &[TrainingDetails]) -> Markup {
+fn training_settings(trainings: &[TrainingView]) -> Markup {
     let mut uses = BTreeMap::<&str, usize>::new();
     for feature in trainings.iter().flat_map(|training| &training.features) {
         *uses.entry(feature).or_default() += 1;
     }
-    let column = |training: &TrainingDetails| {
+    let column = |training: &TrainingView| {
         let extra = training.features.iter().map(String::as_str).filter(|name| uses[name] < trainings.len());
         let algorithms: BTreeSet<&str> = training.models.iter().map(|model| model.kind.as_str()).collect();
         let settings = [

@@ -38,7 +38,7 @@ pub(super) async fn page(
     Path(id): Path<String>,
     query: ListQuery,
 ) -> PageResult {
-    let dataset = client.get_dataset(&id).await.map_err(layout.error_page())?;
+    let dataset = client.dataset(&id).await.map_err(layout.error_page())?;
     let id = dataset.id.to_string();
     let path = format!("datasets/{id}");
     let search = query.get("search").unwrap_or_default().to_lowercase();

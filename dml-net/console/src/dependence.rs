@@ -36,7 +36,7 @@ pub(super) async fn page(
     Path(id): Path<String>,
     LenientQuery(chosen): LenientQuery<PageQuery>,
 ) -> PageResult {
-    let model = client.get_model(&id).await.map_err(layout.error_page())?;
+    let model = client.model(&id).await.map_err(layout.error_page())?;
     let mut query = DependenceQuery::default();
     query.feature = chosen.feature.filter(|name| !name.is_empty());
     query.dataset = chosen.dataset.filter(|name| !name.is_empty());

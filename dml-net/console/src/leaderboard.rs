@@ -8,7 +8,7 @@ use dml_net_protocol::{
         PERIOD_TIME_COLUMNS, columns, ensemble_weight, is_corrected, is_eliminated, period_caption,
         period_table,
     },
-    view::{TrainingDetails, report},
+    view::{TrainingView, report},
 };
 use maud::{Markup, html};
 
@@ -24,7 +24,7 @@ const SCALE_REACH: f64 = 3.0;
 const POOLING_RECIPE: u32 = 3;
 
 /// Renders the models of trainings that share a task and target. The first training determines the metrics.
-pub(super) fn render(trainings: &[TrainingDetails]) -> Markup {
+pub(super) fn render(trainings: &[TrainingView]) -> Markup {
     let Some(first) = trainings.first() else { return html! {} };
     let metric = first.ranked_by();
     let is_comparison = trainings.len() > 1;
@@ -53,7 +53,7 @@ pub(super) fn render(trainings: &[TrainingDetails]) -> Markup {
             }
         }
     };
-    let is_pooled = |training: &TrainingDetails| training.recipe >= POOLING_RECIPE;
+    let is_pooled = |training: &TrainingView| training.recipe >= POOLING_RECIPE;
     html! {
         div.wide.ranking tabindex="0" { table.leaderboard {
             thead { tr {
@@ -102,7 +102,7 @@ pub(super) fn render(trainings: &[TrainingDetails]) -> Markup {
 }
 
 /// Renders the winner's score and bias in each validation period, if there are several.
-pub(super) fn periods(training: &TrainingDetails) -> Markup {
+pub(super) fn periods(training: &TrainingView) -> Markup {
     let Some((headings, rows)) = period_table(training) else { return html! {} };
     html! {
         h2 { "Validation periods" }

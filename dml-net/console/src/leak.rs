@@ -4,7 +4,7 @@ use axum::extract::{Extension, Path};
 use dml_net_client::Client;
 use dml_net_protocol::{
     leaderboard::{leak_verdict, suspected_leak, unsuspected_features},
-    view::{Note, TrainingDetails, TrainingRequest},
+    view::{Note, TrainingRequest, TrainingView},
 };
 use maud::{Markup, html};
 
@@ -19,7 +19,7 @@ pub(super) fn verdict(leak: &Note, target: &str) -> Markup {
 }
 
 /// Renders the button that trains without the suspects, if there are any and other features remain.
-pub(super) fn retrain_button(training: &TrainingDetails) -> Markup {
+pub(super) fn retrain_button(training: &TrainingView) -> Markup {
     let leak = suspected_leak(training).filter(|_| unsuspected_features(training).is_some());
     html! {
         @if let Some(leak) = leak {

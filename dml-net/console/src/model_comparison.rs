@@ -37,7 +37,7 @@ pub(super) async fn page(
     Path(id): Path<String>,
     LenientQuery(query): LenientQuery<PageQuery>,
 ) -> PageResult {
-    let model = client.get_model(&id).await.map_err(layout.error_page())?;
+    let model = client.model(&id).await.map_err(layout.error_page())?;
     let mut status = StatusCode::OK;
     let mut result = html! {};
     if !query.challenger.is_empty() && !query.dataset.is_empty() {

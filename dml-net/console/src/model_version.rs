@@ -36,7 +36,7 @@ pub(super) async fn page(
     let lineage = &version.lineage;
     let training = match lineage.training {
         Some(id) => {
-            let is_gone = names::is_not_found(&client.training(&id.to_string()).await);
+            let is_gone = names::is_not_found(&client.get_training(&id.to_string()).await);
             Some(origin_link("trainings", &id, lineage.training_name.as_deref(), is_gone))
         }
         None => None,

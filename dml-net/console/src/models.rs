@@ -16,7 +16,7 @@ use dml_net_protocol::{
     leaderboard::{model_verdict, suspected_leak, verdict as training_verdict, with_remedy},
     problem::Problem,
     routes::escape,
-    view::{Collection, DatasetView, ModelDetails, ModelView, Paging, TrainingDetails, report},
+    view::{Collection, DatasetView, ModelView, Paging, TrainingView, report},
 };
 use maud::{Markup, html};
 use serde::Deserialize;
@@ -130,7 +130,7 @@ async fn render(
     query: &PageQuery,
     submitted: Option<Values>,
 ) -> Result<(String, Markup), ClientError> {
-    let model = client.get_model(id).await?;
+    let model = client.model(id).await?;
     let reference = reference(&model);
     let (try_it, datasets) = tokio::try_join!(
         TryIt::new(client, &model, &reference, query.row, submitted),
@@ -222,7 +222,7 @@ async fn render(
 }
 
 /// Renders the verdict on a model, or a suspected leak with its remedy.
-fn verdict_section(model: &ModelDetails, training: Option<&TrainingDetails>) -> Markup {
+fn verdict_section(model: &ModelView, training: Option<&TrainingView>) -> Markup {
     if let Some(training) = training
         && let Some(note) = suspected_leak(training)
     {
@@ -372,7 +372,7 @@ pub(super) async fn plot(
     Path(id): Path<String>,
     LenientQuery(query): LenientQuery<PageQuery>,
 ) -> PageResult {
-    let model = client.get_model(&id).await.map_err(layout.error_page())?;
+    let model = client.model(&id).await.map_err(layout.error_page())?;
     let svg = if model.capabilities().forecasts {
         let series = client.forecast_series(&id, &query.series).await.map_err(layout.error_page())?;
         Some(dml_compute::plot::draw_forecast(&model.target, &series))
@@ -385,7 +385,7 @@ pub(super) async fn plot(
 }
 
 /// Renders the button that downloads the report on `model`, which `reference` refers to in the API.
-fn report_link(model: &ModelDetails, reference: &str) -> Markup {
+fn report_link(model: &ModelView, reference: &str) -> Markup {
     let file_name = format!("{}.html", model.name.replace(['/', ':'], "-"));
     html! { a.button.secondary href={ "v1/models/" (escape(reference)) "/report" } download=(file_name) { "Download report" } }
 }

@@ -31,7 +31,7 @@ pub(super) async fn page(
     let nodes = nodes.map_err(layout.error_page())?;
     let deployments = deployments.map(|page| page.items);
     let recent = Paging::newest(RECENT_ITEMS);
-    let trainings = client.list_trainings(&recent).await.map_err(layout.error_page())?.items;
+    let trainings = client.trainings(&recent).await.map_err(layout.error_page())?.items;
     let datasets = client.datasets(&recent).await.map_err(layout.error_page())?.items;
     let is_empty = datasets.is_empty()
         && trainings.is_empty()

@@ -10,7 +10,7 @@ use dml_core::{RecordKind, training::State};
 use dml_net_client::Client;
 use dml_net_protocol::{
     routes::escape,
-    view::{Collection, DatasetView, MaxFailed, PredictionDetails, PredictionRequest},
+    view::{Collection, DatasetView, MaxFailed, PredictionRequest, PredictionView},
 };
 use maud::{Markup, html};
 use serde::Deserialize;
@@ -37,7 +37,7 @@ pub(super) async fn list(
     Ok(layout.page("Predictions", html! { h1 { "Predictions" } (list.render(hint)) }))
 }
 
-pub(super) fn row(prediction: &PredictionDetails) -> Row {
+pub(super) fn row(prediction: &PredictionView) -> Row {
     let name = format::name(prediction.name.as_deref(), &prediction.id);
     let model = format::name(prediction.inputs.model_name.as_deref(), &prediction.model);
     let dataset = format::name(prediction.inputs.dataset_name.as_deref(), &prediction.dataset);
@@ -49,7 +49,7 @@ pub(super) fn row(prediction: &PredictionDetails) -> Row {
         .id(&prediction.id)
 }
 
-fn model_link(prediction: &PredictionDetails) -> Markup {
+fn model_link(prediction: &PredictionView) -> Markup {
     match (&prediction.inputs.model_name, prediction.inputs.model_id) {
         (Some(name), Some(id)) => html! { a href={ "models/" (id) } { (name) } },
         (Some(version), None) => names::model_link(version),
@@ -57,7 +57,7 @@ fn model_link(prediction: &PredictionDetails) -> Markup {
     }
 }
 
-fn status(prediction: &PredictionDetails) -> Markup {
+fn status(prediction: &PredictionView) -> Markup {
     html! { (format::state(prediction.state)) @if !prediction.state.is_final() { " " (format::progress(prediction.progress)) } }
 }
 
@@ -91,7 +91,7 @@ pub(super) async fn page(
     Path(id): Path<String>,
     query: ListQuery,
 ) -> PageResult {
-    let prediction = client.get_prediction(&id).await.map_err(layout.error_page())?;
+    let prediction = client.prediction(&id, 0).await.map_err(layout.error_page())?;
     let name = format::name(prediction.name.as_deref(), &prediction.id);
     let id = prediction.id.to_string();
     // The dataset may have been deleted since.

@@ -8,7 +8,7 @@ use dml_net_protocol::{
         model_verdict, outcome, suspected_leak, training_notes, training_split, verdict as training_verdict,
     },
     routes::escape,
-    view::{DatasetDetails, FeatureView, ModelDetails, ModelVersionView, TrainingDetails, report},
+    view::{DatasetView, FeatureView, ModelVersionView, ModelView, TrainingView, report},
 };
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
@@ -28,10 +28,10 @@ const MAX_CATEGORIES: usize = 5;
 
 /// Returns the report. It leaves out what depends on a training or a dataset that is not available.
 pub fn render(
-    model: &ModelDetails,
+    model: &ModelView,
     version: Option<&ModelVersionView>,
-    training: Option<&TrainingDetails>,
-    dataset: Option<&DatasetDetails>,
+    training: Option<&TrainingView>,
+    dataset: Option<&DatasetView>,
     segments: &Result<SegmentScores, String>,
 ) -> String {
     let metrics = report(model.metrics.as_ref());
@@ -121,11 +121,7 @@ fn facts(facts: &[(&str, Option<String>)]) -> Markup {
     }
 }
 
-fn data(
-    model: &ModelDetails,
-    version: Option<&ModelVersionView>,
-    dataset: Option<&DatasetDetails>,
-) -> Markup {
+fn data(model: &ModelView, version: Option<&ModelVersionView>, dataset: Option<&DatasetView>) -> Markup {
     let described = match dataset {
         Some(dataset) => format!(
             "{}, with {} and {}",
@@ -170,7 +166,7 @@ fn data(
 }
 
 /// Describes the range or the categories of a feature, or why it is unused.
-fn values(model: &ModelDetails, feature: &FeatureView) -> String {
+fn values(model: &ModelView, feature: &FeatureView) -> String {
     if let Some(reason) = &feature.unused {
         return format!("unused, because it {reason}");
     }
@@ -185,12 +181,8 @@ fn listed(labels: &[String], limit: usize) -> String {
     if labels.len() > limit { format!("{shown} and {} more", labels.len() - limit) } else { shown }
 }
 
-fn method(
-    model: &ModelDetails,
-    version: Option<&ModelVersionView>,
-    training: Option<&TrainingDetails>,
-) -> Markup {
-    let of_training = |describe: fn(&TrainingDetails) -> String| training.map(describe);
+fn method(model: &ModelView, version: Option<&ModelVersionView>, training: Option<&TrainingView>) -> Markup {
+    let of_training = |describe: fn(&TrainingView) -> String| training.map(describe);
     let threshold = model.threshold.zip(model.positive.as_ref()).map(|(threshold, positive)| {
         format!("predicts {positive} if its probability is at least {}", format::number(threshold))
     });

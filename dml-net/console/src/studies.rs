@@ -15,7 +15,7 @@ use dml_net_protocol::{
         SELECTION_SCORES, hyperparameters, leak_warning, split_description, study_result, with_remedy,
     },
     problem::Problem,
-    view::{Collection, NewSpace, Note, StudyDetails, StudyView},
+    view::{Collection, NewSpace, Note, StudyView},
 };
 use maud::{Markup, html};
 
@@ -43,7 +43,7 @@ pub(super) async fn list(
 }
 
 /// Returns a study's row, with the scores and hyperparameters of its best trial.
-fn row(study: &StudyDetails) -> Row {
+fn row(study: &StudyView) -> Row {
     let name = format::name(study.name.as_deref(), &study.id);
     let mut row = Row::new(study.id.to_string(), name, format!("studies/{}", study.id))
         .status(study.state, study.progress)
@@ -72,14 +72,14 @@ pub(super) async fn page(
     layout: Layout,
     Path(id): Path<String>,
 ) -> PageResult {
-    let mut study = client.get_study(&id, Duration::ZERO).await.map_err(layout.error_page())?;
+    let mut study = client.study(&id, Duration::ZERO).await.map_err(layout.error_page())?;
     let mut awaits_result = false;
     if let Some(training) = study.training.filter(|_| study.nested && study.test_score.is_none()) {
         awaits_result =
-            client.training(&training.to_string()).await.is_ok_and(|training| !training.state.is_final());
+            client.get_training(&training.to_string()).await.is_ok_and(|training| !training.state.is_final());
         if !awaits_result {
             // The training may have finished after the study was read, and this page will not be updated again.
-            study = client.get_study(&id, Duration::ZERO).await.map_err(layout.error_page())?;
+            study = client.study(&id, Duration::ZERO).await.map_err(layout.error_page())?;
         }
     }
     let name = format::name(study.name.as_deref(), &study.id);
@@ -92,7 +92,7 @@ pub(super) async fn page(
 }
 
 /// Renders a study. If it `awaits_result`, the trials have finished but their final training has not.
-fn render(study: &StudyDetails, awaits_result: bool) -> Markup {
+fn render(study: &StudyView, awaits_result: bool) -> Markup {
     let id = study.id.to_string();
     let finished = study.state.is_final();
     let validation = split_description(study.validation, study.time.as_deref(), study.fold_column.as_deref());

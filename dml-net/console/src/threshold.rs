@@ -9,7 +9,7 @@ use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{
     problem::Problem,
     routes::escape,
-    view::{ModelDetails, Note, TrainingDetails, TrainingRequest},
+    view::{ModelView, Note, TrainingRequest, TrainingView},
 };
 use maud::{Markup, html};
 use serde::Deserialize;
@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// Renders the section for a binary classifier. `selected` is the index of a point of its curve.
-pub(super) fn section(model: &ModelDetails, reference: &str, selected: Option<usize>) -> Markup {
+pub(super) fn section(model: &ModelView, reference: &str, selected: Option<usize>) -> Markup {
     let Some(positive) = &model.positive else { return html! {} };
     let Some(curve) = model.thresholds.as_ref().filter(|curve| !curve.points.is_empty()) else {
         return html! { p.muted { "To try other decision thresholds, open a model from a training with recipe 3 or later." } };
@@ -66,7 +66,7 @@ pub(super) fn section(model: &ModelDetails, reference: &str, selected: Option<us
 }
 
 /// Returns a name for the new training that leaves the model's own training its name.
-fn suggested_name(model: &ModelDetails) -> String {
+fn suggested_name(model: &ModelView) -> String {
     let training = model.name.split('/').next().unwrap_or_default();
     // The name of a shared training starts with its owner.
     let training = training.rsplit(':').next().unwrap_or_default();
@@ -102,8 +102,8 @@ async fn train(
     client: &Client,
     id: &str,
     form: &ThresholdForm,
-) -> Result<(TrainingDetails, Vec<Note>), ClientError> {
-    let model = client.get_model(id).await?;
+) -> Result<(TrainingView, Vec<Note>), ClientError> {
+    let model = client.model(id).await?;
     let mut given = TrainingRequest::new("", "");
     given.name = Some(form.name.trim().into());
     if let Some(cut) = form.cut {

@@ -11,10 +11,7 @@ use dml_net_protocol::{
         verdict as training_verdict,
     },
     remedies::Interface,
-    view::{
-        Collection, EnsembleView, ModelDetails, NewValidation, RoutingView, TrainingDetails, TrainingView,
-        report,
-    },
+    view::{Collection, EnsembleView, ModelView, NewValidation, RoutingView, TrainingView, report},
 };
 use maud::{Markup, html};
 use serde_json::json;
@@ -44,7 +41,7 @@ pub(super) async fn list(
 }
 
 /// Returns a training's row, with the metrics and hyperparameters of its best model.
-pub(super) fn row(training: &TrainingDetails) -> Row {
+pub(super) fn row(training: &TrainingView) -> Row {
     let name = format::name(training.name.as_deref(), &training.id);
     let mut row = Row::new(training.id.to_string(), name, format!("trainings/{}", training.id))
         .settings(settings(training))
@@ -71,7 +68,7 @@ pub(super) fn row(training: &TrainingDetails) -> Row {
 }
 
 /// Describes the choices in which two attempts at one problem usually differ.
-fn settings(training: &TrainingDetails) -> Vec<String> {
+fn settings(training: &TrainingView) -> Vec<String> {
     let mut settings = vec![
         format!("dataset {}", training.dataset.short()),
         format::counted(training.features.len() as u64, "feature"),
@@ -119,7 +116,7 @@ pub(super) async fn page(
         Some(_) | None => None,
     };
     let best = match training.best {
-        Some(best) => client.get_model(&best.to_string()).await.ok(),
+        Some(best) => client.model(&best.to_string()).await.ok(),
         None => None,
     };
     let reference = best.as_ref().map(|best| best.id.to_string()).unwrap_or_default();
@@ -140,10 +137,10 @@ pub(super) async fn page(
 }
 
 fn render(
-    training: &TrainingDetails,
+    training: &TrainingView,
     routing: Option<&RoutingView>,
     evaluation: Option<&EnsembleView>,
-    best: Option<&ModelDetails>,
+    best: Option<&ModelView>,
     forecast_tabs: Option<[Markup; 2]>,
 ) -> Markup {
     let id = training.id.to_string();
@@ -247,7 +244,7 @@ fn describe_state(state: State) -> &'static str {
     }
 }
 
-fn next_actions(training: &TrainingDetails) -> Markup {
+fn next_actions(training: &TrainingView) -> Markup {
     // The best model of an ensemble is only one of its members.
     let delivered =
         training.best.filter(|_| training.state == State::Succeeded && training.ensemble.is_none());
@@ -272,7 +269,7 @@ fn next_actions(training: &TrainingDetails) -> Markup {
     }
 }
 
-fn out_of_fold_links(training: &TrainingDetails) -> Markup {
+fn out_of_fold_links(training: &TrainingView) -> Markup {
     let path = format!("v1/trainings/{}/predictions", training.id);
     let is_validated = training.state == State::Succeeded && training.validation != NewValidation::Folds(0);
     html! {

@@ -12,7 +12,7 @@ use dml_net_protocol::{
     problem::Problem,
     remedies::Interface,
     routes::escape,
-    view::{DeploymentView, FeatureView, InputSignature, ModelDetails, Note, PredictOptions, RowsToPredict},
+    view::{DeploymentView, FeatureView, InputSignature, ModelView, Note, PredictOptions, RowsToPredict},
 };
 use maud::{Markup, html};
 use serde_json::{Map, Value as Json};
@@ -37,7 +37,7 @@ enum Target<'a> {
 }
 
 pub(super) struct TryIt<'a> {
-    model: &'a ModelDetails,
+    model: &'a ModelView,
     target: Target<'a>,
     /// The column that identifies a query in a deployment's log.
     id_column: Option<&'a str>,
@@ -62,7 +62,7 @@ impl<'a> TryIt<'a> {
     /// Predicts row `number` of the training dataset, counted from 1, with the changes of a submitted form.
     pub(super) async fn new(
         client: &Client,
-        model: &'a ModelDetails,
+        model: &'a ModelView,
         reference: &'a str,
         number: u64,
         submitted: Option<Values>,
@@ -80,7 +80,7 @@ impl<'a> TryIt<'a> {
     /// Like [`Self::new`], for a deployment that serves `model`. Only a submitted form is predicted.
     pub(super) async fn for_deployment(
         client: &Client,
-        model: &'a ModelDetails,
+        model: &'a ModelView,
         deployment: &'a DeploymentView,
         number: u64,
         submitted: Option<Values>,
@@ -101,7 +101,7 @@ impl<'a> TryIt<'a> {
         Ok(section)
     }
 
-    fn empty(model: &'a ModelDetails, target: Target<'a>) -> Self {
+    fn empty(model: &'a ModelView, target: Target<'a>) -> Self {
         let features = ranked_features(model);
         Self { model, target, id_column: None, features, source: None, values: Values::new(), result: None }
     }
@@ -170,7 +170,7 @@ impl<'a> TryIt<'a> {
             },
         };
         Ok(RowPrediction {
-            output: result.view.predictions.into_iter().next().unwrap_or_default(),
+            output: result.predictions.into_iter().next().unwrap_or_default(),
             unexplained,
             notes: Interface::without_options().notes(&result.notes),
             version: result.model_version.filter(|_| matches!(self.target, Target::Deployment(_))),
@@ -289,7 +289,7 @@ impl<'a> TryIt<'a> {
 }
 
 /// Returns the features that a model uses, the most important first.
-fn ranked_features(model: &ModelDetails) -> Vec<&FeatureView> {
+fn ranked_features(model: &ModelView) -> Vec<&FeatureView> {
     let score = |scores: Option<&BTreeMap<String, f64>>, feature: &FeatureView| {
         scores.and_then(|scores| scores.get(&feature.name)).copied().unwrap_or(0.0)
     };

@@ -2,7 +2,7 @@
 //!
 //! | For | Start with |
 //! |---|---|
-//! | Requests and responses of the REST API | [`view`]: `TrainingRequest` starts a training, and `TrainingDetails` describes it |
+//! | Requests and responses of the REST API | [`view`]: `TrainingRequest` starts a training, and `TrainingView` describes it |
 //! | Lists | [`view::Paging`] and [`view::Page`] |
 //! | Errors | [`problem::Problem`], whose `code` identifies the error |
 //! | Tensors of the Open Inference Protocol | [`tensor`] |

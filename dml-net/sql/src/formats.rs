@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use dml_compute::table::{InputFormats, Note, canonical_text};
 use dml_core::ColumnType;
-use dml_net_protocol::{problem::Problem, view::DatasetDetails};
+use dml_net_protocol::{problem::Problem, view::DatasetView};
 
 use crate::{FeatureSetVersion, QueryResult};
 
@@ -14,7 +14,7 @@ use crate::{FeatureSetVersion, QueryResult};
 pub fn inherited_formats(
     columns: &[(String, ColumnType)],
     origins: &[Option<(String, String)>],
-    tables: &[(String, DatasetDetails)],
+    tables: &[(String, DatasetView)],
     contains: impl Fn(&str) -> Result<bool, Problem>,
 ) -> Result<(InputFormats, Vec<Note>), Problem> {
     let mut formats = InputFormats::default();
@@ -49,7 +49,7 @@ pub fn inherited_formats(
 
 impl QueryResult {
     /// Returns the formats that the result inherits from its tables. This blocks.
-    pub fn formats(&self, tables: &[(String, DatasetDetails)]) -> Result<(InputFormats, Vec<Note>), Problem> {
+    pub fn formats(&self, tables: &[(String, DatasetView)]) -> Result<(InputFormats, Vec<Note>), Problem> {
         inherited_formats(&self.columns, &self.origins, tables, |text| self.contains(text))
     }
 

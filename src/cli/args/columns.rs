@@ -114,15 +114,8 @@ mod tests {
             summary: Summary::Blank,
         };
         let columns = ["id", "Income, total", "age", "y"].map(column).to_vec();
-        let dataset = DatasetView {
-            id: Digest::of(b""),
-            name: None,
-            rows: 1,
-            bytes: 1,
-            columns,
-            created_ms: 0,
-            replicas: None,
-        };
+        let dataset =
+            DatasetView::new(Digest::of(b""), dml_core::Dataset { rows: 1, columns, chunks: Vec::new() });
         TestArgs::parse_from(["dml"].iter().chain(args)).columns.features(&dataset, "y")
     }
 

@@ -5,7 +5,7 @@ use dml_compute::plan::FitFields;
 use dml_core::{Gap, Monotone, Task, Threshold};
 use dml_net::{
     protocol::format::{parse_constraint, parse_threshold},
-    view::{DatasetDetails, FitOptions, NewValidation, ReadOptions},
+    view::{DatasetView, FitOptions, NewValidation, ReadOptions},
 };
 
 use super::{ColumnArgs, ReadArgs, RequirementArgs};
@@ -126,7 +126,7 @@ impl FitArgs {
     }
 
     /// Returns the options that apply to all models, except the effort.
-    pub(crate) fn fit_options(&self, dataset: &DatasetDetails) -> Result<FitOptions, CliError> {
+    pub(crate) fn fit_options(&self, dataset: &DatasetView) -> Result<FitOptions, CliError> {
         let mut options = self.stated_options();
         options.features = self.columns.features(dataset, self.target())?;
         // Another upload of the same table may have replaced the dataset's formats by now.

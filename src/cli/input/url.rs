@@ -10,7 +10,7 @@ use bytes::{Buf, Bytes};
 use dml_net::{
     client::UrlUploadError,
     transport::source::{SourceError, TableSource, TableUrl},
-    view::{DatasetDetails, ReadOptions, UploadOptions},
+    view::{DatasetView, ReadOptions, UploadOptions},
 };
 use futures_util::{StreamExt, TryStreamExt, future::BoxFuture, stream, stream::BoxStream};
 
@@ -32,7 +32,7 @@ pub(super) async fn upload(
     url: &TableUrl,
     media_type: &str,
     options: &UploadOptions,
-) -> Result<DatasetDetails, CliError> {
+) -> Result<DatasetView, CliError> {
     let open = || open_with_progress(session.console, url.clone(), options.read.clone());
     session.client.upload_source(options, media_type, open).await.map_err(|error| match error {
         UrlUploadError::Source(error) => error.into(),

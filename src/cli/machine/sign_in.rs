@@ -32,7 +32,7 @@ pub(super) async fn link(client: &Client, url: &str) -> Result<String, CliError>
 pub(super) async fn create_token(client: &Client, lifetime: &str) -> Result<Secret, CliError> {
     let mut request = TokenRequest::new(CONSOLE_TOKEN, Scope::Admin);
     request.expires_in = Some(lifetime.into());
-    let token = client.issue_token(&request).await?;
+    let token = client.create_token(&request).await?;
     token.secret.clone().ok_or_else(|| CliError::failed("the cluster did not return a secret"))
 }
 

@@ -57,7 +57,7 @@ pub(crate) async fn push(
     if requested.is_registered() {
         return push_version(session, &bucket, &url, &requested).await;
     }
-    let training = session.client.training(&requested.training.to_string()).await?;
+    let training = session.client.get_training(&requested.training.to_string()).await?;
     let index = TrainingIndex::of(&training);
     let training_url = url.join(&index.name)?;
     let wanted = index.models.iter().filter(|entry| all || entry.id == requested.id);
@@ -170,9 +170,24 @@ async fn push_model(
         bucket.put(&native, OCTET_STREAM, bytes).await?;
         pushed.sent.push(MODEL_FILE);
     }
-    let details = session.client.get_model(&source.reference).await?;
+    let details = session.client.model(&source.reference).await?;
     session.console.notes(&details.export_notes);
-    let card = ModelView { curves: None, ..details.model };
+    // The card is a summary, without the data for plots and the details that the model file has.
+    let card = ModelView {
+        curves: None,
+        threshold: None,
+        positive: None,
+        export_notes: Vec::new(),
+        calibration: None,
+        precision_recall: Vec::new(),
+        thresholds: None,
+        categories: Default::default(),
+        signature: None,
+        coefficients: None,
+        min_prediction: None,
+        forecast: None,
+        ..details
+    };
     let card = serde_json::to_vec_pretty(&card).expect("all map keys are strings");
     let mut others: Vec<(&'static str, &'static str, Bytes)> = vec![(CARD_FILE, JSON, card.into())];
     match session.client.download(&source.reference, "onnx").await {

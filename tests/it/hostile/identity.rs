@@ -18,7 +18,7 @@ use dml::{
         worker::Options,
     },
     store::MemoryStore,
-    view::{NewToken, Paging, Role},
+    view::{Paging, Role, TokenRequest},
 };
 use futures_util::future::join_all;
 use http_body_util::BodyExt;
@@ -67,7 +67,8 @@ async fn principals_cannot_be_impersonated() {
     let trusted = Trust::identified(&certified(Principal::admin())).unwrap();
     let admin = Client::new([with(&trusted)]);
     let token = async |label: &str, scope, expires_in: Option<&str>| {
-        let new = NewToken { label: label.into(), scope, expires_in: expires_in.map(Into::into) };
+        let mut new = TokenRequest::new(label, scope);
+        new.expires_in = expires_in.map(Into::into);
         admin.create_token(&new).await.unwrap().secret.unwrap()
     };
     let expired = token("brief", Scope::Admin, Some("1s")).await.reveal().to_string();

@@ -242,7 +242,7 @@ async fn the_api_and_the_console_show_the_odds_ratios_of_the_positive_class() {
     let training =
         super::train(&cluster, json!({"models": [{"kind": "logistic"}], "features": ["risk"]})).await;
     let id = training.best.unwrap().to_string();
-    let coefficients = cluster.client.get_model(&id).await.unwrap().coefficients.unwrap();
+    let coefficients = cluster.client.model(&id).await.unwrap().coefficients.unwrap();
     let equation = &coefficients.equations[0];
     assert_eq!((coefficients.link, equation.class.as_deref()), (LinkFunction::Logit, Some("default")));
     assert!(equation.terms[0].factor > Some(10.0), "{equation:?}");

@@ -66,7 +66,7 @@ async fn a_time_limit_keeps_the_last_result_and_cancels_the_next() {
     assert_eq!(client.create_training(&result.request).await.unwrap().id, ample.training.id);
     let race = client.get_training(&last).await.unwrap();
     assert_eq!(race.state, State::Cancelled);
-    assert_eq!(client.create_training(&race.to_request("loans").into()).await.unwrap().id, race.id);
+    assert_eq!(client.create_training(&race.to_request("loans")).await.unwrap().id, race.id);
 }
 
 #[test]
@@ -215,7 +215,7 @@ async fn larger_budgets_reuse_finished_work_and_give_the_same_models() {
     let expected = train(&plain, fields).await;
     let found = plain.client.train_within(&request, limit, |_| panic!("a smaller budget ran")).await.unwrap();
     assert_eq!((found.training.id, found.request.options.budget), (expected.id, Some(0.3)));
-    assert_eq!(plain.client.list_trainings(&Paging::default()).await.unwrap().items.len(), 1);
+    assert_eq!(plain.client.trainings(&Paging::default()).await.unwrap().items.len(), 1);
 
     let limited = with_table(1).await;
     let result = limited.client.train_within(&request, limit, |_| ()).await.unwrap();
@@ -224,7 +224,7 @@ async fn larger_budgets_reuse_finished_work_and_give_the_same_models() {
     assert_eq!(digests_and_metrics(&result.training), digests_and_metrics(&repeated));
     let largest = limited.client.get_training(&expected.id.to_string()).await.unwrap();
     assert_eq!(digests_and_metrics(&largest), digests_and_metrics(&expected));
-    let rungs = limited.client.list_trainings(&Paging::default()).await.unwrap().items.len() as u64;
+    let rungs = limited.client.trainings(&Paging::default()).await.unwrap().items.len() as u64;
     // Each later rung shares the survey and three profiles, and the three fits and the evaluation of at least two models.
     let reused = reused_results(&limited).await;
     assert!(
@@ -277,7 +277,7 @@ async fn the_console_cancels_a_limited_training_after_its_page_is_closed() {
             hyper::Request::post("/train").header("content-type", "application/x-www-form-urlencoded");
         let form = axum::body::Body::from(format!("{LIMITED_FORM}&time_limit={limit}"));
         drop(cluster.api.call(request.body(form).unwrap()).await.unwrap());
-        let id = cluster.client.list_trainings(&Paging::default()).await.unwrap().items[0].id;
+        let id = cluster.client.trainings(&Paging::default()).await.unwrap().items[0].id;
         if stops {
             cluster.stop_first(Duration::ZERO).await;
         }

@@ -2,7 +2,7 @@
 
 use dml::{
     core::rng,
-    view::{DownloadOptions, Note, TrainingDetails},
+    view::{DownloadOptions, Note, TrainingView},
 };
 use serde_json::{Value, json};
 
@@ -44,7 +44,7 @@ async fn download(cluster: &TestCluster, name: &str, target: &str) -> (Vec<Value
 }
 
 /// Checks that `metrics` are those of the rows that have a fold.
-fn assert_pooled(rows: &[Value], training: &TrainingDetails, metrics: &Value) {
+fn assert_pooled(rows: &[Value], training: &TrainingView, metrics: &Value) {
     let target = training.target.as_str();
     let (validated, others): (Vec<&Value>, Vec<&Value>) = rows.iter().partition(|row| row["fold"].is_u64());
     assert!(others.len() as u64 >= ROWS / 20 && others.iter().all(|row| row["prediction"].is_null()));

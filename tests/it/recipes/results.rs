@@ -6,7 +6,7 @@ use dml::{
     Model,
     core::{RecordKind, rng},
     net::workflows::WorkflowOptions,
-    view::{DeploymentState, NewModelVersion, Paging, RowsToPredict, TrainingDetails, report},
+    view::{DeploymentState, NewModelVersion, Paging, RowsToPredict, TrainingView, report},
 };
 use serde_json::{Value, json};
 
@@ -19,11 +19,11 @@ use crate::{
 
 const NOW: Duration = Duration::ZERO;
 
-fn score(training: &TrainingDetails, metric: &str) -> f64 {
+fn score(training: &TrainingView, metric: &str) -> f64 {
     report(training.models[0].metrics.as_ref()).unwrap().values[metric]
 }
 
-fn has_note(training: &TrainingDetails, code: &str) -> bool {
+fn has_note(training: &TrainingView, code: &str) -> bool {
     training.notes.iter().any(|note| note.code == code)
 }
 
@@ -131,8 +131,8 @@ async fn a_tuned_score_on_noise_is_not_optimistic() {
         let study = client.watch_study(id, |_| ()).await.unwrap();
         let training = wait(client, &study.training.unwrap().to_string()).await;
         assert!(training.selection.as_ref().unwrap().refitted);
-        assert_eq!(client.get_study(id, NOW).await.unwrap().test_score, Some(score(&training, "accuracy")));
-        assert_eq!(client.train(&training.to_request("noise")).await.unwrap().id, training.id);
+        assert_eq!(client.study(id, NOW).await.unwrap().test_score, Some(score(&training, "accuracy")));
+        assert_eq!(client.create_training(&training.to_request("noise")).await.unwrap().id, training.id);
         selection_score += study.leaders[0].score.unwrap() / TABLES as f64;
         test_score += score(&training, "accuracy") / TABLES as f64;
 
@@ -159,7 +159,13 @@ async fn time_validation_reports_the_error_on_later_rows() {
     // A tree cannot extrapolate: it predicts at most 79 for the days from 80 to 99.
     assert!((11.9..15.0).contains(&score(&training, "rmse")), "{training:#?}");
     let last_day: RowsToPredict = serde_json::from_value(json!({"rows": [{"day": 99, "x": 0.5}]})).unwrap();
-    let predicted = json!(cluster.client.predict_rows(&training.id.to_string(), &last_day).await.unwrap());
+    let predicted = json!(
+        cluster
+            .client
+            .predict_online(&training.id.to_string(), &last_day, &Default::default())
+            .await
+            .unwrap()
+    );
     assert!(predicted["predictions"][0]["prediction"].as_f64().unwrap() > 95.0, "not refitted: {predicted}");
 }
 
@@ -205,8 +211,8 @@ async fn a_model_states_its_threshold_and_positive_class() {
     let plain = train(&cluster, json!({"models": named, "name": "plain"})).await;
     let low = train(&cluster, json!({"models": named, "name": "low", "threshold": 0.1})).await;
     assert!(score(&low, "recall") > score(&plain, "recall"));
-    assert_eq!(cluster.client.get_model("plain").await.unwrap().threshold, None);
-    let model = cluster.client.get_model("low").await.unwrap();
+    assert_eq!(cluster.client.model("plain").await.unwrap().threshold, None);
+    let model = cluster.client.model("low").await.unwrap();
     assert_eq!((model.threshold, model.positive.as_deref()), (Some(0.1), Some("default")));
     assert!(model.calibration.is_some() && !model.precision_recall.is_empty() && model.curves.is_some());
 
@@ -215,7 +221,7 @@ async fn a_model_states_its_threshold_and_positive_class() {
         let request =
             json!({"models": named, "name": "float", "target": "rate", "positive": label, "threshold": "f1"});
         let training = train(&cluster, request).await;
-        let model = cluster.client.get_model(&training.id.to_string()).await.unwrap();
+        let model = cluster.client.model(&training.id.to_string()).await.unwrap();
         assert!(model.threshold.is_some() && model.positive == training.positive, "{model:#?}");
         assert_eq!(model.positive.unwrap().parse::<f64>(), label.parse());
     }
@@ -249,7 +255,7 @@ async fn the_ensemble_of_effort_best_is_an_ordinary_model() {
     let outputs = &run.steps["fit"].status.outputs;
     assert_eq!((&outputs["model"], &outputs["params"]), (&json!(ensemble.id), &json!({})));
     assert_eq!(outputs["metrics"]["log_loss"], score(&training, "log_loss"));
-    assert_eq!(client.get_study("tuned", NOW).await.unwrap().time.as_deref(), Some("day"));
+    assert_eq!(client.study("tuned", NOW).await.unwrap().time.as_deref(), Some("day"));
     let weights = &training.selection.as_ref().unwrap().weights;
     assert!((weights.values().sum::<f64>() - 1.0).abs() < 1e-9 && weights["logistic"] > 0.0, "{weights:?}");
     assert!(score(&training, "log_loss") < training.baseline.as_ref().unwrap().values["log_loss"]);
@@ -257,16 +263,16 @@ async fn the_ensemble_of_effort_best_is_an_ordinary_model() {
     let file = client.download("bagged/ensemble", "native").await.unwrap();
     assert_eq!(client.download("scorer@1", "native").await.unwrap(), file);
     let threshold = Model::from_bytes(&file).unwrap().threshold().unwrap().probability;
-    assert_eq!(client.get_model("scorer@1").await.unwrap().threshold, Some(threshold));
+    assert_eq!(client.model("scorer@1").await.unwrap().threshold, Some(threshold));
     assert!(client.download("bagged", "onnx").await.unwrap().len() > 1000);
     serde_json::from_slice::<Value>(&client.download("bagged", "json").await.unwrap()).unwrap();
-    assert!(client.evaluate("bagged", "loans").await.unwrap().values["roc_auc"] > 0.7);
+    assert!(client.evaluate("bagged", "loans").await.unwrap().0.values["roc_auc"] > 0.7);
     assert_eq!(deploy(client, "scorer", "scorer@1").await.state, DeploymentState::Deployed);
     let rows: RowsToPredict =
         serde_json::from_value(json!({"rows": [{"risk": 0.99}, {"risk": 0.01}]})).unwrap();
     let served = json!(client.query("scorer", &rows).await.unwrap());
     assert_eq!(
         served["predictions"],
-        json!(client.predict_rows("bagged", &rows).await.unwrap())["predictions"]
+        json!(client.predict_online("bagged", &rows, &Default::default()).await.unwrap())["predictions"]
     );
 }

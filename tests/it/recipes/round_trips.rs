@@ -28,7 +28,11 @@ async fn to_request_recreates_a_training_on_another_cluster() {
     ] {
         let created = submit(&first.api, "trainings", request.clone()).await;
         let view: TrainingView = serde_json::from_value(created).unwrap();
-        assert_eq!(second.client.train(&view.to_request("loans")).await.unwrap().id, view.id, "{request}");
+        assert_eq!(
+            second.client.create_training(&view.to_request("loans")).await.unwrap().id,
+            view.id,
+            "{request}"
+        );
     }
 }
 
@@ -44,7 +48,11 @@ async fn to_request_recreates_a_study_on_another_cluster() {
     ] {
         let view: StudyView =
             serde_json::from_value(submit(&first.api, "studies", request.clone()).await).unwrap();
-        assert_eq!(second.client.tune(&view.to_request("loans")).await.unwrap().id, view.id, "{request}");
+        assert_eq!(
+            second.client.create_study(&view.to_request("loans")).await.unwrap().id,
+            view.id,
+            "{request}"
+        );
     }
 }
 
@@ -96,7 +104,7 @@ async fn a_request_finds_its_resource_that_has_no_utc_offsets() {
         upload(&cluster.client, name, format!("at,bad\n{}", String::from_iter((0..240).map(row))).into())
             .await;
     }
-    let formats = cluster.client.get_dataset("new").await.unwrap().formats;
+    let formats = cluster.client.dataset("new").await.unwrap().formats;
     assert!(formats.column("at").has_utc_offsets());
     for resources in ["trainings", "studies"] {
         let id = async |mut request: Value| {

@@ -50,7 +50,7 @@ async fn a_training_waits_for_the_end_of_an_outage() {
     let db = db(Some(store.storage("dml")));
     let (_, client) = worker(db.router(), Some(store.storage("dml")));
     try_upload(&client).await.unwrap();
-    let id = client.train(&ridge("houses")).await.unwrap().id.to_string();
+    let id = client.create_training(&ridge("houses")).await.unwrap().id.to_string();
 
     store.state().fault = Some((usize::MAX, 500, "InternalError"));
     assert_problem(try_upload(&client).await, "storage-unavailable", "s3://tables/dml");
@@ -60,9 +60,9 @@ async fn a_training_waits_for_the_end_of_an_outage() {
     // One attempt at a work unit makes at most three requests.
     let has_retried = async || store.state().fault.filter(|(left, ..)| *left < usize::MAX - 7);
     until("a work unit has been released twice", has_retried).await;
-    assert_ne!(client.training(&id).await.unwrap().state, State::Failed);
+    assert_ne!(client.get_training(&id).await.unwrap().state, State::Failed);
     store.state().fault = None;
-    assert_eq!(client.watch(&id, |_| ()).await.unwrap().state, State::Succeeded);
+    assert_eq!(client.watch_training(&id, |_| ()).await.unwrap().state, State::Succeeded);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -118,7 +118,7 @@ async fn a_damaged_object_is_named_and_another_upload_repairs_it() {
     let file = store.chunks().into_iter().find(|other| *other != key).unwrap();
     store.state().objects.insert(file.clone(), ("a\n2\n".into(), 0));
     assert_problem(fixture.client.get_file("a.csv", &FileQuery::default()).await, "object-damaged", &file);
-    assert_problem(fixture.client.train(&ridge("file:a.csv")).await, "object-damaged", &file);
+    assert_problem(fixture.client.create_training(&ridge("file:a.csv")).await, "object-damaged", &file);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -157,7 +157,7 @@ async fn a_restart_with_another_setting_loses_nothing() {
     ] {
         fixture = fixture.restart(storage).await;
         assert_problem(fixture.client.rows("houses", 0, 1).await, "storage-misconfigured", text);
-        assert_problem(fixture.client.train(&ridge("houses")).await, "storage-misconfigured", text);
+        assert_problem(fixture.client.create_training(&ridge("houses")).await, "storage-misconfigured", text);
         fixture.collect().await;
     }
     assert_eq!(store.keys(), keys);

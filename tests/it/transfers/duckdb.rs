@@ -109,9 +109,9 @@ async fn copied_columns_keep_their_formats() {
     let cluster = cluster(WorkflowOptions::default()).await;
     let client = cluster.client();
     upload_whole(&client, "orders", "id,day\n1,31/01/2026\n2,01/02/2026\n".into()).await;
-    let original = client.get_dataset("orders").await.unwrap().formats.column("day");
+    let original = client.dataset("orders").await.unwrap().formats.column("day");
     let derived = dataset(&client, json!({"query": "select day as placed, day + 1 as due from t"})).await;
-    let formats = client.get_dataset(&derived).await.unwrap().formats;
+    let formats = client.dataset(&derived).await.unwrap().formats;
     assert_eq!(formats.column("placed"), original);
     assert_ne!(formats.column("due"), original);
 }
@@ -130,7 +130,7 @@ async fn a_time_of_day_keeps_its_spelling_or_warns() {
         let run = succeed(&client, &definition(json!({"query": query}))).await;
         let status = &run.steps["q"].status;
         assert_eq!(status.notes.iter().any(|note| note.code == "date-as-text"), warns, "{query}");
-        let result = client.get_dataset(status.outputs["dataset"].as_str().unwrap()).await.unwrap();
+        let result = client.dataset(status.outputs["dataset"].as_str().unwrap()).await.unwrap();
         assert_eq!(json!(result.time_spellings), spellings, "{query}");
     }
 }

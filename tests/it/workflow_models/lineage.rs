@@ -91,7 +91,7 @@ async fn a_feature_set_is_applied_in_training_and_prediction_and_appears_in_the_
     "#;
     let run = succeed(&client, source).await;
     assert_eq!(text(&run, "fit", "feature_set"), "risk@1");
-    assert_eq!(client.training("derived.fit").await.unwrap().features[0], "is_new");
+    assert_eq!(client.get_training("derived.fit").await.unwrap().features[0], "is_new");
     assert!(outputs(&run, "score")["metrics"]["accuracy"].as_f64().unwrap() > 0.85);
     assert_eq!(outputs(&run, "apply")["rows"], 300);
     let lineage = client.lineage(&LineageQuery::model("churn")).await.unwrap();

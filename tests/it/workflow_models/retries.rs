@@ -145,7 +145,7 @@ async fn waiting_holds_no_slot_and_a_cancelled_training_is_resumed() {
         client.cancel_run(&id).await.unwrap();
         until("the training is cancelled", async || {
             let state = match step {
-                TRAIN => client.training("w.s").await.unwrap().state,
+                TRAIN => client.get_training("w.s").await.unwrap().state,
                 _ => client.study("w.s", Duration::ZERO).await.unwrap().state,
             };
             (state == State::Cancelled).then_some(())

@@ -6,7 +6,7 @@ use dml_net_protocol::{
     compile_once,
     routes::{self, escape},
     view::{
-        ComparisonRequest, DatasetDetails, DependenceQuery, DependenceView, ModelComparison, RetypeRequest,
+        ComparisonRequest, DatasetView, DependenceQuery, DependenceView, ModelComparison, RetypeRequest,
         SegmentQuery, TrainingRequest,
     },
 };
@@ -18,11 +18,7 @@ use crate::{Client, ClientError};
 #[compile_once]
 impl Client {
     /// Copies a dataset with another type for one column.
-    pub async fn retype_column(
-        &self,
-        id: &str,
-        request: &RetypeRequest,
-    ) -> Result<DatasetDetails, ClientError> {
+    pub async fn retype_column(&self, id: &str, request: &RetypeRequest) -> Result<DatasetView, ClientError> {
         self.post(&format!("/v1/datasets/{}/retype", escape(id)), request).await
     }
 
@@ -40,13 +36,9 @@ impl Client {
         self.post(&format!("/v1/models/{}/compare", escape(champion)), request).await
     }
 
-    /// Returns a report on a model as one self-contained HTML file, with its data, method, scores, plots and warnings.
-    pub async fn model_report(&self, id: &str) -> Result<Bytes, ClientError> {
-        self.model_report_by(id, None).await
-    }
-
-    /// Like [`Self::model_report`]. With a column, the report also breaks the scores down by it.
-    pub async fn model_report_by(&self, id: &str, column: Option<&str>) -> Result<Bytes, ClientError> {
+    /// Returns a report on a model as one self-contained HTML file, with its data, method, scores, plots and warnings. With a
+    /// column, it also breaks the scores down by it.
+    pub async fn model_report(&self, id: &str, column: Option<&str>) -> Result<Bytes, ClientError> {
         let query = routes::query(Some("by").zip(column).into_iter());
         let path = format!("/v1/models/{}/report{query}", escape(id));
         let response = self.send(Method::GET, &path, Bytes::new(), None, "*/*").await?;

@@ -12,7 +12,7 @@ use dml_core::{
 use dml_net_protocol::{
     compile_once, literal,
     problem::Problem,
-    view::{DatasetDetails, DatasetView, FileQuery, NameQuery},
+    view::{DatasetView, FileQuery, NameQuery},
 };
 use dml_net_sql::{
     FEATURE_SET_PREFIX, FeatureSet, FeatureSetVersion, FeatureTransform, MAX_FEATURE_SET_BYTES,
@@ -52,7 +52,7 @@ impl Client {
         example: &str,
         types: BTreeMap<String, ColumnType>,
     ) -> Result<(FeatureSetVersion, FeatureSet), ClientError> {
-        let example = self.get_dataset(example).await?;
+        let example = self.dataset(example).await?;
         let newest = match self.feature_set(name).await {
             Ok(newest) => Some(newest),
             Err(ClientError::Problem(_)) => None,
@@ -122,7 +122,7 @@ impl Client {
         dataset: &str,
     ) -> Result<Vec<Note>, ClientError> {
         let (_, set) = self.feature_set(reference).await?;
-        let raw = self.get_dataset(dataset).await?;
+        let raw = self.dataset(dataset).await?;
         if FeatureSetVersion::find(raw.columns.iter().map(|column| column.name.as_str())).is_some() {
             return Ok(Vec::new());
         }
@@ -150,7 +150,8 @@ impl Client {
         on_progress: impl Fn(u64) + Send + 'static,
     ) -> Result<(FeatureSetVersion, DatasetView), ClientError> {
         let (version, set) = self.feature_set(reference).await?;
-        let DatasetDetails { view: raw, formats, time_spellings, .. } = self.get_dataset(dataset).await?;
+        let raw = self.dataset(dataset).await?;
+        let DatasetView { formats, time_spellings, .. } = raw.clone();
         let text_columns = set.takes_as_text(&time_spellings);
         let pinned = version.clone();
         let transform =

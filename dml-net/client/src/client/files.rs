@@ -6,7 +6,7 @@ use dml_net_protocol::{
     compile_once, literal,
     routes::{VERSION_HEADER, escape},
     view::{
-        DatasetDetails, FileQuery, FileReplicas, FileView, NameQuery, NamedVersion, Page, StoredFile,
+        DatasetView, FileQuery, FileReplicas, FileView, NameQuery, NamedVersion, Page, StoredFile,
         UploadOptions,
     },
 };
@@ -118,17 +118,8 @@ impl Client {
         self.send_empty(Method::DELETE, &path).await.map(drop)
     }
 
-    /// Grants or revokes read access to a file for another owner, or for everyone if `reader` is `*`.
-    pub async fn share_file(&self, name: &str, reader: &str, is_granted: bool) -> Result<(), ClientError> {
-        self.set_reader("files", name, reader, is_granted).await.map(drop)
-    }
-
     /// Creates a dataset from a versioned file, given as `NAME` or `NAME@VERSION`, without downloading it.
-    pub async fn import_file(
-        &self,
-        file: &str,
-        options: &UploadOptions,
-    ) -> Result<DatasetDetails, ClientError> {
+    pub async fn import_file(&self, file: &str, options: &UploadOptions) -> Result<DatasetView, ClientError> {
         let options = literal!(UploadOptions { file: Some(file.into()), ..options.clone() });
         let mut retries = super::busy::BusyRetries::default();
         loop {

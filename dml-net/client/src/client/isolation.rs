@@ -28,18 +28,6 @@ impl Client {
         self.get(&format!("/v1/readers/{collection}/{}", escape(id))).await
     }
 
-    /// Grants or revokes read access to a private dataset, training, study or batch prediction. `reader` is an owner, or
-    /// `*` for everyone.
-    pub async fn share(
-        &self,
-        collection: Collection,
-        id: &str,
-        reader: &str,
-        is_granted: bool,
-    ) -> Result<(), ClientError> {
-        self.set_reader(&collection.to_string(), id, reader, is_granted).await.map(drop)
-    }
-
     /// Grants or revokes read access, and returns the warnings, such as that `reader` is no known owner. `collection` is
     /// `files`, `registry`, `datasets`, `trainings`, `studies` or `predictions`.
     pub async fn set_reader(

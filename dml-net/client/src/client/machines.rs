@@ -33,7 +33,7 @@ impl Client {
         let mut request = TokenRequest::new(format!("{}-invitation", role.name()), role.scope());
         request.expires_in = Some(lifetime.into());
         request.invitation = Some(role);
-        let token = self.issue_token(&request).await?;
+        let token = self.create_token(&request).await?;
         let secret =
             token.secret.clone().ok_or_else(|| Problem::internal("the cluster did not return a secret"))?;
         let mut nodes = self.nodes().await?;

@@ -43,7 +43,6 @@ mod workflows;
 use std::{sync::Arc, time::Duration};
 
 use axum::body::Bytes;
-use dml_compute::metrics::Report;
 use dml_core::{Digest, Note, RecordKind};
 use dml_net_protocol::{
     compile_once, literal,
@@ -51,10 +50,9 @@ use dml_net_protocol::{
     routes::INTERFACE_HEADER,
     secret::Secret,
     view::{
-        DatasetView, DownloadOptions, EnsemblePredictions, EnsembleView, ModelView, NewFit, NewPrediction,
-        NewRevocation, NewStudy, NewToken, NewTraining, NodeView, Page, Paging, PredictedRows,
-        PredictionView, RetainedResource, RevocationView, RoutingView, RowsToPredict, RowsView, StudyView,
-        TokenDetails, TokenRequest, TokenView, TrainingView, TrialsView, UploadOptions,
+        DatasetView, EnsemblePredictions, EnsembleView, ModelView, NewFit, NewRevocation, NodeView, Page,
+        Paging, PredictionView, RetainedResource, RevocationView, RoutingView, RowsToPredict, RowsView,
+        StudyView, TokenRequest, TokenView, TrainingView, TrialsView, UploadOptions,
     },
 };
 use dml_net_transport::{
@@ -191,7 +189,7 @@ impl Client {
             name: (!name.is_empty()).then(|| name.into()),
             ..UploadOptions::default()
         });
-        Ok(self.create_dataset(&options, content_type, chunks).await?.view)
+        self.create_dataset(&options, content_type, chunks).await
     }
 
     /// Uploads a table from a `multipart/form-data` body. The dataset is named after the file.
@@ -204,7 +202,7 @@ impl Client {
         self.list("datasets", paging).await
     }
 
-    /// Returns a dataset by ID or name.
+    /// Returns a dataset by ID or name, with the notes of its latest upload.
     pub async fn dataset(&self, id: &str) -> Result<DatasetView, ClientError> {
         self.get(&format!("/v1/datasets/{}", escape(id))).await
     }
@@ -226,39 +224,14 @@ impl Client {
         self.get(&format!("/v1/datasets/{}/rows?offset={offset}&limit={limit}", escape(id))).await
     }
 
-    /// Creates a training, or resumes an identical existing one. [`Self::create_training`] takes all options.
-    pub async fn train(&self, training: &NewTraining) -> Result<TrainingView, ClientError> {
-        self.post("/v1/trainings", training).await
-    }
-
     /// Returns a page of trainings, newest first.
     pub async fn trainings(&self, paging: &Paging) -> Result<Page<TrainingView>, ClientError> {
         self.list("trainings", paging).await
     }
 
-    /// Returns a training by ID or name.
-    pub async fn training(&self, id: &str) -> Result<TrainingView, ClientError> {
-        self.get(&format!("/v1/trainings/{}", escape(id))).await
-    }
-
-    /// Watches a training until it finishes and returns its final state. Calls `on_update` with every observed
-    /// state, including the final one.
-    pub async fn watch(
-        &self,
-        id: &str,
-        on_update: impl FnMut(&TrainingView),
-    ) -> Result<TrainingView, ClientError> {
-        self.follow_events(RecordKind::Training, id, on_update, |training| training.state).await
-    }
-
     /// Cancels a training.
     pub async fn cancel(&self, id: &str) -> Result<TrainingView, ClientError> {
         self.post(&format!("/v1/trainings/{}/cancel", escape(id)), &serde_json::json!({})).await
-    }
-
-    /// Creates a study, or resumes an identical existing one. [`Self::create_study`] takes all options.
-    pub async fn tune(&self, study: &NewStudy) -> Result<StudyView, ClientError> {
-        self.post("/v1/studies", study).await
     }
 
     /// Returns a page of studies, newest first.
@@ -357,22 +330,6 @@ impl Client {
         read_body(error_for_status(response).await?).await
     }
 
-    /// Predicts JSON rows synchronously.
-    pub async fn predict_rows(&self, id: &str, rows: &RowsToPredict) -> Result<PredictedRows, ClientError> {
-        self.post(&format!("/v1/models/{}/predict", escape(id)), rows).await
-    }
-
-    /// Evaluates a model on a dataset that contains its target column.
-    ///
-    /// Logs a warning if the model was trained on those rows. [`Self::evaluate_and_check`] returns it instead.
-    pub async fn evaluate(&self, model: &str, dataset: &str) -> Result<Report, ClientError> {
-        let (report, notes) = self.evaluate_and_check(model, dataset).await?;
-        for note in notes.iter().filter(|note| note.warning) {
-            tracing::warn!("{note}");
-        }
-        Ok(report)
-    }
-
     /// Fits an ensemble and waits for it to finish.
     pub async fn fit_ensemble(&self, request: &NewFit) -> Result<EnsembleView, ClientError> {
         self.post("/v1/ml-distributed/fit", request).await
@@ -391,23 +348,6 @@ impl Client {
         rows: &RowsToPredict,
     ) -> Result<EnsemblePredictions, ClientError> {
         self.post(&format!("/v1/ml-distributed/predict?name={}", escape(name)), rows).await
-    }
-
-    /// Streams an ensemble's predictions for a dataset. `media_type` selects the format.
-    ///
-    /// If some members were unavailable, also returns the number used and the total, such as `3/5`.
-    pub async fn predict_dataset_with_ensemble(
-        &self,
-        name: &str,
-        dataset: &str,
-        media_type: &str,
-    ) -> Result<(Body, Option<String>), ClientError> {
-        self.download_ensemble_results(name, dataset, media_type, &DownloadOptions::default()).await
-    }
-
-    /// Creates a batch prediction.
-    pub async fn predict(&self, prediction: &NewPrediction) -> Result<PredictionView, ClientError> {
-        self.post("/v1/predictions", prediction).await
     }
 
     /// Returns a page of batch predictions, newest first.
@@ -430,29 +370,13 @@ impl Client {
         self.follow_events(RecordKind::Prediction, id, on_update, |prediction| prediction.state).await
     }
 
-    /// Streams the rows predicted so far. `media_type` is any table format that the API supports, such as
-    /// `text/csv`.
-    pub async fn results(&self, id: &str, media_type: &str) -> Result<Body, ClientError> {
-        self.download_results(id, media_type, &DownloadOptions::default()).await
-    }
-
     /// Creates a token. Its secret appears only in this response.
-    pub async fn create_token(&self, token: &NewToken) -> Result<TokenView, ClientError> {
+    pub async fn create_token(&self, token: &TokenRequest) -> Result<TokenView, ClientError> {
         self.post("/v1/tokens", token).await
     }
 
     /// Returns a page of tokens, newest first.
     pub async fn tokens(&self, paging: &Paging) -> Result<Page<TokenView>, ClientError> {
-        self.list("tokens", paging).await
-    }
-
-    /// Creates a token, which may have an owner. Its secret appears only in this response.
-    pub async fn issue_token(&self, request: &TokenRequest) -> Result<TokenDetails, ClientError> {
-        self.post("/v1/tokens", request).await
-    }
-
-    /// Returns a page of tokens with their owners, newest first.
-    pub async fn list_tokens(&self, paging: &Paging) -> Result<Page<TokenDetails>, ClientError> {
         self.list("tokens", paging).await
     }
 

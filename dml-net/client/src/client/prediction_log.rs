@@ -6,7 +6,7 @@ use dml_net_protocol::{
     compile_once,
     routes::{self, escape},
     view::{
-        DatasetDetails, DeploymentHealth, NewLogDataset, NewRetraining, Note, OutcomesQuery, OutcomesView,
+        DatasetView, DeploymentHealth, NewLogDataset, NewRetraining, Note, OutcomesQuery, OutcomesView,
         PredictionLogQuery, QualityQuery, QualityView, ReadOptions, RetrainingView,
     },
 };
@@ -60,7 +60,7 @@ impl Client {
         &self,
         name: &str,
         new: &NewLogDataset,
-    ) -> Result<DatasetDetails, ClientError> {
+    ) -> Result<DatasetView, ClientError> {
         self.post(&path(name, "log/datasets", &[]), new).await
     }
 

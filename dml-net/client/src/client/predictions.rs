@@ -1,13 +1,12 @@
 //! The [`Client`] calls for predictions with a decision threshold or explanations, and for browsing their results.
 
 use dml_compute::table::{ChunkSink, ChunkSpool};
-use dml_core::ErrorCode;
 use dml_net_protocol::{
     compile_once,
     problem::Problem,
     routes::escape,
     view::{
-        DatasetView, OnlinePredictions, PredictOptions, PredictionDetails, PredictionRequest, ReadOptions,
+        DatasetView, OnlinePredictions, PredictOptions, PredictionRequest, PredictionView, ReadOptions,
         RowsToPredict, RowsView,
     },
 };
@@ -32,13 +31,8 @@ impl Client {
     pub async fn create_prediction(
         &self,
         request: &PredictionRequest,
-    ) -> Result<PredictionDetails, ClientError> {
+    ) -> Result<PredictionView, ClientError> {
         self.post("/v1/predictions", request).await
-    }
-
-    /// Returns a batch prediction by ID or name, with the names of its model and its dataset.
-    pub async fn get_prediction(&self, id: &str) -> Result<PredictionDetails, ClientError> {
-        self.get(&format!("/v1/predictions/{}", escape(id))).await
     }
 
     /// Returns up to `limit` results of a batch prediction, starting at `offset`.

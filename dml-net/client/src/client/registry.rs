@@ -149,9 +149,4 @@ impl Client {
     pub async fn aliases(&self, name: &str) -> Result<Vec<AliasView>, ClientError> {
         Ok(self.get::<Page<AliasView>>(&format!("{}/aliases", path(name, None))).await?.items)
     }
-
-    /// Grants or revokes the use of a registered model for another owner, or for everyone if `reader` is `*`.
-    pub async fn share_model(&self, name: &str, reader: &str, is_granted: bool) -> Result<(), ClientError> {
-        self.set_reader("registry", name, reader, is_granted).await.map(drop)
-    }
 }

@@ -388,15 +388,10 @@ mod tests {
             .fallback(async || Problem::unavailable("no db node is reachable"));
         // This worker's event stream ends before the final state.
         let broken = unavailable.clone().route("/v1/trainings/{id}/events", get("data: \"running\"\n\n"));
-        let table = DatasetView {
-            id: dml_core::Digest::of(b""),
-            name: None,
-            rows: 1,
-            bytes: 1,
-            columns: Vec::new(),
-            created_ms: 0,
-            replicas: None,
-        };
+        let table = DatasetView::new(
+            dml_core::Digest::of(b""),
+            dml_core::Dataset { rows: 1, columns: Vec::new(), chunks: Vec::new() },
+        );
         let healthy = Router::new()
             .route("/readyz", get("ready"))
             .route("/word", get(handler("got")).post(handler("posted")))

@@ -8,7 +8,7 @@ use std::{
 use axum::body::Bytes;
 use dml_net_protocol::{
     compile_once,
-    view::{DatasetDetails, UploadOptions},
+    view::{DatasetView, UploadOptions},
 };
 use dml_net_transport::rpc::OCTET_STREAM;
 use futures_util::{Stream, TryStreamExt};
@@ -41,7 +41,7 @@ impl Client {
         &self,
         url: &str,
         options: &UploadOptions,
-    ) -> Result<DatasetDetails, UrlUploadError> {
+    ) -> Result<DatasetView, UrlUploadError> {
         let url = TableUrl::parse(url)?;
         let notes = OnceLock::new();
         let open = || async {
@@ -61,7 +61,7 @@ impl Client {
         options: &UploadOptions,
         content_type: &str,
         mut open: impl FnMut() -> F,
-    ) -> Result<DatasetDetails, UrlUploadError>
+    ) -> Result<DatasetView, UrlUploadError>
     where
         F: Future<Output = Result<S, SourceError>>,
         S: Stream<Item = Result<Bytes, SourceError>> + Send + 'static,
@@ -85,7 +85,7 @@ impl Client {
         options: &UploadOptions,
         content_type: &str,
         source: impl Stream<Item = Result<Bytes, SourceError>> + Send + 'static,
-    ) -> Result<DatasetDetails, UrlUploadError> {
+    ) -> Result<DatasetView, UrlUploadError> {
         let failure = Arc::new(OnceLock::new());
         let recorder = Arc::clone(&failure);
         let chunks =

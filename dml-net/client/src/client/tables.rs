@@ -6,7 +6,7 @@ use dml_net_protocol::{
     compile_once, literal,
     routes::{escape, query},
     view::{
-        DatasetDetails, DownloadOptions, InputFormats, MaxFailed, NewEvaluation, Note, NoteList, ReadOptions,
+        DatasetView, DownloadOptions, InputFormats, MaxFailed, NewEvaluation, Note, NoteList, ReadOptions,
         TablePreview, TimeSpellings, UploadOptions,
     },
 };
@@ -22,13 +22,13 @@ use crate::{Client, ClientError};
 
 #[compile_once]
 impl Client {
-    /// Like [`Self::upload`], with options. Also returns notes on how the table was read.
+    /// Like [`Self::upload`], with options.
     pub async fn create_dataset(
         &self,
         options: &UploadOptions,
         content_type: &str,
         chunks: impl Stream<Item = UploadChunk> + Send + 'static,
-    ) -> Result<DatasetDetails, ClientError> {
+    ) -> Result<DatasetView, ClientError> {
         self.send_stream(Method::POST, &options.path(), content_type, Body::from_stream(chunks)).await
     }
 
@@ -50,7 +50,7 @@ impl Client {
         model: &str,
         dataset: &str,
         max_failed: Option<MaxFailed>,
-    ) -> Result<DatasetDetails, ClientError> {
+    ) -> Result<DatasetView, ClientError> {
         let options = literal!(UploadOptions {
             model: Some(model.into()),
             dataset: Some(dataset.into()),
@@ -58,11 +58,6 @@ impl Client {
             ..UploadOptions::default()
         });
         self.post(&options.path(), &[(); 0]).await
-    }
-
-    /// Returns a dataset by ID or name, with the notes of its latest upload.
-    pub async fn get_dataset(&self, id: &str) -> Result<DatasetDetails, ClientError> {
-        self.get(&format!("/v1/datasets/{}", escape(id))).await
     }
 
     /// Replaces the notes of a dataset.
@@ -97,13 +92,9 @@ impl Client {
         Ok(self.get::<NoteList>(&path).await?.notes)
     }
 
-    /// Like [`Self::evaluate`]. Also returns the notes on the rows, such as the warning that the model was trained on
-    /// them. They come from a header, which has a size limit.
-    pub async fn evaluate_and_check(
-        &self,
-        model: &str,
-        dataset: &str,
-    ) -> Result<(Report, Vec<Note>), ClientError> {
+    /// Evaluates a model on a dataset that contains its target column. Also returns the notes on the rows, such as the
+    /// warning that the model was trained on them. They come from a header, which has a size limit.
+    pub async fn evaluate(&self, model: &str, dataset: &str) -> Result<(Report, Vec<Note>), ClientError> {
         let path = format!("/v1/models/{}/evaluate", escape(model));
         let response =
             self.send_json(Method::POST, &path, &NewEvaluation { dataset: dataset.into() }).await?;
@@ -116,7 +107,7 @@ impl Client {
         Ok(self.get::<NoteList>(&format!("/v1/predictions/{}/notes", escape(id))).await?.notes)
     }
 
-    /// Like [`Self::results`], with options.
+    /// Streams the rows predicted so far. `media_type` is any table format that the API supports, such as `text/csv`.
     pub async fn download_results(
         &self,
         id: &str,
@@ -163,7 +154,9 @@ impl Client {
         Ok((response.into_body(), notes))
     }
 
-    /// Like [`Self::predict_dataset_with_ensemble`], with options.
+    /// Streams an ensemble's predictions for a dataset. `media_type` selects the format.
+    ///
+    /// If some members were unavailable, also returns the number used and the total, such as `3/5`.
     pub async fn download_ensemble_results(
         &self,
         name: &str,

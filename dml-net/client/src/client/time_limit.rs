@@ -7,7 +7,7 @@ use dml_core::ErrorCode;
 use dml_net_protocol::{
     problem::Problem,
     random::random,
-    view::{TimeLimit, TimeLimitUpdate, TrainingDetails, TrainingRequest},
+    view::{TimeLimit, TimeLimitUpdate, TrainingRequest, TrainingView},
 };
 use http_body_util::BodyExt;
 use hyper::Method;
@@ -27,7 +27,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(45);
 #[non_exhaustive]
 pub struct LimitedTraining {
     /// The best training that succeeded in time, or else the first one in its final state.
-    pub training: TrainingDetails,
+    pub training: TrainingView,
     /// The request that reproduces it without a time limit.
     pub request: TrainingRequest,
 }
@@ -65,7 +65,7 @@ impl Client {
         &self,
         request: &TrainingRequest,
         limit: Duration,
-        mut on_update: impl FnMut(&TrainingDetails),
+        mut on_update: impl FnMut(&TrainingView),
     ) -> Result<LimitedTraining, ClientError> {
         // This reports an invalid budget before JSON can turn it into null.
         request.budget_ladder().map_err(Problem::from)?;
@@ -107,7 +107,7 @@ impl Client {
     async fn last_update(
         &self,
         mut updates: Updates,
-        on_update: &mut impl FnMut(&TrainingDetails),
+        on_update: &mut impl FnMut(&TrainingView),
     ) -> Option<TimeLimitUpdate> {
         let mut update = updates.next().await;
         while let Some(TimeLimitUpdate::Started(training)) = &update {
@@ -128,7 +128,7 @@ impl Client {
 
     /// Cancels a training that [`Self::train_within`] has started, unless another request has submitted it too. `created` is
     /// the first state that `on_update` received for it.
-    pub async fn abandon_training(&self, created: &TrainingDetails) -> Result<(), ClientError> {
+    pub async fn abandon_training(&self, created: &TrainingView) -> Result<(), ClientError> {
         let Some(name) =
             created.name.as_ref().filter(|name| name.starts_with(TimeLimitUpdate::TEMPORARY_PREFIX))
         else {

@@ -7,7 +7,7 @@ use dml_compute::{Error, TrainedModel, open_table, plan::internal::warnings_firs
 use dml_core::{ErrorCode, training::State};
 use dml_net_protocol::{
     problem::Problem,
-    view::{DatasetDetails, TrainingRequest, UploadOptions, report},
+    view::{DatasetView, TrainingRequest, UploadOptions, report},
 };
 use dml_net_transport::rpc::OCTET_STREAM;
 use futures_util::stream;
@@ -70,7 +70,7 @@ impl Client {
         &self,
         path: &Path,
         request: &TrainingRequest,
-    ) -> Result<DatasetDetails, TrainFileError> {
+    ) -> Result<DatasetView, TrainFileError> {
         let mut options = UploadOptions::default();
         options.name = Some(request.dataset.clone()).filter(|name| !name.is_empty());
         options.read.set("target", &request.target).map_err(Error::Table)?;

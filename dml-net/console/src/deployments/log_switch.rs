@@ -66,7 +66,7 @@ async fn unchanged(client: &Client, deployment: &DeploymentView) -> Result<NewDe
         return Ok(new);
     }
     let Some(alias) = &deployment.follows else { return Ok(NewDeployment::new(serving)) };
-    if client.get_model(alias).await?.name != *serving {
+    if client.model(alias).await?.name != *serving {
         let detail = format!(
             "the deployment follows {alias}, but still serves {serving}: roll out one of them with the log on"
         );

@@ -72,7 +72,7 @@ async fn render(
     let name = &deployment.name;
     let form = match &deployment.serving {
         Some(serving) => {
-            let model = client.get_model(serving).await?;
+            let model = client.model(serving).await?;
             let try_it = TryIt::for_deployment(client, &model, &deployment, row, submitted).await?;
             html! {
                 p { "Serves " (model_link(serving)) ". " (logging(&deployment)) }

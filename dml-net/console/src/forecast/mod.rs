@@ -13,7 +13,7 @@ use dml_net_protocol::{
     problem::Problem,
     remedies::Interface,
     routes::{self, escape},
-    view::{DatasetView, ModelDetails, Paging, SeriesForecast},
+    view::{DatasetView, ModelView, Paging, SeriesForecast},
 };
 use maud::{Markup, html};
 
@@ -23,7 +23,7 @@ use crate::{format, layout, upload, verdict};
 /// A forecaster, and the user's choices on its page.
 #[derive(Clone, Copy)]
 pub(super) struct Results<'a> {
-    model: &'a ModelDetails,
+    model: &'a ModelView,
     summary: &'a ForecastSummary,
     /// The text that refers to the model in the API.
     reference: &'a str,
@@ -33,7 +33,7 @@ pub(super) struct Results<'a> {
 
 impl<'a> Results<'a> {
     /// Returns `None` for any other model than a forecaster. `future` may be empty.
-    pub(super) fn new(model: &'a ModelDetails, reference: &'a str, future: &'a str) -> Option<Self> {
+    pub(super) fn new(model: &'a ModelView, reference: &'a str, future: &'a str) -> Option<Self> {
         let summary = model.forecast.as_ref()?;
         let future = Some(future).filter(|future| !future.is_empty() && !summary.known.is_empty());
         Some(Self { model, summary, reference, future })

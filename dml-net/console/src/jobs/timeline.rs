@@ -60,7 +60,7 @@ pub(crate) async fn page(
 
 /// Returns a training, study or prediction, with the names of a training's models by their index.
 async fn find_job(client: &Client, id: &str) -> Result<(JobSummary, BTreeMap<usize, String>), ClientError> {
-    let training = client.training(id).await;
+    let training = client.get_training(id).await;
     if !is_not_found(&training) {
         let training = training?;
         let models = training.models.iter().map(|model| (model.place, model.name.clone()));

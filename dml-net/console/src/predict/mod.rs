@@ -12,7 +12,7 @@ use dml_net_client::Client;
 use dml_net_protocol::{
     handlers::{get, post},
     literal,
-    view::{Collection, DeploymentView, NameQuery, Paging, PredictionDetails, TaskQuery, TrainingView},
+    view::{Collection, DeploymentView, NameQuery, Paging, PredictionView, TaskQuery, TrainingView},
 };
 use maud::html;
 
@@ -48,7 +48,7 @@ async fn page(Extension(client): Extension<Client>, layout: Layout) -> PageResul
     let (trainings, datasets, predictions, deployments, registered, tasks) = tokio::join!(
         client.trainings(&newest),
         client.datasets(&newest),
-        client.annotated_page::<PredictionDetails>(Collection::Predictions, &recent),
+        client.annotated_page::<PredictionView>(Collection::Predictions, &recent),
         client.deployments(&names),
         model_suggestions(&client),
         client.tasks(&recent_tasks),

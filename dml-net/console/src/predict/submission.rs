@@ -15,7 +15,7 @@ use dml_net_protocol::{
     literal,
     problem::Problem,
     routes::{OPTION_FIELD_PREFIX, escape},
-    view::{DatasetView, MaxFailed, ModelDetails, NewTask, PredictionRequest, ReadOptions, UploadOptions},
+    view::{DatasetView, MaxFailed, ModelView, NewTask, PredictionRequest, ReadOptions, UploadOptions},
 };
 
 use super::Predictor;
@@ -132,7 +132,7 @@ fn bad_choice(detail: &str) -> ClientError {
 async fn start(client: &Client, settings: &Settings, rows: Rows<'_>) -> Result<String, ClientError> {
     match &settings.predictor {
         Some(Predictor::Model(reference)) => {
-            let model = client.get_model(reference).await?;
+            let model = client.model(reference).await?;
             let dataset = dataset_of(client, settings, reference, rows).await?;
             predict(client, settings, reference, &model.target, &dataset).await
         }
@@ -179,9 +179,9 @@ async fn start_on_deployment(
 async fn explainable(
     client: &Client,
     serving: Option<String>,
-) -> Result<Option<(String, ModelDetails)>, ClientError> {
+) -> Result<Option<(String, ModelView)>, ClientError> {
     let Some(serving) = serving else { return Ok(None) };
-    match client.get_model(&serving).await {
+    match client.model(&serving).await {
         Ok(model) => Ok(model.capabilities().stored_predictions.is_ok().then_some((serving, model))),
         Err(ClientError::Problem(problem)) if problem.status < 500 => Ok(None),
         Err(error) => Err(error),
@@ -222,7 +222,7 @@ async fn dataset_of(
         max_failed: Some(MaxFailed::ANY),
         ..UploadOptions::default()
     });
-    Ok(forward(file, |chunks| client.create_dataset(&options, content_type, chunks)).await?.view)
+    Ok(forward(file, |chunks| client.create_dataset(&options, content_type, chunks)).await?)
 }
 
 /// Creates a batch prediction that is named `TABLE-TARGET`. Returns the path of its page.

@@ -139,7 +139,7 @@ async fn render(
 ) -> Result<Response, ClientError> {
     let (banner, fields) = filled.unzip();
     let fields = fields.unwrap_or(FormFields(&[]));
-    let dataset = client.get_dataset(&query.dataset).await?;
+    let dataset = client.dataset(&query.dataset).await?;
     let target = query.target.as_ref();
     let exact = dataset.columns.iter().find(|column| Some(&column.name) == target);
     // The dataset's page submits the target with a form, in which browsers convert line endings.

@@ -8,7 +8,7 @@ use axum::response::Response;
 use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{
     problem::Problem,
-    view::{TrainingDetails, TrainingRequest},
+    view::{TrainingRequest, TrainingView},
 };
 use futures_util::stream;
 use maud::{Markup, html};
@@ -67,7 +67,7 @@ async fn run(
     updates: mpsc::UnboundedSender<Update>,
 ) {
     let mut running = None;
-    let report = |training: &TrainingDetails| {
+    let report = |training: &TrainingView| {
         if running.replace(training.id) != Some(training.id) {
             drop(updates.send(Ok(started(training))));
         }
@@ -87,14 +87,14 @@ async fn run(
     drop(updates.send(last));
 }
 
-fn started(training: &TrainingDetails) -> Markup {
+fn started(training: &TrainingView) -> Markup {
     html! {
         p { "Started " a href={ "trainings/" (training.id) } target="_blank" { (format::id(&training.id)) }
             " with " (format::counted(training.models.len() as u64, "model")) "." }
     }
 }
 
-fn outcome(training: &TrainingDetails) -> Markup {
+fn outcome(training: &TrainingView) -> Markup {
     let mut notes = training.notes.clone();
     notes.retain(|note| LIMIT_NOTES.contains(&note.code.as_str()));
     html! {

@@ -3,7 +3,7 @@
 use dml_compute::model::FEATURE_SET_MARKER;
 use dml_core::{Remedy, Truncated, training::State};
 
-use crate::view::{Note, TrainingDetails};
+use crate::view::{Note, TrainingView};
 
 /// Returns the warning whose columns may give away the target.
 pub fn leak_warning(notes: &[Note]) -> Option<&Note> {
@@ -11,7 +11,7 @@ pub fn leak_warning(notes: &[Note]) -> Option<&Note> {
 }
 
 /// Returns the [`leak_warning`] of a training, unless it has failed and so has no scores to doubt.
-pub fn suspected_leak(training: &TrainingDetails) -> Option<&Note> {
+pub fn suspected_leak(training: &TrainingView) -> Option<&Note> {
     leak_warning(&training.notes).filter(|_| training.state != State::Failed)
 }
 
@@ -28,7 +28,7 @@ pub fn leak_verdict(leak: &Note, target: &str) -> String {
 }
 
 /// Returns the features of a training other than the suspects, or `None` if it has no suspects or nothing else.
-pub fn unsuspected_features(training: &TrainingDetails) -> Option<Vec<String>> {
+pub fn unsuspected_features(training: &TrainingView) -> Option<Vec<String>> {
     let leak = suspected_leak(training).filter(|leak| !leak.columns.is_empty())?;
     let suspects = match &leak.remedy {
         Some(Remedy::ExcludeAll { columns }) => columns,

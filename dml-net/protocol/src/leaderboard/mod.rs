@@ -16,7 +16,7 @@ use dml_core::{
 
 use crate::{
     format::{counted, interval, metric_mean, number},
-    view::{ModelDetails, NewValidation, StudyDetails, TrainedView, TrainingDetails, report},
+    view::{ModelView, NewValidation, StudyView, TrainedView, TrainingView, report},
 };
 
 pub use forecast::{backtest_facts, forecast_facts, forecast_verdict};
@@ -28,7 +28,7 @@ pub use verdict::{feature_scores, model_verdict, verdict};
 
 /// Returns the metrics that rank a model. The winner's own `metrics` are corrected for its selection, and they are
 /// the ones that verdicts, leaderboards and lists quote.
-pub fn validation_report(training: &TrainingDetails, model: &TrainedView) -> Option<Report> {
+pub fn validation_report(training: &TrainingView, model: &TrainedView) -> Option<Report> {
     match &training.selection {
         Some(selection) if selection.model == model.name => Some(selection.validation.clone()),
         Some(_) | None => report(model.metrics.as_ref()),
@@ -36,7 +36,7 @@ pub fn validation_report(training: &TrainingDetails, model: &TrainedView) -> Opt
 }
 
 /// Returns the name and heading of each metric to show. The ranking metric is first.
-pub fn columns(training: &TrainingDetails) -> Vec<(&str, &str)> {
+pub fn columns(training: &TrainingView) -> Vec<(&str, &str)> {
     let ranked_by = training.ranked_by();
     let best = training.models.iter().find_map(|model| validation_report(training, model));
     let others = best.as_ref().map_or_else(|| leaderboard_columns(training.task).to_vec(), report_columns);
@@ -46,19 +46,19 @@ pub fn columns(training: &TrainingDetails) -> Vec<(&str, &str)> {
 }
 
 /// Returns a model's weight in the ensemble as a percentage, or `None` if it is not a member.
-pub fn ensemble_weight(training: &TrainingDetails, model: &TrainedView) -> Option<String> {
+pub fn ensemble_weight(training: &TrainingView, model: &TrainedView) -> Option<String> {
     let weight = training.selection.as_ref()?.weights.get(&model.name).filter(|weight| **weight > 0.0)?;
     Some(format!("{:.0} %", weight * 100.0))
 }
 
 /// Returns `true` if the correction for selection changes a model's metric `name`, as it is shown.
-pub fn is_corrected(training: &TrainingDetails, model: &TrainedView, name: &str) -> bool {
+pub fn is_corrected(training: &TrainingView, model: &TrainedView, name: &str) -> bool {
     let shown = |report: Option<Report>| report.map(|report| metric_mean(&report, name));
     shown(validation_report(training, model)) != shown(report(model.metrics.as_ref()))
 }
 
 /// Explains why the winner is first if another model shows a better score.
-pub fn rank_explanation(training: &TrainingDetails) -> Option<String> {
+pub fn rank_explanation(training: &TrainingView) -> Option<String> {
     let selection = training.selection.as_ref()?;
     let ranking = Metric::from_name(training.ranked_by())?;
     let score = |model: &TrainedView| report(model.metrics.as_ref())?.score(ranking);
@@ -84,7 +84,7 @@ pub fn rank_explanation(training: &TrainingDetails) -> Option<String> {
 }
 
 /// Returns `true` if the race did not train the model at full strength, and the ensemble does not use it.
-pub fn is_eliminated(training: &TrainingDetails, model: &TrainedView) -> bool {
+pub fn is_eliminated(training: &TrainingView, model: &TrainedView) -> bool {
     // Only this note names them, at the end of its message.
     let note = training.notes.iter().find(|note| note.code == "models-eliminated");
     let names = note.and_then(|note| note.message.rsplit(": ").next()).unwrap_or_default();
@@ -114,7 +114,7 @@ pub fn split_description(validation: NewValidation, time: Option<&str>, fold_col
 }
 
 /// Returns the [`split_description`] of a training.
-pub fn training_split(training: &TrainingDetails) -> String {
+pub fn training_split(training: &TrainingView) -> String {
     match training.model_kind() {
         ModelKind::Forecaster => "a backtest".into(),
         ModelKind::Single
@@ -133,7 +133,7 @@ fn percent(fraction: f64) -> String {
 
 /// Returns labeled statements about the model that a finished training delivers: how it was trained, when it predicts
 /// the positive class, and the score to expect of it unless a leak is suspected. `best` is that model.
-pub fn outcome(training: &TrainingDetails, best: Option<&ModelDetails>) -> Vec<(&'static str, String)> {
+pub fn outcome(training: &TrainingView, best: Option<&ModelView>) -> Vec<(&'static str, String)> {
     if let Some(summary) = &training.forecast {
         return forecast_facts(&training.target, summary);
     }
@@ -161,7 +161,7 @@ pub fn outcome(training: &TrainingDetails, best: Option<&ModelDetails>) -> Vec<(
 }
 
 /// Describes the rows on which the delivered model was trained.
-fn final_fit(training: &TrainingDetails) -> String {
+fn final_fit(training: &TrainingView) -> String {
     let has_validation_table = training.fold_column.as_deref() == Some(VALIDATION_COLUMN);
     let all_rows = if has_validation_table { "both tables" } else { "all rows" };
     let members =
@@ -195,7 +195,7 @@ fn final_fit(training: &TrainingDetails) -> String {
 }
 
 /// Describes when a binary classifier predicts the positive class.
-fn decision_rule(training: &TrainingDetails, best: Option<&ModelDetails>) -> Option<String> {
+fn decision_rule(training: &TrainingView, best: Option<&ModelView>) -> Option<String> {
     let positive = training.positive.as_ref()?;
     let Some(requested) = &training.threshold else {
         return Some(format!("predicts the positive class '{positive}' if its probability is above 0.5"));
@@ -210,7 +210,7 @@ fn decision_rule(training: &TrainingDetails, best: Option<&ModelDetails>) -> Opt
 }
 
 /// Describes the winner's metric `name` on new rows. Recipe 1 does not correct it for selection, so it has none.
-fn expected_score(training: &TrainingDetails, winner: &TrainedView, name: &str) -> Option<String> {
+fn expected_score(training: &TrainingView, winner: &TrainedView, name: &str) -> Option<String> {
     let report = report(winner.metrics.as_ref()).filter(|_| training.recipe > 1)?;
     report.get(name)?;
     let rows = match (&training.time, &training.group) {
@@ -227,7 +227,7 @@ fn expected_score(training: &TrainingDetails, winner: &TrainedView, name: &str) 
 }
 
 /// States a study's score on the reserved rows, once its final training has been evaluated.
-pub fn study_result(study: &StudyDetails) -> Option<String> {
+pub fn study_result(study: &StudyView) -> Option<String> {
     let rows = match &study.time {
         Some(time) => format!("the latest {} of the rows by '{time}'", percent(RESERVED_FRACTION)),
         None => format!("a reserved {} of the rows", percent(RESERVED_FRACTION)),
@@ -236,7 +236,7 @@ pub fn study_result(study: &StudyDetails) -> Option<String> {
 }
 
 /// Returns a study's score for a list: the result on the reserved rows or, until then, the best selection score.
-pub fn study_score(study: &StudyDetails) -> Option<String> {
+pub fn study_score(study: &StudyView) -> Option<String> {
     match study.test_score {
         Some(score) => Some(format!("{} {}", study.metric, number(score))),
         None => Some(format!("selection {} {}", study.metric, number(study.leaders.first()?.score?))),

@@ -6,7 +6,7 @@ use dml_core::{Metric, Remedy, training::State};
 use super::validation_report;
 use crate::{
     format::evaluated_rows,
-    view::{NewValidation, Note, TrainingDetails},
+    view::{NewValidation, Note, TrainingView},
 };
 
 /// The code of the note that a submission has taken the name of an earlier training or study.
@@ -32,7 +32,7 @@ pub(crate) fn without_remedy(note: &Note) -> Note {
 }
 
 /// Returns the notes on a training. `word` is as for [`with_remedy`].
-pub fn training_notes(training: &TrainingDetails, word: &dyn Fn(Remedy) -> String) -> Vec<Note> {
+pub fn training_notes(training: &TrainingView, word: &dyn Fn(Remedy) -> String) -> Vec<Note> {
     // A worker of an earlier release does not send these.
     let mut absent = metric_notes(training);
     absent.retain(|note| training.notes.iter().all(|sent| sent.code != note.code));
@@ -40,7 +40,7 @@ pub fn training_notes(training: &TrainingDetails, word: &dyn Fn(Remedy) -> Strin
 }
 
 /// Returns advice on how to read or improve the metrics of a training.
-pub fn metric_notes(training: &TrainingDetails) -> Vec<Note> {
+pub fn metric_notes(training: &TrainingView) -> Vec<Note> {
     let mut notes = Vec::new();
     for model in &training.models {
         if let Some(report) =

@@ -5,14 +5,14 @@ use dml_core::Task;
 
 use crate::{
     format::{count, decimals, metric_value},
-    view::{PeriodView, TrainingDetails},
+    view::{PeriodView, TrainingView},
 };
 
 /// Number of leading columns that hold times. The others hold numbers.
 pub const PERIOD_TIME_COLUMNS: usize = 2;
 
 /// Returns the headings and the rows of the table, or `None` if the training has no periods.
-pub fn period_table(training: &TrainingDetails) -> Option<(Vec<&str>, Vec<Vec<String>>)> {
+pub fn period_table(training: &TrainingView) -> Option<(Vec<&str>, Vec<Vec<String>>)> {
     let metric = training.ranked_by();
     let largest_bias =
         training.periods.iter().filter_map(|period| period.bias).map(f64::abs).reduce(f64::max);
@@ -31,7 +31,7 @@ pub fn period_table(training: &TrainingDetails) -> Option<(Vec<&str>, Vec<Vec<St
 }
 
 /// Says whose scores the [`period_table`] has, and what its bias is.
-pub fn period_caption(training: &TrainingDetails) -> String {
+pub fn period_caption(training: &TrainingView) -> String {
     let winner = training.models.first().map_or("the best model", |model| model.name.as_str());
     let has_bias = training.periods.iter().any(|period| period.bias.is_some());
     let bias = match training.task {

@@ -10,7 +10,7 @@ use dml_core::{Metric, Recipe, Task, Threshold, training::State};
 
 use crate::{
     format::{counted, decimals, metric_mean},
-    view::{ModelDetails, TrainingDetails, report},
+    view::{ModelView, TrainingView, report},
 };
 
 /// Maximum number of main features.
@@ -24,7 +24,7 @@ const MIN_FLAGGED_ROWS: u64 = 10;
 
 /// Returns the verdict on a training that has succeeded, followed by the main features of `best`, its best model.
 /// A [suspected leak](super::suspected_leak) is shown in its place.
-pub fn verdict(training: &TrainingDetails, best: Option<&ModelDetails>) -> Option<String> {
+pub fn verdict(training: &TrainingView, best: Option<&ModelView>) -> Option<String> {
     if let Some(summary) = &training.forecast {
         return super::forecast_verdict(summary);
     }
@@ -86,7 +86,7 @@ pub fn verdict(training: &TrainingDetails, best: Option<&ModelDetails>) -> Optio
 }
 
 /// States the scores of any model beside those of the baseline, without claiming that the difference is significant.
-pub fn model_verdict(model: &ModelDetails, baseline: Option<&Report>) -> Option<String> {
+pub fn model_verdict(model: &ModelView, baseline: Option<&Report>) -> Option<String> {
     if let Some(summary) = &model.forecast {
         return super::forecast_verdict(summary);
     }
@@ -224,12 +224,12 @@ fn flagged_rows(scores: &Report, class: &str) -> Option<u64> {
 }
 
 /// Returns the importance by which a model's features are ranked.
-pub fn feature_scores(model: &ModelDetails) -> Option<&BTreeMap<String, f64>> {
+pub fn feature_scores(model: &ModelView) -> Option<&BTreeMap<String, f64>> {
     // Permutation importance is measured on held-out rows, so it does not reward overfitting.
     model.permutation.as_ref().map(|permutation| &permutation.worse).or(model.importance.as_ref())
 }
 
-fn main_features(model: &ModelDetails) -> Option<String> {
+fn main_features(model: &ModelView) -> Option<String> {
     let scores = feature_scores(model)?;
     let mut ranked = Vec::from_iter(scores.iter().filter(|(name, _)| !name.starts_with(FEATURE_SET_MARKER)));
     ranked.sort_by(|a, b| b.1.total_cmp(a.1));

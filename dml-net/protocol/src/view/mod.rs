@@ -62,7 +62,7 @@ mod workflow;
 use std::{net::SocketAddr, time::Duration};
 
 use dml_core::{
-    Column, Digest, Scope,
+    Digest,
     lease::WorkUnit,
     node::{Holder, LeaseInfo, WorkerInfo},
     routing::ReplicaState,
@@ -71,8 +71,6 @@ use dml_core::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
-
-use crate::secret::Secret;
 
 pub use activity::{
     Bottleneck, DiskUsage, JobTiming, NodeUsage, Timeline, UnitOutcome, UnitSpan, UsageSample,
@@ -95,8 +93,8 @@ pub use dml_compute::forecast::{
 };
 #[cfg(feature = "compute")]
 pub use dml_compute::plan::{
-    FitOptions, NewEnsemble, NewModel, NewRequirements, NewSpace, NewStudy, NewTraining, NewValidation,
-    ParamSetting, Range, SearchDomain, StudyRequest, TimeLimit, TrainingRequest,
+    FitOptions, NewEnsemble, NewModel, NewRequirements, NewSpace, NewValidation, ParamSetting, Range,
+    SearchDomain, StudyRequest, TimeLimit, TrainingRequest,
 };
 pub use dml_core::ledger::Quota;
 pub use drift::{ColumnDrift, DriftBin, DriftPoint, DriftView};
@@ -120,18 +118,17 @@ pub use login::{LoginView, NewSession, SessionView, UserView};
 pub use machine::{MachineRole, MachineView, MachinesView};
 pub use max_failed::MaxFailed;
 #[cfg(feature = "compute")]
-pub use model::{FeatureView, ModelDetails, ModelView};
+pub use model::{FeatureView, ModelView};
 #[cfg(feature = "compute")]
 pub use model_comparison::{ComparisonRequest, ModelComparison};
 #[cfg(feature = "compute")]
-pub use owner::{TokenDetails, TokenRequest};
+pub use owner::{TokenRequest, TokenView};
 pub use page::{Page, Paging};
 #[cfg(feature = "compute")]
 pub use predict_options::PredictOptions;
 #[cfg(feature = "compute")]
 pub use prediction::{
-    NewEvaluation, NewPrediction, OnlinePredictions, PredictedRows, PredictionDetails, PredictionInputs,
-    PredictionRequest, PredictionView, RowsToPredict,
+    NewEvaluation, OnlinePredictions, PredictionInputs, PredictionRequest, PredictionView, RowsToPredict,
 };
 pub use prediction_log::{
     Decay, LogSettingsView, NewLogDataset, OutcomesQuery, OutcomesView, PeriodQuality, PredictionLogQuery,
@@ -158,10 +155,10 @@ pub use run::{
 pub use scheduling::{NodeDetails, RoutingDetails};
 pub use space::{OwnerSpace, Space, SpaceItem, SpaceQuery, SpaceView};
 #[cfg(feature = "compute")]
-pub use study::{StudyDetails, StudyView, TrialsView};
+pub use study::{StudyView, TrialsView};
 #[cfg(feature = "compute")]
 pub use table::{
-    DatasetDetails, DownloadOptions, InputFormats, InputSignature, Note, NoteList, ReadOptions, TablePreview,
+    DatasetView, DownloadOptions, InputFormats, InputSignature, Note, NoteList, ReadOptions, TablePreview,
     TimeSpellings, UploadOptions, failed_rows,
 };
 pub use task::{NewTask, TaskQuery, TaskState, TaskView};
@@ -169,31 +166,11 @@ pub use task::{NewTask, TaskQuery, TaskState, TaskView};
 #[doc(hidden)]
 pub use time_limit::TimeLimitUpdate;
 #[cfg(feature = "compute")]
-pub use training::{PeriodView, SelectionView, TrainedView, TrainingDetails, TrainingView, report};
+pub use training::{PeriodView, SelectionView, TrainedView, TrainingView, report};
 pub use workflow::{
     BackfillRun, BackfillView, DefinitionError, DefinitionView, NewBackfill, NewWorkflow, StepNode,
     WorkflowCheck, WorkflowVersionView, WorkflowView,
 };
-
-/// A dataset.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-pub struct DatasetView {
-    /// The ID, which is the digest of the content.
-    pub id: Digest,
-    /// The most recently assigned name.
-    pub name: Option<String>,
-    /// The number of rows.
-    pub rows: u64,
-    /// The stored size in bytes.
-    pub bytes: u64,
-    /// The name, type, missing value count and statistics of each column.
-    pub columns: Vec<Column>,
-    /// The upload time, in milliseconds since the Unix epoch.
-    pub created_ms: u64,
-    /// The number of replicas. Present only in the response to an upload.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub replicas: Option<u32>,
-}
 
 /// A resource that still exists under other names after one of its names was deleted.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
@@ -224,37 +201,6 @@ pub struct RowsView {
     pub offset: u64,
     /// The total number of rows in the dataset.
     pub total: u64,
-}
-
-/// The basic fields of a `TokenRequest`.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct NewToken {
-    /// A human-readable label for the token's owner or purpose.
-    pub label: String,
-    /// The permissions that the token grants.
-    pub scope: Scope,
-    /// The lifetime, such as `30d`, `12h`, `90m` or `60s`. By default, the token never expires.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub expires_in: Option<String>,
-}
-
-/// A token.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-pub struct TokenView {
-    /// The ID, which is derived from the secret's digest and does not reveal the secret.
-    pub id: Digest,
-    /// A human-readable label for the token's owner or purpose.
-    pub label: Option<String>,
-    /// The permissions that the token grants.
-    pub scope: Scope,
-    /// The creation time, in milliseconds since the Unix epoch.
-    pub created_ms: u64,
-    /// The expiry time, in milliseconds since the Unix epoch.
-    pub expires_ms: Option<u64>,
-    /// The secret. Returned only when the token is created.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub secret: Option<Secret>,
 }
 
 /// A request to revoke a certificate.

@@ -1,6 +1,6 @@
 //! Response types for trained models.
 
-use std::{collections::BTreeMap, ops::Deref};
+use std::collections::BTreeMap;
 
 use dml_compute::{
     metrics::{
@@ -58,36 +58,6 @@ pub struct ModelView {
     /// The class labels. Present only when a single model is requested.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub classes: Option<Vec<String>>,
-}
-
-impl ModelView {
-    #[doc(hidden)]
-    pub fn capabilities(&self) -> Capabilities {
-        let kind_of = if self.is_registered() { ModelKind::of } else { ModelKind::of_trained };
-        kind_of(&self.kind, &self.params).capabilities()
-    }
-}
-
-/// An input feature of a model.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-pub struct FeatureView {
-    /// The column name.
-    pub name: String,
-    /// The column type.
-    pub r#type: dml_core::ColumnType,
-    /// The reason that the model ignores this feature. Absent if the feature is used.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub unused: Option<String>,
-}
-
-/// A trained model with its decision threshold and the data for further plots.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "ModelView")]
-#[non_exhaustive]
-pub struct ModelDetails {
-    /// The model.
-    #[serde(flatten)]
-    pub model: ModelView,
     /// The probability from which the positive class is predicted. Absent if the most probable class is predicted.
     /// Present only when a single model is requested.
     #[serde(skip_serializing_if = "Option::is_none", default)]
@@ -104,8 +74,8 @@ pub struct ModelDetails {
     /// The precision-recall curves. Present only when a single model is requested.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub precision_recall: Vec<PrecisionRecallCurve>,
-    /// The confusion matrix of a binary classifier of recipe 3 at other thresholds. Present only when a single model of a
-    /// training is requested.
+    /// The confusion matrix of a binary classifier at other thresholds. Present only when a single model of a training is
+    /// requested.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub thresholds: Option<ThresholdCurve>,
     /// The known categories of each text feature that has at most 256 of them, up to 10,000 in all.
@@ -127,28 +97,15 @@ pub struct ModelDetails {
     pub forecast: Option<super::ForecastSummary>,
 }
 
-impl From<ModelView> for ModelDetails {
-    fn from(model: ModelView) -> Self {
-        Self {
-            model,
-            threshold: None,
-            positive: None,
-            export_notes: Vec::new(),
-            calibration: None,
-            precision_recall: Vec::new(),
-            thresholds: None,
-            categories: BTreeMap::new(),
-            signature: None,
-            coefficients: None,
-            min_prediction: None,
-            forecast: None,
-        }
+impl ModelView {
+    #[doc(hidden)]
+    pub fn capabilities(&self) -> Capabilities {
+        let kind_of = if self.is_registered() { ModelKind::of } else { ModelKind::of_trained };
+        kind_of(&self.kind, &self.params).capabilities()
     }
-}
 
-impl ModelDetails {
     /// Draws the evaluation plots as SVG, or returns `None` if there is no data for any. `report` is the parsed
-    /// [`ModelView::metrics`].
+    /// [`Self::metrics`].
     pub fn plot(&self, title: &str, report: &Report) -> Option<String> {
         let curves = self.curves.clone().unwrap_or_default();
         let calibration = self.calibration.as_ref();
@@ -162,10 +119,14 @@ impl ModelDetails {
     }
 }
 
-impl Deref for ModelDetails {
-    type Target = ModelView;
-
-    fn deref(&self) -> &ModelView {
-        &self.model
-    }
+/// An input feature of a model.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct FeatureView {
+    /// The column name.
+    pub name: String,
+    /// The column type.
+    pub r#type: dml_core::ColumnType,
+    /// The reason that the model ignores this feature. Absent if the feature is used.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub unused: Option<String>,
 }

@@ -1,8 +1,5 @@
 //! Request and response types for predictions and evaluations.
 
-use std::ops::Deref;
-
-use dml_compute::plan::internal::object_or_array;
 use dml_core::{Digest, IntervalCoverage, training::State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -20,8 +17,9 @@ pub struct NewEvaluation {
 }
 
 /// A request to create a batch prediction.
-#[derive(Debug, Clone, Serialize, JsonSchema)]
-#[schemars(rename = "NewPrediction", deny_unknown_fields)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "NewPrediction")]
+#[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct PredictionRequest {
     /// The model ID or name, or a registered model as `NAME@VERSION` or `NAME@ALIAS`. A training's ID or name selects
@@ -33,7 +31,7 @@ pub struct PredictionRequest {
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub name: Option<String>,
     /// The resources that each work unit needs.
-    #[serde(skip_serializing_if = "NewRequirements::is_empty", default)]
+    #[serde(skip_serializing_if = "NewRequirements::is_empty", default, deserialize_with = "nullable")]
     pub requires: NewRequirements,
     /// The share of rows that may fail. They get an `error` instead of a prediction. By default, an invalid row fails the
     /// request.
@@ -58,43 +56,9 @@ impl PredictionRequest {
     }
 }
 
-impl From<NewPrediction> for PredictionRequest {
-    fn from(new: NewPrediction) -> Self {
-        Self { name: new.name, ..Self::new(new.model, new.dataset) }
-    }
-}
-
-impl<'de> Deserialize<'de> for PredictionRequest {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        #[derive(Deserialize)]
-        #[serde(deny_unknown_fields)]
-        struct Fields {
-            requires: Option<NewRequirements>,
-            model: String,
-            dataset: String,
-            name: Option<String>,
-            max_failed: Option<MaxFailed>,
-            interval: Option<IntervalCoverage>,
-        }
-        object_or_array::<NewPrediction, _, _, _>(deserializer, "NewPrediction", |fields| {
-            let Fields { requires, model, dataset, name, max_failed, interval } = fields;
-            Self { model, dataset, name, requires: requires.unwrap_or_default(), max_failed, interval }
-        })
-    }
-}
-
-/// The basic fields of a [`PredictionRequest`].
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct NewPrediction {
-    /// The model ID or name, or a registered model as `NAME@VERSION` or `NAME@ALIAS`. A training's ID or name selects
-    /// its best model.
-    pub model: String,
-    /// The dataset ID or name, or a versioned file as `file:NAME[@VERSION]`.
-    pub dataset: String,
-    /// The name. Defaults to `prediction`.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub name: Option<String>,
+/// Reads `null` as no requirements.
+fn nullable<'de, D: Deserializer<'de>>(deserializer: D) -> Result<NewRequirements, D::Error> {
+    Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
 
 /// A batch prediction.
@@ -121,27 +85,9 @@ pub struct PredictionView {
     pub error: Option<String>,
     /// The creation time, in milliseconds since the Unix epoch.
     pub created_ms: u64,
-}
-
-/// A batch prediction with the names of its inputs.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[schemars(rename = "PredictionView")]
-#[non_exhaustive]
-pub struct PredictionDetails {
-    /// The prediction.
-    #[serde(flatten)]
-    pub prediction: PredictionView,
     /// The names of its inputs.
     #[serde(flatten)]
     pub inputs: PredictionInputs,
-}
-
-impl Deref for PredictionDetails {
-    type Target = PredictionView;
-
-    fn deref(&self) -> &PredictionView {
-        &self.prediction
-    }
 }
 
 /// The model and the dataset of a batch prediction, as they were named when it was last requested.
@@ -174,36 +120,19 @@ pub struct RowsToPredict {
 }
 
 /// The predictions for some rows, with the registered version that made them.
-// The parameter serves only the deprecated alias.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[schemars(rename = "{T}WithModelVersion")]
+#[schemars(rename = "PredictedRowsWithModelVersion")]
 #[non_exhaustive]
-pub struct OnlinePredictions<T = PredictedRows> {
-    /// The predictions.
-    #[serde(flatten)]
-    pub view: T,
+pub struct OnlinePredictions {
+    /// One object per row, with `prediction` and, for classifiers, `probability_CLASS` for each class. With
+    /// `explain=true`, also `explained_class`, `explanation_scale`, `base_value`, `contribution_COLUMN` and, for each
+    /// free text, `top_words_COLUMN`.
+    /// With `interval`, also `lower` and `upper`.
+    pub predictions: Vec<serde_json::Map<String, Json>>,
     /// The version as `NAME@NUMBER`. Absent unless the request named a registered model.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub model_version: Option<String>,
     /// Notes on the input, such as categories that the model has not seen. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<Note>,
-}
-
-impl<T> Deref for OnlinePredictions<T> {
-    type Target = T;
-
-    fn deref(&self) -> &T {
-        &self.view
-    }
-}
-
-/// The response to a synchronous prediction request.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-pub struct PredictedRows {
-    /// One object per row, with `prediction` and, for classifiers, `probability_CLASS` for each class. With
-    /// `explain=true`, also `explained_class`, `explanation_scale`, `base_value`, `contribution_COLUMN` and, for each
-    /// free text, `top_words_COLUMN`.
-    /// With `interval`, also `lower` and `upper`.
-    pub predictions: Vec<serde_json::Map<String, Json>>,
 }

@@ -1,20 +1,18 @@
 //! Request and response types for studies.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    ops::Deref,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use dml_compute::search::Trial;
 use dml_core::{Digest, Gap, Monotone, Strategy, Task, Threshold, training::State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{NewSpace, NewStudy, NewValidation, Note, training::first_version};
+use super::{NewSpace, NewValidation, Note, StudyRequest};
 use crate::Literal;
 
 /// A study.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
+#[non_exhaustive]
 pub struct StudyView {
     /// The ID, which is the digest of the request.
     pub id: Digest,
@@ -80,41 +78,7 @@ pub struct StudyView {
     /// The error message, if it failed.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub error: Option<String>,
-}
-
-impl StudyView {
-    /// Returns a request that recreates this study on `dataset`.
-    pub fn to_request(&self, dataset: impl Into<String>) -> NewStudy {
-        NewStudy {
-            task: Some(self.task),
-            models: self.models.clone(),
-            features: Some(self.features.clone()),
-            group: self.group.clone(),
-            strategy: Some(self.strategy),
-            trials: Some(self.trials),
-            metric: Some(self.metric.clone()),
-            validation: Some(self.validation),
-            batch: self.batch,
-            reduction: self.reduction,
-            keep: Some(self.keep),
-            seed: Some(self.seed),
-            priority: Some(self.priority),
-            name: self.name.clone(),
-            ..NewStudy::new(dataset, self.target.as_str())
-        }
-    }
-}
-
-/// A study with its recipe, its score on reserved rows, and notes.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[schemars(rename = "StudyView")]
-#[non_exhaustive]
-pub struct StudyDetails {
-    /// The study.
-    #[serde(flatten)]
-    pub study: StudyView,
     /// The version of the training procedure.
-    #[serde(default = "first_version")]
     pub recipe: u32,
     /// The column of sample weights.
     #[serde(skip_serializing_if = "Option::is_none", default)]
@@ -155,11 +119,26 @@ pub struct StudyDetails {
     pub notes: Vec<Note>,
 }
 
-impl Deref for StudyDetails {
-    type Target = StudyView;
-
-    fn deref(&self) -> &StudyView {
-        &self.study
+impl StudyView {
+    /// Returns a request that recreates this study on `dataset`.
+    pub fn to_request(&self, dataset: impl Into<String>) -> StudyRequest {
+        let mut request = StudyRequest::new(dataset, &self.target);
+        request.models.clone_from(&self.models);
+        request.strategy = Some(self.strategy);
+        request.trials = Some(self.trials);
+        request.batch = self.batch;
+        request.reduction = self.reduction;
+        request.keep = Some(self.keep);
+        request.name.clone_from(&self.name);
+        let options = &mut request.options;
+        options.task = Some(self.task);
+        options.features = Some(self.features.clone());
+        options.group.clone_from(&self.group);
+        options.metric = Some(self.metric.clone());
+        options.validation = Some(self.validation);
+        options.seed = Some(self.seed);
+        options.priority = Some(self.priority);
+        request
     }
 }
 

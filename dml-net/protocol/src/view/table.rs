@@ -1,11 +1,10 @@
 //! Types for uploading and downloading tables.
 
-use std::ops::Deref;
-
 use crate::Literal;
 
 use dml_compute::table::ERROR_COLUMN;
 pub use dml_compute::table::{InputFormats, InputSignature, Note, ReadOptions, TablePreview, TimeSpellings};
+use dml_core::{Column, Dataset, Digest};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -13,20 +12,30 @@ use super::MaxFailed;
 use crate::routes::{escape, query};
 
 /// Returns the number of rows that were marked as failed when a dataset was read for a model.
-pub fn failed_rows(dataset: &super::DatasetView) -> u64 {
+pub fn failed_rows(dataset: &DatasetView) -> u64 {
     let errors = dataset.columns.iter().find(|column| column.name == ERROR_COLUMN);
     errors.map_or(0, |column| dataset.rows.saturating_sub(column.nulls))
 }
 
-/// A dataset, with notes on how it was read.
-// The parameter serves only the deprecated alias.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "WithNotes")]
+/// A dataset.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
 #[non_exhaustive]
-pub struct DatasetDetails<T = super::DatasetView> {
-    /// The dataset.
-    #[serde(flatten)]
-    pub view: T,
+pub struct DatasetView {
+    /// The ID, which is the digest of the content.
+    pub id: Digest,
+    /// The most recently assigned name.
+    pub name: Option<String>,
+    /// The number of rows.
+    pub rows: u64,
+    /// The stored size in bytes.
+    pub bytes: u64,
+    /// The name, type, missing value count and statistics of each column.
+    pub columns: Vec<Column>,
+    /// The upload time, in milliseconds since the Unix epoch.
+    pub created_ms: u64,
+    /// The number of replicas. Present only in the response to an upload.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub replicas: Option<u32>,
     /// Notes on how the file was read, with warnings first. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<Note>,
@@ -38,7 +47,7 @@ pub struct DatasetDetails<T = super::DatasetView> {
     pub time_spellings: TimeSpellings,
 }
 
-impl<T> DatasetDetails<T> {
+impl DatasetView {
     /// The code of the note on a numeric column that holds class labels.
     #[doc(hidden)]
     pub const NUMERIC_CLASSES: &'static str = "numeric-classes";
@@ -51,17 +60,21 @@ impl<T> DatasetDetails<T> {
         has_classes.then_some(dml_core::Task::Classification)
     }
 
-    /// Adds notes to a dataset.
-    pub fn new(view: T, notes: Vec<Note>) -> Self {
-        Self { view, notes, formats: InputFormats::default(), time_spellings: TimeSpellings::default() }
-    }
-}
-
-impl<T> Deref for DatasetDetails<T> {
-    type Target = T;
-
-    fn deref(&self) -> &T {
-        &self.view
+    /// Describes a dataset that has no name and no notes.
+    #[doc(hidden)]
+    pub fn new(id: Digest, dataset: Dataset) -> Self {
+        Self {
+            id,
+            name: None,
+            rows: dataset.rows,
+            bytes: dataset.bytes(),
+            columns: dataset.columns,
+            created_ms: 0,
+            replicas: None,
+            notes: Vec::new(),
+            formats: InputFormats::default(),
+            time_spellings: TimeSpellings::default(),
+        }
     }
 }
 

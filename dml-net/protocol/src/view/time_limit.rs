@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Created, Note, TrainingDetails};
+use super::{Created, Note, TrainingView};
 use crate::problem::Problem;
 
 /// A line of the response. Between them, empty lines keep the connection alive.
@@ -11,9 +11,9 @@ use crate::problem::Problem;
 #[doc(hidden)]
 pub enum TimeLimitUpdate {
     /// The training with the next budget is running.
-    Started(Created<TrainingDetails>),
+    Started(Created<TrainingView>),
     /// The last line: the best training that has succeeded, or else the first one in its final state.
-    Result { training: Created<TrainingDetails>, budget: f64 },
+    Result { training: Created<TrainingView>, budget: f64 },
     /// The last line, if there is no result.
     Problem(Problem),
 }
@@ -30,7 +30,7 @@ impl TimeLimitUpdate {
                                  to resume it, raise the limit, or use fewer rows";
 
     /// Returns the warning that a training with a larger budget than the result's did not succeed.
-    pub fn failure_note(training: &TrainingDetails) -> Note {
+    pub fn failure_note(training: &TrainingView) -> Note {
         let message = format!("the training {} with a larger budget did not succeed", training.id);
         Note::warning("larger-budget-failed", message)
     }

@@ -1,9 +1,6 @@
 //! Request and response types for trainings.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    ops::Deref,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use dml_compute::metrics::Report;
 use dml_core::{
@@ -13,16 +10,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-use super::{NewEnsemble, NewModel, NewTraining, NewValidation, Note};
+use super::{NewEnsemble, NewModel, NewValidation, Note, TrainingRequest};
 use crate::Literal;
 
-/// Returns the recipe version of a response that states none, as those of release 0.1.0.
-pub(super) fn first_version() -> u32 {
-    1
-}
-
 /// A training.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
+#[non_exhaustive]
 pub struct TrainingView {
     /// The ID, which is the digest of the request.
     pub id: Digest,
@@ -62,95 +55,7 @@ pub struct TrainingView {
     /// The metric that ranks the models. If absent, it is accuracy or RMSE.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub metric: Option<String>,
-}
-
-impl TrainingView {
-    /// Returns the kind of the first model, which is known before any has been trained.
-    #[doc(hidden)]
-    pub fn model_kind(&self) -> ModelKind {
-        self.models
-            .first()
-            .map_or(ModelKind::Single, |model| ModelKind::of_trained(&model.kind, &model.params))
-    }
-
-    /// Returns a request that recreates this training on `dataset`.
-    pub fn to_request(&self, dataset: impl Into<String>) -> NewTraining {
-        let mut models = Vec::from_iter(&self.models);
-        models.sort_by_key(|model| model.place);
-        let request =
-            |model: &TrainedView| NewModel { kind: model.kind.clone(), params: model.params.clone() };
-        NewTraining {
-            task: Some(self.task),
-            models: models.into_iter().map(request).collect(),
-            features: Some(self.features.clone()),
-            group: self.group.clone(),
-            validation: Some(self.validation),
-            seed: Some(self.seed),
-            priority: Some(self.priority),
-            name: self.name.clone(),
-            ensemble: self.ensemble,
-            metric: self.metric.clone(),
-            ..NewTraining::new(dataset, self.target.as_str())
-        }
-    }
-
-    /// Returns the metric that ranks the models.
-    pub fn ranked_by(&self) -> &str {
-        self.metric.as_deref().unwrap_or(dml_compute::metrics::primary(self.task))
-    }
-}
-
-/// A model of a training.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-pub struct TrainedView {
-    /// The model ID, which is known before training starts.
-    pub id: Digest,
-    /// The model's name within the training: the algorithm, numbered if it occurs more than once.
-    pub name: String,
-    /// The zero-based index of the model in the request.
-    #[serde(default)]
-    pub place: usize,
-    /// The algorithm.
-    pub kind: String,
-    /// All hyperparameters, including defaults, and the recipe under names that start with `dml.`.
-    pub params: Params,
-    /// Queued, running, succeeded, failed or cancelled.
-    pub state: State,
-    /// The completed fraction, from 0 to 1.
-    pub progress: f64,
-    /// The current round of the fit.
-    pub round: u32,
-    /// The maximum number of rounds.
-    pub rounds: u32,
-    /// The number of completed work units in the current round.
-    pub units_done: u32,
-    /// The number of work units per round.
-    pub units: u32,
-    /// The metrics on held-out rows. Those of a selected model come from rows that did not select it.
-    #[schemars(with = "Option<Report>")]
-    pub metrics: Option<Json>,
-    /// The digest of the serialized model.
-    pub digest: Option<Digest>,
-    /// The error message, if it failed.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub error: Option<String>,
-}
-
-/// Parses a model's metrics. Returns `None` if it has not been evaluated.
-pub fn report(metrics: Option<&Json>) -> Option<Report> {
-    serde_json::from_value(metrics?.clone()).ok()
-}
-
-/// A training with its recipe, its baseline, the outcome of model selection, and notes.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[schemars(rename = "TrainingView")]
-#[non_exhaustive]
-pub struct TrainingDetails {
-    /// The training.
-    #[serde(flatten)]
-    pub training: TrainingView,
     /// The version of the training procedure.
-    #[serde(default = "first_version")]
     pub recipe: u32,
     /// The amount of model selection.
     #[serde(default)]
@@ -201,12 +106,79 @@ pub struct TrainingDetails {
     pub notes: Vec<Note>,
 }
 
-impl Deref for TrainingDetails {
-    type Target = TrainingView;
-
-    fn deref(&self) -> &TrainingView {
-        &self.training
+impl TrainingView {
+    /// Returns the kind of the first model, which is known before any has been trained.
+    #[doc(hidden)]
+    pub fn model_kind(&self) -> ModelKind {
+        self.models
+            .first()
+            .map_or(ModelKind::Single, |model| ModelKind::of_trained(&model.kind, &model.params))
     }
+
+    /// Returns a request that recreates this training on `dataset`.
+    pub fn to_request(&self, dataset: impl Into<String>) -> TrainingRequest {
+        let mut models = Vec::from_iter(&self.models);
+        models.sort_by_key(|model| model.place);
+        let named = |model: &TrainedView| NewModel { kind: model.kind.clone(), params: model.params.clone() };
+        let mut request = TrainingRequest::new(dataset, &self.target).models(models.into_iter().map(named));
+        request.name.clone_from(&self.name);
+        request.ensemble = self.ensemble;
+        let options = &mut request.options;
+        options.task = Some(self.task);
+        options.features = Some(self.features.clone());
+        options.group.clone_from(&self.group);
+        options.validation = Some(self.validation);
+        options.seed = Some(self.seed);
+        options.priority = Some(self.priority);
+        options.metric.clone_from(&self.metric);
+        request
+    }
+
+    /// Returns the metric that ranks the models.
+    pub fn ranked_by(&self) -> &str {
+        self.metric.as_deref().unwrap_or(dml_compute::metrics::primary(self.task))
+    }
+}
+
+/// A model of a training.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct TrainedView {
+    /// The model ID, which is known before training starts.
+    pub id: Digest,
+    /// The model's name within the training: the algorithm, numbered if it occurs more than once.
+    pub name: String,
+    /// The zero-based index of the model in the request.
+    #[serde(default)]
+    pub place: usize,
+    /// The algorithm.
+    pub kind: String,
+    /// All hyperparameters, including defaults, and the recipe under names that start with `dml.`.
+    pub params: Params,
+    /// Queued, running, succeeded, failed or cancelled.
+    pub state: State,
+    /// The completed fraction, from 0 to 1.
+    pub progress: f64,
+    /// The current round of the fit.
+    pub round: u32,
+    /// The maximum number of rounds.
+    pub rounds: u32,
+    /// The number of completed work units in the current round.
+    pub units_done: u32,
+    /// The number of work units per round.
+    pub units: u32,
+    /// The metrics on held-out rows. Those of a selected model come from rows that did not select it.
+    #[schemars(with = "Option<Report>")]
+    pub metrics: Option<Json>,
+    /// The digest of the serialized model.
+    pub digest: Option<Digest>,
+    /// The error message, if it failed.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub error: Option<String>,
+}
+
+/// Parses a model's metrics. Returns `None` if it has not been evaluated.
+pub fn report(metrics: Option<&Json>) -> Option<Report> {
+    serde_json::from_value(metrics?.clone()).ok()
 }
 
 /// The outcome of model selection.

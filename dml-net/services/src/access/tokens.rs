@@ -17,7 +17,7 @@ use dml_net_protocol::{
     format::parse_duration,
     problem::Problem,
     secret::Secret,
-    view::{Page, Paging, TokenDetails, TokenRequest, TokenView},
+    view::{Page, Paging, TokenRequest, TokenView},
 };
 use dml_net_transport::identity::admin_proof::Credential;
 
@@ -41,7 +41,7 @@ impl Credentials<'_> {
         idempotency: &IdempotencyKey,
         credential: Option<Credential>,
         new: TokenRequest,
-    ) -> Result<TokenDetails, Problem> {
+    ) -> Result<TokenView, Problem> {
         let cx = self.0.authorize(user, Scope::Admin)?;
         require_authentication(&cx)?;
         let owner = new.owner.as_deref();
@@ -74,13 +74,16 @@ impl Credentials<'_> {
                 expires.map(millis),
             ),
         };
-        let view = TokenView {
+        let mut view = TokenView {
             id: token.id(),
             label: Some(label.clone()),
             scope: token.scope,
             created_ms: millis(created),
             expires_ms: token.expires_ms,
             secret: Some(secret),
+            owner: Some(owner.unwrap_or(DEFAULT_OWNER).into()),
+            notes: Vec::new(),
+            deployments: deployments.clone(),
         };
         // Assign the owner first, so that no replica ever has the token without it. Assign the label last, because the
         // latest name is the one that is displayed.
@@ -98,15 +101,14 @@ impl Credentials<'_> {
             db_request(&cx, Request::Delete { id: token.id(), name: None }).await?;
             return Err(already_created(id));
         }
-        let mut details = details(view, owner, deployments);
         if !new.scope.is_join() && !is_limited {
-            details.notes.extend(token_warning(&cx, owner).await);
+            view.notes.extend(token_warning(&cx, owner).await);
         }
-        Ok(details)
+        Ok(view)
     }
 
     /// Returns a page of tokens, newest first.
-    pub async fn tokens(&self, user: &Requester, paging: &Paging) -> Result<Page<TokenDetails>, Problem> {
+    pub async fn tokens(&self, user: &Requester, paging: &Paging) -> Result<Page<TokenView>, Problem> {
         let cx = self.0.authorize(user, Scope::Admin)?;
         require_authentication(&cx)?;
         let (entries, end) = fetch_page(&cx, RecordKind::Token, paging).await?;
@@ -155,20 +157,22 @@ pub(crate) fn require_authentication(cx: &Context) -> Result<(), Problem> {
     cx.worker.options.guarded.then_some(()).ok_or_else(|| Problem::of(ErrorCode::NoCertificates, detail))
 }
 
-fn view(entry: RecordEntry) -> Option<TokenDetails> {
+fn view(entry: RecordEntry) -> Option<TokenView> {
     let label = entry.record.names.latest().map(Into::into);
     let token = entry.record.body?.into_token()?;
     let Token { scope, expires_ms, .. } = token;
-    let view =
-        TokenView { id: entry.id, label, scope, created_ms: entry.created_ms, expires_ms, secret: None };
     let metadata = entry.record.names.metadata();
-    Some(details(view, metadata.owner(), metadata.deployments()))
-}
-
-fn details(view: TokenView, owner: Option<&str>, deployments: Vec<String>) -> TokenDetails {
-    let mut details = TokenDetails::new(view, Some(owner.unwrap_or(DEFAULT_OWNER).into()));
-    details.deployments = deployments;
-    details
+    Some(TokenView {
+        id: entry.id,
+        label,
+        scope,
+        created_ms: entry.created_ms,
+        expires_ms,
+        secret: None,
+        owner: Some(metadata.owner().unwrap_or(DEFAULT_OWNER).into()),
+        notes: Vec::new(),
+        deployments: metadata.deployments(),
+    })
 }
 
 fn check_invitation(new: &TokenRequest) -> Result<(), Problem> {

@@ -2,15 +2,12 @@
 
 use dml_compute::table::{InputFormats, Note, TimeSpellings};
 use dml_core::{
-    Dataset, Digest,
+    Digest,
     node::{RecordEntry, Response},
     record::Metadata,
 };
 use dml_net_client::link::LinkError;
-use dml_net_protocol::{
-    problem::Problem,
-    view::{DatasetDetails, DatasetView},
-};
+use dml_net_protocol::{problem::Problem, view::DatasetView};
 
 use crate::{
     Context,
@@ -20,25 +17,25 @@ use crate::{
 /// Maximum size of a dataset's notes as JSON. Db nodes keep them in memory.
 pub(super) const MAX_NOTES_BYTES: usize = 32 << 10;
 
-pub(crate) async fn fetch(cx: &Context, id: Digest) -> Result<DatasetDetails, Problem> {
+pub(crate) async fn fetch(cx: &Context, id: Digest) -> Result<DatasetView, Problem> {
     let entries = fetch_family(cx, id).await?;
     let entry = entries.into_iter().next().ok_or_else(unexpected_response)?;
     let notes = entry.record.names.metadata().notes();
     let formats = entry.record.names.metadata().formats();
     let time_spellings = entry.record.names.metadata().time_spellings();
-    let mut details = DatasetDetails::new(view(entry, cx.own()).ok_or_else(unexpected_response)?, notes);
+    let mut details = view(entry, cx.own()).ok_or_else(unexpected_response)?;
+    details.notes = notes;
     details.formats = formats;
     details.time_spellings = time_spellings;
     Ok(details)
 }
 
+/// Describes a dataset as a list shows it, without its notes and formats.
 pub(crate) fn view(entry: RecordEntry, own: &str) -> Option<DatasetView> {
-    let name = entry.record.names.latest_for(own);
-    let created_ms = entry.record.names.created_ms();
-    let dataset = entry.record.body?.into_dataset()?;
-    let bytes = dataset.bytes();
-    let Dataset { rows, columns, .. } = dataset;
-    Some(DatasetView { id: entry.id, name, rows, bytes, columns, created_ms, replicas: None })
+    let mut view = DatasetView::new(entry.id, entry.record.body?.into_dataset()?);
+    view.name = entry.record.names.latest_for(own);
+    view.created_ms = entry.record.names.created_ms();
+    Some(view)
 }
 
 pub(super) fn notes_json(notes: &[Note]) -> String {

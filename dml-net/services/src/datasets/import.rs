@@ -20,11 +20,7 @@ use dml_core::{
 };
 use dml_net_client::link::Upload;
 use dml_net_protocol::{
-    format::counted,
-    ledger::Consistency,
-    problem::Problem,
-    routes::FILE_PREFIX,
-    view::{DatasetDetails, DatasetView},
+    format::counted, ledger::Consistency, literal, problem::Problem, routes::FILE_PREFIX, view::DatasetView,
 };
 use dml_net_transport::telemetry::trace::{propagate, propagate_async};
 use futures_util::future::{BoxFuture, FutureExt, Shared, join_all};
@@ -57,7 +53,7 @@ pub(crate) async fn resolve_dataset(
     cx: &Context,
     text: &str,
     model: Option<&ModelReader>,
-) -> Result<DatasetDetails, Problem> {
+) -> Result<DatasetView, Problem> {
     let Some(file) = text.strip_prefix(FILE_PREFIX) else {
         return fetch(cx, resolve_id(cx, RecordKind::Dataset, text).await?).await;
     };
@@ -95,7 +91,7 @@ impl TableImport {
         cx: &Context,
         file: &str,
         key: &IdempotencyKey,
-    ) -> Result<DatasetDetails, Problem> {
+    ) -> Result<DatasetView, Problem> {
         let item = UserLedger::new(cx, Consistency::Linearizable).resolve(Namespace::File, file).await?;
         let file_name = item.key.name().rsplit('/').next().unwrap_or_default();
         if self.takes_file_name() {
@@ -112,7 +108,7 @@ impl TableImport {
         bytes: ByteStream,
         is_json: bool,
         key: &IdempotencyKey,
-    ) -> Result<DatasetDetails, Problem> {
+    ) -> Result<DatasetView, Problem> {
         self.of_upload(cx, bytes, move |bytes| ready(Ok(TableUpload::new(bytes, is_json))), key).await
     }
 
@@ -123,7 +119,7 @@ impl TableImport {
         bytes: ByteStream,
         unpack: impl FnOnce(ByteStream) -> F,
         key: &IdempotencyKey,
-    ) -> Result<DatasetDetails, Problem> {
+    ) -> Result<DatasetView, Problem> {
         let destination = cx.worker.link.begin_upload().await?;
         let quota = StorageQuota::of_new_records(cx).await?;
         let permit = cx.upload_permits.acquire().await?;
@@ -252,10 +248,7 @@ impl TableImport {
                 recorded => recorded?,
             }
         }
-        let mut details = DatasetDetails::new(DatasetView { replicas: Some(replicas), ..stored.view }, notes);
-        details.formats = formats;
-        details.time_spellings = time_spellings;
-        Ok(details)
+        Ok(literal!(DatasetView { replicas: Some(replicas), notes, formats, time_spellings, ..stored }))
     }
 }
 
@@ -290,7 +283,7 @@ async fn replacement_warning(cx: &Context, name: &str) -> Result<Option<Note>, P
         Err(problem) if problem.status < 500 => return Ok(None),
         Err(problem) => return Err(problem),
     };
-    let rows = fetch(cx, id).await?.view.rows;
+    let rows = fetch(cx, id).await?.rows;
     let message = format!(
         "the table has no rows, and takes the name '{name}' from the dataset {}, which has {}",
         id.short(),

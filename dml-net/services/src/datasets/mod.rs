@@ -22,8 +22,8 @@ use dml_net_protocol::{
     literal,
     problem::Problem,
     view::{
-        Annotated, DatasetDetails, DatasetView, DownloadOptions, InputFormats, NoteList, Paging,
-        PredictOptions, RetypeRequest, RowsView, TablePreview, TimeSpellings,
+        Annotated, DatasetView, DownloadOptions, InputFormats, NoteList, Paging, PredictOptions,
+        RetypeRequest, RowsView, TablePreview, TimeSpellings,
     },
 };
 use futures_util::{StreamExt, TryStreamExt};
@@ -94,7 +94,7 @@ impl Datasets<'_> {
         bytes: ByteStream,
         unpack: impl FnOnce(ByteStream) -> F,
         key: &IdempotencyKey,
-    ) -> Result<DatasetDetails, Problem> {
+    ) -> Result<DatasetView, Problem> {
         let cx = self.0.authorize(user, Scope::Write)?;
         let name = request.name.map(check_name).transpose()?;
         let model = match (request.model, request.like) {
@@ -144,7 +144,7 @@ impl Datasets<'_> {
         user: &Requester,
         id: &str,
         request: RetypeRequest,
-    ) -> Result<DatasetDetails, Problem> {
+    ) -> Result<DatasetView, Problem> {
         let cx = self.0.authorize(user, Scope::Write)?;
         let name = request.name.as_deref().map(check_name).transpose()?;
         let id = resolve_id(&cx, RecordKind::Dataset, id).await?;
@@ -172,11 +172,16 @@ impl Datasets<'_> {
         model: &str,
         dataset: &str,
         options: PredictOptions,
-    ) -> Result<DatasetDetails, Problem> {
+    ) -> Result<DatasetView, Problem> {
         let cx = self.0.authorize(user, Scope::Write)?;
         let reader = reader_of(&cx, model).await?.with_options(options);
         let input = ModelInput::stored(&cx, dataset, &reader).await?;
-        Ok(DatasetDetails::new(fetch(&cx, input.id).await?.view, input.notes))
+        let mut view = fetch(&cx, input.id).await?;
+        view.notes = input.notes;
+        // The rows are read already, so no format applies to them.
+        view.formats = Default::default();
+        view.time_spellings = Default::default();
+        Ok(view)
     }
 
     /// Replaces a dataset's formats, which is how a derived dataset gets those of its sources.

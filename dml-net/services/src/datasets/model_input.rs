@@ -8,7 +8,7 @@ use dml_compute::table::{
     SignatureColumn, Statistics, TableError, TimeSpellings, condense, find_columns,
 };
 use dml_core::{Column, ColumnType, Dataset, Digest, Scope, Summary, node::Response};
-use dml_net_protocol::{problem::Problem, remedies::Interface, routes::FILE_PREFIX, view::DatasetDetails};
+use dml_net_protocol::{problem::Problem, remedies::Interface, routes::FILE_PREFIX, view::DatasetView};
 use dml_net_sql::FeatureSetVersion;
 use dml_net_sql::FeatureTransform;
 use dml_net_worker::serving::add_decoding_notes;
@@ -242,7 +242,7 @@ impl ModelInput {
 type Rewrite = Box<dyn Fn(RecordBatch, u64) -> Result<RecordBatch, Problem> + Send + Sync>;
 
 /// Returns the doubts about a dataset's upload that matter to a model with this signature.
-pub(crate) fn upload_warnings(dataset: &DatasetDetails, signature: &InputSignature) -> Vec<Note> {
+pub(crate) fn upload_warnings(dataset: &DatasetView, signature: &InputSignature) -> Vec<Note> {
     let inherited = dataset.notes.iter().filter(|note| note.warning && is_inherited(note, signature));
     let mut notes: Vec<Note> = inherited.cloned().collect();
     notes.extend(signature.stored_categories_warning(&dataset.notes));
@@ -261,7 +261,7 @@ pub(crate) fn upload_warnings(dataset: &DatasetDetails, signature: &InputSignatu
 }
 
 /// Returns the spellings of the months and times of day that a signature takes as text.
-pub(crate) fn text_columns(dataset: &DatasetDetails, signature: &InputSignature) -> TimeSpellings {
+pub(crate) fn text_columns(dataset: &DatasetView, signature: &InputSignature) -> TimeSpellings {
     let columns = matched_columns(&dataset.columns, signature);
     dataset.time_spellings.restricted_to(|name| {
         columns.iter().any(|(trained, stored)| trained.r#type == ColumnType::Text && stored.name == name)

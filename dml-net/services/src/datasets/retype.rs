@@ -4,21 +4,21 @@ use dml_compute::table::{InputFormats, Note, ReadOptions, TimeSpellings, ValueFo
 use dml_core::{ColumnType, Dataset, ErrorCode};
 use dml_net_protocol::{
     problem::Problem,
-    view::{DatasetDetails, RetypeRequest},
+    view::{DatasetView, RetypeRequest},
 };
 use dml_net_sql::FeatureSetVersion;
 
 /// The dataset that is copied, and the position of the column that changes.
 pub(crate) struct RetypeSource {
-    dataset: DatasetDetails,
+    dataset: DatasetView,
     position: usize,
     /// The memory for streaming the stored rows.
     pub(super) working_bytes: u64,
 }
 
 impl RetypeSource {
-    pub(super) fn new(dataset: DatasetDetails, column: &str, working_bytes: u64) -> Result<Self, Problem> {
-        let names: Vec<&str> = dataset.view.columns.iter().map(|column| column.name.as_str()).collect();
+    pub(super) fn new(dataset: DatasetView, column: &str, working_bytes: u64) -> Result<Self, Problem> {
+        let names: Vec<&str> = dataset.columns.iter().map(|column| column.name.as_str()).collect();
         if FeatureSetVersion::find(names.iter().copied()).is_some() {
             let detail = "a feature set derived this dataset, and would not change the type in predictions: cast the \
                           column in its query";
@@ -36,8 +36,8 @@ impl RetypeSource {
 
     /// Returns the options with which the stored rows are read.
     pub(super) fn read_options(&self, request: &RetypeRequest) -> Result<ReadOptions, Problem> {
-        let DatasetDetails { view, formats, .. } = &self.dataset;
-        let column = &view.columns[self.position];
+        let DatasetView { columns, formats, .. } = &self.dataset;
+        let column = &columns[self.position];
         // The copy has the old markers and the new, so the limit applies to all.
         ReadOptions::from_pairs(
             formats.missing.iter().chain(&request.missing).map(|text| ("missing", text)),
@@ -53,7 +53,7 @@ impl RetypeSource {
         } else if formats.column(&column.name).has_decimal_comma() {
             options.set("decimal", ",")?;
         }
-        for index in view.columns.iter().filter(|column| column.name.starts_with("__index_level_")) {
+        for index in columns.iter().filter(|column| column.name.starts_with("__index_level_")) {
             options.set("keep", &index.name)?;
         }
         Ok(options)
@@ -68,12 +68,12 @@ impl RetypeSource {
         found: &InputFormats,
     ) -> (Vec<Note>, InputFormats) {
         let is_spelled = !self.time_spellings(true).is_empty();
-        let DatasetDetails { view, notes: mut inherited, mut formats, .. } = self.dataset;
-        if copy.columns == view.columns {
+        let DatasetView { columns, notes: mut inherited, mut formats, .. } = self.dataset;
+        if copy.columns == columns {
             return (inherited, formats);
         }
-        let name = &view.columns[self.position].name;
-        let before = view.columns[self.position].r#type;
+        let name = &columns[self.position].name;
+        let before = columns[self.position].r#type;
         let after = copy.column(name).map_or(before, |column| column.r#type);
         formats.missing.extend_from_slice(&found.missing);
         formats.missing.sort_unstable();

@@ -5,7 +5,7 @@ use dml_compute::{
     table::{ChunkSink, ChunkSpool, Note, Statistics, TimeSpellings, column_type, period_columns},
 };
 use dml_core::{Dataset, Scope, node::Response};
-use dml_net_protocol::{problem::Problem, view::DatasetDetails};
+use dml_net_protocol::{problem::Problem, view::DatasetView};
 use tokio::runtime::Handle;
 
 use super::{
@@ -23,7 +23,7 @@ use crate::{
 /// the formats of the upload. Returns the notes of the conversion, which are empty only if there was none.
 pub(crate) async fn lengthen(
     cx: &Context,
-    table: &mut DatasetDetails,
+    table: &mut DatasetView,
     wanted: Option<&ForecastColumns>,
 ) -> Result<Vec<Note>, Problem> {
     let Some(wanted) = wanted else { return Ok(Vec::new()) };
@@ -55,7 +55,9 @@ pub(crate) async fn lengthen(
     if stored.time_spellings != long.time_spellings && !long.time_spellings.is_empty() {
         record_time_spellings(cx, id, &long.time_spellings).await?;
     }
-    table.view = stored.view;
+    let given = std::mem::replace(table, stored);
+    table.notes = given.notes;
+    table.formats = given.formats;
     table.time_spellings = long.time_spellings;
     Ok(long.notes)
 }

@@ -7,7 +7,7 @@ use dml_core::{ColumnType, Note};
 use dml_net_protocol::{
     format::{abbreviate, utc_time},
     problem::Problem,
-    view::DatasetDetails,
+    view::DatasetView,
 };
 use dml_net_worker::serving::{
     log_columns::{INPUT, OUTPUT, SERVED_OUTPUT},
@@ -74,9 +74,9 @@ impl LogSurvey {
                 && survey.label_type.is_some_and(|r#type| r#type != ColumnType::Boolean)
             {
                 let message = "the numbers are classes: set the task to classification when you train on a downloaded copy";
-                survey.notes.push(
-                    Note::warning(<DatasetDetails>::NUMERIC_CLASSES, message).in_column(&contract.target),
-                );
+                survey
+                    .notes
+                    .push(Note::warning(<DatasetView>::NUMERIC_CLASSES, message).in_column(&contract.target));
             }
         }
         Ok(survey)
@@ -164,7 +164,7 @@ async fn label_type(log: &DeploymentLog, contract: &Contract) -> Result<Option<C
     if let Some(id) = log.lineage(&serving.to_string()).await?.and_then(|lineage| lineage.dataset) {
         let columns = match dataset_record::fetch(&log.cx, id).await {
             Err(problem) if matches!(problem.status, 403 | 404 | 410) => Vec::new(),
-            found => found?.view.columns,
+            found => found?.columns,
         };
         trained = columns.iter().find(|column| column.name == contract.target).map(|column| column.r#type);
     }

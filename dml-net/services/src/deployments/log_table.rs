@@ -9,7 +9,7 @@ use dml_core::{ColumnType, Note, Scope};
 use dml_net_protocol::{
     compile_once,
     problem::Problem,
-    view::{DatasetDetails, NewLogDataset, PredictionLogQuery, PredictionLogView},
+    view::{DatasetView, NewLogDataset, PredictionLogQuery, PredictionLogView},
 };
 use dml_net_worker::{
     audit,
@@ -66,7 +66,7 @@ impl Deployments<'_> {
         user: &Requester,
         name: &str,
         new: NewLogDataset,
-    ) -> Result<DatasetDetails, Problem> {
+    ) -> Result<DatasetView, Problem> {
         let log = DeploymentLog::open(&self.0.ledger(user, Scope::Write)?, name).await?;
         let range = time_range(new.since.as_deref(), new.until.as_deref())?;
         let import =
@@ -89,7 +89,7 @@ impl Deployments<'_> {
         if !notes.is_empty() {
             // Trainings take their task from the stored note, so there is nothing to check.
             for note in &mut notes {
-                note.warning &= note.code != <DatasetDetails>::NUMERIC_CLASSES;
+                note.warning &= note.code != <DatasetView>::NUMERIC_CLASSES;
             }
             notes.append(&mut dataset.notes);
             notes.sort_by_key(|note| !note.warning);

@@ -26,7 +26,9 @@ use dml_compute::{
     onnx::OnnxError,
     table::{InputColumn, InputSignature},
 };
-use dml_core::{ColumnType, Digest, ErrorCode, Scope, capabilities::ModelKind, record::RecordKind};
+use dml_core::{
+    ColumnType, Digest, ErrorCode, Params, Scope, Task, capabilities::ModelKind, record::RecordKind,
+};
 use dml_net_protocol::{
     compile_once,
     json::CachedJson,
@@ -34,7 +36,7 @@ use dml_net_protocol::{
     routes::escape,
     view::{
         Annotated, ComparisonRequest, DependenceQuery, DependenceView, FeatureView, Lineage, ModelComparison,
-        ModelDetails, ModelView, Note, NoteList, Page, Paging, SegmentQuery,
+        ModelView, Note, NoteList, Page, Paging, SegmentQuery,
     },
 };
 use dml_net_sql::FeatureTransform;
@@ -129,7 +131,7 @@ impl Models<'_> {
         Ok(end.listing(items))
     }
 
-    /// Returns the serialized [`ModelDetails`] of a model.
+    /// Returns the serialized [`ModelView`] of a model.
     pub async fn show(&self, user: &Requester, id_or_name: &str) -> Result<CachedJson, Problem> {
         let cx = self.0.authorize(user, Scope::Read)?;
         let epoch = match cx.cache.answer(RecordKind::Model, id_or_name) {
@@ -321,17 +323,16 @@ impl ResolvedModel {
         format!("{training}/{}", snapshot.training.spec.model_names()[*index])
     }
 
-    async fn details(&self, cx: &Context) -> Result<ModelDetails, Problem> {
-        let mut details = ModelDetails::from(self.view(cx).await?);
-        let view = &mut details.model;
+    async fn details(&self, cx: &Context) -> Result<ModelView, Problem> {
+        let mut view = self.view(cx).await?;
         if let ModelSource::Training { snapshot, index, .. } = &self.source
             && let Some(report) = &snapshot.leaderboard(cx).await?.reports[*index]
         {
             view.curves.clone_from(&report.curves);
             if let Some(assessment) = &report.assessment {
-                details.calibration.clone_from(&assessment.calibration);
-                details.precision_recall.clone_from(&assessment.precision_recall);
-                details.thresholds.clone_from(&assessment.thresholds);
+                view.calibration.clone_from(&assessment.calibration);
+                view.precision_recall.clone_from(&assessment.precision_recall);
+                view.thresholds.clone_from(&assessment.thresholds);
             }
         }
         if !self.is_hosted() {
@@ -349,34 +350,34 @@ impl ResolvedModel {
             // With a feature set, a prediction takes its inputs. The model stays visible if the feature set is purged.
             view.features = Some(match cx.worker.serving.feature_sets().of(&[model]).await {
                 Ok(Some(feature_set)) => {
-                    details.signature = Some(InputSignature::clone(&feature_set.signature));
+                    view.signature = Some(InputSignature::clone(&feature_set.signature));
                     raw_features(&feature_set, &model.target)
                 }
                 Err(problem) if problem.status >= 500 => return Err(problem),
                 Ok(None) | Err(_) => {
-                    details.categories = categories(model);
+                    view.categories = categories(model);
                     // The training dataset has the exact ranges, but may have been deleted.
                     let dataset = crate::lookup::optional(dataset_record::fetch(cx, view.dataset).await)?;
-                    let columns = dataset.map(|dataset| dataset.view.columns).unwrap_or_default();
-                    details.signature =
+                    let columns = dataset.map(|dataset| dataset.columns).unwrap_or_default();
+                    view.signature =
                         Some(InputSignature::clone(predictor.signature()).with_statistics(&columns));
                     features.collect()
                 }
             });
             view.classes = Some(model.classes.clone()).filter(|classes| !classes.is_empty());
-            details.export_notes = export_notes::of(model, false);
-            details.coefficients = predictor.coefficients();
-            details.min_prediction = predictor.min_prediction();
-            details.forecast = predictor.forecast_summary().cloned();
-            details.threshold = model.threshold().map(|threshold| threshold.probability);
-            details.positive = model.positive_class().and_then(|class| model.classes.get(class).cloned());
+            view.export_notes = export_notes::of(model, false);
+            view.coefficients = predictor.coefficients();
+            view.min_prediction = predictor.min_prediction();
+            view.forecast = predictor.forecast_summary().cloned();
+            view.threshold = model.threshold().map(|threshold| threshold.probability);
+            view.positive = model.positive_class().and_then(|class| model.classes.get(class).cloned());
         } else if let ModelSource::Registry(version) = &self.source {
             let rule = version.rule.clone().unwrap_or_default();
-            details.export_notes = export_notes::of_onnx(&version.lineage);
-            details.threshold = rule.threshold;
-            details.positive = rule.positive;
+            view.export_notes = export_notes::of_onnx(&version.lineage);
+            view.threshold = rule.threshold;
+            view.positive = rule.positive;
         }
-        Ok(details)
+        Ok(view)
     }
 
     async fn view(&self, cx: &Context) -> Result<ModelView, Problem> {
@@ -388,25 +389,49 @@ impl ResolvedModel {
                 let importance =
                     if self.is_hosted() { None } else { load(cx, self.digest).await?.importance() };
                 Ok(ModelView {
-                    id: self.id,
-                    name: self.name(),
                     // A model that was registered from a file has neither.
                     training: training.unwrap_or(Digest::MIN),
                     dataset: dataset.unwrap_or(Digest::MIN),
-                    task,
-                    target,
-                    kind,
-                    params,
                     metrics,
                     importance,
-                    permutation: None,
-                    curves: None,
                     digest: version.digest,
                     created_ms: version.created_ms,
-                    features: None,
-                    classes: None,
+                    ..self.bare_view(task, target, kind, params)
                 })
             }
+        }
+    }
+
+    /// Returns a view without an origin and without results.
+    fn bare_view(&self, task: Task, target: String, kind: String, params: Params) -> ModelView {
+        ModelView {
+            id: self.id,
+            name: self.name(),
+            training: Digest::MIN,
+            dataset: Digest::MIN,
+            task,
+            target,
+            kind,
+            params,
+            metrics: None,
+            importance: None,
+            permutation: None,
+            curves: None,
+            digest: self.digest,
+            created_ms: 0,
+            features: None,
+            classes: None,
+            threshold: None,
+            positive: None,
+            export_notes: Vec::new(),
+            calibration: None,
+            precision_recall: Vec::new(),
+            thresholds: None,
+            categories: BTreeMap::new(),
+            signature: None,
+            coefficients: None,
+            min_prediction: None,
+            forecast: None,
         }
     }
 
@@ -419,23 +444,17 @@ impl ResolvedModel {
         let spec = &snapshot.training.spec;
         let leaderboard = snapshot.leaderboard(cx).await?;
         let report = leaderboard.reports[index].as_deref();
+        let kind = spec.models[index].kind.clone();
+        let params = snapshot.model_params(cx, index).await?;
         Ok(ModelView {
-            id: self.id,
-            name: self.name(),
             training: snapshot.id,
             dataset: spec.problem.dataset,
-            task: spec.problem.task,
-            target: spec.problem.target.clone(),
-            kind: spec.models[index].kind.clone(),
-            params: snapshot.model_params(cx, index).await?,
             metrics: leaderboard.metrics(index),
             importance: report.and_then(|report| report.importance.clone()),
             permutation: report.and_then(|report| report.permutation.clone()),
-            curves: None,
             digest: snapshot.file_digest(cx, self.id, self.digest).await?,
             created_ms: snapshot.created_ms,
-            features: None,
-            classes: None,
+            ..self.bare_view(spec.problem.task, spec.problem.target.clone(), kind, params)
         })
     }
 }

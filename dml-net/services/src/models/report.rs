@@ -7,7 +7,7 @@ use dml_core::{Digest, Scope, record::RecordKind};
 use dml_net_protocol::{
     compile_once,
     problem::Problem,
-    view::{DatasetDetails, ModelDetails, ModelVersionView, SegmentQuery, TrainingDetails},
+    view::{DatasetView, ModelVersionView, ModelView, SegmentQuery, TrainingView},
 };
 
 use super::{Models, model_resolution::resolve, resolved_model::ModelSource, segments};
@@ -24,13 +24,13 @@ const SEGMENT_TIMEOUT: Duration = Duration::from_secs(30);
 /// A model, with as much of its origin as still exists and the user may read.
 pub struct ReportedModel {
     /// The model.
-    pub model: ModelDetails,
+    pub model: ModelView,
     /// The version, if a registered model was named.
     pub version: Option<ModelVersionView>,
     /// The training.
-    pub training: Option<TrainingDetails>,
+    pub training: Option<TrainingView>,
     /// The training dataset.
-    pub dataset: Option<DatasetDetails>,
+    pub dataset: Option<DatasetView>,
     /// The out-of-fold scores by segment, or the reason for their absence.
     pub segments: Result<SegmentScores, String>,
 }
@@ -57,7 +57,7 @@ impl Models<'_> {
             && let Some(mut trained) = optional(origin.details(&cx).await)?
             && trained.digest == model.digest
         {
-            trained.model.name = model.model.name;
+            trained.name = model.name;
             model = trained;
         }
         let training = optional(training(&cx, model.training).await)?;
@@ -86,12 +86,12 @@ async fn segment_scores(
     })
 }
 
-async fn training(cx: &Context, id: Digest) -> Result<TrainingDetails, Problem> {
+async fn training(cx: &Context, id: Digest) -> Result<TrainingView, Problem> {
     let id = resolve_id(cx, RecordKind::Training, &id.to_string()).await?;
     TrainingSnapshot::fetch(cx, id, 0, 0).await?.view(cx).await
 }
 
-async fn dataset(cx: &Context, id: Digest) -> Result<DatasetDetails, Problem> {
+async fn dataset(cx: &Context, id: Digest) -> Result<DatasetView, Problem> {
     let id = resolve_id(cx, RecordKind::Dataset, &id.to_string()).await?;
     dataset_record::fetch(cx, id).await
 }

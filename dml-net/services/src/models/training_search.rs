@@ -10,7 +10,7 @@ use dml_compute::{
     },
 };
 use dml_core::Note;
-use dml_net_protocol::{problem::Problem, view::DatasetDetails};
+use dml_net_protocol::{problem::Problem, view::DatasetView};
 use dml_net_worker::serving::LoadedModel;
 
 use super::{
@@ -46,7 +46,7 @@ pub(super) enum Overlap {
 pub(super) struct TrainingSearch {
     predictor: Arc<LoadedModel>,
     input: Arc<ModelInput>,
-    trained: Option<DatasetDetails>,
+    trained: Option<DatasetView>,
 }
 
 impl TrainingSearch {
@@ -104,7 +104,7 @@ impl TrainingSearch {
     async fn search(
         &self,
         cx: &Context,
-        trained: &DatasetDetails,
+        trained: &DatasetView,
         target: Option<&str>,
         holdout: Option<HoldoutFit>,
     ) -> Result<RowOverlap, String> {

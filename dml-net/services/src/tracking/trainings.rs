@@ -5,7 +5,7 @@ use dml_net_protocol::{
     format::plain_value,
     problem::Problem,
     tracking::{ARTIFACT_SCHEME, TRAININGS_EXPERIMENT},
-    view::{Annotations, Paging, TrainingDetails, report},
+    view::{Annotations, Paging, TrainingView, report},
 };
 use serde_json::json;
 
@@ -49,7 +49,7 @@ pub(super) async fn all(services: &Services, user: &Requester) -> Result<Vec<(St
     }
 }
 
-fn entity(training: &TrainingDetails, annotations: Annotations) -> Entity {
+fn entity(training: &TrainingView, annotations: Annotations) -> Entity {
     let time = training.created_ms as i64;
     let origin = Origin {
         time,

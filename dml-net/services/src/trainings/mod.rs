@@ -24,7 +24,7 @@ use dml_net_protocol::{
     compile_once,
     json::CachedJson,
     problem::Problem,
-    view::{Annotated, Created, FitOptions, Note, Paging, TrainingDetails, TrainingRequest},
+    view::{Annotated, Created, FitOptions, Note, Paging, TrainingRequest, TrainingView},
 };
 use dml_net_sql::FeatureSetVersion;
 
@@ -59,7 +59,7 @@ impl Trainings<'_> {
         user: &Requester,
         key: &IdempotencyKey,
         request: TrainingRequest,
-    ) -> Result<Created<TrainingDetails>, Problem> {
+    ) -> Result<Created<TrainingView>, Problem> {
         let cx = self.0.authorize(user, Scope::Write)?;
         create(&cx, key, request).await
     }
@@ -69,7 +69,7 @@ impl Trainings<'_> {
         &self,
         user: &Requester,
         paging: &Paging,
-    ) -> Result<Listing<Annotated<TrainingDetails>>, Problem> {
+    ) -> Result<Listing<Annotated<TrainingView>>, Problem> {
         let cx = self.0.authorize(user, Scope::Read)?;
         long_running::list::<TrainingSnapshot>(&cx, paging).await
     }
@@ -85,7 +85,7 @@ impl Trainings<'_> {
         let cx = self.0.authorize(user, Scope::Read)?;
         let id = resolve_id(&cx, RecordKind::Training, id).await?;
         let view = TrainingSnapshot::fetch(&cx, id, 0, 0).await?.view(&cx).await?;
-        let mut request = TrainingRequest::from(view.training.to_request(view.dataset.to_string()));
+        let mut request = TrainingRequest::from(view.to_request(view.dataset.to_string()));
         let details = resolve_dataset(&cx, &request.dataset, None).await?;
         // The planner does not know the dataset's own default.
         let task = details.known_task(&request.target).and(request.options.task);
@@ -109,7 +109,7 @@ impl Trainings<'_> {
     }
 
     /// Cancels a training's remaining work.
-    pub async fn cancel(&self, user: &Requester, id: &str) -> Result<TrainingDetails, Problem> {
+    pub async fn cancel(&self, user: &Requester, id: &str) -> Result<TrainingView, Problem> {
         let cx = self.0.authorize(user, Scope::Write)?;
         long_running::cancel::<TrainingSnapshot>(&cx, id).await
     }
@@ -120,7 +120,7 @@ async fn create(
     cx: &Context,
     key: &IdempotencyKey,
     request: TrainingRequest,
-) -> Result<Created<TrainingDetails>, Problem> {
+) -> Result<Created<TrainingView>, Problem> {
     let StartedTraining { id, replicas, notes, shard_warning, is_joined } = start(cx, key, request).await?;
     let mut view = TrainingSnapshot::fetch(cx, id, 0, 0).await?.view(cx).await?;
     if is_joined && !view.state.is_final() {

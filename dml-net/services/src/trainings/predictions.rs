@@ -14,8 +14,8 @@ use dml_net_protocol::{
     literal,
     problem::Problem,
     view::{
-        Annotated, Created, DownloadOptions, NoteList, Paging, PredictOptions, PredictionDetails,
-        PredictionInputs, PredictionRequest, PredictionView, RowsView, failed_rows,
+        Annotated, Created, DownloadOptions, NoteList, Paging, PredictOptions, PredictionInputs,
+        PredictionRequest, PredictionView, RowsView, failed_rows,
     },
 };
 use dml_net_worker::ChunkOwner;
@@ -62,7 +62,7 @@ impl Predictions<'_> {
         user: &Requester,
         key: &IdempotencyKey,
         request: PredictionRequest,
-    ) -> Result<(Created<PredictionDetails>, Option<String>), Problem> {
+    ) -> Result<(Created<PredictionView>, Option<String>), Problem> {
         let cx = self.0.authorize(user, Scope::Write)?;
         let resolved = model_resolution::resolve_native(&cx, &request.model).await?;
         // The response has only the digest of the model's file, which users do not know it by.
@@ -117,7 +117,7 @@ impl Predictions<'_> {
             cx.worker.link.require(Feature::Recipe5).await?;
             requirements.declared.level = Some(Feature::Recipe5.level());
         }
-        let dataset = dataset_record::fetch(&cx, dataset_id).await?.view;
+        let dataset = dataset_record::fetch(&cx, dataset_id).await?;
         let inputs = literal!(PredictionInputs {
             model_name: Some(resolved.name()),
             model_id: resolved.version().is_none().then_some(resolved.id),
@@ -142,7 +142,7 @@ impl Predictions<'_> {
         &self,
         user: &Requester,
         paging: &Paging,
-    ) -> Result<Listing<Annotated<PredictionDetails>>, Problem> {
+    ) -> Result<Listing<Annotated<PredictionView>>, Problem> {
         let cx = self.0.authorize(user, Scope::Read)?;
         let (entries, end) = fetch_page(&cx, RecordKind::Prediction, paging).await?;
         let annotations = PageAnnotations::of(&entries);
@@ -247,7 +247,7 @@ impl Predictions<'_> {
 pub(crate) struct PredictionSnapshot {
     version: u64,
     job: Job,
-    view: PredictionDetails,
+    view: PredictionView,
 }
 
 impl PredictionSnapshot {
@@ -258,7 +258,7 @@ impl PredictionSnapshot {
 
     /// Returns the job that holds the results, unless it has failed.
     pub(crate) fn into_job(self) -> Result<Job, Problem> {
-        match self.view.prediction.error {
+        match self.view.error {
             Some(why) => Err(Problem::of(ErrorCode::PredictionFailed, why)),
             None => Ok(self.job),
         }
@@ -268,7 +268,7 @@ impl PredictionSnapshot {
 impl LongRunning for PredictionSnapshot {
     const KIND: RecordKind = RecordKind::Prediction;
     const PAUSE: Duration = Duration::from_millis(50);
-    type View = PredictionDetails;
+    type View = PredictionView;
 
     fn of(snapshot: RecordSnapshot) -> Option<Self> {
         let Body::Job(job) = snapshot.body else { return None };
@@ -280,7 +280,7 @@ impl LongRunning for PredictionSnapshot {
             () if snapshot.leased > 0 || !job.progress.units.is_empty() => State::Running,
             () => State::Queued,
         };
-        let prediction = PredictionView {
+        let view = PredictionView {
             id: snapshot.id,
             name: snapshot.name,
             state,
@@ -291,9 +291,8 @@ impl LongRunning for PredictionSnapshot {
             units: plan.units,
             error: job.error().map(String::from),
             created_ms: snapshot.created_ms,
+            inputs: snapshot.names.metadata().inputs(),
         };
-        let inputs = snapshot.names.metadata().inputs();
-        let view = literal!(PredictionDetails { prediction, inputs });
         Some(Self { version: snapshot.version, job, view })
     }
 
@@ -305,7 +304,7 @@ impl LongRunning for PredictionSnapshot {
         self.view.state
     }
 
-    async fn view(&self, _: &Context) -> Result<PredictionDetails, Problem> {
+    async fn view(&self, _: &Context) -> Result<PredictionView, Problem> {
         Ok(self.view.clone())
     }
 }

@@ -8,7 +8,7 @@ use dml_net_protocol::{
     compile_once,
     json::CachedJson,
     problem::Problem,
-    view::{Annotated, Created, Paging, StudyDetails, StudyRequest, TrialsView},
+    view::{Annotated, Created, Paging, StudyRequest, StudyView, TrialsView},
 };
 
 use super::{
@@ -45,7 +45,7 @@ impl Studies<'_> {
         user: &Requester,
         key: &IdempotencyKey,
         mut request: StudyRequest,
-    ) -> Result<Created<StudyDetails>, Problem> {
+    ) -> Result<Created<StudyView>, Problem> {
         let cx = self.0.authorize(user, Scope::Write)?;
         request.check_effort()?;
         let (dataset_id, dataset, _) =
@@ -81,7 +81,7 @@ impl Studies<'_> {
         &self,
         user: &Requester,
         paging: &Paging,
-    ) -> Result<Listing<Annotated<StudyDetails>>, Problem> {
+    ) -> Result<Listing<Annotated<StudyView>>, Problem> {
         let cx = self.0.authorize(user, Scope::Read)?;
         long_running::list::<StudySnapshot>(&cx, paging).await
     }
@@ -104,7 +104,7 @@ impl Studies<'_> {
     }
 
     /// Cancels a study's remaining work.
-    pub async fn cancel(&self, user: &Requester, id: &str) -> Result<StudyDetails, Problem> {
+    pub async fn cancel(&self, user: &Requester, id: &str) -> Result<StudyView, Problem> {
         let cx = self.0.authorize(user, Scope::Write)?;
         long_running::cancel::<StudySnapshot>(&cx, id).await
     }

@@ -12,7 +12,7 @@ use dml_net_client::link::LinkError;
 use dml_net_protocol::{
     literal,
     problem::Problem,
-    view::{NewSpace, StudyDetails, StudyView, TrialsView},
+    view::{NewSpace, StudyView, TrialsView},
 };
 use futures_util::{StreamExt, stream};
 
@@ -120,7 +120,7 @@ impl LongRunning for StudySnapshot {
     const KIND: RecordKind = RecordKind::Study;
     // Longer than for a training, because each view reads the results of all trials.
     const PAUSE: Duration = Duration::from_millis(300);
-    type View = StudyDetails;
+    type View = StudyView;
 
     fn of(snapshot: RecordSnapshot) -> Option<Self> {
         let RecordSnapshot { id, version, name, names, created_ms, body, jobs, .. } = snapshot;
@@ -137,11 +137,11 @@ impl LongRunning for StudySnapshot {
         self.study.status(self.id, |id| self.job(id)).state
     }
 
-    fn is_settled(&self, view: &StudyDetails) -> bool {
+    fn is_settled(&self, view: &StudyView) -> bool {
         view.state == State::Succeeded && (view.test_score.is_some() || !view.nested)
     }
 
-    async fn view(&self, cx: &Context) -> Result<StudyDetails, Problem> {
+    async fn view(&self, cx: &Context) -> Result<StudyView, Problem> {
         let spec = &self.study.spec;
         let status = self.study.status(self.id, |id| self.job(id));
         let (trials, permille) = match self.sharded_search(cx).await? {
@@ -213,7 +213,7 @@ impl LongRunning for StudySnapshot {
             }
             None => None,
         };
-        Ok(literal!(StudyDetails {
+        Ok(literal!(StudyView {
             study,
             recipe: version,
             weight,

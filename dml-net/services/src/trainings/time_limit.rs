@@ -15,7 +15,7 @@ use dml_net_protocol::{
     compile_once,
     leaderboard::NAME_MOVED,
     problem::Problem,
-    view::{Created, Note, TimeLimitUpdate, TrainingDetails, TrainingRequest, report},
+    view::{Created, Note, TimeLimitUpdate, TrainingRequest, TrainingView, report},
 };
 use dml_net_transport::telemetry::trace::propagate_async;
 use dml_net_worker::audit;
@@ -111,14 +111,14 @@ struct Ladder {
     /// The last training that was reported as started.
     started: Option<Digest>,
     /// The result so far, which has the request's name, and its budget.
-    best: Option<(Created<TrainingDetails>, f64)>,
+    best: Option<(Created<TrainingView>, f64)>,
 }
 
 /// The end of a rung's training.
 enum Ended {
     Succeeded,
     /// It has failed, or somebody has cancelled it.
-    Failed(Box<Created<TrainingDetails>>),
+    Failed(Box<Created<TrainingView>>),
     /// The time is up, or this worker stops.
     Interrupted,
 }
@@ -206,8 +206,8 @@ impl Ladder {
     }
 
     /// Returns `true` if `best` remains the result although a training with a larger budget has succeeded.
-    fn is_better(&self, best: &TrainingDetails, larger: &TrainingDetails) -> bool {
-        let metrics = |training: &TrainingDetails| {
+    fn is_better(&self, best: &TrainingView, larger: &TrainingView) -> bool {
+        let metrics = |training: &TrainingView| {
             let model = training.models.iter().find(|model| Some(model.id) == training.best);
             model.and_then(|model| report(model.metrics.as_ref())).unwrap_or_default()
         };
@@ -236,7 +236,7 @@ impl Ladder {
         TrainingSnapshot::fetch(&self.cx, rung.id?, 0, 0).await.ok()
     }
 
-    async fn submit(&self, request: &TrainingRequest) -> Result<Created<TrainingDetails>, Problem> {
+    async fn submit(&self, request: &TrainingRequest) -> Result<Created<TrainingView>, Problem> {
         create(&self.cx, &IdempotencyKey::default(), request.clone()).await
     }
 

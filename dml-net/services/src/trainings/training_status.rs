@@ -19,7 +19,7 @@ use dml_net_protocol::{
     leaderboard::metric_notes,
     literal,
     problem::Problem,
-    view::{NewEnsemble, Note, PeriodView, SelectionView, TrainedView, TrainingDetails, TrainingView},
+    view::{NewEnsemble, Note, PeriodView, SelectionView, TrainedView, TrainingView},
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::Value as Json;
@@ -287,7 +287,7 @@ impl TrainingSnapshot {
 impl LongRunning for TrainingSnapshot {
     const KIND: RecordKind = RecordKind::Training;
     const PAUSE: Duration = Duration::from_millis(50);
-    type View = TrainingDetails;
+    type View = TrainingView;
 
     fn of(snapshot: RecordSnapshot) -> Option<Self> {
         let RecordSnapshot { id, version, name, names, created_ms, body, jobs, .. } = snapshot;
@@ -313,7 +313,7 @@ impl LongRunning for TrainingSnapshot {
         state_of(&self.statuses())
     }
 
-    async fn view(&self, cx: &Context) -> Result<TrainingDetails, Problem> {
+    async fn view(&self, cx: &Context) -> Result<TrainingView, Problem> {
         let spec = &self.training.spec;
         let leaderboard = self.leaderboard(cx).await?;
         let recipe = spec.recipe();
@@ -334,7 +334,7 @@ impl LongRunning for TrainingSnapshot {
             monotone,
             ..
         } = recipe.unwrap_or_default();
-        let mut details = literal!(TrainingDetails {
+        let mut details = literal!(TrainingView {
             training: self.training_view(cx, leaderboard).await?,
             recipe: version,
             effort,

@@ -14,7 +14,7 @@ use dml_net_protocol::{
     json::Json,
     literal,
     problem::Problem,
-    view::{DownloadOptions, OnlinePredictions, PredictOptions, PredictedRows, RowsToPredict},
+    view::{DownloadOptions, OnlinePredictions, PredictOptions, RowsToPredict},
 };
 use dml_net_services::{download::apply_options, inference::Offload};
 use dml_net_transport::memory::{Purpose, json_table_bytes, parsed_json_bytes, require};
@@ -240,13 +240,7 @@ impl RequestRows {
         model_version: Option<&str>,
     ) -> Result<HttpResponse, Problem> {
         let model_version = model_version.map(Into::into);
-        let document = |predictions, notes| {
-            literal!(OnlinePredictions::<PredictedRows> {
-                view: PredictedRows { predictions },
-                model_version,
-                notes
-            })
-        };
+        let document = |predictions, notes| literal!(OnlinePredictions { predictions, model_version, notes });
         self.respond(predicted, format, document)
     }
 

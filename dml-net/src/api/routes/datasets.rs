@@ -11,8 +11,8 @@ use dml_net_protocol::{
     permission::Permission::{Read, Write},
     problem::Problem,
     view::{
-        Annotated, DatasetDetails, DatasetView, InputFormats, NoteList, Paging, RetypeRequest, RowsView,
-        TablePreview, TimeSpellings,
+        Annotated, DatasetView, InputFormats, NoteList, Paging, RetypeRequest, RowsView, TablePreview,
+        TimeSpellings,
     },
 };
 use dml_net_services::datasets::{NewDataset, rows::RowRange};
@@ -56,7 +56,7 @@ pub(super) fn declare(api: &mut Operations) {
         .idempotency_key()
         .request_body(input_formats().chain([(JSON, json_table()), ("multipart/form-data", upload_form())]))
         .optional_body()
-        .json::<DatasetDetails>("201", "The dataset.");
+        .json::<DatasetView>("201", "The dataset.");
     api.post("/v1/table-previews", Write, preview, "Shows how a table would be read, without storing it")
         .body_limit(usize::MAX)
         .audited(false)
@@ -71,7 +71,7 @@ pub(super) fn declare(api: &mut Operations) {
         .record_page::<Annotated<DatasetView>>();
     let summary = "Shows a dataset: its columns with types, missing-value counts and statistics, and notes \
                    on how it was read";
-    api.get("/v1/datasets/{id}", Read, show, summary).view::<DatasetDetails>();
+    api.get("/v1/datasets/{id}", Read, show, summary).view::<DatasetView>();
     let summary = "Deletes a dataset, unless an unfinished training, study or prediction uses it";
     declare_deletion(api, "/v1/datasets/{id}", RecordKind::Dataset, summary);
     describe_rows(api.get("/v1/datasets/{id}/rows", Read, rows, "Shows a range of rows"));
@@ -85,7 +85,7 @@ pub(super) fn declare(api: &mut Operations) {
             "A value that cannot be converted fails the request. The copy inherits notes and formats.",
         )
         .json_request::<RetypeRequest>()
-        .json::<DatasetDetails>("201", "The copy.");
+        .json::<DatasetView>("201", "The copy.");
     api.put("/v1/datasets/{id}/notes", Write, replace_notes, "Replaces the notes of a dataset")
         .description("Restoring a snapshot uses this. The notes may take up to 32 KiB.")
         .json_request::<NoteList>()
@@ -119,7 +119,7 @@ pub(super) fn declare_model_inputs(api: &mut Operations) {
         .idempotency_key()
         .request_body(input_formats().chain([(JSON, json_table()), ("multipart/form-data", upload_form())]))
         .optional_body()
-        .json::<DatasetDetails>("201", "The dataset.");
+        .json::<DatasetView>("201", "The dataset.");
 }
 
 /// Describes an operation that selects rows and columns of a table.
@@ -199,7 +199,7 @@ async fn upload(
     query: &TableQuery,
     Idempotent(key): Idempotent,
     request: Request,
-) -> Result<DatasetDetails, Problem> {
+) -> Result<DatasetView, Problem> {
     let dataset = NewDataset {
         name: query.get("name")?,
         options: query.read_options()?,

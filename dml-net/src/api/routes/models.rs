@@ -14,8 +14,8 @@ use dml_net_protocol::{
     permission::Permission::{Read, Write},
     problem::Problem,
     view::{
-        Annotated, ComparisonRequest, DependenceQuery, DependenceView, ModelComparison, ModelDetails,
-        ModelView, NewEvaluation, NoteList, OnlinePredictions, Page, Paging, RowsToPredict, SegmentQuery,
+        Annotated, ComparisonRequest, DependenceQuery, DependenceView, ModelComparison, ModelView,
+        NewEvaluation, NoteList, OnlinePredictions, Page, Paging, RowsToPredict, SegmentQuery,
     },
 };
 use serde::Deserialize;
@@ -50,9 +50,9 @@ pub(super) fn declare(api: &mut Operations) {
         "An ID, an ID prefix of at least eight hex digits, a name, or a registered model as \
          `[OWNER:]NAME@VERSION`, `NAME@ALIAS` or `NAME@latest`.",
     );
-    api.get("/v1/models", Read, list, "Lists models, newest first").record_page::<Annotated<ModelDetails>>();
+    api.get("/v1/models", Read, list, "Lists models, newest first").record_page::<Annotated<ModelView>>();
     api.get("/v1/models/{id}", Read, show, "Shows a model; a training's name selects its best model")
-        .view::<ModelDetails>();
+        .view::<ModelView>();
     api.get("/v1/models/{id}/download", Read, download, "Downloads a model with its preprocessing")
         .query(
             "format",

@@ -11,7 +11,7 @@ use dml_net_protocol::{
     permission::Permission::{Read, Write},
     problem::Problem,
     view::{
-        DatasetDetails, DeploymentHealth, NewLogDataset, NewRetraining, OutcomesQuery, OutcomesView,
+        DatasetView, DeploymentHealth, NewLogDataset, NewRetraining, OutcomesQuery, OutcomesView,
         PredictionLogQuery, PredictionLogView, QualityQuery, QualityView, RetrainingView,
     },
 };
@@ -60,7 +60,7 @@ pub(super) fn declare(api: &mut Operations) {
         "Stores the logged predictions as a dataset",
     )
     .json_request::<NewLogDataset>()
-    .json::<DatasetDetails>("201", "The dataset.");
+    .json::<DatasetView>("201", "The dataset.");
     api.post(
         "/v1/deployments/{name}/outcomes",
         Write,

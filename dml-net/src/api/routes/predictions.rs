@@ -11,7 +11,7 @@ use dml_net_protocol::{
     permission::Permission::{Read, Write},
     problem::Problem,
     routes::{MODEL_HEADER, model_header},
-    view::{Annotated, Created, NoteList, Paging, PredictionDetails, PredictionRequest, RowsView},
+    view::{Annotated, Created, NoteList, Paging, PredictionRequest, PredictionView, RowsView},
 };
 use dml_net_services::datasets::rows::RowRange;
 
@@ -39,12 +39,12 @@ pub(super) fn declare(api: &mut Operations) {
         .idempotency_key()
         .json_request::<PredictionRequest>()
         .model_header("202")
-        .json::<Created<PredictionDetails>>("202", "The prediction, which runs in the background.");
+        .json::<Created<PredictionView>>("202", "The prediction, which runs in the background.");
     api.get("/v1/predictions", Read, list, "Lists predictions, newest first")
-        .record_page::<Annotated<PredictionDetails>>();
+        .record_page::<Annotated<PredictionView>>();
     api.get("/v1/predictions/{id}", Read, show, "Shows a prediction")
         .query("wait", wait(), WAIT)
-        .json::<PredictionDetails>("200", "The prediction.");
+        .json::<PredictionView>("200", "The prediction.");
     api.get("/v1/predictions/{id}/events", Read, events, "Streams the events of a prediction")
         .events("prediction");
     declare_deletion(api, "/v1/predictions/{id}", RecordKind::Prediction, "Deletes a prediction");
@@ -94,7 +94,7 @@ async fn create(
 async fn list(
     Call(services, user): Call,
     QueryParams(paging): QueryParams<Paging>,
-) -> Result<PageResponse<Annotated<PredictionDetails>>, Problem> {
+) -> Result<PageResponse<Annotated<PredictionView>>, Problem> {
     Ok(PageResponse::of_records(services.predictions().list(&user, &paging).await?, paging))
 }
 

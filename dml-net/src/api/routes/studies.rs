@@ -13,7 +13,7 @@ use dml_net_protocol::{
     json::{CachedJson, Json},
     permission::Permission::{Read, Write},
     problem::Problem,
-    view::{Annotated, Created, Paging, StudyDetails, StudyRequest, TrialsView},
+    view::{Annotated, Created, Paging, StudyRequest, StudyView, TrialsView},
 };
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 
@@ -58,12 +58,11 @@ pub(super) fn declare(api: &mut Operations) {
         )
         .idempotency_key()
         .json_request::<StudySchema>()
-        .json::<Created<StudyDetails>>("202", "The study, which runs in the background.");
-    api.get("/v1/studies", Read, list, "Lists studies, newest first")
-        .record_page::<Annotated<StudyDetails>>();
+        .json::<Created<StudyView>>("202", "The study, which runs in the background.");
+    api.get("/v1/studies", Read, list, "Lists studies, newest first").record_page::<Annotated<StudyView>>();
     api.get("/v1/studies/{id}", Read, show, "Shows a study")
         .query("wait", wait(), WAIT)
-        .json::<StudyDetails>("200", "The study with its best trials so far.");
+        .json::<StudyView>("200", "The study with its best trials so far.");
     declare_deletion(
         api,
         "/v1/studies/{id}",
@@ -79,7 +78,7 @@ pub(super) fn declare(api: &mut Operations) {
     );
     api.post("/v1/studies/{id}/cancel", Write, cancel, "Cancels a study's remaining work")
         .description("Creating it again resumes it.")
-        .json::<StudyDetails>("200", "The study.");
+        .json::<StudyView>("200", "The study.");
 }
 
 async fn create(
@@ -94,7 +93,7 @@ async fn create(
 async fn list(
     Call(services, user): Call,
     QueryParams(paging): QueryParams<Paging>,
-) -> Result<PageResponse<Annotated<StudyDetails>>, Problem> {
+) -> Result<PageResponse<Annotated<StudyView>>, Problem> {
     Ok(PageResponse::of_records(services.studies().list(&user, &paging).await?, paging))
 }
 
@@ -129,6 +128,6 @@ async fn trials(
     Ok(([(header::CONTENT_TYPE, CSV)], csv).into_response())
 }
 
-async fn cancel(Call(services, user): Call, Path(id): Path<String>) -> JsonResult<StudyDetails> {
+async fn cancel(Call(services, user): Call, Path(id): Path<String>) -> JsonResult<StudyView> {
     services.studies().cancel(&user, &id).await.map(Json)
 }

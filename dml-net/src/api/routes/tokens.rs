@@ -8,7 +8,7 @@ use dml_net_protocol::{
     json::JsonBody,
     permission::Permission::Admin,
     problem::Problem,
-    view::{NewRevocation, Paging, RevocationView, TokenDetails, TokenRequest},
+    view::{NewRevocation, Paging, RevocationView, TokenRequest, TokenView},
 };
 use dml_net_transport::identity::admin_proof::credential;
 
@@ -23,8 +23,8 @@ pub(super) fn declare(api: &mut Operations) {
     api.post("/v1/tokens", Admin, create_token, "Creates an access token")
         .idempotency_key()
         .json_request::<TokenRequest>()
-        .json::<TokenDetails>("201", "The token and its secret, which is shown only once.");
-    api.get("/v1/tokens", Admin, tokens, "Lists tokens, newest first").record_page::<TokenDetails>();
+        .json::<TokenView>("201", "The token and its secret, which is shown only once.");
+    api.get("/v1/tokens", Admin, tokens, "Lists tokens, newest first").record_page::<TokenView>();
     api.delete("/v1/tokens/{id}", Admin, delete_token, "Deletes a token, which revokes it")
         .no_content("The resource was deleted.");
     let summary = "Permanently revokes the certificate of a node or an administrator";
@@ -43,14 +43,14 @@ async fn create_token(
     Idempotent(key): Idempotent,
     headers: HeaderMap,
     WellFormed(new): WellFormed<TokenRequest>,
-) -> Result<Created<TokenDetails>, Problem> {
+) -> Result<Created<TokenView>, Problem> {
     services.credentials().create_token(&user, &key, credential(&headers), new).await.map(Created)
 }
 
 async fn tokens(
     Call(services, user): Call,
     QueryParams(query): QueryParams<Paging>,
-) -> Result<PageResponse<TokenDetails>, Problem> {
+) -> Result<PageResponse<TokenView>, Problem> {
     Ok(PageResponse::new(services.credentials().tokens(&user, &query).await?, query))
 }
 

@@ -6,9 +6,7 @@ use dml_net_protocol::{
     json::{CachedJson, Json},
     permission::Permission::{Read, Write},
     problem::Problem,
-    view::{
-        Annotated, Created, Paging, RepeatedRequest, TrainingDetails, TrainingOverrides, TrainingRequest,
-    },
+    view::{Annotated, Created, Paging, RepeatedRequest, TrainingOverrides, TrainingRequest, TrainingView},
 };
 
 use super::{
@@ -38,12 +36,12 @@ pub(super) fn declare(api: &mut Operations) {
         )
         .idempotency_key()
         .json_request::<TrainingRequest>()
-        .json::<Created<TrainingDetails>>("202", "The training, which runs in the background.");
+        .json::<Created<TrainingView>>("202", "The training, which runs in the background.");
     api.get("/v1/trainings", Read, list, "Lists trainings, newest first")
-        .record_page::<Annotated<TrainingDetails>>();
+        .record_page::<Annotated<TrainingView>>();
     api.get("/v1/trainings/{id}", Read, show, "Shows a training")
         .query("wait", wait(), WAIT)
-        .json::<TrainingDetails>("200", "The training, with its models ordered best first.");
+        .json::<TrainingView>("200", "The training, with its models ordered best first.");
     declare_deletion(api, "/v1/trainings/{id}", RecordKind::Training, "Deletes a training and its models");
     api.get("/v1/trainings/{id}/events", Read, events, "Streams the events of a training").events("training");
     api.get("/v1/trainings/{id}/request", Read, request, "Shows a request that repeats a training")
@@ -69,7 +67,7 @@ pub(super) fn declare(api: &mut Operations) {
     .response("200", "One row for each row of the dataset, in its order.", download_formats());
     api.post("/v1/trainings/{id}/cancel", Write, cancel, "Cancels a training's remaining work")
         .description("Creating it again resumes it.")
-        .json::<TrainingDetails>("200", "The training.");
+        .json::<TrainingView>("200", "The training.");
     api.post("/v1/models/{id}/request", Write, request_like, "Builds a request that trains like a model")
         .description(
             "`id` may also be a deployment. The body's fields override the model's. It reads the dataset with the \
@@ -96,7 +94,7 @@ async fn create(
 async fn list(
     Call(services, user): Call,
     QueryParams(paging): QueryParams<Paging>,
-) -> Result<PageResponse<Annotated<TrainingDetails>>, Problem> {
+) -> Result<PageResponse<Annotated<TrainingView>>, Problem> {
     Ok(PageResponse::of_records(services.trainings().list(&user, &paging).await?, paging))
 }
 
@@ -142,6 +140,6 @@ async fn events(
     Ok(event_stream(RecordKind::Training, updates))
 }
 
-async fn cancel(Call(services, user): Call, Path(id): Path<String>) -> JsonResult<TrainingDetails> {
+async fn cancel(Call(services, user): Call, Path(id): Path<String>) -> JsonResult<TrainingView> {
     services.trainings().cancel(&user, &id).await.map(Json)
 }

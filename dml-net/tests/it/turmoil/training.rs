@@ -6,7 +6,7 @@ use dml_core::{Digest, rng, training::State};
 use dml_net::{
     client::{Client, ClientError, UploadChunk},
     cluster::{self, Cluster as Embedded},
-    protocol::view::{DatasetView, NewModel, NewTraining, TrainingView},
+    protocol::view::{DatasetView, NewModel, TrainingRequest, TrainingView},
 };
 use futures_util::stream;
 
@@ -57,9 +57,10 @@ pub(crate) async fn train(client: Client) -> Result<ModelResults, String> {
     let dataset = upload(&client).await.map_err(|error| error.to_string())?;
     let algorithms = ["logistic", "gaussian_nb", "decision_tree", "gradient_boosting"];
     let models = algorithms.map(|kind| NewModel { kind: kind.into(), ..Default::default() }).to_vec();
-    let new = NewTraining { models, ..NewTraining::new(dataset.id.to_string(), "class") };
-    let view = client.train(&new).await.map_err(|error| error.to_string())?;
-    let view = client.watch(&view.id.to_string(), |_| ()).await.map_err(|error| error.to_string())?;
+    let new = TrainingRequest::new(dataset.id.to_string(), "class").models(models);
+    let view = client.create_training(&new).await.map_err(|error| error.to_string())?;
+    let view =
+        client.watch_training(&view.id.to_string(), |_| ()).await.map_err(|error| error.to_string())?;
     if view.state == State::Succeeded { Ok(results(&view)) } else { Err(format!("{view:#?}")) }
 }
 

@@ -95,7 +95,7 @@ impl Scratch {
         let client = context.client();
         let dataset = match dataset.strip_prefix(FILE_PREFIX) {
             Some(file) => client.import_file(file, &UploadOptions::default()).await?,
-            None => client.get_dataset(dataset).await?,
+            None => client.dataset(dataset).await?,
         };
         if self.is_typed() {
             let message = "holds months or times of day, which the step gets as dates, so they equal no string; import the \
@@ -156,7 +156,7 @@ impl Scratch {
         if !spellings.is_empty() {
             context.client().set_dataset_time_spellings(&dataset.id.to_string(), &spellings).await?;
         }
-        self.warn_of_empty_strings(context, name, &dataset.view).await?;
+        self.warn_of_empty_strings(context, name, &dataset).await?;
         context.log(format!("output {name}: {} in the dataset {}", counted(dataset.rows, "row"), dataset.id));
         Ok(Some(dataset.id.to_string()))
     }

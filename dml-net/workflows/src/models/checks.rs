@@ -6,7 +6,7 @@ use crate::{StepContext, StepError};
 
 /// Fails if `model` is such a forecaster. Every step that makes a version serve, or moves an alias, must call this first.
 pub(super) async fn require_passed(context: &StepContext, model: &str) -> Result<(), StepError> {
-    let details = match context.client().get_model(model).await {
+    let details = match context.client().model(model).await {
         Ok(details) => details,
         // The step's own request has the better error, and may accept what this one does not, such as a file to import.
         Err(ClientError::Problem(problem)) if matches!(problem.status, 400 | 404 | 409 | 422) => {

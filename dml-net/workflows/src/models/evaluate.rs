@@ -70,7 +70,7 @@ pub(super) async fn single_model(client: &Client, text: &str) -> Result<String, 
 /// Evaluates a model, and logs its metrics and the notes on the rows.
 async fn evaluate(context: &StepContext, model: &str, dataset: &str) -> Result<Report, StepError> {
     context.progress(format!("evaluating {model}"));
-    let (report, mut notes) = context.client().evaluate_and_check(model, dataset).await?;
+    let (report, mut notes) = context.client().evaluate(model, dataset).await?;
     // The other notes of the evaluation may be incomplete, because they come from a header.
     notes.retain(|note| is_about_training_rows(note) || UNSCORED_ROWS.contains(&note.code.as_str()));
     context.add_notes(&notes);

@@ -181,9 +181,9 @@ pub(super) enum ResolvedModel {
 pub(super) async fn resolve_model(client: &Client, text: &str) -> Result<ResolvedModel, ClientError> {
     let model = client.model(text).await?;
     // A training resolves to its best model even if it is an ensemble.
-    if !model.is_registered() && if_found(client.training(text).await)?.is_some() {
+    if !model.is_registered() && if_found(client.get_training(text).await)?.is_some() {
         let training = model.training.to_string();
-        if client.training(&training).await?.ensemble.is_some() {
+        if client.get_training(&training).await?.ensemble.is_some() {
             return Ok(ResolvedModel::Ensemble(training));
         }
     }
@@ -247,7 +247,7 @@ impl Batch<'_> {
             return Ok(());
         }
         let client = self.context.client();
-        let spellings = client.get_dataset(input).await?.time_spellings;
+        let spellings = client.dataset(input).await?.time_spellings;
         if !spellings.is_empty() {
             client.set_dataset_time_spellings(output, &spellings).await?;
         }

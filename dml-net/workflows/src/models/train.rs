@@ -9,8 +9,8 @@ use dml_net_protocol::{
     format::{counted, metric, parse_duration},
     routes::FILE_PREFIX,
     view::{
-        NewEnsemble, NewModel, NewRequirements, NewValidation, TrainingDetails, TrainingRequest,
-        TrainingView, UploadOptions, report,
+        NewEnsemble, NewModel, NewRequirements, NewValidation, TrainingRequest, TrainingView, UploadOptions,
+        report,
     },
 };
 use schemars::JsonSchema;
@@ -214,7 +214,7 @@ async fn affordable_request(
     };
     context.release_slot();
     let mut running = None;
-    let show = |training: &TrainingDetails| {
+    let show = |training: &TrainingView| {
         if running.replace(training.id) != Some(training.id) {
             let client = context.client().clone();
             let created = training.clone();
@@ -239,14 +239,14 @@ pub(super) async fn submit(
     request: &TrainingRequest,
 ) -> Result<TrainingView, StepError> {
     let client = context.client();
-    let training = client.create_training(request).await?.training;
+    let training = client.create_training(request).await?;
     if training.state != State::Failed {
         return Ok(training);
     }
     // An identical request returns the stored failure. Such a training has no model, so deleting it loses nothing.
     context.log(format!("the training {} failed earlier: starting it over", training.id));
     client.delete(RecordKind::Training, &training.id.to_string()).await?;
-    Ok(client.create_training(request).await?.training)
+    Ok(client.create_training(request).await?)
 }
 
 /// Waits for a training without holding a slot, and describes its best model.
@@ -267,7 +267,7 @@ pub(super) async fn finish(
     context.on_cancel(async move { drop(client.cancel(&cancelled).await) });
     context.release_slot();
     let show =
-        |training: &TrainingDetails| context.progress(format!("training: {:.0}%", training.progress * 100.0));
+        |training: &TrainingView| context.progress(format!("training: {:.0}%", training.progress * 100.0));
     let training = context.client().watch_training(&id, show).await?;
     context.add_notes(&training.notes);
     for model in &training.models {

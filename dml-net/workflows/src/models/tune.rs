@@ -97,13 +97,13 @@ impl Step for Tune {
 /// Starts a study, or joins or resumes an identical one.
 async fn submit(context: &StepContext, request: &StudyRequest) -> Result<StudyView, StepError> {
     let client = context.client();
-    let study = client.create_study(request).await?.study;
+    let study = client.create_study(request).await?;
     if !matches!(study.state, State::Succeeded | State::Failed) || study.training.is_some() {
         return Ok(study);
     }
     context.log(format!("the study {} has ended without a model: starting it over", study.id));
     client.delete(RecordKind::Study, &study.id.to_string()).await?;
-    Ok(client.create_study(request).await?.study)
+    Ok(client.create_study(request).await?)
 }
 
 /// Waits for a study without holding a slot, and returns the training of its best trials.
@@ -124,5 +124,5 @@ async fn finish(context: &StepContext, study: &StudyView) -> Result<TrainingView
         let reason = reason.unwrap_or_else(|| format!("see `dml study show {id}`"));
         return Err(StepError::new(format!("the study has no model: {reason}")));
     };
-    Ok(context.client().training(&training.to_string()).await?)
+    Ok(context.client().get_training(&training.to_string()).await?)
 }

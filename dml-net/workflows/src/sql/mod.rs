@@ -14,7 +14,7 @@ use dml_net_client::ClientError;
 use dml_net_protocol::{
     format::counted,
     problem::Problem,
-    view::{DatasetDetails, failed_rows},
+    view::{DatasetView, failed_rows},
 };
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -61,7 +61,7 @@ impl Step for SqlStep {
         let arguments = Arc::new(arguments);
         let mut tables = Vec::new();
         for (table, dataset) in &arguments.tables {
-            let dataset = context.client().get_dataset(dataset).await?;
+            let dataset = context.client().dataset(dataset).await?;
             context.log(format!(
                 "table {table}: dataset {}, {}",
                 dataset.id.short(),
@@ -109,9 +109,9 @@ impl Step for SqlStep {
 }
 
 /// Fails if a table has failed rows, which a query that drops their errors would turn into valid ones.
-fn reject_failed_rows(tables: &[(String, DatasetDetails)]) -> Result<(), StepError> {
+fn reject_failed_rows(tables: &[(String, DatasetView)]) -> Result<(), StepError> {
     for (table, dataset) in tables {
-        let failed = failed_rows(&dataset.view);
+        let failed = failed_rows(&dataset);
         if failed > 0 {
             let rows = counted(failed, "row");
             return Err(StepError::permanent(format!(

@@ -10,7 +10,7 @@ use dml_net_client::client::upload_batches;
 use dml_net_protocol::{
     literal,
     problem::Problem,
-    view::{DatasetDetails, UploadOptions},
+    view::{DatasetView, UploadOptions},
 };
 use dml_net_sql::{QueryResult, over_limit};
 use serde_json::{Map, Value};
@@ -59,7 +59,7 @@ impl ResultRows {
         self,
         summary: ResultSummary,
         name: &str,
-        tables: &[(String, DatasetDetails)],
+        tables: &[(String, DatasetView)],
         context: &StepContext,
     ) -> Result<String, StepError> {
         let client = context.client();

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use dml_net_protocol::{
     format::{count, counted},
     problem::Problem,
-    view::DatasetDetails,
+    view::DatasetView,
 };
 use dml_net_sql::{Database, QueryLimits, QueryResult, on_query_thread, to_sql_instant};
 use serde_json::Value;
@@ -26,7 +26,7 @@ const QUERY_BYTES: u64 = 64 << 20;
 
 pub(super) async fn run(
     arguments: Arc<SqlArguments>,
-    tables: Vec<(String, DatasetDetails)>,
+    tables: Vec<(String, DatasetView)>,
     context: StepContext,
 ) -> Result<(ResultSummary, ResultRows), StepError> {
     let limits = arguments.query_limits().map_err(StepError::permanent)?;
@@ -59,7 +59,7 @@ pub(super) async fn run(
 /// Loads the tables and runs the query. This blocks.
 fn execute(
     arguments: &SqlArguments,
-    tables: &[(String, DatasetDetails)],
+    tables: &[(String, DatasetView)],
     limits: QueryLimits,
     context: &StepContext,
     runtime: &Handle,

@@ -259,7 +259,7 @@ impl Step for ExportStep {
         if arguments.partition.as_ref().is_some_and(BTreeMap::is_empty) {
             return Err(StepError::permanent("partition names no column: remove it to replace all rows"));
         }
-        let dataset = context.client().get_dataset(&arguments.dataset).await?;
+        let dataset = context.client().dataset(&arguments.dataset).await?;
         let mut outputs =
             ExportOutputs { dataset: dataset.id.to_string(), rows: dataset.rows, ..Default::default() };
         let replace = arguments.mode == Some(ExportMode::Replace);

@@ -8,7 +8,7 @@ use dml_net_client::source::table_log::suspected_member;
 use dml_net_protocol::{
     format::counted,
     literal,
-    view::{DatasetDetails, DatasetView, FileQuery, MaxFailed, UploadOptions, read_options},
+    view::{DatasetView, FileQuery, MaxFailed, UploadOptions, read_options},
 };
 use dml_net_transport::{
     external::{chunks, has_known_end},
@@ -175,7 +175,10 @@ impl Step for ImportStep {
         });
         let mut version = None;
         let dataset = if let Some(dataset) = &arguments.dataset {
-            DatasetDetails::new(context.client().dataset(dataset).await?, Vec::new())
+            // The notes are about the upload, which is not this step.
+            let mut found = context.client().dataset(dataset).await?;
+            found.notes.clear();
+            found
         } else if let Some(file) = &arguments.file {
             // Pin the version first, so that the outputs name the one that was read.
             let number = context.client().get_file(file, &FileQuery::default()).await?.version;
@@ -204,7 +207,7 @@ impl Step for ImportStep {
             }
         };
         context.add_notes(&dataset.notes);
-        let DatasetView { id, rows, columns, .. } = dataset.view;
+        let DatasetView { id, rows, columns, .. } = dataset;
         context.log(format!("dataset {} has {}", id.short(), counted(rows, "row")));
         // Retention keeps the version that `file` and `version` name together.
         let file = arguments.file.as_deref().map(|file| without_version(file).to_owned());
@@ -222,7 +225,7 @@ async fn from_service(
     arguments: &ImportArguments,
     options: &UploadOptions,
     context: &StepContext,
-) -> Result<DatasetDetails, StepError> {
+) -> Result<DatasetView, StepError> {
     context.log(format!("GET {}", resource.describe()));
     let call = Call { method: Method::GET, query: &[], headers: &arguments.headers };
     let response = resource.send(call, None, context).await?;

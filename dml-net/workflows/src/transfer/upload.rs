@@ -13,7 +13,7 @@ use dml_core::{ColumnType, ErrorCode};
 use dml_net_client::ClientError;
 use dml_net_protocol::{
     format::{counted, size},
-    view::{DatasetDetails, UploadOptions},
+    view::{DatasetView, UploadOptions},
 };
 use futures_util::{StreamExt, stream::BoxStream};
 use tokio::sync::mpsc;
@@ -30,7 +30,7 @@ pub(super) async fn from_chunks(
     content_type: &str,
     options: &UploadOptions,
     context: &StepContext,
-) -> Result<DatasetDetails, StepError> {
+) -> Result<DatasetView, StepError> {
     let failure = Arc::new(OnceLock::new());
     let first_error = Arc::clone(&failure);
     let reporter = context.clone();
@@ -60,7 +60,7 @@ pub(super) async fn from_query(
     query: &Query,
     options: &UploadOptions,
     context: &StepContext,
-) -> Result<DatasetDetails, StepError> {
+) -> Result<DatasetView, StepError> {
     context.progress("running the query");
     let (sender, batches) = mpsc::channel(2);
     let reporter = context.clone();

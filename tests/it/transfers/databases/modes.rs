@@ -305,7 +305,7 @@ async fn an_import_records_which_times_have_a_zone() {
     let client = &cluster.client();
     let query = "select timestamptz '2013-11-10 18:00-05' as instant, timestamp '2013-11-10 18:00' as local";
     outputs(client, &import(query)).await;
-    let formats = client.get_dataset("test.s").await.unwrap().formats;
+    let formats = client.dataset("test.s").await.unwrap().formats;
     assert!(formats.column("instant").has_zone() && !formats.column("local").has_zone());
 }
 

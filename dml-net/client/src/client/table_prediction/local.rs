@@ -36,7 +36,7 @@ impl Local<'_> {
         if self.max_failed.is_some() {
             dataset = self.client.prepare_inputs(&model, &dataset, self.max_failed).await?.id.to_string();
         }
-        Ok(self.client.evaluate_and_check(&model, &dataset).await?.1)
+        Ok(self.client.evaluate(&model, &dataset).await?.1)
     }
 }
 

@@ -15,7 +15,7 @@ use dml_core::ErrorCode;
 use dml_net_protocol::{
     problem::Problem,
     remedies::Interface,
-    view::{DatasetDetails, DownloadOptions, Note, PredictOptions, TimeSpellings},
+    view::{DatasetView, DownloadOptions, Note, PredictOptions, TimeSpellings},
 };
 use dml_net_sql::FeatureSetVersion;
 use tokio::sync::mpsc;
@@ -101,7 +101,7 @@ impl LocalPredictor {
     pub(super) fn decode(
         &self,
         rows: ChunkSpool,
-        dataset: &DatasetDetails,
+        dataset: &DatasetView,
     ) -> Result<(ChunkSpool, Vec<Note>), Problem> {
         let markers = &dataset.formats.missing;
         let decoder =

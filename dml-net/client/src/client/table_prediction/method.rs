@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use axum::body::Body;
 use dml_compute::metrics::{Breakdown, Report};
 use dml_core::Digest;
-use dml_net_protocol::view::{DatasetDetails, DownloadOptions, ModelView, Note};
+use dml_net_protocol::view::{DatasetView, DownloadOptions, ModelView, Note};
 use http_body_util::BodyExt;
 use serde_json::Value;
 
@@ -57,7 +57,7 @@ pub(super) async fn prepare(
     client: &Client,
     request: &TableRequest<'_>,
     is_needed: bool,
-) -> Result<(DatasetDetails, Vec<Note>), ClientError> {
+) -> Result<(DatasetView, Vec<Note>), ClientError> {
     let id = request.dataset.id.to_string();
     let prepared = match is_needed {
         true => client.prepare_inputs(&request.model.reader(), &id, request.options.max_failed).await?,

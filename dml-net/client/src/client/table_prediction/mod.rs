@@ -19,7 +19,7 @@ use dml_core::{Digest, Recipe};
 use dml_net_protocol::{
     problem::Problem,
     view::{
-        DatasetDetails, DownloadOptions, ModelView, NewRequirements, Note, PredictOptions, PredictionView,
+        DatasetView, DownloadOptions, ModelView, NewRequirements, Note, PredictOptions, PredictionView,
         ReadOptions,
     },
 };
@@ -90,7 +90,7 @@ pub struct TableRequest<'a> {
     /// The same model in this process, if it [needs that](PredictionModel::needs_download), and its description.
     pub local: Option<(LocalPredictor, String)>,
     /// The table to predict.
-    pub dataset: &'a DatasetDetails,
+    pub dataset: &'a DatasetView,
     /// True if the table was uploaded with the model's signature.
     pub is_decoded: bool,
     /// True if the cluster runs in this process.
@@ -209,7 +209,7 @@ impl Client {
             return None;
         }
         // The training dataset may have been deleted.
-        let training = self.get_dataset(&training_dataset.to_string()).await.ok()?;
+        let training = self.dataset(&training_dataset.to_string()).await.ok()?;
         let options = &training.notes.iter().find(is_options)?.message;
         let message = format!(
             "the training file was {options}; pass the same options if this table is written the same way"
@@ -225,7 +225,7 @@ fn stores_formats(model: &ModelView) -> bool {
 }
 
 impl PredictionSummary {
-    fn complete_document(&mut self, model: &ModelView, dataset: &DatasetDetails) {
+    fn complete_document(&mut self, model: &ModelView, dataset: &DatasetView) {
         if model.is_registered() {
             self.document["model_version"] = json!(model.name);
         }

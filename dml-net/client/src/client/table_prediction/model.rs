@@ -35,10 +35,10 @@ impl PredictionModel {
 }
 
 async fn names_an_ensemble(client: &Client, name: &str, model: &ModelView) -> Result<bool, ClientError> {
-    match client.training(name).await {
+    match client.get_training(name).await {
         Ok(latest) if latest.id == model.training => Ok(latest.ensemble.is_some()),
         // The name is being reused, and still stands for an earlier training.
-        Ok(_) => Ok(client.training(&model.training.to_string()).await?.ensemble.is_some()),
+        Ok(_) => Ok(client.get_training(&model.training.to_string()).await?.ensemble.is_some()),
         Err(ClientError::Problem(problem)) if problem.status == 404 => Ok(false),
         Err(error) => Err(error),
     }

@@ -38,7 +38,7 @@ pub(super) async fn start<'a>(
     job.name.clone_from(&request.name);
     job.requires.clone_from(&request.requires);
     let created = client.create_prediction(&job).await?;
-    let prediction = succeeded(monitor.watch(created.prediction).await?)?;
+    let prediction = succeeded(monitor.watch(created).await?)?;
     let cluster = InCluster { client, monitor, model, dataset: prediction.dataset };
     Ok(Started {
         method: Box::new(Stored {
@@ -84,11 +84,10 @@ pub async fn write_stored(
 impl Method for Stored<'_> {
     async fn evaluate(&mut self) -> Option<Result<Report, String>> {
         let InCluster { client, model, dataset, .. } = self.cluster;
-        let (report, mut notes) =
-            match client.evaluate_and_check(&model.reference(), &dataset.to_string()).await {
-                Ok(evaluated) => evaluated,
-                Err(error) => return Some(Err(error.to_string())),
-            };
+        let (report, mut notes) = match client.evaluate(&model.reference(), &dataset.to_string()).await {
+            Ok(evaluated) => evaluated,
+            Err(error) => return Some(Err(error.to_string())),
+        };
         // A remote worker may be too old to send the notes, or be behind a proxy that drops them.
         let is_complete = self.is_embedded && notes.iter().all(|note| note.code != "more-notes");
         self.training_note = notes.iter().find(|note| is_about_training_rows(note)).cloned();

@@ -81,7 +81,7 @@ impl Ensembles<'_> {
         let until = Instant::now() + wait;
         let name = new.name.as_deref().map_or(Ok(DEFAULT_NAME.into()), check_name)?;
         let new_training = request::to_training(&cx, new, &name).await?;
-        let id = trainings::start(&cx, key, new_training.into()).await?.id;
+        let id = trainings::start(&cx, key, new_training).await?.id;
         let snapshot: TrainingSnapshot = wait_for(&cx, id, until).await?;
         if !snapshot.is_over() && cx.worker.is_stopping() {
             // The client, or a proxy in front of this worker, retries on another worker.

@@ -11,7 +11,7 @@ use dml_core::{
 };
 use dml_net_protocol::{
     problem::Problem,
-    view::{NewEnsemble, NewFit, NewModel, NewTraining, NewValidation},
+    view::{NewEnsemble, NewFit, NewModel, NewValidation, TrainingRequest},
 };
 use dml_net_transport::telemetry::trace::propagate;
 use tokio::runtime::Handle;
@@ -43,7 +43,7 @@ const DEFAULT_CLASSIFIERS: [&str; 5] =
 const DEFAULT_BAGGED_ALGORITHM: &str = "decision_tree";
 
 /// Converts a fit request into the equivalent training request.
-pub(crate) async fn to_training(cx: &Context, new: NewFit, name: &str) -> Result<NewTraining, Problem> {
+pub(crate) async fn to_training(cx: &Context, new: NewFit, name: &str) -> Result<TrainingRequest, Problem> {
     let mut task = new.task;
     let (dataset, target) = match (&new.dataset, &new.target) {
         (Some(dataset), Some(target)) => {
@@ -67,16 +67,14 @@ pub(crate) async fn to_training(cx: &Context, new: NewFit, name: &str) -> Result
     let task =
         resolve_task(&description, task, &target, needs_regression(&cx.worker.engine, algorithms, None));
     let method = new.method.unwrap_or(Method::Averaging);
-    Ok(NewTraining {
-        task: Some(task),
-        models: choose_members(new.models, new.members, method, task)?,
-        features: new.features,
-        validation: new.holdout.map(NewValidation::Holdout),
-        seed: new.seed,
-        name: Some(name.into()),
-        ensemble: Some(NewEnsemble { method, min_members: new.min_members }),
-        ..NewTraining::new(dataset.to_string(), target)
-    })
+    let members = choose_members(new.models, new.members, method, task)?;
+    let mut request = TrainingRequest::new(dataset.to_string(), target).task(task).models(members);
+    request.name = Some(name.into());
+    request.ensemble = Some(NewEnsemble { method, min_members: new.min_members });
+    request.options.features = new.features;
+    request.options.validation = new.holdout.map(NewValidation::Holdout);
+    request.options.seed = new.seed;
+    Ok(request)
 }
 
 /// Chooses the members from the requested models, member count and method.

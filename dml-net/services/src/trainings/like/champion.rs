@@ -112,7 +112,7 @@ impl Champion {
         // The worker's cache may still hold a deleted dataset.
         if let Some(table) = optional(dataset_record::fetch(cx, spec.problem.dataset).await)? {
             dataset = optional(cx.dataset(table.id).await)?;
-            self.columns = table.view.columns.into_iter().map(|column| column.name).collect();
+            self.columns = table.columns.into_iter().map(|column| column.name).collect();
         }
         if let Some(index) = origin.member.filter(|index| *index < spec.candidate_count()) {
             let params = origin.snapshot.model_params(cx, index).await?;

@@ -13,7 +13,7 @@ use dml_net_protocol::{
     format::abbreviate,
     problem::Problem,
     routes::FILE_PREFIX,
-    view::{DatasetDetails, FitOptions, TrainingRequest},
+    view::{DatasetView, FitOptions, TrainingRequest},
 };
 use dml_net_sql::FeatureSetVersion;
 
@@ -99,7 +99,7 @@ async fn resolve(
     given: &FitOptions,
     request: &mut TrainingRequest,
     notes: &mut Vec<Note>,
-) -> Result<(DatasetDetails, Option<ModelReader>), Problem> {
+) -> Result<(DatasetView, Option<ModelReader>), Problem> {
     let mut reader = ModelReader::new(cx, &[&champion.model]).await?;
     reader.feature_set = reader.feature_set.map(|set| Arc::new(set.for_training(&request.target)));
     let is_applicable = given.features.is_none() || reader.feature_set.is_some();
@@ -128,7 +128,7 @@ fn names(columns: &[Column]) -> impl Iterator<Item = &str> {
 }
 
 /// Returns the champion's formats, in which its clients write their rows, unless the new table shows others.
-fn merge_formats(own: Option<InputFormats>, table: &DatasetDetails) -> InputFormats {
+fn merge_formats(own: Option<InputFormats>, table: &DatasetView) -> InputFormats {
     let found = table.formats.for_training();
     let Some(mut formats) = own else { return found };
     for column in &table.columns {
@@ -263,7 +263,7 @@ fn unused_columns(
     champion: &Champion,
     reader: &ModelReader,
     request: &TrainingRequest,
-    table: &DatasetDetails,
+    table: &DatasetView,
 ) -> Vec<Note> {
     let inputs = reader.signature.columns.iter().map(|column| &column.name);
     let used = request.options.features.iter().flatten().chain(&request.options.time);

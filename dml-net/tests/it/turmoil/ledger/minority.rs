@@ -39,7 +39,7 @@ async fn predict(client: &Client, model: &str) -> Result<Option<String>, ClientE
     let rows = json!({ "rows": [{ "x": 90, "y": 90, "colour": "red" }] });
     let rows: RowsToPredict = serde_json::from_value(rows).expect("the rows are valid");
     let predicted = client.predict_online(model, &rows, &Default::default()).await?;
-    assert_eq!(predicted.view.predictions.len(), 1);
+    assert_eq!(predicted.predictions.len(), 1);
     Ok(predicted.model_version)
 }
 

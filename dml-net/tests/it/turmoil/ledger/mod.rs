@@ -18,7 +18,7 @@ use dml_core::training::State;
 use dml_net::{
     client::{Client, ClientError},
     db::LedgerOptions,
-    protocol::view::{FileQuery, LedgerState, LedgerView, NewModel, NewTraining},
+    protocol::view::{FileQuery, LedgerState, LedgerView, NewModel, TrainingRequest},
 };
 use tokio::time::{Instant, sleep, timeout};
 
@@ -94,9 +94,9 @@ fn stale() -> FileQuery {
 async fn train(client: &Client, algorithm: &str) -> Result<String, ClientError> {
     let dataset = upload(client).await?;
     let models = vec![NewModel { kind: algorithm.into(), ..Default::default() }];
-    let new = NewTraining { models, ..NewTraining::new(dataset.id.to_string(), "class") };
-    let id = client.train(&new).await?.id.to_string();
-    let view = client.watch(&id, |_| ()).await?;
+    let new = TrainingRequest::new(dataset.id.to_string(), "class").models(models);
+    let id = client.create_training(&new).await?.id.to_string();
+    let view = client.watch_training(&id, |_| ()).await?;
     assert_eq!(view.state, State::Succeeded, "{view:#?}");
     Ok(id)
 }

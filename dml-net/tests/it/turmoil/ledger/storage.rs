@@ -19,7 +19,7 @@ async fn grow_log() {
     let training = retry(async || train(&client, "gaussian_nb").await).await;
     retry(async || client.register("model", &NewModelVersion::new(&training)).await).await;
     for n in 0..ENTRIES {
-        retry(async || client.share_file("first", "reader", n % 2 == 0).await).await;
+        retry(async || client.set_reader("files", "first", "reader", n % 2 == 0).await).await;
     }
     let tags: serde_json::Map<_, _> = (0..60).map(|n| (n.to_string(), "x".repeat(1000).into())).collect();
     let change: AnnotationChange =
@@ -84,7 +84,7 @@ fn survives_a_full_disk(seed: u64, is_leader: bool) {
             |key| cluster.dbs[full].store(|store| store.commit(&[(key, Some(vec![0; bytes]))]).is_err());
         assert!(keys.by_ref().take(10_000).any(is_full), "seed {seed}: the disk does not fill up");
     }
-    let share = retry(async || client(1).share_file("first", "reader", true).await);
+    let share = retry(async || client(1).set_reader("files", "first", "reader", true).await);
     cluster.run_client("a write without content", share);
     cluster.put("first", "2");
     assert_eq!(cluster.get("first"), "2", "seed {seed}");

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use dml_compute::table::{InputFormats, ValueFormat, canonical_text};
 use dml_core::{ColumnType, Note};
 use dml_net_client::ClientError;
-use dml_net_protocol::view::DatasetDetails;
+use dml_net_protocol::view::DatasetView;
 use dml_net_sql::inherited_formats;
 
 use super::{
@@ -22,7 +22,7 @@ pub(super) async fn inherit(
     process: &mut Process<'_>,
     outline: &Outline,
     columns: &[ResultColumn],
-    tables: &[(String, DatasetDetails)],
+    tables: &[(String, DatasetView)],
     context: &StepContext,
 ) -> Result<InputFormats, StepError> {
     let markers: BTreeSet<&String> = tables.iter().flat_map(|(_, table)| &table.formats.missing).collect();
@@ -60,7 +60,7 @@ fn has_value(columns: &[ResultColumn], text: &str) -> String {
 fn origin(
     outline: &Outline,
     column: &str,
-    tables: &[(String, DatasetDetails)],
+    tables: &[(String, DatasetView)],
     context: &StepContext,
 ) -> Option<(String, String)> {
     let source = outline.source_of(column)?;

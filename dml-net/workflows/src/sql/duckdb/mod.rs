@@ -19,7 +19,7 @@ use std::{collections::BTreeSet, path::PathBuf};
 use dml_core::{Note, WorkerResources};
 use dml_net_protocol::{
     format::{counted, size},
-    view::DatasetDetails,
+    view::DatasetView,
 };
 use dml_net_transport::memory::child::sacrifice_first;
 use serde_json::Value;
@@ -69,7 +69,7 @@ impl DuckDb {
 /// Runs a query. Dropping the future kills the process and removes its files.
 pub(super) async fn run(
     arguments: &SqlArguments,
-    tables: &[(String, DatasetDetails)],
+    tables: &[(String, DatasetView)],
     context: &StepContext,
 ) -> Result<(ResultSummary, ResultRows), StepError> {
     let Some(duckdb) = &context.options().duckdb else {
@@ -104,7 +104,7 @@ fn scratch_directory() -> Result<TempDir, StepError> {
 async fn execute(
     process: &mut Process<'_>,
     arguments: &SqlArguments,
-    tables: &[(String, DatasetDetails)],
+    tables: &[(String, DatasetView)],
     context: &StepContext,
 ) -> Result<(ResultSummary, bool), StepError> {
     let limits = process.limits;

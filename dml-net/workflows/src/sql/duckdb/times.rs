@@ -2,7 +2,7 @@
 
 use dml_compute::table::TimeSpellings;
 use dml_core::{ColumnType, Note};
-use dml_net_protocol::view::DatasetDetails;
+use dml_net_protocol::view::DatasetView;
 
 use super::{columns::ResultColumn, offsets::has_cast, outline::Outline, process::Process, text::QueryText};
 use crate::StepError;
@@ -13,7 +13,7 @@ use crate::StepError;
 pub(super) fn convert_zones(
     query: &str,
     outline: &Outline,
-    tables: &[(String, DatasetDetails)],
+    tables: &[(String, DatasetView)],
 ) -> Result<(String, Option<Note>), StepError> {
     let text = QueryText::new(query).map_err(StepError::permanent)?;
     let words = text.words();
@@ -52,7 +52,7 @@ pub(super) async fn spelling_warnings(
     process: &mut Process<'_>,
     query: &str,
     text: &QueryText<'_>,
-    tables: &[(String, DatasetDetails)],
+    tables: &[(String, DatasetView)],
 ) -> Result<Vec<Note>, StepError> {
     let words = text.words();
     let mut warnings = Vec::new();
@@ -78,7 +78,7 @@ pub(super) fn lost_spellings(
     outline: &Outline,
     columns: &[ResultColumn],
     inherited: &TimeSpellings,
-    tables: &[(String, DatasetDetails)],
+    tables: &[(String, DatasetView)],
 ) -> Vec<Note> {
     let words = text.words();
     let warning = |column: &ResultColumn| {
@@ -112,7 +112,7 @@ pub(super) fn lost_spellings(
 pub(super) fn inherit_spellings(
     outline: &Outline,
     columns: &[ResultColumn],
-    tables: &[(String, DatasetDetails)],
+    tables: &[(String, DatasetView)],
 ) -> TimeSpellings {
     let inherit = |column: &ResultColumn| {
         let source = outline.source_of(&column.name)?;

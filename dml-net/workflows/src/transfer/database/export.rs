@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, fmt::Display};
 
 use dml_compute::table::{DATE_INDEX, TimeSpelling};
 use dml_core::{ColumnType, Note};
-use dml_net_protocol::{format::count, view::DatasetDetails};
+use dml_net_protocol::{format::count, view::DatasetView};
 use serde_json::Value;
 
 use super::{Source, column::TableColumn, mysql_export, postgres_export, split_table, value::SqlValue};
@@ -70,7 +70,7 @@ pub(super) struct TableExport<'a> {
 pub(in crate::transfer) async fn write_table(
     source: Source<'_>,
     table: &str,
-    dataset: &DatasetDetails,
+    dataset: &DatasetView,
     options: TableOptions<'_>,
     context: &StepContext,
 ) -> Result<bool, StepError> {
@@ -111,7 +111,7 @@ pub(in crate::transfer) async fn write_table(
 
 fn export_columns<'a>(
     source: Source<'_>,
-    dataset: &'a DatasetDetails,
+    dataset: &'a DatasetView,
     options: &TableOptions<'a>,
 ) -> Result<Vec<ExportColumn<'a>>, StepError> {
     for name in options.key.iter().chain(options.partition.keys()) {
