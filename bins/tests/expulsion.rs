@@ -38,7 +38,7 @@ fn url(machine: &Machine) -> String {
 }
 
 /// Returns a machine with a copy of another's credentials.
-pub(crate) fn copy_of(machine: &Machine) -> Machine<'static> {
+fn copy_of(machine: &Machine) -> Machine<'static> {
     let copy = Machine::local();
     fs::create_dir_all(copy.path(".dml/machine")).unwrap();
     for name in ["ca.pem", "cluster.pem", "admin.pem", "worker.pem", "key.pem", "machine.json"] {
@@ -52,7 +52,7 @@ pub(crate) fn copy_of(machine: &Machine) -> Machine<'static> {
 
 /// Returns the statuses with which a member's nodes respond to new certificates from the cluster key of `copy`: an
 /// administrator's, a worker's, and one with the name of that member's own db node.
-pub(crate) fn statuses_with_key(copy: &Machine, member: &Machine) -> [u16; 3] {
+fn statuses_with_key(copy: &Machine, member: &Machine) -> [u16; 3] {
     let key = fs::read(copy.path(".dml/machine/cluster.pem")).unwrap();
     let key = Credentials::from_pem(&key).unwrap().into_key().unwrap();
     let db = Principal::from_name(&member.id()).unwrap();

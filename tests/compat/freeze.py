@@ -69,8 +69,8 @@ def write_lists(commit: str, out: Path) -> None:
     (out / "error-codes.txt").write_text("".join(error_codes(page("errors"))))
     reference = page("metrics")
     for program, heading in (("db", "Db nodes"), ("worker", "Workers")):
-        lines = sorted({*metrics(reference, "All nodes"), *metrics(reference, heading), *label_values(program)})
-        (out / f"metrics-{program}.txt").write_text("".join(lines))
+        lines = {*metrics(reference, "All nodes"), *metrics(reference, heading), *label_values(program)}
+        (out / f"metrics-{program}.txt").write_text("".join(sorted(lines)))
 
 
 def write_checksums() -> None:

@@ -1,18 +1,13 @@
 #!/usr/bin/env bash
-# Compares this version with the programs of each release: `bash tests/upgrade/run.sh`. Runs the same scripts with both, and
-# upgrades a cluster one node at a time under load. Needs the full git history.
+# Upgrades clusters of the latest release: `bash tests/upgrade/run.sh [PYTEST_OPTION…]`. Needs the full git history.
+# DML_RELEASE_BIN names a directory that already has the release's programs, and DML_BIN one with the current ones.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-DML_RELEASES=$(bash tests/upgrade/build.sh)
-export DML_RELEASES
+DML_RELEASE_BIN=${DML_RELEASE_BIN:-$(bash tests/upgrade/build.sh)}
 . tests/prepare.sh
-. .ci/tools.sh
-. tests/transfers/servers.sh
 
-database_servers
-packages curl
-make_certificates
-start_postgres
-WAREHOUSE_URL=postgres://dml@127.0.0.1:$postgres_port/dml PGPASSWORD=$password DML_BIN=$programs \
-    "$python" -m pytest -q -p no:cacheprovider tests/upgrade/test_scripts.py
-run_tests --test programs ledger::upgrade:: -- --ignored
+# The tests use the release's Python client throughout.
+read -r _ commit < <(tail -n 1 tests/compat/releases.txt)
+git archive "$commit" clients/python/dml | tar -x -C "$work"
+DML_RELEASE_BIN=$DML_RELEASE_BIN DML_BIN=$programs PYTHONPATH=$work/clients/python \
+    "$python" -m pytest -q -p no:cacheprovider tests/upgrade/test_upgrade.py "$@"

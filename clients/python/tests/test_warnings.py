@@ -2,7 +2,6 @@
 
 import datetime
 import pickle
-import sys
 import warnings
 
 import dml
