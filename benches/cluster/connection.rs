@@ -2,7 +2,10 @@
 
 use std::net::SocketAddr;
 
-use dml::core::{Body, node::Request};
+use dml::{
+    core::{Body, node::Request},
+    net::transport::handshake::{CLUSTER, VERSION},
+};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::{
@@ -49,7 +52,7 @@ impl Connection {
         body: &[u8],
     ) -> Result<Vec<u8>, BoxError> {
         let headers = format!(
-            "{method} {path} HTTP/1.1\r\nhost: localhost\r\ncontent-type: {content_type}\r\ncontent-length: {}\r\n\r\n",
+            "{method} {path} HTTP/1.1\r\nhost: localhost\r\n{CLUSTER}: */{VERSION}\r\ncontent-type: {content_type}\r\ncontent-length: {}\r\n\r\n",
             body.len()
         );
         self.0.get_mut().write_all(&[headers.as_bytes(), body].concat()).await?;

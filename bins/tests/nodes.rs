@@ -18,7 +18,7 @@ use dml_core::{
     node::{Request, Response},
 };
 use dml_net::{
-    transport::handshake::ClusterId,
+    transport::handshake::{ClusterId, Origin},
     view::{RoutingView, TrainingView},
 };
 
@@ -407,7 +407,7 @@ fn malformed_internal_requests_are_rejected() {
     let view = upload(worker, 0, TIMEOUT).unwrap();
     let db = db_cluster.dbs[0];
     // `http::send` takes only a content type, so append the extra header to it.
-    let ours = format!("\r\ndml-cluster: {}", ClusterId::default());
+    let ours = format!("\r\ndml-cluster: {}", Origin::header(Some(ClusterId::default())));
     let post = |path: &str, content_type: &str, body: &[u8]| {
         http::send(db, "POST", path, &format!("{content_type}{ours}"), body, TIMEOUT).unwrap().0
     };

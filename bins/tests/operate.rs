@@ -152,7 +152,7 @@ fn a_request_has_the_same_trace_in_all_logs() {
     // The owner's quota is read before the upload, and again before its record is created.
     let isolation = "/v1/cluster/isolation";
     let quota = "/v1/space/quota";
-    assert_eq!(routes("db.log"), [isolation, quota, "/v1/blobs/{digest}", isolation, quota, "/v1/ask/owned"]);
+    assert_eq!(routes("db.log"), [isolation, quota, "/v1/blobs/{digest}", isolation, quota, "/v1/ask"]);
 
     // A named resource may be on any db node, so the lookup goes to all of them.
     let (_other, other) = start(DB, "other.log", &["--data", path("other").to_str().unwrap(), "--join", &at]);

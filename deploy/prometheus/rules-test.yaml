@@ -239,12 +239,13 @@ tests:
         exp_samples:
           - { labels: '{alertname="DmlNoDbNodes"}', value: 1 }
 
-  - name: a bucket fails, a removal is incomplete, a clock is wrong and queries drift
+  - name: a bucket fails, a removal and an upgrade are incomplete, a clock is wrong and queries drift
     interval: 1m
     input_series:
       - { series: 'dml_health_current', values: 1x130 }
       - { series: 'dml_bucket_failing', values: 0 1 0 1x20 }
       - { series: 'dml_removal_incomplete', values: 0 1 0 1x20 }
+      - { series: 'dml_nodes_mismatched', values: 0 1 0 1x20 }
       - { series: 'dml_clock_skew_seconds{instance="w"}', values: 0x2 86400x20 }
       - { series: 'dml_deployment_drift_alarm{deployment="live", version="m@1"}', values: 0 1x20 }
     promql_expr_test:
@@ -256,6 +257,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="DmlBucketFailing"}', value: 1 }
           - { labels: '{alertname="DmlRemovalIncomplete"}', value: 1 }
+          - { labels: '{alertname="DmlUpgradeNeeded"}', value: 1 }
           - { labels: '{alertname="DmlClockSkew", instance="w"}', value: 1 }
           - { labels: '{alertname="DmlDeploymentDrifted"}', value: 1 }
 

@@ -146,6 +146,14 @@ groups:
         annotations:
           summary: 'A db node is unreachable'
           description: '`dml cluster` names it. Restart it, or remove it if it is lost.'
+      - alert: DmlUpgradeNeeded
+        # A db node or a worker is refused, because it runs another release.
+        expr: max by (job) (dml_nodes_mismatched) > 0
+        for: 10m
+        labels: { severity: critical }
+        annotations:
+          summary: 'A node runs another release than its cluster'
+          description: '`dml status` names the machine to upgrade.'
       - alert: DmlNoDbNodes
         # No db node can be scraped.
         expr: count by (job) (up{job=~"dml.*"}) unless count by (job) (dml_db_nodes)

@@ -326,7 +326,8 @@ error_codes! {
         TooManyRequests "too-many-requests" [422] "A batch contains too many requests."
         NotANode "not-a-node" [403] "An internal route was called by a client that is not a node."
         NotTheSender "not-the-sender" [403] "A message names a sender other than the authenticated node."
-        OtherCluster "other-cluster" [403] "The caller belongs to a different cluster."
+        OtherCluster "other-cluster" [403]
+            "The caller belongs to a different cluster, or runs another release and needs an [upgrade](../operations/upgrade.md)."
         NoKey "no-key" [409] "A certificate was requested from a db node that does not have the cluster key."
         BadCertificate "bad-certificate" [422]
             "A node requested a certificate with an invalid lifetime or too many names, or the renewal of one that is not \

@@ -2,12 +2,10 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use axum::{Router, http::StatusCode, routing::post};
 use dml::{
-    Client, ClientError, Cluster, Peer, Registry, Worker,
-    compute::Engine,
+    Client, ClientError, Cluster, Peer,
     core::node::{Claim, Request},
-    net::{cluster::Options, link::Link, worker},
+    net::{cluster::Options, link::Link},
     view::{NodeUsage, StudyRequest, Timeline, UnitOutcome},
 };
 
@@ -81,11 +79,11 @@ async fn every_node_has_a_history_of_its_usage() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_of_an_earlier_version_have_no_history() {
+async fn a_worker_that_reports_nothing_has_no_history() {
     let parts = cluster(1, 1);
     // A worker that claims work and never reports its activity.
     let claim =
-        Claim { worker: "old".into(), slots: 0, capacity: 1, have: Vec::new(), wait_ms: 0, address: None };
+        Claim { worker: "mute".into(), slots: 0, capacity: 1, have: Vec::new(), wait_ms: 0, address: None };
     Link::new([Peer::router(parts.db.router())]).ask(&Request::Claim(claim)).await.unwrap();
     eventually(async || (parts.client.usage(&[]).await.unwrap().len() == 2).then_some(())).await;
     let page = Browser(parts.api.clone()).get("/cluster").await.text;
@@ -94,16 +92,6 @@ async fn nodes_of_an_earlier_version_have_no_history() {
         (1, 2),
         "{page}"
     );
-
-    let old_db = Router::new().route("/v1/activity/{*rest}", post(async || StatusCode::NOT_FOUND));
-    let link = Link::new([Peer::router(old_db.fallback_service(parts.db.router()))]);
-    let api = Peer::router(
-        Worker::new(link, Engine::new(Registry::default()), worker::Options::default()).router(),
-    );
-    assert_eq!(Client::new([api.clone()]).usage(&[]).await.unwrap(), []);
-    let browser = Browser(api);
-    assert_shows(&browser.get("/cluster").await, &["No usage reported", "fully replicated"]);
-    assert_shows(&browser.get("/jobs").await, &["No jobs yet"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,4 +1,4 @@
-//! Forecasters on a cluster: reproducibility, outdated workers, the console and the prediction log.
+//! Forecasters on a cluster: reproducibility, the console and the prediction log.
 
 use std::sync::{
     Arc,
@@ -13,19 +13,14 @@ use axum::{
 use dml::{
     Client, Digest, Peer, Registry, TrainingRequest, Worker,
     compute::Engine,
-    core::{
-        FeatureLevel, ForecastOptions, WorkerResources,
-        node::{Claim, Extended, Request, Response},
-        rng,
-        training::State,
-    },
+    core::{ForecastOptions, rng, training::State},
     net::{link::Link, worker::Options},
     view::{ForecastQuery, NewModelVersion, OutcomesQuery, QualityQuery, TrainingView},
 };
 use serde_json::{Value, json};
 
 use crate::{
-    common::{TestCluster, cluster, counter, upload},
+    common::{cluster, counter, upload},
     console::Browser,
     deployments::{WAIT, until},
     files::call,
@@ -117,45 +112,6 @@ async fn the_units_of_a_divided_forecast_give_one_result_on_any_workers() {
         found.push(results(&cluster.client, &training).await);
     }
     assert_eq!(found[1], found[2]);
-}
-
-/// Claims work as an idle worker of this feature level, and returns the number of work units that it gets.
-async fn claim(cluster: &TestCluster, level: u32, wait_ms: u64) -> usize {
-    let worker = format!("level-{level}");
-    let claim = Claim { worker, slots: 1, capacity: 1, have: Vec::new(), wait_ms, address: None };
-    let mut resources = WorkerResources::default();
-    resources.slots = 1;
-    resources.memory = 1 << 40;
-    resources.free_memory = 1 << 40;
-    resources.recipe = level;
-    resources.level = Some(FeatureLevel::new(level));
-    let mut request = Extended::from(Request::Claim(claim));
-    request.extension.resources = Some(resources);
-    let response = Link::new([Peer::router(cluster.db.router())]).ask_extended(&request).await.unwrap();
-    let Response::Work(work) = response.value else { panic!() };
-    work.len()
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn an_outdated_worker_gets_no_work_of_a_forecast_and_prevents_a_new_one() {
-    let cluster = cluster(0, 1);
-    let id = start(&cluster.client).await.id.to_string();
-    assert_eq!(claim(&cluster, 3, 0).await, 0);
-    let body =
-        json!({"dataset": "sales", "target": "units", "time": "month", "series": ["shop"], "horizon": 2});
-    let headers = [("content-type", "application/json")];
-    let refused = call(&cluster.api, "POST", "/v1/trainings", &headers, &body.to_string()).await;
-    let problem: Value = serde_json::from_slice(refused.body()).unwrap();
-    assert_eq!(problem["code"], "upgrade-incomplete", "{problem}");
-    assert!(problem["detail"].as_str().unwrap().contains("worker level-3"), "{problem}");
-    assert_eq!(claim(&cluster, 5, 60_000).await, 1, "only the level keeps the work from the other worker");
-
-    cluster.work();
-    let state = until("the training has ended", async || {
-        assert_eq!(claim(&cluster, 3, 200).await, 0);
-        Some(cluster.client.get_training(&id).await.unwrap().state).filter(|state| state.is_final())
-    });
-    assert_eq!(state.await, State::Succeeded);
 }
 
 #[tokio::test(flavor = "multi_thread")]

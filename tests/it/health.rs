@@ -4,7 +4,11 @@ use dml::{
     Client, Cluster, Peer,
     cluster::Options,
     core::{Scope, ledger::Quota},
-    net::{db::LedgerOptions, link::Link},
+    net::{
+        db::LedgerOptions,
+        link::Link,
+        transport::handshake::{CLUSTER, ClusterId},
+    },
     snapshot::{SaveOptions, Snapshot},
     view::{NewRun, NewWorkflow},
 };
@@ -138,4 +142,27 @@ async fn failures_and_the_last_snapshot_outlast_the_leader_and_the_quorum() {
     }
     until_alert(&client, "DmlLedgerNoQuorum").await;
     until_alert(&client, "DmlWorkflowFailing nightly").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_of_an_earlier_release_is_refused_and_named_in_the_health() {
+    let cluster = Cluster::builder().start().unwrap();
+    let api = Peer::router(cluster.workers()[0].router());
+    let client = Client::new([api.clone()]);
+    assert_eq!(alerts(&client).await, ["DmlSnapshotMissing"]);
+
+    // Such a worker names its cluster, and no protocol.
+    let origin = ClusterId::default().to_string().parse().unwrap();
+    let db = Peer::router(cluster.dbs()[0].router()).with_header(CLUSTER, origin);
+    let refusal = Browser(db).send("POST", "/v1/ask", "application/json", "\"workers\"".into()).await;
+    assert!(
+        refusal.text.contains("other-cluster") && refusal.text.contains("upgrade it"),
+        "{}",
+        refusal.text
+    );
+
+    assert_eq!(alerts(&client).await, ["DmlUpgradeNeeded a worker", "DmlSnapshotMissing"]);
+    Browser(api)
+        .wait_for("/", "a worker runs an earlier release of DML (protocol 4, not 5): upgrade it")
+        .await;
 }

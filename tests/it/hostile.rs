@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 use dml::{
     Client,
     net::transport::{
-        handshake::{CLUSTER, ClusterId},
+        handshake::{CLUSTER, ClusterId, Origin},
         server::{Limits, Server},
     },
     view::Paging,
@@ -53,7 +53,7 @@ impl Case {
         let body = body.as_ref();
         let head = format!(
             "{line} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n{CLUSTER}: {}\r\ncontent-type: {content_type}\r\ncontent-length: {}\r\n\r\n",
-            ClusterId::default(),
+            Origin::header(Some(ClusterId::default())),
             body.len()
         );
         let shown: String = String::from_utf8_lossy(body).chars().take(80).collect();

@@ -1,12 +1,8 @@
-//! Isolated owners: what they keep from each other, what sharing grants, and what nodes of earlier versions get.
+//! Isolated owners: what they keep from each other, and what sharing grants.
 
-use axum::{Router, http::StatusCode, routing::any};
 use dml::{
-    Db, Peer,
-    core::{
-        Body, RecordKind, Revocation, Scope,
-        node::{Request, Response},
-    },
+    Peer,
+    core::Scope,
     net::link::Link,
     snapshot::{RestoreOptions, SaveOptions, Snapshot},
 };
@@ -293,30 +289,5 @@ async fn a_shared_model_is_the_right_one_and_brings_nothing_else() {
         let id = sales.create("runs", json!({"source": source})).await;
         let run = sales.get(&format!("runs/{id}?wait=120s")).await;
         assert!(run.to_string().contains(expected), "{run}");
-    }
-}
-
-#[tokio::test]
-async fn earlier_programs_serve_only_a_cluster_that_is_not_isolated() {
-    let db = Db::in_memory().unwrap();
-    let absent = || any(async || StatusCode::NOT_FOUND);
-    let earlier = Router::new().route("/v1/ask/owned", absent()).route("/v1/cluster/isolation", absent());
-    let earlier = Peer::router(earlier.fallback_service(db.router()));
-    let list = Request::List { kind: RecordKind::Dataset, after: None, limit: 1, search: None };
-    for is_isolated in [false, true] {
-        let only_earlier = Link::new([earlier.clone()]);
-        assert_eq!(only_earlier.is_isolated().await.ok(), (!is_isolated).then_some(false));
-        assert_eq!(only_earlier.ask(&list).await.is_err(), is_isolated);
-        let mixed = Link::new([earlier.clone(), Peer::router(db.router())]);
-        assert!(matches!(mixed.ask(&list).await, Ok(Response::Page { .. })));
-        assert_eq!(mixed.is_isolated().await.unwrap(), is_isolated);
-
-        let earlier_worker = Browser(Peer::router(db.router()));
-        let response =
-            earlier_worker.send("POST", "/v1/ask", "application/json", json!(list).to_string().into()).await;
-        assert_eq!(response.text.contains("upgrade-incomplete"), is_isolated, "{}", response.text);
-        db.ask(Request::Create { body: Body::Revocation(Revocation::isolation()), name: None })
-            .await
-            .unwrap();
     }
 }

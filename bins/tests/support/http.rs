@@ -35,6 +35,9 @@ pub(crate) fn send_with_headers(
     stream.set_nodelay(true)?;
     stream.set_write_timeout(Some(limit))?;
     let length = body.len();
+    // A db node refuses callers that do not state its protocol. It reads the first such header.
+    let origin = format!("*/{}", dml_net::protocol::VERSION);
+    let headers = [headers, &[("dml-cluster", origin.as_str())]].concat();
     let headers: String = headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
     let head = format!(
         "{method} {path} HTTP/1.1\r\nhost: {to}\r\nconnection: close\r\n{headers}content-length: {length}\r\n\r\n"

@@ -99,10 +99,7 @@ impl Node {
 
     /// Returns an active peer that is not excused.
     pub(super) fn writable_peer(&self) -> Option<NodeId> {
-        // An earlier node would create a private resource as a common one.
-        let level = self.is_isolated().then_some(crate::Feature::Isolation.level());
-        let mut peers = self.peers.iter().filter(|(_, peer)| peer.level >= level);
-        peers.find(|(_, peer)| peer.active && !peer.disk.is_excused).map(|(id, _)| *id)
+        self.peers.iter().find(|(_, peer)| peer.active && !peer.disk.is_excused).map(|(id, _)| *id)
     }
 
     /// Fails the requests that wait for a local write, so that they are retried on another node.

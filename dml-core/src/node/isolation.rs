@@ -54,15 +54,6 @@ pub(super) fn owner_of(user: Option<&Actor>) -> &str {
     user.map_or(DEFAULT_OWNER, |user| &user.owner)
 }
 
-impl Request {
-    /// Returns `true` if a program that knows nothing of owners must neither send nor route this in an isolated cluster.
-    #[doc(hidden)]
-    pub fn depends_on_owners(&self) -> bool {
-        matches!(self, Self::Create { body, .. } if body.kind().can_be_private())
-            || matches!(self, Self::Find { kind, .. } | Self::List { kind, .. } if kind.can_be_private())
-    }
-}
-
 impl Node {
     /// Returns `true` if this node knows that its cluster is isolated.
     pub fn is_isolated(&self) -> bool {

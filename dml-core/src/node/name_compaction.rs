@@ -1,17 +1,14 @@
 //! The conditions under which a node compacts the names of a record that it writes.
 
 use super::{Node, peers::PeerState};
-use crate::{id::Digest, level::Feature, record::Names};
+use crate::{id::Digest, record::Names};
 
 impl Node {
     /// Compacts the changed `names` of a record of the resource `root`, as far as that is safe now.
     pub(super) fn compact_names(&self, root: &Digest, names: &mut Names) {
-        // An earlier node would keep the dropped entries, and anti-entropy would never find its replica equal.
-        let has_level = |peer: &PeerState| peer.level >= Some(Feature::CompactedNames.level());
-        let is_supported = self.peers.values().filter(|peer| peer.active).all(has_level);
-        if names.horizon().is_some() || is_supported && names.is_worth_compacting() {
+        if names.horizon().is_some() || names.is_worth_compacting() {
             names.compact();
-            if is_supported && self.has_earlier_writes(root) {
+            if self.has_earlier_writes(root) {
                 names.forget_removed();
             }
         }

@@ -16,7 +16,6 @@ use super::{
 use crate::{
     id::Digest,
     injected_bugs::{self, Bug},
-    level::FeatureLevel,
     member::{KnownMember, Member, NodeId, OwnerRank},
     replication,
     routing::{ApplyOutcome, ReplicaState, RowChange, RowVersion},
@@ -36,8 +35,6 @@ pub(super) struct PeerState {
     /// deletions, so they are dropped until it is active again.
     pub(super) missed_tombstone_gc: bool,
     pub(super) disk: DiskState,
-    /// The peer's feature level, once its routing row has arrived.
-    pub(super) level: Option<FeatureLevel>,
     /// The version of the local routing row that was last sent to the peer.
     row_sent: Option<RowVersion>,
     /// The time of the last request for missing changes to the peer's row.
@@ -87,7 +84,6 @@ impl PeerState {
             removable: Vec::new(),
             missed_tombstone_gc: false,
             disk: DiskState::default(),
-            level: None,
             row_sent: None,
             row_requested_at: None,
             offers: Vec::new(),
@@ -396,7 +392,6 @@ impl Node {
             Message::Withdraw { ticket } => self.on_request_withdrawn(from, ticket),
             Message::Offer(offer) => self.on_offer(from, offer, extension),
             Message::Row { version, since, changes, full } => {
-                peer.level = Some(extension.level.unwrap_or(FeatureLevel::UNSTATED));
                 if Some(version) >= self.routing.version(from) {
                     peer.removable = extension.removable;
                     self.on_peer_disk(from, full, extension.is_slow);
@@ -522,7 +517,6 @@ impl Node {
     ) {
         let extension = Extension {
             names: self.names_of(&changes),
-            level: Some(FeatureLevel::CURRENT),
             removable: self.removable_members(),
             is_slow: self.disk.is_slow,
             ..Extension::default()

@@ -6,7 +6,6 @@ use super::Node;
 use crate::{
     id::Digest,
     injected_bugs::{self, Bug},
-    level::FeatureLevel,
     member::NodeId,
     replication::{self, Candidate},
 };
@@ -74,13 +73,6 @@ impl Node {
         }
     }
 
-    /// Returns `true` if a peer has the feature level of a resource. As its owner, an earlier node would create other jobs,
-    /// and give them to any worker.
-    pub(super) fn may_hold(&self, peer: NodeId, root: &Digest) -> bool {
-        let level = self.peers.get(&peer).and_then(|peer| peer.level);
-        level >= Some(FeatureLevel::CURRENT) || self.requirements(root).declared.level <= level
-    }
-
     /// Returns the peers that can receive a new replica, other than those in `except`.
     pub(super) fn placement_candidates(&self, root: &Digest, except: &[NodeId]) -> Vec<Candidate> {
         let eligible = self
@@ -88,7 +80,7 @@ impl Node {
             .iter()
             .filter(|(id, peer)| peer.active && !peer.disk.is_excused && !except.contains(id));
         eligible
-            .filter(|(id, _)| self.may_hold(**id, root) && !self.awaits_isolation(**id, root))
+            .filter(|(id, _)| !self.awaits_isolation(**id, root))
             .map(|(id, peer)| Candidate {
                 id: *id,
                 place: peer.member.owner_rank(),

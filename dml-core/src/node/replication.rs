@@ -122,9 +122,7 @@ impl Node {
 
     pub(super) fn queue_full_replicas(&mut self, to: NodeId, roots: impl IntoIterator<Item = Digest>) {
         for root in roots {
-            if self.may_hold(to, &root)
-                && let Some(peer) = self.peers.get_mut(&to).filter(|peer| peer.active)
-            {
+            if let Some(peer) = self.peers.get_mut(&to).filter(|peer| peer.active) {
                 peer.outbox.queue_full_replica(root, self.catalog.bytes(&root) > MAX_BATCH_BYTES);
             }
         }

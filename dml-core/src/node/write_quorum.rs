@@ -141,10 +141,9 @@ impl Node {
         }
     }
 
-    /// Returns the peers that a write to `root` can wait for. Counting only them keeps writes available during failures.
-    fn writable_peers(&self, root: Digest) -> impl Iterator<Item = NodeId> {
+    /// Returns the peers that a write can wait for. Counting only them keeps writes available during failures.
+    fn writable_peers(&self) -> impl Iterator<Item = NodeId> {
         let peers = self.peers.values().filter(|peer| peer.active && !peer.disk.is_excused);
-        let peers = peers.filter(move |peer| peer.level.is_none() || self.may_hold(peer.member.id, &root));
         peers.map(|peer| peer.member.id)
     }
 
@@ -168,12 +167,10 @@ impl Node {
                 continue;
             }
             let least = if self.catalog.is_content(&root) { ledger::REPLICAS } else { 1 };
-            let wanted = replication::write_quorum(
-                self.write_copies().max(least),
-                1 + self.writable_peers(root).count(),
-            );
+            let wanted =
+                replication::write_quorum(self.write_copies().max(least), 1 + self.writable_peers().count());
             let copies = 1 + pending.durable_on.len();
-            let unconfirmed = || self.writable_peers(root).filter(|id| !pending.durable_on.contains(id));
+            let unconfirmed = || self.writable_peers().filter(|id| !pending.durable_on.contains(id));
             let is_holder = |id| self.routes_to(id, &root) || pending.new_holders.contains(&id);
             let awaits_holder = || pending.all_holders_until > self.now && unconfirmed().any(is_holder);
             if pending.is_local || copies >= wanted && !awaits_holder() {

@@ -48,7 +48,7 @@ struct QueryScope {
     here: bool,
 }
 
-/// Answers a query. A db node that is slow, unreachable or too old to keep a history contributes nothing.
+/// Answers a query. A db node that is slow or unreachable contributes nothing.
 async fn answer_query(
     State(db): State<Db>,
     Query(scope): Query<QueryScope>,

@@ -160,6 +160,10 @@ pub(super) fn attributed(node: Option<String>, credential: String, response: imp
 #[derive(Clone)]
 pub(super) struct BatchProblems(pub(super) Vec<Problem>);
 
+/// A response extension for a refusal that is not about access rights.
+#[derive(Clone)]
+pub(super) struct Unrecorded;
+
 /// Records every refusal and every request for a certificate. This layer must be outside of authentication.
 pub(super) async fn observe(State(db): State<Db>, request: Request, next: Next) -> Response {
     if is_icon(request.uri().path()) {
@@ -176,7 +180,7 @@ pub(super) async fn observe(State(db): State<Db>, request: Request, next: Next) 
             &db,
             NodeEvent { node, credential: Some(credential), ..source.event(status, code) },
         ));
-    } else if is_refusal(status) {
+    } else if is_refusal(status) && response.extensions().get::<Unrecorded>().is_none() {
         writes.extend(record(&db, source.event(status, code)));
     } else if let Some(BatchProblems(problems)) = response.extensions_mut().remove::<BatchProblems>() {
         for problem in problems.into_iter().filter(|problem| is_refusal(problem.status)) {
@@ -246,7 +250,10 @@ fn save(store: &dyn Store, events: &[NodeEvent]) -> Result<(), Problem> {
 mod tests {
     use axum::body::Body;
     use dml_net_protocol::routes::BATCH;
-    use dml_net_transport::identity::ClusterKey;
+    use dml_net_transport::{
+        handshake::{CLUSTER, Origin},
+        identity::ClusterKey,
+    };
     use tower::ServiceExt;
 
     use super::*;
@@ -267,6 +274,7 @@ mod tests {
         let redeem = serde_json::json!(dml_core::node::Request::Redeem { id: dml_core::Token::id_of("a") });
         for (path, body) in [("/v1/ask", redeem.to_string()), (BATCH, format!("[{redeem}]"))] {
             let request = Request::post(path).header("content-type", "application/json");
+            let request = request.header(CLUSTER, Origin::header(None));
             let request = request.extension(Caller(Some(worker))).body(Body::from(body)).unwrap();
             router.clone().oneshot(request).await.unwrap();
         }

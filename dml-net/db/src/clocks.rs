@@ -133,7 +133,7 @@ fn report(db: &DbState, others: Vec<ClockReport>) -> ClockReport {
     report
 }
 
-/// Reads the clocks of some active nodes. One that is slow or has an earlier version contributes nothing.
+/// Reads the clocks of some active nodes. One that is slow contributes nothing.
 async fn other_reports(db: &DbState) -> Vec<ClockReport> {
     let Some(sender) = &db.message_sender else { return Vec::new() };
     let peers: Vec<_> =

@@ -16,14 +16,16 @@ use axum::{Router, extract::State};
 use dml_core::ledger::Actor;
 use dml_net_protocol::{
     clock::cluster_time,
-    handlers::post,
+    handlers::{get, post},
     health::{HealthReport, OwnerUse, REPORT, SNAPSHOT_COMPLETED, select_owners},
     json::Json,
+    mismatch::ProtocolMismatch,
     view::SpaceQuery,
 };
 use dml_net_transport::rpc::{JSON, RpcRequest, call};
 use dml_store::{Store, StoreError};
 use futures_util::future::join_all;
+use serde::de::DeserializeOwned;
 use tokio::{
     task::spawn_blocking,
     time::{Instant, timeout},
@@ -34,7 +36,10 @@ use crate::{Db, space::cluster_space};
 /// Takes another node's time of the last snapshot, and returns the merged one.
 const SNAPSHOT_TIME: &str = "/v1/health/snapshot-time";
 
-/// The setting that holds that time, as decimal milliseconds since the Unix epoch.
+/// Returns the nodes of another protocol that one db node has met.
+const MISMATCHES: &str = "/v1/health/mismatches";
+
+/// The setting that holds the time of the last snapshot, as decimal milliseconds since the Unix epoch.
 const SNAPSHOT_KEY: &str = "snapshot";
 
 /// The timeout for another node, and for the disk.
@@ -81,11 +86,13 @@ pub(super) fn router() -> Router<Db> {
         .route(REPORT, post(report))
         .route(SNAPSHOT_COMPLETED, post(record_snapshot))
         .route(SNAPSHOT_TIME, post(receive_time))
+        .route(MISMATCHES, get(async |State(db): State<Db>| Json(db.mismatches())))
 }
 
 async fn report(State(db): State<Db>, Json(user): Json<Actor>) -> Json<HealthReport> {
-    let (mut report, time_ms, (storage, is_measured)) =
-        tokio::join!(db.state.ledger.health(&user), synchronize(&db), storage_use(&db));
+    let (mut report, time_ms, (storage, is_measured), mismatches) =
+        tokio::join!(db.state.ledger.health(&user), synchronize(&db), storage_use(&db), all_mismatches(&db));
+    report.mismatches = mismatches;
     report.last_snapshot_ms = (time_ms > 0).then_some(time_ms);
     report.storage = select_owners(storage, &user);
     report.is_current &= is_measured;
@@ -125,17 +132,25 @@ async fn receive_time(State(db): State<Db>, Json(time_ms): Json<u64>) -> Json<u6
 /// Exchanges the time of the last snapshot with the active nodes, and returns the latest.
 async fn synchronize(db: &Db) -> u64 {
     let request = RpcRequest::post(SNAPSHOT_TIME, JSON, db.state.snapshot_time.get().to_string().into());
+    let latest = ask_others(db, &request).await.into_iter().map(plausible).max();
+    merge(db, latest.unwrap_or(0)).await
+}
+
+/// Returns the nodes of another protocol that any active node has met. A worker may have tried only some.
+async fn all_mismatches(db: &Db) -> Vec<ProtocolMismatch> {
+    let remote: Vec<Vec<ProtocolMismatch>> = ask_others(db, &RpcRequest::get(MISMATCHES)).await;
+    let all = remote.into_iter().flatten().chain(db.mismatches());
+    let by_node: BTreeMap<_, _> = all.map(|mismatch| (mismatch.node.clone(), mismatch)).collect();
+    by_node.into_values().collect()
+}
+
+/// Returns the responses of the other active nodes, except for those that fail.
+async fn ask_others<T: DeserializeOwned>(db: &Db, request: &RpcRequest) -> Vec<T> {
     let others = db.neighbors().into_iter().filter(|other| other.health.is_active());
     let peers: Vec<_> =
         others.filter_map(|other| db.state.message_sender.as_ref()?.peer(other.member.id)).collect();
-    let responses = join_all(peers.iter().map(|peer| call(peer, &request, SYNC_TIMEOUT))).await;
-    let latest = responses
-        .into_iter()
-        .flatten()
-        .filter_map(|(_, bytes)| serde_json::from_slice(&bytes).ok())
-        .map(plausible)
-        .max();
-    merge(db, latest.unwrap_or(0)).await
+    let responses = join_all(peers.iter().map(|peer| call(peer, request, SYNC_TIMEOUT))).await;
+    responses.into_iter().flatten().filter_map(|(_, bytes)| serde_json::from_slice(&bytes).ok()).collect()
 }
 
 /// Stores a time if it is later than this node's, and returns the later one.

@@ -1,8 +1,8 @@
-//! A db node's report on the isolation of owners, and its refusal of programs that predate that.
+//! A db node's report on the isolation of owners.
 
 use axum::extract::State;
-use dml_core::node::{Node, Request};
-use dml_net_protocol::{json::Json, ledger::level_too_low, literal, problem::Problem, view::IsolationView};
+use dml_core::node::Node;
+use dml_net_protocol::{json::Json, literal, problem::Problem, view::IsolationView};
 
 use crate::{Db, dispatch::leaving};
 
@@ -25,18 +25,4 @@ pub(super) async fn show(State(db): State<Db>) -> Result<Json<IsolationView>, Pr
         unreachable_nodes: unreachable.map(|(node, _)| node.to_string()).collect(),
         notes: Vec::new(),
     })))
-}
-
-/// Checks a request that may come from an earlier worker, which would show every resource to every user.
-pub(super) async fn check_unowned(db: &Db, request: &Request) -> Result<(), Problem> {
-    if !request.depends_on_owners() {
-        return Ok(());
-    }
-    db.state.startup.wait().await;
-    if db.state.inbox.inspect(Node::is_isolated).await.ok_or_else(leaving)? {
-        return Err(level_too_low(
-            "this cluster isolates its owners, and this worker predates that: upgrade it",
-        ));
-    }
-    Ok(())
 }

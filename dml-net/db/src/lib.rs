@@ -40,6 +40,7 @@ pub mod membership;
 mod messaging;
 mod metrics;
 mod metrics_endpoint;
+mod mismatches;
 mod node_auth;
 mod nodes;
 mod prefetch;
@@ -97,6 +98,7 @@ use self::{
     membership::{Change, Membership, Neighbor},
     messaging::MessageSender,
     metrics::DbMetrics,
+    mismatches::Mismatches,
     runtime::Inbox,
     startup::StartupGate,
     storage::Directories,
@@ -237,6 +239,7 @@ struct DbState {
     /// True once the node is shutting down.
     leaving: watch::Sender<bool>,
     membership: Option<Membership>,
+    mismatches: Mismatches,
     message_sender: Option<MessageSender>,
     fatal_error: watch::Receiver<Option<Arc<DbError>>>,
     /// The node's certificate, if it requires callers to authenticate.
@@ -373,6 +376,7 @@ impl Db {
             admission,
             startup,
             leaving,
+            mismatches: membership.as_ref().map(Membership::mismatches).unwrap_or_default(),
             membership,
             message_sender,
             fatal_error,

@@ -6,7 +6,7 @@ use axum::{
     Router,
     body::{Body, Bytes},
     extract::{DefaultBodyLimit, State},
-    http::{HeaderMap, Request as HttpRequest, StatusCode, header},
+    http::{HeaderMap, Request as HttpRequest, header},
 };
 use dml_core::{
     ErrorCode,
@@ -177,10 +177,6 @@ async fn query_peer(peer: &Peer, body: Bytes, max_bytes: usize) -> Result<NodeRe
     request.headers_mut().extend(Trace::outgoing_header().map(|value| (trace::HEADER, value)));
     let response = peer.call(request).await.map_err(|error| error.to_string())?;
     let status = response.status();
-    // An older worker with certificates asks for a token before it looks for the route.
-    if [StatusCode::NOT_FOUND, StatusCode::UNAUTHORIZED].contains(&status) {
-        return Err("the node runs a version without log search: upgrade it".into());
-    }
     // Positions and JSON keys at most double the size of the lines.
     let body = Limited::new(response.into_body(), 2 * max_bytes + RESPONSE_OVERHEAD_BYTES).collect().await;
     let body = body.map_err(|error| format!("the node's response cannot be read: {error}"))?.to_bytes();
@@ -199,15 +195,15 @@ fn timed_out() -> String {
 
 #[cfg(test)]
 mod tests {
+    use axum::http::StatusCode;
+
     use super::*;
 
     #[tokio::test]
-    async fn old_and_misbehaving_nodes_are_explained() {
+    async fn misbehaving_nodes_are_explained() {
         let responding =
             |status: StatusCode, body: String| Router::new().fallback(async move || (status, body));
         for (router, expected) in [
-            (Router::new(), "without log search"),
-            (responding(StatusCode::UNAUTHORIZED, String::new()), "without log search"),
             (responding(StatusCode::BAD_GATEWAY, String::new()), "responded with 502"),
             (responding(StatusCode::OK, "hello".into()), "is invalid"),
             (responding(StatusCode::OK, " ".repeat(1 << 20)), "length limit exceeded"),

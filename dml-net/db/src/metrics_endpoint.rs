@@ -81,7 +81,7 @@ async fn add_node(page: &mut MetricsPage, db: &Db) -> Result<(), Problem> {
     );
     page.counter(
         "dml_letters_unknown_total",
-        "Messages skipped because only a newer version understands them",
+        "Messages skipped because they could not be decoded",
         metrics.messages_unknown.get(),
     );
     Ok(())
@@ -95,6 +95,11 @@ fn add_membership(page: &mut MetricsPage, db: &Db) {
         ([("state", state_name(health))], peer_count as u64 + this_node)
     });
     page.gauges("dml_db_nodes", "Db nodes ever seen, including this one, by state", series);
+    page.gauge(
+        "dml_nodes_mismatched",
+        "Db nodes and workers that this node refuses, because they run a release with another protocol",
+        db.mismatches().len() as u64,
+    );
 }
 
 /// Adds the state machine's statistics.

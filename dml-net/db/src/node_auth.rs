@@ -75,7 +75,7 @@ mod tests {
         swim::{self, Effect, Event, Swim},
     };
     use dml_net_transport::{
-        handshake::{CLUSTER, ClusterId},
+        handshake::{CLUSTER, ClusterId, Origin},
         identity::ClusterKey,
         peer::InProcess,
     };
@@ -149,7 +149,7 @@ mod tests {
             let method = if body.is_some() { Method::POST } else { Method::GET };
             let request = Request::builder().method(method).uri(path).extension(Caller(caller));
             let request = request.header(header::CONTENT_TYPE, crate::messaging::MESSAGES_MEDIA_TYPE);
-            let request = request.header(CLUSTER, ClusterId::default().to_string());
+            let request = request.header(CLUSTER, Origin::header(Some(ClusterId::default())));
             let request = request.body(body.map_or_else(Body::empty, Body::from)).expect("valid request");
             let response = router.clone().oneshot(request).await.expect("a response");
             assert_eq!(response.status(), status, "{caller:?} {path}");

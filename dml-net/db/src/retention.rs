@@ -9,7 +9,6 @@ use std::{
 use axum::{
     Router,
     extract::{DefaultBodyLimit, State},
-    http::StatusCode,
 };
 use dml_core::{
     Digest, Node, NodeId,
@@ -20,7 +19,6 @@ use dml_net_protocol::{
     clock::cluster_time,
     handlers::post,
     json::Json,
-    ledger::level_too_low,
     problem::Problem,
     retention::{DUE, DUE_WAIT, PLAN, PlanRequest, TASK_INPUTS},
 };
@@ -155,11 +153,6 @@ async fn summaries_of(db: &Db, id: NodeId, page: u8, pages: u8) -> Result<Vec<Su
     let silent = || Problem::unavailable(format!("{id} did not report its resources: try again"));
     let peer = db.state.message_sender.as_ref().and_then(|sender| sender.peer(id)).ok_or_else(silent)?;
     let request = RpcRequest::post(SUMMARIES, JSON, format!("[{page},{pages}]").into());
-    let (status, bytes) = call(&peer, &request, PAGE_TIMEOUT).await.map_err(|_| silent())?;
-    if status == StatusCode::NOT_FOUND {
-        return Err(level_too_low(format!(
-            "cleanup and pruning need every db node to be upgraded: upgrade {id}"
-        )));
-    }
+    let (_, bytes) = call(&peer, &request, PAGE_TIMEOUT).await.map_err(|_| silent())?;
     serde_json::from_slice(&bytes).map_err(|_| silent())
 }

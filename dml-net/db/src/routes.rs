@@ -20,8 +20,8 @@ use dml_net_protocol::{
     json::Json,
     problem::Problem,
     routes::{
-        ADMIT, BATCH, BatchResponses, EXTENDED, EXTENDED_BATCH, ISOLATION, JOIN, LEVEL, MAX_BATCH,
-        MAX_BLOB_BYTES, MESSAGES, METRICS, OWNED, RECIPE, RENEW, REVOKED, parse_digest,
+        ADMIT, ASK, BATCH, BatchResponses, ISOLATION, JOIN, MAX_BATCH, MAX_BLOB_BYTES, MESSAGES, METRICS,
+        RENEW, REVOKED, parse_digest,
     },
     view::DiskView,
 };
@@ -47,6 +47,7 @@ use crate::{
     invitations, isolation, join, log_search,
     messaging::{DecodedMessage, MESSAGES_MEDIA_TYPE, MessageDecoder},
     metrics_endpoint,
+    mismatches::require_same_protocol,
     node_auth::require_node_certificate,
     nodes, prefetch,
 };
@@ -68,12 +69,13 @@ impl Db {
     pub fn router(&self) -> Router {
         let router =
             base_router(self.clone()).merge(self.state.ledger.router(self.state.leaving.subscribe()));
+        let same_protocol = middleware::from_fn_with_state(self.clone(), require_same_protocol);
         let router = match &self.state.membership {
             Some(membership) => {
                 let same_cluster = middleware::from_fn_with_state(membership.cluster(), require_same_cluster);
-                router.merge(membership.router()).layer(same_cluster)
+                router.merge(membership.router()).layer(same_protocol).layer(same_cluster)
             }
-            None => router,
+            None => router.layer(same_protocol),
         };
         let router = match &self.state.identity {
             Some(identity) => router
@@ -92,11 +94,8 @@ impl Db {
 
 fn base_router(db: Db) -> Router {
     Router::new()
-        .route("/v1/ask", post(handle_request).layer(DefaultBodyLimit::max(MAX_REQUEST_BYTES)))
+        .route(ASK, post(handle_request).layer(DefaultBodyLimit::max(MAX_REQUEST_BYTES)))
         .route(BATCH, post(handle_batch).layer(DefaultBodyLimit::max(MAX_BATCH_BYTES)))
-        .route(EXTENDED, post(handle_extended).layer(DefaultBodyLimit::max(MAX_REQUEST_BYTES)))
-        .route(EXTENDED_BATCH, post(handle_extended_batch).layer(DefaultBodyLimit::max(MAX_BATCH_BYTES)))
-        .route(OWNED, post(handle_owned).layer(DefaultBodyLimit::max(MAX_REQUEST_BYTES)))
         .route(ISOLATION, get(isolation::show))
         .route(MESSAGES, post(receive_messages))
         .route(
@@ -120,8 +119,6 @@ fn base_router(db: Db) -> Router {
         .merge(crate::space::router())
         .merge(crate::standby::router())
         .merge(crate::storage::router())
-        .route(LEVEL, get(async || Json(dml_core::FeatureLevel::CURRENT)))
-        .route(RECIPE, get(async || Json(dml_core::recipe::VERSION)))
         .route(REVOKED, get(revoked))
         .route(JOIN, post(join::join).layer(DefaultBodyLimit::max(MAX_JOIN_BYTES)))
         .route(ADMIT, post(invitations::admit).layer(DefaultBodyLimit::max(MAX_JOIN_BYTES)))
@@ -146,26 +143,6 @@ async fn revoked(State(db): State<Db>) -> Json<Vec<String>> {
 }
 
 async fn handle_request(
-    db: State<Db>,
-    caller: Option<Extension<Caller>>,
-    headers: HeaderMap,
-    Json(request): Json<Request>,
-) -> Result<Json<Response>, Problem> {
-    let Json(response) = handle_extended(db, caller, headers, Json(request.into())).await?;
-    Ok(Json(response.value))
-}
-
-async fn handle_extended(
-    db: State<Db>,
-    caller: Option<Extension<Caller>>,
-    headers: HeaderMap,
-    Json(request): Json<Extended<Request>>,
-) -> Result<Json<Extended<Response>>, Problem> {
-    isolation::check_unowned(&db, &request.value).await?;
-    handle_owned(db, caller, headers, Json(request)).await
-}
-
-async fn handle_owned(
     State(db): State<Db>,
     caller: Option<Extension<Caller>>,
     headers: HeaderMap,
@@ -175,33 +152,19 @@ async fn handle_owned(
     dispatch_extended(&db, request).await.map(Json)
 }
 
-type BatchResult<T> = Result<(Extension<BatchProblems>, Json<T>), Problem>;
-
-async fn handle_batch(
-    db: State<Db>,
-    caller: Option<Extension<Caller>>,
-    headers: HeaderMap,
-    Json(requests): Json<Vec<Request>>,
-) -> BatchResult<BatchResponses<Response>> {
-    let requests = requests.into_iter().map(Extended::from).collect();
-    let (problems, Json(responses)) = handle_extended_batch(db, caller, headers, Json(requests)).await?;
-    Ok((problems, Json(responses.into_iter().map(|response| Ok(response?.value)).collect())))
-}
-
 /// Handles a batch of requests, each as if it had been sent individually.
-async fn handle_extended_batch(
+async fn handle_batch(
     State(db): State<Db>,
     caller: Option<Extension<Caller>>,
     headers: HeaderMap,
     Json(requests): Json<Vec<Extended<Request>>>,
-) -> BatchResult<BatchResponses> {
+) -> Result<(Extension<BatchProblems>, Json<BatchResponses>), Problem> {
     if requests.len() > MAX_BATCH {
         let detail = format!("a batch may contain at most {MAX_BATCH} requests, not {}", requests.len());
         return Err(Problem::of(ErrorCode::TooManyRequests, detail));
     }
     let caller = caller.map(|Extension(caller)| caller);
     let handle = async |request: Extended<Request>| {
-        isolation::check_unowned(&db, &request.value).await?;
         authorization::authorize(&db, caller, &headers, &request).await?;
         dispatch_extended(&db, request).await
     };
@@ -265,7 +228,7 @@ async fn receive_messages(
             DecodedMessage::Unknown(from) => {
                 let unknown = &db.state.metrics.messages_unknown;
                 if unknown.get() == 0 {
-                    tracing::warn!(%from, "ignoring an unknown message from a newer version");
+                    tracing::warn!(%from, "ignoring a message that cannot be decoded");
                 }
                 unknown.inc();
             }
@@ -424,7 +387,8 @@ mod tests {
         let features = vec!["x".into()];
         let problem = job::LearningProblem { task, dataset, target: "y".into(), features, group: None };
         let once = Plan { rounds: 1, units: 1, fold: true };
-        let models = vec![ModelSpec { kind: "tree".into(), params: Params::default(), plan: once }];
+        let params = dml_core::Recipe::default().apply(&Params::default());
+        let models = vec![ModelSpec { kind: "tree".into(), params, plan: once }];
         let validation = Validation::Holdout(0.2);
         let prepare = once;
         let evaluate = once;
@@ -448,7 +412,7 @@ mod tests {
             Request::Claim(Claim { worker, slots: 1, capacity: 1, have, wait_ms, address: None })
         };
         // The first claim is granted immediately, but its response waits for the second.
-        let requests = Json(vec![claim("a", 0), claim("b", 30_000)]);
+        let requests = Json(vec![claim("a", 0).into(), claim("b", 30_000).into()]);
         let both = handle_batch(State(db.clone()), None, HeaderMap::new(), requests);
         assert!(tokio::time::timeout(Duration::from_millis(200), both).await.is_err());
         let Response::Work(work) = db.ask(claim("c", 5_000)).await.unwrap() else { panic!() };

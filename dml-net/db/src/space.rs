@@ -6,7 +6,7 @@ use std::{
     sync::{Mutex, MutexGuard},
 };
 
-use axum::{Router, extract::State, http::StatusCode};
+use axum::{Router, extract::State};
 use dml_core::{
     Digest, Note, Record, RecordKind,
     ledger::{DEFAULT_OWNER, Stamp},
@@ -18,7 +18,6 @@ use dml_core::{
 use dml_net_protocol::{
     handlers::post,
     json::Json,
-    ledger::level_too_low,
     problem::Problem,
     space::{CLUSTER_SPACE, MEASURE_TIMEOUT, NODE_SPACE, STORAGE_QUOTA, add_item, add_part, keep_largest},
     view::{SpaceItem, SpaceQuery, SpaceView},
@@ -109,12 +108,7 @@ async fn remote_part(db: &Db, node: &Neighbor, query: &SpaceQuery) -> Result<Spa
     let peer = db.state.message_sender.as_ref().and_then(|sender| sender.peer(id)).ok_or_else(silent)?;
     let body = serde_json::to_vec(query).expect("a query has string keys");
     let request = RpcRequest::post(NODE_SPACE, JSON, body.into());
-    let (status, bytes) = call(&peer, &request, MEASURE_TIMEOUT).await.map_err(|_| silent())?;
-    if status == StatusCode::NOT_FOUND {
-        return Err(level_too_low(format!(
-            "{id} runs a version that does not report its use of space: upgrade it"
-        )));
-    }
+    let (_, bytes) = call(&peer, &request, MEASURE_TIMEOUT).await.map_err(|_| silent())?;
     serde_json::from_slice(&bytes).map_err(|_| serde_json::from_slice(&bytes).unwrap_or_else(|_| silent()))
 }
 

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use dml_core::ledger::{Actor, WorkflowHealth};
 use serde::{Deserialize, Serialize};
 
-use crate::view::LedgerView;
+use crate::{mismatch::ProtocolMismatch, view::LedgerView};
 
 /// A db node's route that takes an [`Actor`] and returns a [`HealthReport`].
 pub const REPORT: &str = "/v1/health/report";
@@ -29,6 +29,8 @@ pub struct HealthReport {
     pub shares: Vec<OwnerUse>,
     /// The same for storage quotas.
     pub storage: Vec<OwnerUse>,
+    /// The nodes of another protocol that any db node has recently met.
+    pub mismatches: Vec<ProtocolMismatch>,
 }
 
 /// The problems of any number of workflows.

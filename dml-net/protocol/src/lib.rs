@@ -41,6 +41,8 @@ pub mod leaderboard;
 #[doc(hidden)]
 pub mod ledger;
 mod literal;
+#[doc(hidden)]
+pub mod mismatch;
 #[cfg(feature = "compute")]
 #[doc(hidden)]
 pub mod model_spec;
@@ -82,5 +84,5 @@ pub use {
 // The macros name this crate, and are also used in it.
 extern crate self as dml_net_protocol;
 
-/// The version of the protocol between db nodes. Nodes with different versions ignore each other.
-pub const VERSION: u32 = 4;
+/// The version of the protocol between nodes. Db nodes and workers of different versions refuse each other.
+pub const VERSION: u32 = 5;

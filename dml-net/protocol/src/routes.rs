@@ -54,32 +54,20 @@ pub fn model_header(version: &str) -> HeaderValue {
     value.expect("percent-encoded text is a valid header value")
 }
 
-/// Accepts a batch of requests.
+/// Accepts a request for a db node's state machine.
+pub const ASK: &str = "/v1/ask";
+
+/// Accepts a batch of such requests.
 pub const BATCH: &str = "/v1/asks";
-
-/// Accepts one request with its extension.
-pub const EXTENDED: &str = "/v1/extended/ask";
-
-/// Like [`EXTENDED`], between programs that know of owners. An earlier db node, which would ignore them, lacks this route.
-pub const OWNED: &str = "/v1/ask/owned";
 
 /// Shows whether owners are isolated. On a worker, it also isolates them.
 pub const ISOLATION: &str = "/v1/cluster/isolation";
 
-/// Accepts a batch of requests with their extensions.
-pub const EXTENDED_BATCH: &str = "/v1/extended/asks";
-
 /// Lists the revoked certificates that a db node knows of.
 pub const REVOKED: &str = "/v1/revoked";
 
-/// States a db node's feature level.
-pub const LEVEL: &str = "/v1/level";
-
 /// A worker's public route that shows the cluster's feature level.
 pub const CLUSTER_LEVEL: &str = "/v1/cluster/level";
-
-/// States the latest recipe version whose jobs a db node can create. It tells feature level 2 from level 1.
-pub const RECIPE: &str = "/v1/recipe";
 
 pub fn parse_digest(digest: &str) -> Result<Digest, Problem> {
     digest.parse().map_err(|error| Problem::of(ErrorCode::BadDigest, format!("'{digest}': {error}")))
@@ -147,8 +135,11 @@ pub const CHANGE_PEER: &str = "/v1/cluster/peer";
 pub const DB_ONLY: [&str; 6] =
     [MESSAGES, SWIM, NODE_LOG_SEARCH, CHANGE_PEER, crate::ledger::PEER, crate::standby::BULLETIN];
 
+/// A db node's routes for certificates and invitations. Clients use them too, so they belong to no protocol version.
+pub const ENROLLMENT: [&str; 5] = [JOIN, ADMIT, RENEW, MACHINE_REPORT, INTRODUCTION];
+
 /// The response to each request of a batch.
-pub type BatchResponses<T = Extended<Response>> = Vec<Result<T, Problem>>;
+pub type BatchResponses = Vec<Result<Extended<Response>, Problem>>;
 
 /// Maximum number of requests in a batch.
 pub const MAX_BATCH: usize = 256;

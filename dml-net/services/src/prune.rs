@@ -8,7 +8,6 @@ use dml_core::{
     retention::{Policy, Removal, Target},
 };
 use dml_net_protocol::{
-    clock::cluster_time,
     compile_once, literal,
     problem::Problem,
     retention::parse_age,
@@ -37,8 +36,7 @@ impl Services {
         audit::note("dry_run", request.dry_run);
         // Without authentication there is only one user, who is also the unknown creator of earlier resources.
         let owner = (self.is_guarded() && !request.all_owners).then(|| cx.own().to_owned());
-        let confirmed_ms = cx.worker.link.clocks().await?.map(|clocks| clocks.prune_ms.max(0) as u64);
-        let now = confirmed_ms.map_or_else(cluster_time, Duration::from_millis);
+        let now = Duration::from_millis(cx.worker.link.clocks().await?.prune_ms.max(0) as u64);
         let until_ms = now.saturating_sub(age).as_millis() as u64;
         let policy = Policy::Prune { until_ms, owner: owner.clone() };
         let mut view = literal!(PruneView { dry_run: request.dry_run, ..PruneView::default() });

@@ -1,14 +1,14 @@
-//! The handshake that identifies a db node and its cluster.
+//! The handshake that identifies a db node, its cluster and its protocol.
 //!
-//! `GET /v1/node` is the only request that works before two nodes know each other. Every other request
-//! between nodes carries the cluster ID, and is rejected if it names another cluster.
+//! `GET /v1/node` is the only request that works before two nodes know each other. Every other request between nodes
+//! states its [`Origin`], and is rejected if that names another cluster or another protocol.
 
 use std::{fmt, str::FromStr, time::Duration};
 
 use axum::{
     body::Body,
     extract::{Request, State},
-    http::StatusCode,
+    http::{HeaderMap, HeaderValue, StatusCode},
     middleware::Next,
     response::{IntoResponse, Response},
 };
@@ -28,8 +28,14 @@ pub use dml_net_protocol::VERSION;
 /// Path of the handshake.
 pub const PATH: &str = "/v1/node";
 
-/// The header that carries the caller's cluster ID.
+/// The header that carries the caller's [`Origin`].
 pub const CLUSTER: &str = "dml-cluster";
+
+/// Stands for the cluster of a caller that has not been told one.
+const ANY_CLUSTER: &str = "*";
+
+/// The protocol of the nodes that state none.
+const IMPLICIT_VERSION: u32 = 4;
 
 /// Timeout for a handshake.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -81,7 +87,52 @@ impl FromStr for ClusterId {
     }
 }
 
-/// A db node's handshake response.
+/// The cluster and the protocol that a request states, as `CLUSTER/PROTOCOL`.
+///
+/// They share a header because a db node of protocol 4 checks no other. It thus refuses a later node's requests, instead of
+/// granting it work or counting its votes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Origin<'a> {
+    cluster: &'a str,
+    protocol: Option<u32>,
+}
+
+impl<'a> Origin<'a> {
+    /// Returns the value of [`CLUSTER`] for the requests of this program.
+    pub fn header(cluster: Option<ClusterId>) -> String {
+        let cluster = cluster.map_or_else(|| ANY_CLUSTER.into(), |cluster| cluster.to_string());
+        format!("{cluster}/{VERSION}")
+    }
+
+    /// Reads the origin of a request.
+    pub fn of(headers: &'a HeaderMap) -> Self {
+        let text = headers.get(CLUSTER).map_or(Ok(ANY_CLUSTER), HeaderValue::to_str).unwrap_or_default();
+        let (cluster, protocol) = text.split_once('/').unwrap_or((text, ""));
+        Self { cluster, protocol: protocol.parse().ok() }
+    }
+
+    /// Returns `true` if the caller has named any cluster.
+    pub fn names_cluster(self) -> bool {
+        self.cluster != ANY_CLUSTER
+    }
+
+    /// Returns `true` if the caller has named this cluster.
+    pub fn is_in(self, cluster: ClusterId) -> bool {
+        self.cluster == cluster.to_string()
+    }
+
+    /// Returns the caller's protocol, unless it is this program's.
+    pub fn other_protocol(self) -> Option<u32> {
+        Some(self.protocol.unwrap_or(IMPLICIT_VERSION)).filter(|protocol| *protocol != VERSION)
+    }
+
+    /// Returns `true` if the caller compares protocols itself, and tells its user of a difference in a [`Hello`].
+    pub fn states_protocol(self) -> bool {
+        self.protocol.is_some()
+    }
+}
+
+/// A db node's handshake response. Every protocol version must keep these fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
     /// The protocol version, [`VERSION`].
@@ -112,7 +163,9 @@ pub enum HandshakeOutcome {
     Later(Member),
     /// A db node of another cluster.
     Foreign,
-    /// A peer that is not a db node with this protocol version.
+    /// A db node of this cluster that speaks the protocol with this version.
+    OtherProtocol(Member, u32),
+    /// A peer that is not a db node.
     Stranger,
 }
 
@@ -122,6 +175,20 @@ pub async fn greet(
     cluster: ClusterId,
     me: Option<Member>,
 ) -> Result<HandshakeOutcome, PeerError> {
+    Ok(match fetch_hello(peer, me).await? {
+        Some(hello) if hello.cluster != cluster => HandshakeOutcome::Foreign,
+        Some(hello) if hello.v != VERSION => HandshakeOutcome::OtherProtocol(hello.member, hello.v),
+        Some(Hello { member, yours, .. }) if me.is_some_and(|me| yours > Some(me.generation)) => {
+            HandshakeOutcome::Later(member)
+        }
+        Some(hello) => HandshakeOutcome::Member(hello.member),
+        None => HandshakeOutcome::Stranger,
+    })
+}
+
+/// Returns a peer's response to a handshake, or `None` if it is not a db node.
+#[doc(hidden)]
+pub async fn fetch_hello(peer: &Peer, me: Option<Member>) -> Result<Option<Hello>, PeerError> {
     let handshake = async {
         let path = me.map_or(PATH.into(), |me| format!("{PATH}?from={}", me.id));
         let response = peer.call(Request::get(path).body(Body::empty()).expect("valid request")).await?;
@@ -135,15 +202,7 @@ pub async fn greet(
             let why = problem.map_or(status.to_string(), |problem| problem.detail);
             return Err(PeerError::Silent { address, why });
         }
-        let hello = serde_json::from_slice::<Hello>(&bytes).ok().filter(|_| status.is_success());
-        Ok(match hello.filter(|hello| hello.v == VERSION) {
-            Some(hello) if hello.cluster != cluster => HandshakeOutcome::Foreign,
-            Some(Hello { member, yours, .. }) if me.is_some_and(|me| yours > Some(me.generation)) => {
-                HandshakeOutcome::Later(member)
-            }
-            Some(hello) => HandshakeOutcome::Member(hello.member),
-            None => HandshakeOutcome::Stranger,
-        })
+        Ok(serde_json::from_slice::<Hello>(&bytes).ok().filter(|_| status.is_success()))
     };
     tokio::time::timeout(TIMEOUT, handshake).await.unwrap_or_else(|_| {
         let address = peer.address().unwrap_or("an in-process node").into();
@@ -151,7 +210,7 @@ pub async fn greet(
     })
 }
 
-/// Rejects all requests from other clusters except the handshake. Users may omit the cluster header, but the
+/// Rejects all requests from other clusters except the handshake. Workers need not name a cluster, but the
 /// routes between db nodes require it.
 #[doc(hidden)]
 pub async fn require_same_cluster(
@@ -160,10 +219,9 @@ pub async fn require_same_cluster(
     next: Next,
 ) -> Response {
     let path = request.uri().path();
-    let same = match request.headers().get(CLUSTER) {
-        Some(theirs) => path == PATH || theirs.as_bytes() == cluster.to_string().as_bytes(),
-        None => !DB_ONLY.contains(&path),
-    };
+    let origin = Origin::of(request.headers());
+    let same =
+        if origin.names_cluster() { path == PATH || origin.is_in(cluster) } else { !DB_ONLY.contains(&path) };
     if same {
         return next.run(request).await;
     }
@@ -183,7 +241,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_db_nodes_of_the_same_version_and_cluster_are_members() {
         let golden = concat!(
-            r#"{"v":4,"cluster":"8542b9b0beb631a7b77f6146fb68ae353574cb4558c15658a3a71a1dc51754f6","#,
+            r#"{"v":5,"cluster":"8542b9b0beb631a7b77f6146fb68ae353574cb4558c15658a3a71a1dc51754f6","#,
             r#""id":"db-00000000002a","address":"10.0.0.1:7301","generation":3}"#
         );
         let member = Member { id: NodeId::new(42), address: ([10, 0, 0, 1], 7301).into(), generation: 3 };
@@ -196,7 +254,14 @@ mod tests {
         assert_eq!(outcome_of(golden.into()).await, HandshakeOutcome::Member(member));
         let others = ClusterId::named("others").to_string();
         assert_eq!(outcome_of(golden.replace(&ours.to_string(), &others)).await, HandshakeOutcome::Foreign);
-        assert_eq!(outcome_of(golden.replace("\"v\":4", "\"v\":5")).await, HandshakeOutcome::Stranger);
+        for version in [4, 6] {
+            let hello = golden.replace("\"v\":5", &format!("\"v\":{version}"));
+            assert_eq!(
+                outcome_of(hello.replace(&ours.to_string(), &others)).await,
+                HandshakeOutcome::Foreign
+            );
+            assert_eq!(outcome_of(hello).await, HandshakeOutcome::OtherProtocol(member, version));
+        }
         assert_eq!(
             outcome_of(format!("{golden}{}", " ".repeat(MAX_BYTES))).await,
             HandshakeOutcome::Stranger
@@ -238,7 +303,7 @@ mod tests {
         ] {
             let mut request = Request::get(path);
             if let Some(cluster) = cluster {
-                request = request.header(CLUSTER, cluster.to_string());
+                request = request.header(CLUSTER, Origin::header(Some(cluster)));
             }
             let response = peer.call(request.body(Body::empty()).expect("valid request")).await;
             assert_eq!(response.expect("a response").status(), status, "{cluster:?} {path}");

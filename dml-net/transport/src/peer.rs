@@ -13,7 +13,7 @@ use std::{
 };
 
 use axum::{Router, body::Body};
-use dml_net_protocol::{clock::now, compile_once, view::Role};
+use dml_net_protocol::{clock::now, compile_once, routes::ENROLLMENT, view::Role};
 use hyper::{
     HeaderMap, Request, Response,
     body::Incoming,
@@ -33,7 +33,7 @@ use tower::{Service, ServiceExt, service_fn, util::BoxCloneSyncService};
 use self::{base_url::BaseUrl, default_ports::DefaultPorts};
 use crate::{
     discovery::dns::Resolver,
-    handshake::{self, ClusterId},
+    handshake::{self, ClusterId, Origin},
     identity::{Identity, NodeTlsConnector, RevocationList, Trust, UnknownAuthority, admin_proof},
 };
 
@@ -84,6 +84,8 @@ pub struct Peer {
     address: Option<String>,
     /// Headers added to every request.
     headers: HeaderMap,
+    /// The caller's [`Origin`].
+    origin: HeaderValue,
     /// The caller's identity, if it is an administrator with a certificate.
     administrator: Option<Identity>,
     service: BoxCloneSyncService<Request<Body>, Response<Body>, PeerError>,
@@ -151,7 +153,7 @@ impl Peer {
         S::Future: Send + 'static,
     {
         let service = BoxCloneSyncService::new(service);
-        Self { address, headers: HeaderMap::new(), administrator: None, service }
+        Self { address, headers: HeaderMap::new(), origin: origin(None), administrator: None, service }
     }
 
     /// Adds a header to every request to this peer.
@@ -168,6 +170,9 @@ impl Peer {
     /// Sends a request whose URI is a path. Returns the response as soon as its headers arrive.
     pub async fn call(&self, mut request: Request<Body>) -> PeerResult {
         request.headers_mut().extend(self.headers.clone());
+        if !ENROLLMENT.contains(&request.uri().path()) {
+            request.headers_mut().entry(handshake::CLUSTER).or_insert_with(|| self.origin.clone());
+        }
         if let Some(administrator) = &self.administrator
             && admin_proof::is_required(request.method(), request.uri().path())
             && let Some(proof) = administrator.sign_admin_proof(request.uri().path(), now())
@@ -176,6 +181,10 @@ impl Peer {
         }
         self.service.clone().oneshot(request).await
     }
+}
+
+fn origin(cluster: Option<ClusterId>) -> HeaderValue {
+    Origin::header(cluster).try_into().expect("digits and punctuation are a valid header value")
 }
 
 /// A factory that creates peers from addresses on behalf of a cluster. See [`http`], [`over`] and
@@ -222,8 +231,7 @@ impl Dialer {
 
     /// Returns a peer for the node at `address`.
     pub fn peer(&self, address: SocketAddr) -> Peer {
-        let cluster = self.cluster.to_string().parse().expect("hexadecimal digits are a valid header value");
-        (self.connect)(address).with_header(handshake::CLUSTER, cluster)
+        Peer { origin: origin(Some(self.cluster)), ..(self.connect)(address) }
     }
 }
 

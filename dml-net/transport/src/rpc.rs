@@ -12,6 +12,7 @@ use std::{
 
 use axum::body::{Body, Bytes, HttpBody};
 use dml_core::Digest;
+use dml_net_protocol::mismatch::ProtocolMismatch;
 use http_body_util::BodyExt;
 use hyper::{
     Method, Request, Response, StatusCode,
@@ -84,6 +85,8 @@ pub enum RpcError {
     DigestMismatch,
     #[error("the node is considered failed")]
     Abandoned,
+    #[error("{0}")]
+    OtherProtocol(ProtocolMismatch),
 }
 
 /// A response extension that marks the body as already verified against this digest. It never leaves the

@@ -14,7 +14,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of spans that are reported without waiting for a sample.
 const MAX_DEFERRED_SPANS: usize = 100;
 
-/// Pause after a failed report. Db nodes of an earlier version reject every one.
+/// Pause after a failed report.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// Time by which the last report may delay a shutdown.

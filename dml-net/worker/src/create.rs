@@ -2,10 +2,10 @@
 
 use dml_compute::Model;
 use dml_core::{
-    Body, Effort, JobRequirements, JobSpec, Parent, Plan, Requirements, Work,
+    Body, Effort, JobRequirements, JobSpec, Parent, Requirements, Work,
     node::Response,
     record::Metadata,
-    resources::{ALGORITHM_LABEL, NEGLIGIBLE_MEMORY, algorithm_label},
+    resources::{ALGORITHM_LABEL, algorithm_label},
     retention::Marks,
 };
 use dml_net_client::link::LinkError;
@@ -42,10 +42,6 @@ impl WorkerState {
         };
         let estimator = self.engine.memory_estimator(&dataset, threads as usize);
         let estimator = if spills { estimator.spilling() } else { estimator };
-        // Release 0.1.0 would compute the wrong rows for a slice of a chunk, so keep such jobs out of the default class.
-        let floor = |plan: Plan| {
-            if plan.units as usize > dataset.chunks.len().max(1) { NEGLIGIBLE_MEMORY + 1 } else { 0 }
-        };
         if let Some(training) = body.as_training() {
             let spec = &training.spec;
             requirements.set_estimate("prepare", estimator.prepare(spec));
@@ -62,10 +58,7 @@ impl WorkerState {
             }
             for (index, model) in spec.models[..spec.candidate_count()].iter().enumerate() {
                 requirements.set_estimate(&format!("fit/{index}"), estimator.fit(spec, model));
-                requirements.set_estimate(
-                    &format!("evaluate/{index}"),
-                    estimator.evaluate(spec, model).max(floor(spec.evaluate)),
-                );
+                requirements.set_estimate(&format!("evaluate/{index}"), estimator.evaluate(spec, model));
             }
         } else if let Some(study) = body.as_study() {
             requirements.set_estimate("prepare", estimator.prepare_study(&study.spec));
@@ -73,13 +66,13 @@ impl WorkerState {
                 requirements.set_estimate("survey", estimator.survey(&study.spec.training, &recipe));
             }
             requirements.set_estimate("search", estimator.search(&study.spec));
-        } else if let Some(JobSpec { role, work: Work::Predict { model, .. }, plan, .. }) =
+        } else if let Some(JobSpec { role, work: Work::Predict { model, .. }, .. }) =
             body.as_job().map(|job| &job.spec)
         {
             let file = self.blob(*model).await?;
             // The estimator parses the file and the members of an ensemble.
             Reservation::of_request().grow_toward(3 * file.len() as u64).await?;
-            requirements.set_estimate(role, estimator.predict(&file).max(floor(*plan)));
+            requirements.set_estimate(role, estimator.predict(&file));
         }
         Ok(requirements)
     }

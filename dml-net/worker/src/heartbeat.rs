@@ -1,7 +1,7 @@
 //! Renews a busy worker's leases, and tells its main loop when a claim is worthwhile.
 //!
 //! The worker keeps one long poll at a db node, which ends early if there is work for it or one of its jobs has stopped.
-//! While no poll describes its current state, it polls for work instead. That is also how it works with earlier db nodes.
+//! While no poll describes its current state, it polls for work instead.
 
 use std::time::Duration;
 
@@ -9,7 +9,6 @@ use dml_core::{
     lease::Lease,
     node::{Extended, Extension, Request, Response},
 };
-use dml_net_client::link::PollError;
 use dml_net_protocol::standby::{MAX_WAIT, StandbyRequest};
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use tokio::{
@@ -25,22 +24,18 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// The shortest interval between renewals. It bounds the delay with which the worker learns of a cancellation.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The delay before a db node that has no long polls is asked again.
-const OUTDATED_DELAY: Duration = Duration::from_secs(30);
-
 /// The most renewals in flight: a long poll and its replacement. A slow db node gets no more.
 const MAX_IN_FLIGHT: usize = 2;
 
 /// Never completes. Notifies `should_claim` whenever there may be work for the worker.
 pub(super) async fn run(shared: &WorkerState, should_claim: &Notify) {
-    let mut outdated_until = Instant::now();
     loop {
         shared.slots.wait_for_units().await;
-        renew_while_busy(shared, should_claim, &mut outdated_until).await;
+        renew_while_busy(shared, should_claim).await;
     }
 }
 
-async fn renew_while_busy(shared: &WorkerState, should_claim: &Notify, outdated_until: &mut Instant) {
+async fn renew_while_busy(shared: &WorkerState, should_claim: &Notify) {
     let mut in_flight = FuturesUnordered::new();
     // The latest long poll, while it is pending.
     let mut pending: Option<StandbyRequest> = None;
@@ -50,7 +45,7 @@ async fn renew_while_busy(shared: &WorkerState, should_claim: &Notify, outdated_
         let wait = (ttl / 4).min(MAX_WAIT);
         let state = || StandbyRequest { claim: standby_claim(shared, wait), leases: shared.slots.leases() };
         // A long poll registers the worker, which would undo the announcement that it has left.
-        let may_wait = !shared.is_stopping() && Instant::now() >= *outdated_until;
+        let may_wait = !shared.is_stopping();
         let is_covered = pending.as_ref().is_some_and(|sent| covers(sent, &state()));
         let is_due = sent_at.elapsed() >= wait.min(RENEWAL_INTERVAL);
         let has_capacity = in_flight.is_empty() || pending.is_some() && in_flight.len() < MAX_IN_FLIGHT;
@@ -61,11 +56,8 @@ async fn renew_while_busy(shared: &WorkerState, should_claim: &Notify, outdated_
             in_flight.push(async move { (sent_at, renewal.await) });
         }
         tokio::select! {
-            Some((started, outcome)) = in_flight.next() => {
-                if outcome == Err(PollError::Unsupported) {
-                    *outdated_until = Instant::now() + OUTDATED_DELAY;
-                }
-                if started == sent_at && pending.take().is_some() && outcome != Ok(true) {
+            Some((started, is_quiet)) = in_flight.next() => {
+                if started == sent_at && pending.take().is_some() && !is_quiet {
                     should_claim.notify_one();
                 }
             }
@@ -91,17 +83,15 @@ fn covers(sent: &StandbyRequest, current: &StandbyRequest) -> bool {
 
 /// Renews all leases, through a long poll if one is given, and cancels the work units whose leases are lost. Returns
 /// `true` if the long poll was quiet.
-async fn renew(shared: &WorkerState, long_poll: Option<StandbyRequest>) -> Result<bool, PollError> {
-    let Some(request) = long_poll else {
-        renew_now(shared).await;
-        return Ok(false);
-    };
-    let response = shared.work_link.stand_by(&request).await;
-    match &response {
-        Ok(response) => shared.slots.cancel(&response.lost),
-        Err(_) => renew_now(shared).await,
+async fn renew(shared: &WorkerState, long_poll: Option<StandbyRequest>) -> bool {
+    if let Some(request) = long_poll
+        && let Some(response) = shared.work_link.stand_by(&request).await
+    {
+        shared.slots.cancel(&response.lost);
+        return response.is_quiet;
     }
-    response.map(|response| response.is_quiet)
+    renew_now(shared).await;
+    false
 }
 
 /// Renews all leases at any db node, without waiting for news.

@@ -304,7 +304,7 @@ impl WorkerState {
 async fn compare_clocks(link: &Link) {
     loop {
         let report = link.clocks().await;
-        if let Ok(Some(report)) = &report {
+        if let Ok(report) = &report {
             // Several db nodes count twice, so that a worker's clock only breaks a tie. One alone outvotes no one.
             clock::compare_with(&report.times_ms.repeat(report.times_ms.len().min(2)));
         }

@@ -73,6 +73,7 @@ impl Contact<'_> {
         let background = async {
             tokio::join!(
                 self.report(console, reported, is_pinned),
+                self.report_mismatches(console),
                 self.search(),
                 self.respond(),
                 self.accept_introductions()
@@ -205,6 +206,20 @@ impl Contact<'_> {
         }
     }
 
+    /// Names each machine that runs another release once, even while this one is in contact with others.
+    async fn report_mismatches(&self, console: &Console) {
+        let Some(db) = self.db else { return };
+        let mut reported = BTreeSet::new();
+        loop {
+            for mismatch in db.mismatches() {
+                if reported.insert((mismatch.node.clone(), mismatch.protocol)) {
+                    console.eprint(&format!("warning: {mismatch}"));
+                }
+            }
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+
     /// Succeeds if another member accepts this machine, or if there is none. Tries the last `responsive` one first.
     async fn check(&self, responsive: &mut Option<SocketAddr>) -> Result<(), Cause> {
         // A connection that was opened earlier would hide this. A member renews its certificates itself.
@@ -241,8 +256,14 @@ impl Contact<'_> {
 
     async fn greet(&self, address: SocketAddr) -> Result<SocketAddr, Cause> {
         let outcome = greet(&self.dialer.peer(address), self.identity.cluster(), None).await;
-        let HandshakeOutcome::Member(member) = outcome.map_err(|error| Cause::of(address, &error))? else {
-            return Err(Cause::Stranger(address));
+        let member = match outcome.map_err(|error| Cause::of(address, &error))? {
+            HandshakeOutcome::Member(member) => member,
+            HandshakeOutcome::OtherProtocol(_, protocol) => {
+                return Err(Cause::OtherProtocol(address, protocol));
+            }
+            HandshakeOutcome::Later(_) | HandshakeOutcome::Foreign | HandshakeOutcome::Stranger => {
+                return Err(Cause::Stranger(address));
+            }
         };
         match self.db {
             None => Ok(address),

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use dml_net::{
-    protocol::{clock::now, format::utc_time},
+    protocol::{clock::now, format::utc_time, mismatch::ProtocolMismatch},
     transport::peer::PeerError,
 };
 
@@ -15,6 +15,8 @@ pub(super) enum Cause {
     NoNetwork,
     /// The machine no longer has the address of `--listen`.
     AddressGone(IpAddr),
+    /// The member at this address speaks the protocol with this version.
+    OtherProtocol(SocketAddr, u32),
     OneWay {
         member: SocketAddr,
         own: SocketAddr,
@@ -55,7 +57,12 @@ impl Cause {
         let start =
             format!("start `dml up` on a member, and check the firewalls; if the members have moved, {join}");
         let time = utc_time(now().as_millis() as u64);
+        let whom = if is_member { "other member" } else { "member" };
         let (cause, remedy) = match self {
+            Self::OtherProtocol(at, protocol) => {
+                let mismatch = ProtocolMismatch::new(format!("the member at {at}"), *protocol);
+                return format!("warning: this machine reaches no {whom}: {mismatch}");
+            }
             Self::Expired(at) => (
                 format!("its certificate expired at {at}"),
                 format!("if its clock, which shows {time}, is right, {join}"),
@@ -86,7 +93,6 @@ impl Cause {
             Self::Silent(at, why) => (format!("{at} does not respond ({why})"), start),
             Self::NoAddress => ("it knows no address of one".into(), start),
         };
-        let whom = if is_member { "other member" } else { "member" };
         format!("warning: this machine reaches no {whom}: {cause}\n  {remedy}")
     }
 }

@@ -1,8 +1,8 @@
-//! Outages, throttling, damaged objects, and nodes whose settings or versions differ.
+//! Outages, throttling, damaged objects, and nodes whose settings differ.
 
 use std::sync::Arc;
 
-use axum::{Router, http::StatusCode, routing::get};
+use axum::Router;
 use dml::{
     Client, ClientError, Db, Peer, Problem, Registry, Storage, Worker,
     compute::Engine,
@@ -131,12 +131,10 @@ async fn a_node_with_another_setting_is_named_and_stores_nothing() {
     let find_owner = async || store.state().objects.keys().find(|key| key.ends_with("/owner")).cloned();
     let owner = until("the directory exists", find_owner).await;
     elsewhere.state().objects.insert(owner, ("an earlier start".into(), 0));
-    let without_route = Router::new().route("/v1/storage", get(async || StatusCode::NOT_FOUND));
     for (db, storage, text) in [
         (db(None).router(), ours(), "but a db node uses its own disk"),
         (current.router(), Some(store.storage("other")), "but a db node uses s3://tables/dml"),
         (current.router(), Some(elsewhere.storage("dml")), "does not hold this cluster's directory"),
-        (without_route.fallback_service(current.router()), ours(), "upgrade all nodes"),
     ] {
         let (_, client) = worker(db, storage);
         assert_problem(try_upload(&client).await, "storage-misconfigured", text);

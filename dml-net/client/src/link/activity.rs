@@ -18,18 +18,12 @@ impl Link {
         self.call(&RpcRequest::post(REPORT_PATH, JSON, body.into()), FAST_RETRY_TIMEOUT).await.map(drop)
     }
 
-    /// Queries the activity of the cluster. The result is empty if no db node is recent enough to record any.
+    /// Queries the activity of the cluster.
     #[doc(hidden)]
     pub async fn activity(&self, query: &ActivityQuery) -> Result<ActivityResult, LinkError> {
         let body = serde_json::to_vec(query).expect("a query is plain data");
         let rpc = RpcRequest { wait: QUERY_TIMEOUT, ..RpcRequest::post(QUERY_PATH, JSON, body.into()) };
-        match self.call(&rpc, FAST_RETRY_TIMEOUT).await {
-            Ok(bytes) => {
-                serde_json::from_slice(&bytes).map_err(|_| LinkError::Garbled("a malformed activity history"))
-            }
-            // A db node without the route responds with an empty 404, after which `call` has tried all the others.
-            Err(LinkError::Garbled(_)) => Ok(ActivityResult::default()),
-            Err(error) => Err(error),
-        }
+        let bytes = self.call(&rpc, FAST_RETRY_TIMEOUT).await?;
+        serde_json::from_slice(&bytes).map_err(|_| LinkError::Garbled("a malformed activity history"))
     }
 }

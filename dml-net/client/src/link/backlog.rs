@@ -3,7 +3,6 @@
 use dml_net_protocol::{
     backlog::CLUSTER_BACKLOG,
     compile_once,
-    problem::Problem,
     view::{BacklogQuery, BacklogView},
 };
 use dml_net_transport::rpc::{JSON, RpcRequest};
@@ -15,16 +14,8 @@ impl Link {
     #[doc(hidden)]
     pub async fn backlog(&self, pool: &BacklogQuery) -> Result<BacklogView, LinkError> {
         let body = serde_json::to_vec(pool).expect("a query has string keys");
-        match self.call(&RpcRequest::post(CLUSTER_BACKLOG, JSON, body.into()), FAST_RETRY_TIMEOUT).await {
-            Ok(bytes) => {
-                serde_json::from_slice(&bytes).map_err(|_| LinkError::Garbled("a malformed backlog"))
-            }
-            // A db node without the route responds with an empty 404.
-            Err(LinkError::Garbled(_)) => {
-                Err(Problem::unavailable("no reachable db node reports a backlog: upgrade the db nodes")
-                    .into())
-            }
-            Err(error) => Err(error),
-        }
+        let bytes =
+            self.call(&RpcRequest::post(CLUSTER_BACKLOG, JSON, body.into()), FAST_RETRY_TIMEOUT).await?;
+        serde_json::from_slice(&bytes).map_err(|_| LinkError::Garbled("a malformed backlog"))
     }
 }

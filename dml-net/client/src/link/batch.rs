@@ -12,7 +12,7 @@ use dml_core::{
 };
 use dml_net_protocol::{
     problem::Problem,
-    routes::{BatchResponses, EXTENDED_BATCH, MAX_BATCH},
+    routes::{BATCH, BatchResponses, MAX_BATCH},
 };
 use dml_net_transport::rpc::{JSON, RpcRequest};
 use tokio::sync::oneshot;
@@ -79,7 +79,7 @@ async fn send_batches(link: Link) {
         };
         let (requests, replies): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
         let body = Bytes::from(serde_json::to_vec(&requests).expect("requests have string keys"));
-        let rpc = RpcRequest::post(EXTENDED_BATCH, JSON, body);
+        let rpc = RpcRequest::post(BATCH, JSON, body);
         let responses = link.call(&rpc, RETRY_TIMEOUT).await.ok();
         let responses: BatchResponses =
             responses.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();

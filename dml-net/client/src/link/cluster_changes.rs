@@ -3,10 +3,8 @@
 use std::time::Duration;
 
 use axum::http::HeaderValue;
-use dml_core::ErrorCode;
 use dml_net_protocol::{
     compile_once,
-    problem::Problem,
     routes::REPLICATION,
     view::{ChangeView, ReplicationView},
 };
@@ -38,15 +36,7 @@ impl Link {
     }
 
     async fn call_coordinator<T: DeserializeOwned>(&self, rpc: RpcRequest) -> Result<T, LinkError> {
-        match self.call(&RpcRequest { wait: SURVEY_TIME, ..rpc }, FAST_RETRY_TIMEOUT).await {
-            Ok(bytes) => serde_json::from_slice(&bytes).map_err(|_| LinkError::Garbled("a malformed report")),
-            // A db node without the route responds with an empty 404, after which `call` has tried all the others.
-            Err(LinkError::Garbled(_)) => {
-                let detail =
-                    "some db nodes run a version that cannot check or change the cluster: upgrade them";
-                Err(Problem::of(ErrorCode::UpgradeIncomplete, detail).into())
-            }
-            Err(error) => Err(error),
-        }
+        let bytes = self.call(&RpcRequest { wait: SURVEY_TIME, ..rpc }, FAST_RETRY_TIMEOUT).await?;
+        serde_json::from_slice(&bytes).map_err(|_| LinkError::Garbled("a malformed report"))
     }
 }

@@ -8,7 +8,6 @@ use dml_net_protocol::{
     clock::{CLOCKS, ClockReport},
     compile_once,
     health::{HealthReport, REPORT, SNAPSHOT_COMPLETED},
-    ledger::level_too_low,
     problem::Problem,
 };
 use dml_net_transport::rpc::{JSON, RpcRequest};
@@ -27,31 +26,20 @@ impl Link {
         let rpc = RpcRequest::post(REPORT, JSON, body.into());
         let response = timeout(REPORT_TIMEOUT, self.call(&rpc, FAST_RETRY_TIMEOUT)).await;
         let response = response.map_err(|_| Problem::unavailable("no db node responded in time"))?;
-        let bytes = response.map_err(describe)?;
+        let bytes = response?;
         serde_json::from_slice(&bytes).map_err(|_| LinkError::Garbled("a malformed health report").into())
     }
 
-    /// Returns `None` if the db node has a version that does not report its clock.
     #[doc(hidden)]
-    pub async fn clocks(&self) -> Result<Option<ClockReport>, Problem> {
-        match self.call(&RpcRequest::get(CLOCKS), FAST_RETRY_TIMEOUT).await {
-            Ok(bytes) => Ok(serde_json::from_slice(&bytes).ok()),
-            Err(LinkError::Garbled(_)) => Ok(None),
-            Err(error) => Err(error.into()),
-        }
+    pub async fn clocks(&self) -> Result<ClockReport, Problem> {
+        let bytes = self.call(&RpcRequest::get(CLOCKS), FAST_RETRY_TIMEOUT).await?;
+        serde_json::from_slice(&bytes).map_err(|_| LinkError::Garbled("a malformed clock report").into())
     }
 
     #[doc(hidden)]
     pub async fn record_snapshot(&self) -> Result<(), Problem> {
         let rpc = RpcRequest::post(SNAPSHOT_COMPLETED, JSON, Bytes::new());
-        self.call(&rpc, FAST_RETRY_TIMEOUT).await.map(drop).map_err(describe)
+        self.call(&rpc, FAST_RETRY_TIMEOUT).await?;
+        Ok(())
     }
-}
-
-fn describe(error: LinkError) -> Problem {
-    // A db node without the route responds with an empty 404.
-    if matches!(error, LinkError::Garbled(_)) {
-        return level_too_low("no reachable db node tracks the cluster's health: upgrade the db nodes");
-    }
-    error.into()
 }

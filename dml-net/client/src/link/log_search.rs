@@ -1,6 +1,6 @@
 //! Forwards a log search to a db node.
 
-use dml_net_protocol::{compile_once, problem::Problem, routes::CLUSTER_LOG_SEARCH};
+use dml_net_protocol::{compile_once, routes::CLUSTER_LOG_SEARCH};
 use dml_net_transport::{
     rpc::{JSON, RpcRequest},
     telemetry::log_search::{
@@ -24,16 +24,7 @@ impl Link {
         let body = serde_json::to_vec(search).expect("a search has string keys");
         let wait = LISTING_TIMEOUT + NODE_TIMEOUT;
         let rpc = RpcRequest { wait, credential, ..RpcRequest::post(CLUSTER_LOG_SEARCH, JSON, body.into()) };
-        match self.call(&rpc, FAST_RETRY_TIMEOUT).await {
-            Ok(bytes) => {
-                serde_json::from_slice(&bytes).map_err(|_| LinkError::Garbled("a malformed search result"))
-            }
-            // A db node without the route responds with an empty 404, after which `call` has tried all the others.
-            Err(LinkError::Garbled(_)) => {
-                Err(Problem::unavailable("no reachable db node supports log search: upgrade at least one")
-                    .into())
-            }
-            Err(error) => Err(error),
-        }
+        let bytes = self.call(&rpc, FAST_RETRY_TIMEOUT).await?;
+        serde_json::from_slice(&bytes).map_err(|_| LinkError::Garbled("a malformed search result"))
     }
 }

@@ -19,7 +19,7 @@ use dml_net_transport::{
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
-use super::{FAST_RETRY_TIMEOUT, Link, LinkError, LinkState, is_unknown_route};
+use super::{FAST_RETRY_TIMEOUT, Link, LinkError, LinkState};
 
 /// The interval between updates, which bounds how long a removed machine is accepted.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -40,7 +40,7 @@ pub(super) async fn follow(shared: Weak<LinkState>) {
         let nodes = link.lock().by_preference();
         let updates = nodes.iter().take(MAX_SOURCES).map(async |node| {
             if let Ok((status, bytes)) = call(&node.peer, &rpc, INTERVAL).await
-                && (status.is_success() || status == 404)
+                && status.is_success()
             {
                 link.merge_list(&bytes);
             }
@@ -53,14 +53,10 @@ pub(super) async fn follow(shared: Weak<LinkState>) {
 
 #[compile_once]
 impl Link {
-    /// Lists the machines, of which a db node of an earlier release knows none.
     #[doc(hidden)]
     pub async fn machines(&self) -> Result<MachinesView, LinkError> {
-        match self.call(&RpcRequest::get(MACHINES), FAST_RETRY_TIMEOUT).await {
-            Ok(bytes) => serde_json::from_slice(&bytes).map_err(|_| LinkError::Garbled("a malformed list")),
-            Err(error) if is_unknown_route(&error) => Ok(MachinesView::default()),
-            Err(error) => Err(error),
-        }
+        let bytes = self.call(&RpcRequest::get(MACHINES), FAST_RETRY_TIMEOUT).await?;
+        serde_json::from_slice(&bytes).map_err(|_| LinkError::Garbled("a malformed list"))
     }
 
     /// Returns `true` if a removed member can still use the cluster key.
@@ -88,12 +84,11 @@ impl Link {
             true => list.has_members() && self.lock().any_active(),
             false => true,
         };
-        if is_in_doubt && list.standing(certificate) == Standing::Unlisted {
-            match self.call(&self.list_request(), FAST_RETRY_TIMEOUT).await {
-                Ok(bytes) => self.merge_list(&bytes),
-                Err(error) if is_unknown_route(&error) => self.merge_list(&[]),
-                Err(_) => {}
-            }
+        if is_in_doubt
+            && list.standing(certificate) == Standing::Unlisted
+            && let Ok(bytes) = self.call(&self.list_request(), FAST_RETRY_TIMEOUT).await
+        {
+            self.merge_list(&bytes);
         }
         machines.check(certificate)
     }

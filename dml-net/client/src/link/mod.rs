@@ -20,9 +20,9 @@ mod health;
 mod hedge;
 mod isolation;
 mod ledger;
-mod level;
 mod log_search;
 mod machines;
+mod mismatch;
 mod multipart;
 mod refresh;
 mod restore;
@@ -48,7 +48,6 @@ use dml_core::{
 };
 use futures_util::future::BoxFuture;
 use hyper::{Method, StatusCode, header::HeaderValue};
-use serde::{Serialize, de::DeserializeOwned};
 use tokio::{sync::Notify, time::Instant};
 
 use self::{
@@ -62,7 +61,6 @@ pub use self::{
     cache::InputCache,
     content::CONTENT_CHUNK_BYTES,
     multipart::{MAX_MODEL_BYTES, StoredResult, manifest},
-    standby::PollError,
     storage::pointer_target,
     upload::Upload,
 };
@@ -70,14 +68,15 @@ use dml_net_protocol::{
     compile_once,
     problem::Problem,
     random::jitter,
-    routes::{EXTENDED, MAX_BLOB_BYTES},
+    routes::{ASK, MAX_BLOB_BYTES},
     view::{NodeDetails, NodeView, Page},
 };
 use dml_net_transport::{
     discovery::Discovery,
+    handshake::ClusterId,
     identity::RevocationList,
     peer::{Dialer, Peer},
-    rpc::{JSON, OCTET_STREAM, RpcError, RpcRequest, call},
+    rpc::{JSON, OCTET_STREAM, RpcError, RpcRequest},
 };
 
 /// An error from a request to the db nodes.
@@ -112,6 +111,8 @@ struct LinkState {
     queue: Mutex<BatchQueue>,
     /// Source of new nodes, or `None` if the set of nodes is fixed.
     discovery: Option<Discovery>,
+    /// The cluster of the nodes that it discovers.
+    cluster: Option<ClusterId>,
     /// Notified when a node is added or becomes reachable.
     arrival: Notify,
     /// Notified when a node fails, to trigger a search for a replacement.
@@ -144,7 +145,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 impl Link {
     /// Creates a link to a fixed set of db nodes.
     pub fn new(peers: impl IntoIterator<Item = Peer>) -> Self {
-        let link = Self::empty(None, RevocationList::default());
+        let link = Self::empty(None, None, RevocationList::default());
         let now = Instant::now();
         for (rank, peer) in (0..).zip(peers) {
             link.lock().insert(None, peer, rank, now);
@@ -157,7 +158,8 @@ impl Link {
     /// Returns immediately, and keeps looking for nodes until the last clone is dropped. Must be called
     /// within a tokio runtime.
     pub fn discover(discovery: Discovery, dial: Dialer) -> Self {
-        let link = Self::empty(Some(discovery.clone()), dial.revoked().cloned().unwrap_or_default());
+        let revoked = dial.revoked().cloned().unwrap_or_default();
+        let link = Self::empty(Some(discovery.clone()), Some(dial.cluster()), revoked);
         if dial.revoked().is_some() {
             tokio::spawn(machines::follow(Arc::downgrade(&link.shared)));
         }
@@ -165,7 +167,7 @@ impl Link {
         link
     }
 
-    fn empty(discovery: Option<Discovery>, revoked: RevocationList) -> Self {
+    fn empty(discovery: Option<Discovery>, cluster: Option<ClusterId>, revoked: RevocationList) -> Self {
         let arrival = Notify::new();
         let departure = Arc::default();
         Self {
@@ -173,6 +175,7 @@ impl Link {
                 table: Mutex::default(),
                 queue: Mutex::default(),
                 discovery,
+                cluster,
                 arrival,
                 departure,
                 storage: StorageState::default(),
@@ -200,10 +203,7 @@ impl Link {
 
     /// Sends a request to a db node's state machine and returns the response.
     pub async fn ask(&self, request: &Request) -> Result<Response, LinkError> {
-        if matches!(request, Request::Claim(_)) || request.depends_on_owners() {
-            return Ok(self.ask_extended(&Extended::from_this_version(request.clone())).await?.value);
-        }
-        self.ask_as(request, None).await
+        Ok(self.ask_extended(&Extended::from_this_version(request.clone())).await?.value)
     }
 
     /// Like [`Self::ask`], but forwards a user's credential.
@@ -213,37 +213,25 @@ impl Link {
         request: &Request,
         credential: Option<HeaderValue>,
     ) -> Result<Response, LinkError> {
-        self.post("/v1/ask", request, request, credential).await
+        Ok(self.post(&request.clone().into(), credential).await?.value)
     }
 
     /// Like [`Self::ask`], with extensions.
     #[doc(hidden)]
     pub async fn ask_extended(&self, request: &Extended<Request>) -> Result<Extended<Response>, LinkError> {
-        if (request.extension.user.is_some() || request.value.depends_on_owners())
-            && let Some(response) = self.ask_owned(request).await?
-        {
-            return Ok(response);
-        }
-        let response = self.post(EXTENDED, &request.value, request, None).await;
-        // A db node that predates extensions can do without one, unless it holds part of a result.
-        if response.as_ref().is_err_and(is_unknown_route) && request.extension.parts.is_empty() {
-            return self.ask_as(&request.value, None).await.map(Extended::from);
-        }
-        response
+        self.post(request, None).await
     }
 
-    /// Sends `body`, which contains `request`, and decodes the response.
-    async fn post<T: DeserializeOwned>(
+    async fn post(
         &self,
-        path: &str,
-        request: &Request,
-        body: &impl Serialize,
+        body: &Extended<Request>,
         credential: Option<HeaderValue>,
-    ) -> Result<T, LinkError> {
+    ) -> Result<Extended<Response>, LinkError> {
+        let request = &body.value;
         let fails_fast = matches!(request, Request::Workers | Request::Leave { .. });
         let body = Bytes::from(serde_json::to_vec(body).expect("requests have string keys"));
         let wait = Duration::from_millis(request.wait_ms());
-        let rpc = RpcRequest { wait, credential, ..RpcRequest::post(path, JSON, body) };
+        let rpc = RpcRequest { wait, credential, ..RpcRequest::post(ASK, JSON, body) };
         let bytes = self.call(&rpc, if fails_fast { FAST_RETRY_TIMEOUT } else { RETRY_TIMEOUT }).await?;
         serde_json::from_slice(&bytes).map_err(|_| LinkError::Garbled("a malformed message"))
     }
@@ -435,7 +423,7 @@ impl Link {
             node.abandoned.notified().await;
         };
         let outcome = tokio::select! {
-            outcome = call(&node.peer, rpc, idle_timeout) => outcome,
+            outcome = self.send(node, rpc, idle_timeout) => outcome,
             // Another request found the node dead during this long poll.
             () = abandoned => return Err(RpcError::Abandoned),
         };
@@ -470,15 +458,6 @@ impl Link {
 
     fn lock(&self) -> MutexGuard<'_, NodeTable> {
         self.shared.table.lock().expect("lock poisoned")
-    }
-}
-
-/// Returns `true` if the db nodes that responded predate the route.
-fn is_unknown_route(error: &LinkError) -> bool {
-    match error {
-        LinkError::Problem(problem) => problem.status == 404,
-        LinkError::Garbled(_) => true,
-        LinkError::NoneAnswers(_) | LinkError::NoBlob(_) => false,
     }
 }
 
@@ -520,7 +499,7 @@ impl RetryPass {
             return Some(Ok(bytes));
         }
         let Ok(problem) = serde_json::from_slice::<Problem>(&bytes) else {
-            // The peer may not be a db node, or may run another version.
+            // The peer may not be a db node.
             self.permanent.get_or_insert(LinkError::Garbled("an error without details"));
             return None;
         };

@@ -87,7 +87,6 @@ pub(super) async fn run(shared: Weak<LinkState>, discovery: Discovery, dial: Dia
         let learned = if found > 0 { learned + add(link.neighbors().await) } else { learned };
         fast_rounds_left = if found + learned > 0 { FAST_ROUNDS } else { fast_rounds_left.saturating_sub(1) };
         link.probe(dial.cluster()).await;
-        link.refresh_levels().await;
         if let Some(revoked) = dial.revoked() {
             link.fetch_revocations(revoked).await;
         }
@@ -182,7 +181,7 @@ impl Link {
 
     async fn list_nodes(&self, node: &DbEndpoint) -> Option<NodeList<NodeView>> {
         let rpc = RpcRequest::get("/v1/nodes?dbs=true");
-        match call(&node.peer, &rpc, REQUEST_TIMEOUT).await {
+        match self.send(node, &rpc, REQUEST_TIMEOUT).await {
             Ok((status, bytes)) if status.is_client_error() => {
                 let problem = serde_json::from_slice::<Problem>(&bytes).ok()?;
                 if self.lock().refused(node.key) {
@@ -215,6 +214,10 @@ impl Link {
             // No valid handshake. If the peer is a db node after all, serving a request will mark it as
             // active.
             Ok(HandshakeOutcome::Stranger) => {}
+            Ok(HandshakeOutcome::OtherProtocol(member, protocol)) => {
+                self.record_mismatch(&node, member, protocol);
+                self.failed(node.key, node.address);
+            }
             Ok(HandshakeOutcome::Foreign) => {
                 if self.lock().mark_foreign(node.key) {
                     let node = node.peer.address();

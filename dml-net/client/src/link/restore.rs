@@ -6,7 +6,7 @@ use dml_core::{
     node::{Extended, Extension, Request, Response},
     replication::write_transfer_time,
 };
-use dml_net_protocol::{backup::SavedResource, compile_once, json::decode_response, routes::OWNED};
+use dml_net_protocol::{backup::SavedResource, compile_once, json::decode_response, routes::ASK};
 use dml_net_transport::rpc::{JSON, RpcRequest};
 use hyper::header::HeaderValue;
 
@@ -40,7 +40,7 @@ impl Link {
             let request = Extended::new(Request::Create { body, name: None }, extension);
             let json = Bytes::from(serde_json::to_vec(&request).expect("requests have string keys"));
             let wait = write_transfer_time(bytes);
-            let rpc = RpcRequest { wait, credential, ..RpcRequest::post(OWNED, JSON, json) };
+            let rpc = RpcRequest { wait, credential, ..RpcRequest::post(ASK, JSON, json) };
             let response = decode_response(&self.call(&rpc, RETRY_TIMEOUT).await?);
             response.map(|response| response.value).ok_or(LinkError::Garbled("a malformed message"))
         };

@@ -3,7 +3,6 @@
 use dml_core::Digest;
 use dml_net_protocol::{
     compile_once,
-    ledger::level_too_low,
     space::{CLUSTER_SPACE, MEASURE_TIMEOUT, STORAGE_QUOTA},
     view::{SpaceQuery, SpaceView},
 };
@@ -21,12 +20,8 @@ impl Link {
         command: Option<Digest>,
     ) -> Result<Option<u64>, LinkError> {
         let body = serde_json::to_vec(&(owner, command)).expect("a tuple has no keys");
-        match self.call(&RpcRequest::post(STORAGE_QUOTA, JSON, body.into()), RETRY_TIMEOUT).await {
-            Ok(bytes) => serde_json::from_slice(&bytes).map_err(|_| LinkError::Garbled("a malformed quota")),
-            // A db node without the route responds with an empty 404. No quota can be set while there is one.
-            Err(LinkError::Garbled(_)) => Ok(None),
-            Err(error) => Err(error),
-        }
+        let bytes = self.call(&RpcRequest::post(STORAGE_QUOTA, JSON, body.into()), RETRY_TIMEOUT).await?;
+        serde_json::from_slice(&bytes).map_err(|_| LinkError::Garbled("a malformed quota"))
     }
 
     #[doc(hidden)]
@@ -34,12 +29,7 @@ impl Link {
         let body = serde_json::to_vec(query).expect("a query has string keys");
         let request =
             RpcRequest { wait: MEASURE_TIMEOUT, ..RpcRequest::post(CLUSTER_SPACE, JSON, body.into()) };
-        match self.call(&request, RETRY_TIMEOUT).await {
-            Ok(bytes) => serde_json::from_slice(&bytes).map_err(|_| LinkError::Garbled("a malformed report")),
-            Err(LinkError::Garbled(_)) => {
-                Err(level_too_low("the db nodes do not report their use of space: upgrade them").into())
-            }
-            Err(error) => Err(error),
-        }
+        let bytes = self.call(&request, RETRY_TIMEOUT).await?;
+        serde_json::from_slice(&bytes).map_err(|_| LinkError::Garbled("a malformed report"))
     }
 }

@@ -18,16 +18,6 @@ use tokio::{
 
 use super::{IDLE_TIMEOUT, INITIAL_BACKOFF, Link, MAX_BACKOFF, ledger::post};
 
-/// The reason why a long poll has no response.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum PollError {
-    /// The db node predates the route.
-    Unsupported,
-    /// Another attempt may succeed.
-    Unavailable,
-}
-
 /// The highest stage of the ledger that a db node has reported.
 #[derive(Default)]
 pub(super) struct KnownStage {
@@ -45,16 +35,17 @@ impl KnownStage {
 
 #[compile_once]
 impl Link {
-    /// Renews leases and waits for news. It is not retried, because the leases would be outdated by then.
+    /// Renews leases and waits for news. Returns `None` after a failure, because the leases would be outdated by the time of
+    /// a retry.
     #[doc(hidden)]
-    pub async fn stand_by(&self, request: &StandbyRequest) -> Result<StandbyResponse, PollError> {
+    pub async fn stand_by(&self, request: &StandbyRequest) -> Option<StandbyResponse> {
         let wait = Duration::from_millis(request.claim.value.wait_ms);
         let response: StandbyResponse = self.poll(&RpcRequest { wait, ..post(STANDBY, request) }).await?;
         self.lock().confirm(response.db_nodes, Instant::now());
-        Ok(response)
+        Some(response)
     }
 
-    /// Waits until the ledger has reached a stage, or a db node cannot tell. All callers share one connection.
+    /// Waits until the ledger has reached a stage. All callers share one connection.
     #[doc(hidden)]
     pub async fn wait_for_ledger(&self, wanted: LedgerStage) {
         let mut stage = self.shared.ledger.stage.subscribe();
@@ -73,31 +64,26 @@ impl Link {
         let mut known = *stage.borrow();
         let mut backoff = INITIAL_BACKOFF;
         while known < wanted {
-            match self.poll(&RpcRequest { wait: STAGE_WAIT, ..post(STAGE, &known) }).await {
-                Ok(reported) => known = known.max(reported),
-                Err(PollError::Unsupported) => known = LedgerStage::HasWorkflows,
-                Err(PollError::Unavailable) => {
-                    let _ = timeout(jitter(backoff), self.shared.arrival.notified()).await;
-                    backoff = (backoff * 2).min(MAX_BACKOFF);
-                    continue;
-                }
-            }
+            let Some(reported) = self.poll(&RpcRequest { wait: STAGE_WAIT, ..post(STAGE, &known) }).await
+            else {
+                let _ = timeout(jitter(backoff), self.shared.arrival.notified()).await;
+                backoff = (backoff * 2).min(MAX_BACKOFF);
+                continue;
+            };
+            known = known.max(reported);
             backoff = INITIAL_BACKOFF;
             self.shared.ledger.raise(known);
         }
     }
 
     /// Makes one attempt at the worker's home node.
-    async fn poll<T: DeserializeOwned>(&self, rpc: &RpcRequest) -> Result<T, PollError> {
-        let node = self.balanced().candidates().into_iter().next().ok_or(PollError::Unavailable)?;
-        match self.attempt(&node, rpc, IDLE_TIMEOUT).await {
-            Ok((StatusCode::OK, bytes)) => serde_json::from_slice(&bytes).map_err(|_| PollError::Unsupported),
-            Ok((status, _)) if status.is_client_error() => Err(PollError::Unsupported),
-            Ok(_) => {
-                self.lock().avoid(node.key, Instant::now());
-                Err(PollError::Unavailable)
-            }
-            Err(_) => Err(PollError::Unavailable),
+    async fn poll<T: DeserializeOwned>(&self, rpc: &RpcRequest) -> Option<T> {
+        let node = self.balanced().candidates().into_iter().next()?;
+        let (status, bytes) = self.attempt(&node, rpc, IDLE_TIMEOUT).await.ok()?;
+        if status != StatusCode::OK {
+            self.lock().avoid(node.key, Instant::now());
+            return None;
         }
+        serde_json::from_slice(&bytes).ok()
     }
 }

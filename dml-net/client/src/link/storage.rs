@@ -8,7 +8,7 @@ use std::{
 
 use axum::body::Bytes;
 use dml_core::{
-    Body, Digest, Feature, Record,
+    Body, Digest, Record,
     job::Progress,
     ledger::Actor,
     node::{Extended, Extension, PrefixRef, Request, Response},
@@ -23,7 +23,6 @@ use dml_net_transport::{
     storage::Storage,
 };
 use futures_util::future::join_all;
-use hyper::StatusCode;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{IDLE_TIMEOUT, Link, LinkError, RETRY_TIMEOUT};
@@ -192,9 +191,6 @@ impl Link {
         if let Some((_, target)) = cached.filter(|(at, _)| at.elapsed() < TARGET_TTL) {
             return Ok(target);
         }
-        if let Some(node) = self.node_without(Feature::ObjectStorage).await {
-            return Err(outdated(&node).into());
-        }
         // A db node that has just started may still be creating its directory.
         let deadline = Instant::now() + storage.retry_timeout;
         let target = loop {
@@ -248,11 +244,8 @@ impl Link {
     async fn storage_statuses(&self, storage: &Storage) -> Result<Vec<StorageStatus>, Problem> {
         let nodes = self.lock().possibly_active();
         let probes = nodes.iter().map(async |node| {
-            let (code, bytes) = call(&node.peer, &RpcRequest::get(STATUS), IDLE_TIMEOUT).await.ok()?;
+            let (_, bytes) = call(&node.peer, &RpcRequest::get(STATUS), IDLE_TIMEOUT).await.ok()?;
             let name = node.peer.address().map_or("a db node".into(), |at| format!("the db node at {at}"));
-            if code == StatusCode::NOT_FOUND {
-                return Some(Err(outdated(&name)));
-            }
             let theirs = match serde_json::from_slice::<Option<StorageStatus>>(&bytes).ok()? {
                 Some(status) if status.url == storage.url() => return Some(Ok(status)),
                 Some(status) => status.url,
@@ -277,10 +270,6 @@ async fn checked_target(storage: &Storage, statuses: Vec<StorageStatus>) -> Resu
         return Err(storage.wrong_location(&directory));
     }
     Ok(UploadTarget { directory, max_pause: status.max_pause })
-}
-
-fn outdated(node: &str) -> Problem {
-    misconfigured(format!("{node} runs a version that cannot use an object store: upgrade all nodes first"))
 }
 
 fn prefixes_of(record: &Record) -> Vec<String> {

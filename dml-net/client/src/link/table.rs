@@ -3,8 +3,8 @@
 
 use std::{cmp::Reverse, collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 
-use dml_core::{Digest, FeatureLevel};
-use dml_net_protocol::view::NodeView;
+use dml_core::Digest;
+use dml_net_protocol::{mismatch::ProtocolMismatch, view::NodeView};
 use dml_net_transport::peer::Peer;
 use tokio::{sync::Notify, time::Instant};
 
@@ -64,8 +64,8 @@ struct NodeEntry {
     /// True if the preferred node lists this one as active. Otherwise it may not see the jobs submitted through that node.
     connected: bool,
     avoided_until: Instant,
-    /// The feature level that the node has stated since its last failure.
-    level: Option<FeatureLevel>,
+    /// The other protocol that the node has been found to speak since its last response.
+    other_protocol: Option<u32>,
     /// Number of failures since the last response.
     failures: u32,
     probe_at: Instant,
@@ -102,7 +102,7 @@ impl NodeTable {
             rank,
             connected: false,
             avoided_until: now,
-            level: None,
+            other_protocol: None,
             failures: 0,
             probe_at: now,
         });
@@ -148,25 +148,10 @@ impl NodeTable {
     /// that node's workers, and they return with it.
     pub(super) fn home_first(&self, now: Instant) -> Vec<DbEndpoint> {
         let is_eligible = |row: &&NodeEntry| row.node.active && row.connected && row.avoided_until <= now;
-        // An earlier db node drops the worker's level from its claims, so the worker would get no job of that level.
-        let preference = |row: &&NodeEntry| (Reverse(row.level), row.rank);
-        let home = self.rows.iter().filter(is_eligible).min_by_key(preference).map(|row| row.node.key);
+        let home = self.rows.iter().filter(is_eligible).min_by_key(|row| row.rank).map(|row| row.node.key);
         let mut nodes = self.by_preference();
         nodes.sort_by_key(|node| Some(node.key) != home);
         nodes
-    }
-
-    /// Returns the active nodes that are not known to have this program's feature level.
-    pub(super) fn possibly_outdated(&self) -> Vec<DbEndpoint> {
-        let rows = self.rows.iter().filter(|row| row.node.active && row.level < Some(FeatureLevel::CURRENT));
-        rows.map(|row| row.node.clone()).collect()
-    }
-
-    /// Records a node's feature level. All levels from this program's on are equally good.
-    pub(super) fn set_level(&mut self, key: u64, level: FeatureLevel) {
-        if let Some(row) = self.row(key) {
-            row.level = Some(level.min(FeatureLevel::CURRENT));
-        }
     }
 
     /// Keeps a node from being the home node for a while.
@@ -234,6 +219,7 @@ impl NodeTable {
         row.node.active = true;
         row.health_known = true;
         row.last_response = Some(now);
+        row.other_protocol = None;
         row.failures = 0;
         row.probe_at = now + IDLE_PROBE_INTERVAL;
         was_inactive
@@ -254,7 +240,6 @@ impl NodeTable {
         let Some(row) = self.row(key) else { return };
         row.node.active = false;
         row.health_known = true;
-        row.level = None;
         row.probe_at =
             now + (MIN_PROBE_BACKOFF * 2u32.saturating_pow(row.failures.min(10))).min(MAX_PROBE_BACKOFF);
         row.failures = row.failures.saturating_add(1);
@@ -275,6 +260,13 @@ impl NodeTable {
     /// not already marked.
     pub(super) fn mark_foreign(&mut self, key: u64) -> bool {
         self.row(key).is_some_and(|row| !std::mem::replace(&mut row.foreign, true))
+    }
+
+    /// Records that a node speaks another protocol. Returns true if that is news.
+    pub(super) fn mark_mismatched(&mut self, key: u64, mismatch: &ProtocolMismatch) -> bool {
+        self.set_id(key, mismatch.node.clone());
+        self.row(key)
+            .is_some_and(|row| row.other_protocol.replace(mismatch.protocol) != Some(mismatch.protocol))
     }
 
     /// Records that a node rejects this worker. Returns true the first time.

@@ -558,8 +558,7 @@ async fn reports_are_batched_and_failed_ones_are_retried_individually() {
         assert!(is_odd(&request), "a successful report was resent");
         Json(Extended::from(response_of(1)))
     };
-    let router =
-        Router::new().route("/v1/extended/asks", post(batched)).route("/v1/extended/ask", post(alone));
+    let router = Router::new().route("/v1/asks", post(batched)).route("/v1/ask", post(alone));
     let link = Link::new([Peer::router(router)]);
     let report = |epoch: u64| {
         let slot = Slot { job: Digest::of(b"job"), round: 0, piece: WorkUnit::Unit(0) };

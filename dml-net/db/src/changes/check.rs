@@ -8,6 +8,7 @@ use dml_core::{
     ledger::{best_tolerance, tolerated_failures},
 };
 use dml_net_protocol::{
+    VERSION,
     json::Json,
     literal,
     problem::Problem,
@@ -50,7 +51,7 @@ pub(super) async fn probe(
     }
     let timed_out = |_| Problem::unavailable("the db nodes did not report their replicas in time");
     let (survey, verdict) = timeout(PROBE_TIMEOUT, evaluate(&db)).await.map_err(timed_out)??;
-    if !(query.once && is_first_to_start(&db, &survey)) {
+    if !(query.once && is_first_to_start(&db, &survey) || awaits_only_upgrades(&db, &survey)) {
         verdict.map_err(Problem::unavailable)?;
     }
     has_passed.store(true, Ordering::Relaxed);
@@ -74,8 +75,7 @@ async fn evaluate(db: &Db) -> Result<(Survey, Result<(), String>), Problem> {
         return Err(Problem::unavailable("this db node is shutting down"));
     }
     let (survey, ledger) = tokio::join!(Survey::run(db, Command::Report), settled_ledger(db));
-    let mut survey = survey?;
-    survey.add_outdated(db).await;
+    let survey = survey?;
     let verdict = require_peers(db, &survey)
         .await?
         .and_then(|()| survey.require_agreement())
@@ -106,6 +106,19 @@ fn is_first_to_start(db: &Db, survey: &Survey) -> bool {
         && is_alone
         && survey.failure.is_none()
         && !survey.reports.values().any(|report| report.has_passed)
+}
+
+/// Returns `true` if all missing members are running an earlier release. They can return only if the rollout goes on.
+///
+/// An empty replacement knows no members, so it still holds the rollout: it can get no replicas from them.
+fn awaits_only_upgrades(db: &Db, survey: &Survey) -> bool {
+    let mut outdated = db.mismatches();
+    outdated.retain(|mismatch| mismatch.protocol < VERSION);
+    let is_outdated = |id: &NodeId| outdated.iter().any(|mismatch| mismatch.node == id.to_string());
+    !survey.own.missing.is_empty()
+        && survey.own.missing.iter().all(is_outdated)
+        && survey.require_agreement().is_ok()
+        && survey.require_synchronized().is_ok()
 }
 
 /// Holds a node that may be an empty replacement and has not found the rest of its cluster yet.
@@ -175,10 +188,8 @@ fn require_ledger(ledger: &LedgerView, survey: &Survey) -> Result<(), String> {
         return Ok(());
     }
     for id in survey.reports.keys() {
-        let replicas = || ledger.members.iter().filter(|member| member.node == id.to_string());
-        // An outdated node may predate the ledger.
-        let is_exempt = survey.outdated.contains(id) && replicas().next().is_none();
-        if !is_exempt && !replicas().any(|member| member.index >= Some(ledger.index)) {
+        let mut replicas = ledger.members.iter().filter(|member| member.node == id.to_string());
+        if !replicas.any(|member| member.index >= Some(ledger.index)) {
             return Err(format!("{id} is catching up with the ledger"));
         }
     }

@@ -27,12 +27,12 @@ pub(super) async fn rebalance(
 }
 
 async fn cancel(db: &Db) -> Result<ChangeView, Problem> {
-    let survey = Survey::run_on_upgraded(db, Command::CancelMoves).await?;
+    let survey = Survey::run(db, Command::CancelMoves).await?;
     Ok(survey.failure.map_or(ChangeView::new(ChangeState::Cancelled), ChangeView::waiting))
 }
 
 async fn advance(db: &Db) -> Result<ChangeView, Problem> {
-    let survey = Survey::run_on_upgraded(db, Command::Report).await?;
+    let survey = Survey::run(db, Command::Report).await?;
     let handoffs = survey.total(|report| report.handoffs);
     if handoffs > 0 {
         return Ok(ChangeView::moving(handoffs, survey.total(|report| report.handoff_bytes)));
@@ -43,7 +43,7 @@ async fn advance(db: &Db) -> Result<ChangeView, Problem> {
     if let Err(reason) = require_peers(db, &survey).await?.and_then(|()| is_settled(&survey)) {
         return Ok(ChangeView::waiting(reason));
     }
-    let survey = Survey::run_on_upgraded(db, Command::Inventory).await?;
+    let survey = Survey::run(db, Command::Inventory).await?;
     if let Err(reason) = is_settled(&survey) {
         return Ok(ChangeView::waiting(reason));
     }

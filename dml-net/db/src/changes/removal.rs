@@ -66,7 +66,7 @@ async fn remove_db_node(
     expulsion: Option<&Expulsion>,
     request: &NewRemoval,
 ) -> Result<ChangeView, Problem> {
-    let survey = Survey::run_on_upgraded(db, Command::Report).await?;
+    let survey = Survey::run(db, Command::Report).await?;
     let is_active = !is_removed && survey.own.active.iter().any(|member| member.id == id);
     let is_expelled = expulsion.is_some_and(|expulsion| expulsion.machine.is_removed());
     if request.cancel {
@@ -106,7 +106,7 @@ async fn remove_db_node(
         }
         None
     } else {
-        let survey = Survey::run_on_upgraded(db, Command::CheckForget(id)).await?;
+        let survey = Survey::run(db, Command::CheckForget(id)).await?;
         // Even `force` must not cut off a node that others can still reach.
         if let Err(reason) = survey.require_agreement() {
             return Ok(ChangeView::waiting(reason));
@@ -244,7 +244,7 @@ async fn hold_back(
 
 /// Has every active node forget a node, and waits for the ledger's leader to remove it from the members.
 async fn forget(db: &Db, id: NodeId) -> Result<ChangeView, Problem> {
-    if let Some(failure) = Survey::run_on_upgraded(db, Command::Forget(id)).await?.failure {
+    if let Some(failure) = Survey::run(db, Command::Forget(id)).await?.failure {
         return Ok(ChangeView::waiting(failure));
     }
     // A ledger without a majority cannot change. It removes the node when it has one again, or is recovered.

@@ -1,17 +1,10 @@
 //! Surveys: sending a command to all active db nodes, and comparing their reports.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use axum::http::StatusCode;
-use dml_core::{ErrorCode, NodeId, node::ReplicaReport};
-use dml_net_protocol::{
-    problem::Problem,
-    routes::CHANGE_PEER,
-    view::{NodeView, Page, Role},
-};
+use dml_core::{NodeId, node::ReplicaReport};
+use dml_net_protocol::{problem::Problem, routes::CHANGE_PEER};
 use dml_net_transport::rpc::{JSON, RpcRequest, call};
 use futures_util::future::join_all;
 
@@ -26,8 +19,6 @@ pub(super) struct Survey {
     /// This node's view of the cluster, which selected the nodes.
     pub(super) own: ReplicaReport,
     pub(super) reports: BTreeMap<NodeId, NodeReport>,
-    /// The nodes that run a version without these commands.
-    pub(super) outdated: BTreeSet<NodeId>,
     /// The reason why some other node has no report.
     pub(super) failure: Option<String>,
 }
@@ -37,42 +28,15 @@ impl Survey {
         let own = local::perform(db, command.clone()).await?;
         let others = own.replicas.active.iter().map(|member| member.id).filter(|id| *id != db.state.me.id);
         let responses = join_all(others.map(async |id| (id, send(db, id, command.clone()).await))).await;
-        let mut survey = Self {
-            own: own.replicas.clone(),
-            reports: [(db.state.me.id, own)].into(),
-            outdated: BTreeSet::new(),
-            failure: None,
-        };
+        let mut survey =
+            Self { own: own.replicas.clone(), reports: [(db.state.me.id, own)].into(), failure: None };
         for (id, response) in responses {
             match response {
                 Ok(report) => drop(survey.reports.insert(id, report)),
-                Err(problem) if problem.is(ErrorCode::UpgradeIncomplete) => drop(survey.outdated.insert(id)),
                 Err(problem) => survey.failure = Some(problem.detail),
             }
         }
         Ok(survey)
-    }
-
-    /// Like [`Self::run`], but fails if a node is outdated.
-    pub(super) async fn run_on_upgraded(db: &Db, command: Command) -> Result<Self, Problem> {
-        let survey = Self::run(db, command).await?;
-        match survey.outdated.is_empty() {
-            true => Ok(survey),
-            false => Err(upgrade_incomplete(list(&survey.outdated))),
-        }
-    }
-
-    /// Adds reports for the outdated nodes from their node lists, so that the check also holds the rollout that
-    /// upgrades them.
-    pub(super) async fn add_outdated(&mut self, db: &Db) {
-        let lists =
-            self.outdated.iter().map(async |id| (*id, request(db, *id, RpcRequest::get("/v1/nodes")).await));
-        for (id, response) in join_all(lists).await {
-            match response {
-                Ok(page) => drop(self.reports.insert(id, report_from_list(&self.own, id, &page))),
-                Err(problem) => self.failure = Some(problem.detail),
-            }
-        }
     }
 
     pub(super) fn replicas(&self) -> impl Iterator<Item = &ReplicaReport> {
@@ -124,44 +88,17 @@ pub(super) async fn send(db: &Db, to: NodeId, command: Command) -> Result<NodeRe
         return local::perform(db, command).await;
     }
     let body = serde_json::to_vec(&AddressedCommand { to, command }).expect("commands have string keys");
-    request(db, to, RpcRequest::post(CHANGE_PEER, JSON, body.into())).await
-}
-
-async fn request<T: serde::de::DeserializeOwned>(db: &Db, to: NodeId, rpc: RpcRequest) -> Result<T, Problem> {
+    let rpc = RpcRequest::post(CHANGE_PEER, JSON, body.into());
     let unreachable = |why: &dyn std::fmt::Display| Problem::unavailable(format!("cannot reach {to}: {why}"));
     let peer = db.state.message_sender.as_ref().and_then(|sender| sender.peer(to));
     let peer = peer.ok_or_else(|| unreachable(&"it is not active"))?;
     let (status, bytes) = call(&peer, &rpc, COMMAND_TIMEOUT).await.map_err(|error| unreachable(&error))?;
     match (status, serde_json::from_slice::<Problem>(&bytes)) {
         (StatusCode::OK, _) => serde_json::from_slice(&bytes).map_err(|error| unreachable(&error)),
-        (StatusCode::NOT_FOUND, _) => Err(upgrade_incomplete(to)),
         (StatusCode::CONFLICT, Ok(refusal)) => Err(refusal),
         (_, Ok(problem)) => Err(unreachable(&problem)),
         (_, Err(_)) => Err(unreachable(&status)),
     }
-}
-
-/// Derives an outdated node's report from its list of nodes.
-fn report_from_list(own: &ReplicaReport, id: NodeId, nodes: &Page<NodeView>) -> NodeReport {
-    let active = nodes.items.iter().filter(|node| node.role == Role::Db && node.active);
-    let active: BTreeSet<NodeId> = active.filter_map(|node| node.id.parse().ok()).collect();
-    let mut replicas = ReplicaReport::default();
-    if active.iter().eq(own.active.iter().map(|member| &member.id)) {
-        replicas.active.clone_from(&own.active);
-    }
-    if let Some(itself) = nodes.items.iter().find(|node| node.id == id.to_string()) {
-        replicas.resources = itself.data;
-        replicas.under_replicated = itself.under_replicated.unwrap_or(0);
-    }
-    // That version does not report on its comparisons.
-    replicas.is_synchronized = true;
-    NodeReport { replicas, has_passed: true, ..NodeReport::default() }
-}
-
-fn upgrade_incomplete(nodes: impl std::fmt::Display) -> Problem {
-    let detail =
-        format!("removing nodes and rebalancing need every db node to be upgraded: upgrade {nodes} first");
-    Problem::of(ErrorCode::UpgradeIncomplete, detail)
 }
 
 /// Joins node IDs for a message.

@@ -41,6 +41,7 @@ impl LedgerService {
             other_workflows,
             shares: select_owners(shares, user),
             storage: Vec::new(),
+            mismatches: Vec::new(),
         }
     }
 

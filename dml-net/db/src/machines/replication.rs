@@ -117,9 +117,7 @@ async fn exchange_with(db: &Db, peer: &Member, list: &MachineList) -> bool {
             }
             true
         }
-        // An earlier release has no list until it restarts.
-        Ok((status, _)) => status == StatusCode::NOT_FOUND,
-        Err(_) => false,
+        Ok(_) | Err(_) => false,
     }
 }
 

@@ -13,7 +13,7 @@ use dml_core::{
     member::{Member, NodeId},
     swim::{Effect, Event, MemberStatus, Settings, Swim},
 };
-use dml_net_protocol::routes::SWIM;
+use dml_net_protocol::{mismatch::ProtocolMismatch, routes::SWIM};
 use dml_net_transport::{
     discovery::{Discovery, address_cache::is_valid_node_address},
     handshake::{HandshakeOutcome, greet},
@@ -27,6 +27,7 @@ use tokio::{
 };
 
 use super::{Change, SNAPSHOT_MAX_AGE};
+use crate::mismatches::Mismatches;
 
 /// Maximum number of datagrams in flight, in total and per member. Further ones are dropped.
 const MAX_IN_FLIGHT: usize = 256;
@@ -78,6 +79,7 @@ pub(super) struct MembershipDriver {
     reported: BTreeMap<NodeId, Member>,
     /// Addresses at which nodes of other clusters were found, so that each is logged once.
     foreign: BTreeSet<SocketAddr>,
+    pub(super) mismatches: Mismatches,
     /// True once the warning that no node is reachable has been logged.
     has_warned: bool,
     /// Number of datagrams in flight to each member.
@@ -121,6 +123,7 @@ impl MembershipDriver {
             reached: BTreeMap::new(),
             reported: BTreeMap::new(),
             foreign: BTreeSet::new(),
+            mismatches: Mismatches::default(),
             has_warned: false,
             in_flight: BTreeMap::new(),
         }
@@ -332,6 +335,8 @@ impl MembershipDriver {
                         self.discovery.answered(to.address);
                         self.mark_reached(to);
                     }
+                    // The handshake finds out why.
+                    Ok(StatusCode::FORBIDDEN) => self.greet(to.address),
                     Ok(_) => self.discovery.failed(to.address),
                     Err(error) => {
                         tracing::trace!(to = %to.id, %error, "failed to send a datagram");
@@ -348,7 +353,9 @@ impl MembershipDriver {
                     Ok(HandshakeOutcome::Member(member)) if member == self.me => {
                         self.discovery.mark_self(address)
                     }
-                    Ok(HandshakeOutcome::Member(member)) if member.id == self.me.id => {
+                    Ok(HandshakeOutcome::Member(member) | HandshakeOutcome::OtherProtocol(member, _))
+                        if member.id == self.me.id =>
+                    {
                         let age = |member: Member| (member.generation, member.address);
                         if self.previous_address == Some(address) || age(member) < age(self.me) {
                             return self.stop_as_copy_of(member);
@@ -367,9 +374,14 @@ impl MembershipDriver {
                         }
                         self.discovery.failed(address);
                     }
+                    Ok(HandshakeOutcome::OtherProtocol(member, protocol)) => {
+                        self.mismatches.record(&ProtocolMismatch::new(member.id.to_string(), protocol));
+                        // The address stays good, because the node returns there after its upgrade.
+                        self.discovery.answered(address);
+                    }
                     Ok(HandshakeOutcome::Stranger) => {
-                        tracing::debug!(%address, "peer is not a db node of this version");
-                        self.warn_if_isolated(address, &"the peer is not a db node of this version");
+                        tracing::debug!(%address, "peer is not a db node");
+                        self.warn_if_isolated(address, &"the peer is not a db node");
                         self.discovery.failed(address);
                     }
                     Err(error) => {

@@ -46,6 +46,7 @@ use tokio::{
 };
 
 use self::driver::{DriverCommand, MembershipDriver};
+use crate::mismatches::Mismatches;
 
 /// Maximum size of a datagram, in bytes.
 const MAX_DATAGRAM_BYTES: usize = 16 << 10;
@@ -99,6 +100,7 @@ pub struct Membership {
     /// The nodes that have been removed from the cluster. SWIM still greets them, so that one that returns is told.
     removed: Arc<Mutex<BTreeSet<NodeId>>>,
     first_contact: watch::Receiver<Option<usize>>,
+    mismatches: Mismatches,
     discovery: Discovery,
     start: Instant,
 }
@@ -156,8 +158,10 @@ impl Membership {
         let driver = MembershipDriver::new(me, known, discovery.clone(), dial, settings, change_sender);
         let (seen, start) = (Arc::clone(&driver.seen), driver.start);
         let first_contact = driver.first_contact.subscribe();
+        let mismatches = driver.mismatches.clone();
+        let removed = Arc::default();
         (
-            Self { me, cluster, inbox, seen, removed: Arc::default(), first_contact, discovery, start },
+            Self { me, cluster, inbox, seen, removed, first_contact, mismatches, discovery, start },
             changes,
             driver.run(messages),
         )
@@ -212,6 +216,10 @@ impl Membership {
 
     pub(super) fn is_removed(&self, id: NodeId) -> bool {
         self.removed.lock().expect("lock poisoned").contains(&id)
+    }
+
+    pub(super) fn mismatches(&self) -> Mismatches {
+        self.mismatches.clone()
     }
 
     pub(super) fn uptime(&self) -> Duration {
@@ -295,8 +303,8 @@ async fn receive(
 
 /// Query parameters of a handshake. A db node identifies itself in `from`.
 #[derive(serde::Deserialize)]
-struct HelloQuery {
-    from: Option<NodeId>,
+pub(super) struct HelloQuery {
+    pub(super) from: Option<NodeId>,
 }
 
 async fn hello(

@@ -27,7 +27,7 @@ const LINGER: Duration = Duration::from_secs(2);
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The delay after a failed request. Db nodes of an earlier version reject every one.
+/// The delay after a failed request.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The latest bulletin of each other db node, or `None` if that is unknown. Dropping a receiver ends its requests.
@@ -104,7 +104,6 @@ async fn follow(peer: &Peer, latest: &watch::Sender<Option<Bulletin>>) {
     while let Some(bulletin) = fetch(peer, known).await {
         known = Some(Digest::of_value(&bulletin));
         latest.send_replace(Some(bulletin));
-        // A later version's bulletin may have more fields, and then never has the known digest.
         sleep(MIN_INTERVAL).await;
     }
     latest.send_replace(None);

@@ -21,7 +21,6 @@ use dml_net_transport::{
     storage::{OWNER, SEALED, TOKEN},
 };
 use futures_util::future::{join_all, try_join_all};
-use hyper::StatusCode;
 use object_store::ObjectMeta;
 use serde::de::DeserializeOwned;
 use tokio::time::sleep;
@@ -97,13 +96,7 @@ impl Collector<'_> {
     async fn request<T: DeserializeOwned>(&self, id: NodeId, path: &str) -> Result<T, Problem> {
         let peer =
             self.db.message_sender.as_ref().and_then(|sender| sender.peer(id)).ok_or_else(|| absent(id))?;
-        let (status, bytes) =
-            call(&peer, &RpcRequest::get(path), PEER_TIMEOUT).await.map_err(|_| absent(id))?;
-        if status == StatusCode::NOT_FOUND {
-            return Err(misconfigured(format!(
-                "{id} runs a version that cannot use an object store: upgrade it"
-            )));
-        }
+        let (_, bytes) = call(&peer, &RpcRequest::get(path), PEER_TIMEOUT).await.map_err(|_| absent(id))?;
         serde_json::from_slice(&bytes).map_err(|_| absent(id))
     }
 

@@ -31,8 +31,9 @@ use dml_compute::{
     host::{Connection, Peer},
 };
 use dml_core::{ErrorCode, JobSpec, Requirements, lease::Lease};
-use dml_net_protocol::{problem::Problem, routes::ASSISTANCE, view::Role};
+use dml_net_protocol::{mismatch::ProtocolMismatch, problem::Problem, routes::ASSISTANCE, view::Role};
 use dml_net_transport::{
+    handshake::Origin,
     identity::{Identity, RevocationList, machines::CertificateId},
     messages::MessageStream,
     peer::{self, Dialer},
@@ -125,6 +126,10 @@ impl Assistance {
 impl WorkerState {
     /// Accepts a connection from another worker, whose certificate the caller has checked.
     pub fn accept_worker(self: Arc<Self>, request: Request) -> Response {
+        // A coordinator may still list this worker from before its upgrade.
+        if let Some(protocol) = Origin::of(request.headers()).other_protocol() {
+            return ProtocolMismatch::new("a worker", protocol).refusal().into_response();
+        }
         let certificate = request.extensions().get::<CertificateId>().cloned();
         let Some((response, stream)) = MessageStream::accept(request) else {
             return Problem::of(ErrorCode::NotANode, format!("only workers may access {ASSISTANCE}"))

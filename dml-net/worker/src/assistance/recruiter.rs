@@ -14,12 +14,9 @@ use dml_compute::{
     WorkError,
     host::{Connection, Offer, Peer},
 };
-use dml_core::{Feature, Requirements, WorkerResources};
+use dml_core::{Requirements, WorkerResources};
 use dml_net_protocol::random::random;
-use tokio::{
-    runtime::Handle,
-    sync::{OnceCell, watch},
-};
+use tokio::{runtime::Handle, sync::watch};
 
 use super::{Availability, Invitation, PeerConnection, Purpose, RESPONSE_TIMEOUT};
 use crate::WorkerState;
@@ -48,8 +45,6 @@ struct Recruitment {
     pending: AtomicUsize,
     offers: Mutex<Vec<Offer>>,
     has_unreachable: AtomicBool,
-    /// False during an upgrade. An earlier db node ends a fit's session at every checkpoint, so a group would never pay.
-    is_supported: OnceCell<bool>,
     /// Held while the network is measured, because measurements would slow each other down.
     network: tokio::sync::Mutex<()>,
 }
@@ -66,7 +61,6 @@ impl Recruiter {
             pending: AtomicUsize::new(0),
             offers: Mutex::default(),
             has_unreachable: AtomicBool::new(false),
-            is_supported: OnceCell::new(),
             network: Default::default(),
         });
         Some(Self { state, runtime: Handle::current(), withdrawn: watch::Sender::new(()) })
@@ -123,13 +117,6 @@ impl Recruitment {
 
     /// Returns the workers that could run the job, apart from its memory, and marks them as invited.
     async fn uninvited_peers(self: &Arc<Self>) -> Vec<(Peer, InvitedMark)> {
-        let is_supported = || async {
-            self.invitation.requirements.level >= Some(Feature::Assistance.level())
-                || self.shared.link.node_without(Feature::Assistance).await.is_none()
-        };
-        if !*self.is_supported.get_or_init(is_supported).await {
-            return Vec::new();
-        }
         let mut workers = self.shared.active_workers().await.unwrap_or_default();
         workers.retain(|worker| {
             let is_able = |resources| can_assist(resources, &self.invitation.requirements);
@@ -167,11 +154,9 @@ impl Recruitment {
     }
 }
 
-/// Returns true if a worker has the labels and the feature level for a job.
+/// Returns true if a worker has the labels for a job.
 pub(super) fn can_assist(worker: &WorkerResources, job: &Requirements) -> bool {
-    job.labels.is_subset(&worker.labels)
-        && worker.slots > 0
-        && worker.level >= job.level.max(Some(Feature::Assistance.level()))
+    job.labels.is_subset(&worker.labels) && worker.slots > 0
 }
 
 /// Returns the shortest time in which the other side acknowledges `bytes`.

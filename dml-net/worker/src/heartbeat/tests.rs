@@ -61,8 +61,8 @@ fn address(node: usize) -> SocketAddr {
 }
 
 impl Cluster {
-    /// Starts the db nodes. The `outdated` ones lack the routes for long polls.
-    async fn start(outdated: &[usize]) -> Self {
+    /// Starts the db nodes. The `overloaded` ones fail every long poll.
+    async fn start(overloaded: &[usize]) -> Self {
         let network = InProcess::default();
         let dbs = [OWNER, OTHER].map(|node| {
             let others = network.clone();
@@ -72,10 +72,10 @@ impl Cluster {
             let options = dml_net_db::Options { network: Some(joined), ..Default::default() };
             let store = Db::in_memory().unwrap().store();
             let db = Db::start(store, options).unwrap();
-            let is_outdated = outdated.contains(&node);
+            let is_overloaded = overloaded.contains(&node);
             let filter = move |request: HttpRequest, next: Next| async move {
-                if is_outdated && request.uri().path().starts_with(STANDBY) {
-                    return StatusCode::NOT_FOUND.into_response();
+                if is_overloaded && request.uri().path().starts_with(STANDBY) {
+                    return StatusCode::SERVICE_UNAVAILABLE.into_response();
                 }
                 next.run(request).await
             };
@@ -98,7 +98,11 @@ impl Cluster {
                 features: vec!["x".into()],
                 group: None,
             },
-            models: vec![ModelSpec { kind: "tree".into(), params: Params::default(), plan: once }],
+            models: vec![ModelSpec {
+                kind: "tree".into(),
+                params: dml_core::Recipe::default().apply(&Params::default()),
+                plan: once,
+            }],
             validation: Validation::Holdout(0.2),
             seed: units.into(),
             prepare: Plan { units, ..once },
@@ -169,10 +173,10 @@ async fn a_busy_worker_keeps_its_lease_with_one_request_in_five_seconds() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn new_jobs_and_cancellations_reach_a_worker_through_any_node_of_any_version() {
-    for (node, outdated) in [(OWNER, None), (OTHER, None), (OTHER, Some(OWNER)), (OTHER, Some(OTHER))] {
-        let case = format!("at node {node}, with {outdated:?} outdated");
-        let cluster = Cluster::start(outdated.as_slice()).await;
+async fn new_jobs_and_cancellations_reach_a_worker_through_any_node() {
+    for (node, overloaded) in [(OWNER, None), (OTHER, None), (OTHER, Some(OWNER))] {
+        let case = format!("at node {node}, with {overloaded:?} overloaded");
+        let cluster = Cluster::start(overloaded.as_slice()).await;
         let large = cluster.submit(100).await;
         let worker = cluster.add_worker(node).await;
         assert!(worker.requests_in(10 * SECOND).await <= 11, "{case}");

@@ -25,9 +25,6 @@ use super::{
 /// The long-poll timeout while the cluster has no deployments.
 const IDLE_WAIT: Duration = Duration::from_secs(20);
 
-/// The delay before db nodes that do not know deployments are asked again.
-const OUTDATED_DELAY: Duration = Duration::from_secs(5);
-
 /// The shortest interval between heartbeats, which bounds the load that news causes.
 const MIN_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -103,8 +100,7 @@ impl Agent {
             if serving.routes.is_empty() {
                 self.tasks.abort_all();
                 if serving.routes.fetch(IDLE_WAIT).await.is_err() {
-                    let is_outdated = serving.link.nodes().iter().any(|(_, _, is_active, _)| *is_active);
-                    sleep(if is_outdated { OUTDATED_DELAY } else { HEARTBEAT_INTERVAL }).await;
+                    sleep(HEARTBEAT_INTERVAL).await;
                 }
                 self.reported_at = Instant::now();
                 continue;

@@ -10,7 +10,7 @@ use std::{
 };
 
 use dml_core::{
-    Digest,
+    Digest, ErrorCode,
     ledger::Key,
     serving::{HEARTBEAT_INTERVAL, LINGER, ModelFile, RouteTable, TableVersion},
 };
@@ -42,6 +42,9 @@ const RETIRED_MODELS: Duration = Duration::from_secs(2);
 
 /// The time for which a request waits for a fresh table.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The time for which a request waits for a db node to give up on learning how much of its log is committed.
+const REPLAY_WAIT: Duration = Duration::from_secs(5);
 
 /// The number of deployments whose columns are looked up at the same time.
 const LOOKUP_CONCURRENCY: usize = 4;
@@ -170,8 +173,18 @@ impl Routes {
             // The db node has no replica of the ledger, or is still replaying it. The leader knows whether there is one.
             let query = StatusQuery::Deployment { key: key.clone(), samples: false };
             let request = StatusRequest { query, allows_stale: false };
-            if has_refreshed && self.link.serving_status(&request).await?.deployments.is_empty() {
-                return Ok(None);
+            if has_refreshed {
+                match self.link.serving_status(&request).await {
+                    Ok(status) if status.deployments.is_empty() => return Ok(None),
+                    Ok(_) => {}
+                    // A db node that has restarted without a majority, as the first of an upgrade does, soon serves the
+                    // table from its own replica.
+                    Err(problem) if problem.is(ErrorCode::NoQuorum) => {
+                        self.fetch(REPLAY_WAIT).await?;
+                        return self.table_version().map(|_| known()).ok_or(problem);
+                    }
+                    Err(problem) => return Err(problem),
+                }
             }
             self.refresh(Duration::ZERO).await;
             if self.table_version().is_none() {

@@ -44,9 +44,8 @@ impl Compactor {
     async fn pass(&self, stream: Option<&str>, now_ms: i64) -> Result<(), Problem> {
         let mut all = segments::list(&self.link, stream).await?;
         // The db nodes must confirm the time, so that a wrong clock cannot erase a stream.
-        if all.values().any(|segment| segment.has_expired(now_ms))
-            && let Some(clocks) = self.link.clocks().await?
-        {
+        if all.values().any(|segment| segment.has_expired(now_ms)) {
+            let clocks = self.link.clocks().await?;
             for (id, segment) in &all {
                 if segment.has_expired(now_ms.min(clocks.expiry_ms)) {
                     segments::delete(&self.link, *id).await?;

@@ -119,10 +119,8 @@ impl StreamReader {
         segments.extend(unstored.segments.clone());
         let mut now_ms = now_ms();
         // As for deletions, a wrong clock must not hide rows.
-        if segments.values().any(|segment| segment.has_expired(now_ms))
-            && let Some(clocks) = link.clocks().await?
-        {
-            now_ms = now_ms.min(clocks.expiry_ms);
+        if segments.values().any(|segment| segment.has_expired(now_ms)) {
+            now_ms = now_ms.min(link.clocks().await?.expiry_ms);
         }
         segments.retain(|_, segment| !segment.has_expired(now_ms));
         Ok(Self { unstored, ..Self::new(link, Some(stream.into()), selection, &segments) })

@@ -1,13 +1,11 @@
 //! The spread of workers over the db nodes.
 
 use dml_core::{
-    FeatureLevel,
     ledger::{Ledger, LedgerId},
     serving::RouteTable,
 };
 use dml_net_protocol::{
     ledger::{LedgerStage, STAGE},
-    routes::LEVEL,
     serving::{ROUTES, RoutesRequest},
 };
 use tokio::time::{sleep, timeout};
@@ -42,25 +40,6 @@ async fn workers_with_one_seed_spread_and_return_while_user_requests_stay() {
     sleep(Duration::from_secs(31)).await;
     assert_eq!(responders(&balanced).await, homes);
     assert_eq!(responders(&links).await, [1; 90]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_earlier_db_node_becomes_a_home_node_only_after_its_upgrade() {
-    let (network, nodes) = stubs::<3>();
-    let set_level = |node: &Stub, level: FeatureLevel| {
-        network.insert(at(node.n), node.router().route(LEVEL, get(async move || Json(level))));
-    };
-    for node in &nodes {
-        *node.others.lock().unwrap() = vec![(1, true), (2, true), (3, true)];
-    }
-    set_level(&nodes[1], FeatureLevel::CURRENT);
-    set_level(&nodes[2], FeatureLevel::new(3));
-    let links: Vec<Link> = (0..30).map(|_| discovering_link(&network, &[1]).balanced()).collect();
-    sleep(Duration::from_secs(5)).await;
-    assert_eq!(responders(&links).await, [2; 30]);
-    set_level(&nodes[0], FeatureLevel::CURRENT);
-    sleep(Duration::from_secs(6)).await;
-    assert!(responders(&links).await.contains(&1));
 }
 
 #[tokio::test(start_paused = true)]

@@ -4,6 +4,7 @@ use dml_core::ledger::{Actor, Delay};
 use dml_net_protocol::{
     format::{counted, size, span, utc_time},
     health::{HealthReport, OwnerUse, RunProblems, fraction},
+    mismatch::ProtocolMismatch,
     problem::Problem,
     view::{Alert, LedgerState, NodeDetails, Role},
 };
@@ -92,6 +93,10 @@ pub(super) fn of_node(node: &NodeDetails, disk_use: Option<f64>) -> Vec<Alert> {
         alerts.push(Alert::warning("DmlDiskFilling", Some(id), message));
     }
     alerts
+}
+
+pub(super) fn of_mismatch(mismatch: &ProtocolMismatch) -> Alert {
+    Alert::critical("DmlUpgradeNeeded", Some(&mismatch.node), mismatch.to_string())
 }
 
 pub(super) fn of_clock(node: &str, skew_ms: i64) -> Option<Alert> {

@@ -44,7 +44,11 @@ impl Cluster<'_> {
         alerts.extend(bucket.map(alerts::of_bucket));
         let mut disks = Vec::new();
         let mut expiries = Vec::new();
-        for node in &nodes {
+        // A db node remembers a worker for some seconds after its upgrade.
+        let mut mismatches = Vec::from_iter(&report.mismatches);
+        mismatches.retain(|mismatch| !nodes.iter().any(|node| node.active && node.id == mismatch.node));
+        // Such a node seems to have failed, but a mere restart would not help.
+        for node in nodes.iter().filter(|node| mismatches.iter().all(|mismatch| mismatch.node != node.id)) {
             // The samples of a node outlast it.
             let usage = usage.iter().find(|usage| node.active && usage.node == node.id);
             let sample = usage.and_then(|usage| usage.samples.last());
@@ -66,6 +70,7 @@ impl Cluster<'_> {
                 alert.message = alert.message.replacen(node, &format!("{node} on {host}"), 1);
             }
         }
+        alerts.extend(mismatches.into_iter().map(alerts::of_mismatch));
         let removals = link.incomplete_removals().await.into_iter();
         alerts.extend(removals.map(|message| Alert::critical("DmlRemovalIncomplete", None, message)));
         alerts.extend(alerts::of_snapshot(report.last_snapshot_ms, now_ms));
