@@ -402,7 +402,6 @@ fn snapshots_restore_across_cluster_sizes() {
     for _ in 0..2 {
         let restored = to_new(&["restore", &backup]);
         assert_eq!(restored["models_as_they_were"], 5, "{restored}");
-        assert_eq!(restored["other_models"], serde_json::json!([]));
     }
     let again = to_new(&["study", "show", "houses-price-tuned"]);
     assert_eq!((&again["id"], &again["leaders"]), (&study["id"], &study["leaders"]));

@@ -161,7 +161,7 @@ async fn follow(
     }
 }
 
-/// Returns `true` if the request or its credentials are wrong. An older worker's 404 ends with its upgrade.
+/// Returns `true` if the request or its credentials are wrong.
 fn is_permanent(error: &ClientError) -> bool {
     matches!(error, ClientError::Problem(problem) if [400, 401, 403].contains(&problem.status))
 }

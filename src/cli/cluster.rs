@@ -21,9 +21,7 @@ pub(crate) async fn show(session: &Session<'_>) -> Result<(), CliError> {
     // Nodes of an embedded cluster may have no address.
     let no_address = if session.connection.is_embedded() { "in this process" } else { "" };
     let has_db = nodes.iter().any(|node| node.role == Role::Db && node.active);
-    // Nodes of an earlier version have no ledger, and state no feature level.
     let ledger = if has_db { session.client.ledger().await.ok() } else { None };
-    let level = if has_db { session.client.feature_level().await.ok() } else { None };
     let is_isolated =
         if has_db { session.client.isolation().await.ok().map(|view| view.is_isolated) } else { None };
     let machines = if has_db { session.client.machines().await.ok() } else { None };
@@ -33,7 +31,7 @@ pub(crate) async fn show(session: &Session<'_>) -> Result<(), CliError> {
         "items": nodes,
         "machines": machines.items,
         "ledger": ledger,
-        "feature_level": level,
+        "feature_level": LevelView::CURRENT,
         "is_isolated": is_isolated,
     });
     session.console.show(&document, || {
@@ -104,7 +102,6 @@ pub(crate) async fn show(session: &Session<'_>) -> Result<(), CliError> {
             machine::table(session.console, &machines),
             Some(table.to_string()),
             ledger.as_ref().map(ledger::describe),
-            level.as_ref().map(describe_level),
             (is_isolated == Some(true)).then(|| ISOLATED.into()),
             replication,
         ];
@@ -113,17 +110,6 @@ pub(crate) async fn show(session: &Session<'_>) -> Result<(), CliError> {
     match has_db {
         true => Ok(()),
         false => Err(CliError::unreachable("no db node is reachable; the list shows the last known nodes")),
-    }
-}
-
-fn describe_level(view: &LevelView) -> String {
-    let nodes = view.held_back_by.iter().map(|node| match node.level {
-        Some(level) => format!("{} (level {level})", node.node),
-        None => format!("{} (not responding)", node.node),
-    });
-    match nodes.collect::<Vec<_>>().join(", ") {
-        nodes if nodes.is_empty() => format!("feature level {}", view.level),
-        nodes => format!("feature level {}; level {} is held back by {nodes}", view.level, view.latest),
     }
 }
 

@@ -141,10 +141,10 @@ async fn wait(session: &Session<'_>, nodes: usize, limit: Duration) -> Result<()
     session.console.show(&view, || format!("nothing is under-replicated on {active}"))
 }
 
-/// Like [`poll::until`], for a request that returns at once. It fails immediately if db nodes must be upgraded.
+/// Like [`poll::until`], for a request that returns at once.
 async fn repeat_until<T>(
     request: impl AsyncFn() -> Result<T, ClientError>,
-    mut is_done: impl FnMut(&T) -> bool,
+    is_done: impl FnMut(&T) -> bool,
     interrupted: String,
 ) -> Result<T, CliError> {
     let is_first = Cell::new(true);
@@ -152,15 +152,9 @@ async fn repeat_until<T>(
         if !is_first.replace(false) {
             sleep(pause).await;
         }
-        match request().await {
-            Err(ClientError::Problem(problem)) if problem.code == "upgrade-incomplete" => {
-                Ok(Err(ClientError::Problem(problem)))
-            }
-            response => response.map(Ok),
-        }
+        request().await
     };
-    let has_ended = |response: &Result<T, ClientError>| response.as_ref().ok().is_none_or(&mut is_done);
-    Ok(poll::until(fetch, has_ended, interrupted).await??)
+    poll::until(fetch, is_done, interrupted).await
 }
 
 /// The current state of a long command: a spinner on a terminal, and occasional lines otherwise.

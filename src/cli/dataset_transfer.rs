@@ -57,7 +57,6 @@ pub(crate) async fn export(session: &Session<'_>, args: DatasetExportArgs) -> Re
     let is_upsert = !args.upsert.is_empty();
     let has_partition = !partition.is_empty();
     let mode = if is_upsert { Some("upsert") } else { (args.replace || has_partition).then_some("replace") };
-    // Unused arguments are omitted, because an older worker rejects those that it does not know.
     let arguments = json!({
         "dataset": dataset.id,
         "connection": args.connection,
@@ -69,9 +68,9 @@ pub(crate) async fn export(session: &Session<'_>, args: DatasetExportArgs) -> Re
         "mode": mode,
         "key": is_upsert.then_some(&args.upsert),
         "partition": has_partition.then_some(&partition),
-        "add_columns": args.add_columns.then_some(true),
-        "cascade": args.cascade.then_some(true),
-        "allow_rounding": args.allow_rounding.then_some(true),
+        "add_columns": args.add_columns,
+        "cascade": args.cascade,
+        "allow_rounding": args.allow_rounding,
     });
     let outputs = one_step::run(session, "dataset-export", "export", arguments, BTreeMap::new()).await?;
     let destination = match (&args.file, &args.table, outputs.get("url").and_then(Value::as_str)) {

@@ -123,7 +123,7 @@ fn unmet_requirement(class: &Requirements, workers: &[&NodeDetails]) -> Option<S
     suitable.retain(|worker| class.labels.is_subset(&worker.labels));
     let Some(most_slots) = suitable.iter().map(|worker| worker.slots).max() else {
         return Some(match labels.is_empty() {
-            true => "a worker that reports its resources: upgrade the workers".into(),
+            true => "a worker: start one with `worker`".into(),
             false => format!("a worker with the labels {labels}: start one with `worker --label {labels}`"),
         });
     };

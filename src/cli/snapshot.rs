@@ -84,10 +84,6 @@ pub(crate) async fn restore(session: &Session<'_>, args: &RestoreArgs) -> Result
     session.console.show(&document, || {
         let models = counted(report.counts.models, "model");
         let mut text = format!("restored {}; {models} identical to the snapshot", report.counts);
-        if !report.other_models.is_empty() {
-            text.push_str("\nmodels that differ from the snapshot, which another version created: ");
-            text.push_str(&report.other_models.join(", "));
-        }
         if args.paused && report.counts.workflows > 0 {
             text.push_str(
                 "\nthe restored workflows are paused; `dml workflow resume NAME` starts their triggers",

@@ -72,7 +72,6 @@ pub(crate) async fn run(session: &Session<'_>, options: DatasetSqlArgs) -> Resul
     let types = BTreeMap::from_iter(options.query.result_types);
     let arguments = json!({
         "query": query,
-        // Older workers do not know this argument.
         "engine": is_duckdb.then_some("duckdb"),
         "tables": tables,
         "types": types,

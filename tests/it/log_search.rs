@@ -36,12 +36,8 @@ async fn a_worker_without_an_address_is_searched_only_if_it_receives_the_query()
         .unwrap();
     let other = worker("other", [db.router()]);
     tokio::spawn(async move { other.run().await });
-    // The first db node and the first worker stand for an older version, which lacks the routes.
-    let old_worker = Router::new()
-        .route("/healthz", get("alive"))
-        .fallback(async || Problem::not_found("there is no such route"));
-    let entry = worker("entry", [Router::new(), db.router()]);
-    let client = Client::new([old_worker, entry.router()].map(Peer::router));
+    let entry = worker("entry", [db.router()]);
+    let client = Client::new([Peer::router(entry.router())]);
     let search = async {
         loop {
             let results = client.search_logs(&LogQuery::default()).await.unwrap();

@@ -238,7 +238,10 @@ async fn an_evaluation_has_its_notes_in_a_header() {
     let headers = [("content-type", "application/json")];
     let response = call(&api.peer, "POST", "/v1/models/m/evaluate", &headers, r#"{"dataset": "far"}"#).await;
     assert!(response.headers()["dml-notes"].to_str().unwrap().contains("outside-training-range"));
-    assert_eq!(api.client.evaluate("m", "far").await.unwrap().0.rows, 2);
+    assert!(response.json()["notes"].to_string().contains("outside-training-range"));
+    let (report, notes) = api.client.evaluate("m", "far").await.unwrap();
+    assert_eq!(report.rows, 2);
+    assert!(notes.iter().any(|note| note.code == "outside-training-range"), "{notes:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,11 +1,10 @@
 //! A restored cluster shows everything that the original showed, and a damaged snapshot changes nothing.
 
 pub(crate) mod api;
-mod earlier_clients;
 mod history;
-mod levels;
 mod omissions;
 mod random_state;
+mod releases;
 
 use std::{
     collections::BTreeSet,

@@ -233,7 +233,7 @@ fn snapshots_restore_both_recipes_with_the_same_ids() {
 
     run(here, "snapshot backup").done();
     let restored = run(here, "--data other restore backup --json").json();
-    assert_eq!((&restored["models_as_they_were"], &restored["other_models"]), (&json!(11), &json!([])));
+    assert_eq!(restored["models_as_they_were"], 11);
     for (kind, name, _) in resources {
         let [before, after] = [".dml", "other"]
             .map(|data| run(here, &format!("--data {data} {kind} show {name} --json")).json());

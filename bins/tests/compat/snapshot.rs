@@ -12,10 +12,7 @@ use super::{
     server::Server,
     stored::read_contents,
 };
-use crate::support::{
-    cluster::{DML, program},
-    eprint_uncaptured,
-};
+use crate::support::cluster::{DML, program};
 
 test_each_release!(a_snapshot_restores);
 
@@ -41,23 +38,28 @@ fn a_snapshot_restores(release: &Release) {
                 let csv = server.download(&format!("{path}/content"), "text/csv");
                 assert_preserved(&original["tables"][id], &sha256(&csv).into(), &format!("{path}/content"));
             }
-            "trainings" | "studies" if is_restorable(original, resource) => {
-                assert_preserved(&select(resource, &["id", "state", "target"]), &server.wait(path), path);
+            "trainings" => {
+                assert_preserved(
+                    &select(resource, &["id", "state", "target", "best"]),
+                    &server.get(path),
+                    path,
+                );
+            }
+            "studies" => {
+                assert_preserved(&select(resource, &["id", "state", "target"]), &server.get(path), path)
             }
             _ => {}
         }
     }
 
-    // Format 1 trains the models again. Another version may produce different bytes, so that is only reported.
     let restored = server.list("models");
     for (id, model) in original["models"].as_object().unwrap() {
-        let digest = restored.get(id).map(|model| &model["digest"]);
-        if is_restorable(original, model) && digest != Some(&model["digest"]) {
-            eprint_uncaptured(&format!(
-                "note: the restored model {} differs from that of release {}",
-                model["name"], release.version
-            ));
-        }
+        assert_eq!(
+            restored.get(id).map(|model| &model["digest"]),
+            Some(&model["digest"]),
+            "{}",
+            model["name"]
+        );
     }
 
     ledger::check_reads(release, &server, "restored");
@@ -82,21 +84,9 @@ fn a_snapshot_of_format_1_is_checked_and_makes_way_for_a_later_one() {
     cli::run(DML, at, ["--data", "a", "snapshot", "snapshot"]);
     let mut entries = fs::read_dir(at.join("snapshot")).unwrap().map(|entry| entry.unwrap().path());
     let aside = entries.find(|path| path.join("renamed.json").exists()).unwrap();
-    // A training that this version rejects does not block the rest, and one without its dataset keeps its models.
-    for file in fs::read_dir(aside.join("trainings")).unwrap().map(|entry| entry.unwrap().path()) {
-        fs::write(&file, fs::read_to_string(&file).unwrap().replace(r#""kind": ""#, r#""kind": "no_"#))
-            .unwrap();
-    }
     let (code, message) = restore("b", aside.to_str().unwrap());
-    assert!(code == 1 && message.contains("not restored: training") && message.contains("no_"), "{message}");
-    let registered = message.split_whitespace().find(|word| word.ends_with("@latest")).expect(&message);
-    cli::run(DML, at, ["--data", "b", "model", "show", registered]);
-}
-
-/// A resource can be recomputed only if its dataset still existed when the snapshot was taken.
-fn is_restorable(original: &Value, resource: &Value) -> bool {
-    let dataset = resource["dataset"].as_str().unwrap();
-    original["datasets"].get(dataset).is_some()
+    assert_eq!(code, 0, "{message}");
+    cli::run(DML, at, ["--data", "b", "model", "show", "orphan"]);
 }
 
 fn select(resource: &Value, fields: &[&str]) -> Value {

@@ -115,7 +115,7 @@ fn a_write_token_restores_its_own_snapshot() {
     let rows = (0..40).map(|n| format!("{n},2025-0{},{}.5\n", 1 + n % 9, 2 * n));
     std::fs::write(&table, format!("x,month,y\n{}", String::from_iter(rows))).unwrap();
     std::fs::write(&workflow, "name = 'w'\nsteps.a.set = {}").unwrap();
-    on_old(&format!("train {table} --target y --model ridge --name m"));
+    on_old(&format!("train {table} --target y --model decision_tree --model ridge --name m"));
     on_old(&format!("file put {workflow} rows.csv"));
     on_old(&format!("file put {table} rows.csv"));
     // As after an interrupted restore, the first version is already there.
@@ -123,23 +123,23 @@ fn a_write_token_restores_its_own_snapshot() {
     on_old("deploy m --name live");
     on_old(&format!("workflow apply {workflow}"));
     on_old(&format!("snapshot {backup}"));
+    let mut best = String::new();
     for _ in 0..2 {
-        on_new(&format!("restore {backup}"));
+        let output = new.with_token(new_token.trim(), &["restore", &backup]);
+        let message = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(1), "{message}");
+        assert!(message.contains("training m") && message.contains("needs an administrator"), "{message}");
+        best = message.split_whitespace().find(|word| word.ends_with("@latest")).unwrap().into();
     }
-    for line in [
-        format!("predict m {table}"),
-        format!("deployment query live {table}"),
-        "file get rows.csv -o -".into(),
-    ] {
+    assert_eq!(on_new(&format!("predict {best} {table}")), on_old(&format!("predict m {table}")));
+    for line in [format!("deployment query live {table}"), "file get rows.csv -o -".into()] {
         assert_eq!(on_new(&line), on_old(&line), "{line}");
     }
     let shown =
         |json: String, field: &str| serde_json::from_str::<serde_json::Value>(&json).unwrap()[field].take();
-    for (line, field) in [
-        ("--json training show m", "id"),
-        ("--json dataset show t", "time_spellings"),
-        ("--json workflow show w", "version"),
-    ] {
+    assert_eq!(shown(on_new("--json training ls"), "items"), serde_json::json!([]), "nothing is trained");
+    for (line, field) in [("--json dataset show t", "time_spellings"), ("--json workflow show w", "version")]
+    {
         assert_eq!(shown(on_new(line), field), shown(on_old(line), field), "{line}");
     }
 }

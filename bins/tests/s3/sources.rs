@@ -253,17 +253,18 @@ async fn a_download_starts_again_if_the_worker_gave_up_waiting() {
 }
 
 #[tokio::test]
-async fn the_program_gives_the_reason_for_a_denial_and_the_library_returns_denied() {
+async fn the_program_and_the_library_give_the_reason_for_a_denial() {
     let store = Mock::start(|request| match request.target.starts_with("/lake?") {
         true => serve_bucket(request),
         false => error(403, "InvalidObjectState"),
     });
     let variables = keys(&store);
-    assert_eq!(put(&settings(&variables).unwrap()).await, Err(S3Failure::Denied));
+    let has_reason = |failure: &S3Failure| matches!(failure, S3Failure::Refused(why) if why.contains("InvalidObjectState"));
+    assert!(has_reason(&put(&settings(&variables).unwrap()).await.unwrap_err()));
     let directory = tempfile::tempdir().unwrap();
     for url in ["s3://lake/penguins.csv", "s3://lake/sales/"] {
         let denial = download(url, &variables).await.unwrap_err();
-        assert!(matches!(denial, SourceError::Store { failure: S3Failure::Denied, .. }), "{denial}");
+        assert!(matches!(&denial, SourceError::Store { failure, .. } if has_reason(failure)), "{denial}");
         dml_with(directory.path(), &variables, &["dataset", "add", url]).failed(1, "InvalidObjectState");
     }
 }

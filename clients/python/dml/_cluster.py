@@ -21,7 +21,7 @@ from ._forecast_times import declared_types, time_columns, time_examples, until_
 from ._http import Body, Problem, Workers, encoded, segment, with_query
 from ._index import for_upload, with_levels, without_index
 from ._login import sign_in
-from ._notes import header_notes, lasting, read_warned, warn, warn_once, warned
+from ._notes import header_notes, lasting, warn, warn_once, warned
 from ._operations import Admin, Logs
 from ._predict import batch_size as _most_rows, predict
 from ._preview import Preview
@@ -581,7 +581,9 @@ class Model(Stored):
         body = encoded({"dataset": self._input(dataset, reading)})
         path = f"/v1/models/{segment(self._reference)}/evaluate"
         with self._cluster._workers.send("POST", path, body, "application/json", "application/json") as answer:
-            return json.loads(read_warned(answer))
+            report = json.loads(answer.read())
+        warn(report.pop("notes", []))
+        return report
 
     def compare(
         self,

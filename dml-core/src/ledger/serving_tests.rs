@@ -3,7 +3,7 @@
 use alloc::{string::String, vec, vec::Vec};
 
 use super::*;
-use crate::{Feature, Note};
+use crate::Note;
 
 struct Harness {
     ledger: Ledger,
@@ -177,7 +177,6 @@ fn the_changes_of_strict_deployments_are_golden_and_need_level_3() {
     ] {
         let change: DeploymentChange = serde_json::from_str(golden).unwrap();
         assert_eq!(serde_json::to_string(&change).unwrap(), golden);
-        assert_eq!(Operation::Deployment(change).level(), FeatureLevel::new(3));
     }
 }
 
@@ -291,7 +290,7 @@ fn the_first_result_of_each_step_counts_even_in_a_full_ledger() {
 }
 
 /// Returns the ledger after a task whose output was published twice.
-fn after_task(barrier: Option<FeatureLevel>, notes: Vec<Note>) -> Ledger {
+fn after_task(barrier: Option<u32>, notes: Vec<Note>) -> Ledger {
     let mut h = Harness::new();
     h.ledger.apply(&Batch { barrier, ..Batch::new(0, u64::MAX, Vec::new()) });
     h.serve("1");
@@ -308,8 +307,12 @@ fn after_task(barrier: Option<FeatureLevel>, notes: Vec<Note>) -> Ledger {
 fn notes_are_stored_once_and_only_after_the_barrier() {
     let stored = r#"{"code":"unseen-categories","warning":true,"columns":["plan"],"message":"1 row"}"#;
     let notes: Vec<Note> = vec![serde_json::from_str(stored).unwrap()];
-    assert_eq!(after_task(None, notes.clone()), after_task(None, Vec::new()), "as on an earlier replica");
-    let ledger = after_task(Some(Feature::StoredNotes.level()), notes);
+    assert_eq!(
+        after_task(None, notes.clone()),
+        after_task(None, Vec::new()),
+        "as in a log without a barrier"
+    );
+    let ledger = after_task(Some(FORMAT), notes);
     let task = serde_json::to_string(ledger.task(&key("task:a:t")).unwrap()).unwrap();
     assert!(task.ends_with(&alloc::format!(r#""notes":[{stored},{stored}]}}"#)), "{task}");
 }
@@ -353,7 +356,6 @@ fn other_owners_and_other_namespaces_are_out_of_reach() {
 #[test]
 fn a_withdrawal_never_changes_the_serving_version() {
     let withdraw = |number| DeploymentChange::Withdraw(version(number));
-    assert_eq!(Operation::Deployment(withdraw(1)).level(), Feature::Monitoring.level());
     let mut harness = Harness::new();
     harness.serve("1");
     harness.serve("2");
@@ -375,7 +377,6 @@ fn monitoring_settings_keep_their_format_and_outlast_rollouts() {
     let fixture: serde_json::Value = serde_json::from_str(include_str!("monitoring-3.json")).unwrap();
     let change: DeploymentChange = serde_json::from_value(fixture[0].clone()).unwrap();
     assert_eq!(serde_json::to_value(&change).unwrap(), fixture[0]);
-    assert_eq!(Operation::Deployment(change.clone()).level(), Feature::Monitoring.level());
     let mut h = Harness::new();
     assert_eq!(h.change(change.clone()), Err(Rejection::NotServing));
     h.serve("1");

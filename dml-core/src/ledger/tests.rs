@@ -282,7 +282,7 @@ fn run_numbered(harness: &mut Harness, (kind, name, number): (u8, u8, u64)) {
 
 #[test]
 fn aliases_are_unlimited_after_the_barrier_and_survive_a_restore() {
-    let barrier = Batch { barrier: Some(FeatureLevel::CURRENT), ..Batch::new(0, u64::MAX, Vec::new()) };
+    let barrier = Batch { barrier: Some(FORMAT), ..Batch::new(0, u64::MAX, Vec::new()) };
     let mut original = Harness::new();
     for day in 1..=100 {
         let alias = || Operation::SetAlias { alias: format!("day-{day}"), version: Some(day), expect: None };
@@ -337,7 +337,7 @@ impl Harness {
     }
 
     fn enable_shares(&mut self) {
-        let barrier = Some(crate::Feature::Quotas.level());
+        let barrier = Some(FORMAT);
         self.ledger.apply(&Batch { barrier, ..Batch::new(0, self.quota, Vec::new()) });
     }
 
@@ -383,7 +383,6 @@ fn a_single_owner_keeps_the_whole_ledger_and_others_get_space_from_the_barrier_o
 #[test]
 fn an_administrators_quota_replaces_the_share_and_is_in_snapshots() {
     let (set, saved): (Operation, SavedItem) = serde_json::from_str(QUOTA_FIXTURE).unwrap();
-    assert!(set.level() > FeatureLevel::UNSTATED);
     let mut harness = Harness::with_quota(1_000_000);
     harness.enable_shares();
     harness.actor.is_admin = false;

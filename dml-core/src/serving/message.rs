@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::statistics::{BinCounts, LatencyHistogram};
+use super::statistics::LatencyHistogram;
 use crate::{
     id::Digest,
     ledger::{BatchTask, Key, Ledger, LedgerId, LogSettings, ModelVersion, PartResult},
@@ -181,8 +181,6 @@ pub struct Usage {
     pub errors: u64,
     /// The latency of the online requests.
     pub latency: LatencyHistogram,
-    /// The distribution of a sample of the queries, for measuring drift.
-    pub sample: BinCounts,
 }
 
 /// A worker's report of its whole state. A worker has at most one in flight.

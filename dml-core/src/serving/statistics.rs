@@ -19,9 +19,6 @@ const HISTORY_SECONDS: u64 = 60;
 
 const BUCKETS_PER_SECOND: u64 = 4;
 
-/// The size of a sample at which its counts are halved, so that recent queries outweigh old ones.
-const MAX_SAMPLE_ROWS: u64 = 20_000;
-
 /// The number of bits after the leading one that distinguish the bins of a [`LatencyHistogram`].
 const MANTISSA_BITS: u32 = 3;
 
@@ -133,7 +130,6 @@ pub(super) struct VersionHistory {
     /// The counts by time bucket. They become rates when they are divided by a period.
     counts: BTreeMap<u64, Rates>,
     latency: BTreeMap<u64, LatencyHistogram>,
-    pub(super) sample: BinCounts,
 }
 
 impl VersionHistory {
@@ -194,10 +190,6 @@ impl UsageHistory {
             history.counts.entry(bucket).or_default().add(&counts, overlap / length);
         }
         history.latency.entry(bucket(now)).or_default().merge(&usage.latency);
-        history.sample.merge(usage.sample);
-        if history.sample.rows() > MAX_SAMPLE_ROWS {
-            history.sample.0.iter_mut().flatten().for_each(|count| *count /= 2);
-        }
     }
 
     /// Forgets old events, and the versions that have none and are not `is_deployed`.

@@ -10,7 +10,7 @@ use super::{
     coordinator::{Coordinator, DeploymentState},
     message::{LoadState, Step, StepReport},
     placement::backlog_models,
-    statistics::{BinCounts, LatencyHistogram, Rates, WINDOW},
+    statistics::{LatencyHistogram, Rates, WINDOW},
 };
 use crate::ledger::{BatchTask, Deployment, Key, Ledger, ModelVersion};
 
@@ -171,11 +171,6 @@ impl Coordinator {
             (slots > 0.99 * parts as f64 || sharing > parts).then_some(Lag::TooFewParts(parts));
         let slow = state.cost.filter(|cost| *cost >= SLOW_QUERY_SECONDS).map(Lag::SlowQueries);
         Some(too_few_parts.or(unloadable).or(slow).unwrap_or(Lag::Converging))
-    }
-
-    /// Returns the distribution of a version's recent queries.
-    pub fn sample(&self, deployment: &Key, version: &ModelVersion) -> Option<&BinCounts> {
-        Some(&self.deployments.get(deployment)?.statistics.versions.get(version)?.sample)
     }
 
     /// Returns a task's status, or `None` if it does not exist.

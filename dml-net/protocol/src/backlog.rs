@@ -29,7 +29,7 @@ pub struct NodeBacklog {
     pub classes: Vec<ClassBacklog>,
     /// The workers that run steps. Only the ledger's leader knows them.
     pub step_workers: Vec<WorkerCapacity>,
-    /// The slots that online requests occupy. They are no class, because older clients reject an unknown [`WorkKind`].
+    /// The slots that online requests occupy.
     #[serde(default)]
     pub online_slots: f64,
 }

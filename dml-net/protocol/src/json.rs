@@ -13,7 +13,7 @@ use dml_core::{
 use hyper::StatusCode;
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::{ledger::ReadResponse, problem::Problem};
+use crate::problem::Problem;
 
 /// A JSON response, or the JSON body of a request from another node.
 pub struct Json<T>(pub T);
@@ -50,16 +50,9 @@ pub fn decode<T: DeserializeOwned>(json: &[u8]) -> Result<T, Problem> {
 
 /// Decodes a db node's response.
 ///
-/// This function and [`decode_read_response`] are not generic, so that the parsers of records and of the ledger's items are
-/// compiled in this crate. The db node and the client then share them.
+/// It is not generic, so that the parser of records is compiled in this crate. The db node and the client then share it.
 #[inline(never)]
 pub fn decode_response(json: &[u8]) -> Option<Extended<node::Response>> {
-    serde_json::from_slice(json).ok()
-}
-
-/// Decodes the response to a read of the ledger.
-#[inline(never)]
-pub fn decode_read_response(json: &[u8]) -> Option<ReadResponse> {
     serde_json::from_slice(json).ok()
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dml_core::{
     ledger::Key,
-    serving::{BinCounts, DeploymentStatus, ModelFile, TableVersion, TaskStatus},
+    serving::{DeploymentStatus, ModelFile, TableVersion, TaskStatus},
 };
 use serde::{Deserialize, Serialize};
 
@@ -36,8 +36,8 @@ pub struct StatusRequest {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StatusQuery {
-    Deployment { key: Key, samples: bool },
-    Deployments { owner: Option<String>, prefix: String, after: Option<Key>, limit: usize, samples: bool },
+    Deployment { key: Key, files: bool },
+    Deployments { owner: Option<String>, prefix: String, after: Option<Key>, limit: usize, files: bool },
     Task(Key),
     Tasks { owner: String, deployment: Option<String>, before: u64, limit: usize },
 }
@@ -45,8 +45,8 @@ pub enum StatusQuery {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct StatusResponse {
     pub deployments: Vec<DeploymentStatus>,
-    /// The recent queries of each deployment's serving version and canary, if the query asked for them.
-    pub samples: Vec<(Key, ModelFile, BinCounts)>,
+    /// The files of each deployment's serving version and canary, if the query asked for them.
+    pub files: Vec<(Key, ModelFile)>,
     pub tasks: Vec<TaskStatus>,
     /// Set if the limit cut the list short.
     pub has_more: bool,

@@ -246,7 +246,7 @@ impl StoredTable {
         if self.options != DownloadOptions::default() {
             return format!("{format}-{}", Digest::of_value(&self.options).short());
         }
-        // Release 0.1.0 wrote timestamps in these formats without a zone. Its partial downloads must not be resumed.
+        // These formats state that their timestamps are in UTC.
         let is_typed = self.format == OutputFormat::Arrow || self.format.has_footer_index();
         if is_typed { format!("{format}-utc") } else { format.into() }
     }

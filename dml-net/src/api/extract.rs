@@ -21,8 +21,8 @@ use serde_json::value::RawValue;
 /// Maximum size of a JSON body, and of a table that is sent for online prediction.
 pub(crate) const MAX_BODY_BYTES: usize = 32 << 20;
 
-/// Like [`JsonBody`], but only for an object. serde also reads a struct from an array, so `[]` would be a request with
-/// all its defaults. The routes of release 0.1.0 accept arrays, so [`JsonBody`] itself cannot reject them.
+/// An extractor for a user's JSON body, which must be an object. serde also reads a struct from an array, so `[]` would be
+/// a request with all its defaults. A syntax error anywhere in the body is reported before an invalid field.
 pub(crate) struct JsonObject<T>(pub(crate) T);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonObject<T> {
@@ -31,18 +31,6 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonObject<T> {
     async fn from_request(request: axum::extract::Request, state: &S) -> Result<Self, Problem> {
         let JsonBody::<Box<RawValue>>(body) = JsonBody::from_request(request, state).await?;
         parse::<BTreeMap<String, IgnoredAny>>(body.get())?;
-        parse(body.get()).map(Self)
-    }
-}
-
-/// Like [`JsonBody`], but reports a syntax error anywhere in the body before an invalid field.
-pub(crate) struct WellFormed<T>(pub(crate) T);
-
-impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for WellFormed<T> {
-    type Rejection = Problem;
-
-    async fn from_request(request: axum::extract::Request, state: &S) -> Result<Self, Problem> {
-        let JsonBody::<Box<RawValue>>(body) = JsonBody::from_request(request, state).await?;
         parse(body.get()).map(Self)
     }
 }

@@ -48,7 +48,7 @@ impl Wording {
         let media_type = media_type.as_ref().map_or(&[][..], HeaderValue::as_bytes);
         // A streamed table has no place for notes, and is too large to buffer.
         let is_streamed = predicted.is_some() && response.body().size_hint().exact().is_none();
-        // Released clients read every unknown field of an evaluation as a number, so its body has no notes.
+        // An evaluation has its notes in both places.
         let needs_headers =
             is_streamed || media_type != b"application/json" || self.uri.path().ends_with("/evaluate");
         if let Some(PredictionNotes(notes)) = predicted.filter(|_| needs_headers) {

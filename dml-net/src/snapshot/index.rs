@@ -4,16 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::body::Bytes;
 use dml_core::{
-    Digest, Feature, FeatureLevel, RecordKind,
+    Digest, RecordKind,
     ledger::{DEFAULT_OWNER, Key, Namespace, SavedItem, Version},
     record::Names,
 };
-use dml_net_services::complete_saved_state;
+use dml_net_protocol::backup::LEVEL;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::{
     report::{Omission, SnapshotError},
+    saved_by_0_3,
     store::Store,
     streams::SavedSegments,
 };
@@ -45,8 +46,8 @@ pub(super) fn needs_admin(kind: RecordKind) -> bool {
 #[derive(Serialize, Deserialize)]
 struct IndexFile<'a> {
     format: u32,
-    /// The feature level that a reader needs.
-    level: FeatureLevel,
+    /// The [`LEVEL`] of the program that wrote it.
+    level: u32,
     /// The digest of the text of `index`.
     digest: Digest,
     #[serde(borrow)]
@@ -55,9 +56,6 @@ struct IndexFile<'a> {
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Index {
-    /// The highest level of the clusters that its items came from. [`IndexFile`] stores it.
-    #[serde(skip)]
-    pub(super) level: Option<FeatureLevel>,
     pub(super) created_ms: u64,
     /// The position in the history of its place, which does not depend on clocks.
     #[serde(default)]
@@ -105,26 +103,18 @@ impl Index {
         let invalid = |error| SnapshotError::damaged(path, format_args!("is invalid: {error}"));
         let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
         let IndexFile { format, level, digest, index } = serde_json::from_slice(bytes).map_err(invalid)?;
-        if format != FORMAT || level > FeatureLevel::CURRENT {
+        if format != FORMAT || level > LEVEL {
             return Err(SnapshotError::Version(format!(
-                "{path} has format {format} at feature level {level}, and this program reads format {FORMAT} up to level \
-                 {}: use a newer dml",
-                FeatureLevel::CURRENT
+                "{path} has format {format} at level {level}, and this program reads format {FORMAT} up to level {LEVEL}: use a \
+                 newer dml"
             )));
         }
         if Digest::of(index.get().as_bytes()) != digest {
             return Err(SnapshotError::damaged(path, "does not match its recorded digest"));
         }
         let mut index: Self = serde_json::from_str(index.get()).map_err(invalid)?;
-        // An earlier release may have saved the items, and has then stated its own level.
-        index.ledger.iter_mut().for_each(|item| complete_saved_state(&mut item.state));
-        index.level = Some(index.ledger.iter().map(|item| item.state.level()).fold(level, Ord::max));
+        index.ledger.iter_mut().for_each(|item| saved_by_0_3::complete(&mut item.state));
         Ok(index)
-    }
-
-    /// Returns the feature level that a reader needs, and so does the cluster of a restore.
-    pub(super) fn needed_level(&self) -> FeatureLevel {
-        self.level.into_iter().fold(Feature::Restore.level(), Ord::max)
     }
 
     /// Returns the digests of all files in `records/` that a restore reads.
@@ -138,7 +128,7 @@ impl Index {
     pub(super) fn encode(&self) -> Bytes {
         let index = serde_json::value::to_raw_value(self).expect("the index has string keys");
         let digest = Digest::of(index.get().as_bytes());
-        let file = IndexFile { format: FORMAT, level: self.needed_level(), digest, index: &index };
+        let file = IndexFile { format: FORMAT, level: LEVEL, digest, index: &index };
         serde_json::to_vec(&file).expect("the index has string keys").into()
     }
 }

@@ -22,6 +22,7 @@ mod restore;
 mod restore_ledger;
 mod retain;
 mod save;
+mod saved_by_0_3;
 mod select;
 mod store;
 mod streams;
@@ -136,7 +137,7 @@ impl Snapshot {
     }
 
     /// Verifies the snapshot, and adds what a cluster lacks. It can be repeated after a failure. Unless the client's user
-    /// is an administrator, it restores only that owner's items, and trains again.
+    /// is an administrator, it restores only that owner's items, and registers the models of its trainings.
     pub fn restore<'a>(
         &'a self,
         client: &'a Client,

@@ -2,9 +2,12 @@
 
 use std::fmt::{self, Display};
 
-use dml_core::{Body, ErrorCode, ledger::SavedState};
+use dml_core::{Body, ledger::SavedState};
 use dml_net_client::ClientError;
-use dml_net_protocol::{backup::SavedResource, format::counted};
+use dml_net_protocol::{
+    backup::{LEVEL, LedgerExport, SavedResource},
+    format::counted,
+};
 use serde::{Deserialize, Serialize};
 
 /// The reason why a snapshot could not be saved, verified or restored.
@@ -58,7 +61,6 @@ impl SnapshotError {
     fn is_fatal(&self) -> bool {
         match self {
             Self::Cluster(ClientError::Problem(problem)) if problem.status == 401 => true,
-            Self::Cluster(ClientError::Problem(problem)) if problem.is(ErrorCode::UpgradeIncomplete) => true,
             Self::Cluster(error) => error.is_outage(),
             Self::Storage(_)
             | Self::NotFound(_)
@@ -68,6 +70,13 @@ impl SnapshotError {
             Self::Damaged(_) | Self::Conflict(_) => false,
         }
     }
+}
+
+/// Fails unless an export comes from a cluster that stores the same types as this program.
+pub(super) fn of_this_release(export: Option<LedgerExport>) -> Result<LedgerExport, SnapshotError> {
+    export.filter(|export| export.level == LEVEL).ok_or_else(|| {
+        SnapshotError::Version("the cluster runs another version: use the dml of that version".into())
+    })
 }
 
 /// Converts "not found" to `None`.
@@ -109,8 +118,6 @@ pub struct Report {
     pub notes: Vec<String>,
     /// The db nodes that were unreachable while saving.
     pub silent_db_nodes: Vec<String>,
-    /// The models of a snapshot of format 1 that were retrained with another result.
-    pub other_models: Vec<String>,
 }
 
 impl Report {

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use dml_core::{Digest, FeatureLevel, RecordKind, Revocation, ledger::Namespace};
-use dml_net_client::{Client, ClientError};
-use dml_net_protocol::{backup::ListedResource, format::counted, ledger::level_too_low, view::MachineRole};
+use dml_core::{Digest, RecordKind, Revocation, ledger::Namespace};
+use dml_net_client::Client;
+use dml_net_protocol::{backup::ListedResource, format::counted, view::MachineRole};
 use dml_net_transport::identity::machines::CONSOLE_TOKEN;
 use futures_util::{StreamExt, stream};
 
@@ -13,7 +13,7 @@ use super::{
     index::{
         Index, IndexedResource, KINDS, LatestBearers, bearer, give_up_names, is_credential, label, substitute,
     },
-    report::{Report, SnapshotError, found},
+    report::{Report, SnapshotError, found, of_this_release},
     restore_ledger::LedgerRestore,
     store::{CONCURRENCY, Store},
 };
@@ -24,9 +24,8 @@ pub(super) async fn run(
     mut index: Index,
     paused: bool,
 ) -> Result<Report, SnapshotError> {
-    check_level(client, index.needed_level()).await?;
     // Without items to restore, the cluster needs no majority.
-    let existing = client.export_ledger(index.ledger.is_empty()).await?;
+    let existing = of_this_release(found(client.export_ledger(index.ledger.is_empty()).await)?)?;
     let is_same_cluster = client.nodes().await?.iter().any(|node| index.db_nodes.contains(&node.id));
     let mut report = Report::default();
     for omission in &index.omissions {
@@ -109,25 +108,6 @@ async fn restore_isolation(
         report.notes.push(note.into());
     }
     Ok(())
-}
-
-/// Fails if a node would drop the parts of a snapshot that it does not know.
-async fn check_level(client: &Client, needed: FeatureLevel) -> Result<(), SnapshotError> {
-    let node = match found(client.feature_level().await)? {
-        Some(view) if view.level >= needed => None,
-        Some(view) => {
-            // A ledger that nothing holds back gets its barrier within a second.
-            let is_barrier_due = view.latest >= needed && view.ledger == Some(view.level);
-            let named = view.held_back_by.into_iter().find(|node| node.level < Some(needed));
-            named.map(|node| node.node).or_else(|| (!is_barrier_due).then(|| "the worker".into()))
-        }
-        None => Some("the worker".into()),
-    };
-    let Some(node) = node else { return Ok(()) };
-    let detail = format!(
-        "this restore needs feature level {needed}, and {node} holds the cluster back: upgrade every node first"
-    );
-    Err(ClientError::from(level_too_low(detail)).into())
 }
 
 /// Leaves a name with the cluster's resource, if that is not one of its bearers in the snapshot.

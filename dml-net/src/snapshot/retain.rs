@@ -31,7 +31,6 @@ struct Missing {
 impl Retention<'_> {
     /// Adds what stays to `index`. Returns `true` if anything else was in the earlier one.
     pub(super) fn apply(&self, earlier: Index, index: &mut Index, notes: &mut Vec<String>) -> bool {
-        index.level = index.level.max(earlier.level);
         let resources = self.keep_resources(earlier.resources, &mut index.resources);
         let versions = self.keep_items(earlier.ledger, &mut index.ledger);
         for content in index.ledger.iter().flat_map(|item| item.state.contents()) {

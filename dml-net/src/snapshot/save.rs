@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed};
 
 use dml_core::{
-    Digest, FeatureLevel, RecordKind,
+    Digest, RecordKind,
     ledger::{Actor, Key},
 };
 use dml_net_client::Client;
@@ -24,7 +24,7 @@ use super::{
     format_1,
     history::{self, Obstacle, Previous, is_foreign},
     index::{INDEX, Index, IndexedResource, KINDS, describe, label, needs_admin},
-    report::{Report, SnapshotError, found},
+    report::{Report, SnapshotError, found, of_this_release},
     retain::Retention,
     store::{CONCURRENCY, Store},
 };
@@ -63,9 +63,6 @@ async fn save(
     let mut saving = Saving { store, client, index, report: Report::default(), is_stale: false };
     // A snapshot of a later version must be refused before anything is transferred.
     Previous::read(store).await?;
-    if matches!(found(client.feature_level().await), Ok(None)) {
-        return format_1::save::run(store, client).await;
-    }
     let actor = saving.save_ledger().await?;
     for kind in KINDS.into_iter().rev() {
         if actor.is_admin || !needs_admin(kind) {
@@ -75,7 +72,7 @@ async fn save(
     let Saving { mut index, mut report, is_stale, .. } = saving;
     // The cluster may then have more than it has shown.
     let is_partial = is_stale || !report.silent_db_nodes.is_empty();
-    let has_segments = index.segments.save(store, client, &actor, &mut report).await?;
+    index.segments.save(store, client, &actor, &mut report).await?;
     index.omissions.clone_from(&report.omissions);
     report.notes.extend(general_notes(store, &actor, &report.silent_db_nodes));
 
@@ -100,13 +97,9 @@ async fn save(
             .then(|| "nothing was pruned, because the cluster may have more than it has shown".into()),
     );
     let has_dropped = previous.index.is_none_or(|earlier| {
-        if !(prunes && has_segments && index.segments.covers(&earlier.segments)) {
+        if !(prunes && index.segments.covers(&earlier.segments)) {
             let is_same_cluster = !earlier.db_nodes.is_disjoint(&index.db_nodes);
-            index.segments.inherit(
-                &earlier.segments,
-                is_same_cluster,
-                has_segments && is_complete && !is_partial,
-            );
+            index.segments.inherit(&earlier.segments, is_same_cluster, is_complete && !is_partial);
         }
         // One owner cannot tell whether the others' items have reached a new cluster.
         if earlier.db_nodes.is_disjoint(&index.db_nodes) && history::has_other_owners(&earlier, &actor) {
@@ -214,11 +207,7 @@ impl Saving<'_> {
             }
             export => export?,
         };
-        export.filter(|export| export.level <= FeatureLevel::CURRENT).ok_or_else(|| {
-            SnapshotError::Version(
-                "the cluster runs another version: take the snapshot with the dml of that version".into(),
-            )
-        })
+        of_this_release(export)
     }
 
     /// Saves the ledger with its content, and returns the user.
@@ -262,7 +251,6 @@ impl Saving<'_> {
             let ids = item.state.contents().into_iter().map(|content| content.id);
             self.index.contents.extend(ids.filter_map(|id| Some((id, (*saved.get(&id)?)?))));
         }
-        self.index.level = export.cluster_level.max(Some(export.level)).min(Some(FeatureLevel::CURRENT));
         self.index.ledger = export.items;
         Ok(export.actor)
     }

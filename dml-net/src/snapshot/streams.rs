@@ -3,11 +3,11 @@
 use std::{collections::BTreeMap, time::Instant};
 
 use dml_core::{
-    Body, Digest, ErrorCode,
+    Body, Digest,
     ledger::{Actor, Key, LogSettings},
     stream::Segment,
 };
-use dml_net_client::{Client, ClientError};
+use dml_net_client::Client;
 use dml_net_protocol::backup::SavedResource;
 use dml_net_worker::serving::LogPart;
 use serde::{Deserialize, Serialize};
@@ -42,14 +42,14 @@ impl SavedSegments {
         self.current.iter().chain(foreign).map(|(id, records)| (*id, *records))
     }
 
-    /// Saves the segments that `actor` may read. Returns `false` if it could not list them.
+    /// Saves the segments that `actor` may read.
     pub(super) async fn save(
         &mut self,
         store: &Store,
         client: &Client,
         actor: &Actor,
         report: &mut Report,
-    ) -> Result<bool, SnapshotError> {
+    ) -> Result<(), SnapshotError> {
         self.only_owner = (!actor.is_admin).then(|| actor.owner.clone());
         let mut first_listed_at: Option<Instant> = None;
         for listing in 1..=MAX_LISTINGS {
@@ -59,20 +59,7 @@ impl SavedSegments {
                 Some(at) => client.export_older_segments(at.elapsed()).await,
             };
             first_listed_at.get_or_insert_with(Instant::now);
-            let mut ids = match listed {
-                Err(ClientError::Problem(problem)) if problem.is(ErrorCode::UpgradeIncomplete) => {
-                    report.notes.push(format!("the audit trail was not saved: {problem}"));
-                    return Ok(false);
-                }
-                Err(ClientError::Problem(problem)) if problem.is(ErrorCode::OutOfScope) => {
-                    report.notes.push(
-                        "prediction logs were not saved: this cluster gives them only to an administrator"
-                            .into(),
-                    );
-                    return Ok(false);
-                }
-                ids => ids?,
-            };
+            let mut ids = listed?;
             ids.retain(|id| !self.current.contains_key(id));
             let mut failures = Vec::new();
             let mut is_outdated = false;
@@ -99,7 +86,7 @@ impl SavedSegments {
             }
             break;
         }
-        Ok(true)
+        Ok(())
     }
 
     /// Returns `true` if this snapshot has looked at every stream that the earlier one has.

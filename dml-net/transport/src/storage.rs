@@ -166,7 +166,7 @@ impl Storage {
         loop {
             let failure = match request().await {
                 Ok(response) => return Ok(Some(response)),
-                Err(error) => S3Failure::detailed(&error),
+                Err(error) => S3Failure::of(&error),
             };
             if failure == S3Failure::NotFound {
                 return Ok(None);

@@ -51,7 +51,7 @@ fn open_with_progress(
     bar.tick();
     let console = console.clone();
     Box::pin(async move {
-        let source = TableSource::open_detailed(&url, &options, |name| std::env::var(name).ok()).await?;
+        let source = TableSource::open(&url, &options).await?;
         bar.suspend(|| console.notes(source.notes()));
         match source.size() {
             Some(bytes) => bar.set_length(bytes),

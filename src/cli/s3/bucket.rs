@@ -29,7 +29,7 @@ impl Bucket {
     }
 
     fn failed(&self, error: &object_store::Error, url: &S3Url) -> CliError {
-        describe(&S3Failure::detailed(error), url, &self.settings)
+        describe(&S3Failure::of(error), url, &self.settings)
     }
 
     /// Returns `true` if the object exists and has this digest. A rejection counts as `false`, because

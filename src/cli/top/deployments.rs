@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use comfy_table::Cell;
 use dml_net::{
-    Client, ClientError,
+    Client,
     view::{DeploymentView, NameQuery},
 };
 
@@ -39,16 +39,10 @@ impl DeploymentSample {
                 });
                 return Self { items, error: None };
             }
-            // The nodes are of a version without deployments.
-            Ok(Err(ClientError::Problem(problem)))
-                if problem.status == 404 || problem.code == "upgrade-incomplete" =>
-            {
-                None
-            }
-            Ok(Err(error)) => Some(error.to_string()),
-            Err(_) => Some("the ledger does not respond".into()),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "the ledger does not respond".into(),
         };
-        Self { items: Vec::new(), error }
+        Self { items: Vec::new(), error: Some(error) }
     }
 
     /// Renders a table of at most `lines` deployments with the reasons why any lag, or nothing if there are none.

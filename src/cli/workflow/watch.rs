@@ -85,13 +85,8 @@ fn missing_worker(run: &RunView, is_embedded: bool) -> Option<CliError> {
         let statuses = [&step.status].into_iter().chain(step.items.iter().map(|item| &item.status));
         let mut queued = statuses.filter(|status| status.state == StepState::Queued);
         let (status, note) = queued.find_map(|status| Some((status, status.note.as_ref()?)))?;
-        // A cluster of a release up to 0.4.0 has only the note.
-        let lacks_duckdb = match &status.obstacle {
-            Some(obstacle) => obstacle == Obstacle::DuckDb.code(),
-            None => note.starts_with("no worker has DuckDB"),
-        };
         let error = CliError::failed(format!("the step {name} cannot start: {note}"));
-        if lacks_duckdb {
+        if status.obstacle.as_deref() == Some(Obstacle::DuckDb.code()) {
             return Some(error);
         }
         // On a remote cluster, a suitable worker may still join.

@@ -77,45 +77,6 @@ async fn an_incomplete_snapshot_neither_replaces_nor_prunes_a_complete_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_of_format_1_is_replaced_only_by_a_complete_one_with_most_of_its_items() {
-    let directory = tempfile::tempdir().unwrap();
-    let snapshot = Snapshot::in_directory(directory.path());
-    let save = async |api: &Api, routes: Router| {
-        // Releases 0.1.0 and 0.2.0 lack this route.
-        let absent = get(async || Problem::not_found("there is no such route"));
-        let client = api.client_with(routes.route("/v1/cluster/level", absent));
-        snapshot.save(&client, SaveOptions::default()).await
-    };
-    let saved_datasets = async || snapshot.verify().await.unwrap().counts.datasets;
-
-    let original = Api::start(1, None).await;
-    let unreadable = original.upload("t0", 30).await;
-    for n in 1..4 {
-        original.upload(&format!("t{n}"), 30 + n).await;
-    }
-    let failing = get(async || Problem::internal("it cannot be read"));
-    let failing = Router::new().route(&format!("/v1/datasets/{unreadable}/content"), failing);
-    // An incomplete snapshot is better than none.
-    assert!(matches!(save(&original, failing.clone()).await, Err(SnapshotError::Incomplete(_))));
-    assert!(directory.path().join("renamed.json").exists());
-    assert_eq!(saved_datasets().await, 3);
-    save(&original, Router::new()).await.unwrap();
-    let error = save(&original, failing).await.unwrap_err();
-    assert!(error.to_string().starts_with("1 item left out: dataset"), "{error}");
-    assert_eq!(saved_datasets().await, 4);
-
-    let other = Api::start(1, None).await;
-    other.upload("t0", 30).await;
-    other.upload("t1", 31).await;
-    let error = save(&other, Router::new()).await.unwrap_err();
-    assert!(error.to_string().contains("lacks 2 of the 4 items"), "{error}");
-    assert_eq!(saved_datasets().await, 4);
-    other.upload("t2", 32).await;
-    save(&other, Router::new()).await.unwrap();
-    assert_eq!(saved_datasets().await, 3);
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn an_alias_that_does_not_return_is_reported() {
     let directory = tempfile::tempdir().unwrap();
     let snapshot = Snapshot::in_directory(directory.path());

@@ -4,13 +4,13 @@
 mod clocks;
 mod format;
 mod health;
-mod levels;
 mod model;
 mod monitoring;
 mod owners;
 mod reruns;
 mod retention;
 mod simulation;
+mod watchers;
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,7 @@
 //! The triggers on drift and on metrics.
 
 use dml_core::{
-    Feature,
-    ledger::{Operation, WorkflowChange},
+    ledger::WorkflowChange,
     workflow::{Cause, Overlap, RunState},
 };
 use serde_json::{Value, from_value, json};
@@ -23,10 +22,6 @@ fn each_trigger_fires_once_until_it_is_rearmed() {
     definition.triggers.drift = from_value(json!({"deployment": "d"})).unwrap();
     definition.triggers.quality = from_value(stored["trigger"].clone()).unwrap();
     let define = WorkflowChange::Define { definition: definition.into(), applies: true, pauses: false };
-    for change in [&define, &quality, &rearm_quality, &rearm_drift] {
-        assert_eq!(Operation::Workflow(change.clone()).level(), Feature::Monitoring.level());
-    }
-
     let mut model = upgraded(Model::new());
     for change in
         [&define, &drift, &quality, &drift, &rearm_drift, &quality, &drift, &rearm_quality, &drift, &quality]
@@ -47,7 +42,6 @@ fn two_watchers_of_a_condition_start_one_run_and_none_while_one_is_open() {
     let fire = |model: &mut Model, cause: Cause, seen: usize| {
         let last_run = seen.checked_sub(1).map(|last| model.runs("w")[last].key.name().into());
         let change = WorkflowChange::condition(cause, json!({}), last_run);
-        assert_eq!(Operation::Workflow(change.clone()).level(), Feature::Retraining.level());
         model.change("w", change).unwrap();
         model.runs("w").len()
     };

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use dml_core::{
-    Digest, Feature, FeatureLevel,
-    ledger::{Actor, Batch, Command, Operation, Outcome, Rejection, RunChange, WorkflowChange},
+    Digest,
+    ledger::{Actor, Batch, Command, FORMAT, Operation, Outcome, Rejection, RunChange, WorkflowChange},
     workflow::{CatchUp, Interval, RunState, Schedule},
 };
 use serde_json::{Value, json};
@@ -20,7 +20,7 @@ const FIXTURE: &str = include_str!("rerun-3.json");
 
 pub(super) fn upgraded(mut model: Model) -> Model {
     let mut batch = Batch::new(model.wall_ms(), model.quota, Vec::new());
-    batch.barrier = Some(Feature::Reruns.level());
+    batch.barrier = Some(FORMAT);
     model.ledger.apply(&batch);
     model
 }
@@ -132,7 +132,6 @@ fn the_stored_format_appears_only_after_the_barrier() {
     let mut model = upgraded(model);
     let change: WorkflowChange = serde_json::from_value(fixture["change"].clone()).unwrap();
     assert_eq!(json!(change), fixture["change"]);
-    assert_eq!(Operation::Workflow(change.clone()).level(), FeatureLevel::new(3));
     model.change("w", change).unwrap();
     assert_eq!(json!(model.runs("w")[0].request), fixture["request"]);
     assert_eq!(json!(model.ledger.workflow(&key("w")))["coverage"], fixture["coverage"]);

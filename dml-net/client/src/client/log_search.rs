@@ -22,17 +22,7 @@ impl Client {
     ///
     /// Nodes that do not respond are not an error: check [`LogResults::nodes`].
     pub async fn search_logs(&self, query: &LogQuery) -> Result<LogResults, ClientError> {
-        let mut client = self.clone();
-        for _ in 0..self.workers.len().max(1) {
-            match client.post(LOG_SEARCH, query).await {
-                // This worker is of an older version, which lacks the route.
-                Err(ClientError::Problem(problem)) if problem.is(ErrorCode::NotFound) => {
-                    client.workers.rotate_left(1)
-                }
-                outcome => return outcome,
-            }
-        }
-        Err(Problem::not_found("no reachable worker supports log search: upgrade at least one").into())
+        self.post(LOG_SEARCH, query).await
     }
 
     /// Returns a follower that yields the result of `query`, and then each later matching line exactly once.

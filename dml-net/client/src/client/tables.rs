@@ -6,8 +6,8 @@ use dml_net_protocol::{
     compile_once, literal,
     routes::{escape, query},
     view::{
-        DatasetView, DownloadOptions, InputFormats, MaxFailed, NewEvaluation, Note, NoteList, ReadOptions,
-        TablePreview, TimeSpellings, UploadOptions,
+        DatasetView, DownloadOptions, EvaluationView, InputFormats, MaxFailed, NewEvaluation, Note, NoteList,
+        ReadOptions, TablePreview, TimeSpellings, UploadOptions,
     },
 };
 use futures_util::Stream;
@@ -16,7 +16,7 @@ use serde::Serialize;
 
 use super::{
     UploadChunk,
-    request::{error_for_status, header_notes, json},
+    request::{error_for_status, header_notes},
 };
 use crate::{Client, ClientError};
 
@@ -96,10 +96,8 @@ impl Client {
     /// warning that the model was trained on them. They come from a header, which has a size limit.
     pub async fn evaluate(&self, model: &str, dataset: &str) -> Result<(Report, Vec<Note>), ClientError> {
         let path = format!("/v1/models/{}/evaluate", escape(model));
-        let response =
-            self.send_json(Method::POST, &path, &NewEvaluation { dataset: dataset.into() }).await?;
-        let notes = header_notes(&response);
-        Ok((json(response).await?, notes))
+        let view: EvaluationView = self.post(&path, &NewEvaluation { dataset: dataset.into() }).await?;
+        Ok((view.report, view.notes))
     }
 
     /// Like [`Self::check_categories`], for the model and the dataset of a batch prediction.

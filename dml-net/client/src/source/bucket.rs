@@ -168,7 +168,7 @@ impl Place {
     }
 
     fn failed(&self, error: &Error) -> SourceError {
-        self.error(S3Failure::detailed(error))
+        self.error(S3Failure::of(error))
     }
 }
 

@@ -52,12 +52,6 @@ pub enum SourceError {
 }
 
 impl SourceError {
-    /// Turns every denial into [`S3Failure::Denied`].
-    pub(super) fn without_reason(self) -> Self {
-        let Self::Store { url, endpoint, failure } = self else { return self };
-        Self::Store { url, endpoint, failure: failure.without_reason() }
-    }
-
     /// Returns a suggested remedy.
     pub fn hint(&self) -> Option<String> {
         let hint = match self {

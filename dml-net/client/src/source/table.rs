@@ -42,18 +42,6 @@ impl TableSource {
         options: &ReadOptions,
         variable: impl Fn(&str) -> Option<String>,
     ) -> Result<Self, SourceError> {
-        let opened = Self::open_detailed(url, options, variable).await;
-        let Self(Content { bytes, chunks }, warning) = opened.map_err(SourceError::without_reason)?;
-        Ok(Self(Content { bytes, chunks: chunks.map_err(SourceError::without_reason).boxed() }, warning))
-    }
-
-    /// Like [`Self::from_variables`], but errors keep the store's reason for a denial.
-    #[doc(hidden)]
-    pub async fn open_detailed(
-        url: &TableUrl,
-        options: &ReadOptions,
-        variable: impl Fn(&str) -> Option<String>,
-    ) -> Result<Self, SourceError> {
         match &url.0 {
             Location::Bucket { url, is_prefix } => {
                 let settings = S3Settings::from_variables(variable)?;

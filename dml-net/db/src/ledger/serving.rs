@@ -134,26 +134,23 @@ impl Context {
 
 fn answer(coordinator: &Coordinator, now: Duration, ledger: &Ledger, query: &StatusQuery) -> StatusResponse {
     let mut response = StatusResponse::default();
-    let mut add_deployment = |key: &Key, samples: bool| {
+    let mut add_deployment = |key: &Key, files: bool| {
         let Some(status) = coordinator.deployment_status(now, ledger, key) else { return };
         let canary = status.deployment.canary.iter().map(|(model, _)| model);
-        for model in status.deployment.serving.iter().chain(canary).filter(|_| samples) {
-            let sample = coordinator.sample(key, model).cloned().unwrap_or_default();
-            response
-                .samples
-                .extend(ModelFile::find(ledger, key, model).map(|file| (key.clone(), file, sample)));
+        for model in status.deployment.serving.iter().chain(canary).filter(|_| files) {
+            response.files.extend(ModelFile::find(ledger, key, model).map(|file| (key.clone(), file)));
         }
         response.deployments.push(status);
     };
     match query {
-        StatusQuery::Deployment { key, samples } => add_deployment(key, *samples),
-        StatusQuery::Deployments { owner, prefix, after, limit, samples } => {
+        StatusQuery::Deployment { key, files } => add_deployment(key, *files),
+        StatusQuery::Deployments { owner, prefix, after, limit, files } => {
             let mut keys = ledger.deployments().map(|(key, _)| key).filter(|key| {
                 owner.as_deref().is_none_or(|owner| owner == key.owner())
                     && key.name().starts_with(prefix)
                     && after.as_ref().is_none_or(|after| after < *key)
             });
-            keys.by_ref().take(*limit).for_each(|key| add_deployment(key, *samples));
+            keys.by_ref().take(*limit).for_each(|key| add_deployment(key, *files));
             response.has_more = keys.next().is_some();
         }
         StatusQuery::Task(key) => response.tasks.extend(coordinator.task_status(ledger, key)),

@@ -7,10 +7,10 @@ use std::{
 
 use async_trait::async_trait;
 use dml_core::{
-    Digest, FeatureLevel, NodeId,
+    Digest, NodeId,
     ledger::{
-        Actor, Annotations, Batch, Command, ContentRef, DeploymentChange, Key, LedgerId, Operation, Outcome,
-        PartResult, Query, Rejection, TaskChange, WorkflowChange,
+        Actor, Annotations, Batch, Command, ContentRef, DeploymentChange, FORMAT, Key, LedgerId, Operation,
+        Outcome, PartResult, Query, Rejection, TaskChange, WorkflowChange,
     },
     workflow::{Cause, Definition, StepDefinition},
 };
@@ -25,6 +25,7 @@ use super::{
 const VERSION_1: &str = include_str!("../../tests/fixtures/ledger-1.txt");
 const VERSION_2: &str = include_str!("../../tests/fixtures/ledger-2.txt");
 const VERSION_3: &str = include_str!("../../tests/fixtures/ledger-3.txt");
+const VERSION_4: &str = include_str!("../../tests/fixtures/ledger-4.txt");
 const VERSION_5: &str = include_str!("../../tests/fixtures/ledger-5.txt");
 
 fn records(fixture: &str) -> Vec<(Digest, Vec<u8>)> {
@@ -236,7 +237,7 @@ fn sample_with_barrier() -> StoredReplica {
     let mut sample = sample_with_serving();
     let ledger = &mut sample.snapshot.as_mut().unwrap().ledger;
     let mut barrier = Batch::new(0, u64::MAX, Vec::new());
-    barrier.barrier = Some(FeatureLevel::new(3));
+    barrier.barrier = Some(3);
     ledger.apply(&barrier);
     let parts = ledger.export(&admin()).into_iter().flat_map(|item| item.into_parts()).zip(200..);
     let imports = parts.map(|(part, id)| {
@@ -249,12 +250,22 @@ fn sample_with_barrier() -> StoredReplica {
     sample
 }
 
-#[tokio::test]
-async fn version_3_is_written_identically_and_marks_the_barrier_and_the_snapshot() {
-    let written = written(sample_with_barrier()).await;
-    assert!(written == VERSION_3, "the format has changed to:\n{written}");
+#[test]
+fn version_3_is_read() {
     assert_eq!(StoredReplica::decode(&records(VERSION_3)).unwrap(), sample_with_barrier());
-    assert_eq!(written.matches(r#""ledger_format":3"#).count(), 2);
+}
+
+#[test]
+fn a_log_of_version_2_is_raised_by_the_next_batch() {
+    let stored = StoredReplica::decode(&records(VERSION_2)).unwrap();
+    let mut state = stored.snapshot.unwrap();
+    stored.entries.values().for_each(|entry| drop(state.apply(entry)));
+    assert_eq!(state.ledger.level(), 2);
+    let items = state.ledger.export(&admin());
+    let mut batch = Batch::new(0, u64::MAX, Vec::new());
+    batch.barrier = Some(FORMAT);
+    state.ledger.apply(&batch);
+    assert_eq!((state.ledger.level(), state.ledger.export(&admin())), (FORMAT, items));
 }
 
 /// Returns a batch that defines a workflow with the triggers `decay` and `trial`, and fires one of them. It also has
@@ -280,7 +291,7 @@ fn retraining(name: &str, cause: Cause, first_id: u8) -> Batch {
 fn sample_with_retraining() -> StoredReplica {
     let barrier = |level| {
         let mut batch = Batch::new(0, u64::MAX, Vec::new());
-        batch.barrier = Some(FeatureLevel::new(level));
+        batch.barrier = Some(level);
         batch
     };
     let mut sample = sample();
@@ -295,26 +306,15 @@ fn sample_with_retraining() -> StoredReplica {
     sample
 }
 
-#[tokio::test]
-async fn version_4_is_written_identically_and_replayed() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/ledger-4.txt");
-    let written = written(sample_with_retraining()).await;
-    // Even `DML_REWRITE=1` only creates the fixture, and never changes it.
-    if std::env::var_os("DML_REWRITE").is_some() && !std::fs::exists(path).unwrap() {
-        std::fs::write(path, &written).unwrap();
-    }
-    let fixture = std::fs::read_to_string(path).unwrap();
-    assert!(written == fixture, "the format has changed to:\n{written}");
-    // Release 0.3.0 reads the first barrier, and refuses the second one and the snapshot.
-    assert_eq!([3, 4].map(|format| fixture.matches(&format!(r#""ledger_format":{format}"#)).count()), [1, 2]);
-
-    let stored = StoredReplica::decode(&records(&fixture)).unwrap();
+#[test]
+fn version_4_is_read_and_replayed() {
+    let stored = StoredReplica::decode(&records(VERSION_4)).unwrap();
     assert_eq!(stored, sample_with_retraining());
     let mut state = stored.snapshot.unwrap();
     for entry in stored.entries.values() {
         state.apply(entry);
     }
-    assert_eq!(state.ledger.level(), FeatureLevel::new(4));
+    assert_eq!(state.ledger.level(), 4);
     for (name, cause) in [("workflow:team:stored", Cause::Decay), ("workflow:team:replayed", Cause::Trial)] {
         let workflow = key(name);
         let triggers = &state.ledger.workflow(&workflow).unwrap().current().definition.triggers;
@@ -325,10 +325,10 @@ async fn version_4_is_written_identically_and_replayed() {
 }
 
 #[tokio::test]
-async fn version_5_is_written_identically_and_marks_the_barrier_and_the_snapshot() {
+async fn every_record_is_written_in_version_5() {
     let sample = || {
         let mut barrier = Batch::new(0, u64::MAX, Vec::new());
-        barrier.barrier = Some(FeatureLevel::new(5));
+        barrier.barrier = Some(5);
         let mut sample = sample_with_retraining();
         sample.snapshot.as_mut().unwrap().ledger.apply(&barrier);
         let position = LogPosition { term: 4, leader: 11, index: 9 };
@@ -336,15 +336,12 @@ async fn version_5_is_written_identically_and_marks_the_barrier_and_the_snapshot
         sample
     };
     let written = written(sample()).await;
-    assert!(written == VERSION_5, "the format has changed to:\n{written}");
+    // Release 0.5.0 gave some of these records an earlier version.
+    let marker = |format| format!(r#""ledger_format":{format}"#);
+    let expected =
+        (2..5).fold(VERSION_5.to_owned(), |text, format| text.replace(&marker(format), &marker(5)));
+    assert!(written == expected, "the format has changed to:\n{written}");
     assert_eq!(StoredReplica::decode(&records(VERSION_5)).unwrap(), sample());
-    assert_eq!(written.matches(r#""ledger_format":5"#).count(), 2);
-}
-
-#[tokio::test]
-async fn version_2_is_written_identically() {
-    let written = written(sample_with_serving()).await;
-    assert!(written == VERSION_2, "the format has changed to:\n{written}");
 }
 
 #[test]

@@ -33,10 +33,7 @@ pub(crate) fn without_remedy(note: &Note) -> Note {
 
 /// Returns the notes on a training. `word` is as for [`with_remedy`].
 pub fn training_notes(training: &TrainingView, word: &dyn Fn(Remedy) -> String) -> Vec<Note> {
-    // A worker of an earlier release does not send these.
-    let mut absent = metric_notes(training);
-    absent.retain(|note| training.notes.iter().all(|sent| sent.code != note.code));
-    training.notes.iter().chain(&absent).map(|note| with_remedy(note, word)).collect()
+    training.notes.iter().map(|note| with_remedy(note, word)).collect()
 }
 
 /// Returns advice on how to read or improve the metrics of a training.

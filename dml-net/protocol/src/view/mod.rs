@@ -158,8 +158,8 @@ pub use space::{OwnerSpace, Space, SpaceItem, SpaceQuery, SpaceView};
 pub use study::{StudyView, TrialsView};
 #[cfg(feature = "compute")]
 pub use table::{
-    DatasetView, DownloadOptions, InputFormats, InputSignature, Note, NoteList, ReadOptions, TablePreview,
-    TimeSpellings, UploadOptions, failed_rows,
+    DatasetView, DownloadOptions, EvaluationView, InputFormats, InputSignature, Note, NoteList, ReadOptions,
+    TablePreview, TimeSpellings, UploadOptions, failed_rows,
 };
 pub use task::{NewTask, TaskQuery, TaskState, TaskView};
 #[cfg(feature = "compute")]

@@ -87,6 +87,17 @@ pub struct NoteList {
     pub notes: Vec<Note>,
 }
 
+/// The result of evaluating a model on a dataset.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct EvaluationView {
+    /// The metrics.
+    #[serde(flatten)]
+    pub report: dml_compute::metrics::Report,
+    /// The notes on the rows, such as that the model was trained on them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<Note>,
+}
+
 /// The parameters of an upload.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
@@ -117,7 +128,7 @@ impl UploadOptions {
     #[doc(hidden)]
     pub fn path(&self) -> String {
         match &self.model {
-            // Earlier releases have only the other route, so it is used where it suffices.
+            // Only this route takes a stored dataset, or marks invalid rows.
             Some(model) if self.dataset.is_some() || self.max_failed.is_some() => {
                 format!("/v1/models/{}/inputs{}", escape(model), Self { model: None, ..self.clone() }.query())
             }

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use dml_compute::model::drift::{ARRIVAL_MS, Baseline, ColumnTest, Comparison, Sample, WINDOW_QUERIES};
 use dml_core::{
-    ErrorCode, Feature, Scope,
+    ErrorCode, Scope,
     ledger::{Deployment, Key, Namespace, Selector},
-    serving::{BinCounts, ModelFile},
+    serving::ModelFile,
 };
 use dml_net_protocol::{
     compile_once, literal,
@@ -37,12 +37,12 @@ impl Deployments<'_> {
     pub async fn drift(&self, user: &Requester, name: &str) -> Result<Page<DriftView>, Problem> {
         let ledger = self.0.ledger(user, Scope::Read)?;
         let key = own_key(&ledger, Namespace::Deployment, name)?;
-        let query = StatusQuery::Deployment { key: key.clone(), samples: true };
+        let query = StatusQuery::Deployment { key: key.clone(), files: true };
         let response = status::read(&ledger.cx, query, false).await?;
         response.deployments.first().ok_or_else(|| not_found(&key, ledger.own()))?;
         let mut items = Vec::new();
-        for (key, file, sample) in &response.samples {
-            items.push(measure(&ledger, key, file, sample).await?);
+        for (key, file) in &response.files {
+            items.push(measure(&ledger, key, file).await?);
         }
         Ok(Page { items, next_cursor: None })
     }
@@ -60,7 +60,7 @@ impl Deployments<'_> {
             return Err(Problem::of(ErrorCode::BadField, detail));
         }
         let key = own_key(&ledger, Namespace::Deployment, name)?;
-        let query = StatusQuery::Deployment { key: key.clone(), samples: false };
+        let query = StatusQuery::Deployment { key: key.clone(), files: false };
         let response = status::read(&ledger.cx, query, false).await?;
         response.deployments.first().ok_or_else(|| not_found(&key, ledger.own()))?;
 
@@ -129,13 +129,8 @@ fn points(model: &str, baseline: &Baseline, hours: Vec<DriftRecord>) -> Vec<Drif
     points
 }
 
-/// Compares one version's latest queries with its baseline. Until all nodes have streams, the coordinator's counts serve.
-pub(crate) async fn measure(
-    ledger: &UserLedger,
-    key: &Key,
-    file: &ModelFile,
-    coordinator: &BinCounts,
-) -> Result<DriftView, Problem> {
+/// Compares one version's latest queries with its baseline.
+pub(crate) async fn measure(ledger: &UserLedger, key: &Key, file: &ModelFile) -> Result<DriftView, Problem> {
     let worker = &ledger.cx.worker;
     let version = worker.serving.routes().version(key, file);
     let mut view = literal!(DriftView {
@@ -155,16 +150,9 @@ pub(crate) async fn measure(
         view.note = Some(note.into());
         return Ok(view);
     };
-    let comparison = match drift::recent(worker, &version, baseline.fingerprint()).await {
-        Ok((records, truncated_at_ms)) => {
-            view.until_ms = records.first().map(|record| record.time_ms as u64);
-            compare_recent(baseline, records, truncated_at_ms)
-        }
-        Err(problem) => {
-            worker.link.node_without(Feature::Streams).await.ok_or(problem)?;
-            baseline.compare(&Sample::new(coordinator.rows(), coordinator, 1))
-        }
-    };
+    let (records, truncated_at_ms) = drift::recent(worker, &version, baseline.fingerprint()).await?;
+    view.until_ms = records.first().map(|record| record.time_ms as u64);
+    let comparison = compare_recent(baseline, records, truncated_at_ms);
     view.queries = comparison.queries;
     if view.queries < MIN_QUERIES {
         view.note = Some(format!("drift needs at least {MIN_QUERIES} queries"));

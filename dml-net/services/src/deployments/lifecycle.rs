@@ -137,7 +137,7 @@ impl Deployments<'_> {
         let limit = limit(query)?;
         let mut page = Page { items: Vec::new(), next_cursor: None };
         if let Some((owner, prefix)) = ledger.own_prefix(query) {
-            let list = StatusQuery::Deployments { owner, prefix, after, limit, samples: false };
+            let list = StatusQuery::Deployments { owner, prefix, after, limit, files: false };
             let response = status::read(&ledger.cx, list, query.stale).await?;
             page.next_cursor =
                 response.deployments.last().filter(|_| response.has_more).map(|last| last.key.to_string());
@@ -180,10 +180,6 @@ impl Deployments<'_> {
         view.notes = Review { ledger: &ledger, key: &key }.rollback(&before).await;
         if view.promotions_paused {
             view.notes.push(paused_note(&view.name));
-        } else if is_promotable && !pauses {
-            let message = "a workflow may promote another version, because a rollback pauses promotions only once all nodes \
-                           are upgraded: use `dml deployment retrain --off`";
-            view.notes.push(Note::warning("promotions-not-paused", message));
         }
         Ok(view)
     }

@@ -100,16 +100,15 @@ impl ClusterState {
             prefix: String::new(),
             after: None,
             limit: usize::MAX,
-            samples: true,
+            files: true,
         };
         let response =
             timeout(COORDINATOR_TIMEOUT, status::read(&ledger.cx, query, false)).await.ok()?.ok()?;
         let deadline = Instant::now() + DRIFT_TIMEOUT;
         let mut reads = Vec::new();
-        for (key, file, sample) in response.samples {
+        for (key, file) in response.files {
             reads.push(async move {
-                let view =
-                    timeout_at(deadline, drift::measure(ledger, &key, &file, &sample)).await.ok()?.ok()?;
+                let view = timeout_at(deadline, drift::measure(ledger, &key, &file)).await.ok()?.ok()?;
                 Some((key.relative_to(own), view))
             });
         }

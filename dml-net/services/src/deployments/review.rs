@@ -277,7 +277,7 @@ impl Followers {
                 prefix: String::new(),
                 after,
                 limit: PAGE_SIZE,
-                samples: false,
+                files: false,
             };
             let page = status::read(&ledger.cx, query, false).await?;
             has_more = page.has_more;

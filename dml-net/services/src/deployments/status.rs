@@ -72,7 +72,7 @@ pub(crate) async fn deployment(
     stale: bool,
 ) -> Result<DeploymentStatus, Problem> {
     let response =
-        read(&ledger.cx, StatusQuery::Deployment { key: key.clone(), samples: false }, stale).await?;
+        read(&ledger.cx, StatusQuery::Deployment { key: key.clone(), files: false }, stale).await?;
     response.deployments.into_iter().next().ok_or_else(|| not_found(key, ledger.own()))
 }
 

@@ -92,9 +92,9 @@ pub(crate) async fn prepare(
     }
     let options = read_options(&new.read)?;
     let response =
-        status::read(cx, StatusQuery::Deployment { key: deployment.clone(), samples: true }, false).await?;
+        status::read(cx, StatusQuery::Deployment { key: deployment.clone(), files: true }, false).await?;
     let current = response.deployments.first().ok_or_else(|| not_found(deployment, ledger.own()))?;
-    let (_, file, _) = response.samples.first().ok_or_else(|| undeployed(deployment, ledger.own()))?;
+    let (_, file) = response.files.first().ok_or_else(|| undeployed(deployment, ledger.own()))?;
     let version = cx.worker.serving.routes().version(deployment, file);
     let model = version.slot.load_or_describe().await?;
     if let Some(coverage) = new.interval {

@@ -2,7 +2,7 @@
 
 use axum::http::StatusCode;
 use dml_net_protocol::{
-    json::{Json, JsonBody},
+    json::Json,
     permission::Permission::{Read, Write},
     problem::Problem,
     view::{AnnotationChange, Annotations, Collection},
@@ -10,7 +10,7 @@ use dml_net_protocol::{
 
 use crate::api::{
     call::{Call, Change},
-    extract::{NoParameters, PathParams, QueryParams},
+    extract::{JsonObject, NoParameters, PathParams, QueryParams},
     operations::Operations,
     responses::{JsonResult, no_content},
 };
@@ -39,7 +39,7 @@ async fn show(
 async fn change(
     PathParams((collection, id)): PathParams<(Collection, String)>,
     Change(services, user, key): Change,
-    JsonBody(change): JsonBody<AnnotationChange>,
+    JsonObject(change): JsonObject<AnnotationChange>,
 ) -> Result<StatusCode, Problem> {
     services.annotations().change(&user, collection, &id, &key, change).await.map(no_content)
 }

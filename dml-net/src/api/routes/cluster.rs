@@ -2,7 +2,7 @@
 
 use axum::{extract::Path, http::HeaderMap};
 use dml_net_protocol::{
-    json::{Json, JsonBody},
+    json::Json,
     literal,
     permission::Permission::{Admin, DbNode, Public, Read},
     problem::Problem,
@@ -28,7 +28,7 @@ use serde_json::json;
 
 use crate::api::{
     call::Call,
-    extract::QueryParams,
+    extract::{JsonObject, QueryParams},
     operations::{
         Operation, Operations,
         content::{strings, text},
@@ -194,7 +194,7 @@ async fn logs(
 async fn search_logs(
     Call(services, user): Call,
     headers: HeaderMap,
-    JsonBody(query): JsonBody<LogQuery>,
+    JsonObject(query): JsonObject<LogQuery>,
 ) -> JsonResult<LogResults> {
     services.cluster().search_logs(&user, credential(&headers), query).await.map(Json)
 }

@@ -7,7 +7,7 @@ use axum::{
 };
 use dml_core::RecordKind;
 use dml_net_protocol::{
-    json::{CachedJson, Json, JsonBody},
+    json::{CachedJson, Json},
     permission::Permission::{Read, Write},
     problem::Problem,
     view::{
@@ -21,7 +21,7 @@ use serde_json::json;
 
 use crate::api::{
     call::Call,
-    extract::{Idempotent, QueryParams},
+    extract::{Idempotent, JsonObject, QueryParams},
     negotiation::lenient_download_format,
     operations::{
         Operation, Operations,
@@ -260,7 +260,7 @@ async fn download(
 async fn retype(
     Call(services, user): Call,
     Path(id): Path<String>,
-    JsonBody(request): JsonBody<RetypeRequest>,
+    JsonObject(request): JsonObject<RetypeRequest>,
 ) -> Result<Response, Problem> {
     let view = services.datasets().retype(&user, &id, request).await?;
     Ok((StatusCode::CREATED, Json(view)).into_response())
@@ -269,7 +269,7 @@ async fn retype(
 async fn replace_notes(
     Call(services, user): Call,
     Path(id): Path<String>,
-    JsonBody(notes): JsonBody<NoteList>,
+    JsonObject(notes): JsonObject<NoteList>,
 ) -> JsonResult<NoteList> {
     services.datasets().replace_notes(&user, &id, notes).await.map(Json)
 }
@@ -277,7 +277,7 @@ async fn replace_notes(
 async fn replace_time_spellings(
     Call(services, user): Call,
     Path(id): Path<String>,
-    JsonBody(spellings): JsonBody<TimeSpellings>,
+    JsonObject(spellings): JsonObject<TimeSpellings>,
 ) -> JsonResult<TimeSpellings> {
     services.datasets().replace_time_spellings(&user, &id, spellings).await.map(Json)
 }
@@ -285,7 +285,7 @@ async fn replace_time_spellings(
 async fn replace_formats(
     Call(services, user): Call,
     Path(id): Path<String>,
-    JsonBody(formats): JsonBody<InputFormats>,
+    JsonObject(formats): JsonObject<InputFormats>,
 ) -> JsonResult<InputFormats> {
     services.datasets().replace_formats(&user, &id, formats).await.map(Json)
 }

@@ -5,7 +5,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use dml_net_protocol::{
-    json::{Json, JsonBody},
+    json::Json,
     literal,
     permission::Permission::{Read, Write},
     problem::Problem,
@@ -18,7 +18,7 @@ use dml_net_protocol::{
 
 use crate::api::{
     call::{Call, Change},
-    extract::{NoParameters, PathParams, QueryParams, ShowQuery},
+    extract::{JsonObject, NoParameters, PathParams, QueryParams, ShowQuery},
     operations::{Operations, content::text},
     responses::{JsonResult, PageResponse, no_content},
 };
@@ -128,7 +128,7 @@ fn declare_tasks(api: &mut Operations) {
 async fn deploy(
     PathParams(name): PathParams<String>,
     Change(services, user, key): Change,
-    JsonBody(new): JsonBody<NewDeployment>,
+    JsonObject(new): JsonObject<NewDeployment>,
 ) -> JsonResult<DeploymentView> {
     services.deployments().deploy(&user, &name, &key, new).await.map(Json)
 }
@@ -173,7 +173,7 @@ async fn compare(
 async fn withdraw(
     PathParams(name): PathParams<String>,
     Change(services, user, key): Change,
-    JsonBody(new): JsonBody<NewWithdrawal>,
+    JsonObject(new): JsonObject<NewWithdrawal>,
 ) -> JsonResult<DeploymentView> {
     services.deployments().withdraw(&user, &name, &key, &new.model).await.map(Json)
 }
@@ -217,7 +217,7 @@ async fn lineage(
 async fn submit_task(
     PathParams(name): PathParams<String>,
     Change(services, user, key): Change,
-    JsonBody(new): JsonBody<NewTask>,
+    JsonObject(new): JsonObject<NewTask>,
 ) -> Result<Response, Problem> {
     services.deployments().submit_task(&user, &name, &key, new).await.map(accepted)
 }

@@ -8,7 +8,7 @@ use axum::{
 };
 use dml_compute::{model::CategoryReport, table::OutputFormat};
 use dml_net_protocol::{
-    json::{Json, JsonBody},
+    json::Json,
     permission::Permission::{Read, Write},
     problem::Problem,
     view::{EnsemblePredictions, EnsembleView, NewFit, Note, RowsToPredict},
@@ -19,7 +19,7 @@ use serde_json::json;
 
 use crate::api::{
     call::Call,
-    extract::{Idempotent, QueryParams, parse_wait},
+    extract::{Idempotent, JsonObject, QueryParams, parse_wait},
     negotiation::negotiate_format,
     note_headers,
     online::{
@@ -117,7 +117,7 @@ async fn read_fit(request: Request) -> Result<NewFit, Problem> {
     }
     let mut request = Request::new(Body::from(body));
     *request.headers_mut() = headers;
-    let JsonBody(new) = JsonBody::<NewFit>::from_request(request, &()).await?;
+    let JsonObject(new) = JsonObject::<NewFit>::from_request(request, &()).await?;
     Ok(new)
 }
 

@@ -3,7 +3,7 @@
 use axum::extract::Request;
 use dml_core::ledger::{ContentRef, Key};
 use dml_net_protocol::{
-    json::{Json, JsonBody},
+    json::Json,
     permission::Permission::{Admin, Read},
     problem::Problem,
     view::{BackupItem, LedgerView, NameQuery, NamedVersion, NewRecovery, Page},
@@ -12,7 +12,7 @@ use serde::Deserialize;
 
 use crate::api::{
     call::Call,
-    extract::{Idempotent, QueryParams, SavedJson},
+    extract::{Idempotent, JsonObject, QueryParams, SavedJson},
     operations::{
         Operations,
         content::{FILE, binary, text},
@@ -68,7 +68,7 @@ async fn status(Call(services, user): Call) -> JsonResult<LedgerView> {
 
 async fn recover(
     Call(services, user): Call,
-    JsonBody(recovery): JsonBody<NewRecovery>,
+    JsonObject(recovery): JsonObject<NewRecovery>,
 ) -> JsonResult<LedgerView> {
     services.cluster().recover_ledger(&user, recovery).await.map(Json)
 }

@@ -1,7 +1,7 @@
 //! The operations on algorithms and models.
 
 use axum::{
-    extract::Path,
+    extract::{JsonObject, Path},
     http::{HeaderMap, header},
     response::{Html, IntoResponse, Response},
 };
@@ -10,12 +10,12 @@ use dml_compute::{
     metrics::{Report, SegmentScores},
 };
 use dml_net_protocol::{
-    json::{CachedJson, Json, JsonBody},
+    json::{CachedJson, Json},
     permission::Permission::{Read, Write},
     problem::Problem,
     view::{
-        Annotated, ComparisonRequest, DependenceQuery, DependenceView, ModelComparison, ModelView,
-        NewEvaluation, NoteList, OnlinePredictions, Page, Paging, RowsToPredict, SegmentQuery,
+        Annotated, ComparisonRequest, DependenceQuery, DependenceView, EvaluationView, ModelComparison,
+        ModelView, NewEvaluation, NoteList, OnlinePredictions, Page, Paging, RowsToPredict, SegmentQuery,
     },
 };
 use serde::Deserialize;
@@ -66,14 +66,14 @@ pub(super) fn declare(api: &mut Operations) {
         .query("by", text(), BY)
         .response("200", "The report.", [("text/html", text())]);
     let new = api.json_body::<NewEvaluation>();
-    let report = api.json_body::<Report>();
+    let report = api.json_body::<EvaluationView>();
     api.post(
         "/v1/models/{id}/evaluate",
         Read,
         evaluate,
         "Evaluates a model on a dataset that contains its target",
     )
-    .description("All rows are used. A note in the headers says if the model was trained on them, or if that is unknown.")
+    .description("All rows are used. A note says if the model was trained on them, or if that is unknown.")
     .request_body([new])
     .response_header("DML-Notes", "The notes on the rows, as a JSON array.")
     .response_header("DML-Warnings", "The warnings as text.")
@@ -221,21 +221,17 @@ async fn html_report(
 async fn evaluate(
     Call(services, user): Call,
     Path(id): Path<String>,
-    JsonBody(new): JsonBody<NewEvaluation>,
+    JsonObject(new): JsonObject<NewEvaluation>,
 ) -> Result<Response, Problem> {
     let (report, notes) = services.models().evaluate(&user, &id, &new.dataset).await?;
-    let mut response = Json(report).into_response();
-    // A step's request bypasses the middleware that rewords the notes and writes these headers again.
-    if !notes.is_empty() {
-        note_headers::insert(response.headers_mut(), &notes);
-    }
+    let response = Json(EvaluationView { report, notes: notes.clone() }).into_response();
     Ok(note_headers::attach(response, &notes))
 }
 
 async fn compare(
     Call(services, user): Call,
     Path(id): Path<String>,
-    JsonBody(request): JsonBody<ComparisonRequest>,
+    JsonObject(request): JsonObject<ComparisonRequest>,
 ) -> Result<Json<ModelComparison>, Problem> {
     services.models().compare(&user, &id, request).await.map(Json)
 }

@@ -6,7 +6,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use dml_net_protocol::{
-    json::{Json, JsonBody},
+    json::Json,
     literal,
     permission::Permission::{Read, Write},
     problem::Problem,
@@ -20,7 +20,7 @@ use serde_json::json;
 
 use crate::api::{
     call::Call,
-    extract::{PathParams, QueryParams},
+    extract::{JsonObject, PathParams, QueryParams},
     negotiation::download_format,
     operations::{
         Operations,
@@ -136,7 +136,7 @@ async fn download(
 async fn store(
     Call(services, user): Call,
     PathParams(name): PathParams<String>,
-    JsonBody(new): JsonBody<NewLogDataset>,
+    JsonObject(new): JsonObject<NewLogDataset>,
 ) -> Result<Response, Problem> {
     let dataset = services.deployments().store_prediction_log(&user, &name, new).await?;
     Ok((StatusCode::CREATED, Json(dataset)).into_response())
@@ -181,7 +181,7 @@ async fn health(
 async fn retrain(
     Call(services, user): Call,
     PathParams(name): PathParams<String>,
-    JsonBody(new): JsonBody<NewRetraining>,
+    JsonObject(new): JsonObject<NewRetraining>,
 ) -> JsonResult<RetrainingView> {
     services.deployments().retrain(&user, &name, new).await.map(Json)
 }

@@ -21,7 +21,7 @@ use super::{
 };
 use crate::api::{
     call::Call,
-    extract::{Idempotent, QueryParams, WellFormed},
+    extract::{Idempotent, JsonObject, QueryParams},
     negotiation::{download_format, lenient_download_format},
     operations::{
         Operations,
@@ -81,7 +81,7 @@ pub(super) fn declare(api: &mut Operations) {
 async fn create(
     Call(services, user): Call,
     Idempotent(key): Idempotent,
-    WellFormed(request): WellFormed<PredictionRequest>,
+    JsonObject(request): JsonObject<PredictionRequest>,
 ) -> Result<Response, Problem> {
     let (created, version) = services.predictions().create(&user, &key, request).await?;
     let mut response = accepted(RecordKind::Prediction, created.view.id, created);

@@ -6,7 +6,7 @@ use axum::{
 };
 use dml_core::ErrorCode;
 use dml_net_protocol::{
-    json::{Json, JsonBody},
+    json::Json,
     permission::Permission::{Read, Write},
     problem::Problem,
     view::{
@@ -19,7 +19,7 @@ use serde_json::json;
 
 use crate::api::{
     call::{Call, Change},
-    extract::{Idempotent, PathParams, QueryParams, StaleQuery},
+    extract::{Idempotent, JsonObject, PathParams, QueryParams, StaleQuery},
     operations::{
         Operations,
         content::{FILE, binary, expected_version, strings, text, version_number},
@@ -182,7 +182,7 @@ async fn version(
 async fn annotate(
     PathParams(Target { name, version }): PathParams<Target>,
     Change(services, user, key): Change,
-    JsonBody(change): JsonBody<AnnotationChange>,
+    JsonObject(change): JsonObject<AnnotationChange>,
 ) -> Result<StatusCode, Problem> {
     services.registry().annotate(&user, &name, version, &key, change).await.map(no_content)
 }
@@ -213,7 +213,7 @@ async fn alias(
 async fn set_alias(
     PathParams((name, alias)): PathParams<(String, String)>,
     Change(services, user, key): Change,
-    JsonBody(change): JsonBody<NewAlias>,
+    JsonObject(change): JsonObject<NewAlias>,
 ) -> JsonResult<NamedVersion> {
     services.registry().set_alias(&user, &name, alias, &key, change).await.map(Json)
 }
@@ -254,7 +254,7 @@ async fn register(
         (from_query(&query)?, Some(content_upload(request)))
     } else {
         query.allow_only(&[])?;
-        (JsonBody::<NewModelVersion>::from_request(request, &()).await?.0, None)
+        (JsonObject::<NewModelVersion>::from_request(request, &()).await?.0, None)
     };
     services.registry().register(&user, &name, new, upload, &key).await.map(Created)
 }

@@ -23,7 +23,7 @@ use super::{
 };
 use crate::api::{
     call::Call,
-    extract::{Idempotent, QueryParams, WellFormed},
+    extract::{Idempotent, JsonObject, QueryParams},
     negotiation::negotiate,
     operations::{
         Operations,
@@ -84,7 +84,7 @@ pub(super) fn declare(api: &mut Operations) {
 async fn create(
     Call(services, user): Call,
     Idempotent(key): Idempotent,
-    WellFormed(request): WellFormed<StudyRequest>,
+    JsonObject(request): JsonObject<StudyRequest>,
 ) -> Result<Response, Problem> {
     let created = services.studies().create(&user, &key, request).await?;
     Ok(accepted(RecordKind::Study, created.view.id, created))

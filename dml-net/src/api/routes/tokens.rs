@@ -5,7 +5,6 @@ use axum::{
     http::{HeaderMap, StatusCode},
 };
 use dml_net_protocol::{
-    json::JsonBody,
     permission::Permission::Admin,
     problem::Problem,
     view::{NewRevocation, Paging, RevocationView, TokenRequest, TokenView},
@@ -14,7 +13,7 @@ use dml_net_transport::identity::admin_proof::credential;
 
 use crate::api::{
     call::Call,
-    extract::{Idempotent, QueryParams, WellFormed},
+    extract::{Idempotent, JsonObject, QueryParams},
     operations::Operations,
     responses::{Created, PageResponse, no_content},
 };
@@ -42,7 +41,7 @@ async fn create_token(
     Call(services, user): Call,
     Idempotent(key): Idempotent,
     headers: HeaderMap,
-    WellFormed(new): WellFormed<TokenRequest>,
+    JsonObject(new): JsonObject<TokenRequest>,
 ) -> Result<Created<TokenView>, Problem> {
     services.credentials().create_token(&user, &key, credential(&headers), new).await.map(Created)
 }
@@ -61,7 +60,7 @@ async fn delete_token(Call(services, user): Call, Path(id): Path<String>) -> Res
 async fn revoke(
     Call(services, user): Call,
     headers: HeaderMap,
-    JsonBody(new): JsonBody<NewRevocation>,
+    JsonObject(new): JsonObject<NewRevocation>,
 ) -> Result<Created<NewRevocation>, Problem> {
     services.credentials().revoke(&user, credential(&headers), new).await.map(Created)
 }

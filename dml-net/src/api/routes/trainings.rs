@@ -16,7 +16,7 @@ use super::{
 };
 use crate::api::{
     call::Call,
-    extract::{Idempotent, QueryParams, WellFormed},
+    extract::{Idempotent, JsonObject, QueryParams},
     negotiation::download_format,
     operations::{
         Operations,
@@ -81,7 +81,7 @@ async fn create(
     Call(services, user): Call,
     Idempotent(key): Idempotent,
     headers: HeaderMap,
-    WellFormed(request): WellFormed<TrainingRequest>,
+    JsonObject(request): JsonObject<TrainingRequest>,
 ) -> Result<Response, Problem> {
     if request.time_limit.is_some() {
         let updates = services.trainings().create_within(&user, &key, request).await?;
@@ -126,7 +126,7 @@ async fn predictions(
 async fn request_like(
     Call(services, user): Call,
     Path(id): Path<String>,
-    WellFormed(given): WellFormed<TrainingOverrides>,
+    JsonObject(given): JsonObject<TrainingOverrides>,
 ) -> JsonResult<RepeatedRequest> {
     services.trainings().request_like(&user, &id, given.into()).await.map(Json)
 }

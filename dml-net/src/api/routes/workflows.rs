@@ -7,7 +7,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use dml_net_protocol::{
-    json::{Json, JsonBody},
+    json::Json,
     literal,
     permission::Permission::{Read, Write},
     problem::Problem,
@@ -22,7 +22,7 @@ use serde_json::{Map, Value, json};
 
 use crate::api::{
     call::{Call, Change},
-    extract::{NoParameters, PathParams, QueryParams, ShowQuery, StaleQuery},
+    extract::{JsonObject, NoParameters, PathParams, QueryParams, ShowQuery, StaleQuery},
     operations::{Operations, content::text},
     responses::{JsonResult, PageResponse, no_content},
 };
@@ -121,14 +121,14 @@ fn declare_runs(api: &mut Operations) {
 async fn check(
     Call(services, user): Call,
     _: QueryParams<NoParameters>,
-    JsonBody(new): JsonBody<NewWorkflow>,
+    JsonObject(new): JsonObject<NewWorkflow>,
 ) -> JsonResult<WorkflowCheck> {
     services.workflows().check(&user, new).await.map(Json)
 }
 
 async fn apply(
     Change(services, user, key): Change,
-    JsonBody(new): JsonBody<NewWorkflow>,
+    JsonObject(new): JsonObject<NewWorkflow>,
 ) -> JsonResult<WorkflowView> {
     services.workflows().apply(&user, &key, new).await.map(Json)
 }
@@ -192,7 +192,7 @@ async fn schema(Call(services, user): Call, _: QueryParams<NoParameters>) -> Jso
 
 async fn start_run(
     Change(services, user, key): Change,
-    JsonBody(new): JsonBody<NewRun>,
+    JsonObject(new): JsonObject<NewRun>,
 ) -> Result<Response, Problem> {
     services.workflows().start_run(&user, &key, new).await.map(accepted)
 }
@@ -204,7 +204,7 @@ async fn webhook(
 ) -> Result<Response, Problem> {
     let body = match request.body().size_hint().exact() {
         Some(0) => Value::Object(Default::default()),
-        _ => JsonBody::from_request(request, &()).await?.0,
+        _ => JsonObject::from_request(request, &()).await?.0,
     };
     services.workflows().webhook(&user, &name, &key, body).await.map(accepted)
 }
@@ -212,7 +212,7 @@ async fn webhook(
 async fn backfill(
     PathParams(name): PathParams<String>,
     Change(services, user, key): Change,
-    JsonBody(new): JsonBody<NewBackfill>,
+    JsonObject(new): JsonObject<NewBackfill>,
 ) -> JsonResult<BackfillView> {
     services.workflows().backfill(&user, &name, &key, new).await.map(Json)
 }

@@ -24,19 +24,18 @@ use std::{
 
 use axum::body::Bytes;
 use dml_compute::table::{STREAM_END, stream_part};
-use dml_core::{Digest, id::Digester, training::State};
+use dml_core::{Digest, RecordKind, id::Digester};
 use dml_net_client::client::UploadChunk;
-use dml_net_protocol::view::{
-    Annotations, BackupItem, Collection, DatasetDetails, StudyView, TrainedView, TrainingView,
-};
+use dml_net_protocol::view::{Annotations, BackupItem, Collection, DatasetDetails};
 use futures_util::{
     StreamExt,
     stream::{self, BoxStream},
 };
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::value::RawValue;
 use tokio::io::AsyncReadExt;
 
+use super::records::{Common, SavedStudy, SavedTraining};
 use crate::snapshot::{
     index::INDEX,
     report::{Counts, SnapshotError},
@@ -54,8 +53,10 @@ pub(super) struct Contents {
     /// True if the user may not restore versions as they were, so that they are written as new ones.
     pub(super) rewrites_versions: bool,
     pub(super) datasets: Vec<DatasetDetails>,
-    pub(super) trainings: Vec<TrainingView>,
-    pub(super) studies: Vec<StudyView>,
+    pub(super) trainings: Vec<SavedTraining>,
+    pub(super) studies: Vec<SavedStudy>,
+    /// The trainings and studies that the user may not restore.
+    pub(super) trusted: Vec<TrustedResource>,
     pub(super) versions: Vec<BackupItem>,
     /// By `OWNER:NAME`.
     pub(super) deployments: BTreeMap<String, SavedDeployment>,
@@ -65,7 +66,7 @@ pub(super) struct Contents {
     pub(super) annotations: BTreeMap<Collection, BTreeMap<String, Annotations>>,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 pub(super) struct SavedDeployment {
     pub(super) serving: SavedVersion,
     pub(super) canary: Option<SavedCanary>,
@@ -74,13 +75,13 @@ pub(super) struct SavedDeployment {
     pub(super) min_workers: u16,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 pub(super) struct SavedCanary {
     pub(super) version: SavedVersion,
     pub(super) percent: u8,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 pub(super) struct SavedVersion {
     /// `OWNER:NAME@NUMBER`.
     pub(super) model: String,
@@ -88,7 +89,7 @@ pub(super) struct SavedVersion {
     pub(super) digest: Digest,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 pub(super) struct SavedWorkflow {
     /// The source of each version before the applied one, oldest first.
     pub(super) earlier: Vec<String>,
@@ -106,10 +107,13 @@ pub(super) enum DataFile {
     Chunks { store: Store, files: Vec<(String, Digest)>, is_table: bool },
 }
 
-pub(super) fn finished_models(training: &TrainingView) -> Vec<&TrainedView> {
-    let mut models: Vec<_> = training.models.iter().filter(|model| model.state == State::Succeeded).collect();
-    models.sort_by_key(|model| model.place);
-    models
+/// A training or a study that only an administrator can restore, because the cluster would take its results on trust.
+pub(super) struct TrustedResource {
+    pub(super) kind: RecordKind,
+    pub(super) id: Digest,
+    pub(super) name: Option<String>,
+    /// The names and files of its finished models, best first.
+    pub(super) models: Vec<(String, DataFile)>,
 }
 
 impl Contents {
@@ -132,6 +136,7 @@ impl Contents {
             directory: directory.into(),
             elsewhere: BTreeMap::new(),
             rewrites_versions: false,
+            trusted: Vec::new(),
             datasets: read_views(&directory.join("datasets"))?,
             trainings: read_views(&directory.join("trainings"))?,
             studies: if studies.exists() { read_views(&studies)? } else { Vec::new() },
@@ -143,10 +148,24 @@ impl Contents {
         // The last resource to receive a name keeps it, so superseded resources go first.
         let order = |id: Digest, created_ms: u64| (!renamed.contains(&id), created_ms, id);
         contents.datasets.sort_by_key(|dataset| order(dataset.id, dataset.created_ms));
-        contents.trainings.sort_by_key(|training| order(training.id, training.created_ms));
-        contents.studies.sort_by_key(|study| order(study.id, study.created_ms));
+        contents.trainings.sort_by_key(|training| order(training.common.id, training.common.created_ms));
+        contents.studies.sort_by_key(|study| order(study.common.id, study.common.created_ms));
         contents.versions.sort_by(|a, b| (&a.key, a.version.number).cmp(&(&b.key, b.version.number)));
         Ok(contents)
+    }
+
+    /// Leaves of the trainings and studies what a user who is no administrator can restore.
+    pub(super) fn keep_only_models(&mut self) {
+        for training in std::mem::take(&mut self.trainings) {
+            let files = training.finished_models().map(|(name, digest)| (name.into(), self.model(digest)));
+            let models = files.collect();
+            let Common { id, name, .. } = training.common;
+            self.trusted.push(TrustedResource { kind: RecordKind::Training, id, name, models });
+        }
+        for study in self.studies.drain(..) {
+            let Common { id, name, .. } = study.common;
+            self.trusted.push(TrustedResource { kind: RecordKind::Study, id, name, models: Vec::new() });
+        }
     }
 
     pub(super) fn table(&self, dataset: Digest) -> DataFile {
@@ -159,7 +178,11 @@ impl Contents {
         DataFile::Whole(path, digest)
     }
 
-    pub(super) fn model(&self, digest: Digest) -> DataFile {
+    pub(super) async fn read_model(&self, digest: Digest) -> Result<Bytes, SnapshotError> {
+        Store::directory(self.directory.clone()).read_checked(&format!("models/{digest}.dml"), digest).await
+    }
+
+    fn model(&self, digest: Digest) -> DataFile {
         DataFile::Whole(self.directory.join(format!("models/{digest}.dml")), Some(digest))
     }
 
@@ -173,8 +196,8 @@ impl Contents {
         let models = self
             .trainings
             .iter()
-            .flat_map(finished_models)
-            .filter_map(|model| Some(self.model(model.digest?)));
+            .flat_map(SavedTraining::finished_models)
+            .map(|(_, digest)| self.model(digest));
         let contents =
             self.versions.iter().filter_map(|item| Some(self.content(item.version.content?.digest)));
         tables.chain(models).chain(contents).collect()
@@ -184,7 +207,7 @@ impl Contents {
         Counts {
             datasets: self.datasets.len() as u64,
             trainings: self.trainings.len() as u64,
-            models: self.trainings.iter().flat_map(finished_models).count() as u64,
+            models: self.trainings.iter().flat_map(SavedTraining::finished_models).count() as u64,
             studies: self.studies.len() as u64,
             versions: self.versions.len() as u64,
             deployments: self.deployments.len() as u64,

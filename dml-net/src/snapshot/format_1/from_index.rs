@@ -1,26 +1,23 @@
-//! Presents a snapshot of format 2 as the requests that repeat it, for a user who may not import stored state.
+//! Presents a snapshot of format 2 as the requests that add its items, for a user who may not import stored state.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
+use dml_compute::plan::internal::{Leaderboard, StoredReport};
 use dml_core::{
-    Digest, Job, RecordKind, Study, Training,
-    id::Digester,
+    Digest, Record, RecordKind, Training,
     ledger::{Deployment, Key, ModelVersion, Namespace, SavedState},
-    record::{Body, Names},
-    study::Strategy,
-    training::State,
+    record::Names,
 };
 use dml_net_protocol::{
     backup::SavedResource,
-    view::{
-        Annotations, Collection, DatasetDetails, DatasetView, NewEnsemble, NewSpace, StudyView, TrainedView,
-        TrainingView,
-    },
+    view::{Annotations, Collection, DatasetDetails, DatasetView},
 };
 use dml_net_services::record_annotations;
 use serde_json::{from_value, json};
 
-use super::contents::{Contents, DataFile, SavedCanary, SavedDeployment, SavedVersion, SavedWorkflow};
+use super::contents::{
+    Contents, DataFile, SavedCanary, SavedDeployment, SavedVersion, SavedWorkflow, TrustedResource,
+};
 use crate::snapshot::{
     files::{blob_files, read_records},
     index::{Index, bearer, label, needs_admin},
@@ -28,7 +25,7 @@ use crate::snapshot::{
     store::Store,
 };
 
-/// Returns what `owner` can repeat, and reports the rest of what an administrator would restore as omitted.
+/// Returns what `owner` can restore, and reports the rest of what an administrator would restore as omitted.
 pub(super) async fn contents(
     store: &Store,
     mut index: Index,
@@ -67,12 +64,14 @@ pub(super) async fn contents(
                 .insert(id, chunks(store, &saved, dataset.chunks.iter().map(|chunk| chunk.digest), true));
             Collection::Datasets
         } else if let Some(training) = saved.root.training() {
-            let view = training_view(store, id, training, &saved).await;
-            let view = report.tolerate(RecordKind::Training.name(), label(id, names), view)?;
-            contents.trainings.extend(view.map(|view| TrainingView { name: name_of(names), ..view }));
+            let models = finished_models(store, id, training, &saved).await;
+            let models = report.tolerate(entry.kind.name(), label(id, names), models)?;
+            let trusted = |models| TrustedResource { kind: entry.kind, id, name: name_of(names), models };
+            contents.trusted.extend(models.map(trusted));
             Collection::Trainings
-        } else if let Some(study) = saved.root.body.as_ref().and_then(Body::as_study) {
-            contents.studies.push(study_view(id, name_of(names), study));
+        } else if entry.kind == RecordKind::Study {
+            let study = TrustedResource { kind: entry.kind, id, name: name_of(names), models: Vec::new() };
+            contents.trusted.push(study);
             Collection::Studies
         } else {
             continue;
@@ -140,7 +139,7 @@ pub(super) async fn contents(
 }
 
 impl Contents {
-    pub(super) fn annotate(&mut self, collection: Collection, key: String, annotations: &Annotations) {
+    fn annotate(&mut self, collection: Collection, key: String, annotations: &Annotations) {
         if !annotations.is_empty() {
             self.annotations.entry(collection).or_default().insert(key, annotations.clone());
         }
@@ -159,106 +158,37 @@ fn chunks(
     DataFile::Chunks { store: store.clone(), files, is_table }
 }
 
-/// Returns the digest of the model that a finished job has fitted.
-async fn model_digest(store: &Store, fit: &Job) -> Result<Option<Digest>, SnapshotError> {
-    let parts: Vec<Digest> = fit.result_parts().collect();
-    let mut digester = Digester::default();
-    for part in &parts {
-        digester.update(&store.read_checked(&format!("blobs/{part}"), *part).await?);
-    }
-    Ok(if parts.is_empty() { fit.result() } else { Some(digester.finish()) })
-}
-
-/// Returns a view with the request and the finished models.
-async fn training_view(
+/// Returns the names and files of a training's finished models, best first.
+async fn finished_models(
     store: &Store,
     id: Digest,
     training: &Training,
     saved: &SavedResource,
-) -> Result<TrainingView, SnapshotError> {
+) -> Result<Vec<(String, DataFile)>, SnapshotError> {
     let spec = &training.spec;
-    let mut models = Vec::new();
-    for (place, name) in spec.model_names().into_iter().enumerate() {
-        let id = spec.model_id(id, place);
-        let fit = saved.models().find(|job| job.spec.id() == id);
-        let digest = match fit {
-            Some(fit) => model_digest(store, fit).await?,
+    let jobs = BTreeMap::from_iter(saved.jobs.iter().filter_map(Record::job).map(|job| (job.spec.id(), job)));
+    let mut statuses = Vec::new();
+    let mut reports = Vec::new();
+    for model in 0..spec.models.len() {
+        let status = training.model_status(id, model, |id| jobs.get(id).copied());
+        let report = match status.report {
+            Some(digest) => Some(store.read_checked(&format!("blobs/{digest}"), digest).await?),
             None => None,
         };
-        models.push(TrainedView {
-            id,
-            name,
-            place,
-            kind: spec.models[place].kind.clone(),
-            params: spec.models[place].params.clone(),
-            state: if digest.is_some() { State::Succeeded } else { State::Queued },
-            progress: 0.0,
-            round: 0,
-            rounds: 0,
-            units_done: 0,
-            units: 0,
-            metrics: None,
-            digest,
-            error: None,
-        });
+        reports.push(report.and_then(|json| StoredReport::parse(&json).ok()).map(Arc::new));
+        statuses.push(status);
     }
-    Ok(TrainingView {
-        id,
-        name: None,
-        state: if training.is_cancelled() { State::Cancelled } else { State::Queued },
-        progress: 0.0,
-        task: spec.problem.task,
-        dataset: spec.problem.dataset,
-        target: spec.problem.target.clone(),
-        features: spec.problem.features.clone(),
-        group: spec.problem.group.clone(),
-        validation: spec.validation.into(),
-        seed: spec.seed,
-        priority: training.priority,
-        created_ms: 0,
-        best: None,
-        models,
-        ensemble: spec
-            .ensemble
-            .map(|ensemble| NewEnsemble { method: ensemble.method, min_members: Some(ensemble.min_members) }),
-        metric: spec.metric.clone(),
-    })
-}
 
-/// Returns a view with the request.
-fn study_view(id: Digest, name: Option<String>, study: &Study) -> StudyView {
-    let spec = &study.spec;
-    let problem = &spec.training.problem;
-    StudyView {
-        id,
-        name,
-        state: if study.is_cancelled() { State::Cancelled } else { State::Queued },
-        progress: 0.0,
-        task: problem.task,
-        dataset: problem.dataset,
-        target: problem.target.clone(),
-        features: problem.features.clone(),
-        group: problem.group.clone(),
-        kinds: Vec::new(),
-        models: spec.spaces.iter().map(NewSpace::from).collect(),
-        strategy: spec.strategy,
-        metric: spec.metric.clone(),
-        validation: spec.training.validation.into(),
-        seed: spec.training.seed,
-        priority: study.priority,
-        created_ms: 0,
-        trials: spec.trials,
-        batch: (spec.strategy == Strategy::Tpe).then_some(spec.search.units),
-        reduction: (spec.strategy == Strategy::Halving).then_some(spec.reduction),
-        keep: spec.keep,
-        done: 0,
-        failed: 0,
-        rounds: 0,
-        leaders: Vec::new(),
-        importance: BTreeMap::new(),
-        training: None,
-        error: None,
-    }
+    let names = spec.model_names();
+    let file = |model: usize| {
+        let fit = jobs.get(&spec.model_id(id, model))?;
+        let mut blobs: Vec<Digest> = fit.result_parts().collect();
+        if blobs.is_empty() {
+            blobs.push(fit.result()?);
+        }
+        Some((names[model].clone(), chunks(store, saved, blobs.into_iter(), false)))
+    };
+    Ok(Leaderboard::new(spec, statuses, reports).order.into_iter().filter_map(file).collect())
 }
 
 fn saved_deployment(index: &Index, key: &Key, deployment: &Deployment) -> Option<SavedDeployment> {

@@ -1,19 +1,20 @@
-//! Snapshots of releases 0.1.0 and 0.2.0. They hold requests instead of results, so restoring them trains again.
+//! Snapshots of releases 0.1.0 and 0.2.0. They hold tables, model files and the API's views instead of stored records.
 
 mod contents;
 mod from_index;
 mod ledger;
+mod records;
 mod resources;
-pub(super) mod save;
 
 use std::fs;
 
+use dml_core::ledger::Actor;
 use dml_net_client::Client;
 
 use self::contents::Contents;
 use super::{
     index::Index,
-    report::{Report, SnapshotError, found},
+    report::{Report, SnapshotError, found, of_this_release},
     store::{Store, if_present, with_file},
 };
 
@@ -38,12 +39,17 @@ pub(super) async fn verify(store: &Store) -> Result<Report, SnapshotError> {
 }
 
 pub(super) async fn restore(store: &Store, client: &Client, paused: bool) -> Result<Report, SnapshotError> {
-    let contents = Contents::read(store).await?;
+    let mut contents = Contents::read(store).await?;
+    let Actor { owner, is_admin, .. } = of_this_release(found(client.export_ledger(true).await)?)?.actor;
+    if !is_admin {
+        contents.keep_only_models();
+    }
     let mut report = Report::default();
-    let limits = "a snapshot of format 1 has no tokens, runs, tasks or batch predictions, and only the latest name of each \
-                  resource: if a resource had several, check what the others refer to";
+    let limits = "a snapshot of format 1 has no tokens, runs, tasks or batch predictions, no curves or importances, only the 20 \
+                  best trials of a study, and only the latest name of each resource: if a resource had several, check what the \
+                  others refer to";
     report.notes.push(limits.into());
-    replay(store, client, &contents, paused, report).await
+    replay(&owner, store, client, &contents, paused, report).await
 }
 
 /// Restores a snapshot of the current format in the same way, which an owner may do without an administrator.
@@ -55,30 +61,32 @@ pub(super) async fn restore_for(
     paused: bool,
     mut report: Report,
 ) -> Result<Report, SnapshotError> {
-    let limits = "without an administrator, a restore trains again, and keeps only the latest name of each resource. Files and \
+    let limits = "without an administrator, a restore registers the models of trainings, and keeps only the latest name of each resource. Files and \
                   registered models get new authors, times and lineage, and are not shared. It leaves \
                   out runs, tasks, logs, drift baselines, and a deployment's history, log settings, shadow, sticky column and \
                   strict inputs. In a new cluster, take the next snapshot with --take-over";
     report.notes.push(limits.into());
     let contents = from_index::contents(store, index, owner, &mut report).await?;
-    replay(store, client, &contents, paused, report).await
+    replay(owner, store, client, &contents, paused, report).await
 }
 
 async fn replay(
+    owner: &str,
     store: &Store,
     client: &Client,
     contents: &Contents,
     paused: bool,
     mut report: Report,
 ) -> Result<Report, SnapshotError> {
-    if found(client.isolation().await)?.is_some_and(|view| view.is_isolated) {
+    let owner = client.isolation().await?.is_isolated.then_some(owner);
+    if owner.is_some() {
         let note = "this cluster is isolated, so the datasets, trainings and studies get new IDs, and are private to your owner";
         report.notes.push(note.into());
     }
-    // Registered models come first, because they are what production uses and they need no retraining.
+    // Registered models come first, because they are what production uses .
     ledger::restore_versions(store, client, contents, &mut report).await?;
     ledger::restore_deployments(client, contents, &mut report).await?;
-    let ids = resources::restore(store, client, contents, &mut report).await?;
+    let ids = resources::restore(store, client, contents, owner, &mut report).await?;
     // Workflows come last, so that restored files and aliases trigger no runs.
     ledger::restore_workflows(client, contents, paused, &mut report).await?;
     resources::restore_annotations(client, contents, &ids).await?;

@@ -1,16 +1,27 @@
-//! Restores the datasets, trainings and studies of a snapshot of format 1, by repeating their requests.
+//! Restores the datasets, trainings and studies of a snapshot of format 1. No model is computed.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
+    convert::Infallible,
     time::Duration,
 };
 
-use dml_core::{Digest, Effort, Recipe, RecordKind, training::State};
+use axum::body::{Body, Bytes};
+use dml_core::{Digest, Record, RecordKind, record::Metadata};
 use dml_net_client::Client;
-use dml_net_protocol::view::{AnnotationChange, DatasetDetails, NewModelVersion, TrainingView};
+use dml_net_protocol::{
+    backup::{SavedResource, frame},
+    clock::now,
+    literal,
+    view::{AnnotationChange, DatasetDetails, NewModelVersion},
+};
 use dml_net_transport::rpc::OCTET_STREAM;
+use futures_util::{StreamExt, stream};
 
-use super::contents::{Contents, finished_models};
+use super::{
+    contents::{Contents, TrustedResource},
+    records::{Common, Converted},
+};
 use crate::snapshot::{
     index::substitute,
     report::{Report, SnapshotError, found},
@@ -23,6 +34,10 @@ type RestoredIds = BTreeMap<Digest, Digest>;
 struct Replay<'a> {
     client: &'a Client,
     contents: &'a Contents,
+    /// The owner of the restored resources, if the cluster is isolated.
+    owner: Option<&'a str>,
+    /// The time of the latest name. Of two resources with one name, the later keeps it.
+    named_ms: u64,
     report: &'a mut Report,
     /// The names that the cluster uses for resources outside the snapshot.
     taken: BTreeSet<(RecordKind, String)>,
@@ -37,9 +52,12 @@ pub(super) async fn restore(
     store: &Store,
     client: &Client,
     contents: &Contents,
+    owner: Option<&str>,
     report: &mut Report,
 ) -> Result<RestoredIds, SnapshotError> {
-    let mut replay = Replay { client, contents, report, taken: BTreeSet::new(), ids: BTreeMap::new() };
+    let named_ms = now().as_millis() as u64;
+    let mut replay =
+        Replay { client, contents, owner, named_ms, report, taken: BTreeSet::new(), ids: BTreeMap::new() };
     replay.find_taken_names().await?;
     for (done, dataset) in contents.datasets.iter().enumerate() {
         store.progress("restoring datasets", done, contents.datasets.len());
@@ -47,19 +65,24 @@ pub(super) async fn restore(
         let result = replay.upload(dataset, &name).await;
         replay.report.tolerate("dataset", name, result)?;
     }
-    // Submit everything before waiting for anything, so that it runs in parallel.
-    for training in &contents.trainings {
-        let result = replay.submit_training(training).await;
-        replay.report.tolerate("training", label(training.name.as_ref(), training.id), result)?;
-    }
-    let studies = replay.submit_studies().await?;
     for (done, training) in contents.trainings.iter().enumerate() {
-        store.progress("training", done, contents.trainings.len());
-        replay.compare_models(training).await?;
+        store.progress("restoring trainings", done, contents.trainings.len());
+        let saved = &training.common;
+        let converted = training.convert(replay.dataset_of(saved), owner);
+        if replay.add(saved, converted).await? {
+            replay.report.counts.trainings += 1;
+            replay.report.counts.models += training.finished_models().count() as u64;
+        }
     }
-    for (done, id) in studies.iter().enumerate() {
-        store.progress("tuning", done, studies.len());
-        client.watch_study(&id.to_string(), |_| {}).await?;
+    for study in &contents.studies {
+        let converted = study.convert(replay.dataset_of(&study.common), owner);
+        let is_added = replay.add(&study.common, converted).await?;
+        replay.report.counts.studies += u64::from(is_added);
+    }
+    for (done, saved) in contents.trusted.iter().enumerate() {
+        store.progress("registering models", done, contents.trusted.len());
+        let result = replay.register_models(saved).await;
+        replay.report.tolerate(saved.kind.name(), label(saved.name.as_ref(), saved.id), result)?;
     }
     Ok(replay.ids)
 }
@@ -75,18 +98,14 @@ impl Replay<'_> {
         self.contents
             .trainings
             .iter()
-            .for_each(|saved| add(RecordKind::Training, saved.name.as_ref(), saved.id));
-        self.contents.studies.iter().for_each(|saved| add(RecordKind::Study, saved.name.as_ref(), saved.id));
+            .for_each(|saved| add(RecordKind::Training, saved.common.name.as_ref(), saved.common.id));
+        self.contents
+            .studies
+            .iter()
+            .for_each(|saved| add(RecordKind::Study, saved.common.name.as_ref(), saved.common.id));
         for ((kind, name), ids) in bearers {
             let Some(name) = name else { continue };
-            let current = if kind == RecordKind::Dataset {
-                self.client.dataset(name).await.map(|dataset| dataset.id)
-            } else if kind == RecordKind::Training {
-                self.client.training(name).await.map(|training| training.id)
-            } else {
-                self.client.study(name, Duration::ZERO).await.map(|study| study.id)
-            };
-            if found(current)?.is_some_and(|id| !ids.contains(&id)) {
+            if self.find(kind, name).await?.is_some_and(|id| !ids.contains(&id)) {
                 let new = substitute(name);
                 self.report.notes.push(format!(
                     "the name '{name}' now refers to another {}; restoring as '{new}'",
@@ -96,6 +115,17 @@ impl Replay<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Returns the ID of the cluster's resource with this name or ID.
+    async fn find(&self, kind: RecordKind, name: &str) -> Result<Option<Digest>, SnapshotError> {
+        found(if kind == RecordKind::Dataset {
+            self.client.dataset(name).await.map(|dataset| dataset.id)
+        } else if kind == RecordKind::Training {
+            self.client.get_training(name).await.map(|training| training.id)
+        } else {
+            self.client.study(name, Duration::ZERO).await.map(|study| study.id)
+        })
     }
 
     fn available_name(&self, kind: RecordKind, name: String) -> String {
@@ -119,99 +149,74 @@ impl Replay<'_> {
         Ok(())
     }
 
-    async fn submit_training(&mut self, saved: &TrainingView) -> Result<(), SnapshotError> {
-        if saved.state == State::Cancelled && finished_models(saved).is_empty() {
+    /// Returns the ID of a resource's dataset in this cluster. A finished resource can outlive its dataset.
+    fn dataset_of(&self, saved: &Common) -> Digest {
+        self.ids.get(&saved.problem.dataset).copied().unwrap_or(saved.problem.dataset)
+    }
+
+    /// Adds a training or a study, and returns `true` if the cluster has it afterwards.
+    async fn add(&mut self, saved: &Common, converted: Converted) -> Result<bool, SnapshotError> {
+        let kind = converted.body.kind();
+        let name = label(saved.name.as_ref(), saved.id);
+        if converted.id != saved.id && self.owner.is_none() {
+            let note = format!("the {} {name} has the new ID {}", kind.name(), converted.id.short());
+            self.report.notes.push(note);
+        }
+        self.ids.insert(saved.id, converted.id);
+        self.ids.extend(converted.model_ids.iter().copied());
+        // The cluster's own jobs have results that the snapshot lacks.
+        if self.find(kind, &converted.id.to_string()).await?.is_some() {
+            return Ok(true);
+        }
+        let result = self.import(saved, converted).await;
+        Ok(self.report.tolerate(kind.name(), name, result)?.is_some())
+    }
+
+    async fn import(&mut self, saved: &Common, converted: Converted) -> Result<(), SnapshotError> {
+        let Converted { body, jobs, mut blobs, .. } = converted;
+        let name = saved.name.clone().map(|name| self.available_name(body.kind(), name));
+        let mut root = Record::new(body);
+        root.names.0.insert(String::new(), saved.created_ms);
+        if let Some(owner) = self.owner {
+            root.names.assign(Metadata::owner_name(owner), 0);
+        }
+        if let Some(name) = name {
+            self.named_ms += 1;
+            root.names.assign(name, self.named_ms);
+        }
+        for digest in jobs.iter().flat_map(Record::blobs) {
+            if let Entry::Vacant(absent) = blobs.entry(digest) {
+                absent.insert(self.contents.read_model(digest).await?);
+            }
+        }
+        let records = serde_json::to_vec(&SavedResource { root, jobs }).expect("records have string keys");
+        let frames = [Bytes::from(records)].into_iter().chain(blobs.into_values()).flat_map(frame);
+        let body = Body::from_stream(stream::iter(frames).map(Ok::<_, Infallible>));
+        self.client.import_records(None, body).await?;
+        Ok(())
+    }
+
+    /// Registers the models of a resource that the cluster lacks, the best one last. Then fails with the reason.
+    async fn register_models(&mut self, saved: &TrustedResource) -> Result<(), SnapshotError> {
+        if self.find(saved.kind, &saved.id.to_string()).await?.is_some() {
             return Ok(());
         }
-        let Some(dataset) = self.ids.get(&saved.dataset) else { return self.register_models(saved).await };
-        let mut training = saved.clone();
-        if is_restored_in_part(saved) {
-            training.models.retain(|model| model.state == State::Succeeded);
-            training.ensemble = None;
-        }
-        let mut request = training.to_request(dataset.to_string());
-        request.name = request.name.map(|name| self.available_name(RecordKind::Training, name));
-        self.ids.insert(saved.id, self.client.train(&request).await?.id);
-        self.report.counts.trainings += 1;
-        Ok(())
-    }
-
-    /// Registers the model files of a training that cannot be repeated, the best one last.
-    async fn register_models(&mut self, saved: &TrainingView) -> Result<(), SnapshotError> {
-        let name = label(saved.name.as_ref(), saved.id);
-        // Under an owner of their own, so that every user gets back exactly the registry that was saved.
-        let registered = format!("restored:training-{}", saved.id.short());
-        let mut models = finished_models(saved);
-        // Only a directory of format 1 has every model as one file.
-        if models.is_empty() || self.contents.rewrites_versions {
-            return Err(SnapshotError::Conflict("its dataset is missing".into()));
-        }
-        models.sort_by_key(|model| Some(model.id) == saved.best);
-        for (number, digest) in (1..).zip(Vec::from_iter(models.iter().filter_map(|model| model.digest))) {
+        let registered = format!("restored-{}", saved.id.short());
+        for (number, (name, file)) in (1..).zip(saved.models.iter().rev()) {
             if found(self.client.model_version(&registered, &u64::to_string(&number)).await)?.is_none() {
-                let file = self.contents.model(digest).open().await?;
-                self.client.register_file(&registered, &NewModelVersion::default(), file).await?;
+                let description = format!("{}/{name}", label(saved.name.as_ref(), saved.id)).into();
+                let new = literal!(NewModelVersion { description, ..NewModelVersion::default() });
+                self.client.register_file(&registered, &new, file.clone().open().await?).await?;
             }
+            self.report.counts.models += 1;
         }
-        self.report.notes.push(format!(
-            "the training {name} cannot be repeated without its dataset; its models are registered, the best as {registered}@latest"
-        ));
-        Ok(())
-    }
-
-    async fn submit_studies(&mut self) -> Result<Vec<Digest>, SnapshotError> {
-        let mut submitted = Vec::new();
-        for study in &self.contents.studies {
-            let name = label(study.name.as_ref(), study.id);
-            match self.ids.get(&study.dataset) {
-                _ if study.state == State::Cancelled => {
-                    self.report.notes.push(format!("the cancelled study {name} is not repeated"))
-                }
-                Some(dataset) => {
-                    let mut request = study.to_request(dataset.to_string());
-                    request.name = request.name.map(|name| self.available_name(RecordKind::Study, name));
-                    let result = self.client.tune(&request).await.map_err(Into::into);
-                    if let Some(restored) = self.report.tolerate("study", name, result)? {
-                        self.ids.insert(study.id, restored.id);
-                        self.report.counts.studies += 1;
-                        submitted.push(restored.id);
-                    }
-                }
-                None => self.report.omit("study", name, "its dataset is missing"),
-            }
+        let mut reason =
+            String::from("restoring it needs an administrator, because the cluster cannot check its results");
+        if !saved.models.is_empty() {
+            reason.push_str(&format!("; its models are registered, the best as {registered}@latest"));
         }
-        Ok(submitted)
+        Err(SnapshotError::Conflict(reason))
     }
-
-    /// Waits for a training, if it was submitted, and compares its models with the saved ones.
-    async fn compare_models(&mut self, saved: &TrainingView) -> Result<(), SnapshotError> {
-        let Some(id) = self.ids.get(&saved.id) else { return Ok(()) };
-        let after = self.client.watch(&id.to_string(), |_| {}).await?;
-        for (place, model) in finished_models(saved).into_iter().enumerate() {
-            let name = format!("{}/{}", label(after.name.as_ref(), after.id), model.name);
-            // If only the finished models were resubmitted, their positions have shifted.
-            let place = if is_restored_in_part(saved) { place } else { model.place };
-            let restored = after.models.iter().find(|model| model.place == place);
-            self.ids.extend(restored.map(|restored| (model.id, restored.id)));
-            match restored.and_then(|model| model.digest) {
-                digest @ Some(_) if digest == model.digest => self.report.counts.models += 1,
-                Some(_) => self.report.other_models.push(name),
-                None => self.report.omit(
-                    "model",
-                    name,
-                    "it could not be retrained: see `dml training show`, and its file in models/",
-                ),
-            }
-        }
-        Ok(())
-    }
-}
-
-/// Returns `true` if only the finished models of a training are restored, because it was cancelled. That is impossible
-/// if it selects among its models, because each final model then depends on all the others.
-fn is_restored_in_part(training: &TrainingView) -> bool {
-    let recipe = training.models.first().and_then(|model| Recipe::from_params(&model.params));
-    training.state == State::Cancelled && recipe.is_none_or(|recipe| recipe.effort == Effort::Fast)
 }
 
 /// Annotates the restored items that have no description or tags yet.

@@ -86,14 +86,13 @@ pub enum S3Failure {
     /// The store rejected the region or responded with a redirect, but did not name the bucket's region.
     #[error("the bucket is in another region or at another endpoint")]
     WrongEndpoint,
-    /// The credentials do not allow the operation.
+    /// The credentials do not allow the operation, and the store gave no further reason.
     #[error("access denied")]
     Denied,
     /// Any other error, with the store's message.
     #[error("{0}")]
     Other(String),
-    /// [`Self::Denied`] with the store's code and reason. No documented function returns it.
-    #[doc(hidden)]
+    /// The store denied the operation, with this code and reason.
     #[error("access denied: {0}")]
     Refused(String),
 }
@@ -101,18 +100,6 @@ pub enum S3Failure {
 impl S3Failure {
     /// Classifies an error.
     pub fn of(error: &StoreError) -> Self {
-        Self::detailed(error).without_reason()
-    }
-
-    /// Turns every denial into [`Self::Denied`], which programs match.
-    #[doc(hidden)]
-    pub fn without_reason(self) -> Self {
-        if matches!(self, Self::Refused(_)) { Self::Denied } else { self }
-    }
-
-    /// Classifies an error for a message, which keeps the reason for a denial.
-    #[doc(hidden)]
-    pub fn detailed(error: &StoreError) -> Self {
         // The HTTP client and the credential providers have classified their own errors.
         let mut causes =
             std::iter::successors(Some(error as &(dyn Error + 'static)), |&error| error.source());

@@ -7,7 +7,7 @@ use std::{
 };
 
 use dml_compute::table::Note;
-use dml_core::serving::{BinCounts, Usage};
+use dml_core::serving::Usage;
 use dml_net_transport::telemetry::metrics::{Counter, DurationHistogram};
 
 use super::drift::Sampler;
@@ -84,10 +84,6 @@ impl Meter {
         usage.task_time += time;
         usage.task_queries += queries;
         usage.errors += failed;
-    }
-
-    pub(super) fn record_sample(&self, sample: BinCounts) {
-        self.lock().sample.merge(sample);
     }
 
     /// Returns the usage since the last call, if there was any.

@@ -171,7 +171,7 @@ impl Routes {
         let has_refreshed = self.refresh(max_age).await;
         if self.table_version().is_none() {
             // The db node has no replica of the ledger, or is still replaying it. The leader knows whether there is one.
-            let query = StatusQuery::Deployment { key: key.clone(), samples: false };
+            let query = StatusQuery::Deployment { key: key.clone(), files: false };
             let request = StatusRequest { query, allows_stale: false };
             if has_refreshed {
                 match self.link.serving_status(&request).await {

@@ -65,10 +65,10 @@ pub(crate) struct ExportArguments {
     /// Let the database round numbers and times to the precision of the table's columns, without a warning or an error.
     #[serde(default)]
     allow_rounding: bool,
-    /// Fail and write nothing, instead of warning that the table rounds values or has the rows of a later interval.
+    /// Fail and write nothing, instead of warning that the table rounds values .
     #[serde(default)]
     strict: bool,
-    /// Let `replace` delete all rows of a table that the run of a later interval has written, without a warning.
+    /// Let `replace` delete all rows of a table that the run of a later interval has written, instead of failing.
     #[serde(default)]
     allow_older: bool,
     /// `csv`, `tsv`, `xlsx`, `json`, `ndjson`, `parquet`, `arrow` or `arrows`, optionally followed by `.gz`. Defaults to the
@@ -267,7 +267,7 @@ impl Step for ExportStep {
         let (destination, is_new) = if let Some(table) = &arguments.table {
             let source = Source::of(arguments.connection.as_deref(), context)?;
             if replace && arguments.partition.is_none() && !arguments.allow_older {
-                recency::check_replacement(table, arguments.strict, context).await?;
+                recency::check_replacement(table, context).await?;
             }
             let partition = arguments.partition.clone().unwrap_or_default();
             let options = TableOptions {

@@ -211,7 +211,7 @@ impl Location<'_, Bucket> {
             true => {
                 self.explain(&S3Failure::Other("another writer changed the object during the export".into()))
             }
-            false => self.explain(&S3Failure::detailed(error)),
+            false => self.explain(&S3Failure::of(error)),
         }
     }
 

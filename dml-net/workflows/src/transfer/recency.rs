@@ -12,13 +12,8 @@ use crate::{StepContext, StepError};
 
 const REMEDY: &str = "give the step a partition, use mode = \"upsert\", or set allow_older = true";
 
-/// Warns if this step has succeeded for a later interval, or may have in a run that is no longer kept. The former is an
-/// error only with `strict`, because it is harmless for a staging table.
-pub(super) async fn check_replacement(
-    table: &str,
-    strict: bool,
-    context: &StepContext,
-) -> Result<(), StepError> {
+/// Fails if this step has succeeded for a later interval. Warns if it may have, in a run that is no longer kept.
+pub(super) async fn check_replacement(table: &str, context: &StepContext) -> Result<(), StepError> {
     let run = context.client().run(context.run_id(), Duration::ZERO).await?;
     let Some(scheduled_ms) = run.summary.scheduled_ms else { return Ok(()) };
     let is_newer = |other: &&RunView| {
@@ -30,16 +25,11 @@ pub(super) async fn check_replacement(
     loop {
         let page = context.client().runs(&query).await?;
         if let Some(newer) = page.items.iter().find(is_newer) {
-            let message = format!(
-                "the table '{table}' was written by the run {} of a later interval, and this step replaces it \
-                 with older rows: {REMEDY}",
+            return Err(StepError::permanent(format!(
+                "nothing was written, because the table '{table}' was written by the run {} of a later interval, and \
+                 this step would replace it with older rows: {REMEDY}",
                 newer.summary.id
-            );
-            if strict {
-                return Err(StepError::permanent(format!("nothing was written, because {message}")));
-            }
-            context.add_notes(&[Note::warning("backfill-replaces", message)]);
-            return Ok(());
+            )));
         }
         query.cursor = page.next_cursor;
         if query.cursor.is_none() {

@@ -75,10 +75,7 @@ impl Upstream {
         for name in NOT_FORWARDED {
             headers.remove(name);
         }
-        // Workers of earlier releases know only the second.
-        for name in [MountPath::HEADER, "x-forwarded-prefix"] {
-            headers.insert(name, mount_path.parse().expect("a path is a valid header value"));
-        }
+        headers.insert(MountPath::HEADER, mount_path.parse().expect("a path is a valid header value"));
         if needs_token && let Some(bearer) = self.admin_token(&client).await {
             headers.insert(header::AUTHORIZATION, bearer);
         }

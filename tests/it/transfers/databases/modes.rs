@@ -385,16 +385,13 @@ async fn creating_a_column_without_values_warns() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the servers of tests/transfers/run.sh"]
-async fn replacing_a_newer_table_warns_or_fails_if_strict() {
+async fn replacing_a_newer_table_fails_unless_it_is_allowed() {
     let cluster = Server::Postgres.cluster().await;
     let client = &cluster.client();
-    for (day, allow_older, kept) in [(5, false, 5), (4, false, 5), (3, true, 3), (2, false, 2)] {
+    for (day, allow_older, kept) in [(5, false, 5), (4, false, 5), (3, true, 3), (2, false, 3)] {
         upload(client, "rows", format!("id,n\n1,{day}\n").into_bytes()).await;
-        let step = export_with(
-            "rows",
-            "newest_day",
-            &format!("mode = 'replace', allow_older = {allow_older}, strict = {}", day > 2),
-        );
+        let step =
+            export_with("rows", "newest_day", &format!("mode = 'replace', allow_older = {allow_older}"));
         let mut workflow =
             NewWorkflow::new(format!("name = 'w'\ntrigger.cron = '0 0 * * *'\n[steps.s]\n{step}"));
         workflow.paused = true;
@@ -404,8 +401,11 @@ async fn replacing_a_newer_table_warns_or_fails_if_strict() {
         backfill.to = Some(backfill.from.clone());
         let run = wait(client, &client.backfill("w", &backfill).await.unwrap().runs[0].id).await;
         let status = &run.steps["s"].status;
-        assert_eq!(status.error.as_ref().is_some_and(|error| error.contains("allow_older")), day == 4);
-        assert_eq!(status.notes.iter().any(|note| note.code == "backfill-replaces"), day == 5 || day == 2);
+        assert_eq!(
+            status.error.as_ref().is_some_and(|error| error.contains("allow_older")),
+            day == 4 || day == 2
+        );
+        assert_eq!(status.notes.iter().any(|note| note.code == "backfill-replaces"), day == 5);
         assert_eq!(Server::Postgres.sql("select n from newest_day"), kept.to_string());
     }
 }

@@ -86,7 +86,7 @@ async fn read_deployments(
         prefix: String::new(),
         after: None,
         limit: usize::MAX,
-        samples: false,
+        files: false,
     };
     let response = timeout_at(deadline, status::read(&ledger.cx, query, false)).await.ok()?.ok()?;
     let mut reads = Vec::new();

@@ -89,8 +89,6 @@ fn encode(records: &[DriftRecord]) -> RecordBatch {
 
 fn flush_version(worker: &WorkerState, version: &ServedVersion, is_forced: bool) {
     for mut record in version.meter.drift.take(is_forced) {
-        // During an upgrade, drift is still read from the coordinator.
-        version.meter.record_sample(record.sample.counts.clone());
         record.model = version.slot.file.version.to_string();
         let time_ms = record.time_ms;
         worker.streams.append(&stream(&version.deployment, SAMPLES), time_ms, encode(&[record]));

@@ -1,26 +1,17 @@
-//! Snapshots by clients of earlier releases. `bins/tests/ledger/upgrade/snapshots.rs` runs their real programs.
+//! Snapshots and clusters of other releases.
 
 use std::{fs, path::Path};
 
-use axum::{
-    Json, Router,
-    extract::Request,
-    middleware::map_request,
-    routing::{get, get_service},
-};
+use axum::{Json, Router, routing::get};
 use dml::{
     Digest,
-    snapshot::{RestoreOptions, SaveOptions, Snapshot},
+    snapshot::{RestoreOptions, SaveOptions, Snapshot, SnapshotError},
 };
 use serde_json::{Value, json};
 
 use super::{api::Api, save};
 
 const LEDGER: &str = "/v1/backup/ledger";
-
-/// The causes of runs that release 0.3.0 can decode.
-const CAUSES: [&str; 9] =
-    ["manual", "schedule", "backfill", "webhook", "file", "alias", "run", "drift", "quality"];
 
 async fn import(api: &Api, items: &Value) {
     for item in items.as_array().unwrap() {
@@ -73,13 +64,14 @@ async fn cluster_of_level_4() -> Api {
     api
 }
 
-/// Returns the items as release 0.3.0 saves them. Panics where it fails.
+/// Returns the items as release 0.3.0 saves them.
 async fn saved_by_0_3_0(api: &Api) -> Value {
     let mut export = api.get(LEDGER).await;
-    assert_eq!((&export["level"], &export["cluster_level"]), (&json!(3), &json!(5)));
     for item in export["items"].as_array_mut().unwrap() {
-        if let Some(cause) = item.pointer("/state/run/request/cause") {
-            assert!(CAUSES.contains(&cause.as_str().unwrap()), "{cause}");
+        if let Some(request) = item.pointer_mut("/state/run/request")
+            && (request["cause"] == "decay" || request["cause"] == "trial")
+        {
+            request["event"]["trigger"] = std::mem::replace(&mut request["cause"], "quality".into());
         }
         if let Some(triggers) = item.pointer_mut("/state/workflow/versions/0/definition/triggers") {
             triggers.as_object_mut().unwrap().retain(|name, _| name != "decay" && name != "trial");
@@ -104,11 +96,6 @@ async fn what_release_0_3_0_saves_of_level_4_is_restored_whole() {
     let expected = stored(&original).await;
     let items = saved_by_0_3_0(&original).await;
 
-    // An earlier client sends the items as it has saved them.
-    let copy = Api::start(1, None).await;
-    import(&copy, &items).await;
-    assert_eq!(stored(&copy).await, expected);
-
     let directory = tempfile::tempdir().unwrap();
     let snapshot = Snapshot::in_directory(directory.path());
     save(&snapshot, &original).await;
@@ -119,32 +106,33 @@ async fn what_release_0_3_0_saves_of_level_4_is_restored_whole() {
         snapshot.restore(&copy.client, RestoreOptions::default()).await.unwrap();
         assert_eq!(stored(&copy).await, expected);
     }
-    let level = get(async || Json(json!({"level": 3, "latest": 3, "ledger": 3, "held_back_by": []})));
-    let earlier_cluster = copy.client_with(Router::new().route("/v1/cluster/level", level));
-    let error = snapshot.restore(&earlier_cluster, RestoreOptions::default()).await.unwrap_err();
-    assert!(error.to_string().contains("needs feature level 4"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_below_the_level_of_an_item_is_told_to_upgrade_and_saves_nothing() {
-    let api = Api::start(1, None).await;
-    api.upload("t", 30).await;
-    api.ok(
-        "POST",
-        "/v1/workflows",
-        json!({"source": "name = 'a'\ntrigger.decay = 'live'\nsteps.a.set = {}"}),
-    )
-    .await;
-    let state_level_3 = map_request(async |mut request: Request| {
-        assert!(request.headers_mut().insert("dml-feature-level", 3.into()).is_some());
-        request
-    });
-    let routes = Router::new().route(LEDGER, get_service(api.router.clone())).layer(state_level_3);
+async fn a_cluster_of_another_release_is_neither_saved_nor_restored_into() {
     let directory = tempfile::tempdir().unwrap();
     let snapshot = Snapshot::in_directory(directory.path());
-    let error = snapshot.save(&api.client_with(routes), SaveOptions::default()).await.unwrap_err();
-    assert!(error.to_string().contains("upgrade dml"), "{error}");
-    for name in ["snapshot.json", "records", "tables"] {
-        assert!(!directory.path().join(name).exists(), "{name}");
-    }
+    let api = Api::start(1, None).await;
+    let mut export = api.get(LEDGER).await;
+    export["level"] = 3.into();
+    let other = api.client_with(Router::new().route(LEDGER, get(async move || Json(export))));
+    let saved = snapshot.save(&other, SaveOptions::default()).await;
+    assert!(matches!(saved, Err(SnapshotError::Version(_))), "{saved:?}");
+    assert!(!directory.path().join("snapshot.json").exists());
+
+    save(&snapshot, &api).await;
+    let file: Value =
+        serde_json::from_slice(&fs::read(directory.path().join("snapshot.json")).unwrap()).unwrap();
+    assert_eq!(file["level"], 6, "release 0.5.0 must refuse it");
+    let restored = snapshot.restore(&other, RestoreOptions::default()).await;
+    assert!(matches!(restored, Err(SnapshotError::Version(_))), "{restored:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_feature_level_is_a_constant_and_a_new_ledger_has_it() {
+    let api = Api::start(1, None).await;
+    let expected = json!({"level": 5, "latest": 5, "ledger": 5, "held_back_by": []});
+    assert_eq!(api.get("/v1/cluster/level").await, expected);
+    api.ok("PUT", "/v1/files/a", "a".into()).await;
+    assert_eq!(api.client.ledger().await.unwrap().level, Some(5));
 }
