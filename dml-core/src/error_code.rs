@@ -188,14 +188,13 @@ error_codes! {
             "`folds` must be from 2 to 100, and at most the number of rows or groups; effort `best` allows 20, and one named \
              model also 0. Or the fold column or the validation table is invalid, or conflicts with another option."
         BadRecipe "bad-recipe" [422]
-            "`recipe` is not from 1 to 5, a recipe is combined with a newer option, a study has an `effort`, `budget` is \
+            "A study has an `effort`, `budget` is \
              out of range or does not apply, a `monotone` constraint cannot be obeyed, or `params` has an invalid name that starts with `dml.`."
         BadWeight "bad-weight" [422]
             "The `weight` column does not exist, is the target, is not numeric, has missing or negative values or only \
              zeros, or an algorithm does not support weights."
         BadTime "bad-time" [422]
-            "The `time` column does not exist, is the target, is constant or is not a date, datetime or number. \
-             Before recipe 4, also: `group` is set too."
+            "The `time` column does not exist, is the target, is constant or is not a date, datetime or number."
         BadForecast "bad-forecast" [422]
             "An option of a forecast is invalid, the future values of its known covariates are incomplete, or the model \
              is no forecaster."

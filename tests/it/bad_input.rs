@@ -143,6 +143,7 @@ async fn invalid_trainings_are_rejected() {
         (422, "bad-folds", json!({"dataset": "good", "target": "class", "validation": {"folds": 1}})),
         (422, "bad-field", json!({"dataset": "good", "target": "class", "color": "red"})),
         (422, "bad-field", json!({"dataset": "good"})),
+        (422, "bad-field", json!(["good", "class"])),
     ];
     for (expected, code, body) in cases {
         let (status, problem) = api.train(body.clone()).await;

@@ -139,6 +139,21 @@ pub(crate) fn parse_wait(text: &str) -> Result<Duration, Problem> {
 mod tests {
     use super::*;
 
+    #[tokio::test]
+    async fn a_body_must_be_an_object() {
+        #[derive(Deserialize)]
+        struct Body {
+            name: String,
+        }
+        let read = async |json: &'static str| {
+            let request = axum::extract::Request::builder().header(header::CONTENT_TYPE, "application/json");
+            let body = JsonObject::<Body>::from_request(request.body(json.into()).unwrap(), &()).await;
+            body.map(|JsonObject(body)| body.name).map_err(|problem| problem.code)
+        };
+        assert_eq!(read(r#"{"name": "a"}"#).await, Ok("a".into()));
+        assert_eq!(read(r#"["a"]"#).await, Err("bad-field".into()));
+    }
+
     #[test]
     fn waits_have_units_and_a_limit() {
         let ms = |text| parse_wait(text).map(|wait| wait.as_millis());

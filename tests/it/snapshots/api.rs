@@ -98,12 +98,7 @@ impl Api {
 
     /// Sends further requests to a worker that computes nothing.
     pub(crate) fn with_idle_worker(self) -> Self {
-        self.with_idle_worker_beside(None)
-    }
-
-    /// Like [`Self::with_idle_worker`], for a worker that also knows the db node `other`.
-    pub(crate) fn with_idle_worker_beside(self, other: Option<Router>) -> Self {
-        let link = Link::new([self.cluster.dbs()[0].router()].into_iter().chain(other).map(Peer::router));
+        let link = Link::new([Peer::router(self.cluster.dbs()[0].router())]);
         let worker = Worker::new(
             link,
             Arc::new(Engine::new(Registry::default())),
