@@ -45,9 +45,9 @@ pub(super) async fn restore(store: &Store, client: &Client, paused: bool) -> Res
         contents.keep_only_models();
     }
     let mut report = Report::default();
-    let limits = "a snapshot of format 1 has no tokens, runs, tasks or batch predictions, no curves or importances, only the 20 \
-                  best trials of a study, and only the latest name of each resource: if a resource had several, check what the \
-                  others refer to";
+    let limits = "a snapshot of format 1 has no tokens, runs, tasks, batch predictions, curves or importances, only \
+                  the 20 best trials of a study, and only the latest name of each resource: if a resource had \
+                  several, check what the others refer to";
     report.notes.push(limits.into());
     replay(&owner, store, client, &contents, paused, report).await
 }
@@ -61,7 +61,7 @@ pub(super) async fn restore_for(
     paused: bool,
     mut report: Report,
 ) -> Result<Report, SnapshotError> {
-    let limits = "without an administrator, a restore registers the models of trainings, and keeps only the latest name of each resource. Files and \
+    let limits = "without an administrator, a restore keeps only the latest name of each dataset. Files and \
                   registered models get new authors, times and lineage, and are not shared. It leaves \
                   out runs, tasks, logs, drift baselines, and a deployment's history, log settings, shadow, sticky column and \
                   strict inputs. In a new cluster, take the next snapshot with --take-over";
@@ -83,7 +83,7 @@ async fn replay(
         let note = "this cluster is isolated, so the datasets, trainings and studies get new IDs, and are private to your owner";
         report.notes.push(note.into());
     }
-    // Registered models come first, because they are what production uses .
+    // Registered models come first, because they are what production uses.
     ledger::restore_versions(store, client, contents, &mut report).await?;
     ledger::restore_deployments(client, contents, &mut report).await?;
     let ids = resources::restore(store, client, contents, owner, &mut report).await?;
