@@ -17,7 +17,7 @@ use crate::cli::{
 };
 
 pub(crate) async fn show(session: &Session<'_>) -> Result<(), CliError> {
-    let nodes = session.client.list_nodes().await?;
+    let nodes = session.client.nodes().await?;
     // Nodes of an embedded cluster may have no address.
     let no_address = if session.connection.is_embedded() { "in this process" } else { "" };
     let has_db = nodes.iter().any(|node| node.role == Role::Db && node.active);

@@ -6,7 +6,7 @@ use comfy_table::Cell;
 use dml_core::{Requirements, WorkerResources, training::State};
 use dml_net::{
     ClientError,
-    view::{HolderView, LeaseView, NodeDetails, Role, RoutingDetails, RoutingView},
+    view::{HolderView, LeaseView, NodeView, Role, RoutingView},
 };
 use serde_json::json;
 
@@ -18,7 +18,7 @@ use crate::cli::{
 
 pub(crate) async fn run(session: &Session<'_>, name_or_id: &str) -> Result<(), CliError> {
     let hint = explanation_hint(session, name_or_id).await;
-    let routing = match (session.client.get_routing(name_or_id).await, &hint) {
+    let routing = match (session.client.routing(name_or_id).await, &hint) {
         (Err(ClientError::Problem(problem)), Some(hint)) if problem.status < 500 => {
             let status = "It is a registered model, which has no work to schedule.";
             let document = json!({ "routing": null, "standing": status });
@@ -26,7 +26,7 @@ pub(crate) async fn run(session: &Session<'_>, name_or_id: &str) -> Result<(), C
         }
         (routing, _) => routing?,
     };
-    let nodes = session.client.list_nodes().await?;
+    let nodes = session.client.nodes().await?;
     let status = status(session, &routing, &nodes).await;
     session.console.show(&json!({ "routing": routing, "standing": status }), || {
         let mut lines = vec![format!("{name_or_id} is {}", routing.id)];
@@ -56,7 +56,7 @@ async fn explanation_hint(session: &Session<'_>, name_or_id: &str) -> Option<Str
 }
 
 /// Describes the resource's status in a sentence.
-async fn status(session: &Session<'_>, routing: &RoutingDetails, nodes: &[NodeDetails]) -> String {
+async fn status(session: &Session<'_>, routing: &RoutingView, nodes: &[NodeView]) -> String {
     let id = routing.root.to_string();
     let (noun, state, progress) = if let Ok(training) = session.client.get_training(&id).await {
         ("training", training.state, training.progress)
@@ -74,25 +74,21 @@ async fn status(session: &Session<'_>, routing: &RoutingDetails, nodes: &[NodeDe
         State::Failed => format!("The {noun} has failed: `dml {noun} show` gives the reason."),
         State::Cancelled => format!("The {noun} was cancelled: create it again to resume it."),
         State::Queued | State::Running => {
-            format!(
-                "The {noun} is {:.0} % done. {}",
-                progress * 100.0,
-                wait_reason(routing, &routing.waiting, nodes)
-            )
+            format!("The {noun} is {:.0} % done. {}", progress * 100.0, wait_reason(routing, nodes))
         }
     }
 }
 
 /// Explains why the resource is not finished.
-fn wait_reason(routing: &RoutingView, waiting: &[Requirements], nodes: &[NodeDetails]) -> String {
+fn wait_reason(routing: &RoutingView, nodes: &[NodeView]) -> String {
     if routing.owner.is_none() {
         return "No replica is reachable: it will resume when one is back.".into();
     }
-    let workers: Vec<&NodeDetails> =
+    let workers: Vec<&NodeView> =
         nodes.iter().filter(|node| node.role == Role::Worker && node.active).collect();
     let slots: u32 = workers.iter().map(|worker| worker.slots).sum();
     let busy: u32 = workers.iter().map(|worker| worker.busy).sum();
-    let unmet = waiting.iter().find_map(|class| unmet_requirement(class, &workers));
+    let unmet = routing.waiting.iter().find_map(|class| unmet_requirement(class, &workers));
     match (routing.leases.len() as u64, unmet) {
         (0, _) if workers.is_empty() => "It is waiting for a worker: none is active.".into(),
         (0, Some(unmet)) => format!("It is waiting for {unmet}."),
@@ -111,7 +107,7 @@ fn wait_reason(routing: &RoutingView, waiting: &[Requirements], nodes: &[NodeDet
 }
 
 /// Describes the first requirement of `class` that keeps every worker from starting a work unit now.
-fn unmet_requirement(class: &Requirements, workers: &[&NodeDetails]) -> Option<String> {
+fn unmet_requirement(class: &Requirements, workers: &[&NodeView]) -> Option<String> {
     if class.is_default() {
         return None;
     }
@@ -204,17 +200,17 @@ mod tests {
     fn wait_reasons_are_explained() {
         let node = |role, slots, busy, active| {
             let node = NodeView::db("n", None, dml_core::swim::Health::Active, 0, Duration::ZERO);
-            NodeDetails::from(NodeView { role, slots, busy, active, ..node })
+            NodeView { role, slots, busy, active, ..node }
         };
         let lease =
             LeaseView { job: Digest::of(b"job"), round: 0, unit: None, worker: "w".into(), left_ms: 9 };
-        let reason = |owner: Option<&str>, leases: &[LeaseView], nodes: &[NodeDetails]| {
+        let reason = |owner: Option<&str>, leases: &[LeaseView], nodes: &[NodeView]| {
             let id = Digest::of(b"training");
             let owner = owner.map(Into::into);
             let leases = leases.to_vec();
+            let (holders, waiting) = (Vec::new(), Vec::new());
             wait_reason(
-                &RoutingView { id, root: id, owner, copies: 1, factor: 1, holders: Vec::new(), leases },
-                &[],
+                &RoutingView { id, root: id, owner, copies: 1, factor: 1, holders, leases, waiting },
                 nodes,
             )
         };
@@ -243,8 +239,7 @@ mod tests {
         resources.busy = 2;
         resources.memory = 4 << 30;
         resources.free_memory = 1 << 30;
-        let mut worker =
-            NodeDetails::from(NodeView::db("n", None, dml_core::swim::Health::Active, 0, Duration::ZERO));
+        let mut worker = NodeView::db("n", None, dml_core::swim::Health::Active, 0, Duration::ZERO);
         worker.resources = Some(resources);
         for (label, slots, gibibytes, expected) in [
             ("gpu", 9, 9, Some("a worker with the labels gpu: start one with `worker --label gpu`")),

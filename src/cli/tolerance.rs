@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, net::SocketAddr};
 
 use dml_net::{
     Client,
-    view::{LedgerState, LedgerView, NodeDetails, Paging, Role},
+    view::{LedgerState, LedgerView, NodeView, Paging, Role},
 };
 
 use crate::cli::console::counted;
@@ -21,11 +21,11 @@ pub(crate) async fn describe(client: &Client) -> Option<String> {
         let dataset = client.datasets(&Paging::newest(1)).await.ok()?.items.pop()?;
         Some(client.routing(&dataset.id.to_string()).await.ok()?.factor as usize)
     };
-    let (nodes, ledger, factor) = tokio::join!(client.list_nodes(), client.ledger(), factor);
+    let (nodes, ledger, factor) = tokio::join!(client.nodes(), client.ledger(), factor);
     summary(&nodes.ok()?, ledger.ok().as_ref(), factor)
 }
 
-fn summary(nodes: &[NodeDetails], ledger: Option<&LedgerView>, factor: Option<usize>) -> Option<String> {
+fn summary(nodes: &[NodeView], ledger: Option<&LedgerView>, factor: Option<usize>) -> Option<String> {
     let active = Vec::from_iter(nodes.iter().filter(|node| node.role == Role::Db && node.active));
     let replicas = factor.unwrap_or(DEFAULT_FACTOR).min(active.len());
     let is_incomplete = active.iter().any(|node| node.lacks_resources || node.under_replicated > Some(0));
@@ -68,13 +68,13 @@ fn summary(nodes: &[NodeDetails], ledger: Option<&LedgerView>, factor: Option<us
 
 /// The active voters of a ledger that works, or of the one that the first write will create.
 struct Voters<'a> {
-    nodes: Vec<&'a NodeDetails>,
+    nodes: Vec<&'a NodeView>,
     /// The number of those beyond a majority.
     spare: usize,
 }
 
 impl<'a> Voters<'a> {
-    fn of(ledger: &LedgerView, active: &[&'a NodeDetails]) -> Option<Self> {
+    fn of(ledger: &LedgerView, active: &[&'a NodeView]) -> Option<Self> {
         let mut nodes = active.to_vec();
         if ledger.state == LedgerState::Unused {
             return Some(Self { spare: nodes.len().min(MAX_VOTERS).saturating_sub(1) / 2, nodes });
@@ -87,7 +87,7 @@ impl<'a> Voters<'a> {
 }
 
 /// Counts the nodes on each machine, largest first. All loopback addresses, and nodes without one, are one machine.
-fn nodes_per_machine(nodes: &[&NodeDetails]) -> Vec<usize> {
+fn nodes_per_machine(nodes: &[&NodeView]) -> Vec<usize> {
     let mut counts = BTreeMap::new();
     for node in nodes {
         let address = node.address.as_ref().and_then(|address| address.parse::<SocketAddr>().ok());
@@ -99,7 +99,7 @@ fn nodes_per_machine(nodes: &[&NodeDetails]) -> Vec<usize> {
 }
 
 /// Returns how many machines may fail if `spare` of the nodes may, whichever machines those are.
-fn machines_within(nodes: &[&NodeDetails], mut spare: usize) -> usize {
+fn machines_within(nodes: &[&NodeView], mut spare: usize) -> usize {
     let is_spared = |count: &usize| spare.checked_sub(*count).map(|left| spare = left).is_some();
     nodes_per_machine(nodes).into_iter().take_while(is_spared).count()
 }
@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     /// Returns one db node on each of `hosts`. Host 0 is down.
-    fn nodes(hosts: &[u8]) -> Vec<NodeDetails> {
+    fn nodes(hosts: &[u8]) -> Vec<NodeView> {
         let node = |(index, host): (usize, &u8)| {
             json!({
                 "id": format!("db-{index}"), "role": "db", "address": format!("192.0.2.{host}:{}", 7301 + index),
@@ -121,8 +121,9 @@ mod tests {
         serde_json::from_value(hosts.iter().enumerate().map(node).collect()).unwrap()
     }
 
-    fn ready(nodes: &[NodeDetails]) -> LedgerView {
-        let voter = |node: &NodeDetails| json!({ "node": node.id, "is_voter": true, "index": node.active.then_some(1) });
+    fn ready(nodes: &[NodeView]) -> LedgerView {
+        let voter =
+            |node: &NodeView| json!({ "node": node.id, "is_voter": true, "index": node.active.then_some(1) });
         let mut ledger = LedgerView::new(0);
         ledger.state = LedgerState::Ready;
         ledger.members = serde_json::from_value(nodes.iter().map(voter).collect()).unwrap();
@@ -165,7 +166,7 @@ mod tests {
     #[test]
     fn missing_replicas_and_a_stopped_ledger_promise_nothing() {
         let mut nodes = nodes(&[1, 2, 3]);
-        nodes[0].node.under_replicated = Some(2);
+        nodes[0].under_replicated = Some(2);
         let mut ledger = ready(&nodes);
         ledger.state = LedgerState::NoQuorum;
         assert_eq!(

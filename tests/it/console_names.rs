@@ -15,7 +15,7 @@ use dml::{
     view::{NameQuery, NewModel, NewModelVersion, TrainingRequest, TrainingView},
 };
 use http_body_util::BodyExt;
-use hyper::{Request, StatusCode, header};
+use hyper::{Request, header};
 
 use crate::{
     common::{cluster, edited, penguins, training, upload},
@@ -382,22 +382,16 @@ async fn without_a_quorum_pages_are_stale_and_say_so() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_cluster_page_does_not_depend_on_the_ledger() {
     let db = Db::in_memory().unwrap();
-    for (is_silent, expected) in
-        [(false, "runs an earlier version"), (true, "no db node reported it in time")]
-    {
-        let without_ledger = move |request: Request<Body>, next: Next| async move {
-            if !request.uri().path().starts_with("/v1/ledger") {
-                return Ok(next.run(request).await);
-            }
-            if is_silent {
-                std::future::pending::<()>().await;
-            }
-            Err(StatusCode::NOT_FOUND)
-        };
-        let router: Router = db.router().layer(axum::middleware::from_fn(without_ledger));
-        let engine = Arc::new(Engine::new(Registry::default()));
-        let worker = Worker::new(Link::new([Peer::router(router)]), engine, worker::Options::default());
-        let page = Browser(Peer::router(worker.router())).wait_for("/cluster", expected).await;
-        assert_shows(&page, &["<small>db node, "]);
-    }
+    let without_ledger = async |request: Request<Body>, next: Next| {
+        if request.uri().path().starts_with("/v1/ledger") {
+            std::future::pending::<()>().await;
+        }
+        next.run(request).await
+    };
+    let router: Router = db.router().layer(axum::middleware::from_fn(without_ledger));
+    let engine = Arc::new(Engine::new(Registry::default()));
+    let worker = Worker::new(Link::new([Peer::router(router)]), engine, worker::Options::default());
+    let page =
+        Browser(Peer::router(worker.router())).wait_for("/cluster", "no db node reported it in time").await;
+    assert_shows(&page, &["<small>db node, "]);
 }

@@ -61,13 +61,13 @@ async fn a_worker_without_an_address_is_searched_only_if_it_receives_the_query()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_capable_db_node_the_console_shows_the_workers_own_lines() {
-    let peer = Peer::router(worker("lonely", [Router::new()]).router());
+async fn without_a_db_node_the_console_shows_the_workers_own_lines() {
+    let peer = Peer::router(worker("lonely", []).router());
     let searched = Client::new([peer.clone()]).search_logs(&LogQuery::default()).await;
     let Err(ClientError::Problem(problem)) = searched else { panic!() };
-    assert!(problem.status == 503 && problem.detail.contains("upgrade"), "{problem:?}");
+    assert!(problem.status == 503 && problem.detail.contains("no db node"), "{problem:?}");
     let response = peer.call(hyper::Request::get("/logs").body(Body::empty()).unwrap()).await.unwrap();
     let page = axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap();
     let page = String::from_utf8_lossy(&page);
-    assert!(page.contains("upgrade") && page.contains("lonely"), "{page}");
+    assert!(page.contains("no db node") && page.contains("lonely"), "{page}");
 }

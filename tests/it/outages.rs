@@ -197,7 +197,7 @@ async fn writes_outlast_a_slow_disk(is_leader: bool) {
     store.is_slow.store(true, Ordering::Relaxed);
     until("a write succeeds without the slow node", async || put(&client, 2).await).await;
     let dataset = upload(&client, "t", b"x,y\n1,2\n3,4\n".into()).await;
-    let details = client.list_nodes().await.unwrap();
+    let details = client.nodes().await.unwrap();
     assert_eq!(
         Vec::from_iter(details.iter().filter(|node| node.slow_disk).map(|node| &node.id)),
         [slow.id()]

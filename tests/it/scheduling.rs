@@ -26,7 +26,7 @@ use dml::{
     },
     store::MemoryStore,
     view::{
-        Bottleneck, DownloadOptions, NewModel, NewRequirements, NodeDetails, PredictionRequest, StudyRequest,
+        Bottleneck, DownloadOptions, NewModel, NewRequirements, NodeView, PredictionRequest, StudyRequest,
         TrainingRequest, TrainingView, UnitSpan,
     },
 };
@@ -78,8 +78,8 @@ impl Fixture {
         worker
     }
 
-    async fn worker(&self, name: &str) -> Option<NodeDetails> {
-        self.client.list_nodes().await.unwrap().into_iter().find(|node| node.id == name)
+    async fn worker(&self, name: &str) -> Option<NodeView> {
+        self.client.nodes().await.unwrap().into_iter().find(|node| node.id == name)
     }
 
     async fn resources(&self, name: &str) -> WorkerResources {
@@ -295,7 +295,7 @@ async fn a_study_and_its_training_wait_for_a_worker_with_their_label() {
     request.options.requires = requiring(&["gpu"], None, None);
     let id = fixture.client.create_study(&request).await.unwrap().id.to_string();
     fixture.finish(&fixture.start(&on_penguins([model("lasso", &[])])).await).await;
-    let routing = fixture.client.get_routing(&id).await.unwrap();
+    let routing = fixture.client.routing(&id).await.unwrap();
     assert!(routing.leases.is_empty() && routing.waiting[0].labels.contains("gpu"), "{routing:?}");
 
     fixture.add_worker("gpu", 1, &["gpu"], None).await;

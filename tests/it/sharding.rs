@@ -92,14 +92,7 @@ impl Fixture {
             tokio::spawn(async move { worker.run().await });
         }
         let joined = async {
-            while self
-                .client
-                .list_nodes()
-                .await
-                .unwrap()
-                .iter()
-                .filter(|node| node.resources.is_some())
-                .count()
+            while self.client.nodes().await.unwrap().iter().filter(|node| node.resources.is_some()).count()
                 < count
             {
                 tokio::time::sleep(Duration::from_millis(10)).await;
@@ -291,7 +284,7 @@ async fn a_worker_has_room_for_one_unit_of_a_sharded_fit() {
     let large = Fixture::new(1, 2048 * MIB).await;
     let small = Fixture::new(1, large.too_little_for(submit(&large).await).await).await;
     let requirements = small.requirements(submit(&small).await).await;
-    let nodes = small.client.list_nodes().await.unwrap();
+    let nodes = small.client.nodes().await.unwrap();
     let memory = nodes.into_iter().find_map(|node| node.resources).unwrap().memory;
     for role in ["fit/0/0", "fit/0/1"] {
         assert!(requirements.sharded_plan(role).is_some());

@@ -20,7 +20,7 @@ async fn small_worker() -> Client {
     let client = Client::new([Peer::router(worker.router())]);
     tokio::spawn(async move { worker.run().await });
     let has_joined =
-        async || client.list_nodes().await.ok()?.iter().find_map(|node| node.resources.as_ref().map(drop));
+        async || client.nodes().await.ok()?.iter().find_map(|node| node.resources.as_ref().map(drop));
     until("the worker has joined", has_joined).await;
     client
 }

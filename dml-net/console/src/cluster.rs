@@ -3,7 +3,7 @@
 use axum::extract::Extension;
 use dml_core::Scope;
 use dml_net_client::Client;
-use dml_net_protocol::view::{NodeDetails, NodeUsage, NodeView, Role};
+use dml_net_protocol::view::{NodeUsage, NodeView, Role};
 use maud::{Markup, html};
 
 use crate::{
@@ -24,10 +24,9 @@ pub(super) async fn page(
     layout: Layout,
     query: ListQuery,
 ) -> PageResult {
-    let details = client.list_nodes().await.map_err(layout.error_page())?;
-    let nodes: Vec<NodeView> = details.iter().map(|details| details.node.clone()).collect();
+    let nodes = client.nodes().await.map_err(layout.error_page())?;
     let pager = Pager::new(&query, PAGE_SIZE, nodes.len());
-    let shown = &details[pager.range()];
+    let shown = &nodes[pager.range()];
     let names: Vec<&str> = shown.iter().map(|node| node.id.as_str()).collect();
     let (usage, ledger, machines, user) =
         tokio::join!(client.usage(&names), ledger::fetch(&client), client.machines(), client.whoami());
@@ -89,7 +88,7 @@ fn replication_status(nodes: &[NodeView]) -> Markup {
     }
 }
 
-fn table(nodes: &[NodeDetails], usage: &[NodeUsage]) -> Markup {
+fn table(nodes: &[NodeView], usage: &[NodeUsage]) -> Markup {
     let window_ms = usage::window_ms(usage);
     html! {
         div.wide tabindex="0" { table.nodes.full {
@@ -114,7 +113,7 @@ fn table(nodes: &[NodeDetails], usage: &[NodeUsage]) -> Markup {
     }
 }
 
-fn load(node: &NodeDetails) -> Markup {
+fn load(node: &NodeView) -> Markup {
     html! {
         @match node.role {
             Role::Db => (format::counted(node.data, "resource")),
@@ -139,10 +138,8 @@ mod tests {
             under_replicated,
             ..NodeView::db(id, None, Health::Active, 7, Duration::ZERO)
         };
-        let render = |nodes: &[NodeView]| {
-            let details: Vec<NodeDetails> = nodes.iter().cloned().map(Into::into).collect();
-            (replication_status(nodes).into_string(), table(&details, &[]).into_string())
-        };
+        let render =
+            |nodes: &[NodeView]| (replication_status(nodes).into_string(), table(nodes, &[]).into_string());
         let (status, table) = render(&[node("a", Some(2)), node("b", Some(1)), node("c", None)]);
         assert!(status.contains("under-replicated") && status.contains("3 resources"), "{status}");
         assert!(table.contains("2 under-replicated"), "{table}");

@@ -10,7 +10,7 @@ use dml_net_protocol::{
     json::Json,
     literal,
     problem::Problem,
-    view::{BacklogQuery, BacklogView, NodeDetails, SchedulingClass, WorkKind},
+    view::{BacklogQuery, BacklogView, NodeView, SchedulingClass, WorkKind},
 };
 use dml_net_transport::{
     rpc::{RpcRequest, call},
@@ -64,7 +64,7 @@ async fn remote_share(db: &Db, node: &Neighbor) -> Option<NodeBacklog> {
 
 async fn active_workers(db: &Db) -> Result<Vec<WorkerCapacity>, Problem> {
     let response = timeout(COLLECTION_TIMEOUT, db.state.inbox.ask_extended(Request::Workers.into())).await;
-    let workers = response.ok().flatten().and_then(NodeDetails::workers);
+    let workers = response.ok().flatten().and_then(NodeView::workers);
     let workers =
         workers.ok_or_else(|| Problem::unavailable("the db nodes did not list the workers in time"))?;
     let resources = workers.into_iter().filter_map(|worker| worker.resources);

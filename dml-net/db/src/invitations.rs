@@ -17,7 +17,7 @@ use dml_net_protocol::{
     json::Json,
     problem::Problem,
     secret::Secret,
-    view::{MachineRole, NodeDetails},
+    view::{MachineRole, NodeView},
 };
 use dml_net_transport::{
     discovery::address_cache::is_valid_node_address,
@@ -76,7 +76,7 @@ async fn check(db: &Db, id: Digest, application: &Application) -> Result<Admissi
 
     let others = db.neighbors().into_iter().filter(|node| node.health.is_active());
     let dbs = [db.address()].into_iter().chain(others.map(|node| node.member.address));
-    let workers = db.state.inbox.ask_extended(Request::Workers.into()).await.and_then(NodeDetails::workers);
+    let workers = db.state.inbox.ask_extended(Request::Workers.into()).await.and_then(NodeView::workers);
     let workers = workers.iter().flatten().filter(|worker| worker.active);
     let workers = workers.filter_map(|worker| worker.address.as_deref()?.parse().ok());
     Ok(Admission {

@@ -8,7 +8,7 @@ use dml_core::{node::Request, swim::Health};
 use dml_net_protocol::{
     json::Json,
     problem::Problem,
-    view::{DiskView, NodeDetails, NodeList, NodeView, Page},
+    view::{DiskView, NodeList, NodeView, Page},
 };
 use dml_net_transport::{
     peer::Peer,
@@ -42,9 +42,9 @@ pub(super) struct NodesQuery {
 pub(super) async fn list(
     State(db): State<Db>,
     Query(query): Query<NodesQuery>,
-) -> Result<Json<NodeList<NodeDetails>>, Problem> {
+) -> Result<Json<NodeList<NodeView>>, Problem> {
     let stopped = || Problem::unavailable("this db node has stopped");
-    let mut items = vec![NodeDetails::from(local_status(&db).await.ok_or_else(stopped)?)];
+    let mut items = vec![local_status(&db).await.ok_or_else(stopped)?];
     if !query.here {
         let others = other_members(&db).await.ok_or_else(stopped)?;
         let ids: Vec<_> = others.iter().map(|other| other.member.id).collect();
@@ -63,7 +63,7 @@ pub(super) async fn list(
                 None => view,
             }
         });
-        items.extend(join_all(views).await.into_iter().map(NodeDetails::from));
+        items.extend(join_all(views).await);
     }
     if query.each {
         let health = db.state.inbox.inspect(|node| {
@@ -76,7 +76,7 @@ pub(super) async fn list(
     }
     if !query.here && !query.dbs {
         let workers = db.state.inbox.ask_extended(Request::Workers.into()).await;
-        items.extend(workers.and_then(NodeDetails::workers).ok_or_else(stopped)?);
+        items.extend(workers.and_then(NodeView::workers).ok_or_else(stopped)?);
     }
     let has_removals = db.state.membership.as_ref().is_some_and(Membership::has_removals);
     Ok(Json(NodeList { page: Page { items, next_cursor: None }, has_removals }))

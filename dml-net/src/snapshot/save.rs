@@ -289,7 +289,7 @@ impl Saving<'_> {
     /// Notes the db nodes that a list misses, and returns `true` if some resource is only there. A node that has been
     /// unreachable for a week counts as removed.
     async fn check_nodes(&mut self) -> Result<bool, SnapshotError> {
-        let nodes = self.client.list_nodes().await?;
+        let nodes = self.client.nodes().await?;
         for node in nodes.iter().filter(|node| node.role == Role::Db) {
             self.index.db_nodes.insert(node.id.clone());
             let is_silent =

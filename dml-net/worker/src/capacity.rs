@@ -2,7 +2,7 @@
 
 use dml_core::{Body, Feature, JobRequirements, Requirements, Training, node::Request};
 use dml_net_client::link::LinkError;
-use dml_net_protocol::{compile_once, view::NodeDetails};
+use dml_net_protocol::{compile_once, view::NodeView};
 
 use crate::{WorkerState, pause::is_paused};
 
@@ -23,9 +23,8 @@ pub struct Capacity {
 
 impl Capacity {
     /// Returns the capacity of the workers that have the declared labels and slots, or `None` if there are none.
-    pub fn of(workers: &[NodeDetails], declared: &Requirements) -> Option<Self> {
-        let reported =
-            workers.iter().filter_map(|worker| Some((&worker.node.id, worker.resources.as_ref()?)));
+    pub fn of(workers: &[NodeView], declared: &Requirements) -> Option<Self> {
+        let reported = workers.iter().filter_map(|worker| Some((&worker.id, worker.resources.as_ref()?)));
         let suitable = reported.filter(|(_, worker)| {
             declared.labels.is_subset(&worker.labels) && declared.slots <= worker.slots
         });
@@ -47,10 +46,10 @@ impl Capacity {
 #[compile_once]
 impl WorkerState {
     /// Returns the cluster's active workers.
-    pub async fn active_workers(&self) -> Result<Vec<NodeDetails>, LinkError> {
+    pub async fn active_workers(&self) -> Result<Vec<NodeView>, LinkError> {
         let response = self.link.ask_extended(&Request::Workers.into()).await?;
         let workers =
-            NodeDetails::workers(response).ok_or(LinkError::Garbled("a response that lists no workers"))?;
+            NodeView::workers(response).ok_or(LinkError::Garbled("a response that lists no workers"))?;
         Ok(workers.into_iter().filter(|worker| worker.active).collect())
     }
 
@@ -123,7 +122,7 @@ mod tests {
             let mut resources = dml_core::WorkerResources::default();
             (resources.memory, resources.slots, resources.labels) = (memory, 1, [label.into()].into());
             let node = json!({"id": label, "role": "worker", "active": true, "state": "", "slots": 1, "busy": 0, "data": 0, "age_ms": 0, "resources": resources});
-            serde_json::from_value::<NodeDetails>(node).unwrap()
+            serde_json::from_value::<NodeView>(node).unwrap()
         };
         let workers = [worker(32, PAUSED_LABEL), worker(8, "desktop")];
         let memory = |workers| Capacity::of(workers, &Requirements::default()).unwrap().memory;

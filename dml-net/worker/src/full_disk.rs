@@ -10,7 +10,7 @@ use std::{
 };
 
 use dml_core::{Digest, Requirements};
-use dml_net_protocol::view::NodeDetails;
+use dml_net_protocol::view::NodeView;
 use tokio::time::Instant;
 
 use crate::{WorkerState, pause::is_paused};
@@ -81,13 +81,13 @@ pub(super) async fn give_up(
 
 fn give_up_among(
     shared: &WorkerState,
-    workers: &[NodeDetails],
+    workers: &[NodeView],
     job: Digest,
     class: &Requirements,
     why: &str,
 ) -> Option<String> {
     let name = &shared.options.name;
-    let others = workers.iter().filter(|worker| worker.node.id != *name);
+    let others = workers.iter().filter(|worker| worker.id != *name);
     let mut resources = others.filter_map(|worker| worker.resources.as_ref());
     let has_alternative =
         resources.any(|other| !is_paused(other) && other.disk.is_some() && other.can_hold(class));

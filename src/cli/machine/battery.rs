@@ -83,8 +83,8 @@ pub(crate) async fn warn_if_nobody_works<T>(
 }
 
 async fn are_all_paused(client: &Client) -> bool {
-    let mut workers = client.list_nodes().await.unwrap_or_default();
-    workers.retain(|node| node.node.role == Role::Worker && node.active);
+    let mut workers = client.nodes().await.unwrap_or_default();
+    workers.retain(|node| node.role == Role::Worker && node.active);
     let paused = workers.iter().filter_map(|worker| worker.resources.as_ref());
     let paused = paused.filter(|resources| resources.labels.contains(PAUSED_LABEL)).count();
     paused > 0 && paused == workers.len()

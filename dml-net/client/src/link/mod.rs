@@ -69,7 +69,7 @@ use dml_net_protocol::{
     problem::Problem,
     random::jitter,
     routes::{ASK, MAX_BLOB_BYTES},
-    view::{NodeDetails, NodeView, Page},
+    view::{NodeView, Page},
 };
 use dml_net_transport::{
     discovery::Discovery,
@@ -269,25 +269,19 @@ impl Link {
 
     /// Returns the nodes of the cluster, as reported by any db node that responds.
     pub async fn cluster(&self) -> Result<Vec<NodeView>, LinkError> {
-        Ok(self.cluster_details().await?.into_iter().map(|details| details.node).collect())
-    }
-
-    /// Like [`Self::cluster`], with the resources of the workers.
-    #[doc(hidden)]
-    pub async fn cluster_details(&self) -> Result<Vec<NodeDetails>, LinkError> {
-        self.node_details("/v1/nodes?each=true").await
+        self.node_list("/v1/nodes?each=true").await
     }
 
     /// Returns `true` if the db nodes in reach may lack some stream segments. Only one of them is asked.
     #[doc(hidden)]
     pub async fn may_lack_segments(&self) -> Result<bool, LinkError> {
-        let nodes = self.node_details("/v1/nodes?each=true&here=true").await?;
+        let nodes = self.node_list("/v1/nodes?each=true&here=true").await?;
         Ok(nodes.iter().any(|node| node.lacks_resources && !node.has_all_logs))
     }
 
-    async fn node_details(&self, path: &str) -> Result<Vec<NodeDetails>, LinkError> {
+    async fn node_list(&self, path: &str) -> Result<Vec<NodeView>, LinkError> {
         let bytes = self.call(&RpcRequest::get(path), FAST_RETRY_TIMEOUT).await?;
-        let page = serde_json::from_slice::<Page<NodeDetails>>(&bytes);
+        let page = serde_json::from_slice::<Page<NodeView>>(&bytes);
         Ok(page.map_err(|_| LinkError::Garbled("a malformed node list"))?.items)
     }
 

@@ -13,10 +13,11 @@ use dml_core::{
     lease::{Lease, Slot, WorkUnit},
     member::{Member, NodeId},
     node::WorkOutcome,
+    swim::Health,
 };
 use dml_net_protocol::{
     routes::BatchResponses,
-    view::{NodeView, Page, Role},
+    view::{NodeView, Page},
 };
 use dml_net_transport::{
     discovery::StaticAddresses,
@@ -84,20 +85,9 @@ impl Stub {
 
     async fn list(&self) -> Json<Page<NodeView>> {
         self.hang().await;
-        let view = |(n, active): (u8, bool)| NodeView {
-            id: NodeId::new(n.into()).to_string(),
-            role: Role::Db,
-            address: Some(format!("http://{}", at(n))),
-            active,
-            state: if active { "active" } else { "failed" }.into(),
-            slots: 0,
-            busy: 0,
-            data: 0,
-            age_ms: 0,
-            under_replicated: None,
-            pieces: None,
-            repeated: None,
-            disk: None,
+        let view = |(n, active): (u8, bool)| {
+            let health = if active { Health::Active } else { Health::Failed };
+            NodeView::db(&NodeId::new(n.into()).to_string(), Some(at(n)), health, 0, Duration::ZERO)
         };
         let others = self.others.lock().expect("no panic").clone();
         Json(Page { items: others.into_iter().map(view).collect(), next_cursor: None })

@@ -13,7 +13,7 @@ use dml_net_protocol::{
     json::Json,
     literal,
     problem::Problem,
-    view::{MachineRole, MachineView, MachinesView, NodeDetails, NodeView, Role},
+    view::{MachineRole, MachineView, MachinesView, NodeView, Role},
 };
 use dml_net_transport::identity::machines::{MachineList, MachineRecord, MachineToken, Profile};
 use tokio::time::timeout;
@@ -57,9 +57,9 @@ impl Inventory {
         }
         let workers = db.state.inbox.ask_extended(Request::Workers.into());
         let (workers, tokens) = tokio::join!(workers, timeout(TOKENS_TIMEOUT, list_tokens(db)));
-        let workers = workers.and_then(NodeDetails::workers);
+        let workers = workers.and_then(NodeView::workers);
         let workers = workers.ok_or_else(|| Problem::unavailable(DbError::Stopped.to_string()))?;
-        nodes.extend(workers.into_iter().map(|worker| worker.node));
+        nodes.extend(workers);
         Ok(Self { list: db.state.machines.list.get(), nodes, tokens: tokens.ok().flatten() })
     }
 

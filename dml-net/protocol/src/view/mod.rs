@@ -46,7 +46,6 @@ mod reading;
 mod registry;
 mod retraining;
 mod run;
-mod scheduling;
 mod space;
 #[cfg(feature = "compute")]
 mod study;
@@ -62,9 +61,9 @@ mod workflow;
 use std::{net::SocketAddr, time::Duration};
 
 use dml_core::{
-    Digest,
+    Digest, Requirements, WorkerResources,
     lease::WorkUnit,
-    node::{Holder, LeaseInfo, WorkerInfo},
+    node::{Extended, Holder, LeaseInfo, Response, WorkerInfo},
     routing::ReplicaState,
     swim::Health,
 };
@@ -152,7 +151,6 @@ pub use retraining::{
 pub use run::{
     AttemptLog, ItemView, NewRun, RunQuery, RunState, RunSummary, RunView, StepState, StepStatus, StepView,
 };
-pub use scheduling::{NodeDetails, RoutingDetails};
 pub use space::{OwnerSpace, Space, SpaceItem, SpaceQuery, SpaceView};
 #[cfg(feature = "compute")]
 pub use study::{StudyView, TrialsView};
@@ -221,7 +219,7 @@ pub struct RevocationView {
     pub created_ms: u64,
 }
 
-/// A node of the cluster.
+/// A node of the cluster, with its resources if it is a worker.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct NodeView {
     /// The node's unique name.
@@ -257,6 +255,18 @@ pub struct NodeView {
     /// The disk usage of a db node. Absent if the node did not report it.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub disk: Option<DiskView>,
+    /// The labels, slots and memory of an active worker. Absent if the node did not report them.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub resources: Option<WorkerResources>,
+    /// Set if a db node's disk takes more than a second for a small write. Absent otherwise.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub slow_disk: bool,
+    /// Set if the responding db node cannot reach any holder of some resource, or cannot rule that out. Absent otherwise.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub lacks_resources: bool,
+    /// Set with `lacks_resources` if the audit trail and the prediction logs are complete all the same. Absent otherwise.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub has_all_logs: bool,
 }
 
 /// The disk usage of a db node.
@@ -287,6 +297,10 @@ impl NodeView {
             pieces: None,
             repeated: None,
             disk: None,
+            resources: None,
+            slow_disk: false,
+            lacks_resources: false,
+            has_all_logs: false,
         }
     }
 
@@ -308,7 +322,28 @@ impl NodeView {
             pieces: None,
             repeated: None,
             disk: None,
+            resources: None,
+            slow_disk: false,
+            lacks_resources: false,
+            has_all_logs: false,
         }
+    }
+
+    /// Returns the workers in a db node's response, or `None` if it is not a list of workers.
+    #[doc(hidden)]
+    pub fn workers(response: Extended<Response>) -> Option<Vec<Self>> {
+        let Response::Workers(workers) = response.value else { return None };
+        let mut reports = response.extension.workers;
+        let details = workers.into_iter().map(Self::worker).map(|mut node| {
+            let resources = reports.remove(&node.id).filter(|_| node.active).map(|(resources, _)| resources);
+            if let Some(resources) = &resources {
+                // The leases include work granted since the report. The report includes cancelled work that has
+                // no lease but is still computing.
+                node.busy = node.busy.max(resources.busy).min(resources.slots);
+            }
+            Self { resources, ..node }
+        });
+        Some(details.collect())
     }
 }
 
@@ -337,7 +372,7 @@ pub enum Role {
     Worker,
 }
 
-/// The replicas, owner and leases of a resource.
+/// The replicas, owner and leases of a resource, and the requirements of its waiting jobs.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct RoutingView {
     /// The ID of the requested resource.
@@ -355,6 +390,9 @@ pub struct RoutingView {
     pub holders: Vec<HolderView>,
     /// The current leases on its work units.
     pub leases: Vec<LeaseView>,
+    /// The distinct requirements of the unfinished jobs that no worker is running. Absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub waiting: Vec<Requirements>,
 }
 
 /// A db node that holds a replica of a resource.

@@ -12,9 +12,9 @@ use dml_core::{
     swim::Health,
 };
 use dml_net_protocol::{
-    compile_once, literal,
+    compile_once,
     problem::Problem,
-    view::{HolderView, LeaseView, MachinesView, NodeDetails, NodeView, Page, RoutingDetails, RoutingView},
+    view::{HolderView, LeaseView, MachinesView, NodeView, Page, RoutingView},
 };
 
 use super::Cluster;
@@ -29,11 +29,11 @@ use crate::{
 #[compile_once]
 impl Cluster<'_> {
     /// Lists the nodes as reported by a db node or, if none responds, the db nodes that this worker knows.
-    pub async fn nodes(&self, user: &Requester) -> Result<Page<NodeDetails>, Problem> {
+    pub async fn nodes(&self, user: &Requester) -> Result<Page<NodeView>, Problem> {
         let cx = self.0.authorize(user, Scope::Read)?;
-        let items = match cx.worker.link.cluster_details().await {
+        let items = match cx.worker.link.cluster().await {
             Ok(items) => items,
-            Err(_) => known_db_nodes(&cx).into_iter().map(NodeDetails::from).collect(),
+            Err(_) => known_db_nodes(&cx),
         };
         Ok(Page { items, next_cursor: None })
     }
@@ -45,7 +45,7 @@ impl Cluster<'_> {
     }
 
     /// Returns a resource's replicas, owner and leases.
-    pub async fn routing(&self, user: &Requester, id_or_name: &str) -> Result<RoutingDetails, Problem> {
+    pub async fn routing(&self, user: &Requester, id_or_name: &str) -> Result<RoutingView, Problem> {
         let cx = self.0.authorize(user, Scope::Read)?;
         let id = resolve_any_id(&cx, id_or_name).await?;
         let Response::Route(route) = db_request(&cx, Request::Route { id }).await? else {
@@ -63,7 +63,7 @@ impl Cluster<'_> {
             Err(_) => Vec::new(),
         };
         let is_relevant = |slot: &dml_core::lease::Slot| id == route.root || slot.job == id;
-        let routing = RoutingView {
+        Ok(RoutingView {
             id,
             root: route.root,
             owner: route.owner.map(|owner| owner.to_string()),
@@ -71,8 +71,8 @@ impl Cluster<'_> {
             factor: route.factor,
             holders: route.holders.into_iter().map(HolderView::new).collect(),
             leases: leases.into_iter().filter(|lease| is_relevant(&lease.slot)).map(LeaseView::new).collect(),
-        };
-        Ok(literal!(RoutingDetails { routing, waiting }))
+            waiting,
+        })
     }
 
     /// Reports readiness: a db node responds and this worker is not shutting down.

@@ -8,8 +8,8 @@ use dml_net_protocol::{
     problem::Problem,
     routes::{LOG_SEARCH, MACHINES, METRICS, NODE_LOG_SEARCH},
     view::{
-        BacklogQuery, BacklogView, HealthView, JobTiming, MachinesView, NodeDetails, NodeUsage, Page,
-        RoutingDetails, Timeline,
+        BacklogQuery, BacklogView, HealthView, JobTiming, MachinesView, NodeUsage, NodeView, Page,
+        RoutingView, Timeline,
     },
 };
 use dml_net_transport::{
@@ -42,14 +42,14 @@ const MAX_QUERY_BYTES: usize = 512 << 10;
 
 pub(super) fn declare(api: &mut Operations) {
     api.get("/v1/nodes", Read, nodes, "Lists all known nodes, including those that failed or left")
-        .json::<Page<NodeDetails>>("200", "The nodes.");
+        .json::<Page<NodeView>>("200", "The nodes.");
     api.get(MACHINES, Read, machines, "Lists the machines that have shared or joined the cluster")
         .json::<MachinesView>("200", "The machines.");
     api.get("/v1/health", Read, health, "Shows what needs attention in the cluster")
         .description("Only an administrator gets the alerts on other owners and their workflows.")
         .json::<HealthView>("200", "The alerts and the main figures.");
     api.get("/v1/routing/{id}", Read, routing, "Shows a resource's replicas, owner and leases")
-        .view::<RoutingDetails>();
+        .view::<RoutingView>();
     let summary = "Shows the waiting and running work, and the workers that it needs";
     api.get("/v1/backlog", Read, backlog, summary)
         .query(
@@ -112,7 +112,7 @@ pub(super) fn declare(api: &mut Operations) {
     plain_text(api.get(METRICS, Read, metrics, "Shows metrics in the Prometheus format"));
 }
 
-async fn nodes(Call(services, user): Call) -> JsonResult<Page<NodeDetails>> {
+async fn nodes(Call(services, user): Call) -> JsonResult<Page<NodeView>> {
     services.cluster().nodes(&user).await.map(Json)
 }
 
@@ -124,7 +124,7 @@ async fn health(Call(services, user): Call) -> JsonResult<HealthView> {
     services.cluster().health(&user).await.map(Json)
 }
 
-async fn routing(Call(services, user): Call, Path(id): Path<String>) -> JsonResult<RoutingDetails> {
+async fn routing(Call(services, user): Call, Path(id): Path<String>) -> JsonResult<RoutingView> {
     services.cluster().routing(&user, &id).await.map(Json)
 }
 

@@ -69,11 +69,11 @@ impl WorkerState {
         let mut workers = timeout(LIST_TIMEOUT, self.active_workers()).await.ok()?.ok()?;
         workers.retain(|worker| {
             let is_able = |resources| can_assist(resources, &Requirements::default());
-            worker.node.id != self.options.name && worker.resources.as_ref().is_some_and(is_able)
+            worker.id != self.options.name && worker.resources.as_ref().is_some_and(is_able)
         });
         workers
             .sort_by_key(|worker| worker.resources.as_ref().map(|it| (it.busy, std::cmp::Reverse(it.speed))));
-        let addresses = workers.into_iter().filter_map(|worker| worker.node.address?.parse().ok());
+        let addresses = workers.into_iter().filter_map(|worker| worker.address?.parse().ok());
         let peers = Vec::from_iter(addresses.take(MAX_DELEGATES).map(|address| dialer.peer(address)));
         (!peers.is_empty()).then_some(Delegates { worker: self, peers })
     }

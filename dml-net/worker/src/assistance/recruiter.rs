@@ -120,19 +120,19 @@ impl Recruitment {
         let mut workers = self.shared.active_workers().await.unwrap_or_default();
         workers.retain(|worker| {
             let is_able = |resources| can_assist(resources, &self.invitation.requirements);
-            worker.node.id != self.shared.options.name && worker.resources.as_ref().is_some_and(is_able)
+            worker.id != self.shared.options.name && worker.resources.as_ref().is_some_and(is_able)
         });
         workers
             .sort_by_key(|worker| worker.resources.as_ref().map(|it| (it.busy, std::cmp::Reverse(it.speed))));
         let mut invited = lock(&self.invited);
         let mut peers = Vec::new();
         for worker in workers {
-            let address = worker.node.address.and_then(|address| address.parse().ok());
+            let address = worker.address.and_then(|address| address.parse().ok());
             if let Some(address) = address.filter(|_| invited.len() < MAX_INVITED)
-                && invited.insert(worker.node.id.clone())
+                && invited.insert(worker.id.clone())
             {
-                let mark = InvitedMark { state: Arc::downgrade(self), name: worker.node.id.clone() };
-                peers.push((Peer { name: worker.node.id, address }, mark));
+                let mark = InvitedMark { state: Arc::downgrade(self), name: worker.id.clone() };
+                peers.push((Peer { name: worker.id, address }, mark));
             }
         }
         peers

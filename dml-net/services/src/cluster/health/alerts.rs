@@ -6,7 +6,7 @@ use dml_net_protocol::{
     health::{HealthReport, OwnerUse, RunProblems, fraction},
     mismatch::ProtocolMismatch,
     problem::Problem,
-    view::{Alert, LedgerState, NodeDetails, Role},
+    view::{Alert, LedgerState, NodeView, Role},
 };
 
 /// The used fraction of a quota or a share above which it is filling.
@@ -69,7 +69,7 @@ fn of_owner(name: &str, space: &str, used: &OwnerUse) -> Option<Alert> {
     Some(Alert::warning(name, Some(owner), message))
 }
 
-pub(super) fn of_node(node: &NodeDetails, disk_use: Option<f64>) -> Vec<Alert> {
+pub(super) fn of_node(node: &NodeView, disk_use: Option<f64>) -> Vec<Alert> {
     let mut alerts = Vec::new();
     let id = node.id.as_str();
     if node.role == Role::Db && node.state == "failed" {
@@ -187,9 +187,9 @@ mod tests {
             (Health::Failed, true, 50, "DmlDbNodeFailed"),
             (Health::Left, false, 50, ""),
         ] {
-            let mut node = NodeDetails::from(NodeView::db("db-1", None, health, 0, Duration::ZERO));
+            let mut node = NodeView::db("db-1", None, health, 0, Duration::ZERO);
             node.slow_disk = is_slow;
-            node.node.disk = Some(DiskView { free, total: 100, full: free == 0 });
+            node.disk = Some(DiskView { free, total: 100, full: free == 0 });
             let alerts = of_node(&node, Some(fraction(100 - free, 100)));
             assert_eq!(Vec::from_iter(alerts.into_iter().map(|alert| alert.name)).join(" "), expected);
         }

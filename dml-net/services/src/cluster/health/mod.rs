@@ -30,7 +30,7 @@ impl Cluster<'_> {
         let query = ActivityQuery::LatestUsage;
         let (report, nodes, activity, bucket) = tokio::join!(
             link.health(&user.actor),
-            link.cluster_details(),
+            link.cluster(),
             link.activity(&query),
             link.bucket_failure()
         );
