@@ -28,7 +28,6 @@ from later_rows_models import (
     catboost_error,
     leak_warnings,
     named_leaks,
-    recipe_flags,
     run_dml,
     validation_flags,
 )
@@ -139,11 +138,11 @@ def print_errors(results: list[Result]) -> None:
         print("CatBoost gets a text as a category, so it cannot use the words of a new one.\n")
 
 
-def score_table(program: str, table: Table, directory: Path, recipe: int | None) -> Result:
-    first = run_dml(program, table, directory, recipe, without=[])
+def score_table(program: str, table: Table, directory: Path) -> Result:
+    first = run_dml(program, table, directory, without=[])
     retrained = None
     if table.leaks and first.named_leaks:
-        retrained = run_dml(program, table, directory, recipe, without=first.named_leaks)
+        retrained = run_dml(program, table, directory, without=first.named_leaks)
     return Result(table, first, retrained, catboost_error(table, directory))
 
 
@@ -157,7 +156,7 @@ def score(options: argparse.Namespace) -> list[str]:
         print(f"[{position}/{len(tables)}] {table.name}", file=sys.stderr)
         directory = materialize(table, options.cache)
         try:
-            result = score_table(str(options.programs / "dml"), table, directory, options.recipe)
+            result = score_table(str(options.programs / "dml"), table, directory)
         except DmlError as error:
             print(f"    failed: {error}", file=sys.stderr)
             failed.append(table.name)
@@ -181,7 +180,7 @@ def count_false_leaks(options: argparse.Namespace) -> list[str]:
     files += [(Path(name).name, Path(name), ["--target", target]) for name, target in options.csv]
 
     program = str(options.programs / "dml")
-    common_flags = ["--json", "--model", CHEAP_MODEL, *recipe_flags(options.recipe)]
+    common_flags = ["--json", "--model", CHEAP_MODEL]
     rows = []
     failed = []
     total = 0
@@ -227,7 +226,6 @@ def parse_options() -> argparse.Namespace:
         mode.add_argument("--cache", type=Path, default="target/later-rows", help="default: %(default)s")
     for mode in [scoring, cleaning]:
         mode.add_argument("programs", type=Path, help="the directory that contains dml")
-        mode.add_argument("--recipe", type=int, metavar="N", help="before recipe 5, --gap is left out")
 
     selection = scoring.add_mutually_exclusive_group()
     selection.add_argument("--half", choices=HALVES, default=HALVES[0], help="default: %(default)s")

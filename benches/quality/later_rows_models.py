@@ -14,7 +14,6 @@ from quality_dml import run_command
 from sklearn.metrics import log_loss, root_mean_squared_error
 
 LEAK_WARNING = "target-leakage"
-FIRST_RECIPE_WITH_GAP = 5
 CALENDAR_PARTS = ["year", "month", "day", "day_of_week", "day_of_year", "hour"]
 
 
@@ -53,20 +52,15 @@ def named_leaks(training: dict[str, Any]) -> list[str]:
     return list(dict.fromkeys(names))
 
 
-def recipe_flags(recipe: int | None) -> list[str]:
-    return [] if recipe is None else ["--recipe", str(recipe)]
-
-
-def validation_flags(table: Table, recipe: int | None) -> list[str]:
-    """Returns the options that describe the table's structure, as far as the recipe has them."""
-    has_gap = recipe is None or recipe >= FIRST_RECIPE_WITH_GAP
-    options = {"--time": table.time, "--group": table.group, "--gap": table.gap if has_gap else ""}
+def validation_flags(table: Table) -> list[str]:
+    """Returns the options that describe the table's structure."""
+    options = {"--time": table.time, "--group": table.group, "--gap": table.gap}
     return [word for flag, value in options.items() if value for word in (flag, value)]
 
 
-def run_dml(program: str, table: Table, directory: Path, recipe: int | None, without: list[str]) -> Outcome:
+def run_dml(program: str, table: Table, directory: Path, without: list[str]) -> Outcome:
     """Trains with the defaults, and predicts the later rows. The training's JSON stays in `directory`."""
-    flags = ["--target", table.target, *validation_flags(table, recipe), *recipe_flags(recipe)]
+    flags = ["--target", table.target, *validation_flags(table)]
     if without:
         flags += ["--without", ",".join(without)]
 
@@ -75,7 +69,7 @@ def run_dml(program: str, table: Table, directory: Path, recipe: int | None, wit
         response = run_command(program, data, "train", directory / "train.csv", "--json", *flags)
         training = json.loads(response)
         stage = "retraining" if without else "training"
-        (directory / f"recipe{training['recipe']}-{stage}.json").write_text(response)
+        (directory / f"{stage}.json").write_text(response)
         output = run_command(program, data, "predict", training["best"], directory / "later.csv")
 
     metrics = next(model["metrics"] for model in training["models"] if model["id"] == training["best"])

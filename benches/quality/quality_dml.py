@@ -13,8 +13,6 @@ from quality_tables import Table
 
 # The flags of `dml train` for each setting.
 SETTINGS = {
-    "recipe1": ["--recipe", "1"],
-    "recipe2": ["--recipe", "2"],
     "fast": ["--effort", "fast"],
     "default": [],
     "best": ["--effort", "best"],

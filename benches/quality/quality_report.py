@@ -85,7 +85,7 @@ def summary_column(tables: list[Results], contender: str) -> dict[str, str]:
         "Reported / test loss, median": aggregate(median, reported_ratio),
         "Wall seconds, total": aggregate(sum, lambda _, result: result.wall_seconds, ".1f"),
         "CPU seconds, total": aggregate(sum, lambda _, result: result.cpu_seconds, ".1f"),
-        "CPU time / recipe 1's, median": aggregate(median, relative_to("recipe1", "cpu_seconds"), ".2f"),
+        "CPU time / effort fast's, median": aggregate(median, relative_to("fast", "cpu_seconds"), ".2f"),
         "CPU time / AutoGluon's, median": aggregate(median, relative_to("autogluon", "cpu_seconds"), ".2f"),
     }
 

@@ -10,8 +10,8 @@ work=$(mktemp -d)
 trap 'rm -r "$work"' EXIT
 cd "$work"
 for strategy in halving random; do
-    # The same seed: both try the same points. Recipe 1 reserves no rows, so the trials train on 80% of the table.
-    "$dml" tune "$table" --target "$target" --recipe 1 --strategy "$strategy" --trials "$trials" --name "$strategy" --json > "$strategy.json"
+    # The same seed: both try the same points.
+    "$dml" tune "$table" --target "$target" --holdout 0.2 --strategy "$strategy" --trials "$trials" --name "$strategy" --json > "$strategy.json"
 done
 python3 - <<'PYTHON'
 import json

@@ -100,7 +100,6 @@ def main():
         "DML tpe": dml_finds(program, "tpe", trials, 1, seeds, table),
         "DML tpe, window of 4": dml_finds(program, "tpe", trials, 4, seeds, table),
         "DML tpe, window of 12": dml_finds(program, "tpe", trials, 12, seeds, table),
-        "DML tpe, batches of 4": dml_finds(program, "tpe_batches", trials, 4, seeds, table),
         "DML random": dml_finds(program, "random", trials, 1, seeds, table),
         "Optuna tpe": {n: [optuna_finds(value, trials, s) for s in range(seeds)] for n, value in values.items()},
     }

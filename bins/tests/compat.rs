@@ -15,6 +15,7 @@ mod model_files;
 mod openapi;
 mod recording;
 mod rest;
+mod retired_recipes;
 mod server;
 mod snapshot;
 mod stored;

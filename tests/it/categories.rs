@@ -3,8 +3,8 @@
 use dml::{Table, TrainedModel, Trainer, core::rng::uniform, view::TrainingRequest};
 use serde_json::{Value, json};
 
-fn train(rows: &[Value], recipe: u8, model: Value) -> TrainedModel {
-    let request = json!({"dataset": "", "target": "y", "recipe": recipe, "models": [model]});
+fn train(rows: &[Value], model: Value) -> TrainedModel {
+    let request = json!({"dataset": "", "target": "y", "models": [model]});
     let request: TrainingRequest = serde_json::from_value(request).unwrap();
     Trainer::new(&request).train(Table::from_rows(rows)).unwrap()
 }
@@ -60,21 +60,19 @@ fn a_missing_or_new_category_has_a_typical_effect() {
     for count in [3, 25, 120] {
         let rows = districts(count, 10, own_name);
         for model in &models {
-            let trained = train(&rows, 4, model.clone());
+            let trained = train(&rows, model.clone());
             for district in [Value::Null, "NA".into(), "new".into()] {
                 let bias = bias(&trained, &rows, district.clone());
                 assert!(bias.abs() < 0.4, "{model} with {count} districts is off by {bias} for {district}");
             }
         }
     }
-    let rows = districts(25, 10, own_name);
-    assert!(bias(&train(&rows, 3, booster(json!({}))), &rows, Value::Null) > 2.0);
 }
 
 #[test]
 fn a_new_category_is_not_taken_for_a_missing_one() {
     let rows = districts(5, 20, |_| Value::Null);
-    let model = train(&rows, 4, booster(json!({})));
+    let model = train(&rows, booster(json!({})));
     assert!(bias(&model, &rows, "new".into()).abs() < 0.4);
     assert!(bias(&model, &rows, Value::Null) > 5.0);
 }
@@ -82,7 +80,7 @@ fn a_new_category_is_not_taken_for_a_missing_one() {
 #[test]
 fn a_new_category_resembles_the_rare_ones_if_they_are_common() {
     let rows = districts(25, 400, own_name);
-    let model = train(&rows, 4, booster(json!({})));
+    let model = train(&rows, booster(json!({})));
     assert!(bias(&model, &rows, "new".into()) > 5.0);
 }
 
@@ -109,10 +107,9 @@ fn a_new_integer_code_has_a_typical_effect() {
         ("district", json!({"n_estimators": 40, "integer_categories": 1})),
     ] {
         let mut rows = numbered(column, |code| 2.0 * uniform(3, code));
-        let trained = |rows: &[Value], recipe| train(rows, recipe, booster(params.clone()));
-        assert!(predict_code(&trained(&rows, 3), column, 5000.into()) > 5.0);
+        let trained = |rows: &[Value]| train(rows, booster(params.clone()));
         // Ordinary codes give from 0.65 to 2.65.
-        let model = TrainedModel::from_bytes(&trained(&rows, 4).model().to_bytes()).unwrap();
+        let model = TrainedModel::from_bytes(&trained(&rows).model().to_bytes()).unwrap();
         let new = predict_code(&model, column, 5000.into());
         assert!((0.6..2.7).contains(&new), "{params}: {new}");
         assert_eq!(new, predict_code(&model, column, Value::Null));
@@ -121,7 +118,7 @@ fn a_new_integer_code_has_a_typical_effect() {
             row[column] = Value::Null;
             row["y"] = 6.0.into();
         }
-        let model = trained(&rows, 4);
+        let model = trained(&rows);
         let new = predict_code(&model, column, 5000.into());
         assert!((0.6..2.7).contains(&new), "{params}: {new}");
         assert!(predict_code(&model, column, Value::Null) > 5.0);
@@ -131,7 +128,7 @@ fn a_new_integer_code_has_a_typical_effect() {
 #[test]
 fn a_new_integer_follows_its_neighbors_if_their_order_matters() {
     let rows = numbered("store_id", |code| code as f64 / 30.0 + 0.5 * uniform(3, code));
-    let model = train(&rows, 4, booster(json!({"n_estimators": 40, "category_crosses": 2})));
+    let model = train(&rows, booster(json!({"n_estimators": 40, "category_crosses": 2})));
     assert!(model.model().pipeline.names().iter().any(|name| name == "count(store_id)"));
     assert_ne!(predict_code(&model, "store_id", 5000.into()), predict_code(&model, "store_id", Value::Null));
 }
@@ -151,11 +148,10 @@ fn codes_with_many_values_are_crossed() {
     let spellings: [fn(u64) -> Value; 2] = [|code| format!("c{code}").into(), |code| (7919 * code).into()];
     for code in spellings {
         let test = pairs(6000..7000, code);
-        let [before, after] = [3, 4].map(|recipe| {
+        let [before, after] = [0, 2].map(|crosses| {
             let model = train(
                 &pairs(0..6000, code),
-                recipe,
-                booster(json!({"n_estimators": 40, "category_crosses": 2})),
+                booster(json!({"n_estimators": 40, "category_crosses": crosses})),
             );
             let errors = predict(&model, &test).into_iter().zip(&test);
             errors.map(|(value, row)| (value - row["y"].as_f64().unwrap()).powi(2)).sum::<f64>() / 1000.0

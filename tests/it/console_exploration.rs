@@ -90,8 +90,8 @@ async fn the_rerun_form_repeats_a_training_until_it_is_edited() {
     for request in [
         json!({"effort": "best", "metric": "f1", "features": ["b"]}),
         json!({"budget": 0.1, "time": "a"}),
-        json!({"models": models, "recipe": 1, "features": ["b", "a"], "validation": {"holdout": 0.3}}),
-        json!({"models": models, "recipe": 2, "weight": "w", "threshold": 0.3, "positive": "0", "seed": 4}),
+        json!({"models": models, "features": ["b", "a"], "validation": {"holdout": 0.3}}),
+        json!({"models": models, "weight": "w", "threshold": 0.3, "positive": "0", "seed": 4}),
         json!({"models": models, "ensemble": {"method": "voting", "min_members": 2}, "formats": {"missing": ["-9"]}}),
     ] {
         let path = format!("/trainings/{}", create(client, "t", "y", request.clone()).await.id);

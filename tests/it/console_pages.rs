@@ -3,12 +3,9 @@
 use std::collections::BTreeMap;
 
 use dml::{
-    Client, Peer,
-    core::{
-        RecordKind,
-        node::{Claim, Request},
-    },
-    net::{link::Link, protocol::model_spec},
+    Client,
+    core::RecordKind,
+    net::protocol::model_spec,
     view::{NewModelVersion, PredictionRequest, TrainingRequest, TrainingView},
 };
 
@@ -265,28 +262,4 @@ async fn the_form_applies_a_feature_set() {
     assert_shows(&form, &["penguins.features", "value=\"ratio\" checked", "Start tuning"]);
     let unknown = browser.post("/train/features", "dataset=penguins&target=species&feature_set=none").await;
     assert!(unknown.status == 404 && unknown.text.contains("there is no feature set"), "{}", unknown.text);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_form_shows_why_it_fell_back_to_recipe_1() {
-    let parts = cluster(0, 1);
-    upload(&parts.client, "penguins", penguins()).await;
-    let db = Link::new([Peer::router(parts.db.router())]);
-    let claim =
-        Claim { worker: "old".into(), slots: 1, capacity: 1, have: Vec::new(), wait_ms: 0, address: None };
-    db.ask(&Request::Claim(claim)).await.unwrap();
-    let browser = Browser(parts.api.clone());
-    let fields = "dataset=penguins&target=species&effort=&kind=logistic";
-    for (form, resources) in [("/train", "trainings/"), ("/tune", "studies/")] {
-        let page = browser.post(form, fields).await;
-        assert_shows(&page, &["recipe 1 is used because the worker old runs an earlier version"]);
-        assert_eq!(browser.get(&link(&page, resources)).await.status, 200);
-    }
-    db.ask(&Request::Leave { worker: "old".into(), dead: false }).await.unwrap();
-    assert_shows(
-        &browser.post("/train", fields).await,
-        &["already submitted with recipe 1", "train again with recipe 5"],
-    );
-    let current = create(&browser, "/train", &format!("{fields}&recipe=5")).await;
-    assert_eq!(parts.client.get_training(&current).await.unwrap().recipe, 5);
 }

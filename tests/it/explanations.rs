@@ -47,12 +47,6 @@ fn effort(effort: Effort) -> FitOptions {
     options
 }
 
-fn first_recipe() -> FitOptions {
-    let mut options = FitOptions::default();
-    options.recipe = Some(1);
-    options
-}
-
 fn fast() -> FitOptions {
     effort(Effort::Fast)
 }
@@ -251,14 +245,13 @@ async fn a_threshold_changes_only_the_label_and_the_explained_class() {
 async fn unsupported_requests_say_what_to_do() {
     let cluster = penguin_cluster().await;
     train(&cluster, "new", "species", vec![model("logistic"), model("bernoulli_nb")], fast()).await;
-    train(&cluster, "old", "sex", vec![model("decision_tree")], first_recipe()).await;
+    train(&cluster, "binary", "sex", vec![model("decision_tree")], fast()).await;
     let empty = |count| RowsToPredict { rows: vec![only_a_year(); count] };
     let predict = async |model: &str, count: usize, options: PredictOptions| {
         let predicted = cluster.client.predict_online(model, &empty(count), &options).await;
         predicted.map(|predicted| predicted.predictions.len())
     };
     let explain = || options(true, None, None);
-    assert_problem(predict("old", 1, explain()).await, 422, "not-explainable", "train it again");
     assert_problem(predict("new/bernoulli_nb", 1, explain()).await, 422, "not-explainable", "bernoulli_nb");
     assert_problem(
         predict("new/logistic", 10_001, explain()).await,
@@ -274,12 +267,12 @@ async fn unsupported_requests_say_what_to_do() {
         "two classes",
     );
     assert_problem(
-        predict("old", 1, options(false, Some(0.5), Some("x"))).await,
+        predict("binary", 1, options(false, Some(0.5), Some("x"))).await,
         422,
         "bad-threshold",
         "'male'",
     );
-    assert_eq!(predict("old", 1, options(false, Some(0.5), None)).await.unwrap(), 1);
+    assert_eq!(predict("binary", 1, options(false, Some(0.5), None)).await.unwrap(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

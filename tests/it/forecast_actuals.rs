@@ -217,9 +217,8 @@ fn orders(months: std::ops::Range<u64>) -> String {
 }
 
 /// Trains on the dataset `sales`, and returns the training's ID.
-async fn train(client: &Client, options: ForecastOptions, recipe: Option<u32>) -> String {
-    let mut request = TrainingRequest::new("sales", "units").time("month").forecast(options);
-    request.options.recipe = recipe;
+async fn train(client: &Client, options: ForecastOptions) -> String {
+    let request = TrainingRequest::new("sales", "units").time("month").forecast(options);
     let training = client.create_training(&request).await.unwrap();
     finish(client, &training).await;
     training.id.to_string()
@@ -233,7 +232,7 @@ async fn late_rows_do_not_replace_the_periods_that_were_scored() {
     let mut options = ForecastOptions::new(6).series(["shop"]);
     options.aggregate = Some(Aggregate::Sum);
     options.frequency = Some(Frequency::Monthly);
-    deploy(client, &train(client, options, None).await, json!({})).await;
+    deploy(client, &train(client, options).await, json!({})).await;
     assert_eq!(add(client, &orders(60..63)).await.unwrap().outcomes, 9);
     let before = quality(client).await.steps.unwrap();
 
@@ -248,28 +247,11 @@ async fn late_rows_do_not_replace_the_periods_that_were_scored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_forecaster_of_recipe_4_is_not_retrained() {
-    let cluster = cluster(1, 1);
-    let client = &cluster.client;
-    upload(client, "sales", format!("{HEADER}{}", history(0..60)).into()).await;
-    deploy(client, &train(client, ForecastOptions::new(3).series(["shop"]), Some(4)).await, json!({})).await;
-    let mut query = OutcomesQuery::default();
-    query.require_history = true;
-    let table = format!("{HEADER}{}", history(0..61));
-    for refusal in [
-        client.retrain("d", &NewRetraining::default()).await.unwrap_err(),
-        client.add_outcomes("d", &query, table.into()).await.unwrap_err(),
-    ] {
-        assert!(refusal.to_string().contains("train it again with the current recipe"), "{refusal}");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_required_history_is_checked_despite_ids_and_before_anything_is_stored() {
     let cluster = cluster(1, 1);
     let client = &cluster.client;
     upload(client, "sales", format!("{HEADER}{}", history(0..60)).into()).await;
-    let training = train(client, ForecastOptions::new(3).series(["shop"]), None).await;
+    let training = train(client, ForecastOptions::new(3).series(["shop"])).await;
     deploy(client, &training, json!({"log_predictions": true, "id_column": "id"})).await;
     let mut query = OutcomesQuery::default();
     query.require_history = true;

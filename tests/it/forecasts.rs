@@ -101,17 +101,16 @@ async fn the_units_of_a_divided_forecast_give_one_result_on_any_workers() {
     let line = |row: u64| format!("{},{},{}\n", row / 16, row % 16, row / 16 + rng::below(1, row, 20));
     let csv = "shop,step,units\n".to_string() + &String::from_iter((0..4000).map(line));
     let mut found = Vec::new();
-    for (workers, recipe, units) in [(1, 4, 1), (1, 5, 2), (3, 5, 2)] {
+    for workers in [1, 3] {
         let cluster = cluster(workers, 1);
         upload(&cluster.client, "sales", csv.clone().into()).await;
         let options = ForecastOptions::new(1).series(["shop"]);
-        let mut request = TrainingRequest::new("sales", "units").time("step").forecast(options);
-        request.options.recipe = Some(recipe);
+        let request = TrainingRequest::new("sales", "units").time("step").forecast(options);
         let training = cluster.client.create_training(&request).await.unwrap();
-        assert_eq!(training.models[0].units, units);
+        assert_eq!(training.models[0].units, 2);
         found.push(results(&cluster.client, &training).await);
     }
-    assert_eq!(found[1], found[2]);
+    assert_eq!(found[0], found[1]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

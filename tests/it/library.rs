@@ -138,9 +138,6 @@ async fn a_cluster_fits_once_for_zero_folds() {
     assert!(local.model().to_bytes() == remote.model().to_bytes());
     assert!(remote.metrics().is_none());
 
-    let mut earlier = request.clone();
-    earlier.options.recipe = Some(3);
-    assert_fails(Trainer::new(&earlier).train(PENGUINS), "need recipe 4");
     assert_fails(Trainer::new(&request.clone().model("ridge")).train(PENGUINS), "needs validation");
     assert_fails(Trainer::new(&request.effort(Effort::Default)).train(PENGUINS), "needs validation");
 }

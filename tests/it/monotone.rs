@@ -104,7 +104,6 @@ fn what_cannot_obey_a_constraint_is_refused() {
         (json!({"models": [booster(json!({"monotone.debt": -1}))]}), "contradicts"),
         (json!({"models": pair, "ensemble": {"method": "stacking"}}), "if it stacks"),
         (json!({"features": ["age"]}), "names no feature"),
-        (json!({"recipe": 3}), "needs recipe 4"),
     ] {
         request["monotone"] = json!({"debt": "up"});
         let error = train(&rows, request).err().unwrap();

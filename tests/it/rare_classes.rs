@@ -139,7 +139,6 @@ fn invalid_thresholds_are_explained() {
         (json!({"threshold": "cost=5"}), "such as cost=1:20"),
         (json!({"threshold": "cost=-1:5"}), "such as cost=1:20"),
         (json!({"threshold": "f1=0.5"}), "cost=FP:FN"),
-        (json!({"threshold": "recall=0.8", "recipe": 3}), "needs recipe 4"),
     ] {
         let error = try_train(&csv, request).unwrap_err();
         assert!(error.contains(words), "{error}");
@@ -165,7 +164,7 @@ fn a_holdout_with_few_positives_gives_way_to_folds() {
     let csv = Events::new(6000, -22.0, 15.0).plain();
     let has_folds = |request: Value| train(&csv, request).metrics().unwrap().std.is_some();
     assert!(has_folds(json!({"effort": "default"})) && has_folds(json!({"metric": "f1"})));
-    assert!(!has_folds(json!({})) && !has_folds(json!({"effort": "default", "recipe": 3})));
+    assert!(!has_folds(json!({})));
 }
 
 #[test]
@@ -226,9 +225,4 @@ fn class_weights_follow_the_labels_and_leave_the_metrics_unweighted() {
 
     let refusal = |request: Value| try_train(&csv, request).err().unwrap();
     assert!(refusal(request(json!({"class_weight.ugly": 2}))).contains("names no class of the target"));
-    for name in ["scale_pos_weight", "class_weight.bad", "gradient_sampling"] {
-        let mut request = request(json!({name: 0.5}));
-        request["recipe"] = 3.into();
-        assert!(refusal(request).contains("needs recipe 4"), "{name}");
-    }
 }

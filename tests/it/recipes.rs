@@ -10,7 +10,6 @@ mod released;
 mod requests;
 mod results;
 mod round_trips;
-mod upgrade;
 
 use dml::{
     Client, Peer,

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use crate::common::{
-    cluster, counter, digests_and_metrics, edited, houses, penguins, stored_spec, train_sequentially,
-    training, training_of_all_algorithms, upload, upload_whole,
+    cluster, digests_and_metrics, edited, houses, penguins, stored_spec, train_sequentially, training,
+    training_of_all_algorithms, upload, upload_whole,
 };
 use dml::{
     core::{Params, Task, Value, rng, training::State},
-    view::{NewModel, NewValidation, TrainingRequest},
+    view::{NewModel, NewValidation},
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -58,13 +58,6 @@ fn wide() -> Vec<u8> {
     csv.into_bytes()
 }
 
-/// Chooses the last recipe in which `shards` has an effect.
-fn with_manual_shards(new: TrainingRequest) -> TrainingRequest {
-    let mut request = new;
-    request.options.recipe = Some(4);
-    request
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn the_model_file_does_not_depend_on_shards() {
     let cluster = cluster(2, 1);
@@ -82,59 +75,35 @@ async fn the_model_file_does_not_depend_on_shards() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sharded_boosting_is_reproducible() {
-    let table = wide();
+async fn a_fit_whose_rounds_the_workers_share_is_reproducible() {
+    // The plan counts all rows, but only one in 50 has a class, which keeps the rounds cheap.
+    let wide = String::from_utf8(wide()).unwrap();
+    let relabeled = wide.lines().enumerate().map(|(row, line)| {
+        let (features, class) = line.rsplit_once(',').unwrap();
+        match row {
+            0 => format!("{line}\n"),
+            _ if row % 50 == 0 => format!("{features},{class}{}\n", row / 50 % 2),
+            _ => format!("{features},\n"),
+        }
+    });
+    let table = String::from_iter(relabeled).into_bytes();
     let mut seen = Vec::new();
-    let mut fewest = u64::MAX;
     for (workers, slots) in [(1, 1), (2, 1), (7, 2)] {
         let cluster = cluster(workers, slots);
         upload_whole(&cluster.client, "wide", table.clone()).await;
-        let given = [("n_estimators", 8), ("max_leaves", 12), ("shards", 7)];
-        let params = given.map(|(name, value)| (name.to_string(), Value::Int(value)));
-        let boosting = NewModel { kind: "gradient_boosting".into(), params: Params(params.into()) };
-        let new = training("wide", "y").models([boosting]);
-        let view = cluster.client.create_training(&with_manual_shards(new)).await.unwrap();
+        let view = cluster.client.create_training(&training("wide", "y").model("logistic")).await.unwrap();
         let view = cluster.client.watch_training(&view.id.to_string(), |_| ()).await.unwrap();
         assert_eq!(view.state, State::Succeeded, "{view:#?}");
         let spec = stored_spec(&cluster.store, view.id);
-        assert_eq!(spec.models[0].plan.units, 3, "one shard per chunk");
+        assert!(spec.models[0].plan.has_shards(), "{:?}", spec.models[0].plan);
         if seen.is_empty() {
             let store = cluster.store.clone();
             let alone = tokio::task::spawn_blocking(move || train_sequentially(store, &spec)).await.unwrap();
-            let digest =
-                digests_and_metrics(&view).into_values().next().and_then(|(digest, _)| digest).unwrap();
-            assert_eq!(alone.into_values().collect::<Vec<_>>(), [digest]);
+            assert_eq!(alone.into_values().collect::<Vec<_>>(), [view.models[0].digest.unwrap()]);
         }
-        fewest = fewest.min(counter(&cluster, "dml_pieces_done_total").await);
         seen.push(digests_and_metrics(&view));
     }
-    // On a busy machine, the workers may fall back to separate leases for some rounds.
-    assert!(fewest < 30, "a lease should cover many rounds: {fewest} work units");
     assert!(seen.windows(2).all(|two| two[0] == two[1]), "{seen:#?}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_stopping_worker_leaves_a_shared_fit() {
-    let cluster = cluster(2, 1);
-    upload_whole(&cluster.client, "wide", wide()).await;
-    let given = [("n_estimators", 10_000), ("shards", 2)];
-    let params = given.map(|(name, value)| (name.to_string(), Value::Int(value)));
-    let boosting = NewModel { kind: "gradient_boosting".into(), params: Params(params.into()) };
-    let new = training("wide", "y").models([boosting]);
-    let id = cluster.client.create_training(&with_manual_shards(new)).await.unwrap().id.to_string();
-    // Wait for the preparation, and then for each worker to report after a second of fitting.
-    let long = Duration::from_secs(100);
-    let begun = async {
-        while counter(&cluster, "dml_pieces_done_total").await < 6 {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    tokio::time::timeout(long, begun).await.expect("the training makes progress");
-    tokio::time::timeout(long, cluster.stop_first(long * 3))
-        .await
-        .expect("the worker releases its work unit");
-    let view = cluster.client.get_training(&id).await.unwrap();
-    assert_eq!(view.state, State::Running, "the other worker continues");
 }
 
 #[tokio::test(flavor = "multi_thread")]

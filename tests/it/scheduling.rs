@@ -470,3 +470,23 @@ async fn boosting_uses_the_disk_of_a_small_worker_and_gives_the_same_model() {
     let spilled = fit(Some(230 * MIB)).await;
     assert_eq!((spilled.id, spilled.digest), (whole.id, whole.digest));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lease_covers_many_shared_rounds_and_a_stopping_worker_leaves_them() {
+    let fixture = Fixture::new().await;
+    fixture.gate.is_open.store(true, SeqCst);
+    let leaving = fixture.add_worker("a", 1, &[], None).await;
+    fixture.add_worker("b", 1, &[], None).await;
+    let id = fixture.start(&on_penguins([model("gated", &[("rounds", 1 << 30), ("units", 2)])])).await;
+    let started = || fixture.gate.started.load(SeqCst);
+    until(async || started() > 1000).await;
+    let reported = fixture.client.nodes().await.unwrap().iter().find_map(|node| node.pieces).unwrap();
+    assert!(reported < 500, "{reported} results were reported for 1000 work units");
+
+    tokio::time::timeout(TIMEOUT, leaving.stop(3 * TIMEOUT))
+        .await
+        .expect("the worker releases its work unit");
+    let before = started();
+    until(async || started() > before + 10).await;
+    fixture.client.cancel(&id).await.unwrap();
+}

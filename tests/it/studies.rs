@@ -171,12 +171,13 @@ async fn the_best_trials_are_trained_under_the_name_of_the_study() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_recipe_1_the_final_model_reproduces_the_score_of_its_trial() {
+async fn without_reserved_rows_the_final_model_reproduces_the_score_of_its_trial() {
     let cluster = cluster(1, 1);
     let client = &cluster.client;
-    upload(client, "houses", houses()).await;
-    let mut request = study(Strategy::Random, 4);
-    request.options.recipe = Some(1);
+    // A study cannot reserve any of so few rows.
+    let table = String::from_utf8(houses()).unwrap();
+    upload(client, "houses", Vec::from_iter(table.lines().take(20)).join("\n").into()).await;
+    let request = study(Strategy::Random, 4);
     let created = client.create_study(&request).await.unwrap();
     let study = client.study(&created.id.to_string(), LONG).await.unwrap();
     let training = client.watch_training(&study.training.unwrap().to_string(), |_| ()).await.unwrap();

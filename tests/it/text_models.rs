@@ -188,15 +188,6 @@ fn a_deviance_makes_the_effects_multiply() {
     }
 }
 
-#[test]
-fn earlier_recipes_have_no_text_model() {
-    let rows = messages(0..100, 2, latin);
-    let mut request = named();
-    request["recipe"] = 3.into();
-    assert!(try_train(&rows, request).err().unwrap().contains("text_linear needs recipe 4"));
-    assert_ne!(train(&rows, json!({"recipe": 3, "effort": "fast"})).model().kind, "text_linear");
-}
-
 /// Returns reviews whose rating rises by 10 with "superb" and falls by 4 with "broken", among words without an effect.
 fn reviews(rows: std::ops::Range<u64>) -> Vec<Value> {
     let review = |row: u64| {

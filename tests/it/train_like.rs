@@ -110,7 +110,7 @@ async fn the_same_table_gives_the_same_training() {
         ("t", json!({"models": logistic, "threshold": 0.1, "positive": "stay", "weight": "w", "seed": 3})),
         ("t", json!({"models": pair, "threshold": "f1", "group": "shop", "validation": {"folds": 3}})),
         ("t", json!({"models": pair, "ensemble": {"method": "stacking"}, "metric": "roc_auc"})),
-        ("t", json!({"models": pair, "recipe": 1, "features": ["x", "z"]})),
+        ("t", json!({"models": pair, "features": ["x", "z"]})),
         ("t", json!({"validation": {"holdout": 0.3}, "time": "x"})),
         ("derived", json!({"models": logistic, "features": ["area", "w"]})),
         ("large", json!({"budget": 0.03, "validation": {"holdout": 0.3}})),

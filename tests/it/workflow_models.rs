@@ -88,6 +88,22 @@ async fn version_count(client: &Client, name: &str) -> usize {
 }
 
 #[tokio::test]
+async fn a_step_that_names_a_recipe_trains_with_the_current_one() {
+    let (_cluster, client) = with_tables().await;
+    let fit = "dataset = 'customers', target = 'churn', models = [{ kind = 'logistic' }], recipe = 2";
+    let source = format!(
+        "name = 'old'\n[steps.fit]\ntrain = {{ {fit} }}\n[steps.search]\ntune = {{ {fit}, trials = 2 }}"
+    );
+    let run = succeed(&client, &source).await;
+    for step in ["fit", "search"] {
+        assert_eq!(client.get_training(&text(&run, step, "training")).await.unwrap().recipe, 5);
+        assert!(
+            run.steps[step].status.notes.iter().any(|note| note.warning && note.code == "recipe-ignored")
+        );
+    }
+}
+
+#[tokio::test]
 async fn a_time_limited_step_states_the_budget_that_reproduces_it() {
     let (_cluster, client) = with_tables().await;
     let fit = "dataset = 'customers', target = 'churn', validation = { holdout = 0.2 }, budget = 0.02";

@@ -162,29 +162,26 @@ fn table(seed: u64, number: u64) -> String {
 pub(crate) struct Workload {
     pub(crate) rows: u64,
     pub(crate) models: &'static [&'static str],
-    pub(crate) options: &'static [&'static str],
+    /// The number of classes into which the function's values are divided, if they are.
+    pub(crate) classes: Option<i64>,
 }
 
 /// A second or two of work, with both many-round and many-unit jobs.
 pub(crate) const SHORT: Workload = Workload {
     rows: 3000,
     models: &["gradient_boosting:n_estimators=500", "random_forest:n_estimators=20", "ridge"],
-    options: &[],
+    classes: None,
 };
 
 /// Several seconds of work.
 pub(crate) const LONG: Workload = Workload {
     rows: 6000,
     models: &["gradient_boosting:n_estimators=3000", "random_forest:n_estimators=100"],
-    options: &[],
+    classes: None,
 };
 
-/// Several seconds of a sharded fit whose rounds the workers run together.
-pub(crate) const SHARED: Workload = Workload {
-    rows: 450_000,
-    models: &["gradient_boosting:n_estimators=240,shards=3"],
-    options: &["--recipe", "4"],
-};
+/// Several seconds of a fit whose rounds the workers run together.
+pub(crate) const SHARED: Workload = Workload { rows: 450_000, models: &["logistic"], classes: Some(20) };
 
 impl Workload {
     /// Writes the table unless it exists, because another process may be reading it.
@@ -200,7 +197,10 @@ impl Workload {
             let b = draw(2);
             let c = draw(3);
             let d = draw(4);
-            writeln!(text, "{a},{b},{c},{d},{}", (a * a - b * c) / 1000 + d).unwrap();
+            let value = (a * a - b * c) / 1000 + d;
+            let class = |classes: i64| format!("class {}", (value + 1000) * classes / 3000);
+            writeln!(text, "{a},{b},{c},{d},{}", self.classes.map_or_else(|| value.to_string(), class))
+                .unwrap();
         }
         std::fs::write(&path, text).unwrap();
         path
@@ -211,7 +211,7 @@ impl Workload {
     fn command(&self, place: [&str; 2], directory: &Path, name: &str, seed: u64) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_dml"));
         command.arg("--json").args(place).arg("train").arg(self.table(directory));
-        command.args(["--target", "y", "--name", name, "--seed", &seed.to_string()]).args(self.options);
+        command.args(["--target", "y", "--name", name, "--seed", &seed.to_string()]);
         self.models.iter().for_each(|model| {
             command.args(["--model", model]);
         });

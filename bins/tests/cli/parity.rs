@@ -93,7 +93,7 @@ fn the_form_and_the_command_create_the_same_resources() {
         ("train --model gaussian_nb --fold-column island", "kind=gaussian_nb&fold_column=island"),
         ("train --model gaussian_nb --validate-on penguins", "kind=gaussian_nb&validate_on=penguins"),
         ("train --like form1 --seed 5", "like=form1&seed=5"),
-        ("train --model gaussian_nb --recipe 1 --without year", "kind=gaussian_nb&recipe=1&without=year"),
+        ("train --model gaussian_nb --without year", "kind=gaussian_nb&without=year"),
         (
             "tune --model logistic:C=log:0.1..10 --trials 3 --batch 2 --keep 2 --time year",
             "models=logistic:C%3Dlog:0.1..10&trials=3&batch=2&keep=2&time=year",

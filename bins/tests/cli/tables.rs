@@ -125,25 +125,6 @@ fn a_model_file_and_a_cluster_read_and_write_the_same_formats() {
 }
 
 #[test]
-fn a_model_without_formats_warns_about_the_options_of_its_training() {
-    let directory = tempfile::tempdir().unwrap();
-    let here = directory.path();
-    fs::write(here.join("sales.csv"), sales(0..60)).unwrap();
-    fs::write(here.join("new.csv"), "price,region\n-999,north\n").unwrap();
-    dml(here, &["train", "sales.csv", "-t", "sold", "-m", "ridge", "--missing", "-999", "--recipe", "1"])
-        .done();
-    let without = dml(here, &["predict", "sales-sold", "new.csv"]);
-    assert!(
-        without.err.contains("warning: the training file was read with --missing '-999'"),
-        "{}",
-        without.err
-    );
-    let with = dml(here, &["predict", "sales-sold", "new.csv", "--missing", "-999"]);
-    assert!(!with.err.contains("warning"), "{}", with.err);
-    assert_ne!(with.done(), without.done());
-}
-
-#[test]
 fn the_options_of_a_later_upload_are_not_attributed_to_a_model() {
     let directory = tempfile::tempdir().unwrap();
     let here = directory.path();

@@ -184,9 +184,9 @@ fn options_reach_the_training_and_mistakes_are_explained() {
         ("--threshold rmse", 4, "f1"),
         ("--positive ugly", 4, "'bad'"),
         ("--weight amuont", 4, "amount"),
-        ("--recipe 6", 4, "1 to 5"),
+        ("--recipe 4", 2, "remove recipe"),
         ("--budget nan", 2, "0.01"),
-        ("--recipe 1 --effort best", 4, "effort"),
+        ("--recipe 5 --positive ugly", 4, "'bad'"),
     ] {
         assert_contains(&run(here, &format!("{train} {options}")).failed(code), &[fragment]);
     }
@@ -211,25 +211,23 @@ fn a_study_reports_its_score_on_the_reserved_rows() {
 }
 
 #[test]
-fn snapshots_restore_both_recipes_with_the_same_ids() {
+fn snapshots_restore_trainings_and_studies_with_the_same_ids() {
     let directory = tables();
     let here = directory.path();
     let train = "train loans.csv -t status --without written_off -m logistic -m gaussian_nb";
     let tune = "tune loans.csv -t status --without written_off -k logistic -p C=0.1,1 --strategy grid";
     let options = "--time issued --weight amount --threshold f1 --positive good";
     let resources = [
-        ("training", "first", format!("{train} --recipe 1")),
+        ("training", "seeded", format!("{train} --seed 1")),
         ("training", "fast", format!("{train} --effort fast")),
         ("training", "refitted", format!("{train} --effort default {options}")),
         ("training", "best", format!("{train} --effort best")),
-        ("study", "first-study", format!("{tune} --recipe 1")),
+        ("study", "plain-study", tune.into()),
         ("study", "nested-study", format!("{tune} {options}")),
     ];
     for (_, name, command) in &resources {
         run(here, &format!("{command} --name {name}")).done();
     }
-    let first = run(here, "training show first").done();
-    assert!(line(&first, "#").contains("model        accuracy") && !first.contains("expected"), "{first}");
 
     run(here, "snapshot backup").done();
     let restored = run(here, "--data other restore backup --json").json();
@@ -237,7 +235,6 @@ fn snapshots_restore_both_recipes_with_the_same_ids() {
     for (kind, name, _) in resources {
         let [before, after] = [".dml", "other"]
             .map(|data| run(here, &format!("--data {data} {kind} show {name} --json")).json());
-        assert_eq!(before["recipe"], if name.starts_with("first") { 1 } else { 5 }, "{name}");
         for field in ["id", "recipe", "best", "selection", "training", "test_score"] {
             assert_eq!(before[field], after[field], "{field} of {name}");
         }

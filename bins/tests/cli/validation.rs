@@ -94,7 +94,6 @@ fn each_value_of_a_fold_column_is_one_fold() {
         (["", "", ""], "part", 4, "missing in every row"),
         (["a", "b", "c"], "x", 4, "more than 64 values"),
         (["a", "b", "c"], "y", 4, "is the target"),
-        (["a", "b", "c"], "part --recipe 3", 4, "needs recipe 4"),
         (["a", "b", "c"], "part -m ridge --ensemble averaging", 4, "ensemble"),
         (["a", "b", "c"], "part --folds 3", 2, "--folds"),
     ] {
@@ -187,7 +186,6 @@ fn time_with_group_validates_on_later_rows_of_other_groups() {
     );
     let train = "train t.csv -t y -m linear --features x --holdout 0.2 --time at --group";
     assert_scores(&run(here, &format!("{train} case --json")).json(), &errors(0..192, 195..ROWS));
-    assert!(run(here, &format!("{train} case --recipe 3")).failed(4).contains("needs recipe 4"));
     let failed = run(here, &format!("{train} one"));
     assert!(
         failed.code != 0 && format!("{}{}", failed.out, failed.err).contains("too few groups"),

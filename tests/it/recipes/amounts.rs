@@ -98,13 +98,10 @@ async fn a_deviance_sets_the_objectives_and_replaces_the_linear_models() {
 
 #[test]
 fn a_deviance_rejects_what_does_not_suit_it() {
-    let gamma = json!([{"kind": "gradient_boosting", "params": {"objective": "gamma"}}]);
     for (shift, request, words) in [
         (0.0, json!({"metric": "gamma_deviance"}), "always positive"),
         (-1.0, json!({"metric": "poisson_deviance"}), "never negative"),
         (0.0, json!({"metric": "tweedie_deviance=2.5"}), "from 1.01 to 1.99"),
-        (0.0, json!({"metric": "poisson_deviance", "recipe": 3}), "needs recipe 4"),
-        (1.0, json!({"models": gamma, "recipe": 3}), "needs recipe 4"),
     ] {
         let rows = table(1, 100, |x, u, v| (1.0, claims(x, u, v).1 + shift));
         let message = train(&rows, request).unwrap_err().to_string();
@@ -117,13 +114,9 @@ fn amounts_are_not_negative_and_their_explanations_add_up() {
     for row in [cost, claims] {
         let new = table(2, 2000, row);
         for effort in ["default", "best"] {
-            let with_recipe = |recipe: u32| {
-                let request = json!({"models": [{"kind": "ridge"}], "effort": effort, "recipe": recipe});
-                predict(&train(&table(1, 2000, row), request).unwrap(), &new)
-            };
-            let released = column(&with_recipe(3), "prediction");
-            assert!(released.iter().any(|value| *value < 0.0));
-            let output = with_recipe(4);
+            let request = json!({"models": [{"kind": "ridge"}], "effort": effort});
+            let output = predict(&train(&table(1, 2000, row), request).unwrap(), &new);
+            assert!(column(&output, "prediction").contains(&0.0), "the line itself falls below zero");
             let [prediction, lower, upper, base, contribution] =
                 ["prediction", "lower", "upper", "base_value", "contribution_x"]
                     .map(|name| column(&output, name));
@@ -181,26 +174,25 @@ fn the_last_stage_of_a_booster_is_its_floored_prediction() {
 /// Large claims that no model predicts dominate the MAE and its interval, but cancel in the difference from a constant.
 #[test]
 fn a_small_consistent_gain_beats_the_baseline() {
-    let warns = |slope: f64, recipe: u32| {
+    let warns = |slope: f64| {
         let rows =
             table(1, 2000, |x, u, v| (1.0, 10.0 + slope * x + v + if u < 0.05 { 1000.0 * v } else { 0.0 }));
         let boosting = json!({"kind": "gradient_boosting", "params": {"n_estimators": 30, "max_leaves": 3}});
-        let model = train(&rows, json!({"models": [boosting], "metric": "mae", "recipe": recipe})).unwrap();
+        let model = train(&rows, json!({"models": [boosting], "metric": "mae"})).unwrap();
         model.notes().iter().any(|note| note.code == "no-better-than-baseline")
     };
-    assert!(warns(5.0, 3));
-    assert!(!warns(5.0, 4));
-    assert!(warns(0.0, 4));
+    assert!(!warns(5.0));
+    assert!(warns(0.0));
 }
 
 /// The delta method gives the standard error of a weighted RMSE as sqrt(Σ w² (e² - MSE)²) / (2 RMSE Σ w).
 #[test]
-fn evaluating_a_released_model_gives_weighted_intervals_of_the_right_width() {
+fn an_evaluation_gives_weighted_intervals_of_the_right_width() {
     let policy = |_, u: f64, v: f64| {
         let years = 1095.0_f64.powf(u) / 365.0;
         (years, f64::from(v < 0.3 * years) / years)
     };
-    let request = json!({"models": [{"kind": "ridge"}], "weight": "w", "recipe": 3});
+    let request = json!({"models": [{"kind": "ridge"}], "weight": "w"});
     let model = train(&table(1, 500, policy), request).unwrap();
     let new = table(2, 20_000, policy);
     let report = model.predictor().evaluate([Ok(new.clone())]).unwrap();

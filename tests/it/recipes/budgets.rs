@@ -23,7 +23,7 @@ async fn a_small_table_is_raced_only_with_a_larger_budget() {
         let training = submit(&cluster.api, "trainings", request).await;
         Vec::from_iter(training["models"].as_array().unwrap().iter().map(|model| model["name"].clone()))
     };
-    assert_eq!(names(json!({})).await, names(json!({"recipe": 2})).await);
+    assert!(!names(json!({})).await.contains(&json!("ensemble")));
     assert!(names(json!({"budget": 2})).await.contains(&json!("ensemble")));
 }
 
@@ -34,7 +34,6 @@ async fn a_budget_that_is_invalid_or_would_be_ignored_is_rejected() {
         json!({"budget": 0}),
         json!({"budget": 101}),
         json!({"budget": 2, "effort": "fast"}),
-        json!({"budget": 2, "recipe": 2}),
         json!({"budget": 2, "effort": "best", "models": models(&["logistic"])}),
     ] {
         let (status, problem) = post(&cluster.api, "trainings", request).await;
@@ -125,12 +124,6 @@ async fn a_time_limit_goes_on_to_larger_budgets_and_delivers_the_best() {
         (repeated.training.id, repeated.request.options.budget),
         (*best, result.request.options.budget)
     );
-
-    // Recipe 4 stops at the default budget.
-    let mut earlier = request.clone();
-    earlier.options.recipe = Some(4);
-    let earlier = client.train_within(&earlier, limit, |_| ()).await.unwrap();
-    assert_eq!(earlier.request.options.budget, Some(1.0));
 
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("noisy.csv");

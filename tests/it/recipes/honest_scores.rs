@@ -183,9 +183,9 @@ fn the_log_loss_of_several_classes_has_an_interval_that_covers_it_although_one_i
         Vec::from_iter((0..count).map(row))
     };
     let new = rows(1000, 5000);
-    let fields = |recipe: u32| json!({"models": [{"kind": "logistic"}], "validation": {"holdout": 0.5}, "recipe": recipe});
+    let fields = json!({"models": [{"kind": "logistic"}], "validation": {"holdout": 0.5}});
     let covers = |seed: &u64| {
-        let model = train(&rows(10 * seed, 600), fields(5));
+        let model = train(&rows(10 * seed, 600), fields.clone());
         let [low, high] = model.metrics().unwrap().interval["log_loss"];
         let predictions = model.predict(Table::from_rows(&new)).unwrap();
         let losses =
@@ -196,7 +196,6 @@ fn the_log_loss_of_several_classes_has_an_interval_that_covers_it_although_one_i
         (low..=high).contains(&(losses.sum::<f64>() / new.len() as f64))
     };
     assert!((0..20).filter(covers).count() >= 18);
-    assert!(!train(&rows(0, 600), fields(4)).metrics().unwrap().interval.contains_key("log_loss"));
 }
 
 #[test]
@@ -342,14 +341,8 @@ fn nearly_equal_texts_with_random_labels_score_as_chance_does() {
         json!({"text": words.concat(), "followers": uniform(3, row), "y": below(4, post, 2) == 0})
     };
     let rows = Vec::from_iter((0..1200).map(post));
-    let validated = |recipe: u32| {
-        train(
-            &rows,
-            json!({"models": [{"kind": "text_linear"}], "validation": {"folds": 3}, "recipe": recipe}),
-        )
-    };
-    assert!(score(&validated(4), "accuracy") > 0.85);
-    assert!(score(&validated(5), "accuracy") < 0.6);
+    let validated = train(&rows, json!({"models": [{"kind": "text_linear"}], "validation": {"folds": 3}}));
+    assert!(score(&validated, "accuracy") < 0.6);
 }
 
 #[test]

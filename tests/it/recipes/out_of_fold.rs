@@ -77,8 +77,7 @@ async fn pooled_predictions_give_the_reported_scores() {
     let holdout = json!({"holdout": 0.3});
     for mut request in [
         json!({"target": "amount", "models": ridge, "validation": holdout}),
-        json!({"target": "amount", "models": ridge, "validation": holdout, "recipe": 1}),
-        json!({"target": "amount", "models": ridge, "validation": folds, "weight": "weight", "recipe": 3}),
+        json!({"target": "amount", "models": ridge, "validation": folds, "weight": "weight"}),
         json!({"target": "amount", "models": ridge, "validation": folds, "time": "day"}),
         json!({"target": "amount", "models": ridge, "fold_column": "weight"}),
         json!({"target": "bad", "models": logistic, "validation": holdout, "threshold": 0.2}),
@@ -120,20 +119,6 @@ async fn any_model_and_an_ensemble_of_members_can_be_named() {
     assert!(Browser(cluster.api.clone()).get("/trainings/pair").await.text.contains(&path));
     let csv = call(&cluster.api, "GET", &format!("/{path}"), &[], "").await;
     assert!(csv.body().starts_with(b"fold,prediction\n"), "{csv:?}");
-}
-
-#[tokio::test]
-async fn a_score_that_is_not_pooled_gets_a_warning() {
-    let cluster = with_table(1).await;
-    let request = json!({
-        "target": "amount", "features": ["a"], "models": models(&["ridge"]), "validation": {"folds": 2}, "recipe": 2,
-    });
-    let training = train(&cluster, request).await;
-    let (_, notes) = download(&cluster, &training.id.to_string(), "amount").await;
-    assert!(
-        notes.len() == 1 && notes[0].warning && notes[0].message.contains("mean of the folds"),
-        "{notes:?}"
-    );
 }
 
 #[tokio::test]

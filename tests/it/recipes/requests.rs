@@ -27,7 +27,6 @@ async fn defaults_depend_on_the_rest_of_the_request() {
         (json!({"metric": "average_precision"}), json!({"metric": "average_precision"})),
         (json!({"ensemble": {"method": "voting"}}), json!({"effort": "fast", "validation": holdout})),
         (json!({"time": "day"}), json!({"time": "day", "validation": {"folds": 3}})),
-        (json!({"time": "day", "recipe": 4}), json!({"time": "day", "validation": holdout})),
         (json!({"dataset": "tiny", "effort": "fast"}), json!({"validation": {"folds": 5}})),
         (json!({"weight": "amount", "features": ["risk", "amount"]}), json!({"features": ["risk"]})),
         (json!({}), json!({"positive": "default"})),
@@ -43,7 +42,6 @@ async fn defaults_depend_on_the_rest_of_the_request() {
             json!({"target": "rate", "models": boosting(json!({"objective": "poisson"}))}),
             json!({"task": "regression", "metric": "poisson_deviance"}),
         ),
-        (json!({"recipe": 1}), json!({"recipe": 1, "effort": "fast", "metric": null, "validation": holdout})),
     ] {
         let training = submit(&cluster.api, "trainings", request.clone()).await;
         for (field, value) in expected.as_object().unwrap() {
@@ -63,8 +61,8 @@ async fn invalid_options_are_rejected_with_a_reason() {
         (json!({"wieght": "amount"}), "bad-field", "`weight`"),
         (json!({"weight": "amount", "holdout": 0.2}), "bad-field", "unknown field `holdout`"),
         (json!({"threshold": [0.5]}), "bad-field", "a probability or the name of a metric"),
-        (json!({"recipe": 6}), "bad-recipe", "1 to 5"),
-        (json!({"recipe": 1, "weight": "amount"}), "bad-recipe", "no option weight"),
+        (json!({"recipe": 6}), "bad-field", "remove recipe"),
+        (json!({"recipe": 4}), "bad-field", "remove recipe"),
         (json!({"models": logistic(json!({"dml.weight": "amount"}))}), "bad-recipe", "'dml.weight'"),
         (json!({"models": logistic(json!({"dml.recipe": 6}))}), "bad-recipe", "'dml.recipe'"),
         (
@@ -90,7 +88,6 @@ async fn invalid_options_are_rejected_with_a_reason() {
         (json!({"time": "region"}), "bad-time", "has the type text"),
         (json!({"time": "zero"}), "bad-time", "same value"),
         (json!({"time": "risk", "target": "risk"}), "bad-time", "is the target"),
-        (json!({"time": "day", "group": "region", "recipe": 3}), "bad-time", "group"),
         (json!({"threshold": 1}), "bad-threshold", "less than 1"),
         (json!({"threshold": 0}), "bad-threshold", "greater than 0"),
         (json!({"threshold": "log_loss"}), "bad-threshold", "f1"),
@@ -112,7 +109,6 @@ async fn invalid_options_are_rejected_with_a_reason() {
     ]);
     let of_trainings = [
         (json!({"effort": "max"}), "bad-field", "`best`"),
-        (json!({"effort": "fast", "recipe": 1}), "bad-recipe", "no option effort"),
         (json!({"models": mixed}), "bad-recipe", "different"),
         (json!({"ensemble": voting, "effort": "default"}), "bad-ensemble", "use effort best"),
         (json!({"ensemble": voting, "time": "day"}), "bad-ensemble", "with time"),
@@ -170,9 +166,7 @@ async fn a_study_reserves_rows_unless_there_are_too_few() {
     let study = submit(&cluster.api, "studies", json!({})).await;
     let expected = [json!(5), json!(true), json!("log_loss"), json!({"folds": 3})];
     assert_eq!(["recipe", "nested", "metric", "validation"].map(|field| study[field].clone()), expected);
-    for request in [json!({"group": "amount"}), json!({"recipe": 1})] {
-        assert_eq!(submit(&cluster.api, "studies", request).await["nested"], false);
-    }
+    assert_eq!(submit(&cluster.api, "studies", json!({"group": "amount"})).await["nested"], false);
 }
 
 #[tokio::test]

@@ -183,7 +183,7 @@ async fn leakage_and_unused_columns_are_noted() {
     )
     .await;
     let named = models(&["logistic", "decision_tree"]);
-    for options in [json!({"recipe": 1}), json!({"effort": "default"}), json!({"effort": "best"})] {
+    for options in [json!({"effort": "fast"}), json!({"effort": "default"}), json!({"effort": "best"})] {
         let mut request = options.clone();
         request["dataset"] = "leaky".into();
         request["models"] = named.clone();
@@ -193,11 +193,7 @@ async fn leakage_and_unused_columns_are_noted() {
             (training.notes[0].code.as_str(), &training.notes[0].columns),
             ("target-leakage", &vec!["fee".into()])
         );
-        assert_eq!(
-            training.notes.iter().any(|note| note.columns == ["id"]),
-            training.recipe > 1,
-            "{options}"
-        );
+        assert!(training.notes.iter().any(|note| note.columns == ["id"]), "{options}");
         assert!(!has_note(&training, "no-better-than-baseline"));
     }
     cluster.client.delete(RecordKind::Dataset, "leaky").await.unwrap();

@@ -1,14 +1,9 @@
 //! Requests that are repeated, or are built from responses.
 
-use dml::{
-    Registry,
-    core::{Task, Validation},
-    view::{StudyView, TrainingRequest, TrainingView},
-};
+use dml::view::{StudyView, TrainingView};
 use serde_json::{Value, json};
 
 use super::{models, note_codes, submit, with_loans};
-use crate::common::{stored_spec, upload};
 
 #[tokio::test]
 async fn to_request_recreates_a_training_on_another_cluster() {
@@ -23,8 +18,7 @@ async fn to_request_recreates_a_training_on_another_cluster() {
         json!({"time": "day", "gap": "2w", "text": ["region"]}),
         json!({"target": "risk", "group": "amount", "models": [{"kind": "gradient_boosting", "params": {"objective": "l1"}}]}),
         json!({"ensemble": {"method": "stacking"}}),
-        json!({"recipe": 1}),
-        json!({"recipe": 1, "metric": "roc_auc", "ensemble": {"method": "stacking"}}),
+        json!({"metric": "roc_auc", "ensemble": {"method": "stacking"}}),
     ] {
         let created = submit(&first.api, "trainings", request.clone()).await;
         let view: TrainingView = serde_json::from_value(created).unwrap();
@@ -44,7 +38,6 @@ async fn to_request_recreates_a_study_on_another_cluster() {
         json!({}),
         json!({"weight": "amount", "time": "day", "threshold": "mcc", "strategy": "halving"}),
         json!({"group": "amount", "metric": "accuracy"}),
-        json!({"recipe": 1}),
     ] {
         let view: StudyView =
             serde_json::from_value(submit(&first.api, "studies", request.clone()).await).unwrap();
@@ -56,69 +49,30 @@ async fn to_request_recreates_a_study_on_another_cluster() {
     }
 }
 
-/// `compat::stored` compares the IDs and models of recipe 1 with those of release 0.1.0.
 #[tokio::test]
-async fn recipe_1_has_the_old_defaults() {
+async fn a_request_that_leaves_nothing_to_a_default_gets_the_current_recipe() {
     let cluster = with_loans(0).await;
-    let mut request = TrainingRequest::new("loans", "bad");
-    request.options.recipe = Some(1);
-    let created = cluster.client.create_training(&request).await.unwrap();
-    let spec = stored_spec(&cluster.store, created.id);
-    let defaults = Registry::default().defaults(Task::Classification);
-    assert_eq!(spec.model_names(), Vec::from_iter(defaults.iter().map(|algorithm| algorithm.name)));
-    assert!(spec.models.iter().all(|model| model.params == model.params.hyperparameters()));
-    assert_eq!((spec.validation, spec.metric), (Validation::Holdout(0.2), None));
+    let created = submit(&cluster.api, "trainings", json!({"models": models(&["logistic"])})).await;
+    let view: TrainingView = serde_json::from_value(created).unwrap();
+    let mut request = view.to_request("loans");
+    request.models[0].params = request.models[0].params.hyperparameters();
+    let repeated = cluster.client.create_training(&request).await.unwrap();
+    assert_eq!((repeated.id, repeated.recipe), (view.id, 5));
 }
 
 #[tokio::test]
-async fn a_request_that_names_its_models_finds_its_resource_of_recipe_1() {
+async fn the_current_recipe_may_be_stated_and_one_in_copied_params_is_ignored() {
     let cluster = with_loans(0).await;
+    let named = models(&["logistic"]);
+    let copied = json!([{"kind": "logistic", "params": {"dml.recipe": 3}}]);
     for resources in ["trainings", "studies"] {
         let submit = async |request: Value| submit(&cluster.api, resources, request).await;
-        let named = models(&["logistic"]);
-        let old = submit(json!({"models": named, "recipe": 1})).await;
-        let repeated = submit(json!({"models": named})).await;
-        assert_eq!((&repeated["id"], note_codes(&repeated)), (&old["id"], vec!["recipe-1-reused"]));
-        for version in 2..=4 {
-            let new = submit(json!({"models": named, "recipe": version})).await;
-            assert_ne!(new["id"], old["id"]);
-            let repeated = submit(json!({"models": named})).await;
-            assert_eq!(repeated["id"], new["id"]);
-            assert!(note_codes(&repeated).contains(&format!("recipe-{version}-reused").as_str()));
-        }
-        let latest = submit(json!({"models": named, "recipe": 5})).await;
-        assert_eq!(submit(json!({"models": named})).await["id"], latest["id"]);
-
-        // Without models, a request asks for whatever is best now.
-        submit(json!({"recipe": 1})).await;
-        assert_eq!(submit(json!({})).await["recipe"], 5);
-    }
-}
-
-/// Release 0.3.0 stored no format for times with UTC offsets.
-#[tokio::test]
-async fn a_request_finds_its_resource_that_has_no_utc_offsets() {
-    let cluster = with_loans(0).await;
-    for (name, offset) in [("old", "+02:00"), ("new", "+03:00")] {
-        let row = |n: usize| format!("2026-01-{:02}T{:02}:00:00{offset},{}\n", 1 + n / 24, n % 24, n % 2);
-        upload(&cluster.client, name, format!("at,bad\n{}", String::from_iter((0..240).map(row))).into())
-            .await;
-    }
-    let formats = cluster.client.dataset("new").await.unwrap().formats;
-    assert!(formats.column("at").has_utc_offsets());
-    for resources in ["trainings", "studies"] {
-        let id = async |mut request: Value| {
-            request["models"] = models(&["logistic"]);
-            submit(&cluster.api, resources, request).await["id"].clone()
-        };
-        let old = id(json!({"dataset": "old", "formats": {}})).await;
-        assert_eq!(id(json!({"dataset": "old"})).await, old, "{resources}");
-
-        let new = id(json!({"dataset": "new"})).await;
-        assert_eq!(id(json!({"dataset": "new", "formats": formats})).await, new, "{resources}");
-        assert_ne!(id(json!({"dataset": "new", "formats": {}})).await, new, "{resources}");
-        // Now that both exist, the request must keep its ID.
-        assert_eq!(id(json!({"dataset": "new"})).await, new, "{resources}");
+        let plain = submit(json!({"models": named})).await;
+        assert_eq!(submit(json!({"models": named, "recipe": 5})).await["id"], plain["id"]);
+        let repeated = submit(json!({"models": copied})).await;
+        assert_eq!(repeated["id"], plain["id"]);
+        assert!(note_codes(&repeated).contains(&"recipe-ignored"), "{repeated}");
+        assert!(!note_codes(&plain).contains(&"recipe-ignored"), "{plain}");
     }
 }
 
@@ -137,7 +91,6 @@ async fn options_override_those_in_copied_hyperparameters() {
         json!({"effort": "default", "weight": "amount"}),
         json!({"effort": "best", "target": "flag"}),
         json!({"ensemble": {"method": "voting"}}),
-        json!({"recipe": 1}),
     ] {
         let with = |models: &Value| {
             let mut request = options.clone();

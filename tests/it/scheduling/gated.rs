@@ -56,7 +56,7 @@ impl Learner for Gated {
             name: "gated",
             about: "",
             tasks: vec![Task::Regression],
-            params: vec![int("units", 1), int("peak_mib", 0), int("model_mib", 0)],
+            params: vec![int("rounds", 1), int("units", 1), int("peak_mib", 0), int("model_mib", 0)],
             default: false,
             parallel: true,
             deterministic: true,
@@ -66,7 +66,7 @@ impl Learner for Gated {
     }
 
     fn plan(&self, params: &Params, _: &Shape) -> Plan {
-        Plan { rounds: 1, units: params.int("units") as u32, fold: true }
+        Plan { rounds: params.int("rounds") as u32, units: params.int("units") as u32, fold: true }
     }
 
     fn memory(&self, params: &Params, _: &FitSize) -> FitMemory {
@@ -96,7 +96,10 @@ impl Learner for Gated {
         outcome
     }
 
-    fn fold(&self, fit: &Fit, _: u32, (): (), _: Vec<()>) -> Result<Reduced<(), Padding>, WorkError> {
+    fn fold(&self, fit: &Fit, round: u32, (): (), _: Vec<()>) -> Result<Reduced<(), Padding>, WorkError> {
+        if round + 1 < fit.plan.rounds {
+            return Ok(Reduced::Next(()));
+        }
         Ok(Reduced::Done(Padding("x".repeat((fit.params.int("model_mib") as usize) << 20))))
     }
 }

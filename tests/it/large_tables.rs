@@ -15,15 +15,18 @@ use dml::{
     core::{Body, Dataset, JobRequirements, node::Request, rng, training::State},
     net::{
         link::Link,
+        protocol::format::size,
         worker::{Options, Resources},
     },
-    view::{Note, TrainingRequest, TrainingView},
+    view::{TrainingRequest, TrainingView},
 };
 use serde_json::{Value as Json, json};
 
 use crate::common::{digests_and_metrics, upload_whole};
 
 const MIB: u64 = 1 << 20;
+/// A disk cache that holds the table.
+const DISK: u64 = 1024 * MIB;
 const CHUNK_ROWS: usize = 10_000;
 
 /// Bounds a test that would otherwise hang.
@@ -53,7 +56,7 @@ struct Fixture {
     db: Db,
     link: Link,
     client: Client,
-    /// The workers' disk cache. Without one, a fit that exceeds their memory needs a sharded plan.
+    /// The workers' disk cache. Without one, a fit that exceeds their memory is refused.
     disk: u64,
 }
 
@@ -133,13 +136,9 @@ fn request<T: serde::de::DeserializeOwned>(target: &str, mut options: Json) -> T
     serde_json::from_value(options).unwrap()
 }
 
-fn assert_only_sharding_differs(whole: &TrainingView, sharded: &TrainingView) {
-    assert_eq!((sharded.id, sharded.best), (whole.id, whole.best));
-    assert_eq!(digests_and_metrics(sharded), digests_and_metrics(whole));
-    let has_shards = |view: &TrainingView| {
-        view.models.iter().any(|model| model.kind == "gradient_boosting" && model.units > 1)
-    };
-    assert!(has_shards(sharded) && !has_shards(whole));
+fn assert_same_results(whole: &TrainingView, spilled: &TrainingView) {
+    assert_eq!((spilled.id, spilled.best), (whole.id, whole.best));
+    assert_eq!(digests_and_metrics(spilled), digests_and_metrics(whole));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -147,27 +146,22 @@ async fn the_default_training_is_the_same_on_small_workers() {
     let request = request("number", json!({"budget": 0.01}));
     let large = Fixture::new(1, 2048 * MIB).await;
     let whole = large.train(&request).await;
-    let small = Fixture::new(2, large.too_little_for(whole.id).await).await;
-    assert_only_sharding_differs(&whole, &small.train(&request).await);
-
-    let with_disk = Fixture::with_disk(1, large.too_little_for(whole.id).await, 1024 * MIB).await;
-    let spilled = with_disk.train(&request).await;
-    assert_eq!(digests_and_metrics(&spilled), digests_and_metrics(&whole));
-    let requirements = with_disk.requirements(whole.id).await;
-    assert!(requirements.is_adapted_to_memory() && !requirements.has_sharded_plans());
+    let small = Fixture::with_disk(1, large.too_little_for(whole.id).await, DISK).await;
+    assert_same_results(&whole, &small.train(&request).await);
+    assert!(small.requirements(whole.id).await.is_adapted_to_memory());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_waiting_classifier_is_sharded_when_its_request_is_repeated() {
+async fn a_waiting_classifier_moves_to_the_disk_when_its_request_is_repeated() {
     let large = Fixture::new(1, 2048 * MIB).await;
     for target in ["binary", "many"] {
         let params = json!({"n_estimators": 2, "max_leaves": 4, "early_stopping": true, "keep_best": true});
         let request = request(target, json!({"models": [{"kind": "gradient_boosting", "params": params}]}));
         let whole = large.train(&request).await;
-        let small = Fixture::new(0, 0).await;
+        let small = Fixture::with_disk(0, 0, DISK).await;
         small.client.create_training(&request).await.unwrap();
         small.add_workers(3, large.too_little_for(whole.id).await).await;
-        assert_only_sharding_differs(&whole, &small.train(&request).await);
+        assert_same_results(&whole, &small.train(&request).await);
     }
 }
 
@@ -191,23 +185,15 @@ async fn a_study_and_its_final_fit_are_the_same_on_small_workers() {
     };
     let large = Fixture::new(1, 2048 * MIB).await;
     let (whole, whole_study) = tune(&large).await;
-    let small = Fixture::new(2, large.too_little_for(whole.id).await).await;
-    let (sharded, study) = tune(&small).await;
-    assert!(small.requirements(study.id).await.has_sharded_plans());
+    let small = Fixture::with_disk(2, large.too_little_for(whole.id).await, DISK).await;
+    let (spilled, study) = tune(&small).await;
     assert_eq!((study.id, &study.leaders), (whole_study.id, &whole_study.leaders));
-    assert_only_sharding_differs(&whole, &sharded);
-
-    let (spilled, study) =
-        tune(&Fixture::with_disk(2, large.too_little_for(whole.id).await, 1024 * MIB).await).await;
-    assert_eq!(
-        (study.leaders, digests_and_metrics(&spilled)),
-        (whole_study.leaders, digests_and_metrics(&whole))
-    );
+    assert_same_results(&whole, &spilled);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_default_that_fits_no_worker_gets_a_warning_and_a_stated_choice_is_refused() {
-    let small = Fixture::new(1, 64 * MIB).await;
+    let small = Fixture::with_disk(1, 64 * MIB, DISK).await;
     let defaults = request("number", json!({"effort": "fast", "metric": "mae"}));
     let created = small.client.create_training(&defaults).await.unwrap();
     small.client.cancel(&created.id.to_string()).await.unwrap();
@@ -219,112 +205,74 @@ async fn a_default_that_fits_no_worker_gets_a_warning_and_a_stated_choice_is_ref
     let models = json!([{"kind": "gradient_boosting"}, {"kind": "random_forest"}]);
     let named =
         small.client.create_training(&request("number", json!({"models": models}))).await.unwrap_err();
-    let earlier = small.client.create_study(&request("number", json!({"recipe": 2}))).await.unwrap_err();
-    for error in [named, earlier] {
-        let ClientError::Problem(problem) = error else { panic!("{error:?}") };
-        assert_eq!(problem.code, "not-enough-memory");
-    }
+    let ClientError::Problem(problem) = named else { panic!("{named:?}") };
+    assert_eq!(problem.code, "not-enough-memory");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_forecast_that_fits_a_worker_only_in_one_unit_gets_recipe_4() {
+async fn a_forecast_that_fits_a_worker_only_in_one_unit_is_not_divided() {
     let rows = (0..4000_u64).map(|step| format!("{step},{}\n", 10 * (step % 7) + rng::below(1, step, 20)));
     let table = String::from("t,y\n") + &String::from_iter(rows);
-    let forecast = |recipe: Option<u32>| {
-        let options = json!({"dataset": "series", "target": "y", "time": "t", "horizon": 1000});
-        let mut request: TrainingRequest = serde_json::from_value(options).unwrap();
-        request.options.recipe = recipe;
-        request
-    };
-    // Without workers, every request is admitted with its estimates.
-    let idle = Fixture::new(0, 0).await;
-    upload_whole(&idle.client, "series", table.clone().into()).await;
-    let mut peaks = Vec::new();
-    for recipe in [4, 5] {
-        let id = idle.client.create_training(&forecast(Some(recipe))).await.unwrap().id;
-        peaks.push(idle.requirements(id).await.peak_memory());
-    }
-    assert!(peaks[0] < peaks[1], "{peaks:?}");
-
-    let small = Fixture::new(1, u64::midpoint(peaks[0], peaks[1])).await;
-    upload_whole(&small.client, "series", table.into()).await;
-    let stated = small.client.create_training(&forecast(Some(5))).await.unwrap_err();
-    assert!(stated.to_string().contains("of memory"), "{stated}");
-    let created = small.client.create_training(&forecast(None)).await.unwrap();
-    assert_eq!(created.recipe, 4);
-    assert!(created.notes.iter().any(|note| note.warning && note.code == "recipe-4-fallback"));
-    small.finish(created.id).await;
-    assert_eq!(small.client.create_training(&forecast(None)).await.unwrap().id, created.id);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_default_training_is_admitted_wherever_recipe_4_is() {
-    for mebibytes in [64, 96, 128, 192, 256] {
-        let fixture = Fixture::new(1, mebibytes * MIB).await;
-        let is_admitted = async |options: Json| {
-            let created = fixture.client.create_training(&request("number", options)).await;
-            let Ok(created) = created else { return false };
-            fixture.client.cancel(&created.id.to_string()).await.unwrap();
-            true
-        };
-        // The default goes first, because it would resolve to an existing training of recipe 4.
-        assert!(is_admitted(json!({})).await || !is_admitted(json!({"recipe": 4})).await, "{mebibytes} MiB");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_worker_has_room_for_one_unit_of_a_sharded_fit() {
-    let models = json!([{"kind": "gradient_boosting", "params": {"n_estimators": 2, "max_leaves": 4}}]);
-    let request = request("many", json!({"models": models}));
-    let submit = async |fixture: &Fixture| {
-        let id = fixture.client.create_training(&request).await.unwrap().id;
-        fixture.client.cancel(&id.to_string()).await.unwrap();
-        id
-    };
+    let options = json!({"dataset": "series", "target": "y", "time": "t", "horizon": 1000});
+    let forecast: TrainingRequest = serde_json::from_value(options).unwrap();
     let large = Fixture::new(1, 2048 * MIB).await;
-    let small = Fixture::new(1, large.too_little_for(submit(&large).await).await).await;
-    let requirements = small.requirements(submit(&small).await).await;
-    let nodes = small.client.nodes().await.unwrap();
-    let memory = nodes.into_iter().find_map(|node| node.resources).unwrap().memory;
-    for role in ["fit/0/0", "fit/0/1"] {
-        assert!(requirements.sharded_plan(role).is_some());
-        let reserved = requirements.of_job(role).memory;
-        assert!(memory / 2 < reserved && reserved < memory / 5 * 3, "{role}: {reserved} of {memory} bytes");
-    }
+    upload_whole(&large.client, "series", table.clone().into()).await;
+    let divided = large.train(&forecast).await;
+
+    let small = Fixture::new(1, large.requirements(divided.id).await.peak_memory() - MIB).await;
+    upload_whole(&small.client, "series", table.into()).await;
+    let undivided = small.train(&forecast).await;
+    assert!(divided.models[0].units > 1 && undivided.models[0].units == 1);
+    assert_eq!(digests_and_metrics(&undivided), digests_and_metrics(&divided));
+    assert_eq!(small.client.create_training(&forecast).await.unwrap().id, undivided.id);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn more_shards_than_workers_get_a_warning() {
-    let warning = |notes: &[Note]| {
-        notes.iter().find(|note| note.warning && note.code == "more-shards-than-workers").cloned()
-    };
+async fn the_default_training_is_admitted_wherever_its_lowest_budget_is() {
+    let mut lowered = 0;
+    for mebibytes in [64, 80, 96, 112, 128, 160, 192, 256] {
+        let fixture = Fixture::with_disk(1, mebibytes * MIB, DISK).await;
+        let submit = async |options: Json| {
+            let created = fixture.client.create_training(&request("number", options)).await.ok()?;
+            fixture.client.cancel(&created.id.to_string()).await.unwrap();
+            Some(created.notes)
+        };
+        // A stated budget is never lowered.
+        let has_room = submit(json!({"budget": 1})).await.is_some();
+        let Some(notes) = submit(json!({})).await else {
+            assert!(!has_room && submit(json!({"budget": 0.01})).await.is_none(), "{mebibytes} MiB");
+            continue;
+        };
+        let is_lowered = notes.iter().any(|note| note.warning && note.code == "budget-lowered");
+        assert_eq!(is_lowered, !has_room, "{mebibytes} MiB: {notes:?}");
+        lowered += usize::from(is_lowered);
+    }
+    assert!(lowered > 0, "no worker had the size at which only a lower budget fits");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_that_fits_neither_memory_nor_disk_is_refused_with_both_sizes() {
     let mut models = json!([{"kind": "gradient_boosting", "params": {"n_estimators": 2}}]);
     let training = request("number", json!({"models": models}));
-    let submit = async |fixture: &Fixture| {
-        let created = fixture.client.create_training(&training).await.unwrap();
-        fixture.client.cancel(&created.id.to_string()).await.unwrap();
-        (created.id, warning(&created.notes))
-    };
-    let large = Fixture::new(1, 2048 * MIB).await;
-    let (id, unsharded) = submit(&large).await;
-    assert_eq!(unsharded, None);
+    // Without workers, every request is admitted with its estimates.
+    let idle = Fixture::new(0, 0).await;
+    let id = idle.client.create_training(&training).await.unwrap().id;
+    let needed = size(idle.requirements(id).await.peak_memory());
+    let memory = idle.too_little_for(id).await;
 
-    let memory = large.too_little_for(id).await;
-    let small = Fixture::new(1, memory).await;
-    let message = submit(&small).await.1.unwrap().message;
-    let shards = small.requirements(id).await.sharded_plan("fit/0").unwrap().units as usize;
-    assert!(message.contains(&format!("in {shards} shards on 1 worker,")), "{message}");
-    assert!(message.contains(&format!("add {} worker", shards - 1)), "{message}");
-    assert_eq!(submit(&Fixture::new(shards, memory).await).await.1, None);
-
+    let small = Fixture::with_disk(1, memory, MIB).await;
+    let refusal = small.client.create_training(&training).await.unwrap_err().to_string();
+    for part in [format!("needs up to {needed} of memory"), format!("`--disk-cache` of {needed}")] {
+        assert!(refusal.contains(&part), "{refusal}");
+    }
     models[0]["space"] = json!({"max_leaves": [2, 3]});
-    let study = small.client.create_study(&request("number", json!({"models": models}))).await.unwrap();
-    assert!(warning(&study.notes).is_some(), "{:?}", study.notes);
+    let study = small.client.create_study(&request("number", json!({"models": models}))).await.unwrap_err();
+    assert!(study.to_string().contains("`--disk-cache` of"), "{study}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refusal_names_the_stage_that_fits_no_worker() {
-    let small = Fixture::new(1, 48 * MIB).await;
+    let small = Fixture::with_disk(1, 48 * MIB, DISK).await;
     let models = json!([{"kind": "gradient_boosting", "params": {"n_estimators": 2}, "space": {"max_leaves": [2, 3]}}]);
     let study = small.client.create_study(&request("binary", json!({"models": models}))).await.unwrap_err();
     assert!(study.to_string().starts_with("the study's final training needs"), "{study}");
