@@ -170,7 +170,8 @@ async fn bodies(cluster: &Cluster, dml: SocketAddr) -> Result<(), BoxError> {
     for (name, rows) in [("many", MANY_ROWS), ("big", ROWS)] {
         client.upload(name, "text/csv", stream::iter([Ok(csv(0, rows, false).into())])).await?;
     }
-    let arrow = client.content("big").await?.collect().await?.to_bytes();
+    let arrow =
+        client.content("big", "application/vnd.apache.arrow.stream").await?.collect().await?.to_bytes();
     let down = async move || {
         let slices: Vec<Bytes> =
             (0..arrow.len()).step_by(1 << 20).map(|at| slice_at(&arrow, at, 1 << 20)).collect();

@@ -142,7 +142,7 @@ pub(crate) async fn show_result(
     let id = dataset.id.to_string();
     if let Some(mut file) = file {
         let _spinner = progress::spinner(session.console, "writing the result".into());
-        let mut chunks = session.client.content_in(&id, file.format.media_type()).await?.into_data_stream();
+        let mut chunks = session.client.content(&id, file.format.media_type()).await?.into_data_stream();
         while let Some(chunk) = chunks.next().await {
             let chunk =
                 chunk.map_err(|error| CliError::failed(format!("the download was interrupted: {error}")))?;

@@ -37,7 +37,7 @@ pub(crate) async fn store(client: &Client, name: &str, file: Vec<u8>) -> Result<
 }
 
 async fn download(client: &Client, name: &str, format: OutputFormat) -> Vec<u8> {
-    to_bytes(client.content_in(name, format.media_type()).await.unwrap(), usize::MAX).await.unwrap().into()
+    to_bytes(client.content(name, format.media_type()).await.unwrap(), usize::MAX).await.unwrap().into()
 }
 
 fn schema(dataset: &DatasetView) -> Vec<String> {

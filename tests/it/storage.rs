@@ -76,7 +76,7 @@ impl DiskCluster {
     }
 
     async fn csv(&self, dataset: &str) -> Bytes {
-        whole(self.client.content(dataset).await.unwrap()).await
+        whole(self.client.content(dataset, "application/vnd.apache.arrow.stream").await.unwrap()).await
     }
 
     /// Trains a ridge model on a dataset of houses, under the name `ridge`.
@@ -255,8 +255,8 @@ async fn an_upload_is_spooled_to_the_bucket_only_beyond_the_limit_or_the_spare_d
     let numbers = (0..60_000_u64).map(|n| format!("{n},{}\n", dml::core::rng::below(1, n, u64::MAX >> 12)));
     upload_whole(&local.client, "numbers", format!("a,b\n{}", String::from_iter(numbers)).into()).await;
     let parquet =
-        whole(local.client.content_in("numbers", "application/vnd.apache.parquet").await.unwrap()).await;
-    let json = whole(local.client.content_in("small", "application/x-ndjson").await.unwrap()).await;
+        whole(local.client.content("numbers", "application/vnd.apache.parquet").await.unwrap()).await;
+    let json = whole(local.client.content("small", "application/x-ndjson").await.unwrap()).await;
     for (extension, part) in [("parquet", &parquet), ("csv", &local.csv("small").await)] {
         let mut zip = Vec::new();
         let mut parts = PartsWriter::new(&mut zip);

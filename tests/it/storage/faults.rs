@@ -81,7 +81,10 @@ async fn throttling_and_corruption_in_transit_are_retried() {
     let (_, client) = worker(fixture.cluster.dbs()[0].router(), Some(storage));
     store.state().fault = Some((2, 503, "SlowDown"));
     store.state().garbled_reads = 2;
-    assert_eq!(super::whole(client.content("houses").await.unwrap()).await, expected);
+    assert_eq!(
+        super::whole(client.content("houses", "application/vnd.apache.arrow.stream").await.unwrap()).await,
+        expected
+    );
     assert_eq!(store.state().garbled_reads, 0);
 }
 
@@ -101,7 +104,11 @@ async fn a_damaged_object_is_named_and_another_upload_repairs_it() {
         fixture = fixture.restart(Some(store.storage("dml"))).await;
         let message = format!("s3://tables/{key} {defect}");
         assert_problem(fixture.client.rows("houses", 0, 1).await, "object-damaged", &message);
-        assert_problem(fixture.client.content("houses").await, "object-damaged", &message);
+        assert_problem(
+            fixture.client.content("houses", "application/vnd.apache.arrow.stream").await,
+            "object-damaged",
+            &message,
+        );
         let failed = fixture.train("houses").await;
         assert_eq!(failed.state, State::Failed);
         assert!(format!("{failed:?}").contains(&message), "{failed:#?}");

@@ -69,10 +69,12 @@ impl Client {
         let interrupted = |why: String| {
             Problem::unavailable(format!("cannot read the dataset {}: {why}", dataset.id.short()))
         };
-        let body = runtime.block_on(self.content(&dataset.id.to_string())).map_err(|error| match error {
-            ClientError::Problem(problem) => problem,
-            ClientError::NoAnswer(_) | ClientError::Garbled(_) => interrupted(error.to_string()),
-        })?;
+        let body = runtime
+            .block_on(self.content(&dataset.id.to_string(), OutputFormat::Arrow.media_type()))
+            .map_err(|error| match error {
+                ClientError::Problem(problem) => problem,
+                ClientError::NoAnswer(_) | ClientError::Garbled(_) => interrupted(error.to_string()),
+            })?;
         let reader = BlockingBody { runtime, chunks: body.into_data_stream(), pending: Bytes::new() };
         let mut rows = 0;
         for batch in

@@ -207,13 +207,8 @@ impl Client {
         self.get(&format!("/v1/datasets/{}", escape(id))).await
     }
 
-    /// Streams a dataset in the Arrow IPC stream format.
-    pub async fn content(&self, id: &str) -> Result<Body, ClientError> {
-        self.content_in(id, "application/vnd.apache.arrow.stream").await
-    }
-
     /// Streams a dataset in any table format that the API supports, such as `text/csv`.
-    pub async fn content_in(&self, id: &str, media_type: &str) -> Result<Body, ClientError> {
+    pub async fn content(&self, id: &str, media_type: &str) -> Result<Body, ClientError> {
         let path = format!("/v1/datasets/{}/content", escape(id));
         let response = self.send(Method::GET, &path, Bytes::new(), None, media_type).await?;
         Ok(error_for_status(response).await?.into_body())

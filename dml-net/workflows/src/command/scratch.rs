@@ -109,7 +109,7 @@ impl Scratch {
         for column in &dataset.columns {
             self.input_types.insert(column.name.clone(), column.r#type);
         }
-        let body = client.content_in(&dataset.id.to_string(), self.format.media_type()).await?;
+        let body = client.content(&dataset.id.to_string(), self.format.media_type()).await?;
         let mut chunks = body.into_data_stream();
         let mut file = File::create(self.path().join(self.input_file(name))).await?;
         let mut written = 0;

@@ -101,7 +101,7 @@ impl EncodedTable {
         is_gzip: bool,
         context: &StepContext,
     ) -> Result<Self, StepError> {
-        let body = context.client().content_in(&dataset.id.to_string(), format.media_type()).await?;
+        let body = context.client().content(&dataset.id.to_string(), format.media_type()).await?;
         let mut chunks = body.into_data_stream();
         let file =
             DigestWriter { file: tempfile::tempfile().map_err(spool_error)?, digester: Digester::default() };

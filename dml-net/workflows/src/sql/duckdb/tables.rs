@@ -96,7 +96,8 @@ async fn download(
     let id = dataset.id.to_string();
     let directory = process.directory.join(&id);
     std::fs::create_dir(&directory)?;
-    let mut body = context.client().content(&id).await?.into_data_stream();
+    let mut body =
+        context.client().content(&id, "application/vnd.apache.arrow.stream").await?.into_data_stream();
     let mut decoder = StreamDecoder::new();
     let mut writers = JoinSet::<Result<(), ParquetError>>::new();
     let mut loaded = 0;
