@@ -16,7 +16,6 @@ use crate::{
     id::Digest,
     injected_bugs::{self, Bug},
     lease::WorkUnit,
-    level::FeatureLevel,
     merge::{self, Merge},
     param::Params,
     recipe::Stage,
@@ -106,7 +105,7 @@ pub struct LearningProblem {
 #[derive(Debug, Clone, PartialEq, PartialOrd, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Work {
-    /// Computes statistics of the training rows, from which each model derives its preprocessing.
+    /// The statistics of the training rows in a stored training of recipe 1. It cannot run.
     Prepare {
         /// The learning problem.
         problem: LearningProblem,
@@ -121,7 +120,7 @@ pub enum Work {
         problem: LearningProblem,
         /// The train/test split.
         split: Split,
-        /// The result of the `Prepare` job for the same split.
+        /// The result of the [`Stage::Profile`] of the same split.
         prepared: Digest,
         /// The name of the algorithm.
         kind: String,
@@ -144,7 +143,7 @@ pub enum Work {
     Search {
         /// The study's specification.
         study: StudySpec,
-        /// The results of the `Prepare` jobs for the validation splits.
+        /// The result of the [`Stage::Profile`] of each validation split.
         prepared: Vec<Digest>,
     },
     /// Predicts every row of a dataset.
@@ -181,22 +180,10 @@ impl Work {
         }
     }
 
-    /// Returns the feature level that is needed to run the job. See [`Params::feature_level`].
-    pub fn feature_level(&self) -> FeatureLevel {
-        match self {
-            Self::Fit { params, .. } => params.feature_level(),
-            Self::Search { study, .. } => study.feature_level(),
-            Self::Prepare { .. } | Self::Evaluate { .. } | Self::Predict { .. } => FeatureLevel::FIRST,
-        }
-    }
-
     /// Returns `true` if the job's plan may depend on the memory of the workers.
     pub(crate) fn can_be_resharded(&self) -> bool {
         match self {
-            Self::Fit { params, .. } => params.rules().adapts_to_memory,
-            Self::Search { study, .. } => {
-                study.spaces.first().is_some_and(|space| space.fixed.rules().adapts_to_memory)
-            }
+            Self::Fit { .. } | Self::Search { .. } => true,
             Self::Prepare { .. } | Self::Evaluate { .. } | Self::Predict { .. } => false,
         }
     }

@@ -82,6 +82,8 @@ impl fmt::Display for Value {
 pub struct Params(pub BTreeMap<String, Value>);
 
 impl Params {
+    pub(crate) const EMPTY: &Self = &Self(BTreeMap::new());
+
     /// Returns the numeric hyperparameter `name`, or NaN if it is missing, which cannot happen in a validated job.
     pub fn float(&self, name: &str) -> f64 {
         match self.0.get(name) {

@@ -11,6 +11,7 @@ use alloc::{collections::BTreeSet, vec::Vec};
 use crate::{
     id::Digest,
     job::{Job, JobSpec},
+    recipe::Provenance,
     record::Body,
     study::Study,
     training::{self, Training, state_of},
@@ -48,6 +49,14 @@ impl<'a> Parent<'a> {
         match self {
             Self::Training(training) => training.is_cancelled(),
             Self::Study(study) => study.is_cancelled(),
+        }
+    }
+
+    /// Returns the provenance of the parent's recipe.
+    pub fn provenance(self) -> Provenance {
+        match self {
+            Self::Training(training) => training.spec.provenance(),
+            Self::Study(study) => study.spec.provenance(),
         }
     }
 
@@ -94,7 +103,7 @@ impl<'a> Parent<'a> {
         jobs: impl Iterator<Item = Digest>,
         job: impl Fn(&Digest) -> Option<&'j Job>,
     ) -> BTreeSet<Digest> {
-        if self.is_cancelled() {
+        if self.is_cancelled() || self.provenance().is_retired() {
             return BTreeSet::new();
         }
         let failed = |id: &Digest| job(id).is_some_and(|job| job.error().is_some());

@@ -11,10 +11,9 @@ use serde::{Deserialize, Serialize};
 use crate::{
     id::Digest,
     job::{Job, JobSpec, Plan, Work},
-    level::FeatureLevel,
     merge::{self, Merge},
     param::{Params, Value},
-    recipe::{Recipe, graph::survey_id},
+    recipe::{Provenance, Recipe, graph::survey_id},
     training::{MissingJobs, State, TrainingSpec},
 };
 
@@ -106,28 +105,30 @@ const SEARCH: &str = "search";
 const MAX_WINDOWED_UNITS: u32 = 1_000;
 
 impl StudySpec {
-    /// Returns the feature level that is needed to run the study's recipe.
-    pub(crate) fn feature_level(&self) -> FeatureLevel {
-        self.spaces.first().map_or(FeatureLevel::FIRST, |space| space.fixed.feature_level())
-    }
-
     /// Returns the study's ID.
     pub fn id(&self) -> Digest {
         Digest::of_value(self)
     }
 
-    /// Returns the recipe of the trials, or `None` for version 1.
-    pub fn recipe(&self) -> Option<Recipe> {
-        Recipe::from_params(&self.spaces.first()?.fixed)
+    /// Returns the recipe of the trials. See [`Recipe::from_params`].
+    pub fn recipe(&self) -> Recipe {
+        Recipe::from_params(self.recipe_params())
+    }
+
+    /// Returns [`Recipe::provenance`] without decoding the recipe.
+    pub fn provenance(&self) -> Provenance {
+        self.recipe_params().provenance()
+    }
+
+    fn recipe_params(&self) -> &Params {
+        self.spaces.first().map_or(Params::EMPTY, |space| &space.fixed)
     }
 
     /// Returns the size of the sliding window, if the search has one. Trial `n` then depends only on the scores of the
     /// trials up to `n - window`, and starts as soon as those have finished.
     #[doc(hidden)]
     pub fn window(&self) -> Option<u32> {
-        let has_window =
-            self.strategy == Strategy::Tpe && self.spaces.first()?.fixed.rules().has_trial_window;
-        has_window.then_some(self.search.units.max(1))
+        (self.strategy == Strategy::Tpe).then_some(self.search.units.max(1))
     }
 
     /// Returns the plan of the job that runs the trials. The end of a round is a barrier, so a window gets as few as possible.
@@ -140,9 +141,9 @@ impl StudySpec {
         Plan { rounds, units: trials.div_ceil(rounds), fold: true }
     }
 
-    /// Returns the ID of the job that decides which columns are used, if there is one.
-    pub fn survey_id(&self, study: Digest) -> Option<Digest> {
-        self.recipe().map(|_| survey_id(study))
+    /// Returns the ID of the job that decides which columns are used.
+    pub fn survey_id(&self, study: Digest) -> Digest {
+        survey_id(study)
     }
 
     /// Returns the ID of the job that runs the trials.
@@ -151,13 +152,18 @@ impl StudySpec {
     }
 
     /// Returns the jobs whose inputs are ready but that do not exist yet. `job` looks up existing jobs.
+    ///
+    /// A study whose recipe is retired gets no jobs.
     pub fn reconcile<'a>(&self, id: Digest, job: impl Fn(&Digest) -> Option<&'a Job>) -> Vec<JobSpec> {
+        if self.provenance().is_retired() {
+            return Vec::new();
+        }
         let mut missing = MissingJobs::new(id, job);
         let mut prepared = Vec::new();
         let recipe = self.recipe();
-        missing.survey(&self.training, recipe.as_ref());
+        missing.survey(&self.training, &recipe);
         for (s, split) in self.training.validation_splits().into_iter().enumerate() {
-            prepared.push(missing.prepare(&self.training, recipe.as_ref(), s, split));
+            prepared.push(missing.prepare(&self.training, &recipe, s, split));
         }
         if let Some(prepared) = prepared.into_iter().collect::<Option<Vec<_>>>() {
             missing.require(SEARCH.into(), self.search_plan(), || Work::Search {
@@ -220,8 +226,10 @@ pub struct StudyStatus {
     pub state: State,
     /// The completed fraction, in thousandths.
     pub permille: u32,
-    /// The error, if a job has failed.
+    /// The reason why the study has failed.
     pub error: Option<String>,
+    /// `true` if the study has failed because it was unfinished when its recipe was retired.
+    pub is_retired: bool,
 }
 
 impl Study {
@@ -245,6 +253,15 @@ impl Study {
             () if search.is_some() => State::Running,
             () => State::Queued,
         };
-        StudyStatus { state, permille, error }
+        let provenance = self.spec.provenance();
+        if state.is_final() || !provenance.is_retired() {
+            return StudyStatus { state, permille, error, is_retired: false };
+        }
+        StudyStatus {
+            state: State::Failed,
+            permille,
+            error: Some(provenance.retirement_error()),
+            is_retired: true,
+        }
     }
 }

@@ -13,7 +13,6 @@ use crate::{
     job::{Job, JobSpec, LearningProblem, Plan, Work},
     merge::{self, Merge},
     param::Params,
-    recipe::RecipeRules,
     rng,
     split::Split,
 };
@@ -41,8 +40,8 @@ pub const MAX_MODELS: usize = 1000;
 pub enum Validation {
     /// Hold out this fraction of the rows.
     Holdout(f64),
-    /// Cross-validate with this many folds. The final model is trained on all rows. From recipe 4, it is the only model if
-    /// there are 0 folds.
+    /// Cross-validate with this many folds. The final model is trained on all rows. It is the only model if there are 0
+    /// folds.
     Folds(u32),
 }
 
@@ -124,7 +123,7 @@ impl TrainingSpec {
 
     /// Returns `true` if the final models get prediction intervals.
     pub fn has_intervals(&self) -> bool {
-        self.problem.task == crate::Task::Regression && self.rules().calibrates && self.is_validated()
+        self.problem.task == crate::Task::Regression && self.provenance().calibrates && self.is_validated()
     }
 
     /// Returns `true` if the only model is a forecaster.
@@ -132,27 +131,16 @@ impl TrainingSpec {
         self.models.first().is_some_and(|model| model.params.is_forecast())
     }
 
-    /// Returns the rules of the models' recipe.
-    #[doc(hidden)]
-    pub fn rules(&self) -> RecipeRules {
-        self.models.first().map_or(RecipeRules::of_version(1), |model| model.params.rules())
-    }
-
     /// Returns `true` if the final models depend on the results of validation.
     pub fn has_final_stage(&self) -> bool {
         // A model that is fitted on a holdout calibrates its own intervals, but a refit needs the folds' models.
         let needs_fold_models = self.has_intervals() && matches!(self.validation, Validation::Folds(_));
-        self.recipe().is_some_and(|recipe| recipe.has_final_stage() || needs_fold_models)
+        self.recipe().has_final_stage() || needs_fold_models
     }
 
     /// Returns the seed for sampling rows.
     pub(crate) fn sample_seed(&self) -> u64 {
         rng::draw(self.seed, SAMPLE)
-    }
-
-    /// Returns the prepare work for a split.
-    pub(crate) fn prepare_work(&self, split: Split) -> Work {
-        Work::Prepare { problem: self.problem.clone(), split, seed: self.sample_seed() }
     }
 
     /// Returns the work that fits algorithm `kind` on a split. `prepared` is the result of that split's prepare job.
@@ -211,8 +199,8 @@ impl TrainingSpec {
     fn jobs_by_phase(&self, training: Digest, model: usize) -> [Vec<Digest>; 3] {
         let splits = 0..self.splits().len();
         let prepare = splits.clone().map(|split| training.child(&Self::prepare_role(split)));
-        let prepare =
-            self.survey_id(training).into_iter().chain(prepare).chain(self.sample_ids(training)).collect();
+        let survey = self.provenance().has_recipe.then(|| self.survey_id(training));
+        let prepare = survey.into_iter().chain(prepare).chain(self.sample_ids(training)).collect();
         let selection = self.shortlist_id(training).into_iter().chain(self.selection_id(training));
         if self.ensemble_index() == Some(model) {
             return [prepare, alloc::vec![self.model_id(training, model)], selection.collect()];
@@ -296,23 +284,28 @@ impl<'a, F: Fn(&Digest) -> Option<&'a Job>> MissingJobs<F> {
 }
 
 /// Returns the training's jobs whose inputs are ready but that do not exist yet. `job` looks up existing jobs.
+///
+/// A training whose recipe is retired gets no jobs.
 pub fn reconcile<'a>(
     spec: &TrainingSpec,
     id: Digest,
     job: impl Fn(&Digest) -> Option<&'a Job>,
 ) -> Vec<JobSpec> {
+    if spec.provenance().is_retired() {
+        return Vec::new();
+    }
     let mut missing = MissingJobs::new(id, job);
-    let recipe = spec.recipe();
-    let final_stage = recipe.as_ref().filter(|_| spec.has_final_stage());
+    let recipe = &spec.recipe();
+    let has_final_stage = spec.has_final_stage();
     let candidates = &spec.models[..spec.candidate_count()];
-    missing.survey(spec, recipe.as_ref());
-    if let Some(recipe) = final_stage.filter(|recipe| recipe.race.is_some()) {
+    missing.survey(spec, recipe);
+    if recipe.race.is_some() {
         missing.race(spec, recipe);
         return missing.jobs;
     }
     for (s, &split) in spec.splits().iter().enumerate() {
-        let Some(prepared) = missing.prepare(spec, recipe.as_ref(), s, split) else { continue };
-        if split == Split::All && final_stage.is_some() {
+        let Some(prepared) = missing.prepare(spec, recipe, s, split) else { continue };
+        if split == Split::All && has_final_stage {
             continue;
         }
         for (m, model) in candidates.iter().enumerate() {
@@ -330,7 +323,7 @@ pub fn reconcile<'a>(
             missing.require(TrainingSpec::evaluate_role(m), spec.evaluate, work);
         }
     }
-    if let Some(recipe) = final_stage {
+    if has_final_stage {
         missing.final_stage(spec, recipe);
     }
     missing.jobs
@@ -371,8 +364,10 @@ pub struct ModelStatus {
     pub model: Option<Digest>,
     /// Digest of the evaluation report, once it is available.
     pub report: Option<Digest>,
-    /// The error, if a job has failed.
+    /// The reason why the model has failed.
     pub error: Option<String>,
+    /// `true` if the model has failed because it was unfinished when its recipe was retired.
+    pub is_retired: bool,
 }
 
 impl TrainingSpec {
@@ -421,7 +416,18 @@ impl Training {
             _ if done > 0 => State::Running,
             _ => State::Queued,
         };
-        ModelStatus { state, permille: done, model: final_model, report, error }
+        let status =
+            ModelStatus { state, permille: done, model: final_model, report, error, is_retired: false };
+        let provenance = self.spec.provenance();
+        if state.is_final() || !provenance.is_retired() {
+            return status;
+        }
+        ModelStatus {
+            state: State::Failed,
+            error: Some(provenance.retirement_error()),
+            is_retired: true,
+            ..status
+        }
     }
 }
 
@@ -431,6 +437,8 @@ pub fn state_of(models: &[ModelStatus]) -> State {
     let all_final = models.iter().all(|model| model.state.is_final());
     match () {
         () if any(State::Cancelled) => State::Cancelled,
+        // The models that are missing might have been the best ones.
+        () if models.iter().any(|model| model.is_retired) => State::Failed,
         () if all_final && any(State::Succeeded) => State::Succeeded,
         () if all_final => State::Failed,
         () if any(State::Running) || any(State::Succeeded) || any(State::Failed) => State::Running,

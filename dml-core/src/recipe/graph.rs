@@ -1,4 +1,4 @@
-//! The dependencies between the jobs of a training that has a [`Recipe`].
+//! The dependencies between the jobs of a training.
 //!
 //! ```text
 //! survey ─> prepare/SPLIT ─> fit/MODEL/SPLIT ─> evaluate/MODEL ─> select ─> fit/MODEL/LAST ─> fit/ENSEMBLE/LAST
@@ -12,13 +12,12 @@
 
 use alloc::vec::Vec;
 
-use super::{Candidate, ENSEMBLE, Effort, Recipe, Stage, race::SHORTLIST};
+use super::{Candidate, ENSEMBLE, Effort, Provenance, Recipe, Stage, race::SHORTLIST};
 use crate::{
     id::Digest,
     job::{Job, Plan, Work},
     param::Params,
     split::Split,
-    stored::STAGE_KIND,
     training::{MissingJobs, TrainingSpec},
 };
 
@@ -27,32 +26,42 @@ const SELECT: &str = "select";
 const EARLY_REFIT: &str = "fit/0/refit";
 
 impl crate::JobSpec {
-    /// Returns `true` for the job that first reads the table of a training or study with a recipe.
+    /// Returns `true` for the job that first reads the table of a training or study.
     pub(crate) fn is_first_scan(&self) -> bool {
         self.role == SURVEY
     }
 }
 
 impl TrainingSpec {
-    /// Returns the training's recipe, or `None` for version 1.
-    pub fn recipe(&self) -> Option<Recipe> {
-        Recipe::from_params(&self.models.first()?.params)
+    /// Returns the training's recipe. See [`Recipe::from_params`].
+    pub fn recipe(&self) -> Recipe {
+        Recipe::from_params(self.recipe_params())
+    }
+
+    /// Returns [`Recipe::provenance`] without decoding the recipe.
+    pub fn provenance(&self) -> Provenance {
+        self.recipe_params().provenance()
+    }
+
+    /// Returns the hyperparameters that hold the recipe. The template of a study has no models, and thus no recipe.
+    fn recipe_params(&self) -> &Params {
+        self.models.first().map_or(Params::EMPTY, |model| &model.params)
     }
 
     /// Returns the index of the weighted ensemble among the models, if there is one.
     pub fn ensemble_index(&self) -> Option<usize> {
-        let is_ensemble = self.models.last()?.kind == ENSEMBLE && self.recipe()?.has_ensemble();
+        let is_ensemble = self.models.last()?.kind == ENSEMBLE && self.recipe().has_ensemble();
         is_ensemble.then(|| self.models.len() - 1)
     }
 
-    /// Returns the ID of the job that decides which columns are used, if there is one.
-    pub fn survey_id(&self, training: Digest) -> Option<Digest> {
-        self.recipe().map(|_| training.child(SURVEY))
+    /// Returns the ID of the job that decides which columns are used.
+    pub fn survey_id(&self, training: Digest) -> Digest {
+        survey_id(training)
     }
 
     /// Returns the ID of the job that selects the winner or the ensemble's weights, if there is one.
     pub fn selection_id(&self, training: Digest) -> Option<Digest> {
-        self.recipe().filter(|recipe| recipe.effort != Effort::Fast).map(|_| training.child(SELECT))
+        (self.recipe().effort != Effort::Fast).then(|| training.child(SELECT))
     }
 
     /// Returns the number of models that are validated on their own, which is all but the ensemble.
@@ -69,27 +78,16 @@ impl TrainingSpec {
     /// Returns `true` if validation decides neither whether the model is refitted, nor with how many iterations.
     fn refits_early(&self) -> bool {
         let [model] = &self.models[..] else { return false };
-        self.rules().refits_early
+        self.provenance().refits_early
             && self.is_validated()
             && !self.is_forecast()
             && !model.params.bool("early_stopping")
-            && self.recipe().is_some_and(|recipe| recipe.effort == Effort::Default && recipe.race.is_none())
+            && matches!(self.recipe(), Recipe { effort: Effort::Default, race: None, .. })
     }
 
     /// Returns the work of a stage that fits no model.
     pub(super) fn stage_work(&self, recipe: &Recipe, stage: &Stage, split: Split) -> Work {
-        let params = stage.to_params(recipe, &Params::default());
-        let problem = self.problem.clone();
-        let seed = self.sample_seed();
-        Work::Fit {
-            prepared: problem.dataset,
-            problem,
-            split,
-            kind: STAGE_KIND.into(),
-            params,
-            seed,
-            bag: None,
-        }
+        Work::stage(&self.problem, recipe, stage, split, self.sample_seed())
     }
 }
 
@@ -98,27 +96,20 @@ impl<'a, F: Fn(&Digest) -> Option<&'a Job>> MissingJobs<F> {
     pub(crate) fn prepare(
         &mut self,
         spec: &TrainingSpec,
-        recipe: Option<&Recipe>,
+        recipe: &Recipe,
         index: usize,
         split: Split,
     ) -> Option<Digest> {
         let role = TrainingSpec::prepare_role(index);
         let prepared = self.result(&role);
-        match recipe {
-            None => self.require(role, spec.prepare, || spec.prepare_work(split)),
-            Some(recipe) => {
-                let stage = Stage::Profile { survey: self.result(SURVEY)? };
-                self.require(role, spec.prepare, || spec.stage_work(recipe, &stage, split));
-            }
-        }
+        let stage = Stage::Profile { survey: self.result(SURVEY)? };
+        self.require(role, spec.prepare, || spec.stage_work(recipe, &stage, split));
         prepared
     }
 
-    /// Requires the survey, if there is a recipe.
-    pub(crate) fn survey(&mut self, spec: &TrainingSpec, recipe: Option<&Recipe>) {
-        if let Some(recipe) = recipe {
-            self.require(SURVEY.into(), spec.prepare, || spec.stage_work(recipe, &Stage::Survey, Split::All));
-        }
+    /// Requires the survey.
+    pub(crate) fn survey(&mut self, spec: &TrainingSpec, recipe: &Recipe) {
+        self.require(SURVEY.into(), spec.prepare, || spec.stage_work(recipe, &Stage::Survey, Split::All));
     }
 
     /// Requires the refit and the jobs after validation whose inputs are ready.

@@ -1,7 +1,8 @@
-//! Recipes: the versioned procedure by which a training derives features, selects a model and refits it.
+//! The recipe: the procedure by which a training derives features, selects a model and refits it.
 //!
 //! A training's ID is the digest of its specification, and its result must never change. A better procedure therefore
-//! gets a new version, which is part of the specification. Version 1 is the absence of a [`Recipe`].
+//! gets a new version, which is part of the specification. Only [`VERSION`] trains. The results of the other versions
+//! stay readable through their [`Provenance`].
 //!
 //! A recipe is stored among the hyperparameters of every model, under names that start with `dml.`. From there it
 //! reaches each job and each model file without a change to the record or file formats.
@@ -12,7 +13,6 @@ pub(crate) mod graph;
 mod monotone;
 mod race;
 mod revision;
-mod rules;
 mod stage;
 
 use alloc::{
@@ -28,14 +28,12 @@ pub use forecast::{Aggregate, FORECASTER, ForecastOptions, Frequency, Gaps};
 pub use gap::{Gap, InvalidGap};
 pub use monotone::Monotone;
 pub use race::Race;
-#[doc(hidden)]
-pub use rules::RecipeRules;
 pub use stage::{Candidate, Stage};
 
 use crate::Metric;
-pub use crate::stored::{PREFIX, UnknownRecipe};
+pub use crate::stored::{PREFIX, Provenance, UnsupportedRecipe};
 
-/// The recipe version of new trainings.
+/// The version of the recipe that this program trains with.
 pub const VERSION: u32 = 5;
 
 /// The algorithm name of the weighted ensemble, which is the last model of a training that [has one](Recipe::has_ensemble).
@@ -90,47 +88,43 @@ pub enum Threshold {
     Tuned(String),
 }
 
-crate::with_exhaustive_fields! {
-    RecipeFields;
-    /// The options of a training that apply to all its models.
-    #[derive(Debug, Clone, PartialEq)]
-    #[non_exhaustive]
-    pub struct Recipe {
-        /// The version, from 2 to [`VERSION`].
-        pub version: u32,
-        /// The amount of model selection.
-        pub effort: Effort,
-        /// The settings of the race, if cheap trials decide which models are trained at full strength.
-        pub race: Option<Race>,
-        /// The column of sample weights.
-        pub weight: Option<String>,
-        /// The column that orders the rows in time. Models are then validated on rows later than their training rows.
-        pub time: Option<String>,
-        /// The time before each validation period whose rows are not trained on. From version 5.
-        pub gap: Option<Gap>,
-        /// The IANA time zone in which the calendar parts of times in UTC are taken. From version 5.
-        pub timezone: Option<String>,
-        /// The features that are free text, however often their values repeat. From version 5.
-        pub text: BTreeSet<String>,
-        /// The column whose values are the validation folds. A row without a value is always a training row. From version 4.
-        pub fold_column: Option<String>,
-        /// The positive class of a binary target.
-        pub positive: Option<String>,
-        /// The decision threshold, or `None` to predict the most probable class.
-        pub threshold: Option<Threshold>,
-        /// The metric that the models are trained for: `mae`, `mape` or `rmsle`, or a [decision metric](Self::decision_metric).
-        /// From version 3. From version 4, also a deviance, such as `poisson_deviance` or `tweedie_deviance=1.3`.
-        pub metric: Option<String>,
-        /// `true` for the trials of a study, whose splits leave out a holdout of [`RESERVED_FRACTION`]. The best trials are
-        /// then evaluated on rows that did not select them.
-        pub is_nested: bool,
-        /// The formats of the training file, as the JSON of `dml_compute::table::InputFormats`. They do not affect the fit.
-        pub formats: Option<String>,
-        /// The constraints that every model obeys, by feature. From version 4.
-        pub monotone: BTreeMap<String, Monotone>,
-        /// The options of a forecast, whose only model is a [`FORECASTER`]. From version 4.
-        pub forecast: Option<ForecastOptions>,
-    }
+/// The options of a training that apply to all its models.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Recipe {
+    /// [`VERSION`], or the version with which a stored result was trained.
+    pub version: u32,
+    /// The amount of model selection.
+    pub effort: Effort,
+    /// The settings of the race, if cheap trials decide which models are trained at full strength.
+    pub race: Option<Race>,
+    /// The column of sample weights.
+    pub weight: Option<String>,
+    /// The column that orders the rows in time. Models are then validated on rows later than their training rows.
+    pub time: Option<String>,
+    /// The time before each validation period whose rows are not trained on.
+    pub gap: Option<Gap>,
+    /// The IANA time zone in which the calendar parts of times in UTC are taken.
+    pub timezone: Option<String>,
+    /// The features that are free text, however often their values repeat.
+    pub text: BTreeSet<String>,
+    /// The column whose values are the validation folds. A row without a value is always a training row.
+    pub fold_column: Option<String>,
+    /// The positive class of a binary target.
+    pub positive: Option<String>,
+    /// The decision threshold, or `None` to predict the most probable class.
+    pub threshold: Option<Threshold>,
+    /// The metric that the models are trained for: `mae`, `mape`, `rmsle`, a [decision metric](Self::decision_metric), or a
+    /// deviance such as `poisson_deviance` or `tweedie_deviance=1.3`.
+    pub metric: Option<String>,
+    /// `true` for the trials of a study, whose splits leave out a holdout of [`RESERVED_FRACTION`]. The best trials are
+    /// then evaluated on rows that did not select them.
+    pub is_nested: bool,
+    /// The formats of the training file, as the JSON of `dml_compute::table::InputFormats`. They do not affect the fit.
+    pub formats: Option<String>,
+    /// The constraints that every model obeys, by feature.
+    pub monotone: BTreeMap<String, Monotone>,
+    /// The options of a forecast, whose only model is a [`FORECASTER`].
+    pub forecast: Option<ForecastOptions>,
 }
 
 impl Default for Recipe {
@@ -140,10 +134,10 @@ impl Default for Recipe {
 }
 
 impl Recipe {
-    /// Creates a recipe of version 2 without other options.
+    /// Creates a recipe of the current [`VERSION`] without other options.
     pub fn new(effort: Effort) -> Self {
         Self {
-            version: 2,
+            version: VERSION,
             effort,
             race: None,
             weight: None,
@@ -160,22 +154,6 @@ impl Recipe {
             monotone: BTreeMap::new(),
             forecast: None,
         }
-    }
-
-    /// Creates a recipe of the current [`VERSION`] without other options.
-    pub fn current(effort: Effort) -> Self {
-        Self { version: VERSION, ..Self::new(effort) }
-    }
-
-    /// Returns `true` for version 3 or later.
-    pub fn is_v3(&self) -> bool {
-        self.version >= 3
-    }
-
-    /// Returns what this version does.
-    #[doc(hidden)]
-    pub fn rules(&self) -> RecipeRules {
-        RecipeRules::of_version(self.version.into())
     }
 
     /// Returns `true` if the training ends in a weighted ensemble.

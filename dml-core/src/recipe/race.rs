@@ -63,7 +63,7 @@ impl TrainingSpec {
 
     /// Returns the role of the job that copies the trials' rows of a split, if there is one.
     fn sample_role(&self, split: usize) -> Option<String> {
-        let race = self.models.first()?.params.race().filter(|_| self.rules().divides_races)?;
+        let race = self.models.first()?.params.race().filter(|_| self.provenance().divides_races)?;
         (self.prepare.units > 1 && race.trial_permille <= MAX_SAMPLED_PERMILLE)
             .then(|| format!("sample/{split}"))
     }
@@ -77,7 +77,7 @@ impl TrainingSpec {
     /// Returns the plan of a job that predicts the validation rows with each of `models`. Unit `n` has model `n % models`, and
     /// range `n / models` of the chunks.
     pub(super) fn prediction_plan(&self, models: usize) -> Plan {
-        let ranges = if self.rules().divides_races { self.prepare.units.clamp(1, MAX_RANGES) } else { 1 };
+        let ranges = self.prepare.units.clamp(1, MAX_RANGES);
         Plan { rounds: 1, units: models as u32 * ranges, fold: true }
     }
 
@@ -95,7 +95,7 @@ impl<'a, F: Fn(&Digest) -> Option<&'a Job>> MissingJobs<F> {
         let candidates = &spec.models[..spec.candidate_count()];
         let shortlist = self.result(SHORTLIST);
         for (s, &split) in splits.iter().enumerate() {
-            let Some(prepared) = self.prepare(spec, Some(recipe), s, split) else { continue };
+            let Some(prepared) = self.prepare(spec, recipe, s, split) else { continue };
             let Some(trial_stage) = self.trial_stage(spec, recipe, (s, split), prepared) else { continue };
             for (m, model) in candidates.iter().enumerate() {
                 let work = |stage: Stage| {
@@ -109,7 +109,7 @@ impl<'a, F: Fn(&Digest) -> Option<&'a Job>> MissingJobs<F> {
                 self.require(role, model.plan, || work(trial_stage.clone()));
             }
         }
-        self.prepare(spec, Some(recipe), splits.len(), Split::All);
+        self.prepare(spec, recipe, splits.len(), Split::All);
         let Some(shortlist) = shortlist else { return self.shortlist(spec, recipe, splits) };
         for m in 0..candidates.len() {
             let fits =

@@ -13,7 +13,7 @@ use crate::{id::Digest, split::Split};
 pub enum Stage {
     /// Decides, once for all splits, which columns are used and how. It reads no targets.
     Survey,
-    /// Computes statistics of the training rows of a split, like [`Work::Prepare`](crate::Work::Prepare).
+    /// Computes statistics of the training rows of a split, from which each model derives its preprocessing.
     Profile {
         /// The result of the survey.
         survey: Digest,

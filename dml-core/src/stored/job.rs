@@ -2,12 +2,12 @@
 
 use alloc::{format, vec::Vec};
 
-use super::UnknownRecipe;
+use super::{UnsupportedRecipe, params::STAGE_KIND};
 use crate::{
     coverage::IntervalCoverage,
     id::Digest,
     job::{Job, JobSpec, LearningProblem, Plan, Progress, Work},
-    level::FeatureLevel,
+    param::Params,
     recipe::{Recipe, Stage},
     split::Split,
     study::StudySpec,
@@ -20,8 +20,6 @@ use crate::{
 #[non_exhaustive]
 #[allow(clippy::large_enum_variant, reason = "it is decoded for one match and never stored")]
 pub enum JobKind<'a> {
-    /// Computes statistics of the training rows for recipe version 1.
-    Prepare,
     /// Fits a model.
     Fit,
     /// Runs a stage of a recipe.
@@ -57,19 +55,32 @@ pub enum JobKind<'a> {
 }
 
 impl Work {
-    /// Decodes the work. Fails if it has a recipe or a stage that this program would mistake for one that it knows.
-    pub fn kind(&self) -> Result<JobKind<'_>, UnknownRecipe> {
+    /// Creates the work of a stage that fits no model. `seed` is for sampling rows.
+    pub fn stage(problem: &LearningProblem, recipe: &Recipe, stage: &Stage, split: Split, seed: u64) -> Self {
+        Self::Fit {
+            problem: problem.clone(),
+            split,
+            prepared: problem.dataset,
+            kind: STAGE_KIND.into(),
+            params: stage.to_params(recipe, &Params::default()),
+            seed,
+            bag: None,
+        }
+    }
+
+    /// Decodes the work. Fails if it trains with a [retired](super::Provenance::is_retired) recipe, or has an unknown stage.
+    ///
+    /// Evaluations and predictions accept the models of every recipe.
+    pub fn kind(&self) -> Result<JobKind<'_>, UnsupportedRecipe> {
         Ok(match self {
-            Self::Prepare { .. } => JobKind::Prepare,
+            Self::Prepare { .. } => return Err(UnsupportedRecipe),
             Self::Fit { params, .. } => match Stage::decode(params)? {
-                Some(stage) => {
-                    JobKind::Stage { stage, recipe: Recipe::from_params(params).unwrap_or_default() }
-                }
+                Some(stage) => JobKind::Stage { stage, recipe: Recipe::from_params(params) },
                 None => JobKind::Fit,
             },
             Self::Evaluate { problem, models } => JobKind::Evaluate { problem, models },
-            Self::Search { study, .. } if study.feature_level() > FeatureLevel::CURRENT => {
-                return Err(UnknownRecipe);
+            Self::Search { study, .. } if study.provenance().is_retired() => {
+                return Err(UnsupportedRecipe);
             }
             Self::Search { study, prepared } => JobKind::Search { study, prepared },
             Self::Predict { model, .. } => JobKind::Predict { model: *model },

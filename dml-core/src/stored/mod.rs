@@ -4,13 +4,15 @@
 
 mod edit;
 mod job;
+mod levels;
 mod metadata;
 mod params;
+mod provenance;
 mod readers;
 #[cfg(test)]
 mod tests;
 
 pub use job::JobKind;
 pub use metadata::Metadata;
-pub(crate) use params::STAGE_KIND;
-pub use params::{PREFIX, UnknownRecipe};
+pub use params::{PREFIX, UnsupportedRecipe};
+pub use provenance::Provenance;

@@ -4,9 +4,8 @@ use alloc::{format, string::ToString, vec::Vec};
 
 use crate::{
     job::Work,
-    level::{Feature, FeatureLevel},
     param::{Params, Value},
-    recipe::{Effort, Gap, Monotone, Race, Recipe, RecipeRules, Stage, Threshold, VERSION},
+    recipe::{Effort, Gap, Monotone, Provenance, Race, Recipe, Stage, Threshold},
 };
 
 /// The prefix of the names in [`Params`] that are not hyperparameters of the algorithm.
@@ -42,18 +41,20 @@ const TEST_UNTIL_KEY: &str = "dml.test_until";
 const TEST_GROUPS_KEY: &str = "dml.test_groups";
 
 /// The algorithm name of the stages that fit no model.
-pub(crate) const STAGE_KIND: &str = "dml.stage";
+pub(super) const STAGE_KIND: &str = "dml.stage";
 
-/// The error for a recipe version or a stage that this program does not know.
+/// The error for a job whose recipe [is retired](Provenance::is_retired), or whose stage is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the recipe is of a later version: upgrade this program")]
-#[non_exhaustive]
-pub struct UnknownRecipe;
+#[error("the job belongs to a recipe that this release cannot train with")]
+pub struct UnsupportedRecipe;
 
 impl Recipe {
-    /// Returns the recipe that is stored in `params`, or `None` for version 1.
-    pub fn from_params(params: &Params) -> Option<Self> {
-        params.0.get(VERSION_KEY)?;
+    /// Returns the recipe that is stored in `params`. If they hold none, it has version 1 and no options.
+    pub fn from_params(params: &Params) -> Self {
+        let provenance = params.provenance();
+        if !provenance.has_recipe {
+            return Self::absent();
+        }
         let text = |key| params.0.get(key).map(ToString::to_string);
         let threshold = params.0.get(THRESHOLD_KEY).map(|value| match value {
             Value::Text(metric) => Threshold::Tuned(metric.clone()),
@@ -62,8 +63,8 @@ impl Recipe {
         let monotone = params.0.keys().filter_map(|key| {
             Some((key.strip_prefix(MONOTONE_PREFIX)?.into(), Monotone::from_name(params.text(key))?))
         });
-        Some(Self {
-            version: params.int(VERSION_KEY).clamp(2, VERSION.into()) as u32,
+        Self {
+            version: provenance.version,
             effort: Effort::from_name(params.text(EFFORT_KEY)).unwrap_or_default(),
             race: params.race(),
             weight: text(WEIGHT_KEY),
@@ -79,7 +80,17 @@ impl Recipe {
             formats: text(FORMATS_KEY),
             monotone: monotone.collect(),
             forecast: text(FORECAST_KEY).and_then(|json| serde_json::from_str(&json).ok()),
-        })
+        }
+    }
+
+    /// Returns the recipe of hyperparameters that hold none.
+    fn absent() -> Self {
+        Self { version: 1, ..Self::default() }
+    }
+
+    /// Returns what a reader must know about the results of this recipe.
+    pub fn provenance(&self) -> Provenance {
+        Provenance::of_version(self.version)
     }
 
     /// Returns the hyperparameters in `params` together with this recipe, which replaces any earlier one.
@@ -102,13 +113,15 @@ impl Recipe {
             monotone,
             forecast,
         } = self.clone();
+        // Version 1 is stored as no entries, so a model that is given an option, such as a threshold, gets version 2.
+        let version = (*self != Self::absent()).then_some(version.max(2));
         let threshold = threshold.map(|threshold| match threshold {
             Threshold::Fixed(probability) => Value::Float(probability),
             Threshold::Tuned(metric) => Value::Text(metric),
         });
         let forecast = forecast.and_then(|options| serde_json::to_string(&options).ok());
         let options = [
-            (VERSION_KEY, Some(Value::Int(version.into()))),
+            (VERSION_KEY, version.map(|version| Value::Int(version.into()))),
             (EFFORT_KEY, (effort != Effort::Fast).then(|| Value::Text(effort.name().into()))),
             (FINALISTS_KEY, race.map(|race| Value::Int(race.finalists.into()))),
             (TRIAL_PERMILLE_KEY, race.map(|race| Value::Int(race.trial_permille.into()))),
@@ -148,14 +161,11 @@ impl Stage {
         serde_json::from_str(json).ok()
     }
 
-    /// Returns the stage in `params`, if there is one. Fails unless this program knows it and the recipe.
-    pub(super) fn decode(params: &Params) -> Result<Option<Self>, UnknownRecipe> {
+    /// Returns the stage in `params`, if there is one. Fails if it is unknown, or if the recipe is retired.
+    pub(super) fn decode(params: &Params) -> Result<Option<Self>, UnsupportedRecipe> {
         let stage = Self::from_params(params);
-        match params.0.get(VERSION_KEY) {
-            None => Ok(stage),
-            Some(Value::Int(2..=5)) if stage.is_some() || !params.0.contains_key(STAGE_KEY) => Ok(stage),
-            Some(_) => Err(UnknownRecipe),
-        }
+        let is_unknown = stage.is_none() && params.0.contains_key(STAGE_KEY);
+        if is_unknown || params.provenance().is_retired() { Err(UnsupportedRecipe) } else { Ok(stage) }
     }
 
     /// Returns the hyperparameters in `params` together with `recipe` and this stage.
@@ -168,27 +178,10 @@ impl Stage {
 }
 
 impl Params {
-    /// Returns the feature level that is needed to run the recipe and the stage in these hyperparameters. It exceeds
-    /// [`FeatureLevel::CURRENT`] if this program does not know one of them.
-    pub fn feature_level(&self) -> FeatureLevel {
-        match self.0.get(VERSION_KEY) {
-            None => FeatureLevel::FIRST,
-            Some(Value::Int(2)) if Stage::decode(self).is_ok() => {
-                self.formats().map_or(Feature::Recipe2, |_| Feature::InputFormats).level()
-            }
-            Some(Value::Int(3)) if Stage::decode(self).is_ok() => Feature::Recipe3.level(),
-            Some(Value::Int(4)) if Stage::decode(self).is_ok() && self.is_forecast() => {
-                Feature::Forecasts.level()
-            }
-            Some(Value::Int(4)) if Stage::decode(self).is_ok() => Feature::Recipe4.level(),
-            Some(Value::Int(5)) if Stage::decode(self).is_ok() => Feature::Recipe5.level(),
-            Some(_) => FeatureLevel::new(FeatureLevel::CURRENT.number() + 1),
-        }
-    }
-
-    /// Returns `true` if these hyperparameters hold a recipe of version 3 or later.
-    pub fn is_v3(&self) -> bool {
-        self.int(VERSION_KEY) >= 3
+    /// Returns [`Recipe::provenance`] without decoding the recipe.
+    pub fn provenance(&self) -> Provenance {
+        let stated = self.0.contains_key(VERSION_KEY).then(|| self.int(VERSION_KEY));
+        Provenance::of_version(stated.map_or(1, |version| version.clamp(2, u32::MAX.into()) as u32))
     }
 
     /// Returns `true` if these hyperparameters hold the [options of a forecast](Recipe::forecast).
@@ -196,17 +189,11 @@ impl Params {
         self.0.contains_key(FORECAST_KEY)
     }
 
-    /// Returns [`Recipe::rules`] without decoding the recipe.
-    #[doc(hidden)]
-    pub fn rules(&self) -> RecipeRules {
-        RecipeRules::of_version(self.int(VERSION_KEY))
-    }
-
     /// Returns [`Recipe::race`] without decoding the recipe.
     pub(crate) fn race(&self) -> Option<Race> {
         let count = |key| u32::try_from(self.int(key)).ok().filter(|count| *count > 0);
         let race = Race::new(count(FINALISTS_KEY)?, count(TRIAL_PERMILLE_KEY)?);
-        (self.rules().races && self.0.contains_key(EFFORT_KEY)).then_some(race)
+        self.0.contains_key(EFFORT_KEY).then_some(race)
     }
 
     /// Marks a fit as a trial, which uses only [`Race::trial_permille`] of its training rows.

@@ -1,0 +1,63 @@
+//! What the recipe version of a stored training or model says about its records and bytes.
+
+use alloc::{format, string::String};
+
+use crate::recipe::VERSION;
+
+/// The recipe version that produced a stored result, and what a reader must know about it.
+///
+/// Only the current [`VERSION`] trains, so training code never tests these flags. They are all set for it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Provenance {
+    /// The recipe version. It is 1 if the hyperparameters state none, like those of most imported models.
+    pub version: u32,
+    /// The hyperparameters hold a [`Recipe`](crate::Recipe), and the training began with a survey job.
+    pub has_recipe: bool,
+    /// Final models have calibrated probabilities or prediction intervals. This adds a job, and so decides model IDs.
+    pub calibrates: bool,
+    /// A race on a large table has the jobs that copy the rows of its trials.
+    pub divides_races: bool,
+    /// The only model of a training has a job that refits it during validation.
+    pub refits_early: bool,
+    /// Splits are stratified and keep the copies of a row together, which decides the held-out rows of a model.
+    pub stratifies: bool,
+    /// A report's metrics are those of the pooled validation rows, and not the means over the folds.
+    pub pools_metrics: bool,
+    /// The model file has at least version 6.
+    pub has_model_sections: bool,
+    /// The model file has at least version 7.
+    pub needs_model_file_7: bool,
+    /// A forecaster reads raw tables and local times, and removes known effects before Theta. Its file has version 8.
+    pub adjusts_forecasts: bool,
+    /// A model lists the features that most training rows lack, so a prediction can warn if another one is empty.
+    pub lists_missing_features: bool,
+}
+
+impl Provenance {
+    /// Returns the provenance of the results of a recipe version.
+    pub fn of_version(version: u32) -> Self {
+        Self {
+            version,
+            has_recipe: version >= 2,
+            calibrates: version >= 3,
+            divides_races: version >= 5,
+            refits_early: version >= 5,
+            stratifies: version >= 3,
+            pools_metrics: version >= 3,
+            has_model_sections: version >= 3,
+            needs_model_file_7: version >= 4,
+            adjusts_forecasts: version >= 5,
+            lists_missing_features: version >= 5,
+        }
+    }
+
+    /// Returns `true` if this program cannot train with the version, which holds for all but [`VERSION`].
+    pub fn is_retired(self) -> bool {
+        self.version != VERSION
+    }
+
+    /// Returns the error of a training or study that cannot finish because its version [is retired](Self::is_retired).
+    pub(crate) fn retirement_error(self) -> String {
+        format!("it began with recipe {}, and this release trains only with recipe {VERSION}", self.version)
+    }
+}
