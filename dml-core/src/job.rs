@@ -2,7 +2,7 @@
 //!
 //! Each work unit of a round is a deterministic function `unit(job, round, index, state) -> partial`. A reduce step,
 //! `fold(state, partials in index order) -> state`, ends the round. The partitioning of a job depends only on the data
-//! and the spec. The exception is the number of row shards, which never changes a result.
+//! and the spec.
 //!
 //! The units of a round are independent, except that a study's trial may also read the results of earlier trials.
 
@@ -48,13 +48,6 @@ impl Plan {
     /// Creates a plan with one unit per round, for work that is sequential or too small to distribute.
     pub fn sequential(rounds: u32) -> Self {
         Self { rounds: rounds.max(1), units: 1, fold: true }
-    }
-
-    /// Creates the plan of a search job whose units are row shards. Its rounds are unlimited, because their number depends
-    /// on trials that are not chosen yet.
-    #[doc(hidden)]
-    pub fn sharded_search(shards: u32) -> Self {
-        Self { rounds: u32::MAX, units: shards, fold: true }
     }
 
     /// Creates a plan with `rounds` passes over all rows. Each unit covers consecutive chunks with about
@@ -180,14 +173,6 @@ impl Work {
         }
     }
 
-    /// Returns `true` if the job's plan may depend on the memory of the workers.
-    pub(crate) fn can_be_resharded(&self) -> bool {
-        match self {
-            Self::Fit { .. } | Self::Search { .. } => true,
-            Self::Prepare { .. } | Self::Evaluate { .. } | Self::Predict { .. } => false,
-        }
-    }
-
     /// Returns `true` for any job of a forecast, except its evaluation.
     #[doc(hidden)]
     pub fn is_forecast(&self) -> bool {
@@ -231,15 +216,9 @@ impl JobSpec {
         }
     }
 
-    /// Returns `true` for the search job of a study if its work units are row shards instead of trials.
-    #[doc(hidden)]
-    pub fn is_sharded_search(&self) -> bool {
-        matches!(self.work, Work::Search { .. }) && self.plan == Plan::sharded_search(self.plan.units)
-    }
-
-    /// Returns `true` if the specs differ at most in their sharding.
+    /// Returns `true` if the specs differ at most in a plan that does not affect the result.
     fn has_same_result(&self, other: &Self) -> bool {
-        self.work.can_be_resharded() && self.work == other.work
+        self.work.may_be_sharded() && self.work == other.work
     }
 }
 
@@ -377,12 +356,13 @@ impl Merge for Job {
     /// left out a model that failed on only one side of a partition. Unless the generations of their records decide,
     /// the spec with the lexicographically smaller JSON wins on every node, together with its progress.
     ///
-    /// Of two shardings of the same work, a finished one wins, and otherwise the finer one, which needs less memory.
+    /// Of two plans for the same work, a finished one wins, and otherwise the smaller one, which is not sharded.
     fn merge(&mut self, other: Self) -> bool {
         if self.spec != other.spec {
             let json = |spec: &JobSpec| serde_json::to_vec(spec).expect("specs have string keys");
+            let rank = |job: &Self| (job.is_finished(), Reverse(job.spec.plan));
             let changed = match self.spec.has_same_result(&other.spec) {
-                true => (other.is_finished(), other.spec.plan) > (self.is_finished(), self.spec.plan),
+                true => rank(&other) > rank(self),
                 false => json(&other.spec) < json(&self.spec),
             };
             if changed {
@@ -391,8 +371,8 @@ impl Merge for Job {
             return changed;
         }
         let mut changed = self.progress.merge(other.progress);
-        if self.is_finished() && self.spec.work.can_be_resharded() {
-            // A finer sharding discards a failure, so keeping it here would make the order of merges matter.
+        if self.is_finished() && self.spec.work.may_be_sharded() {
+            // A smaller plan discards a failure, so keeping it here would make the order of merges matter.
             return self.failure.take().is_some() || changed;
         }
         if let Some(theirs) = other.failure

@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     id::Digest,
-    job::Plan,
     level::FeatureLevel,
     record::{Body, Record},
 };
@@ -135,9 +134,6 @@ pub struct JobRequirements {
     /// The memory estimates by job role. A key also covers the roles one level below it: `fit/2` covers
     /// `fit/2/0`.
     estimates: BTreeMap<String, u64>,
-    /// The plans of the jobs that fit a worker only in shards, with keys like those of `estimates`.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    sharded: BTreeMap<String, Plan>,
     /// The disk space of the jobs that fit a worker only with their rows on disk, with keys like those of `estimates`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     spilled: BTreeMap<String, u64>,
@@ -166,25 +162,6 @@ impl JobRequirements {
         };
     }
 
-    /// Makes the jobs with `role` run under `plan` instead of their parent's plan. It applies from recipe 3 on, and must
-    /// not change their results.
-    #[doc(hidden)]
-    pub fn set_sharded_plan(&mut self, role: &str, plan: Plan) {
-        self.sharded.insert(role.into(), plan);
-    }
-
-    /// Returns the plan that replaces that of the job with `role`, if there is one.
-    #[doc(hidden)]
-    pub fn sharded_plan(&self, role: &str) -> Option<Plan> {
-        by_role(&self.sharded, role).filter(|plan| plan.has_shards() && plan.fold && plan.is_within_limits())
-    }
-
-    /// Returns `true` if any job has a sharded plan.
-    #[doc(hidden)]
-    pub fn has_sharded_plans(&self) -> bool {
-        !self.sharded.is_empty()
-    }
-
     /// Gives the jobs that need more than `memory` their estimates from `spilling`, where those are lower. What they would
     /// have had in memory becomes their disk space. Returns the most that any job needs of it.
     ///
@@ -201,10 +178,10 @@ impl JobRequirements {
         self.spilled.values().copied().max().unwrap_or(0)
     }
 
-    /// Returns `true` if any job has a sharded plan or keeps its rows on disk, because it would exceed a worker's memory.
+    /// Returns `true` if any job keeps its rows on disk, because it would exceed a worker's memory.
     #[doc(hidden)]
     pub fn is_adapted_to_memory(&self) -> bool {
-        self.has_sharded_plans() || !self.spilled.is_empty()
+        !self.spilled.is_empty()
     }
 
     /// Returns the most memory that any job needs.
@@ -316,6 +293,14 @@ mod tests {
             assert_eq!(names.metadata().requirements(), *requirements);
         }
         assert_eq!(names.latest(), None);
+    }
+
+    #[test]
+    fn the_sharded_plans_of_release_0_5_0_are_ignored() {
+        let stored =
+            r#"{"estimates":{"fit/0":67108864},"sharded":{"fit/0":{"rounds":9,"units":3,"fold":true}}}"#;
+        let requirements: JobRequirements = serde_json::from_str(stored).unwrap();
+        assert_eq!(requirements.of_job("fit/0/0").memory, 64 * MIB);
     }
 
     proptest! {

@@ -132,7 +132,7 @@ impl StudySpec {
     }
 
     /// Returns the plan of the job that runs the trials. The end of a round is a barrier, so a window gets as few as possible.
-    fn search_plan(&self) -> Plan {
+    pub(crate) fn search_plan(&self) -> Plan {
         if self.window().is_none_or(|window| window == 1) {
             return self.search;
         }
@@ -176,10 +176,10 @@ impl StudySpec {
 }
 
 impl JobSpec {
-    /// Returns the [window](StudySpec::window) of a search whose work units are trials.
+    /// Returns the [window](StudySpec::window) of a search job.
     pub(crate) fn window(&self) -> Option<u32> {
         let Work::Search { study, .. } = &self.work else { return None };
-        study.window().filter(|_| !self.is_sharded_search())
+        study.window()
     }
 
     /// Returns the partial results that a unit depends on, out of the `finished` ones of its round.

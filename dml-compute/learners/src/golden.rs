@@ -7,6 +7,7 @@ use dml_core::{Digest, Params, Plan, Task, Value};
 
 use crate::{
     Block, Fit, Reduced, Registry, WorkError,
+    interface::explain::background,
     registry::AnyLearner,
     testing::{self, TestTable, block, noise},
 };
@@ -117,7 +118,8 @@ fn models_are_golden_on_any_number_of_threads() {
         let four = fit(4, false);
         assert!(one == four, "{} depends on the number of threads", learner.kind().name);
         assert!(one == fit(3, true), "{} depends on the order of units", learner.kind().name);
-        found.push((learner.kind().name, Digest::of(&one).to_string()[..16].to_string()));
+        let (model, _) = background::split(&one);
+        found.push((learner.kind().name, Digest::of(model).to_string()[..16].to_string()));
     });
     found.sort();
     let found: Vec<(&str, &str)> = found.iter().map(|(name, digest)| (*name, digest.as_str())).collect();

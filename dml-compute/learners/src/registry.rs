@@ -201,9 +201,10 @@ impl Registry {
         }
         let is_given = |name: &String| params.0.contains_key(name);
         let recipe = Recipe::from_params(params);
-        let mut params = match &recipe {
-            Some(recipe) => recipe.apply(&kind.check(&params.hyperparameters())?),
-            None => kind.check(params)?,
+        // Without a recipe, no name is exempt from the check.
+        let mut params = match recipe.provenance().has_recipe {
+            true => recipe.apply(&kind.check(&params.hyperparameters())?),
+            false => kind.check(params)?,
         };
         params.0.retain(|name, _| is_given(name) || !learner.optional_params().contains(&name.as_str()));
         let weight = Param::class_weight().name;

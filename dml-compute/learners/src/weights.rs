@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 /// Returns `true` if a fit with these hyperparameters has sample weights.
 pub(super) fn is_weighted(params: &Params) -> bool {
-    Recipe::from_params(params).is_some_and(|recipe| recipe.weight.is_some())
+    Recipe::from_params(params).weight.is_some()
 }
 
 /// Returns the weight of the row at this index, which is 1 in an unweighted fit.

@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 
 use dml_core::{
     ColumnType, Dataset, ModelSpec, Params, Plan, Recipe, Space, Strategy, StudySpec, TrainingSpec,
+    job::LearningProblem,
 };
 
 mod derived;
 mod extremes;
 mod recipe;
-mod sharding;
 mod size_limits;
 mod smallest;
 mod table;
@@ -103,19 +103,24 @@ impl Engine {
 }
 
 impl MemoryEstimator<'_> {
+    /// Returns an estimator for workers on which boosting keeps as many rows on disk as it can.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn spilling(&self) -> Self {
+        Self { spills: true, ..*self }
+    }
+
     /// Returns the estimate for a training's survey and prepare jobs.
     pub fn prepare(&self, training: &TrainingSpec) -> u64 {
         if training.is_forecast() {
             return forecast::profile_memory(self.dataset, training).unwrap_or(BASE_BYTES as u64);
         }
-        self.prepare_with(training, training.recipe().as_ref())
-            .max(self.copy_survey(training, training.recipe()))
+        self.prepare_with(training, &training.recipe())
     }
 
     /// Returns the estimate for a study's survey and prepare jobs.
     pub fn prepare_study(&self, study: &StudySpec) -> u64 {
-        self.prepare_with(&study.training, study.recipe().as_ref())
-            .max(self.copy_survey(&study.training, study.recipe()))
+        self.prepare_with(&study.training, &study.recipe())
     }
 
     /// Returns the estimate for the survey job alone. `recipe` is that of the training or of its study.
@@ -123,7 +128,7 @@ impl MemoryEstimator<'_> {
         if training.is_forecast() {
             return BASE_BYTES as u64;
         }
-        let table = TableBounds::new(self.dataset, &training.problem, Some(recipe));
+        let table = TableBounds::new(self.dataset, &training.problem, recipe);
         let plan = training.prepare;
         // Each open chunk has the times of all its rows, and each partial result a sample.
         let open_rows = self.rows_in(self.unit_chunks(plan).min(self.threads));
@@ -132,15 +137,11 @@ impl MemoryEstimator<'_> {
         let bytes = (BASE_BYTES + self.column_survey(&table, plan) + times) as u64;
         let entities =
             f64::from(plan.units + 2) * EntitySurvey::bytes(self.dataset, &training.problem, recipe);
-        bytes.max(self.copy_survey(training, Some(recipe.clone())))
-            + (entities + self.risk_survey(training, recipe)) as u64
+        bytes.max(self.copy_survey(training, recipe)) + (entities + self.risk_survey(training, recipe)) as u64
     }
 
     /// Returns the bytes of the samples in which a survey looks for leaks, overlapping labels and repeated texts.
     fn risk_survey(&self, training: &TrainingSpec, recipe: &Recipe) -> f64 {
-        if !recipe.rules().finds_leaks {
-            return 0.0;
-        }
         let limits = FeatureLimits::with_texts(self.dataset, &training.problem, &recipe.text);
         let table =
             SurveyedTable { dataset: self.dataset, problem: &training.problem, recipe, limits: &limits };
@@ -148,7 +149,7 @@ impl MemoryEstimator<'_> {
         3.0 * RiskSurvey::bytes(&table, self.dataset.rows as f64)
     }
 
-    fn prepare_with(&self, training: &TrainingSpec, recipe: Option<&Recipe>) -> u64 {
+    fn prepare_with(&self, training: &TrainingSpec, recipe: &Recipe) -> u64 {
         let table = TableBounds::new(self.dataset, &training.problem, recipe);
         let training_rows = self.dataset.rows as f64 * training_share(training);
         let profile = |rows| table.profile(rows, training_rows);
@@ -172,14 +173,13 @@ impl MemoryEstimator<'_> {
         let merging =
             if training.prepare.units > 1 { whole.loaded + unit.loaded - 2.0 * vocabularies } else { 0.0 };
         let reducing = partials + vocabularies + whole.loaded + merging + 2.0 * whole.serialized;
-        (BASE_BYTES + mapping.max(reducing).max(self.column_survey(&table, training.prepare))) as u64
+        ((BASE_BYTES + mapping.max(reducing)) as u64).max(self.copy_survey(training, recipe))
     }
 
-    /// Returns the estimate for a survey that also looks for copied rows, or 0 if the recipe does not.
-    fn copy_survey(&self, training: &TrainingSpec, recipe: Option<Recipe>) -> u64 {
-        let Some(recipe) = recipe.filter(|recipe| recipe.rules().stratifies) else { return 0 };
+    /// Returns the estimate for the survey of the columns and of copied rows.
+    fn copy_survey(&self, training: &TrainingSpec, recipe: &Recipe) -> u64 {
         let plan = training.prepare;
-        let table = TableBounds::new(self.dataset, &training.problem, Some(&recipe));
+        let table = TableBounds::new(self.dataset, &training.problem, recipe);
         let (hashing, _) = CopySurvey::bytes(self.chunk_rows as f64);
         let (_, sample) = CopySurvey::bytes(self.dataset.rows as f64);
         let sample = sample + 2.0 * RareClasses::bytes(table.shape.classes);
@@ -213,6 +213,12 @@ impl MemoryEstimator<'_> {
         if training.has_final_stage() { peak } else { peak.max(self.calibrate(training, model)) }
     }
 
+    /// Returns the estimate for one fit job.
+    pub(super) fn fit_of(&self, problem: &LearningProblem, kind: &str, params: &Params, plan: Plan) -> u64 {
+        let table = TableBounds::new(self.dataset, problem, &Recipe::from_params(params));
+        self.fit_estimate(&table, kind, params, plan).peak as u64
+    }
+
     /// Returns the estimate for the evaluate job of a model.
     pub fn evaluate(&self, training: &TrainingSpec, model: &ModelSpec) -> u64 {
         if let Some(bytes) = forecast::memory(self.dataset, training) {
@@ -228,19 +234,16 @@ impl MemoryEstimator<'_> {
         let classes = table.shape.classes;
         let unit_rows = self.rows_in(self.unit_chunks(training.evaluate));
         let recipe = Recipe::from_params(&model.params);
-        let (resolution, sampled) = self.score_resolution(training, recipe.as_ref(), classes);
-        let entries_of = |rows: f64| match &recipe {
-            Some(recipe) => assessment_entries(recipe, classes, folds, rows * test_share, resolution),
-            None => (folds * tally_entries(classes, rows * test_share, resolution), 0.0),
-        };
+        let (resolution, sampled) = self.score_resolution(training, &recipe, classes);
+        let entries_of =
+            |rows: f64| assessment_entries(&recipe, classes, folds, rows * test_share, resolution);
         let (unit_entries, _) = entries_of(unit_rows);
         let (tallied, merged) = entries_of(self.dataset.rows as f64);
         let entries = tallied + merged;
         let per_fold = FOLD_BYTES + 256.0 * (table.shape.columns + classes) as f64;
 
         // A wide level has both positive and negative rows, and weights take more bytes than counts.
-        let has_two_weights =
-            resolution != ScoreResolution::FULL && recipe.is_some_and(|recipe| recipe.weight.is_some());
+        let has_two_weights = resolution != ScoreResolution::FULL && recipe.weight.is_some();
         let entry_bytes = SERIALIZED_TALLY_ENTRY_BYTES * if has_two_weights { 2.0 } else { 1.0 };
         let tallies = unit_entries * (TALLY_ENTRY_BYTES + GROWTH * entry_bytes);
         let permuting = (2.0 + GROWTH) * 8.0 * MAX_PERMUTATIONS.min(self.chunk_rows as f64);
@@ -261,15 +264,15 @@ impl MemoryEstimator<'_> {
     fn score_resolution(
         &self,
         training: &TrainingSpec,
-        recipe: Option<&Recipe>,
+        recipe: &Recipe,
         classes: usize,
     ) -> (ScoreResolution, f64) {
         let splits = training.validation_splits();
         let test_rows = EvaluationBudget::new(self.dataset.rows, &splits, 0).test_rows;
-        let resolution = ScoreResolution::new(training.rules().bounds_evaluation, classes, test_rows);
-        let Some(recipe) = recipe.filter(|_| resolution != ScoreResolution::FULL) else {
+        let resolution = ScoreResolution::new(classes, test_rows);
+        if resolution == ScoreResolution::FULL {
             return (resolution, 0.0);
-        };
+        }
         let folds = splits.len() as f64;
         let rows = MAX_FULL_SCORES / classes as f64 / folds;
         let (tallied, merged) = assessment_entries(recipe, classes, folds, rows, ScoreResolution::FULL);
@@ -278,48 +281,30 @@ impl MemoryEstimator<'_> {
 
     /// Returns the estimate for the trials of a study, at the most demanding point of its search spaces.
     pub fn search(&self, study: &StudySpec) -> u64 {
-        self.search_with(study, None)
-    }
-
-    /// Like [`Self::search`], for a search job whose units may be row shards.
-    fn search_with(&self, study: &StudySpec, shards: Option<u32>) -> u64 {
         let training = &study.training;
-        let table = TableBounds::new(self.dataset, &training.problem, study.recipe().as_ref());
+        let recipe = study.recipe();
+        let table = TableBounds::new(self.dataset, &training.problem, &recipe);
         let classes = table.shape.classes;
         let folds = training.validation_splits().len() as f64;
         let trials = f64::from(study.trials);
         let profile = table.profile(self.dataset.rows as f64, 0.0);
         let test_rows = self.dataset.rows as f64 * (1.0 - training_share(training));
-        let (resolution, sampled) = self.score_resolution(training, study.recipe().as_ref(), classes);
-        let (tallied, merged) = match study.recipe() {
-            Some(recipe) => assessment_entries(&recipe, classes, folds, test_rows, resolution),
-            None => (tally_entries(classes, test_rows, resolution), 0.0),
-        };
+        let (resolution, sampled) = self.score_resolution(training, &recipe, classes);
+        let (tallied, merged) = assessment_entries(&recipe, classes, folds, test_rows, resolution);
         let tally = sampled.max(tallied + merged) * TALLY_ENTRY_BYTES + 256.0 * classes as f64;
         let is_halving = study.strategy == Strategy::Halving;
 
         let trial = |kind: &str, params: &Params| {
-            let plan = match is_halving {
-                true => self.engine.plan_incremental(kind, params, &table.shape),
-                false => self.engine.plan_fit(kind, params, &table.shape),
-            };
-            let Ok(plan) = plan else { return 0.0 };
-            let sharded = shards
-                .and_then(|shards| self.engine.plan_sharded_trial(study, kind, params, &table.shape, shards));
-            let fit = self.fit_estimate(&table, kind, params, sharded.unwrap_or(plan));
+            let Ok(plan) = self.engine.plan_fit(kind, params, &table.shape) else { return 0.0 };
+            let fit = self.fit_estimate(&table, kind, params, plan);
             let fitting = fit.peak + (folds - 1.0) * fit.model;
             let scoring =
                 BASE_BYTES + folds * fit.model + fit.loaded + self.scoring(fit.width, classes) + tally;
             // Successive halving keeps the state of every fit, fetched and decoded. The promoted share also
             // arrives from the previous round and is serialized for the next.
             let copies = 2.0 + (2.0 + GROWTH) / f64::from(study.reduction.max(2));
-            // A sharded trial leaves no state behind, unlike those of other algorithms in the same study.
-            let keeps_states =
-                is_halving && study.search.rounds > 1 && (sharded.is_none() || study.spaces.len() > 1);
-            let kept = if keeps_states { trials * folds * fit.model } else { 0.0 };
-            // The state of a sharded search also holds the current trial's models. It is fetched, decoded and serialized.
-            let carried = if shards.is_some() { kept + folds * fit.model } else { 0.0 };
-            let states = copies * kept + (2.0 + GROWTH) * carried;
+            let keeps_states = is_halving && study.search.rounds > 1;
+            let states = if keeps_states { copies * trials * folds * fit.model } else { 0.0 };
             fitting.max(scoring + self.decision_scores(params, classes).unwrap_or(0.0)) + states
         };
         let worst = |space: &Space| {
@@ -394,7 +379,7 @@ impl MemoryEstimator<'_> {
     }
 
     fn table(&self, training: &TrainingSpec) -> TableBounds {
-        TableBounds::new(self.dataset, &training.problem, training.recipe().as_ref())
+        TableBounds::new(self.dataset, &training.problem, &training.recipe())
     }
 
     fn fit_estimate(&self, table: &TableBounds, kind: &str, params: &Params, plan: Plan) -> FitEstimate {
@@ -432,7 +417,7 @@ impl MemoryEstimator<'_> {
             profile.serialized + profile.loaded + metadata + out_of_fold + sample + generating;
         let readers = self.threads.min(table.shape.chunks);
         // Each reader opens its chunk a second time for the sample weights.
-        let is_weighted = Recipe::from_params(params).is_some_and(|recipe| recipe.weight.is_some());
+        let is_weighted = Recipe::from_params(params).weight.is_some();
         let chunks = self.open_chunks(readers * (1 + usize::from(is_weighted)));
         let reading = chunks + readers as f64 * self.panel_bytes(width);
         // The last reduce step serializes the parameters and then the file. The worker copies that.
@@ -485,7 +470,7 @@ fn training_share(training: &TrainingSpec) -> f64 {
     training.splits().first().map_or(1.0, |split| split.training_share())
 }
 
-/// Like [`tally_entries`] for all `folds` of a model with a recipe, each with `rows` test rows. Also returns the
+/// Like [`tally_entries`] for all `folds` of a model, each with `rows` test rows. Also returns the
 /// entries that only the final summary needs.
 fn assessment_entries(
     recipe: &Recipe,
@@ -500,7 +485,7 @@ fn assessment_entries(
         return (folds * 4.0 * rows.min(TARGET_BUCKETS), 0.0);
     }
     let parts = if folds > 1.0 { folds } else { HOLDOUT_PARTS as f64 };
-    let blocks = blocks_per_part(&recipe.apply(&Params::default()), folds as usize) as f64;
+    let blocks = blocks_per_part(folds as usize) as f64;
     // Only blocks of time cut across the parts of a holdout.
     let tallies = if recipe.time.is_some() { parts * blocks } else { parts.max(folds * blocks) };
     // A tally has a second confusion matrix and one more histogram.
@@ -510,7 +495,7 @@ fn assessment_entries(
             + tally_entries(2, rows, resolution)
     };
     // The jackknife holds a merged tally at each level of its recursion.
-    let merged = if recipe.rules().pools_metrics { 4.0 * entries(rows * folds) } else { 0.0 };
+    let merged = 4.0 * entries(rows * folds);
     (tallies * entries(rows * folds / tallies), merged)
 }
 

@@ -87,17 +87,15 @@ impl Engine {
         };
         let sample =
             params.trial_sample().map(|digest| TrialSample::parse(inputs.blob(digest)?)).transpose()?;
-        let recipe = Recipe::from_params(params).unwrap_or_default();
+        let recipe = Recipe::from_params(params);
         let trial_share = params.trial_share();
         let row_options = (trial_share, &recipe.weight, &recipe.time, &recipe.fold_column, recipe.is_nested);
-        let rules = params.rules();
-        let encoder = (encoding_name(encoding), rules.has_category_fallbacks, rules.orders_by_all_classes);
-        let key = Digest::of_value(&(problem, split, prepared, encoder, bag, row_options));
+        let key = Digest::of_value(&(problem, split, prepared, encoding_name(encoding), bag, row_options));
         let zones = zone_names(&recipe, &*inputs.dataset(problem.dataset)?);
         let key = if zones.is_empty() { key } else { Digest::of_value(&(key, &zones)) };
         let prepared = self
             .cache
-            .get_or_prepare(key, || Preprocessing::new(&inputs.blob(*prepared)?, encoding, rules, &zones))?;
+            .get_or_prepare(key, || Preprocessing::new(&inputs.blob(*prepared)?, encoding, &zones))?;
         let mut params = params.clone();
         params.unmark_trial();
         if let Some(window) = prepared.window {
@@ -162,13 +160,9 @@ pub(super) fn finish_model(
         fallbacks.iter_mut().for_each(|fallback| fallback.leading.clear());
     }
     pipeline.sections.fallbacks = (!fallbacks.is_empty()).then_some(fallbacks);
-    if fit.params.rules().has_category_fallbacks {
-        let fallbacks = CodeFallback::choose(&pipeline, profile, fit.rows);
-        pipeline.sections.code_fallbacks = (!fallbacks.is_empty()).then_some(fallbacks);
-    }
-    if fit.params.rules().lists_missing_features {
-        pipeline.sections.mostly_missing = mostly_missing(&pipeline, profile);
-    }
+    let code_fallbacks = CodeFallback::choose(&pipeline, profile, fit.rows);
+    pipeline.sections.code_fallbacks = (!code_fallbacks.is_empty()).then_some(code_fallbacks);
+    pipeline.sections.mostly_missing = mostly_missing(&pipeline, profile);
     pipeline.sections.min_prediction = floor_for(learner.kind().name, fit.params, &profile.targets);
     pipeline.sections.max_prediction = ceiling_for(learner.kind().name, fit.params, &profile.targets);
     Model {

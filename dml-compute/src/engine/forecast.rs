@@ -87,7 +87,7 @@ pub(super) fn with_division<T>(
 ) -> Result<T, WorkError> {
     let Work::Fit { problem, prepared, params, seed, .. } = &job.work else { return Err(corrupt_job()) };
     let dataset = &*inputs.dataset(problem.dataset)?;
-    let recipe = Recipe::from_params(params).ok_or_else(corrupt_job)?;
+    let recipe = Recipe::from_params(params);
     let (options, time) = recipe.forecast.as_ref().zip(recipe.time.as_ref()).ok_or_else(corrupt_job)?;
     let size = Size::estimate(dataset, problem, &recipe).ok_or_else(corrupt_job)?;
     let is_other = |name: &&String| !is_input(name, time, options) && !name.starts_with(FEATURE_SET_MARKER);
@@ -181,13 +181,15 @@ pub(super) fn assessment(model: &Model) -> Result<Vec<u8>, WorkError> {
 
 /// Estimates the peak memory of a forecast's fit, which also covers its evaluation. Returns `None` for any other training.
 pub(super) fn memory(dataset: &Dataset, training: &TrainingSpec) -> Option<u64> {
-    Some(Size::estimate(dataset, &training.problem, &training.recipe()?)?.memory)
+    let size = Size::estimate(dataset, &training.problem, &training.recipe())?;
+    let is_divided = training.models.iter().any(|model| model.plan.has_shards());
+    Some(size.memory + if is_divided { size.partials } else { 0 })
 }
 
 /// Like [`memory`], for the profile. Also returns `None` if that has nothing to do.
 pub(super) fn profile_memory(dataset: &Dataset, training: &TrainingSpec) -> Option<u64> {
-    let size = Size::estimate(dataset, &training.problem, &training.recipe()?)?;
-    size.division.map(|_| size.memory)
+    let size = Size::estimate(dataset, &training.problem, &training.recipe())?;
+    size.division.and_then(|_| memory(dataset, training))
 }
 
 /// The size of a forecast, as far as the statistics of its table show it.
@@ -196,8 +198,10 @@ pub(super) struct Size {
     division: Option<Plan>,
     /// The bytes of the largest panel that is worth sharing among units.
     max_panel: f64,
-    /// The peak memory of any job.
+    /// The peak memory of any job, apart from `partials`.
     memory: u64,
+    /// The bytes of the partial results of a divided fit, which its reduce step holds throughout.
+    partials: u64,
 }
 
 impl Size {
@@ -246,13 +250,11 @@ impl Size {
         let pays = recipe.rules().divides_forecasts && dataset.rows >= MIN_DIVIDED_ROWS && panel <= max_panel;
         let units = work / FORECASTS_PER_UNIT.max(panel / PANEL_BYTES_PER_FORECAST);
         let division = pays.then(|| Division::plan((units as u32).min(MAX_UNITS)));
-        let mut working = model + booster + 3.0 * chunk;
-        if pays {
-            // The reduce step holds the partial results throughout, and the serialized panel until it has loaded it.
-            let partials = Division::partial_bytes(series, forecasts, known, attributes);
-            working = partials + working.max(panel);
-        }
-        Some(Self { division, max_panel, memory: (loaded + working) as u64 + (16 << 20) })
+        let working = model + booster + 3.0 * chunk;
+        // A step holds the serialized panel until it has loaded it.
+        let working = if pays { working.max(panel) } else { working };
+        let partials = Division::partial_bytes(series, forecasts, known, attributes) as u64;
+        Some(Self { division, max_panel, memory: (loaded + working) as u64 + (16 << 20), partials })
     }
 }
 

@@ -14,7 +14,7 @@ impl Engine {
     pub(super) fn hosting<'a>(&self, job: &JobSpec, rows: &TrainingRows<'a>) -> Option<Hosting<'a>> {
         let host = rows.inputs.host()?;
         let Work::Fit { problem, kind, params, .. } = &job.work else { return None };
-        if kind != BOOSTING || job.plan.units > 1 || !can_shard(params) {
+        if kind != BOOSTING || !can_shard(params) {
             return None;
         }
         let estimator = self.memory_estimator(&rows.dataset, rayon::current_num_threads());

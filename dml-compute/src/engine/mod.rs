@@ -15,7 +15,7 @@
 
 use std::time::Duration;
 
-use dml_core::{Body, Dataset, IntervalCoverage, JobKind, JobSpec, Params, Plan, Training, Value, Work};
+use dml_core::{Body, Dataset, IntervalCoverage, JobKind, JobSpec, Params, Plan, Training, Work};
 use rayon::prelude::*;
 
 mod cache;
@@ -88,7 +88,6 @@ pub use sparse::SparseFeatures;
 pub use splits::holdout_fit::HoldoutFit;
 use stage::{StageRunner, unknown_stage};
 use study::StudyRunner;
-pub use study::{ShardedSearch, TrialFit};
 pub use unit_rows::UnitRows;
 #[doc(hidden)]
 pub use validation_predictions::ValidationPredictor;
@@ -185,21 +184,6 @@ impl Engine {
         Ok(self.registry.get(kind)?.plan(params, shape))
     }
 
-    /// Partitions a fit that may be stopped early into rounds of about equal progress. Sharding is disabled,
-    /// because a sharded round is only part of an iteration.
-    pub fn plan_incremental(
-        &self,
-        kind: &str,
-        params: &Params,
-        shape: &Shape,
-    ) -> Result<Plan, AlgorithmError> {
-        let mut params = params.clone();
-        if let Some(shards) = params.0.get_mut("shards") {
-            *shards = Value::Int(1);
-        }
-        self.plan_fit(kind, &params, shape)
-    }
-
     /// Partitions an evaluation into work units.
     pub fn plan_evaluate(&self, dataset: &Dataset) -> Plan {
         plan_by_cells(dataset, CELLS_PER_PREDICTION)
@@ -232,9 +216,6 @@ impl Engine {
             JobKind::Evaluate { problem, models, .. } => {
                 let unit = UnitRows::new(&job.plan, index, dataset.chunks.len());
                 Evaluator::new(&self.registry, &dataset, problem, models, inputs)?.unit(&unit)
-            }
-            JobKind::Search { .. } if job.is_sharded_search() => {
-                ShardedSearch::from_state(state)?.unit(self, index, inputs)
             }
             JobKind::Search { study, prepared, .. } => {
                 let search = StudyRunner { engine: self, study, prepared, dataset: &dataset, inputs };
@@ -307,9 +288,6 @@ impl Engine {
                 why: "its work units cannot be abandoned".into(),
             });
         };
-        if job.is_sharded_search() {
-            return Ok(ShardedSearch::abandon_unit());
-        }
         Ok(study::abandon_unit(study, &job.plan, round, index, &decode_history(state)?).to_bytes())
     }
 
@@ -344,11 +322,6 @@ impl Engine {
             JobKind::Evaluate { problem, models, .. } => {
                 let dataset = inputs.dataset(problem.dataset)?;
                 Evaluator::new(&self.registry, &dataset, problem, models, inputs)?.reduce(partials).map(done)
-            }
-            JobKind::Search { study, prepared, .. } if job.is_sharded_search() => {
-                let dataset = inputs.dataset(job.work.dataset())?;
-                let runner = StudyRunner { engine: self, study, prepared, dataset: &dataset, inputs };
-                ShardedSearch::from_state(state)?.reduce(&runner, partials)
             }
             JobKind::Search { study, .. } => {
                 study::reduce(study, &job.plan, round, decode_history(state)?, partials)
@@ -400,7 +373,7 @@ impl Engine {
                     let results: Vec<_> = units.into_par_iter().with_max_len(1).map(unit).collect();
                     results.into_iter().collect::<Result<_, _>>()?
                 }
-                Work::Search { ref study, .. } if study.window().is_some() && !job.is_sharded_search() => {
+                Work::Search { ref study, .. } if study.window().is_some() => {
                     let mut known = state.clone();
                     let mut partials = Vec::new();
                     for index in units {

@@ -3,8 +3,6 @@
 //!
 //! Trial error messages are stored in the study's [`History`], so changing one changes the job's result.
 
-mod sharded;
-
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use dml_core::{
@@ -22,13 +20,9 @@ use crate::{
     registry::AlgorithmError,
     search::{self, History, Suggestion, Trial},
 };
-pub use sharded::{ShardedSearch, TrialFit};
 
 /// The error of a trial that crashes every worker.
 const ABANDONED: &str = "no worker lived to finish it: it may need more memory than a worker has";
-
-/// The serialized model of a sharded fit, or its error.
-type FitOutcome = Result<Vec<u8>, String>;
 
 /// Runs the work units of a study.
 pub(super) struct StudyRunner<'a> {
@@ -64,19 +58,18 @@ impl StudyRunner<'_> {
             if history.trials.binary_search_by_key(&number, |trial| trial.number).is_err()
                 && let Some(suggestion) = search::suggest(self.study, &history.trials, number, 1).pop()
             {
-                history.add(self.trial(round, &shape, suggestion, None, &history, &[])?);
+                history.add(self.trial(round, &shape, suggestion, None, &history)?);
             }
         }
 
         let mut done = History::default();
         for (suggestion, previous) in assigned_trials(self.study, plan, round, index, &history) {
-            done.add(self.trial(round, &shape, suggestion, previous, &history, &[])?);
+            done.add(self.trial(round, &shape, suggestion, previous, &history)?);
         }
         Ok(done)
     }
 
-    /// Runs one trial, and returns it with the states to resume it from. A failure is recorded in the trial. `sharded`
-    /// has its fits by split, if they have run already.
+    /// Runs one trial, and returns it with the states to resume it from. A failure is recorded in the trial.
     fn trial(
         &self,
         round: u32,
@@ -84,7 +77,6 @@ impl StudyRunner<'_> {
         suggestion: Suggestion,
         previous: Option<&Trial>,
         history: &History,
-        sharded: &[FitOutcome],
     ) -> Result<History, WorkError> {
         let mut trial = Trial::pending(self.study, suggestion);
         let states = history.states.get(&trial.number);
@@ -95,7 +87,7 @@ impl StudyRunner<'_> {
             return Ok(done);
         }
         let from = previous.map_or(0, |previous| previous.rounds);
-        match isolate_failure(|| self.fit_and_evaluate(round, shape, &mut trial, from, states, sharded))? {
+        match isolate_failure(|| self.fit_and_evaluate(round, shape, &mut trial, from, states))? {
             Ok(states) => done.states.extend((!states.is_empty()).then_some((trial.number, states))),
             Err(why) => {
                 trial.error = Some(why);
@@ -118,16 +110,12 @@ impl StudyRunner<'_> {
     ) -> Result<(Params, Plan, u32), AlgorithmError> {
         let engine = self.engine;
         let params = engine.registry.complete(kind, self.study.training.problem.task, given, shape)?;
-        match self.study.strategy {
-            Strategy::Halving => {
-                let plan = engine.plan_incremental(kind, &params, shape)?;
-                Ok((params, plan, search::fit_budget(self.study, round, plan.rounds)))
-            }
-            Strategy::Grid | Strategy::Random | Strategy::LatinHypercube | Strategy::Tpe => {
-                let plan = engine.plan_fit(kind, &params, shape)?;
-                Ok((params, plan, plan.rounds))
-            }
-        }
+        let plan = engine.plan_fit(kind, &params, shape)?;
+        let until = match self.study.strategy {
+            Strategy::Halving => search::fit_budget(self.study, round, plan.rounds),
+            Strategy::Grid | Strategy::Random | Strategy::LatinHypercube | Strategy::Tpe => plan.rounds,
+        };
+        Ok((params, plan, until))
     }
 
     fn fit_and_evaluate(
@@ -137,7 +125,6 @@ impl StudyRunner<'_> {
         trial: &mut Trial,
         from: u32,
         states: Option<&Vec<Vec<u8>>>,
-        sharded: &[FitOutcome],
     ) -> Result<Vec<Vec<u8>>, WorkError> {
         let engine = self.engine;
         let training = &self.study.training;
@@ -149,17 +136,8 @@ impl StudyRunner<'_> {
         let mut resume_states = Vec::new();
         for (split_index, split) in training.validation_splits().into_iter().enumerate() {
             let state = states.and_then(|states| states.get(split_index));
-            let fitted = match sharded.get(split_index) {
-                // A sharded fit starts again in the next rung, so its state is empty.
-                Some(Ok(model)) => FitProgress {
-                    model: Model::from_bytes(model)?,
-                    state: (until < plan.rounds).then(Vec::new),
-                },
-                Some(Err(why)) => return Err(WorkError::Input(why.clone())),
-                None => {
-                    self.fit((split_index, split), &trial.kind, &params, plan, from..until, state.cloned())?
-                }
-            };
+            let fitted =
+                self.fit((split_index, split), &trial.kind, &params, plan, from..until, state.cloned())?;
             models.push((fitted.model, split));
             resume_states.extend(fitted.state);
         }
@@ -349,15 +327,17 @@ impl Engine {
             }
         }
         let mut training = TrainingSpec { models: best_models, ..study.training.clone() };
-        if let Some(mut recipe) = study.recipe().filter(|recipe| recipe.is_nested) {
+        let mut recipe = study.recipe();
+        if recipe.is_nested {
             // This holdout consists of the rows that the trials have left out.
             training.validation = Validation::Holdout(RESERVED_FRACTION);
             recipe.is_nested = false;
             training.models.iter_mut().for_each(|model| model.params = recipe.apply(&model.params));
         }
-        if training.rules().bounds_evaluation {
-            training.evaluate = self.plan_evaluate_models(dataset, &training);
+        if training.models.is_empty() {
+            return None;
         }
-        (!training.models.is_empty()).then_some(training)
+        training.evaluate = self.plan_evaluate_models(dataset, &training);
+        Some(training)
     }
 }

@@ -3,7 +3,7 @@
 use super::Node;
 use crate::{
     id::Digest,
-    job::{Job, JobSpec},
+    job::Job,
     level::FeatureLevel,
     record::{Body, Record},
     resources::JobRequirements,
@@ -25,7 +25,7 @@ impl Node {
         // This node would create the wrong jobs for a later recipe.
         if requirements.declared.level <= Some(FeatureLevel::CURRENT) {
             self.reconcile(root);
-            self.reshard(root, &requirements);
+            self.restart_sharded_jobs(root);
         }
         let needed = self.catalog.needed_jobs(root);
         let mut has_open_job = false;
@@ -40,20 +40,10 @@ impl Node {
         }
     }
 
-    /// Restarts the open jobs that have fewer shards than the requirements ask for. A job never gets fewer shards,
-    /// because the finer plan would win the next merge.
-    fn reshard(&mut self, root: Digest, requirements: &JobRequirements) {
-        if !requirements.has_sharded_plans() {
-            return;
-        }
+    /// Restarts the stored jobs whose [sharded plan](Job::unsharded) no worker can run.
+    fn restart_sharded_jobs(&mut self, root: Digest) {
         for id in self.catalog.resource_records(root) {
-            if let Some(job) = self.catalog.job(&id)
-                && job.is_open()
-                && job.spec.work.can_be_resharded()
-                && let Some(plan) = requirements.sharded_plan(&job.spec.role)
-                && plan > job.spec.plan
-            {
-                let restarted = Job::new(JobSpec { plan, ..job.spec.clone() });
+            if let Some(restarted) = self.catalog.job(&id).and_then(Job::unsharded) {
                 self.close_job(id);
                 self.catalog.update(id, |record| record.body = Some(Body::Job(restarted)));
                 self.record_change(id, None);

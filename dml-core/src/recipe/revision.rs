@@ -18,10 +18,10 @@ use crate::{
 };
 
 impl JobSpec {
-    /// Returns a digest that tells the revisions and the shardings of this job apart, or `None` if it can have only one.
+    /// Returns a digest that tells the revisions and the plans of this job apart, or `None` if it can have only one.
     pub fn variant(&self) -> Option<Digest> {
         let stage = self.revised_stage();
-        match self.work.can_be_resharded() {
+        match self.work.may_be_sharded() {
             true => Some(Digest::of_value(&(stage, self.plan))),
             false => stage.map(|stage| Digest::of_value(&stage)),
         }

@@ -9,6 +9,7 @@ mod metadata;
 mod params;
 mod provenance;
 mod readers;
+mod sharded;
 #[cfg(test)]
 mod tests;
 

@@ -458,7 +458,7 @@ pub trait Predict: Send + Sync + 'static {
     }
 
     /// Returns an explainer of the model's predictions. `background` is the result of [`Predict::background`], or
-    /// `None` if the model was trained without a recipe.
+    /// `None` if the model was trained with recipe 1.
     fn explainer(&self, _background: Option<&[u8]>) -> Result<Box<dyn Explainer>, ExplainError> {
         Err(ExplainError::Unsupported)
     }

@@ -30,7 +30,7 @@ pub fn deviance_metric(power: f64) -> Metric {
 
 /// Returns the variance power of the deviance that a model's recipe trains for, if it does.
 pub fn requested_power(params: &Params) -> Option<f64> {
-    deviance_power(&Recipe::from_params(params)?.metric?)
+    deviance_power(&Recipe::from_params(params).metric?)
 }
 
 /// Returns the unit deviance of a Tweedie distribution with a variance power from 1 (Poisson) to 2 (gamma).

@@ -7,8 +7,8 @@
 //! of threads or how the rows are sharded.
 //!
 //! A fit passes through `binning`, `histograms` and `growth`, driven by `forests` or `boosting`. The same trees grow in `group`
-//! when one work unit spreads its rows over idle workers or `spill`s them to disk, and in `sharding` when each work unit has one
-//! shard. The result is `stored`, and used in `prediction`. `footprint` bounds the memory of all of them.
+//! when one work unit spreads its rows over idle workers or `spill`s them to disk. The result is `stored`, and used in
+//! `prediction`. `footprint` bounds the memory of all of them.
 
 mod binning;
 mod boosting;
@@ -20,7 +20,6 @@ mod histograms;
 pub(crate) mod interrupt;
 mod intrinsics;
 mod prediction;
-mod sharding;
 mod spill;
 mod stored;
 #[cfg(test)]

@@ -180,20 +180,18 @@ fn only_large_tables_get_a_size_limit_by_default() {
     }
 }
 
-/// Returns the estimate for the default hyperparameters, with a plan for this many shards.
-fn estimate(kind: &str, shape: Shape, shards: i64) -> FitMemory {
+/// Returns the estimate for the default hyperparameters.
+fn estimate(kind: &str, shape: Shape, spills: bool) -> FitMemory {
     let registry = Registry::default();
     let learner = registry.get(kind).unwrap();
     let params = registry.complete(kind, task(shape.classes), &Params::default(), &shape).unwrap();
-    let mut planned = params.clone();
-    planned.0.insert("shards".into(), Value::Int(shards));
-    let plan = learner.plan(&planned, &shape);
+    let plan = learner.plan(&params, &shape);
     let leaves = LeafBounds::UNKNOWN;
     learner.memory(
         &params,
         &FitSize {
             text_bytes: 0.0,
-            spills: false,
+            spills,
             shape,
             width: shape.columns,
             chunk_rows: 36_000,
@@ -210,19 +208,19 @@ fn default_forests_have_bounded_estimates() {
         for (rows, classes) in
             [(300_000, 0), (1_000_000, 0), (1_000_000, 2), (20_000, 1000), (1_000_000, 1000)]
         {
-            let FitMemory { peak, model, .. } = estimate(kind, shape(rows, classes), 1);
+            let FitMemory { peak, model, .. } = estimate(kind, shape(rows, classes), false);
             assert!(peak < 400 << 20 && model < 128 << 20, "{kind} {rows} {classes}: {peak} {model}");
         }
-        assert!(estimate(kind, shape(u64::MAX, 1000), 1).peak > 1 << 60);
+        assert!(estimate(kind, shape(u64::MAX, 1000), false).peak > 1 << 60);
     }
 }
 
 #[test]
-fn the_boosting_estimate_falls_with_the_number_of_shards() {
+fn the_boosting_estimate_falls_with_the_rows_on_disk() {
     for classes in [0, 2, 5] {
-        let peaks = [1, 2, 4, 16]
-            .map(|shards| estimate("gradient_boosting", shape(20_000_000, classes), shards).peak);
-        assert!(peaks.is_sorted_by(|a, b| a > b) && peaks[3] * 4 < peaks[0], "{classes}: {peaks:?}");
+        let [in_memory, on_disk] = [false, true]
+            .map(|spills| estimate("gradient_boosting", shape(20_000_000, classes), spills).peak);
+        assert!(on_disk * 4 < in_memory, "{classes}: {on_disk} and {in_memory}");
     }
 }
 
@@ -360,14 +358,11 @@ impl Rows for CancellingRows<'_> {
 #[test]
 fn a_fit_that_resumes_after_a_cancellation_is_bit_identical() {
     let table = block(3000, rings);
-    let boosting = |shards| {
-        let mut given = ints(&[("n_estimators", 3), ("max_leaves", 5), ("shards", shards)]);
-        given.0.insert("early_stopping".into(), Value::Bool(true));
-        ("gradient_boosting", given)
-    };
+    let mut boosting = ("gradient_boosting", ints(&[("n_estimators", 3), ("max_leaves", 5)]));
+    boosting.1.0.insert("early_stopping".into(), Value::Bool(true));
     let forest = |kind| (kind, ints(&[("n_estimators", 2), ("max_depth", 2)]));
     let tree = ("decision_tree", ints(&[("max_depth", 2)]));
-    for (kind, given) in [tree, forest("random_forest"), forest("extra_trees"), boosting(1), boosting(2)] {
+    for (kind, given) in [tree, forest("random_forest"), forest("extra_trees"), boosting] {
         for classes in [0, 3] {
             let uninterrupted = CancellingRows::new(&table, classes, usize::MAX);
             let (expected, _) = uninterrupted.fit(kind, &given);

@@ -25,7 +25,7 @@ const WORD_BYTES: f64 = 4.0;
 const COUNT_BYTES: f64 = 112.0;
 const HASH_BYTES: f64 = 24.0;
 
-/// Bounds for all derived features of a problem. Without a recipe, all are zero.
+/// Bounds for all derived features of a problem.
 #[derive(Default)]
 pub(super) struct DerivedBounds {
     /// The number of target columns per encoding.
@@ -117,9 +117,8 @@ impl DerivedBounds {
         let is_sparse =
             distinct > MIN_IDENTIFIERS as f64 && present <= 2.0 * FeatureLimits::MAX_ROWS_PER_TEXT * distinct;
         let may_have_sentences = FeatureLimits::is_few_sentences(present, distinct, length / WORD_BYTES);
-        let is_repeated_text = recipe.rules().handles_repeated_text
-            && FeatureLimits::has_many_texts(distinct)
-            && FeatureLimits::has_several_words(top);
+        let is_repeated_text =
+            FeatureLimits::has_many_texts(distinct) && FeatureLimits::has_several_words(top);
         if is_sparse
             || may_have_sentences
             || is_repeated_text

@@ -29,8 +29,10 @@ impl MemoryEstimator<'_> {
     }
 
     pub(super) fn sample_bytes(&self, training: &TrainingSpec) -> u64 {
-        let recipe = training.recipe().filter(|_| training.prepare.units > 1);
-        recipe.and_then(|recipe| TrialSample::expected_bytes(self.dataset, &recipe)).unwrap_or(0.0) as u64
+        if training.prepare.units <= 1 {
+            return 0;
+        }
+        TrialSample::expected_bytes(self.dataset, &training.recipe()).unwrap_or(0.0) as u64
     }
 
     /// Returns the estimate for the job that selects the winner or fits the weights of the ensemble.
@@ -45,11 +47,10 @@ impl MemoryEstimator<'_> {
         let classes = self.table(training).shape.classes.max(1) as f64;
         let rows = f64::min(self.dataset.rows.min(MAX_ROWS as u64) as f64, MAX_SCORES as f64 / classes);
         // A metric of the order may add a copy of the scores.
-        let is_ranked = training.rules().selects_by_ranking
-            && matches!(
-                training.metric.as_deref().and_then(Metric::from_name),
-                Some(Metric::RocAuc | Metric::AveragePrecision)
-            );
+        let is_ranked = matches!(
+            training.metric.as_deref().and_then(Metric::from_name),
+            Some(Metric::RocAuc | Metric::AveragePrecision)
+        );
         let copy = if is_ranked { 8.0 * rows * classes } else { 0.0 };
         let predictions = (1.0 + GROWTH) * 8.0 * rows * (classes + 3.0) + copy;
         let predicting = candidates
@@ -62,7 +63,7 @@ impl MemoryEstimator<'_> {
 
     /// Returns the bytes of the predictions on which a model's decision weights are tuned, if it gets any.
     pub(super) fn decision_scores(&self, params: &Params, classes: usize) -> Option<f64> {
-        Recipe::from_params(params)?.decision_metric()?;
+        Recipe::from_params(params).decision_metric()?;
         let rows = self.dataset.rows.min((MAX_DECISION_SCORES / classes.max(1)) as u64);
         Some((1.0 + GROWTH) * 8.0 * rows as f64 * (classes + 3) as f64)
     }
@@ -81,8 +82,8 @@ impl MemoryEstimator<'_> {
     /// Returns the estimate for the job that produces the final model with this index.
     pub fn finish(&self, training: &TrainingSpec, index: usize) -> u64 {
         let table = self.table(training);
-        let is_bagged =
-            training.recipe().is_some_and(|recipe| recipe.effort == Effort::Best && recipe.race.is_none());
+        let recipe = training.recipe();
+        let is_bagged = recipe.effort == Effort::Best && recipe.race.is_none();
         let models_per_bag = if is_bagged { training.validation_splits().len() as f64 } else { 1.0 };
         let bytes = |model: &ModelSpec| {
             models_per_bag * self.fit_estimate(&table, &model.kind, &model.params, model.plan).model

@@ -12,14 +12,14 @@ use crate::{
 impl Engine {
     /// Returns an error if one of the training's models is certain to exceed a size limit of its algorithm.
     pub fn check_training_size(&self, dataset: &Dataset, training: &TrainingSpec) -> Result<(), SizeError> {
-        let check = self.size_checker(dataset, training, training.recipe().is_some());
+        let check = self.size_checker(dataset, training);
         training.models.iter().try_for_each(|model| check(&model.kind, &model.params))
     }
 
     /// Returns an error if one of the study's algorithms is certain to exceed a size limit throughout its search
     /// space.
     pub fn check_study_size(&self, dataset: &Dataset, study: &StudySpec) -> Result<(), SizeError> {
-        let check = self.size_checker(dataset, &study.training, study.recipe().is_some());
+        let check = self.size_checker(dataset, &study.training);
         let shape = shape(dataset, &study.training.problem);
         study.spaces.iter().try_for_each(|space| {
             let mut error = None;
@@ -35,10 +35,9 @@ impl Engine {
         &'a self,
         dataset: &'a Dataset,
         training: &'a TrainingSpec,
-        has_recipe: bool,
     ) -> impl Fn(&str, &Params) -> Result<(), SizeError> {
-        let sizes = [Encoding::Dense, Encoding::Codes]
-            .map(|code| smallest::training_size(dataset, training, has_recipe, code));
+        let sizes =
+            [Encoding::Dense, Encoding::Codes].map(|code| smallest::training_size(dataset, training, code));
         move |kind, params| {
             let Ok(learner) = self.registry.get(kind) else { return Ok(()) };
             learner.check_size(params, &sizes[usize::from(learner.kind().encoding == Encoding::Codes)])

@@ -22,12 +22,7 @@ use crate::{
 const NEGLIGIBLE: f64 = 1e-6;
 
 /// Returns a lower bound on the training set of the final models.
-pub(super) fn training_size(
-    dataset: &Dataset,
-    training: &TrainingSpec,
-    has_recipe: bool,
-    encoding: Encoding,
-) -> TrainingSize {
+pub(super) fn training_size(dataset: &Dataset, training: &TrainingSpec, encoding: Encoding) -> TrainingSize {
     let problem = &training.problem;
     let target = dataset.column(&problem.target);
     let unlabeled = target.map_or(0, |target| target.nulls) as f64;
@@ -42,8 +37,8 @@ pub(super) fn training_size(
     let enough =
         if held_out < 1.0 { (libm::log(NEGLIGIBLE) / libm::log(held_out)).max(1.0) } else { f64::INFINITY };
 
-    let surveyed = has_recipe.then(|| FeatureLimits::new(dataset, problem).candidates);
-    let surveyed: BTreeMap<usize, Candidate> = surveyed.into_iter().flatten().collect();
+    let surveyed: BTreeMap<usize, Candidate> =
+        FeatureLimits::new(dataset, problem).candidates.into_iter().collect();
     let features = feature_columns(dataset, problem).into_iter().enumerate();
     // The survey may leave out an integer column, and gives a one-hot column only to a category with several rows.
     let kept = features.clone().filter(|(at, _)| surveyed.get(at) != Some(&Candidate::Integer));

@@ -76,11 +76,7 @@ pub(super) fn feature_columns<'a>(dataset: &'a Dataset, problem: &LearningProble
 }
 
 impl TableBounds {
-    pub(in crate::engine) fn new(
-        dataset: &Dataset,
-        problem: &LearningProblem,
-        recipe: Option<&Recipe>,
-    ) -> Self {
+    pub(in crate::engine) fn new(dataset: &Dataset, problem: &LearningProblem, recipe: &Recipe) -> Self {
         let shape = shape(dataset, problem);
         let features = feature_columns(dataset, problem);
         let mean_length = mean_unlisted_length(dataset);
@@ -101,9 +97,7 @@ impl TableBounds {
             texts,
             name_bytes: features.iter().map(|column| column.name.len() as f64).sum(),
             label_bytes: shape.classes as f64 * (STRING_BYTES + label_length),
-            derived: recipe
-                .map(|recipe| DerivedBounds::new(dataset, problem, recipe, mean_length))
-                .unwrap_or_default(),
+            derived: DerivedBounds::new(dataset, problem, recipe, mean_length),
         }
     }
 

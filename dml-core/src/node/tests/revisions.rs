@@ -1,10 +1,9 @@
-//! Jobs that are replaced, because a model fails on only one side of a partition or needs more shards.
+//! Jobs that are replaced, because a model fails on only one side of a partition or their stored plan is sharded.
 
 use super::{net::*, *};
 use crate::{
-    Effort, JobRequirements, Recipe,
+    Effort, Recipe, Value,
     recipe::{ENSEMBLE, Race},
-    record::Metadata,
 };
 
 fn start(seed: u64) -> (TestCluster, Digest) {
@@ -120,73 +119,96 @@ fn a_result_of_a_replaced_selection_is_refused() {
     assert_eq!(finish(&mut net, 1, &complete, ""), Response::Done);
 }
 
-/// Asks for `units` shards in the fits of the first model.
-fn shard(net: &mut TestCluster, node: u8, id: Digest, units: u32) {
-    let mut requirements = JobRequirements::default();
-    requirements.set_sharded_plan("fit/0", Plan { rounds: 9, units, fold: true });
-    let body = net.nodes[&node].catalog.get(&id).unwrap().body.clone().unwrap();
-    net.request(node, Request::Create { body, name: Some(Metadata::requirements_name(&requirements)) });
-}
-
-/// Finishes other work until it gets a unit of the first model's first fit.
-fn first_fit(net: &mut TestCluster, node: u8) -> Assignment {
+/// Finishes other work until it gets a unit of the job with `role`.
+fn first_unit_of(net: &mut TestCluster, role: &str) -> Assignment {
     loop {
-        let unit = next_unit(net, node).unwrap();
-        if unit.spec.role == "fit/0/0" {
+        let unit = next_unit(net, 1).unwrap();
+        if unit.spec.role == role {
             return unit;
         }
-        finish(net, node, &unit, "");
+        finish(net, 1, &unit, "");
     }
 }
 
-#[test]
-fn an_open_fit_restarts_with_more_shards_and_refuses_results_of_its_earlier_plan() {
-    let (mut net, id) = start_recipe(0, &Recipe::current(Effort::Best));
-    let mut earlier = first_fit(&mut net, 1);
-    for units in [2, 3] {
-        shard(&mut net, 1, id, units);
-        assert!(matches!(finish(&mut net, 1, &earlier, ""), Response::Refused(Refusal::StaleLease { .. })));
-        earlier = first_fit(&mut net, 1);
-        assert_eq!(earlier.spec.plan.units, units);
-    }
-    shard(&mut net, 1, id, 2);
-    assert_eq!(finish(&mut net, 1, &earlier, ""), Response::Done);
+/// The plan of a fit of 100 iterations with 31 leaves in three shards.
+const SHARDED_FIT: Plan = Plan { rounds: 3100, units: 3, fold: true };
+
+/// Returns a cluster with a boosted training or study.
+fn start_boosting(is_study: bool) -> TestCluster {
+    let given = Params([("n_estimators".into(), Value::Int(100))].into());
+    let params = Recipe::new(Effort::Default).apply(&given);
+    let kind = String::from("gradient_boosting");
+    let body = if is_study {
+        let spec = StudySpec {
+            training: training(&[], 0).spec,
+            spaces: vec![study::Space { kind, fixed: params, dimensions: Default::default() }],
+            strategy: study::Strategy::Random,
+            trials: 4,
+            reduction: 4,
+            metric: "rmse".into(),
+            keep: 1,
+            search: Plan { rounds: 1, units: 4, fold: true },
+        };
+        Body::Study(Study { spec, priority: 0, stops: 0 })
+    } else {
+        let mut boosted = training(&[], 0);
+        boosted.spec.models.push(ModelSpec { kind, params, plan: Plan::sequential(8) });
+        Body::Training(boosted)
+    };
+    let mut net = TestCluster::new(1);
+    net.create(1, Body::Dataset(sample_dataset(0)));
+    net.create(1, body);
+    net
+}
+
+/// Restarts the only node with `job` in place of its own version.
+fn restart_with(net: &mut TestCluster, job: &Job) {
+    let catalog = &net.nodes[&1].catalog;
+    let mut records = BTreeMap::from_iter(catalog.ids().map(|id| (id, catalog.get(&id).unwrap().clone())));
+    records.get_mut(&job.spec.id()).unwrap().body = Some(Body::Job(job.clone()));
+    net.nodes.insert(1, Node::new(Settings::default(), member(1, 2), records));
+    net.update_membership();
     net.advance(5);
-    net.assert_converged(2);
 }
 
 #[test]
-fn a_fit_of_a_released_recipe_keeps_its_plan() {
-    let (mut net, id) = start(0);
-    shard(&mut net, 1, id, 2);
-    assert_eq!(first_fit(&mut net, 1).spec.plan, SINGLE_UNIT);
-}
+fn a_stored_sharded_job_restarts_unsharded_unless_it_has_finished() {
+    let sharded_search = Plan { rounds: u32::MAX, ..SHARDED_FIT };
+    for (role, sharded, unsharded) in [
+        ("fit/0/0", SHARDED_FIT, Plan::sequential(20)),
+        ("search", sharded_search, Plan { rounds: 1, units: 4, fold: true }),
+    ] {
+        let mut net = start_boosting(role == "search");
+        let spec = JobSpec { plan: sharded, ..first_unit_of(&mut net, role).spec };
+        let state = Digest::of(b"half of a tree");
+        let progress = crate::Progress { round: 7, state: Some(state), units: [(1, state)].into() };
+        let unfinished = Job { progress, ..Job::new(spec.clone()) };
+        restart_with(&mut net, &unfinished);
+        let restarted = Job::new(JobSpec { plan: unsharded, ..spec.clone() });
+        assert_eq!(net.nodes[&1].catalog.job(&spec.id()), Some(&restarted));
+        assert_eq!(first_unit_of(&mut net, role).spec, restarted.spec);
 
-#[test]
-fn the_sides_converge_on_the_finished_or_else_the_finer_sharding() {
-    for (seed, is_finished) in (0..4).zip([false, true].into_iter().cycle()) {
-        let (mut net, id) = start_recipe(seed, &Recipe::current(Effort::Best));
-        net.partition(&[2]);
-        shard(&mut net, 2, id, 3);
-        first_fit(&mut net, 2);
-        let whole = first_fit(&mut net, 1);
-        if is_finished {
-            finish(&mut net, 1, &whole, "");
-        }
-        net.partition(&[]);
-        net.advance(30);
-        net.assert_converged(2);
-        assert!(net.nodes.values().all(|node| node.divergences() == 0));
-        let job = net.nodes[&1].catalog.job(&whole.spec.id()).unwrap();
-        assert_eq!((job.is_finished(), job.spec.plan.units), (is_finished, if is_finished { 1 } else { 3 }));
+        // A replica that has not seen the restart does not undo it.
+        let mut replica = unfinished.clone();
+        crate::Merge::merge(&mut replica, restarted.clone());
+        assert_eq!(replica, restarted);
+
+        let failure = Some(String::from("crashed"));
+        restart_with(&mut net, &Job { failure: failure.clone(), ..unfinished });
+        assert_eq!(net.nodes[&1].catalog.job(&spec.id()), Some(&Job { failure, ..restarted }));
+
+        let progress = crate::Progress::finished(&sharded, Digest::of(b"result"), Vec::new());
+        let finished = Job { progress, ..Job::new(spec.clone()) };
+        restart_with(&mut net, &finished);
+        assert_eq!(net.nodes[&1].catalog.job(&spec.id()), Some(&finished));
     }
 }
 
 #[test]
-fn shardings_merge_in_any_order_and_diverge_only_in_their_results() {
-    let (mut net, _) = start_recipe(0, &Recipe::current(Effort::Best));
-    let whole = first_fit(&mut net, 1).spec;
-    let sharded = JobSpec { plan: Plan { rounds: 9, units: 3, fold: true }, ..whole.clone() };
+fn plans_merge_in_any_order_and_diverge_only_in_their_results() {
+    let whole = first_unit_of(&mut start_boosting(false), "fit/0/0").spec;
+    let sharded = JobSpec { plan: SHARDED_FIT, ..whole.clone() };
+    assert_ne!(whole.variant(), sharded.variant());
     let finished = |spec: &JobSpec, model: &str| Job {
         progress: crate::Progress::finished(&spec.plan, Digest::of(model.as_bytes()), Vec::new()),
         ..Job::new(spec.clone())
@@ -203,6 +225,7 @@ fn shardings_merge_in_any_order_and_diverge_only_in_their_results() {
         for b in &jobs {
             assert!(!a.diverges(b));
             assert_eq!(merged(a, b), merged(b, a));
+            assert_eq!(merged(a, b).is_finished(), a.is_finished() || b.is_finished());
             for c in &jobs {
                 assert_eq!(merged(&merged(a, b), c), merged(a, &merged(b, c)));
             }

@@ -23,11 +23,10 @@ use crate::{
 
 const MARKER: &[u8] = b"DMLBACKGROUND\xff";
 
-/// Serializes a fitted model, with its background if the fit has a recipe. The trials of a study are never
-/// delivered, so they have none.
+/// Serializes a fitted model, with its background. The trials of a study are never delivered, so they have none.
 pub(crate) fn serialize_model<M: Predict + Serialize>(fit: &Fit, model: M) -> Result<Vec<u8>, WorkError> {
-    let is_wanted = Recipe::from_params(fit.params).is_some_and(|recipe| !recipe.is_nested);
-    let background = if is_wanted { model.background(fit.rows)? } else { None };
+    let is_trial = Recipe::from_params(fit.params).is_nested;
+    let background = if is_trial { None } else { model.background(fit.rows)? };
     let mut bytes = exact::to_vec(&model)
         .map_err(|error| WorkError::Corrupt { what: "a result", why: error.to_string() })?;
     // Growing the bytes may copy them, so free the model first.

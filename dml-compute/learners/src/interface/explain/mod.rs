@@ -105,7 +105,7 @@ pub enum ExplainError {
         "this algorithm has no per-row explanations; train a tree-based or linear model, such as gradient_boosting"
     )]
     Unsupported,
-    /// The model was trained without a recipe.
+    /// The model was trained with recipe 1.
     #[error(
         "it was trained with recipe 1, which does not store the statistics that explanations need; train it again"
     )]

@@ -57,7 +57,7 @@ pub(crate) struct BinnedTable {
 
 /// Returns the number of rows to reserve space for, when reading `chunks` of the `all_chunks` that hold `rows`
 /// rows. It allows for a short last chunk, and for chunks that have a few more training rows than others.
-pub(crate) fn reserved_rows(rows: u64, chunks: usize, all_chunks: usize) -> u64 {
+fn reserved_rows(rows: u64, chunks: usize, all_chunks: usize) -> u64 {
     let share = rows.div_ceil(all_chunks.saturating_sub(1).max(1) as u64).saturating_mul(chunks as u64);
     share.saturating_add(share / 16).min(rows)
 }
@@ -70,38 +70,24 @@ impl BinnedTable {
 
     /// Returns the table of [`Self::load`] if it is cached.
     pub(crate) fn cached(fit: &Fit, bins: &Bins) -> Option<Arc<Self>> {
-        fit.rows.recall(cache_key(bins.digest(), &(0..fit.rows.chunks())))?.downcast().ok()
+        fit.rows.recall(cache_key(bins))?.downcast().ok()
     }
 
     /// Like [`Self::load`], when some chunks are binned already.
-    pub(crate) fn load_with(fit: &Fit, bins: &Bins, ready: BinnedChunks) -> Result<Arc<Self>, WorkError> {
-        let table = Self::load_chunks(fit, bins, bins.digest(), 0..fit.rows.chunks(), ready)?;
+    pub(crate) fn load_with(fit: &Fit, bins: &Bins, mut ready: BinnedChunks) -> Result<Arc<Self>, WorkError> {
+        if let Some(table) = Self::cached(fit, bins) {
+            return Ok(table);
+        }
+        let table = Arc::new(match fit.rows.sparse() {
+            Some(matrix) => Self::read_compressed(fit.rows, &matrix, bins)?,
+            None => Self::read_chunks(fit.rows, bins, &Vec::from_iter(0..fit.rows.chunks()), &mut ready)?,
+        });
         if table.rows() == 0 {
             return Err(WorkError::Input(
                 "there are no rows to train on; add rows, or hold out fewer".into(),
             ));
         }
-        Ok(table)
-    }
-
-    /// Returns the binned rows of a range of chunks, which may have no rows. `bins_key` identifies `bins` in
-    /// the cache.
-    pub(crate) fn load_chunks(
-        fit: &Fit,
-        bins: &Bins,
-        bins_key: Digest,
-        chunks: Range<usize>,
-        mut ready: BinnedChunks,
-    ) -> Result<Arc<Self>, WorkError> {
-        let key = cache_key(bins_key, &chunks);
-        if let Some(table) = fit.rows.recall(key).and_then(|cached| cached.downcast().ok()) {
-            return Ok(table);
-        }
-        let table = Arc::new(match fit.rows.sparse() {
-            Some(matrix) => Self::read_compressed(fit.rows, &matrix, bins)?,
-            None => Self::read_chunks(fit.rows, bins, &Vec::from_iter(chunks), &mut ready)?,
-        });
-        fit.rows.keep(key, table.bytes(), table.clone());
+        fit.rows.keep(cache_key(bins), table.bytes(), table.clone());
         Ok(table)
     }
 
@@ -344,8 +330,8 @@ impl BinnedTable {
     }
 }
 
-fn cache_key(bins_key: Digest, chunks: &Range<usize>) -> Digest {
-    Digest::of_value(&("binned", bins_key, chunks))
+fn cache_key(bins: &Bins) -> Digest {
+    Digest::of_value(&("binned", bins.digest()))
 }
 
 #[cfg(test)]

@@ -198,7 +198,7 @@ fn with_tails(values: &[f64], max_bins: usize, tail_ranks: &[usize]) -> Vec<f64>
     let positions = tail_ranks.iter().flat_map(|&rank| [rank, values.len() - rank]);
     let gaps = positions.map(|at| (values[at - 1], values[at])).filter(|(below, above)| below < above);
     let mut all = Vec::from_iter(gaps.map(|(below, above)| between(below, above)));
-    // Recipes 1 to 3 reserve two bins, even if ties leave them unused.
+    // Two bins are reserved, even if ties leave them unused.
     all.extend(cuts(values, max_bins - all.len().max(2)));
     all.sort_by(f64::total_cmp);
     all.dedup();

@@ -1,4 +1,4 @@
-//! The boosting loop on one machine, and the helpers that it shares with sharded boosting.
+//! The boosting loop on one machine, and the helpers that it shares with a [group](crate::trees::group).
 
 use std::{mem::take, ops::Range};
 
@@ -477,7 +477,7 @@ fn max_step(fit: &Fit, objective: &BoostingObjective) -> f64 {
     match fit.params.float("max_delta_step") {
         given if given > 0.0 => given,
         _ if matches!(objective.loss, Some(RegressionLoss::Tweedie { .. })) => DEVIANCE_MAX_STEP,
-        _ if objective.link != Link::Identity && fit.params.rules().stabilizes_boosting => {
+        _ if objective.link != Link::Identity => {
             LOG_LOSS_MAX_STEP.max(LOG_LOSS_MAX_LEAF / fit.params.float("learning_rate"))
         }
         _ => f64::INFINITY,

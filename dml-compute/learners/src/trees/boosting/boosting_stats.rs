@@ -11,9 +11,11 @@ use super::{
 use crate::trees::{
     forests::cart::class_index,
     growth::split_rules::SplitRules,
-    histograms::stats::{GradientStats, Quantizer, SplitStats},
+    histograms::{
+        histogram_codec::{pack, unpack},
+        stats::{GradientStats, Quantizer, SplitStats},
+    },
     prediction::ensemble::Link,
-    sharding::histogram_codec::{pack, unpack},
 };
 
 /// The number of rows whose predictions are gathered at once.

@@ -4,11 +4,9 @@ use dml_core::{Params, Recipe, Task};
 
 use crate::{Fit, WorkError};
 
-/// The maximum ratio between two class weights in 15-bit statistics. Derivatives are quantized relative to the largest one, so
-/// with a higher ratio those of the common classes would round to zero.
-const MAX_PACKED_RATIO: f64 = 2048.0;
-/// The same for wide statistics.
-const MAX_WIDE_RATIO: f64 = (1 << 24) as f64;
+/// The maximum ratio between two class weights. Derivatives are quantized relative to the largest one, so with a higher ratio
+/// those of the common classes would round to zero.
+const MAX_RATIO: f64 = (1 << 24) as f64;
 
 /// Returns the labels of the classes that have a weight of their own, each with that weight.
 #[doc(hidden)]
@@ -26,7 +24,7 @@ pub(super) fn class_weights(fit: &Fit) -> Result<Vec<f64>, WorkError> {
     let mut factors: Vec<_> =
         named_class_weights(fit.params).map(|(label, weight)| (fit.rows.find_class(label), weight)).collect();
     if fit.params.0.contains_key("scale_pos_weight") {
-        let label = Recipe::from_params(fit.params).and_then(|recipe| recipe.positive);
+        let label = Recipe::from_params(fit.params).positive;
         let positive = label.map_or(Some(1), |label| fit.rows.find_class(&label));
         factors.push((positive, fit.params.float("scale_pos_weight")));
     }
@@ -42,6 +40,5 @@ pub(super) fn class_weights(fit: &Fit) -> Result<Vec<f64>, WorkError> {
     if max == 0.0 {
         return Err(WorkError::Input("every class has the weight 0; give one a positive weight".into()));
     }
-    let ratio = if fit.params.rules().stabilizes_boosting { MAX_WIDE_RATIO } else { MAX_PACKED_RATIO };
-    Ok(weights.into_iter().map(|weight| weight.max(max / ratio)).collect())
+    Ok(weights.into_iter().map(|weight| weight.max(max / MAX_RATIO)).collect())
 }

@@ -5,9 +5,8 @@
 //! Classification minimizes the log loss, with one tree per class and iteration if there are more than two
 //! classes. Regression minimizes the loss that `objective` names.
 //!
-//! By default, a round is one work unit that runs several iterations, with the help of idle workers and of its disk if
-//! it has a host. In a sharded plan, each work unit has a shard of the rows, and a round collects histograms of the
-//! candidate nodes from all shards (see [`crate::trees`]). Histograms are integers, so all modes produce the same trees.
+//! A round is one work unit that runs several iterations, with the help of idle workers and of its disk if it has a host.
+//! Histograms are integers, so the trees are the same with any help (see [`crate::trees`]).
 //!
 //! The job state holds the trees so far. The raw scores of the training rows are cached between rounds. On a
 //! cache miss they are recomputed in the same order, so a resumed fit is bit-identical to an uninterrupted
@@ -27,27 +26,14 @@ use dml_core::{Digest, Params, Plan, Task};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    boosting_stats::BoostingStats,
     early_stopping::{best_iteration, keeps_best},
-    objective::{BoostingObjective, GradientBounds, StatsLayout},
+    objective::{BoostingObjective, GradientBounds},
 };
 use crate::{
     Algorithm, Encoding, Fit, FitMemory, FitSize, Learner, ParamError, Reduced, SearchDomain, Shape,
     WorkError,
     trees::{
-        Bins, Tree, TreeEnsemble,
-        binning::binned::{BinnedTable, chunks::BinnedChunks},
-        footprint::BoostingSize,
-        group,
-        histograms::stats::GradientStats,
-        interrupt::Interrupt,
-        sharding::{
-            shard::{
-                IterationStatus, RoundContext, ShardPartial, ShardReport, ShardSchedule, ShardState,
-                ShardedIteration,
-            },
-            shortlist::Shortlist,
-        },
+        Bins, Tree, TreeEnsemble, binning::binned::chunks::BinnedChunks, footprint::BoostingSize, group,
     },
 };
 pub use hyperparameters::{check_dataset, requires_regression};
@@ -57,9 +43,9 @@ use whole_table::WholeTable;
 
 const NAME: &str = "gradient_boosting";
 
-/// The approximate number of values that one unsharded round processes, which takes about a second.
+/// The approximate number of values that one round processes, which takes about a second.
 const ROUND_VALUES: u64 = 1 << 28;
-/// The minimum and maximum number of unsharded rounds. The minimum gives progress updates. The maximum limits
+/// The minimum and maximum number of rounds. The minimum gives progress updates. The maximum limits
 /// overhead, because each round may have to read the table and recompute the raw scores.
 const ROUNDS: (u64, u64) = (8, 20);
 
@@ -77,9 +63,14 @@ pub struct BoostingState {
     /// The derivative bounds for the next iteration.
     #[serde(rename = "reach")]
     pub(crate) bounds: Vec<GradientBounds>,
-    /// The current iteration of a sharded fit, or `None` if the fit is not sharded.
-    #[serde(with = "crate::trees::sharding::shard::stored")]
-    iteration: Option<ShardedIteration>,
+    format: StateFormat,
+}
+
+/// The last byte of a stored state. Releases up to 0.5.0 wrote other values in the middle of an iteration, which must not
+/// be read as its end.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+enum StateFormat {
+    WholeIterations,
 }
 
 /// The inputs of whole iterations.
@@ -102,7 +93,7 @@ impl BoostingContext<'_> {
         has_trees && self.objective.rows > 0 && group::can_shard(self.fit.params)
     }
 
-    /// Returns the iterations of an unsharded round. They are whole periods, so that no sample outlives the round.
+    /// Returns the iterations of an round. They are whole periods, so that no sample outlives the round.
     fn iterations_of(&self, round: u32) -> Range<u64> {
         let all = iterations(self.fit.params);
         let [first, end] = [round, round + 1].map(|round| {
@@ -117,7 +108,7 @@ impl BoostingState {
     /// Returns the state after whole iterations.
     pub(crate) fn with_iterations(self, boosted: BoostedTrees) -> Result<Self, WorkError> {
         let BoostedTrees { trees, losses, bounds, .. } = boosted;
-        Ok(Self { ensemble: self.ensemble.with_trees(trees)?, losses, bounds, iteration: None })
+        Ok(Self { ensemble: self.ensemble.with_trees(trees)?, losses, bounds, format: self.format })
     }
 
     /// Returns true if the raw scores differ before the first tree. The initial bounds hold only for a constant.
@@ -133,16 +124,12 @@ impl BoostingState {
     }
 }
 
-/// The partial result that a work unit passes to the reduce step.
+/// The partial result that a work unit passes to the reduce step. Its tag is part of the stored format.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub enum BoostingPartial {
-    /// The result of whole iterations, from an unsharded fit.
+    /// The result of whole iterations.
     Growth(BoostedTrees),
-    /// A shard's report.
-    Seen(ShardReport),
-    /// A shard's report with the requested shortlists.
-    Shortlisted(ShardReport, Vec<Shortlist>),
 }
 
 /// The result of a work unit that ran whole iterations.
@@ -201,9 +188,6 @@ impl Learner for GradientBoosting {
     }
 
     fn plan(&self, params: &Params, shape: &Shape) -> Plan {
-        if let Some(plan) = ShardSchedule::plan(params, shape, trees_per_iteration(shape)) {
-            return plan;
-        }
         let iterations = iterations(params);
         let trees = trees_per_iteration(shape) as u64;
         let values = shape.rows.saturating_mul(shape.columns as u64).max(1);
@@ -224,22 +208,14 @@ impl Learner for GradientBoosting {
         let objective = BoostingObjective::new(fit)?;
         let ensemble = objective.initial_model(fit)?;
         let bounds = objective.initial_bounds(ensemble.base());
-        let mut state = BoostingState { ensemble, losses: Vec::new(), bounds, iteration: None };
-        if fit.plan.units > 1 {
-            let bins = bins(fit)?;
-            let mut iteration = ShardedIteration::default();
-            // The first group has no rounds to spare.
-            iteration.start_group(&round_context(fit, &bins, &objective, &state), 0);
-            state.iteration = Some(iteration);
-        }
-        Ok(state)
+        Ok(BoostingState { ensemble, losses: Vec::new(), bounds, format: StateFormat::WholeIterations })
     }
 
     fn unit(
         &self,
         fit: &Fit,
         round: u32,
-        index: u32,
+        _: u32,
         state: &BoostingState,
     ) -> Result<BoostingPartial, WorkError> {
         let bins = bins(fit)?;
@@ -251,26 +227,18 @@ impl Learner for GradientBoosting {
             let why = "its trees were trained on a different table".into();
             return Err(WorkError::Corrupt { what: "the boosting state", why });
         }
-        let Some(iteration) = &state.iteration else {
-            let context = BoostingContext { fit, bins: &bins, objective: &objective };
-            let iterations = context.iterations_of(round);
-            let boosted = match fit.rows.hosting().filter(|_| context.can_shard()) {
-                Some(hosting) => group::run_round(context, hosting, state, iterations)?,
-                None => WholeTable::load(context, BinnedChunks::default())?.boost(
-                    context,
-                    state,
-                    iterations,
-                    &mut |_| Ok(false),
-                )?,
-            };
-            return Ok(BoostingPartial::Growth(boosted));
+        let context = BoostingContext { fit, bins: &bins, objective: &objective };
+        let iterations = context.iterations_of(round);
+        let boosted = match fit.rows.hosting().filter(|_| context.can_shard()) {
+            Some(hosting) => group::run_round(context, hosting, state, iterations)?,
+            None => WholeTable::load(context, BinnedChunks::default())?.boost(
+                context,
+                state,
+                iterations,
+                &mut |_| Ok(false),
+            )?,
         };
-        let context = round_context(fit, &bins, &objective, state);
-        match objective.layout() {
-            StatsLayout::Residuals => run_shard_unit::<GradientStats<2>>(iteration, &context, index),
-            StatsLayout::Packed => run_shard_unit::<GradientStats<3>>(iteration, &context, index),
-            StatsLayout::Wide => run_shard_unit::<GradientStats<3, true>>(iteration, &context, index),
-        }
+        Ok(BoostingPartial::Growth(boosted))
     }
 
     fn fold(
@@ -280,33 +248,15 @@ impl Learner for GradientBoosting {
         state: BoostingState,
         partials: Vec<BoostingPartial>,
     ) -> Result<Reduced<BoostingState, TreeEnsemble>, WorkError> {
-        let mut shard_partials = Vec::new();
-        let mut state = state;
-        for partial in partials {
-            match partial {
-                BoostingPartial::Growth(boosted) if state.iteration.is_none() => {
-                    let stopped = boosted.stopped;
-                    state = state.with_iterations(boosted)?;
-                    if stopped || round + 1 >= fit.plan.rounds {
-                        return Ok(Reduced::Done(state.into_model(fit.params)));
-                    }
-                }
-                BoostingPartial::Seen(report) if state.iteration.is_some() => {
-                    shard_partials.push((report, Vec::new()))
-                }
-                BoostingPartial::Shortlisted(report, lists) if state.iteration.is_some() => {
-                    shard_partials.push((report, lists))
-                }
-                BoostingPartial::Growth(_) | BoostingPartial::Seen(_) | BoostingPartial::Shortlisted(..) => {
-                    let why = "it mixes sharded and unsharded training".into();
-                    return Err(WorkError::Corrupt { what: "a partial result", why });
-                }
-            }
-        }
-        match state.iteration.take() {
-            None => Ok(Reduced::Next(state)),
-            Some(iteration) => reduce_shards(fit, round, state, iteration, shard_partials),
-        }
+        let Ok([BoostingPartial::Growth(boosted)]) = <[_; 1]>::try_from(partials) else {
+            return Err(WorkError::Corrupt {
+                what: "a plan",
+                why: "boosting has one work unit per round".into(),
+            });
+        };
+        let is_done = boosted.stopped || round + 1 >= fit.plan.rounds;
+        let state = state.with_iterations(boosted)?;
+        Ok(if is_done { Reduced::Done(state.into_model(fit.params)) } else { Reduced::Next(state) })
     }
 
     fn so_far(&self, fit: &Fit, state: BoostingState) -> Option<TreeEnsemble> {
@@ -334,11 +284,8 @@ pub(crate) fn bins(fit: &Fit) -> Result<Arc<Bins>, WorkError> {
     if let Some(bins) = fit.rows.recall(key).and_then(|cached| cached.downcast().ok()) {
         return Ok(bins);
     }
-    let rules = fit.params.rules();
-    let mut bins = Bins::from_rows(fit.rows, max_bins, rules.refines_tail_bins)?;
-    if rules.refines_sparse_bins {
-        bins.refine_sparse(fit.rows, max_bins)?;
-    }
+    let mut bins = Bins::from_rows(fit.rows, max_bins, true)?;
+    bins.refine_sparse(fit.rows, max_bins)?;
     let bins = Arc::new(bins);
     fit.rows.keep(key, bins.width() * max_bins * size_of::<f64>(), bins.clone());
     Ok(bins)
@@ -346,46 +293,7 @@ pub(crate) fn bins(fit: &Fit) -> Result<Arc<Bins>, WorkError> {
 
 /// Returns the cache key of the bins, which is valid for one set of rows.
 fn bins_key(fit: &Fit) -> Digest {
-    let rules = fit.params.rules();
-    Digest::of_value(&(
-        "bins",
-        fit.params.int("max_bins"),
-        rules.refines_tail_bins,
-        rules.refines_sparse_bins,
-    ))
-}
-
-fn round_context<'a>(
-    fit: &'a Fit,
-    bins: &'a Bins,
-    objective: &'a BoostingObjective,
-    state: &'a BoostingState,
-) -> RoundContext<'a> {
-    let interrupt = Interrupt::new(fit.rows);
-    RoundContext { fit, bins, objective, ensemble: &state.ensemble, bounds: &state.bounds, interrupt }
-}
-
-/// Runs one shard's work unit.
-fn run_shard_unit<S: BoostingStats>(
-    iteration: &ShardedIteration,
-    context: &RoundContext,
-    index: u32,
-) -> Result<BoostingPartial, WorkError> {
-    let fit = context.fit;
-    let chunks = fit.plan.unit_range(index, fit.rows.chunks());
-    let table =
-        BinnedTable::load_chunks(fit, context.bins, bins_key(fit), chunks.clone(), BinnedChunks::default())?;
-    // The key omits the round, because a shard's state from any round can be brought up to date.
-    let key = Digest::of_value(&("shard", fit.params, fit.seed, fit.plan, index));
-    let ((report, shortlists), shard) =
-        iteration.run_shard(context, &table, chunks, take_cached::<ShardState<S>>(fit, key))?;
-    let bytes = shard.bytes();
-    fit.rows.keep(key, bytes, Arc::new(Mutex::new(Some(shard))));
-    Ok(if shortlists.is_empty() {
-        BoostingPartial::Seen(report)
-    } else {
-        BoostingPartial::Shortlisted(report, shortlists)
-    })
+    Digest::of_value(&("bins", fit.params.int("max_bins")))
 }
 
 /// Removes a value from the cache and returns it. At most one caller gets it, so that caller can modify it.
@@ -396,43 +304,6 @@ fn take_cached<T: Any + Send>(fit: &Fit, key: Digest) -> Option<T> {
     cached.lock().unwrap_or_else(PoisonError::into_inner).take()
 }
 
-/// Runs the reduce step of a sharded round, and starts the next iteration if the trees are finished.
-fn reduce_shards(
-    fit: &Fit,
-    round: u32,
-    mut state: BoostingState,
-    mut iteration: ShardedIteration,
-    partials: Vec<ShardPartial>,
-) -> Result<Reduced<BoostingState, TreeEnsemble>, WorkError> {
-    let bins = bins(fit)?;
-    let objective = BoostingObjective::new(fit)?;
-    let mut losses = std::mem::take(&mut state.losses);
-    let context = round_context(fit, &bins, &objective, &state);
-    let reduce = match objective.layout() {
-        StatsLayout::Residuals => ShardedIteration::reduce::<GradientStats<2>>,
-        StatsLayout::Packed => ShardedIteration::reduce::<GradientStats<3>>,
-        StatsLayout::Wide => ShardedIteration::reduce::<GradientStats<3, true>>,
-    };
-    let status = reduce(&mut iteration, &context, round, &mut losses, partials)?;
-    state.losses = losses;
-    match status {
-        IterationStatus::Stopped => return Ok(Reduced::Done(state.into_model(fit.params))),
-        IterationStatus::Growing => {}
-        IterationStatus::Rescaled(bounds) => state.bounds = bounds,
-        IterationStatus::Grown(trees, bounds) => {
-            state.ensemble = state.ensemble.with_trees(trees)?;
-            state.bounds = bounds;
-            let context = round_context(fit, &bins, &objective, &state);
-            if context.schedule().reserved_rounds(state.ensemble.trees().len()) == 0 {
-                return Ok(Reduced::Done(state.into_model(fit.params)));
-            }
-            iteration.start_group(&context, fit.plan.rounds.saturating_sub(round + 1));
-        }
-    }
-    state.iteration = Some(iteration);
-    Ok(Reduced::Next(state))
-}
-
 #[cfg(test)]
 mod option_tests;
 #[cfg(test)]
@@ -440,6 +311,6 @@ mod rare_tests;
 #[cfg(test)]
 mod sampling_tests;
 #[cfg(test)]
-pub(crate) mod shard_tests;
+pub(crate) mod testing;
 #[cfg(test)]
 mod tests;

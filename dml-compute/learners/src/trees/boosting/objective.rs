@@ -134,11 +134,10 @@ impl BoostingObjective {
         let sample_weights = fit.rows.weight_moments().map(|moments| (moments.mean, moments.max));
         let monotone = monotone_directions(fit);
         let mut l2 = fit.params.float("l2_regularization");
-        let is_stabilized = fit.params.rules().stabilizes_boosting;
-        if is_stabilized && let Some(RegressionLoss::Tweedie { power, .. }) = loss {
+        if let Some(RegressionLoss::Tweedie { power, .. }) = loss {
             l2 *= event_weight(fit, power, rows)?;
         }
-        let has_small_derivatives = is_stabilized && is_imbalanced(&class_rows, &weights);
+        let has_small_derivatives = is_imbalanced(&class_rows, &weights);
         let fitted_rows = rows as f64 * fit.rows.row_share();
         let sampling = SamplingPlan::new(fit.params, fitted_rows, fit.classes);
         Ok(Self {

@@ -69,7 +69,7 @@ impl SamplingPlan {
     pub(crate) fn new(params: &Params, rows: f64, classes: usize) -> Option<Self> {
         let needs_all_rows =
             ObjectiveKind::from_params(params).renews_leaves() || params.bool("linear_trend");
-        if !params.rules().samples_by_gradient || needs_all_rows {
+        if needs_all_rows {
             return None;
         }
         let rate = match params.float("gradient_sampling") {

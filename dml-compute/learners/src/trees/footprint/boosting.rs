@@ -1,15 +1,13 @@
-//! The memory of gradient boosting, on one machine and sharded.
+//! The memory of gradient boosting, with its rows in memory or on disk.
 
 use dml_core::Params;
 
-use super::{
-    FEATURE_BYTES, GrowthSize, SAMPLE_CELLS, plain_file_bytes, prediction_layout, tree_overhead, with_table,
-};
+use super::{GrowthSize, SAMPLE_CELLS, plain_file_bytes, prediction_layout, tree_overhead, with_table};
 use crate::{
     FitMemory, FitSize,
     trees::{
         binning::{
-            binned::{FEATURE_GROUP, LARGE_TABLE_VALUES, reserved_rows},
+            binned::{FEATURE_GROUP, LARGE_TABLE_VALUES},
             sparse_rows::SparseRows,
         },
         boosting::{
@@ -20,14 +18,10 @@ use crate::{
             softmax::PROBABILITY_BLOCK_ROWS,
         },
         group::{MAX_HISTOGRAM_CELLS, can_shard},
-        sharding::shard::{MAX_CACHED_CELLS, ShardSchedule},
         stored::tree::plain_bytes,
     },
     weights::is_weighted,
 };
-
-/// The maximum bytes of a bin in a shard's report.
-const REPORTED_BIN_BYTES: f64 = 16.0;
 
 /// The dimensions of a gradient boosting fit.
 pub(crate) struct BoostingSize<'a> {
@@ -35,7 +29,6 @@ pub(crate) struct BoostingSize<'a> {
     /// The number of trees per iteration.
     outputs: f64,
     trees: f64,
-    schedule: ShardSchedule<'a>,
     /// The maximum number of leaves per tree on this table.
     leaves: f64,
     /// The number of features that a split considers.
@@ -49,7 +42,7 @@ pub(crate) struct BoostingSize<'a> {
 }
 
 impl<'a> BoostingSize<'a> {
-    pub(crate) fn new(params: &'a Params, size: &'a FitSize) -> Self {
+    pub(crate) fn new(params: &Params, size: &'a FitSize) -> Self {
         let outputs = if size.shape.classes > 2 { size.shape.classes as f64 } else { 1.0 };
         let max_leaves = params.int("max_leaves").max(2) as usize;
         // The minimum leaf size is capped at a share of the rows, rounded down.
@@ -66,7 +59,6 @@ impl<'a> BoostingSize<'a> {
             size,
             outputs,
             trees: outputs * params.int("n_estimators") as f64,
-            schedule: ShardSchedule::new(params, size.plan, outputs as usize, size.width),
             leaves: (max_leaves as u64).min(by_rows).min(by_depth) as f64,
             features: (fraction * size.width as f64).ceil() as usize,
             channels: if size.shape.classes == 0 && has_unit_hessians && !is_weighted(params) {
@@ -87,11 +79,7 @@ impl<'a> BoostingSize<'a> {
         let trees = self.trees * tree;
         // Recomputing the raw scores converts a limited number of nodes at a time.
         let binned_trees = (NODES_PER_PASS as f64).min(2.0 * self.trees * self.leaves) * 32.0;
-        let unit = match self.size.plan.units {
-            2.. => self.sharded(),
-            _ if self.spills => self.spilled().min(self.unsharded()),
-            _ => self.unsharded(),
-        };
+        let unit = if self.spills { self.spilled().min(self.in_memory()) } else { self.in_memory() };
         let model = trees + prediction_layout(self.trees, self.trees * self.leaves, 1, width);
         let gains = 16.0 + 10.0 * self.leaves.min(width as f64);
         let file = self.trees * (plain_file_bytes(self.leaves, 1) + gains);
@@ -118,7 +106,7 @@ impl<'a> BoostingSize<'a> {
         8.0 * self.outputs * (self.size.threads * PROBABILITY_BLOCK_ROWS) as f64
     }
 
-    fn unsharded(&self) -> f64 {
+    fn in_memory(&self) -> f64 {
         let size = self.size;
         let rows = size.shape.rows as f64;
         let mut working = self.booster(rows);
@@ -172,46 +160,5 @@ impl<'a> BoostingSize<'a> {
             growth = growth.max(several) + waiting + self.outputs * self.leaves * 80.0;
         }
         working + growth
-    }
-
-    /// Returns the memory of a worker that alternates between a shard's unit and the reduce step.
-    fn sharded(&self) -> f64 {
-        let size = self.size;
-        let chunks = size.shape.chunks.div_ceil(size.plan.units as usize);
-        let max_rows = size.chunk_rows.saturating_mul(chunks as u64).min(size.shape.rows);
-        let reserved = reserved_rows(size.shape.rows, chunks, size.shape.chunks);
-        let rows = max_rows as f64;
-        // A shard with more rows than were reserved grows by an eighth, which copies its largest array.
-        let (table_rows, regrowth) = match max_rows > reserved {
-            true => (rows * 1.125, rows * (size.width + 8) as f64),
-            false => (reserved as f64, 0.0),
-        };
-        let growth = self.growth(rows, size.threads);
-        let histogram = growth.histogram();
-        let group = self.schedule.group_trees() as f64;
-        let nodes = group * self.schedule.max_tree_requests(self.leaves as usize) as f64;
-        let bins = size.width as f64 * 256.0;
-        // The budget counts bins, so in units of the largest histogram, it also holds for more and smaller ones.
-        let budget =
-            self.schedule.node_budget(bins as usize).map_or(f64::INFINITY, |nodes| nodes as f64 + 1.0);
-        let cached = (group * self.leaves * histogram).min((MAX_CACHED_CELLS * size_of::<i64>()) as f64);
-        // A shortlist takes half as much of the budget, but is made from a whole histogram.
-        let histograms = cached + nodes.min(2.0 * budget) * histogram;
-        let report = nodes.min(budget) * size.width as f64 * (rows.min(256.0) * REPORTED_BIN_BYTES + 64.0);
-        let reports = f64::from(size.plan.units) * report;
-        // The state has the candidate nodes of two groups, and is cloned and serialized.
-        let candidates = (group * self.leaves + nodes) * 4096.0;
-
-        // Each row has its raw scores, a word and a slot per tree, three buffer slots and a validation flag. It also has
-        // probabilities, or the normalizers of two iterations and one probability.
-        let probabilities = if self.outputs > 1.0 { 8.0 * self.outputs } else { 0.0 };
-        let softmax = if group < self.outputs { 40.0 } else { probabilities };
-        let state = self.probability_padding() + rows * (self.row_bytes() + 12.0 * group + softmax + 12.0);
-        // The report grows by doubling. The reduce step's cache of histograms stays between rounds.
-        let working = state + histograms + growth.histogram_building(histogram) + 3.0 * report + cached;
-        let unit = with_table(size, table_rows, working.max(regrowth));
-        // The reports are held both serialized and decoded. The shard's own data can be evicted.
-        let scratch = size.threads as f64 * (histogram + 4.0 * FEATURE_BYTES);
-        candidates + unit.max(with_table(size, 0.0, 2.0 * reports + histograms + scratch))
     }
 }

@@ -14,6 +14,7 @@ use dml_core::rng;
 use serde::{Deserialize, Serialize};
 
 use super::{
+    distributed::{DistributedTree, NodeSplit},
     exchange::{Group, unexpected},
     scatter::{Ownership, Scatter},
     shard::Segment,
@@ -39,7 +40,6 @@ use crate::{
             stats::add_all,
         },
         interrupt::Interrupt,
-        sharding::distributed::{DistributedTree, NodeSplit, NodeState, SplitOutcome},
         spill::Stored,
     },
 };
@@ -114,7 +114,7 @@ impl GroupGrower<'_, '_> {
         let max_nodes =
             (MAX_HISTOGRAM_CELLS / (ownership.all.bin_offsets[bins.width()] as usize * S::CHANNELS)).max(2);
 
-        let mut tree = DistributedTree::new(seed, NodeState::NeedsHistogram);
+        let mut tree = DistributedTree::new(seed);
         let mut partitions = self.root_partitions()?;
         let mut parents = BTreeMap::new();
         let mut max_derivatives = GradientBounds::default();
@@ -141,7 +141,7 @@ impl GroupGrower<'_, '_> {
                 TreeGrower { bins, table, stats: &stats, limits, sampling, parallel: false, interrupt };
             let nodes = with_siblings(&tree, &requests, summed, &mut parents);
             self.choose_splits(&mut tree, &grower, nodes, &ownership, &mut parents)?;
-            if let Some(tree) = tree.grow(&stats, bins, &limits, Some(max_nodes)) {
+            if let Some(tree) = tree.grow(&stats, bins, &limits, max_nodes) {
                 return Ok((tree, max_derivatives));
             }
             evict_parents(&tree, &mut parents, max_nodes * self.group.size());
@@ -232,7 +232,7 @@ impl GroupGrower<'_, '_> {
         for (nth, index) in indices.into_iter().enumerate() {
             let splits = all.iter_mut().filter_map(|splits| splits[nth].take());
             let best = splits.min_by(|(a, _), (b, _)| a.compare(b));
-            tree.record_outcome(index, SplitOutcome::Resolved(best.map(|(_, split)| split)));
+            tree.record_split(index, best.map(|(_, split)| split));
         }
         if tree.is_valid(self.context.bins, S::CHANNELS) { Ok(()) } else { Err(unexpected()) }
     }
@@ -245,7 +245,7 @@ fn requests<S: BoostingStats>(tree: &DistributedTree, parents: &BTreeMap<usize, 
     }
     let mut requests = Vec::new();
     for (parent, left, small) in tree.histogram_requests::<S>() {
-        let mut children = [left, left + 1].into_iter().filter(|&child| tree.nodes[child].is_requested());
+        let mut children = [left, left + 1].into_iter().filter(|&child| tree.nodes[child].is_requested);
         if parents.contains_key(&parent) {
             let sibling = children.find(|&child| child != small).map(|large| (large, parent));
             requests.push(Request { node: small, sibling });
@@ -290,7 +290,7 @@ fn with_siblings(
             nodes.push((sibling, rest));
         }
         // A small node may have been built only for the sake of its sibling.
-        if tree.nodes[request.node].is_requested() {
+        if tree.nodes[request.node].is_requested {
             nodes.push((request.node, histogram));
         }
     }

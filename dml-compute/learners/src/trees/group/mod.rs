@@ -12,12 +12,13 @@
 //! | `coordinator`, `assistants`, `placement` | Who takes part, with which chunks |
 //! | `assistant`, `exchange`, `scatter` | The other side, and the messages |
 //! | `supply` | Binning for a coordinator that boosts alone |
-//! | `booster`, `grower`, `shard` | One member's iterations, trees and rows |
+//! | `booster`, `grower`, `distributed`, `shard` | One member's iterations, trees and rows |
 
 mod assistant;
 mod assistants;
 mod booster;
 mod coordinator;
+mod distributed;
 mod exchange;
 mod grower;
 mod placement;

@@ -29,7 +29,7 @@ use crate::{
         boosting::{
             gradient_boosting::{
                 BoostingContext, BoostingPartial, BoostingState, GradientBoosting, bins, iterations,
-                shard_tests::{parse, table},
+                testing::{parse, table},
             },
             objective::BoostingObjective,
         },
@@ -231,14 +231,7 @@ struct Job<'a> {
 
 impl<'a> Job<'a> {
     fn new(table: &'a Block, classes: usize, given: &str) -> Self {
-        Self {
-            table,
-            classes,
-            weights: None,
-            params: parse(5, given),
-            rounds: 2,
-            switchboard: Mutex::default(),
-        }
+        Self { table, classes, weights: None, params: parse(given), rounds: 2, switchboard: Mutex::default() }
     }
 
     fn rows(&self) -> WeightedTable<'a> {
@@ -288,8 +281,7 @@ impl<'a> Job<'a> {
         let rows = self.rows();
         let fit = Fit { plan: Plan { rounds: 1, units: 1, fold: true }, ..self.fit(&rows) };
         let state = GradientBoosting.start(&fit).unwrap();
-        let partial = GradientBoosting.unit(&fit, 0, 0, &state).unwrap();
-        let BoostingPartial::Growth(boosted) = partial else { unreachable!() };
+        let BoostingPartial::Growth(boosted) = GradientBoosting.unit(&fit, 0, 0, &state).unwrap();
         state.with_iterations(boosted).unwrap()
     }
 
@@ -364,7 +356,7 @@ fn deal(members: usize) -> Vec<Vec<usize>> {
     Vec::from_iter((0..members).map(|rank| Vec::from_iter((rank..CHUNKS).step_by(members))))
 }
 
-const OPTIONS: [(usize, &str); 14] = [
+const OPTIONS: [(usize, &str); 19] = [
     (0, "n_estimators=12,max_leaves=16"),
     (2, "n_estimators=12,max_leaves=16,min_samples_leaf=2"),
     (0, "monotone.x1=1,l1_regularization=0.5,max_features=0.5"),
@@ -379,6 +371,11 @@ const OPTIONS: [(usize, &str); 14] = [
     (0, "gradient_sampling=0.3,n_estimators=10"),
     (2, "gradient_sampling=0.3,n_estimators=10,early_stopping=true,random_strength=1.0"),
     (4, "gradient_sampling=0.4,n_estimators=6,learning_rate=0.2,subsample=0.8"),
+    (0, "gradient_sampling=0.9,learning_rate=0.4,objective=poisson"),
+    (2, "gradient_sampling=0.3,class_weight.0=20,monotone.x1=1"),
+    (0, "objective=tweedie,early_stopping=true,min_child_weight=15,min_split_gain=0.5"),
+    (0, "monotone.x0=-1,random_splits=true,max_delta_step=0.5"),
+    (0, "max_leaves=200,min_samples_leaf=2,l2_regularization=0"),
 ];
 
 /// Calls `check` with a small job for each of [`OPTIONS`], with and without weights.
@@ -422,6 +419,36 @@ fn rows_on_disk_give_the_trees_of_rows_in_memory() {
         let workers = [job.worker(0, None), job.worker(1, Some(1))];
         trains_alone && job.state_of_group(&workers, &deal(2)) == job.state_of_one_machine()
     });
+}
+
+#[test]
+fn degenerate_tables_give_the_same_model_on_disk() {
+    let one = block(1, |_| (vec![3.0], 7.0));
+    let constant = block(50, |row| (vec![1.0, f64::NAN], noise(row, 0)));
+    let huge = block(50, |row| (vec![row as f64], if row % 2 == 0 { f64::MAX } else { -f64::MAX }));
+    let single = block(20, |row| (vec![noise(row, 0)], 0.0));
+    for (table, classes) in [(&one, 0), (&constant, 0), (&huge, 0), (&single, 1), (&single, 2), (&single, 3)]
+    {
+        let job = Job::new(table, classes, "n_estimators=9");
+        assert_eq!(job.train(&job.worker(0, Some(1)), |_| {}), job.train(&job.rows(), |_| {}));
+    }
+}
+
+/// With only three groups of rows, the validation set may be empty. A fit then trains on all rows for all iterations.
+#[test]
+fn a_group_holds_out_the_same_rows_as_one_machine_even_if_there_are_none() {
+    let mut table = table(600, 3, 0);
+    let from_all = Job::new(&table, 0, "n_estimators=6").state_of_one_machine().ensemble;
+    let mut without_validation = 0;
+    for others in 0..8 {
+        table.together = (0..600).map(|row| others * 3 + row % 3).collect();
+        let job = Job::new(&table, 0, "n_estimators=6,early_stopping=true");
+        let expected = job.state_of_one_machine();
+        let workers = [job.worker(0, None), job.worker(1, None)];
+        assert_eq!(job.state_of_group(&workers, &deal(2)), expected, "{others}");
+        without_validation += usize::from(expected.ensemble == from_all);
+    }
+    assert!((1..8).contains(&without_validation), "{without_validation}");
 }
 
 #[test]

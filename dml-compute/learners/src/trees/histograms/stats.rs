@@ -255,7 +255,7 @@ impl Quantizer<3, true> {
     }
 
     /// Lowers the precision until the three sums over `rows` rows fit in the 128 bits of an
-    /// [encoded bin](crate::trees::sharding::histogram_codec). This has no effect below four million rows.
+    /// [encoded bin](super::histogram_codec). This has no effect below four million rows.
     pub(crate) fn for_rows(self, rows: u64) -> Self {
         let row_bits = (u64::BITS - rows.leading_zeros()) as i32;
         let bits = ((127 - 3 * row_bits) / 2).clamp(DERIVATIVE_BITS, WIDE_BITS);

@@ -87,14 +87,7 @@ pub(super) fn all() -> Vec<Param> {
             0.0,
             1e9,
         ),
-        int(
-            "shards",
-            "Number of row shards in recipes 1 to 4, whose workers exchange histograms through a db node. From \
-             recipe 5 on it has no effect, because a fit uses idle workers by itself. The trees never change.",
-            1,
-            1,
-            1024,
-        ),
+        int("shards", "No effect: a fit uses idle workers by itself.", 1, 1, 1024),
         Param {
             name: "objective",
             about: "Loss to minimize, for regression only. l1 and mae are aliases of absolute_error.",

@@ -80,7 +80,7 @@ fn binary(row: u64) -> (Vec<f64>, f64) {
 }
 
 #[test]
-fn options_and_weights_give_the_same_trees_on_any_shards_and_threads() {
+fn options_and_weights_give_the_same_trees_on_any_threads() {
     let weights: Vec<f64> = (0..1500).map(|row| libm::exp(5.0 * noise(row, 30))).collect();
     let shared = [
         "",
@@ -102,13 +102,13 @@ fn options_and_weights_give_the_same_trees_on_any_shards_and_threads() {
         for (config, weights) in
             configs.iter().flat_map(|config| [(config, None), (config, Some(&weights[..]))])
         {
-            let [unsharded, sharded] = [(3, 1), (1, 3)].map(|(threads, shards)| {
-                let given = format!("{config},n_estimators=6,max_leaves=8,shards={shards}");
+            let given = format!("{config},n_estimators=6,max_leaves=8");
+            let [parallel, serial] = [3, 1].map(|threads| {
                 let pool = rayon::ThreadPoolBuilder::new().num_threads(threads).build().unwrap();
                 pool.install(|| try_fit(table, *classes, weights, &given).unwrap())
             });
-            assert!(unsharded.trees().iter().any(|tree| tree.leaves() > 2), "{config}");
-            assert!(unsharded == sharded, "{classes} classes, {config}, weighted: {}", weights.is_some());
+            assert!(parallel.trees().iter().any(|tree| tree.leaves() > 2), "{config}");
+            assert!(parallel == serial, "{classes} classes, {config}, weighted: {}", weights.is_some());
         }
     }
 }
@@ -124,10 +124,8 @@ fn keep_best_cuts_the_model_back_to_its_lowest_validation_loss() {
     let iterations = best.iterations().unwrap();
     assert_eq!(all.iterations(), Some(iterations + 10));
     assert_eq!(best, all.truncated(iterations as usize));
-    for shards in [1, 2] {
-        for limit in [iterations, iterations + 3] {
-            assert_eq!(with(&format!("keep_best=true,n_estimators={limit},shards={shards}")), best);
-        }
+    for limit in [iterations, iterations + 3] {
+        assert_eq!(with(&format!("keep_best=true,n_estimators={limit}")), best);
     }
     assert_eq!(fit(&block(300, rings), 3, "n_estimators=4,keep_best=true").iterations(), Some(4));
 }
@@ -399,12 +397,12 @@ fn relative_objectives_reach_the_best_value_of_each_group() {
 #[test]
 fn split_noise_is_reproducible_and_overfits_less() {
     let table = block(700, |row| (positive(row).0, noise(row, 30)));
-    let noisy = |threads, shards: u32| {
+    let noisy = |threads| {
         let pool = rayon::ThreadPoolBuilder::new().num_threads(threads).build().unwrap();
-        pool.install(|| fit(&table, 0, &format!("n_estimators=20,random_strength=3,shards={shards}")))
+        pool.install(|| fit(&table, 0, "n_estimators=20,random_strength=3"))
     };
-    let model = noisy(1, 1);
-    assert_eq!(model, noisy(3, 2));
+    let model = noisy(1);
+    assert_eq!(model, noisy(3));
     let error = |model: &TreeEnsemble| mean_distance(&predict(model, &table.x), &table.y);
     assert!(error(&model) > 1.02 * error(&fit(&table, 0, "n_estimators=20")));
     let step = block(700, |row| (positive(row).0, f64::from(noise(row, 1) > 0.0)));

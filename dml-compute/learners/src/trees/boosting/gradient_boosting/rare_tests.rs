@@ -1,11 +1,13 @@
 //! Tests of rare classes, events and values, and of class weights.
 
 use dml_core::{Value, rng};
+use ndarray::s;
 
-use super::shard_tests::{Workers, parse, run};
+use super::testing::{Workers, parse, run};
 use crate::{
-    Block, Predict,
-    testing::{block, noise, probabilities, values},
+    Block, Moments, Predict,
+    testing::{MAX_SAMPLE_ROWS, block, noise, probabilities, values},
+    trees::{Bins, bins::MAX_BINS},
 };
 
 const ROWS: usize = 40_000;
@@ -36,21 +38,19 @@ fn a_rare_class_is_predicted_better_than_by_a_constant() {
     let log_loss = |risk: f64, p: f64| -risk * libm::log(p) - (1.0 - risk) * libm::log1p(-p);
     for classes in [2, 3] {
         let table = events((classes - 1) as f64, |row| (row % (classes as u64 - 1)) as f64);
-        let fit = |recipe, given| {
-            let params = parse(
-                recipe,
-                &format!("learning_rate=0.25,n_estimators=15,max_leaves=8,l2_regularization=0,{given}"),
-            );
-            run(&table, classes, &params, Workers::Steady).model
+        let fit = |given| {
+            let params = parse(&format!(
+                "learning_rate=0.25,n_estimators=15,max_leaves=8,l2_regularization=0,{given}"
+            ));
+            run(&table, classes, &params, Workers::Steady)
         };
         for (given, is_stable) in
             [("", true), ("gradient_sampling=0.2", true), ("max_delta_step=1000", false)]
         {
-            let predicted = probabilities(fit(4, given).predict(&table.x));
+            let predicted = probabilities(fit(given).predict(&table.x));
             let loss = relative_loss(&table, predicted.column(classes - 1).iter().copied(), log_loss);
             assert_eq!(loss < 0.7, is_stable, "{classes} classes, {given}: {loss}");
         }
-        assert!(fit(4, "shards=3") == fit(4, ""));
     }
 }
 
@@ -60,8 +60,8 @@ fn a_target_that_is_almost_always_zero_is_predicted_better_than_by_a_constant() 
     let poisson: fn(f64, f64) -> f64 = |risk, mean| mean - risk * (1.0 + libm::log(mean));
     let tweedie: fn(f64, f64) -> f64 = |risk, mean| mean.sqrt() + risk / mean.sqrt() - 2.0 * risk;
     for (objective, deviance) in [("poisson", poisson), ("tweedie", tweedie)] {
-        let params = parse(4, &format!("objective={objective},n_estimators=60,learning_rate=0.25"));
-        let predicted = values(run(&table, 0, &params, Workers::Steady).model.predict(&table.x));
+        let params = parse(&format!("objective={objective},n_estimators=60,learning_rate=0.25"));
+        let predicted = values(run(&table, 0, &params, Workers::Steady).predict(&table.x));
         let loss = relative_loss(&table, predicted.into_iter(), deviance);
         assert!(loss < 0.7, "{objective}: {loss}");
     }
@@ -78,9 +78,9 @@ fn class_weights_multiply_the_odds() {
         ("class_weight.0=0.5,class_weight.1=2,scale_pos_weight=3", None, 12.0 / 9.0),
         ("class_weight=balanced,class_weight.1=4", None, 4.0),
     ] {
-        let mut params = parse(4, &format!("n_estimators=5,{given}"));
+        let mut params = parse(&format!("n_estimators=5,{given}"));
         params.0.extend(positive.map(|label| ("dml.positive".to_string(), Value::Text(label.into()))));
-        let predicted = probabilities(run(&table, 2, &params, Workers::Steady).model.predict(&table.x));
+        let predicted = probabilities(run(&table, 2, &params, Workers::Steady).predict(&table.x));
         let found = predicted[[0, 1]] / predicted[[0, 0]];
         assert!((found / odds - 1.0).abs() < 0.01, "{given}: {found}");
     }
@@ -92,10 +92,15 @@ fn the_trees_follow_a_heavy_tail() {
         let x = libm::exp(8.0 * libm::pow(rng::uniform(7, row), 200.0));
         (vec![x + rng::uniform(8, row)], x)
     });
-    let [coarse, refined] = [3, 4].map(|recipe| {
-        let params = parse(recipe, "n_estimators=12,learning_rate=0.5,min_samples_leaf=5");
-        let predicted = values(run(&table, 0, &params, Workers::Steady).model.predict(&table.x));
-        (predicted - &table.y).pow2().mean().unwrap()
-    });
-    assert!(refined < 0.5 * coarse, "{refined} and {coarse}");
+    let params = parse("n_estimators=12,learning_rate=0.5,min_samples_leaf=5");
+    let predicted = values(run(&table, 0, &params, Workers::Steady).predict(&table.x));
+    let error = (predicted - &table.y).pow2().mean().unwrap();
+    // No model does better with equal-frequency bins than the mean of each.
+    let coarse = Bins::of(&table.x.slice(s![..MAX_SAMPLE_ROWS, ..]).to_owned(), MAX_BINS);
+    let mut targets = vec![Vec::new(); MAX_BINS];
+    for (&x, &y) in table.x.iter().zip(&table.y) {
+        targets[usize::from(coarse.bin(0, x))].push(y);
+    }
+    let coarse_error = targets.iter().map(|bin| Moments::of(bin).m2).sum::<f64>() / ROWS as f64;
+    assert!(error < 0.5 * coarse_error, "{error} and {coarse_error}");
 }

@@ -1,20 +1,24 @@
 //! Tests of the sampling of rows by their gradients.
 
 use super::{
-    shard_tests::{Workers, parse, run, run_weighted, table},
+    testing::{Workers, parse, run, run_weighted, table},
     *,
 };
 use crate::{
     Predict,
     testing::{TestTable, block, noise, split_in_half, values},
-    trees::boosting::row_sampling::{RowSampler, SamplingPlan},
+    trees::{
+        binning::binned::BinnedTable,
+        boosting::row_sampling::{RowSampler, SamplingPlan},
+        interrupt::Interrupt,
+    },
 };
 
 #[test]
-fn shards_and_threads_draw_the_samples_of_one_machine() {
+fn workers_and_threads_draw_the_samples_of_one_machine() {
     let weights: Vec<f64> = (0..1500).map(|row| libm::exp(2.0 * noise(row, 30))).collect();
     let threads = rayon::ThreadPoolBuilder::new().num_threads(3).build().unwrap();
-    // One machine copies a sample unless it is large, and shards never do.
+    // One machine copies a sample unless it is large.
     for (classes, given) in [
         (0, ""),
         (0, "gradient_sampling=0.9,learning_rate=0.4"),
@@ -26,39 +30,21 @@ fn shards_and_threads_draw_the_samples_of_one_machine() {
     ] {
         let table = table(1500, 6, classes);
         let shared = "n_estimators=9,learning_rate=0.15,max_leaves=6,max_bins=24,gradient_sampling=0.3";
-        let params = |last: &str| parse(4, &format!("{shared},{given},{last}"));
+        let params = |last: &str| parse(&format!("{shared},{given},{last}"));
         for weights in [None, Some(&weights[..])] {
             let fit = |last, workers| run_weighted(&table, classes, weights, &params(last), workers);
-            let expected = fit("", Workers::Steady).model;
-            assert!(fit("gradient_sampling=1", Workers::Steady).model != expected, "{given}");
-            assert!(threads.install(|| fit("", Workers::Changing)).model == expected, "{given}");
-            let [steady, changing] =
-                [Workers::Steady, Workers::Changing].map(|workers| fit("shards=3", workers));
-            assert!(steady.model == expected && changing.model == expected, "{classes} classes, {given}");
-            assert!(steady.states == changing.states, "{classes} classes, {given}");
+            let expected = fit("", Workers::Steady);
+            assert!(fit("gradient_sampling=1", Workers::Steady) != expected, "{given}");
+            assert!(threads.install(|| fit("", Workers::Changing)) == expected, "{given}");
         }
     }
-}
-
-#[test]
-fn a_sparse_table_gives_the_same_trees_with_and_without_a_copy() {
-    let table = block(3000, |row| {
-        let x: Vec<f64> = (0..64).map(|column| (noise(row, column) - 0.9).max(0.0)).collect();
-        let y = 10.0 * x[..9].iter().sum::<f64>() + noise(row, 99);
-        (x, y)
-    });
-    let [copied, sharded] = [1, 2].map(|shards| {
-        let params = parse(4, &format!("n_estimators=6,max_leaves=6,gradient_sampling=0.3,shards={shards}"));
-        run(&table, 0, &params, Workers::Steady).model
-    });
-    assert!(copied == sharded);
 }
 
 #[test]
 fn a_sample_has_the_planned_size_and_the_sums_of_all_rows() {
     let data = block(20_000, |row| (vec![noise(row, 0)], libm::exp(3.0 * noise(row, 1))));
     let rows = &TestTable::new(&data, 4, 0);
-    let params = &parse(4, "gradient_sampling=0.25");
+    let params = &parse("gradient_sampling=0.25");
     let fit = &Fit { task: Task::Regression, classes: 0, params, seed: 1, plan: Plan::sequential(1), rows };
     let bins = bins(fit).unwrap();
     let objective = BoostingObjective::new(fit).unwrap();
@@ -80,21 +66,19 @@ fn a_sample_has_the_planned_size_and_the_sums_of_all_rows() {
 fn sampling_costs_little_accuracy() {
     let (training, test) = split_in_half(&table(20_000, 4, 0));
     let [all, sampled] = ["", "gradient_sampling=0.3"].map(|given| {
-        let params = parse(4, &format!("n_estimators=60,max_leaves=8,max_bins=63,{given}"));
-        let predicted = values(run(&training, 0, &params, Workers::Steady).model.predict(&test.x));
+        let params = parse(&format!("n_estimators=60,max_leaves=8,max_bins=63,{given}"));
+        let predicted = values(run(&training, 0, &params, Workers::Steady).predict(&test.x));
         (predicted - &test.y).pow2().mean().unwrap()
     });
     assert!(sampled < 1.06 * all, "{sampled} and {all}");
 }
 
 #[test]
-fn only_large_tables_of_recipe_4_are_sampled_by_default() {
+fn only_large_tables_are_sampled_by_default() {
     // `parse` fills in the default that the reference lists.
-    let is_sampled = |recipe, given: &str, rows, classes| {
-        SamplingPlan::new(&parse(recipe, given), rows, classes).is_some()
-    };
-    assert!(is_sampled(4, "", 160_000.0, 2) && is_sampled(4, "subsample=0.8", 1e6, 0));
-    assert!(!is_sampled(3, "", 1e6, 2) && !is_sampled(4, "", 159_000.0, 2) && !is_sampled(4, "", 1e6, 100));
+    let is_sampled = |given: &str, rows, classes| SamplingPlan::new(&parse(given), rows, classes).is_some();
+    assert!(is_sampled("", 160_000.0, 2) && is_sampled("subsample=0.8", 1e6, 0));
+    assert!(!is_sampled("", 159_000.0, 2) && !is_sampled("", 1e6, 100));
     for given in [
         "subsample=0.1",
         "max_leaves=1000",
@@ -102,17 +86,17 @@ fn only_large_tables_of_recipe_4_are_sampled_by_default() {
         "objective=quantile",
         "linear_trend=true",
     ] {
-        assert!(!is_sampled(4, given, 1e6, 0), "{given}");
+        assert!(!is_sampled(given, 1e6, 0), "{given}");
     }
-    assert_eq!(SamplingPlan::new(&parse(4, "gradient_sampling=1"), 1e6, 0), None);
-    let mut omitted = parse(4, "");
+    assert_eq!(SamplingPlan::new(&parse("gradient_sampling=1"), 1e6, 0), None);
+    let mut omitted = parse("");
     omitted.0.remove("gradient_sampling");
-    assert_eq!(SamplingPlan::new(&omitted, 1e6, 0), SamplingPlan::new(&parse(4, ""), 1e6, 0));
+    assert_eq!(SamplingPlan::new(&omitted, 1e6, 0), SamplingPlan::new(&parse(""), 1e6, 0));
 }
 
 #[test]
 fn a_rate_below_a_tenth_is_refused() {
-    let check = |given| GradientBoosting.normalize_params(Task::Regression, parse(4, given));
+    let check = |given| GradientBoosting.normalize_params(Task::Regression, parse(given));
     assert!(
         check("gradient_sampling=0.1").is_ok() && check("gradient_sampling=0,objective=quantile").is_ok()
     );

@@ -91,217 +91,33 @@ fn rounds_chunks_and_threads_do_not_affect_the_model() {
     }
 }
 
-fn sharded(units: u32) -> Option<Plan> {
-    Some(Plan { rounds: 10_000, units, fold: true })
-}
-
-fn on_threads<T: Send>(threads: usize, work: impl FnOnce() -> T + Send) -> T {
-    rayon::ThreadPoolBuilder::new().num_threads(threads).build().unwrap().install(work)
-}
-
-/// Any number of shards and threads gives the same trees as a single work unit.
 #[test]
-fn shards_give_the_trees_of_one_machine() {
-    let tables = [
-        (block(2500, wave), Task::Regression, 0),
-        (block(2500, xor), Task::Classification, 2),
-        (block(2500, rings), Task::Classification, 3),
-    ];
-    let configs: [&[(&str, Value)]; 7] = [
-        &[],
-        &[
-            ("early_stopping", Value::Bool(true)),
-            ("n_iter_no_change", Value::Int(2)),
-            ("tol", Value::Float(1e-3)),
-        ],
-        &[("subsample", Value::Float(0.6)), ("max_features", Value::Float(0.5))],
-        &[("class_weight", Value::Text("balanced".into())), ("min_samples_leaf", Value::Int(1))],
-        &[
-            ("max_depth", Value::Int(3)),
-            ("learning_rate", Value::Float(1.0)),
-            ("l2_regularization", Value::Float(0.0)),
-        ],
-        &[("max_leaves", Value::Int(2)), ("max_bins", Value::Int(7))],
-        &[
-            ("max_leaves", Value::Int(200)),
-            ("min_samples_leaf", Value::Int(2)),
-            ("subsample", Value::Float(0.9)),
-            ("early_stopping", Value::Bool(true)),
-        ],
-    ];
-    for (table, task, classes) in &tables {
-        for config in configs {
-            let config =
-                config.iter().filter(|(name, _)| *task == Task::Classification || *name != "class_weight");
-            let config = config.cloned().chain([("n_estimators", Value::Int(6))]).collect::<Vec<_>>();
-            let fit = |threads, chunks, plan| {
-                on_threads(threads, || {
-                    run_chunked(&LEARNER, table, &params(&config), *task, *classes, chunks, plan).unwrap()
-                })
-            };
-            let unsharded = fit(2, 3, Some(Plan::sequential(2)));
-            assert!(unsharded.trees().iter().all(|tree| tree.nodes().len() > 1));
-            for (threads, chunks, units) in [(1, 2, 2), (4, 11, 3), (1, 7, 7), (4, 2, 5)] {
-                assert_eq!(
-                    unsharded,
-                    fit(threads, chunks, sharded(units)),
-                    "{task:?} {config:?} {units} shards"
-                );
-            }
-        }
-    }
-}
-
-/// Returns a table with extra features: noise, and a copy of the first feature.
-fn widened(table: fn(u64) -> (Vec<f64>, f64)) -> Block {
-    block(600, |row| {
-        let (mut x, y) = table(row);
-        x.extend((10..18).map(|column| noise(row, column)).chain([x[0]]));
-        (x, y)
-    })
-}
-
-/// Fits with the learner's own plan. Returns the model, the number of rounds, and the size in bytes of the
-/// partial results for the second half of the trees.
-fn fit_and_measure(table: &Block, overrides: &[(&str, Value)], classes: usize) -> (TreeEnsemble, u32, usize) {
-    let rows = TestTable::new(table, 6, classes);
-    let params = LEARNER.kind().check(&params(overrides)).unwrap();
-    let task = if classes == 0 { Task::Regression } else { Task::Classification };
-    let plan = LEARNER.plan(&params, &rows.shape());
-    let fit = Fit { task, classes, params: &params, seed: 2024, plan, rows: &rows };
-    let mut state = LEARNER.start(&fit).unwrap();
-    let mut bytes = 0;
-    for round in 0..plan.rounds {
-        let parts: Vec<_> =
-            (0..plan.units).map(|unit| LEARNER.unit(&fit, round, unit, &state).unwrap()).collect();
-        if state.ensemble.trees().len() as u64 * 2 >= iterations(&params) {
-            bytes += postcard::to_allocvec(&parts).unwrap().len();
-        }
-        match LEARNER.fold(&fit, round, state, parts).unwrap() {
-            Reduced::Next(next) => state = next,
-            Reduced::Done(model) => return (model, round + 1, bytes),
-        }
-    }
-    panic!("the plan has too few rounds")
-}
-
-#[test]
-fn shortlists_give_the_trees_of_one_machine_whatever_rows_a_shard_has() {
-    let sorted = block(600, |row| {
-        ((0..9).map(|column| noise(row, column) + row as f64 / 500.0).collect(), (row / 10) as f64)
-    });
-    let scaled = |by: f64| Block { y: widened(wave).y * by, ..widened(wave) };
-    let tables = [
-        (widened(wave), 0),
-        (widened(xor), 2),
-        (widened(rings), 3),
-        (sorted, 0),
-        // Gains overflow to infinity or underflow to zero.
-        (scaled(1e200), 0),
-        (scaled(1e-200), 0),
-    ];
-    let configs: [&[(&str, Value)]; 4] = [
-        &[("max_leaves", Value::Int(12)), ("l2_regularization", Value::Float(50.0))],
-        &[("max_leaves", Value::Int(3)), ("subsample", Value::Float(0.5))],
-        &[
-            ("max_depth", Value::Int(3)),
-            ("l2_regularization", Value::Float(0.0)),
-            ("min_samples_leaf", Value::Int(1)),
-        ],
-        &[("max_leaves", Value::Int(8)), ("max_features", Value::Float(0.5))],
-    ];
-    for (table, classes) in &tables {
-        for config in configs {
-            let over = |shards| {
-                let more = [("n_estimators", Value::Int(12)), ("shards", Value::Int(shards))];
-                fit_and_measure(table, &[config, &more].concat(), *classes).0
-            };
-            let unsharded = over(1);
-            assert!(over(2) == unsharded && over(5) == unsharded, "{classes} classes, {config:?}");
-        }
-    }
-}
-
-#[test]
-fn shortlists_save_most_bytes_and_add_few_rounds() {
-    let row =
-        |row| ((0..24).map(|column| noise(row, column)).collect(), noise(row, 0) * 2.0 + noise(row, 1).abs());
-    let table = block(10_000, row);
-    let with = |max_features| {
-        let overrides = [("n_estimators", 12), ("shards", 2)].map(|(name, value)| (name, Value::Int(value)));
-        fit_and_measure(
-            &table,
-            &[&overrides[..], &[("max_features", Value::Float(max_features))]].concat(),
-            0,
-        )
+fn shards_has_no_effect() {
+    let shape = Shape { rows: 1_000_000, columns: 28, chunks: 16, classes: 2 };
+    let plan = |shards| {
+        LEARNER.plan(&LEARNER.kind().check(&params(&[("shards", Value::Int(shards))])).unwrap(), &shape)
     };
-    // Feature sampling disables shortlists.
-    let (_, rounds, bytes) = with(1.0);
-    let (_, all_rounds, all_bytes) = with(0.95);
-    assert!(
-        bytes * 4 < all_bytes && rounds * 10 < all_rounds * 12,
-        "{bytes} of {all_bytes}, {rounds} of {all_rounds}"
-    );
+    assert_eq!(plan(4), plan(1));
 }
 
 #[test]
-fn depth_limited_trees_take_one_round_per_level() {
-    let table = block(4000, |row| (vec![noise(row, 0), noise(row, 1)], noise(row, 0) + noise(row, 1)));
-    let overrides = [("n_estimators", 3), ("max_depth", 6), ("max_leaves", 64)];
-    let overrides = params(&overrides.map(|(name, value)| (name, Value::Int(value))));
-    let fit = |plan| run_chunked(&LEARNER, &table, &overrides, Task::Regression, 0, 2, plan).unwrap();
-    let unsharded = fit(None);
-    assert!(unsharded.trees().iter().all(|tree| tree.values().len() > 50));
-    assert_eq!(fit(Some(Plan { rounds: 3 * 6, units: 2, fold: true })), unsharded);
-}
-
-/// With only three groups, the validation set may be empty. Both modes then train on all rows for all
-/// iterations.
-#[test]
-fn shards_hold_out_the_same_rows_as_one_machine_with_few_groups() {
-    let mut table = block(600, wave);
-    let overrides = params(&[("early_stopping", Value::Bool(true)), ("n_estimators", Value::Int(6))]);
-    let from_all = run(&LEARNER, &table, &trees(6), Task::Regression, 0).unwrap();
-    let mut without_validation = 0;
-    for others in 0..8 {
-        table.together = (0..600).map(|row| others * 3 + row % 3).collect();
-        let fit = |plan| run_chunked(&LEARNER, &table, &overrides, Task::Regression, 0, 3, plan).unwrap();
-        let unsharded = fit(None);
-        assert_eq!(unsharded, fit(sharded(2)), "{others}");
-        without_validation += usize::from(unsharded == from_all);
-    }
-    assert!((1..8).contains(&without_validation), "{without_validation}");
-}
-
-#[test]
-fn sharding_is_disabled_when_histograms_are_too_large() {
-    let plan = |columns, classes| {
-        let shape = Shape { rows: 1_000_000, columns, chunks: 16, classes };
-        let overrides = LEARNER.kind().check(&params(&[("shards", Value::Int(4))])).unwrap();
-        LEARNER.plan(&overrides, &shape).units
+fn states_and_partial_results_have_the_format_of_release_0_5_0() {
+    let table = block(300, wave);
+    let rows = TestTable::new(&table, 2, 0);
+    let params = LEARNER.kind().check(&trees(4)).unwrap();
+    let plan = Plan::sequential(2);
+    let fit = Fit { task: Task::Regression, classes: 0, params: &params, seed: 1, plan, rows: &rows };
+    let state = LEARNER.start(&fit).unwrap();
+    let stored = |iteration: Option<u8>| {
+        postcard::to_allocvec(&(&state.ensemble, &state.losses, &state.bounds, iteration)).unwrap()
     };
-    assert_eq!((plan(28, 2), plan(28, 16), plan(900, 2)), (4, 4, 4));
-    assert_eq!((plan(28, 17), plan(3072, 10), plan(10_000, 0)), (1, 1, 1));
-}
+    assert_eq!(postcard::to_allocvec(&state).unwrap(), stored(None));
+    assert!(postcard::from_bytes::<BoostingState>(&stored(Some(0))).is_err(), "the state of a sharded fit");
 
-#[test]
-fn degenerate_tables_give_the_same_model_when_sharded() {
-    let one = block(1, |_| (vec![3.0], 7.0));
-    let constant = block(50, |row| (vec![1.0, f64::NAN], noise(row, 0)));
-    let huge = block(50, |row| (vec![row as f64], if row % 2 == 0 { f64::MAX } else { -f64::MAX }));
-    for table in [&one, &constant, &huge] {
-        let fit = |plan| run_chunked(&LEARNER, table, &trees(9), Task::Regression, 0, 3, plan).unwrap();
-        assert_eq!(fit(sharded(3)), fit(None));
-    }
-    let single = block(20, |row| (vec![noise(row, 0)], 0.0));
-    for classes in 1..4 {
-        let fit =
-            |plan| run_chunked(&LEARNER, &single, &trees(9), Task::Classification, classes, 3, plan).unwrap();
-        assert_eq!(fit(sharded(3)), fit(None));
-    }
-    let infinite = block(30, |row| (vec![row as f64], if row == 7 { f64::INFINITY } else { 1.0 }));
-    let result = run_chunked(&LEARNER, &infinite, &trees(3), Task::Regression, 0, 5, sharded(2));
-    assert!(matches!(result, Err(WorkError::Input(why)) if why.contains("row 7")));
+    let partial = LEARNER.unit(&fit, 0, 0, &state).unwrap();
+    let BoostingPartial::Growth(boosted) = &partial;
+    assert_eq!(postcard::to_allocvec(&partial).unwrap(), postcard::to_allocvec(&(0_u8, boosted)).unwrap());
+    assert!(matches!(LEARNER.fold(&fit, 0, state, vec![partial; 2]), Err(WorkError::Corrupt { .. })));
 }
 
 #[test]

@@ -1,18 +1,11 @@
-//! The compact encoding in which a shard sends histograms to the reduce step.
+//! The compact encoding in which a shard sends histograms to another worker.
 //!
 //! A histogram starts with the bit width of each channel, which is just enough for the channel's largest
 //! value. A bitmap of the non-empty bins follows, and then those bins, each with its channels bit-packed and
 //! rounded up to whole bytes. Zero padding at the end lets the decoder always read a full window.
 
-use serde::{Deserialize, Serialize};
-
 /// The number of bytes that are read or written at once. No encoded bin is longer.
 const WINDOW: usize = 16;
-
-/// Encoded histograms, serialized as a byte string instead of a sequence of integers.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(transparent)]
-pub(crate) struct PackedHistograms(#[serde(with = "dml_compute_base::as_bytes")] pub(crate) Vec<u8>);
 
 /// Appends an encoded histogram with `C` channels per bin. Only the first channel may be negative, and the
 /// last is the row count.
@@ -61,25 +54,6 @@ fn pack_bins<const C: usize, const WIDE: bool>(cells: &[[i64; C]], bits: [u32; C
     }
     into[at..at + WINDOW].fill(0);
     into.truncate(at + WINDOW);
-}
-
-/// Splits the buffer into `count` encoded histograms of `cells` values each. Returns `None` if it holds
-/// anything else.
-pub(crate) fn split_histograms(
-    packed: &PackedHistograms,
-    count: usize,
-    cells: usize,
-    channels: usize,
-) -> Option<Vec<&[u8]>> {
-    let mut rest = &packed.0[..];
-    let header_len = channels + (cells / channels).div_ceil(64) * 8;
-    let next = |_| {
-        let (bits, masks) = rest.get(..header_len)?.split_at(channels);
-        let bytes = bits.iter().map(|bits| usize::from(*bits)).sum::<usize>().div_ceil(8);
-        let bins = masks.iter().map(|mask| mask.count_ones() as usize).sum::<usize>();
-        rest.split_off(..header_len + bins * bytes + WINDOW)
-    };
-    (0..count).map(next).collect::<Option<_>>().filter(|_| rest.is_empty())
 }
 
 /// Decodes a histogram, adds it to `cells` and returns the remaining bytes. Returns `None` if the bytes are
@@ -155,11 +129,6 @@ mod tests {
     fn check_round_trip<const C: usize>(cells: &[i64]) {
         let mut bytes = vec![7];
         pack::<C>(cells, &mut bytes);
-        let twice = PackedHistograms(bytes[1..].repeat(2));
-        assert_eq!(
-            [1, 2, 3].map(|count| split_histograms(&twice, count, cells.len(), C)),
-            [None, Some(vec![&bytes[1..]; 2]), None]
-        );
         bytes.push(9);
         let mut decoded = vec![1; cells.len()];
         assert_eq!(unpack::<C>(&bytes[1..], &mut decoded), Some(&[9][..]));

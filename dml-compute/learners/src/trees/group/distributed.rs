@@ -7,13 +7,13 @@
 //! the builder speculates. It keeps a tree of *candidate nodes*, a superset of the final tree, and each round
 //! does this:
 //!
-//! 1. Every shard sends its histograms (or [shortlists](super::shortlist)) of the requested nodes.
-//! 2. The reduce step adds them up and finds the best split of each of those nodes.
+//! 1. Every shard sends its histograms of the requested nodes.
+//! 2. The members add them up and find the best split of each of those nodes.
 //! 3. [`DistributedTree::grow`] replays the single-machine split order on the known gains. If the replay
 //!    needs a node that is not evaluated yet, several such nodes are requested for the next round. Otherwise
 //!    the tree is finished, and the candidates that the replay did not reach are left out.
 //!
-//! That takes at least one round per level of the tree, unless the [shards](super::shard) also report on guessed splits.
+//! That takes at least one round per level of the tree.
 //!
 //! # Why the tree equals that of one machine
 //!
@@ -52,97 +52,52 @@ use crate::trees::{
 };
 
 /// The minimum and maximum number of nodes to expand per round. Fewer are expanded only if fewer are
-/// unresolved.
-const MIN_EXPANSIONS: usize = 4;
+/// unresolved, or if the round's budget is spent.
+const MIN_EXPANSIONS: usize = 6;
 const MAX_EXPANSIONS: usize = 32;
-/// The minimum for a round that has a budget, as far as that allows.
-pub(super) const MIN_BUDGETED_EXPANSIONS: usize = 6;
-
-/// Returns the maximum number of nodes whose histograms one round requests, for a tree with this leaf limit.
-pub(crate) fn max_requested_nodes(max_leaves: usize) -> usize {
-    2 * max_leaves.div_ceil(2).clamp(MIN_EXPANSIONS, MAX_EXPANSIONS)
-}
 
 /// A node that may or may not become part of the final tree.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct CandidateNode {
+#[derive(Debug)]
+pub(super) struct CandidateNode {
     /// The seed for the node's random choices, derived from its path from the root.
-    pub(crate) path: u64,
-    pub(crate) depth: u32,
+    pub(super) path: u64,
+    pub(super) depth: u32,
     /// The summed statistics of the node's rows. Empty for a root before its first round.
-    pub(crate) total: Vec<i64>,
-    pub(crate) state: NodeState,
+    pub(super) total: Vec<i64>,
+    /// True if the shards must report on this node in the next round.
+    pub(super) is_requested: bool,
     /// The best split, if it is known and the node has one.
-    pub(crate) split: Option<NodeSplit>,
+    pub(super) split: Option<NodeSplit>,
     /// The index of the left child, once the node is expanded. The right child follows it.
-    pub(crate) left: Option<u32>,
-}
-
-/// The progress of a node's split search. Children are requested by the method that resolved their parent:
-/// shortlists or full histograms.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-pub(crate) enum NodeState {
-    /// No more information is needed.
-    Resolved,
-    /// The histograms of all features are requested.
-    NeedsHistogram,
-    /// Shortlists proved which split is the best.
-    Shortlisted,
-    /// Shortlists are requested.
-    NeedsShortlist,
-    /// Shortlists gave only this upper bound on the gain. That is enough if the bound is too low for the node
-    /// to be split.
-    Bounded(f64),
-}
-
-/// The result of a node's split search.
-#[derive(Debug, PartialEq)]
-pub(crate) enum SplitOutcome {
-    /// The best split, if any, after searching all features.
-    Resolved(Option<NodeSplit>),
-    /// See [`NodeState::Shortlisted`].
-    Shortlisted(NodeSplit),
-    /// See [`NodeState::Bounded`].
-    Bounded(f64),
+    pub(super) left: Option<u32>,
 }
 
 /// A node's split, with the summed statistics of the rows that go left.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct NodeSplit {
-    pub(crate) feature: u32,
-    pub(crate) bin: u8,
-    pub(crate) missing_left: bool,
-    pub(crate) gain: f64,
-    pub(crate) left_total: Vec<i64>,
+pub(super) struct NodeSplit {
+    pub(super) feature: u32,
+    pub(super) bin: u8,
+    pub(super) missing_left: bool,
+    pub(super) gain: f64,
+    pub(super) left_total: Vec<i64>,
 }
 
 /// A tree under construction from shards. The first node is the root, and children come after their parents.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct DistributedTree {
-    pub(crate) nodes: Vec<CandidateNode>,
-    /// The node index of each leaf of the finished tree, in the tree's order. Empty until then.
-    pub(crate) leaves: Vec<u32>,
+#[derive(Debug)]
+pub(super) struct DistributedTree {
+    pub(super) nodes: Vec<CandidateNode>,
 }
 
 impl CandidateNode {
-    /// Returns true if the shards must report on this node in the next round.
-    pub(crate) fn is_requested(&self) -> bool {
-        matches!(self.state, NodeState::NeedsHistogram | NodeState::NeedsShortlist)
-    }
-
-    /// Returns the gain of the node's best split or, for a bounded node, an upper bound on it.
-    pub(crate) fn gain(&self) -> Option<f64> {
-        if let NodeState::Bounded(bound) = self.state {
-            Some(bound)
-        } else {
-            self.split.as_ref().map(|split| split.gain)
-        }
+    /// Returns the gain of the node's best split.
+    pub(super) fn gain(&self) -> Option<f64> {
+        self.split.as_ref().map(|split| split.gain)
     }
 }
 
 impl NodeSplit {
     /// Creates a split from the node's summed statistics and its histogram of the split feature.
-    pub(crate) fn new<S: SplitStats>(split: BinSplit, total: &[i64], cells: &[i64]) -> Self {
+    pub(super) fn new<S: SplitStats>(split: BinSplit, total: &[i64], cells: &[i64]) -> Self {
         let mut left = vec![0; total.len()];
         let cells = cells.chunks_exact(total.len());
         let missing = cells.len() - 1;
@@ -164,7 +119,7 @@ impl NodeSplit {
     }
 
     /// Moves the rows that go left to the front, and returns their number.
-    pub(crate) fn partition(
+    pub(super) fn partition(
         &self,
         rows: &mut [u32],
         bins: &Bins,
@@ -180,11 +135,6 @@ impl NodeSplit {
         };
         partition_rows(table, rows, &split, bins.missing_bin(feature), buffer, true)
     }
-
-    /// Returns true if the rows of `bin` go left. `missing` is the feature's bin for missing values.
-    pub(crate) fn goes_left(&self, bin: usize, missing: usize) -> bool {
-        if bin == missing { self.missing_left } else { bin <= usize::from(self.bin) }
-    }
 }
 
 fn histogram_of<S: SplitStats>(open: OpenNode<S>) -> Histogram {
@@ -194,6 +144,16 @@ fn histogram_of<S: SplitStats>(open: OpenNode<S>) -> Histogram {
     histogram
 }
 
+/// Returns how many of the `unresolved` nodes to expand in this round, which is at least 1. Each takes two histograms of
+/// the `budget`.
+fn batch_len(unresolved: usize, limits: &TreeLimits, budget: usize) -> usize {
+    // The later candidates may be displaced by the children of the earlier ones, and requesting them
+    // all sends about 50% more data. Request the first half, unless splits do not compete for leaves.
+    // A few wasted requests still cost less than an extra round.
+    let likely = unresolved.div_ceil(if limits.is_depth_limited() { 1 } else { 2 });
+    likely.clamp(MIN_EXPANSIONS, MAX_EXPANSIONS).min(budget / 2).max(1)
+}
+
 /// The order in which one machine would grow the tree, as far as the known gains determine it.
 struct GrowthReplay {
     /// The candidate index of each node of the tree, in creation order. `usize::MAX` stands for a child that
@@ -201,25 +161,31 @@ struct GrowthReplay {
     candidates: Vec<usize>,
     /// The splits in order, each as the positions in `candidates` of the node and of its left child.
     splits: Vec<(usize, usize)>,
-    /// The candidates that the replay had to guess about, in split order: their children are not evaluated
-    /// yet, or only a bound on their own gain is known.
+    /// The candidates that the replay had to guess about, in split order: their children are not evaluated yet.
     unresolved: Vec<usize>,
 }
 
 impl DistributedTree {
     /// Creates a tree whose root is not evaluated yet.
-    pub(crate) fn new(seed: u64, state: NodeState) -> Self {
-        let root = CandidateNode { path: seed, depth: 0, total: Vec::new(), state, split: None, left: None };
-        Self { nodes: vec![root], leaves: Vec::new() }
+    pub(super) fn new(seed: u64) -> Self {
+        let root = CandidateNode {
+            path: seed,
+            depth: 0,
+            total: Vec::new(),
+            is_requested: true,
+            split: None,
+            left: None,
+        };
+        Self { nodes: vec![root] }
     }
 
     /// Returns true if the tree has not had its first round.
-    pub(crate) fn is_new(&self) -> bool {
-        matches!(&self.nodes[..], [root] if root.is_requested() && root.total.is_empty())
+    pub(super) fn is_new(&self) -> bool {
+        matches!(&self.nodes[..], [root] if root.is_requested && root.total.is_empty())
     }
 
     /// Returns `(left child, parent)` for the expansions that created the nodes from index `first` on, in order.
-    pub(crate) fn expansions_from(&self, first: usize) -> Vec<(usize, usize)> {
+    pub(super) fn expansions_from(&self, first: usize) -> Vec<(usize, usize)> {
         let nodes = self.nodes.iter().enumerate();
         let expansions = nodes.filter_map(|(index, node)| Some((node.left? as usize, index)));
         let mut expansions = Vec::from_iter(expansions.filter(|(left, _)| *left >= first));
@@ -227,19 +193,14 @@ impl DistributedTree {
         expansions
     }
 
-    /// Returns the nodes whose shortlists are requested.
-    pub(crate) fn shortlist_requests(&self) -> impl Iterator<Item = usize> {
-        (0..self.nodes.len()).filter(|&index| self.nodes[index].state == NodeState::NeedsShortlist)
-    }
-
     /// Returns `(parent, left child, child with fewer rows)` for each pair of siblings in which at least one
-    /// needs a full histogram, ordered by child index.
-    pub(crate) fn histogram_requests<S: SplitStats>(&self) -> Vec<(usize, usize, usize)> {
+    /// is requested, ordered by child index.
+    pub(super) fn histogram_requests<S: SplitStats>(&self) -> Vec<(usize, usize, usize)> {
         let children = |(index, node): (usize, &CandidateNode)| {
             let left = node.left? as usize;
             let [first, second] = [left, left + 1].map(|child| &self.nodes[child]);
             let small = if S::count(&first.total) <= S::count(&second.total) { left } else { left + 1 };
-            [first.state, second.state].contains(&NodeState::NeedsHistogram).then_some((index, left, small))
+            (first.is_requested || second.is_requested).then_some((index, left, small))
         };
         let mut requests: Vec<_> = self.nodes.iter().enumerate().filter_map(children).collect();
         requests.sort_unstable_by_key(|&(_, left, _)| left);
@@ -247,8 +208,8 @@ impl DistributedTree {
     }
 
     /// Returns the nodes that have a split but whose children are not both evaluated yet.
-    pub(crate) fn unexpanded_nodes(&self) -> impl Iterator<Item = usize> {
-        let is_requested = |child: u32| self.nodes[child as usize].is_requested();
+    pub(super) fn unexpanded_nodes(&self) -> impl Iterator<Item = usize> {
+        let is_requested = |child: u32| self.nodes[child as usize].is_requested;
         let is_open = move |node: &CandidateNode| {
             node.split.is_some() && node.left.is_none_or(|left| is_requested(left) || is_requested(left + 1))
         };
@@ -256,8 +217,8 @@ impl DistributedTree {
     }
 
     /// Returns true if all child and feature indices are in range and all totals have `channels` values. This
-    /// keeps a corrupt state from making a worker panic.
-    pub(crate) fn is_valid(&self, bins: &Bins, channels: usize) -> bool {
+    /// keeps a corrupt message from making a worker panic.
+    pub(super) fn is_valid(&self, bins: &Bins, channels: usize) -> bool {
         let is_valid_node = |(i, node): (usize, &CandidateNode)| {
             let split_is_valid = node.split.as_ref().is_none_or(|split| {
                 (split.feature as usize) < bins.width() && split.left_total.len() == channels
@@ -272,42 +233,13 @@ impl DistributedTree {
     }
 
     /// Sets the summed statistics of the root.
-    pub(crate) fn set_root(&mut self, total: &[i64]) {
+    pub(super) fn set_root(&mut self, total: &[i64]) {
         self.nodes[0].total = total.to_vec();
     }
 
-    /// Finds a node's best split from its histogram over all shards, and gives the histogram back.
-    pub(crate) fn find_split<S: SplitStats>(
-        &self,
-        grower: &TreeGrower<S>,
-        index: usize,
-        histogram: Histogram,
-        scratch: &mut Scratch,
-    ) -> (Option<NodeSplit>, Histogram) {
-        self.search(grower, index, &self.nodes[index].total, histogram, scratch)
-    }
-
-    /// Like [`Self::find_split`], but applies the node's random choices and constraints to any rows, whose summed
-    /// statistics are `total`.
-    pub(crate) fn search<S: SplitStats>(
-        &self,
-        grower: &TreeGrower<S>,
-        index: usize,
-        total: &[i64],
-        histogram: Histogram,
-        scratch: &mut Scratch,
-    ) -> (Option<NodeSplit>, Histogram) {
-        let open = self.open_node(grower, index, total, histogram);
-        let split = grower.find_split(&open, &[], scratch);
-        let histogram = histogram_of(open);
-        let with_totals = |split: BinSplit| {
-            NodeSplit::new::<S>(split, total, histogram.feature(grower.table, split.feature))
-        };
-        (split.map(with_totals), histogram)
-    }
-
-    /// Like [`Self::find_split`], on a histogram that has only the features in `owned`.
-    pub(crate) fn find_split_within<S: SplitStats>(
+    /// Finds a node's best split from its histogram over all shards, which has only the features in `owned`. Gives the
+    /// histogram back.
+    pub(super) fn find_split_within<S: SplitStats>(
         &self,
         grower: &TreeGrower<S>,
         index: usize,
@@ -364,65 +296,41 @@ impl DistributedTree {
     }
 
     /// Records the result of a node's split search.
-    pub(crate) fn record_outcome(&mut self, index: usize, outcome: SplitOutcome) {
+    pub(super) fn record_split(&mut self, index: usize, split: Option<NodeSplit>) {
         let node = &mut self.nodes[index];
-        (node.state, node.split) = match outcome {
-            SplitOutcome::Resolved(split) => (NodeState::Resolved, split),
-            SplitOutcome::Shortlisted(split) => (NodeState::Shortlisted, Some(split)),
-            SplitOutcome::Bounded(bound) => (NodeState::Bounded(bound), None),
-        };
+        node.is_requested = false;
+        node.split = split;
     }
 
     /// Returns the finished tree, or requests more nodes for the next round and returns `None`. `budget` limits the
     /// number of histograms that they take.
-    pub(crate) fn grow<S: SplitStats>(
+    pub(super) fn grow<S: SplitStats>(
         &mut self,
         stats: &S,
         bins: &Bins,
         limits: &TreeLimits,
-        budget: Option<usize>,
+        budget: usize,
     ) -> Option<Tree> {
         loop {
             let replay = self.replay(limits);
             if replay.unresolved.is_empty() {
                 return Some(self.finish(stats, bins, limits, &replay));
             }
-            let batch = self.batch_len(&replay.unresolved, limits, budget);
+            let batch = batch_len(replay.unresolved.len(), limits, budget);
             for &index in replay.unresolved.iter().take(batch) {
-                match self.nodes[index].split {
-                    Some(_) => self.expand::<S>(index, limits),
-                    // The shortlists were inconclusive, so fall back to the full histogram.
-                    None => self.nodes[index].state = NodeState::NeedsHistogram,
-                }
+                self.expand::<S>(index, limits);
             }
             // If the limits forbid splitting any of the new children, nothing was requested, and the replay
             // can continue without another round.
-            if self.nodes.iter().any(CandidateNode::is_requested) {
+            if self.nodes.iter().any(|node| node.is_requested) {
                 return None;
             }
         }
     }
 
-    /// Returns the number of `unresolved` nodes to expand in this round, which is at least 1.
-    fn batch_len(&self, unresolved: &[usize], limits: &TreeLimits, budget: Option<usize>) -> usize {
-        // The later candidates may be displaced by the children of the earlier ones, and requesting them
-        // all sends about 50% more data. Request the first half, unless splits do not compete for leaves.
-        // A few wasted requests still cost less than an extra round.
-        let likely = unresolved.len().div_ceil(if limits.is_depth_limited() { 1 } else { 2 });
-        let Some(budget) = budget else { return likely.clamp(MIN_EXPANSIONS, MAX_EXPANSIONS) };
-        let wanted = unresolved.iter().take(likely.clamp(MIN_BUDGETED_EXPANSIONS, MAX_EXPANSIONS));
-        let mut spent = 0;
-        let is_affordable = |&&index: &&usize| {
-            // Two shortlists are smaller than one histogram.
-            spent += if self.nodes[index].state == NodeState::Resolved { 2 } else { 1 };
-            spent <= budget
-        };
-        wanted.take_while(is_affordable).count().max(1)
-    }
-
     /// Appends the two children of a node that has a split, and requests those that the limits allow to be
     /// split.
-    pub(crate) fn expand<S: SplitStats>(&mut self, index: usize, limits: &TreeLimits) {
+    fn expand<S: SplitStats>(&mut self, index: usize, limits: &TreeLimits) {
         let parent = &self.nodes[index];
         let Some(split) = &parent.split else { return };
         // The children's totals follow from the parent's split, so the limits can be checked without a round.
@@ -431,19 +339,10 @@ impl DistributedTree {
         add_all(&mut right_total, &left_total, -1);
         let path = parent.path;
         let depth = parent.depth + 1;
-        let request = if parent.state == NodeState::Shortlisted {
-            NodeState::NeedsShortlist
-        } else {
-            NodeState::NeedsHistogram
-        };
         let child = |side, total: Vec<i64>| CandidateNode {
             path: rng::draw(path, side),
             depth,
-            state: if limits.allows_split(S::count(&total), depth as usize) {
-                request
-            } else {
-                NodeState::Resolved
-            },
+            is_requested: limits.allows_split(S::count(&total), depth as usize),
             total,
             split: None,
             left: None,
@@ -466,13 +365,6 @@ impl DistributedTree {
             // The tree starts with one leaf, and each split adds one.
             if replay.splits.len() + 1 >= limits.max_leaves {
                 break;
-            }
-            // A bounded node is queued with its upper bound, so it comes up no later than with its true gain.
-            // If the leaf limit is reached first, one machine would not have split it either. Here it did
-            // come up, so its exact gain is needed.
-            if self.nodes[index].split.is_none() {
-                replay.unresolved.push(index);
-                continue;
             }
             // Ties are broken by position in the replay, which is the node's index on one machine. The
             // candidate index would depend on the order of speculation.
@@ -517,7 +409,6 @@ impl DistributedTree {
             candidates[children] = left;
             candidates[children + 1] = left + 1;
         }
-        self.nodes.iter_mut().for_each(|node| node.state = NodeState::Resolved);
         let leaf = |&index: &usize| {
             let mut total = stats.zero();
             total.as_mut().copy_from_slice(&self.nodes[index].total);
@@ -540,8 +431,7 @@ impl DistributedTree {
         let leaf_values = |leaf: usize, total: &S::Total| {
             Ok(constrained.as_ref().map_or_else(|| stats.leaf_values(total), |values| vec![values[leaf]]))
         };
-        let Ok((tree, leaves)) = build_tree::<S, Infallible>(TreeWriter::new(1), bins, &nodes, leaf_values);
-        self.leaves = leaves.into_iter().map(|leaf| candidates[leaf] as u32).collect();
+        let Ok((tree, _)) = build_tree::<S, Infallible>(TreeWriter::new(1), bins, &nodes, leaf_values);
         tree
     }
 }
