@@ -217,6 +217,21 @@ impl Harness {
         self.store.put(state.unwrap_or_default())
     }
 
+    /// Runs a stage that reads the table, and stores its result.
+    fn run_stage(&mut self, training: &TrainingSpec, recipe: &Recipe, stage: &Stage, split: Split) -> Digest {
+        let work = Work::stage(&training.problem, recipe, stage, split, training.seed);
+        let job = JobSpec { parent: None, role: String::new(), work, plan: training.prepare };
+        let result = self.engine.run(&job, &self.store).expect("the table is valid");
+        self.store.put(result)
+    }
+
+    /// Returns the profile of a training's first split.
+    fn profile(&mut self, training: &TrainingSpec) -> Digest {
+        let recipe = training.recipe();
+        let survey = self.run_stage(training, &recipe, &Stage::Survey, Split::All);
+        self.run_stage(training, &recipe, &Stage::Profile { survey }, training.validation_splits()[0])
+    }
+
     /// Checks all jobs of all algorithms for a task.
     fn check_task(&mut self, table: &Table, dataset: &Dataset, task: Task) {
         let features: Vec<String> =
@@ -234,12 +249,14 @@ impl Harness {
         };
         let what = format!("{}, {task:?}", table.name);
         let mut prepared = Vec::new();
+        let recipe = Recipe::default();
+        let survey = self.run_stage(&training, &recipe, &Stage::Survey, Split::All);
         self.requires_tight = true;
         for (split, units) in training.validation_splits().into_iter().zip([1, 3, 2]) {
             let training = TrainingSpec { prepare: Plan { units, ..training.prepare }, ..training.clone() };
             let estimate =
                 self.engine.memory_estimator(dataset, rayon::current_num_threads()).prepare(&training);
-            let work = Work::Prepare { problem: training.problem.clone(), split, seed: 1 };
+            let work = Work::stage(&training.problem, &recipe, &Stage::Profile { survey }, split, 1);
             prepared.push((self.check(&format!("{what}, prepare"), estimate, training.prepare, work), split));
         }
         let mut members = Vec::new();
@@ -289,12 +306,7 @@ impl Harness {
             metric: None,
         };
         let split = training.validation_splits()[0];
-        let stage_work = |stage: Stage| {
-            let mut params = Recipe::default().apply(&Params::default());
-            let json = serde_json::to_string(&stage).expect("a stage is plain data");
-            params.0.insert("dml.stage".into(), Value::Text(json));
-            training.fit(split, dataset.id(), "dml.stage", &params)
-        };
+        let stage_work = |stage| Work::stage(&training.problem, &Recipe::default(), &stage, split, 1);
         let what = format!("derived, {task:?}");
         let estimate = estimator.survey(&training, &Recipe::default());
         self.requires_tight = false;
@@ -334,19 +346,8 @@ impl Harness {
         let mut request: TrainingRequest = serde_json::from_value(request).expect("the request is valid");
         request.options.validation = Some(NewValidation::Holdout(0.2));
         let training = request.plan(&engine, dataset).expect("the training is valid");
-        let recipe = training.recipe().expect("the training has a recipe");
         let split = training.validation_splits()[0];
-        let mut run_stage = |stage: Stage| {
-            let mut params = recipe.apply(&Params::default());
-            let json = serde_json::to_string(&stage).expect("a stage is plain data");
-            params.0.insert("dml.stage".into(), Value::Text(json));
-            let work = training.fit(split, dataset.id(), "dml.stage", &params);
-            let job = JobSpec { parent: None, role: String::new(), work, plan: training.prepare };
-            let result = engine.run(&job, &self.store).expect("the table is valid");
-            self.store.put(result)
-        };
-        let survey = run_stage(Stage::Survey);
-        let prepared = run_stage(Stage::Profile { survey });
+        let prepared = self.profile(&training);
 
         let model = &training.models[0];
         let what = format!("{column} for {}", request.target);
@@ -368,37 +369,26 @@ impl Harness {
         );
     }
 
-    /// Checks a boosted fit in three shards.
-    fn check_sharded(&mut self, table: &Table, target: &str) {
-        self.check_boosting(table, target, 3, 1.0);
-    }
-
     /// Checks a boosted fit that samples this fraction of the rows.
-    fn check_boosting(&mut self, table: &Table, target: &str, shards: u32, sampled: f64) {
+    fn check_boosting(&mut self, table: &Table, target: &str, sampled: f64) {
         let dataset = self.put_csv(table.csv(), table.chunk_rows);
         let engine = Engine::new(Registry::default());
         let estimator = engine.memory_estimator(&dataset, rayon::current_num_threads());
         let params = json!({
-            "shards": shards, "n_estimators": 2, "max_leaves": 4, "early_stopping": true, "gradient_sampling": sampled,
+            "n_estimators": 2, "max_leaves": 4, "early_stopping": true, "gradient_sampling": sampled,
         });
         let features = Vec::from_iter((0..table.numbers).map(|column| format!("x{column}")));
         let request = json!({
             "dataset": "table", "target": target, "features": features, "models": [{"kind": "gradient_boosting", "params": params}],
-            // Later recipes ignore `shards`.
-            "recipe": (shards > 1).then_some(4),
         });
         let request: TrainingRequest = serde_json::from_value(request).expect("the request is valid");
         let training = request.plan(&engine, &dataset).expect("the training is valid");
         let model = &training.models[0];
-        assert_eq!(model.plan.units, shards);
         let split = training.validation_splits()[0];
-        let work = Work::Prepare { problem: training.problem.clone(), split, seed: 1 };
-        let prepare = JobSpec { parent: None, role: String::new(), work, plan: training.prepare };
-        let profile = engine.run(&prepare, &self.store).expect("the table is valid");
-        let work = training.fit(split, self.store.put(profile), &model.kind, &model.params);
+        let work = training.fit(split, self.profile(&training), &model.kind, &model.params);
         self.requires_tight = false;
         self.check(
-            &format!("{}, {target}, {shards} shards, {sampled} of the rows", table.name),
+            &format!("{}, {target}, {sampled} of the rows", table.name),
             estimator.fit(&training, model),
             model.plan,
             work,
@@ -447,7 +437,8 @@ impl Harness {
             .map(|param| param.name)
             .find(|name| ["n_estimators", "max_iter"].contains(name));
         let given = Params(length.map(|name| (name.into(), Value::Int(iterations))).into_iter().collect());
-        let params = algorithm.check(&given).expect("the hyperparameters are valid");
+        let params =
+            Recipe::default().apply(&algorithm.check(&given).expect("the hyperparameters are valid"));
         let shape = shape(dataset, &training.problem);
         let plan = engine.plan_fit(kind, &params, &shape).expect("the algorithm exists");
         let model = ModelSpec { kind: kind.into(), params: params.clone(), plan };
@@ -462,8 +453,7 @@ impl Harness {
             models.push((self.check(&format!("{what}, fit"), estimate, plan, work), split));
         }
         if engine.registry().get(kind).is_ok_and(|learner| learner.supports_weights()) {
-            let mut recipe = dml_core::Recipe::default();
-            recipe.weight = Some("x0".into());
+            let recipe = Recipe { weight: Some("x0".into()), ..Recipe::default() };
             let weighted = ModelSpec { params: recipe.apply(&params), ..model.clone() };
             let work = training.fit(prepared[0].1, prepared[0].0, kind, &weighted.params);
             self.check(&format!("{what}, weighted fit"), estimator.fit(training, &weighted), plan, work);
@@ -489,7 +479,11 @@ impl Harness {
         let dimensions = length.map(|name| (name.into(), Dimension::Int(2, 4))).into_iter().collect();
         let study = StudySpec {
             training: training.clone(),
-            spaces: vec![Space { kind: kind.into(), fixed: Params::default(), dimensions }],
+            spaces: vec![Space {
+                kind: kind.into(),
+                fixed: Recipe::default().apply(&Params::default()),
+                dimensions,
+            }],
             strategy: if is_incremental { Strategy::Halving } else { Strategy::Random },
             trials: if is_incremental { 4 } else { 1 },
             reduction: 2,
@@ -520,14 +514,10 @@ fn estimates_bound_the_measured_peaks() {
             harness.check_task(table, &dataset, Task::Regression);
         }
     }
-    // With small chunks, the shard's rows outweigh the buffers that read them.
+    // With small chunks, the binned rows outweigh the buffers that read them.
     let long = Table { name: "long", rows: 150_000, chunk_rows: 5000, numbers: 3, ..TALL };
-    harness.check_sharded(&long, "y");
-    harness.check_sharded(&long, "label");
-    harness.check_boosting(&long, "y", 1, 0.5);
-    harness.check_boosting(&long, "label", 1, 0.3);
-    harness.check_boosting(&long, "label", 3, 0.3);
-    harness.check_sharded(&Table { name: "40 classes", rows: 45_000, classes: 40, ..long }, "label");
+    harness.check_boosting(&long, "y", 0.5);
+    harness.check_boosting(&long, "label", 0.3);
     let dataset = harness.put_csv(derived_csv(40_000), 10_000);
     harness.check_derived(Task::Regression, "y", &dataset);
     harness.check_derived(Task::Classification, "label", &dataset);

@@ -13,9 +13,9 @@ mod exchange;
 mod features;
 mod forecasts;
 mod interrupt;
+mod large_tables;
 mod recipe;
 mod search;
-mod sharding;
 mod trees;
 
 const PENGUINS: &[u8] = include_bytes!("../../../data/penguins.csv");

@@ -92,6 +92,20 @@ fn the_estimate_of_a_forecast_follows_its_stated_frequency() {
 }
 
 #[test]
+fn an_undivided_forecast_needs_less_memory() {
+    let cell = |row: u64, column: u64| [row, row % 7][column as usize].to_string();
+    let fixture = fixture(&generate_csv(4000, 1, cell), Task::Regression);
+    let request =
+        crate::TrainingRequest::for_target("y").time("x0").forecast(crate::ForecastOptions::new(1000));
+    let divided = request.plan(&fixture.engine, &fixture.dataset).unwrap();
+    let mut undivided = divided.clone();
+    undivided.models[0].plan = Plan::sequential(1);
+    let estimator = fixture.engine.memory_estimator(&fixture.dataset, 2);
+    let peak = |spec: &TrainingSpec| estimator.prepare(spec).max(estimator.fit(spec, &spec.models[0]));
+    assert!(peak(&undivided) < peak(&divided));
+}
+
+#[test]
 fn too_many_numeric_columns_are_rejected_with_advice_about_features() {
     let mut fixture = fixture(&generate_csv(20, 5000, random_cell), Task::Regression);
     for kind in ["linear", "ridge", "lasso", "elastic_net", "linfa_linear"] {
@@ -200,23 +214,4 @@ fn estimates_do_not_overflow() {
         ];
         assert_eq!(all, [u64::MAX; 3], "{}", model.kind);
     }
-}
-
-#[test]
-fn a_sharded_plan_has_the_fewest_shards_that_fit() {
-    let mut fixture = fixture(&generate_csv(1000, 10, random_cell), Task::Regression);
-    fixture.lengthen(20_000);
-    let estimator = fixture.engine.memory_estimator(&fixture.dataset, 2);
-    let training = fixture.training("gradient_boosting", &[], HOLDOUT);
-    let model = &training.models[0];
-    let whole = estimator.fit(&training, model);
-    assert_eq!(estimator.sharded_plan(&training, model, whole), Some(model.plan));
-    assert_eq!(estimator.sharded_plan(&training, model, 1 << 20), None);
-    let plan = estimator.sharded_plan(&training, model, whole / 3).unwrap();
-    let with_units =
-        |units| estimator.fit(&training, &ModelSpec { plan: Plan { units, ..plan }, ..model.clone() });
-    assert!(with_units(plan.units) <= whole / 3 && with_units(plan.units - 1) > whole / 3, "{plan:?}");
-
-    let ridge = fixture.training("ridge", &[], HOLDOUT);
-    assert_eq!(estimator.sharded_plan(&ridge, &ridge.models[0], u64::MAX), None);
 }

@@ -1,6 +1,6 @@
 //! Tests of rare classes, events and values, and of class weights.
 
-use dml_core::{Value, rng};
+use dml_core::{Recipe, rng};
 use ndarray::s;
 
 use super::testing::{Workers, parse, run};
@@ -78,8 +78,8 @@ fn class_weights_multiply_the_odds() {
         ("class_weight.0=0.5,class_weight.1=2,scale_pos_weight=3", None, 12.0 / 9.0),
         ("class_weight=balanced,class_weight.1=4", None, 4.0),
     ] {
-        let mut params = parse(&format!("n_estimators=5,{given}"));
-        params.0.extend(positive.map(|label| ("dml.positive".to_string(), Value::Text(label.into()))));
+        let recipe = Recipe { positive: positive.map(String::from), ..Recipe::default() };
+        let params = recipe.apply(&parse(&format!("n_estimators=5,{given}")));
         let predicted = probabilities(run(&table, 2, &params, Workers::Steady).predict(&table.x));
         let found = predicted[[0, 1]] / predicted[[0, 0]];
         assert!((found / odds - 1.0).abs() < 0.01, "{given}: {found}");
