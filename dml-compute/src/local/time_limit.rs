@@ -55,9 +55,9 @@ fn climb(
     let stop = runner.cancelled;
     let mut ladder = request.budget_ladder()?;
     let first = table.spec(ladder[0].clone(), runner.engine)?;
-    ladder.extend(request.larger_budgets(first.rules()));
+    ladder.extend(request.larger_budgets());
     let keeps = |best: &LocalTraining, larger: &LocalTraining| {
-        keeps_smaller_budget(first.rules(), ranking_metric(&first), &best.metrics, &larger.metrics)
+        keeps_smaller_budget(ranking_metric(&first), &best.metrics, &larger.metrics)
     };
     let budget_of = |request: &TrainingRequest| request.options.budget.unwrap_or(1.0);
     let total: f64 = ladder.iter().map(budget_of).sum();

@@ -121,8 +121,7 @@ impl BaselineTally {
                     || is_relative
                     || scoring.objective.and_then(ObjectiveLoss::best_quantile).is_some() =>
             {
-                let resolves_zero =
-                    scoring.is_paired && scoring.objective.is_some_and(ObjectiveLoss::is_deviance);
+                let resolves_zero = scoring.objective.is_some_and(ObjectiveLoss::is_deviance);
                 value_bucket(truth, center, BUCKET_BITS, resolves_zero)
             }
             // Only the mean is needed.
@@ -152,7 +151,7 @@ impl BaselineTally {
             folds.push(tally.metrics(scoring));
             pooled.add(tally);
         }
-        if !scoring.is_pooled || folds.len() == 1 {
+        if folds.len() == 1 {
             return Some(scoring.report(&folds, pooled.weight()));
         }
         let mut metrics = pooled.metrics(scoring);

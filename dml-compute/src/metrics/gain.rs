@@ -52,7 +52,7 @@ impl GainTally {
         truth: f64,
         weight: Weight,
     ) {
-        if !scoring.is_paired || !truth.is_finite() {
+        if !truth.is_finite() {
             return;
         }
         let bucket = match scoring.task {
@@ -150,7 +150,7 @@ mod tests {
 
     #[test]
     fn the_margin_is_that_of_the_paired_t_test() {
-        let mut recipe = Recipe::current(Effort::Fast);
+        let mut recipe = Recipe::new(Effort::Fast);
         recipe.metric = Some("mae".into());
         let scoring = Scoring::new(Task::Regression, &[], &recipe.apply(&Params::default()));
         // The median is 0. In block k, the model gains k on the targets of -100 and 100, and nothing on the others.

@@ -12,9 +12,9 @@
 //! | RMSE, R² | delta method on mean squares |
 //! | ROC AUC | DeLong, DeLong and Clarke-Pearson (1988); with several classes, the mean of their standard errors, an upper bound on the standard error of the mean |
 //!
-//! Recipe 3 extends these by a [jackknife](super::jackknife).
+//! A training extends these by a [jackknife](super::jackknife).
 //!
-//! With several folds in earlier recipes, accuracy uses the Wilson interval for the rows of all folds. Every other metric uses a
+//! For the mean of several folds, accuracy uses the Wilson interval for the rows of all folds. Every other metric uses a
 //! Student's t interval for its mean over the folds, with the variance corrected for overlapping training
 //! sets (Nadeau and Bengio 2003, "Inference for the generalization error").
 //!
@@ -23,7 +23,7 @@
 //! A metric with zero variance (for example, if every score is perfect) gets no interval, because these
 //! approximations would claim certainty. The interval for accuracy always has a positive width. Macro F1, log
 //! loss and ROC AUC also get no interval if a class has fewer than 30 rows, because coverage would be far
-//! below 95%. From recipe 5, log loss needs only two classes with that many.
+//! below 95%. Log loss needs only two classes with that many.
 
 use dml_core::Metric;
 

@@ -41,19 +41,17 @@ fn has_spread_weights(blocks: &[PartTally]) -> bool {
     blocks.len() >= FEW_BLOCKS && unequal.contains(&total.effective_rows())
 }
 
-/// Returns the intervals of one test set in any recipe, or `None` unless its weights call for the jackknife.
+/// Returns the intervals of one test set, or `None` unless its weights call for the jackknife.
 pub(crate) fn weighted_intervals(
     scoring: &Scoring,
     blocks: Vec<PartTally>,
 ) -> Option<BTreeMap<String, [f64; 2]>> {
-    let mut scoring = scoring.clone();
-    scoring.jackknifes_weights = true;
-    let pooled = PartTally::new(&scoring).with_all(&blocks);
-    if !has_spread_weights(&blocks) || pooled.has_rare_class(&scoring) {
+    let pooled = PartTally::new(scoring).with_all(&blocks);
+    if !has_spread_weights(&blocks) || pooled.has_rare_class(scoring) {
         return None;
     }
-    let mut metrics = pooled.metrics(&scoring);
-    set_intervals(&mut metrics, &scoring, blocks, false, false);
+    let mut metrics = pooled.metrics(scoring);
+    set_intervals(&mut metrics, scoring, blocks, false, false);
     Some(metrics.interval)
 }
 
@@ -73,7 +71,7 @@ pub(super) fn set_intervals(
     let mut replicates = Vec::new();
     leave_each_out(scoring, &blocks, PartTally::new(scoring), &mut replicates);
     let count = blocks.len() as f64;
-    let overrules = scoring.jackknifes_weights && !has_rare_class && has_spread_weights(&blocks);
+    let overrules = !has_rare_class && has_spread_weights(&blocks);
     let factor = if is_cross_validation || blocks.len() < FEW_BLOCKS { WIDENING } else { 1.0 };
     for (name, &value) in &metrics.values {
         let [low, high] = match independent.get(name) {
@@ -133,7 +131,7 @@ mod tests {
 
     /// Returns the interval of the MAE, where each block has ten copies of one error.
     fn mae_interval(errors: &[f64], is_cross_validation: bool) -> Option<[f64; 2]> {
-        let params = Recipe::current(Effort::Fast).apply(&Params::default());
+        let params = Recipe::new(Effort::Fast).apply(&Params::default());
         let scoring = Scoring::new(Task::Regression, &[], &params);
         let mut tallies = vec![PartTally::new(&scoring); errors.len()];
         for (tally, error) in tallies.iter_mut().zip(errors) {
@@ -162,7 +160,7 @@ mod tests {
     /// a sum over its values.
     #[test]
     fn the_metrics_of_a_good_classifier_are_covered() {
-        let params = Recipe::current(Effort::Fast).apply(&Params::default());
+        let params = Recipe::new(Effort::Fast).apply(&Params::default());
         let scoring = Scoring::new(Task::Classification, &["0".into(), "1".into()], &params);
         let scores = Scores::Probabilities(array![[0.95, 0.05], [0.05, 0.95]]);
         let truth = [("roc_auc", 0.95), ("macro_f1", 0.95), ("mcc", 0.9), ("brier", 0.0475)];
@@ -201,7 +199,7 @@ mod tests {
         let heavy =
             |seed, row: u64| (if row.is_multiple_of(401) { 1e4 } else { 1.0 }, 2.0 * rng::uniform(seed, row));
         let scoring =
-            Scoring::new(Task::Regression, &[], &Recipe::current(Effort::Fast).apply(&Params::default()));
+            Scoring::new(Task::Regression, &[], &Recipe::new(Effort::Fast).apply(&Params::default()));
         let scores = Scores::Values(array![0.3]);
         for draw in [&exposure as &dyn Fn(u64, u64) -> (f64, f64), &heavy] {
             let reports = Vec::from_iter((0..100).map(|seed| {

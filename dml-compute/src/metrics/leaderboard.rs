@@ -1,4 +1,4 @@
-//! The metrics by which models with a recipe are ranked and shown.
+//! The metrics by which models are ranked and shown.
 
 use dml_core::{
     Metric::{
@@ -13,11 +13,11 @@ use super::{MAX_AUC_CLASSES, Report, leaderboard_columns, objective::ObjectiveLo
 /// The metrics that only a regression model with the matching objective reports.
 pub const OBJECTIVE_METRICS: [&str; 3] = [Pinball.name(), PoissonDeviance.name(), TweedieDeviance.name()];
 
-/// The deviances, which any regression model can be trained for from recipe 4.
+/// The deviances, which any regression model can be trained for.
 #[doc(hidden)]
 pub const DEVIANCES: [&str; 3] = [PoissonDeviance.name(), GammaDeviance.name(), TweedieDeviance.name()];
 
-/// Returns the metrics by which models with a recipe can be ranked, given the task, the class count and the
+/// Returns the metrics by which models can be ranked, given the task, the class count and the
 /// hyperparameters of each model. The default is first.
 ///
 /// The loss of a regression objective is listed only if all models have that objective, and is then the default.

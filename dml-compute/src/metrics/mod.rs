@@ -6,8 +6,8 @@
 //! NaN. It is omitted where it is undefined: R² for a constant target, AUC for a single class, and every
 //! metric for no rows.
 //!
-//! Models with a [`Recipe`](dml_core::Recipe) have further metrics, sample weights and decision thresholds. Their
-//! statistics are kept per part of the validation rows; see [`Assessment`](crate::engine::Assessment).
+//! A training has further metrics, sample weights and decision thresholds. Its statistics
+//! are kept per part of the validation rows; see [`Assessment`](crate::engine::Assessment).
 
 mod auc;
 mod baseline;
@@ -77,7 +77,6 @@ pub use paired::{PAIRED_BLOCKS, PairedDifference, paired_differences};
 pub use paired_panel::{MIN_PANEL, PanelValue, panel_differences, step_differences};
 pub(crate) use paired_tally::PairedTally;
 pub(crate) use part::PartTally;
-pub(crate) use permutation::add_loss;
 pub use permutation::{PermutationImportance, PermutationTally};
 pub use precision_recall::PrecisionRecallCurve;
 pub(crate) use ranking_loss::RankingLoss;

@@ -102,7 +102,7 @@ impl ModelObjective {
 fn trained_loss(params: &Params) -> Option<ObjectiveLoss> {
     let mut params = params.clone();
     // A portfolio tries the Poisson objective unasked, and still ranks by its own metric.
-    let is_portfolio = Recipe::from_params(&params).is_some_and(|recipe| recipe.effort != Effort::Fast);
+    let is_portfolio = Recipe::from_params(&params).effort != Effort::Fast;
     if is_portfolio && params.text("objective") == "poisson" {
         params.0.remove("objective");
     }

@@ -24,7 +24,7 @@ impl ObjectiveLoss {
         if let Some(power) = requested_power(params) {
             return Some(Self::Deviance { power });
         }
-        let metric = Recipe::from_params(params).and_then(|recipe| Metric::from_name(&recipe.metric?));
+        let metric = Recipe::from_params(params).metric.as_deref().and_then(Metric::from_name);
         let requested = metric.and_then(Self::from_metric);
         // Every model reports the MAE, so it need not displace the loss of the objective.
         requested.filter(|loss| loss.is_relative()).or(Self::from_objective(params)).or(requested)

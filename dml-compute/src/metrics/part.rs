@@ -18,7 +18,7 @@ use super::{
 };
 use crate::learner::Scores;
 
-/// The counterpart of [`Tally`](super::Tally) for models with a recipe. Losses are floating-point sums, so tallies must
+/// The counterpart of [`Tally`](super::Tally) with sample weights and all metrics. Losses are floating-point sums, so tallies must
 /// be merged in a fixed order.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum PartTally {
@@ -231,8 +231,7 @@ impl ClassStatistics {
         }
 
         let has_enough_rows = self.weights.has_enough_rows(classes);
-        let has_loss_intervals =
-            has_enough_rows || scoring.has_more_intervals && self.weights.has_two_large_classes();
+        let has_loss_intervals = has_enough_rows || self.weights.has_two_large_classes();
         for (metric, loss) in [(Metric::LogLoss, self.log_loss), (Metric::Brier, self.brier)] {
             let (loss, variance) = loss.estimate(total);
             let interval = interval::normal(metric, loss, variance);

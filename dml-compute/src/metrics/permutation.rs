@@ -6,12 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use dml_core::{Metric, Task};
-use ndarray::ArrayView1;
+use dml_core::Metric;
 use serde::{Deserialize, Serialize};
 
-use super::{SelectionLoss, classification::argmax, heading, report::primary_metric};
-use crate::learner::Scores;
+use super::{SelectionLoss, heading};
 
 /// Loss sums for some rows, unpermuted and with each feature permuted.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -20,7 +18,7 @@ pub struct PermutationTally {
     rows: u64,
     loss: f64,
     permuted: Vec<f64>,
-    /// The sum of the sample weights. It is sent separately, by the recipes that use it.
+    /// The sum of the sample weights. It is sent separately.
     #[serde(skip)]
     pub(crate) weight: f64,
 }
@@ -30,7 +28,7 @@ pub struct PermutationTally {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Permutation"))]
 pub struct PermutationImportance {
-    /// The metric in which importance is expressed: the model's loss, or before recipe 3 accuracy or RMSE.
+    /// The metric in which importance is expressed: the model's loss. Recipes 1 and 2 have accuracy or RMSE.
     pub metric: String,
     /// Number of sampled rows, over all folds.
     pub rows: u64,
@@ -63,7 +61,7 @@ impl PermutationImportance {
 }
 
 impl PermutationTally {
-    /// Records the [loss](add_loss) of some rows, unpermuted and with each feature permuted.
+    /// Records the loss of some rows, unpermuted and with each feature permuted.
     pub(crate) fn record(&mut self, rows: u64, loss: f64, permuted: Vec<f64>) {
         self.add(Self { rows, loss, permuted, weight: 0.0 });
     }
@@ -79,74 +77,41 @@ impl PermutationTally {
         self.permuted.iter_mut().zip(next.permuted).for_each(|(sum, loss)| *sum += loss);
     }
 
-    /// Returns the importance of each of `features`, or `None` if no rows were recorded.
-    pub(crate) fn importance(&self, task: Task, features: &[String]) -> Option<PermutationImportance> {
-        let rows = self.rows as f64;
-        let scale = |loss: f64| match task {
-            Task::Classification => loss / rows,
-            Task::Regression => (loss / rows).sqrt(),
-        };
-        self.differences(primary_metric(task), scale, features)
-    }
-
-    /// Like [`Self::importance`], for weighted sums of `loss`.
+    /// Returns the importance of each of `features`, or `None` if no rows were recorded. The sums are weighted ones of `loss`.
     pub(crate) fn loss_importance(
         &self,
         loss: SelectionLoss,
         features: &[String],
     ) -> Option<PermutationImportance> {
-        self.differences(loss.metric(), |sum| loss.to_metric(sum / self.weight), features)
-    }
-
-    fn differences(
-        &self,
-        metric: Metric,
-        scale: impl Fn(f64) -> f64,
-        features: &[String],
-    ) -> Option<PermutationImportance> {
+        let scale = |sum: f64| loss.to_metric(sum / self.weight);
         let worse = |loss: &f64| Some(scale(*loss) - scale(self.loss)).filter(|worse| worse.is_finite());
         let worse =
             features.iter().zip(&self.permuted).filter_map(|(name, loss)| Some((name.clone(), worse(loss)?)));
         (self.rows > 0).then(|| PermutationImportance {
-            metric: metric.name().into(),
+            metric: loss.metric().name().into(),
             rows: self.rows,
             worse: worse.collect(),
         })
     }
 }
 
-/// Returns `sum` plus the number of misclassified rows, or plus the squared errors. Rows are added one by one,
-/// so the result does not depend on how they are batched.
-pub(crate) fn add_loss(sum: f64, scores: &Scores, truth: ArrayView1<f64>) -> f64 {
-    match scores {
-        Scores::Probabilities(p) => {
-            let wrong = p.rows().into_iter().zip(truth).filter(|(row, class)| argmax(*row) as f64 != **class);
-            sum + wrong.count() as f64
-        }
-        Scores::Values(values) => {
-            values.iter().zip(truth).fold(sum, |sum, (value, truth)| sum + (value - truth) * (value - truth))
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use ndarray::{array, aview1};
-
     use super::*;
 
     #[test]
     fn importance_is_the_change_in_the_metric() {
         let mut tally = PermutationTally::default();
-        assert_eq!(tally.importance(Task::Regression, &["a".into()]), None);
+        assert_eq!(tally.loss_importance(SelectionLoss::Squared, &["a".into()]), None);
         tally.record(4, 4.0, vec![16.0, 4.0]);
         tally.record(4, 4.0, vec![16.0, 2.0]);
+        tally.weight = 8.0;
         let names = ["a".to_string(), "b".to_string()];
-        let rmse = tally.importance(Task::Regression, &names).unwrap();
+        let rmse = tally.loss_importance(SelectionLoss::Squared, &names).unwrap();
         assert_eq!((rmse.metric.as_str(), rmse.rows, rmse.worse["a"]), ("rmse", 8, 1.0));
         assert!(rmse.worse["b"] < 0.0);
-        let accuracy = tally.importance(Task::Classification, &names).unwrap();
-        assert_eq!((accuracy.worse["a"], accuracy.worse["b"]), (3.0, -0.25));
+        let log_loss = tally.loss_importance(SelectionLoss::Log, &names).unwrap();
+        assert_eq!((log_loss.worse["a"], log_loss.worse["b"]), (3.0, -0.25));
     }
 
     #[test]
@@ -158,12 +123,5 @@ mod tests {
         };
         let members = [(&member("rmse", 1.0), 3.0), (&member("rmse", 5.0), 1.0), (&member("mae", 70.0), 2.0)];
         assert_eq!(PermutationImportance::mean(&members), Some(member("rmse", 2.0)));
-    }
-
-    #[test]
-    fn the_loss_counts_wrong_rows_or_squares_errors() {
-        let p = Scores::Probabilities(array![[0.9, 0.1], [0.2, 0.8], [0.5, 0.5]]);
-        assert_eq!(add_loss(0.0, &p, aview1(&[0.0, 0.0, 1.0])), 2.0);
-        assert_eq!(add_loss(0.0, &Scores::Values(array![1.0, 4.0]), aview1(&[0.0, 2.0])), 5.0);
     }
 }

@@ -24,11 +24,10 @@ pub(crate) struct RankingLoss {
 impl RankingLoss {
     /// Returns the loss that stands for `metric`, or `None` if a [`SelectionLoss`](super::SelectionLoss) does.
     pub(crate) fn new(metric: &str, classes: &[String], params: &Params) -> Option<Self> {
-        let recipe = Recipe::from_params(params).filter(|recipe| recipe.rules().selects_by_ranking)?;
         let mut metric = Metric::from_name(metric).filter(|metric| !metric.is_loss())?;
         if ![Metric::RocAuc, Metric::AveragePrecision].contains(&metric) {
             // Only a tuned threshold turns a better order into better labels.
-            ThresholdGoal::of(recipe.threshold.as_ref())?;
+            ThresholdGoal::of(Recipe::from_params(params).threshold.as_ref())?;
             metric = ThresholdGoal::Metric(metric).ranking_metric()?;
         }
         let classes = Scoring::new(Task::Classification, classes, params).ranked_classes();

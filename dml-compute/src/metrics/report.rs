@@ -37,7 +37,7 @@ pub(super) fn primary_metric(task: Task) -> Metric {
 }
 
 /// Returns the metrics by which models can be ranked, given the task and class count. The primary one is
-/// first. Models with a recipe have [more](super::ranking_metrics).
+/// first. A training has [more](super::ranking_metrics).
 pub fn ranking(task: Task, classes: usize) -> &'static [&'static str] {
     const CLASSIFICATION: &[&str] =
         &[Accuracy.name(), BalancedAccuracy.name(), MacroF1.name(), LogLoss.name(), RocAuc.name()];
@@ -120,9 +120,8 @@ pub struct Confusion {
 pub struct Report {
     /// Number of evaluated rows, over all folds.
     pub rows: u64,
-    /// Metric values by name. With several folds, each is that of their pooled predictions, or before recipe 3
-    /// the mean over the folds. If only a sample of the test
-    /// rows was evaluated, `sample_fraction` is its share of them.
+    /// Metric values by name. With several folds, each is that of their pooled predictions, or for recipes 1 and 2
+    /// the mean over the folds. If only a sample of the test rows was evaluated, `sample_fraction` is its share of them.
     #[serde(flatten)]
     pub values: BTreeMap<String, f64>,
     /// The 95% confidence interval of each metric as `[low, high]`. The method depends on the metric and the recipe.

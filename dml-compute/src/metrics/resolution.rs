@@ -15,10 +15,10 @@ pub(crate) struct ScoreResolution(u32);
 impl ScoreResolution {
     pub(crate) const FULL: Self = Self(0);
 
-    /// Returns the resolution for this many classes and test rows. Unless `is_bounded`, it is the full one.
-    pub(crate) fn new(is_bounded: bool, classes: usize, rows: f64) -> Self {
+    /// Returns the resolution for this many classes and test rows.
+    pub(crate) fn new(classes: usize, rows: f64) -> Self {
         let is_large = (3..=MAX_AUC_CLASSES).contains(&classes) && rows * classes as f64 > MAX_FULL_SCORES;
-        if is_bounded && is_large { Self(classes.next_power_of_two().ilog2()) } else { Self::FULL }
+        if is_large { Self(classes.next_power_of_two().ilog2()) } else { Self::FULL }
     }
 
     /// Returns the maximum number of levels in a histogram.
@@ -45,14 +45,12 @@ mod tests {
     };
 
     #[test]
-    fn only_large_multiclass_evaluations_of_recipe_3_lose_resolution() {
-        for (is_bounded, classes, rows) in
-            [(false, 32, 1e9), (true, 2, 1e9), (true, 33, 1e9), (true, 32, 3e4)]
-        {
-            assert_eq!(ScoreResolution::new(is_bounded, classes, rows), ScoreResolution::FULL);
+    fn only_large_multiclass_evaluations_lose_resolution() {
+        for (classes, rows) in [(2, 1e9), (33, 1e9), (32, 3e4)] {
+            assert_eq!(ScoreResolution::new(classes, rows), ScoreResolution::FULL);
         }
         for classes in 3..=MAX_AUC_CLASSES {
-            let levels = ScoreResolution::new(true, classes, 1e9).levels();
+            let levels = ScoreResolution::new(classes, 1e9).levels();
             assert!(classes as f64 * levels <= ScoreResolution::FULL.levels());
         }
     }
@@ -79,7 +77,7 @@ mod tests {
             (tally.metrics(&scoring), postcard::to_allocvec(&tally).unwrap().len())
         };
         let (full, full_bytes) = evaluate(ScoreResolution::FULL);
-        let (lowest, bytes) = evaluate(ScoreResolution::new(true, MAX_AUC_CLASSES, 1e9));
+        let (lowest, bytes) = evaluate(ScoreResolution::new(MAX_AUC_CLASSES, 1e9));
         assert!(8 * bytes < full_bytes, "{bytes} of {full_bytes} bytes");
         for (name, tolerance) in
             [("accuracy", 0.0), ("log_loss", 0.0), ("roc_auc", 1e-4), ("average_precision", 3e-3)]

@@ -1,4 +1,4 @@
-//! The metrics of a model with a recipe, summarized over the parts of its validation rows.
+//! The metrics of a model, summarized over the parts of its validation rows.
 //!
 //! A part is a cross-validation fold, or a hashed share of a holdout. A choice that is made on validation rows, such as
 //! a threshold, is cross-fitted: each part is scored with the choice that is best on the other parts.
@@ -32,14 +32,6 @@ pub(crate) struct Scoring {
     /// See [`Model::decision_weights`](crate::Model::decision_weights).
     pub(crate) decision_weights: Vec<f64>,
     pub(super) objective: Option<ObjectiveLoss>,
-    /// `true` if the predictions of all folds are scored as one test set.
-    pub(crate) is_pooled: bool,
-    /// `true` if the model is compared with the baseline row by row.
-    pub(crate) is_paired: bool,
-    /// `true` if the jackknife may narrow the intervals of rows with unequal weights.
-    pub(crate) jackknifes_weights: bool,
-    /// `true` if a rare class among several leaves the losses their intervals, and so does a single validation time.
-    pub(crate) has_more_intervals: bool,
     has_threshold_curve: bool,
     pub(super) resolution: ScoreResolution,
 }
@@ -62,20 +54,16 @@ pub(crate) struct ValidationSummary {
 impl Scoring {
     /// Takes the recipe and the objective from `params`. `classes` is empty for regression.
     pub(crate) fn new(task: Task, classes: &[String], params: &Params) -> Self {
-        let recipe = Recipe::from_params(params).unwrap_or_default();
+        let recipe = Recipe::from_params(params);
         Self {
             task,
             classes: classes.len(),
             labels: classes.to_vec(),
             positive: positive_class(classes, recipe.positive.as_deref()),
-            has_threshold_curve: recipe.rules().has_extended_diagnostics && !recipe.is_nested,
+            has_threshold_curve: !recipe.is_nested,
             goal: ThresholdGoal::of(recipe.threshold.as_ref()),
             threshold: recipe.threshold,
             decision_weights: Vec::new(),
-            is_pooled: params.rules().pools_metrics,
-            is_paired: params.rules().pairs_with_baseline,
-            jackknifes_weights: params.rules().jackknifes_weights,
-            has_more_intervals: params.rules().has_more_intervals,
             resolution: ScoreResolution::FULL,
             objective: ObjectiveLoss::from_params(params).filter(|_| task == Task::Regression),
         }
@@ -124,34 +112,24 @@ impl Scoring {
         Metrics::summarize_weighted(folds, &self.labels, total.effective_rows())
     }
 
-    /// Summarizes the folds of a cross-validation by their means, or else the parts of a holdout as one test set.
-    pub(crate) fn summarize(
-        &self,
-        mut tallies: Vec<PartTally>,
-        is_cross_validation: bool,
-    ) -> ValidationSummary {
+    /// Summarizes the parts as one test set of independent rows.
+    pub(crate) fn summarize(&self, mut tallies: Vec<PartTally>) -> ValidationSummary {
         let tuned = self.cross_fit_threshold(&mut tallies, 1);
         let parts: Vec<Metrics> = tallies.iter().map(|tally| tally.metrics(self)).collect();
         let mut pooled = PartTally::new(self);
         tallies.into_iter().for_each(|tally| pooled.add(tally));
-        let report = match is_cross_validation {
-            true => self.report(&parts, pooled.weight()),
-            false => self.report(&[pooled.metrics(self)], pooled.weight()),
-        };
+        let report = self.report(&[pooled.metrics(self)], pooled.weight());
         self.with_curves(report, parts, tuned, pooled)
     }
 
     /// Summarizes parts that each have `blocks` consecutive tallies, one for each block of the [`jackknife`]. A fold has
-    /// blocks of its own, while the parts of a holdout share theirs. `blocks` must be 1 unless the scoring is pooled.
+    /// blocks of its own, while the parts of a holdout share theirs.
     pub(crate) fn summarize_blocks(
         &self,
         mut tallies: Vec<PartTally>,
         blocks: usize,
         is_cross_validation: bool,
     ) -> ValidationSummary {
-        if !self.is_pooled {
-            return self.summarize(tallies, is_cross_validation);
-        }
         let tuned = self.cross_fit_threshold(&mut tallies, blocks);
         let mut pooled = PartTally::new(self);
         let mut parts = Vec::new();

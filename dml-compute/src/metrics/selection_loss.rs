@@ -43,17 +43,15 @@ impl SelectionLoss {
     pub(crate) fn is_balanced(metric: Metric, recipe: &Recipe) -> bool {
         let is_mean_recall =
             metric == Metric::BalancedAccuracy || (metric == Metric::Recall && recipe.positive.is_none());
-        is_mean_recall
-            && recipe.rules().trains_for_metric
-            && recipe.threshold.is_none()
-            && recipe.decision_metric().is_none()
+        is_mean_recall && recipe.threshold.is_none() && recipe.decision_metric().is_none()
     }
 
     /// Gives all classes the same total weight if the metric [is balanced](Self::is_balanced). Otherwise the log loss
     /// would favor the models that neglect rare classes. `rows` has the class and the weight of each row.
     pub(crate) fn balance<'a>(metric: &str, params: &Params, rows: impl Iterator<Item = (f64, &'a mut f64)>) {
-        let known = Metric::from_name(metric).zip(Recipe::from_params(params));
-        if !known.is_some_and(|(metric, recipe)| Self::is_balanced(metric, &recipe)) {
+        if !Metric::from_name(metric)
+            .is_some_and(|metric| Self::is_balanced(metric, &Recipe::from_params(params)))
+        {
             return;
         }
         let mut classes: BTreeMap<u64, Vec<&mut f64>> = BTreeMap::new();
@@ -111,15 +109,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn classes_count_equally_for_a_mean_recall_from_recipe_3() {
+    fn classes_count_equally_for_a_mean_recall() {
         let weights = |metric: &str, recipe: Recipe| {
             let mut weights = [1.0_f64, 3.0, 1.0, 1.0];
             let rows = [0.0, 0.0, 1.0, 2.0].into_iter().zip(&mut weights);
             SelectionLoss::balance(metric, &recipe.apply(&Params::default()), rows);
             weights
         };
-        assert_eq!(weights("recall", Recipe::current(Effort::Best)), [0.5, 1.5, 2.0, 2.0]);
-        assert_eq!(weights("accuracy", Recipe::current(Effort::Best)), [1.0, 3.0, 1.0, 1.0]);
-        assert_eq!(weights("recall", Recipe::default()), [1.0, 3.0, 1.0, 1.0]);
+        assert_eq!(weights("recall", Recipe::new(Effort::Best)), [0.5, 1.5, 2.0, 2.0]);
+        assert_eq!(weights("accuracy", Recipe::new(Effort::Best)), [1.0, 3.0, 1.0, 1.0]);
+        let tuned = Recipe { metric: Some("recall".into()), ..Recipe::default() };
+        assert_eq!(weights("recall", tuned), [1.0, 3.0, 1.0, 1.0]);
     }
 }

@@ -1,4 +1,4 @@
-//! Tests of the metrics of models with a recipe. Expected values are from scikit-learn.
+//! Tests of the metrics of a training. Expected values are from scikit-learn.
 
 use dml_core::{Params, Recipe, Threshold, Value, rng};
 use ndarray::{Array1, Array2};
@@ -18,9 +18,7 @@ fn weight(i: usize) -> f64 {
 }
 
 fn options(positive: Option<&str>, threshold: Option<Threshold>) -> Params {
-    let mut recipe = Recipe::default();
-    recipe.positive = positive.map(Into::into);
-    recipe.threshold = threshold;
+    let recipe = Recipe { positive: positive.map(Into::into), threshold, ..Recipe::default() };
     recipe.apply(&Params::default())
 }
 
@@ -81,7 +79,7 @@ impl Rows {
         for (row, truth) in self.truth.iter().enumerate() {
             parts[row % 5].record(&scoring, &self.scores, row, *truth, self.weight(row));
         }
-        scoring.summarize(parts, false)
+        scoring.summarize(parts)
     }
 
     fn report(&self, params: &Params) -> Report {
@@ -190,7 +188,7 @@ fn regression_metrics_match_scikit_learn() {
 }
 
 #[test]
-fn equal_weights_give_the_metrics_and_intervals_of_a_model_without_a_recipe() {
+fn equal_weights_give_the_metrics_and_intervals_of_a_plain_tally() {
     for rows in [Rows::imbalanced(), Rows::counts()] {
         let mut tally = Tally::new(rows.scoring(&Params::default()).task, 2);
         tally.record(&rows.scores, ArrayView1::from(&rows.truth));

@@ -92,7 +92,7 @@ impl Model {
     fn outcomes(&self, rows: &RecordBatch) -> RecordBatch {
         let names = column_names(rows);
         let target = self.find_target(&names);
-        let weight = Recipe::from_params(&self.params).and_then(|recipe| recipe.weight);
+        let weight = Recipe::from_params(&self.params).weight;
         let weight = names.iter().position(|name| Some(*name) == weight.as_deref());
         let columns = Vec::from_iter(target.into_iter().chain(weight.filter(|_| weight != target)));
         let outcomes = rows.project(&columns).expect("the positions are those of the rows");

@@ -156,7 +156,7 @@ pub fn compare(
     }
     let (classes, positions) = merge_classes(models);
     result.notes.extend(check_classes(models, classes.len())?);
-    let recipes = models.map(|model| Recipe::from_params(&model.params).unwrap_or_default());
+    let recipes = models.map(|model| Recipe::from_params(&model.params));
     let positive_side = usize::from(recipes[1].positive.is_some());
     let positive = models[positive_side].positive_class().filter(|_| classes.len() == 2);
     let positive = positive.map(|class| positions[positive_side][class]);

@@ -58,7 +58,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         let unused =
             || WorkError::Input(format!("the model uses no feature '{feature}': choose one of its inputs"));
         let position = position.ok_or_else(unused)?;
-        let mut weight = Recipe::from_params(&model.params).and_then(|recipe| recipe.weight);
+        let mut weight = Recipe::from_params(&model.params).weight;
         let mut weights: Vec<f64> = Vec::new();
         let mut parts = Vec::new();
         for (seed, batch) in (0_u64..).zip(batches) {

@@ -33,7 +33,8 @@ pub(super) fn expected_features(model: &Model, loaded: &Loaded) -> Vec<usize> {
         Loaded::Ensemble(ensemble) => ensemble.members.iter().map(|(member, _)| member.model()).collect(),
         Loaded::External(_) | Loaded::Forecaster(_) => return Vec::new(),
     };
-    if members.iter().any(|member| member.is_imported() || !member.params.rules().lists_missing_features) {
+    if members.iter().any(|member| member.is_imported() || !member.params.provenance().lists_missing_features)
+    {
         return Vec::new();
     }
     let listed = members.iter().flat_map(|member| member.pipeline.sections.mostly_missing.iter().flatten());

@@ -98,12 +98,10 @@ impl Model {
     #[doc(hidden)]
     pub fn evaluate_scored(&self, batches: ScoredBatches) -> Result<Report, PredictError> {
         let Self { task, classes, params, .. } = self;
-        if let Some(recipe) = Recipe::from_params(params) {
-            return self.evaluate_with_recipe(batches, recipe.weight.as_deref());
+        if params.provenance().has_recipe || self.is_imported() {
+            return self.evaluate_with_recipe(batches, Recipe::from_params(params).weight.as_deref());
         }
-        if self.is_imported() {
-            return self.evaluate_with_recipe(batches, None);
-        }
+        // A stored model of recipe 1 keeps the metrics that its training reported.
         let all = [&classes[..], &[OTHER_CLASS.into()]].concat();
         let mut tallies = [classes, &all].map(|classes| Tally::new(*task, classes.len()));
         let mut has_others = false;
@@ -162,7 +160,7 @@ impl Model {
             scoring = scoring.with_unknown_class(OTHER_CLASS);
         }
         let effective_rows = weights.mean.map(|_| tally.weight().effective_rows());
-        let mut report = scoring.summarize(vec![tally], false).report;
+        let mut report = scoring.summarize(vec![tally]).report;
         if let Some(intervals) = weighted_intervals(&scoring, blocks) {
             report.interval = intervals;
         }

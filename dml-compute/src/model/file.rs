@@ -1,6 +1,6 @@
 //! Writes and verifies the native model file. The parent module describes its format.
 
-use dml_core::{Digest, Recipe};
+use dml_core::Digest;
 
 use super::{Model, ensemble::Ensemble};
 use crate::{error::WorkError, learners::trees::TreeEnsemble, table::InputFormats};
@@ -45,14 +45,14 @@ impl Model {
     fn format_version(&self, ensemble: Option<&Ensemble<Self>>) -> u16 {
         let members = ensemble.iter().flat_map(|ensemble| &ensemble.members).map(|(member, _)| member);
         let has_recipe = |model: &Self| {
-            Recipe::from_params(&model.params).is_some()
-                || model.pipeline.derived().iter().any(|all| !all.is_empty())
+            model.params.provenance().has_recipe || model.pipeline.derived().iter().any(|all| !all.is_empty())
         };
-        let is_extended =
-            |model: &Self| model.params.rules().has_model_sections || !model.pipeline.sections.is_empty();
-        if self.is_forecaster() && self.params.rules().adjusts_forecasts {
+        let is_extended = |model: &Self| {
+            model.params.provenance().has_model_sections || !model.pipeline.sections.is_empty()
+        };
+        if self.is_forecaster() && self.params.provenance().adjusts_forecasts {
             LATEST_VERSION
-        } else if members.clone().chain([self]).any(|model| model.params.rules().needs_model_file_7) {
+        } else if members.clone().chain([self]).any(|model| model.params.provenance().needs_model_file_7) {
             FOURTH_RECIPE_VERSION
         } else if members.clone().chain([self]).any(is_extended) {
             SECTIONS_VERSION

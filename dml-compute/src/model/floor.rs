@@ -22,7 +22,7 @@ const MAX_MULTIPLE: f64 = 2.0;
 /// Returns the lowest prediction of a model that is fitted to `targets`, or `None` if it has no bound.
 pub(crate) fn floor_for(kind: &str, params: &Params, targets: &TargetStats) -> Option<f64> {
     let TargetStats::Numbers(targets) = targets else { return None };
-    if !params.rules().keeps_amounts_nonnegative || targets.count == 0 || targets.min < 0.0 {
+    if targets.count == 0 || targets.min < 0.0 {
         return None;
     }
     let has_log_link =
@@ -39,9 +39,8 @@ pub(crate) fn floor_for(kind: &str, params: &Params, targets: &TargetStats) -> O
 pub(crate) fn ceiling_for(kind: &str, params: &Params, targets: &TargetStats) -> Option<f64> {
     let TargetStats::Numbers(targets) = targets else { return None };
     let applies = ["glm", TEXT_MODEL].contains(&kind)
-        && params.rules().keeps_amounts_nonnegative
         && requested_power(params).is_some()
-        && Recipe::from_params(params)?.effort != Effort::Fast;
+        && Recipe::from_params(params).effort != Effort::Fast;
     Some(MAX_MULTIPLE * targets.max).filter(|ceiling| applies && ceiling.is_finite() && *ceiling > 0.0)
 }
 
@@ -87,7 +86,7 @@ impl Model {
 }
 
 impl<M: Deref<Target = Model> + Sync> Predictor<M> {
-    /// Returns the value below which the model never predicts, if it has one. From recipe 4, a regression model has one if
+    /// Returns the value below which the model never predicts, if it has one. A regression model gets one if
     /// none of its training targets is negative. It is 0, unless the model was trained for a deviance without a log link.
     pub fn min_prediction(&self) -> Option<f64> {
         match &self.loaded {

@@ -27,7 +27,7 @@ impl Model {
     }
 
     pub(crate) fn load_forecaster(&self) -> Result<Forecaster, WorkError> {
-        let options = Recipe::from_params(&self.params).and_then(|recipe| recipe.forecast);
+        let options = Recipe::from_params(&self.params).forecast;
         let options = options
             .ok_or(WorkError::Corrupt { what: "a forecaster", why: "its options are invalid".into() })?;
         Forecaster::load(&self.learner, options, self.pipeline.sections.intervals.clone())
@@ -130,12 +130,11 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         forecaster: &Forecaster,
         batches: Batches,
     ) -> Result<(Report, Vec<Note>), PredictError> {
-        let rules = self.model.params.rules();
         let mut warning = None;
-        let (report, notes) = if rules.adjusts_forecasts {
+        let (report, notes) = if self.model.params.provenance().adjusts_forecasts {
             let mut scored = ScoredRows::new(forecaster);
             self.read_actuals(batches, |columns, actuals, errors| scored.add(columns, actuals, errors))?;
-            warning = scored.check(rules).map_err(refusal)?;
+            warning = scored.check(true).map_err(refusal)?;
             scored.report()
         } else {
             let mut scored = RowScores::new(forecaster);

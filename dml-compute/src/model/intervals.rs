@@ -35,15 +35,13 @@ impl Model {
                  coverage, or train with cross-validation or more rows",
                 intervals.rows
             ),
-            None if self.params.rules().calibrates => {
+            None if self.params.provenance().calibrates => {
                 "the model has no usable validation errors; use another final model of a training".into()
             }
             None if self.is_ensemble() => {
-                "this ensemble is not calibrated; train with recipe 3 or later and effort best instead".into()
+                "this ensemble is not calibrated; train with effort best instead".into()
             }
-            None => {
-                "the model was trained with an earlier recipe; train it again with recipe 3 or later".into()
-            }
+            None => "the model was trained with an earlier recipe; train it again".into(),
         };
         Err(PredictError::NoIntervals { reason })
     }

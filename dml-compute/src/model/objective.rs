@@ -9,8 +9,7 @@ use crate::metrics::ModelObjective;
 impl ModelObjective {
     /// Returns a model's objective. This may decode its trees or its members.
     pub fn of(model: &Model) -> Self {
-        let recipe = Recipe::from_params(&model.params);
-        if model.task != Task::Regression || recipe.is_some_and(|recipe| recipe.forecast.is_some()) {
+        if model.task != Task::Regression || Recipe::from_params(&model.params).forecast.is_some() {
             return Self::default();
         }
         if model.params.0.contains_key("library_objective") {

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use arrow_array::{ArrayRef, Float64Array, RecordBatch};
-use dml_core::Feature;
 use serde_json::{Value, json};
 
 use crate::{
@@ -134,7 +133,7 @@ fn formats_reach_the_final_model_at_every_effort() {
     });
     for effort in ["fast", "default", "best"] {
         let model = train(&file, &[("missing", "-999")], &["linear", "ridge"], effort);
-        assert_eq!((model.to_bytes()[8], model.params.feature_level()), (7, Feature::Recipe5.level()));
+        assert_eq!(model.to_bytes()[8], 7);
         let (rows, _) = model.reader(options(&[])).read_batch(file.as_bytes(), 1 << 20).unwrap();
         assert_eq!(encode(&rows), encode(&upload(&file, &[("missing", "-999")]).0));
         let x: ArrayRef = Arc::new(Float64Array::from(vec![Some(-999.0), None]));

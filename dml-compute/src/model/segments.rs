@@ -68,7 +68,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         }
         let model = self.model();
         let coverage = options.interval.or_else(|| model.default_coverage());
-        let weight_column = Recipe::from_params(&model.params).and_then(|recipe| recipe.weight);
+        let weight_column = Recipe::from_params(&model.params).weight;
         let mut weights = WeightReader::new(weight_column.as_deref());
         let mut requested = options.by.clone().map(|name| (name, SegmentTally::new(BREAKDOWN_BINS)));
         // The test for weak segments needs independent errors.

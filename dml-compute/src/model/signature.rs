@@ -38,8 +38,8 @@ impl Model {
     pub(super) fn pipeline_signature(&self) -> InputSignature {
         let is_derived = self.features.iter().any(|(name, _)| name.starts_with(FEATURE_SET_MARKER));
         let formats = if is_derived { InputFormats::default() } else { self.formats() };
-        let recipe = Recipe::from_params(&self.params).unwrap_or_default();
-        let has_local_times = recipe.rules().adjusts_forecasts
+        let recipe = Recipe::from_params(&self.params);
+        let has_local_times = recipe.provenance().adjusts_forecasts
             && recipe.time.as_ref().is_some_and(|time| !formats.column(time).has_zone());
         let has_stated_zone = recipe.timezone.is_some()
             || recipe.forecast.as_ref().is_some_and(|options| options.timezone.is_some() && !has_local_times);

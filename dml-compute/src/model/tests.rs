@@ -41,8 +41,7 @@ fn numbers(batch: &RecordBatch, name: &str) -> Vec<f64> {
 #[test]
 fn checks_of_chunks_merge_to_the_notes_and_metrics_of_one_scan() {
     let mut model = model();
-    let mut recipe = Recipe::default();
-    recipe.weight = Some("w".into());
+    let recipe = Recipe { weight: Some("w".into()), ..Recipe::default() };
     model.params = recipe.apply(&model.params);
     let predictor = Predictor::new(&model, &crate::Registry::default()).unwrap();
     // Each chunk has more unseen categories than are counted, and the frequent ones come after those.
@@ -518,8 +517,8 @@ fn corrupt_sections_are_errors_and_not_panics() {
 
 #[test]
 fn the_format_with_input_formats_is_golden() {
-    let mut recipe = Recipe::default();
-    recipe.formats = Some(r#"{"missing":["-999"],"decimal":"comma"}"#.into());
+    let formats = Some(r#"{"missing":["-999"],"decimal":"comma"}"#.into());
+    let recipe = Recipe { version: 2, formats, ..Recipe::default() };
     let with_formats = Model { params: recipe.apply(&Params::default()), ..model() };
     let golden = include_bytes!("../../tests/fixtures/formats-v5.dml");
     assert_eq!(with_formats.to_bytes(), golden);
@@ -546,7 +545,7 @@ fn the_section_with_intervals_is_golden() {
     ];
     let mut model = model();
     let coverage = |share| dml_core::IntervalCoverage::new(share).unwrap();
-    assert!(model.check_interval(coverage(0.5)).unwrap_err().to_string().contains("recipe 3"));
+    assert!(model.check_interval(coverage(0.5)).unwrap_err().to_string().contains("train it again"));
     model.pipeline.sections.intervals = Some(postcard::from_bytes(&section.concat()).unwrap());
     let model = Model::from_bytes(&model.to_bytes()).unwrap();
     assert!(model.check_interval(coverage(0.95)).unwrap_err().to_string().contains("needs 39"));

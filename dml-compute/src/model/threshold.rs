@@ -12,13 +12,13 @@ impl Model {
     /// Returns the index of the positive class, or `None` unless the model has two classes. It is the second class
     /// unless the training named the first.
     pub fn positive_class(&self) -> Option<usize> {
-        let recipe = Recipe::from_params(&self.params).unwrap_or_default();
+        let recipe = Recipe::from_params(&self.params);
         positive_class(&self.classes, recipe.positive.as_deref())
     }
 
     /// Returns the decision threshold, if the model has one.
     pub fn threshold(&self) -> Option<DecisionThreshold> {
-        let Threshold::Fixed(probability) = Recipe::from_params(&self.params)?.threshold? else {
+        let Threshold::Fixed(probability) = Recipe::from_params(&self.params).threshold? else {
             return None;
         };
         Some(DecisionThreshold { positive: self.positive_class()?, probability })
@@ -90,7 +90,7 @@ impl Model {
     }
 
     fn with_rule(mut self, positive: usize, threshold: Option<f64>) -> Self {
-        let mut recipe = Recipe::from_params(&self.params).unwrap_or_default();
+        let mut recipe = Recipe::from_params(&self.params);
         recipe.formats = self.params.formats().map(Into::into);
         recipe.threshold = threshold.map(Threshold::Fixed).or(recipe.threshold);
         recipe.positive = Some(self.classes[positive].clone());

@@ -1,6 +1,6 @@
 //! The budget of a training, and the sequence of budgets that meets a time limit.
 
-use dml_core::{Effort, ErrorCode, Note, Recipe, recipe::RecipeRules};
+use dml_core::{Effort, ErrorCode, Note, Recipe};
 
 use super::{PlanError, TrainingRequest};
 use crate::metrics::{self, Report};
@@ -9,7 +9,7 @@ const MIN_BUDGET: f64 = 0.01;
 const MAX_BUDGET: f64 = 100.0;
 
 /// The fractions of its budget with which a time-limited training runs in turn. The first stands for the smallest
-/// budget. The Python client has the same, for clusters that know no time limit.
+/// budget.
 const LADDER: [f64; 4] = [0.0, 0.0625, 0.25, 1.0];
 
 /// The budgets that follow the ladder if the request states none.
@@ -17,9 +17,8 @@ const LARGER_BUDGETS: [f64; 3] = [4.0, 16.0, MAX_BUDGET];
 
 /// Returns `true` if a time limit must keep the result with the metrics `best`, although a larger budget has finished. The
 /// validation splits do not depend on the budget, so both were scored on the same rows.
-pub fn keeps_smaller_budget(rules: RecipeRules, metric: &str, best: &Report, larger: &Report) -> bool {
-    rules.uses_whole_time_limit
-        && metrics::rank(metric, |name| best.get(name), |name| larger.get(name)).is_lt()
+pub fn keeps_smaller_budget(metric: &str, best: &Report, larger: &Report) -> bool {
+    metrics::rank(metric, |name| best.get(name), |name| larger.get(name)).is_lt()
 }
 
 /// Returns the notes of a time limit whose result has `budget`, and whose last finished training has `reached`.
@@ -43,8 +42,8 @@ impl TrainingRequest {
 
     /// Returns the requests with which a time limit goes on after the [ladder](Self::budget_ladder).
     #[doc(hidden)]
-    pub fn larger_budgets(&self, rules: RecipeRules) -> Vec<Self> {
-        let is_open = rules.uses_whole_time_limit && self.options.budget.is_none();
+    pub fn larger_budgets(&self) -> Vec<Self> {
+        let is_open = self.options.budget.is_none();
         LARGER_BUDGETS.into_iter().filter(|_| is_open).map(|budget| self.with_budget(budget)).collect()
     }
 
@@ -56,16 +55,15 @@ impl TrainingRequest {
     }
 
     /// Returns the budget, or an error if one is given that would be ignored.
-    pub(super) fn budget(&self, recipe: Option<&Recipe>) -> Result<f64, PlanError> {
+    pub(super) fn budget(&self, recipe: &Recipe) -> Result<f64, PlanError> {
         if self.time_limit.is_some() {
             let detail = "only a cluster or Trainer::train enforces a time limit: use one of them, or set a budget instead";
             return Err(PlanError::new(ErrorCode::BadRecipe, detail));
         }
-        let applies = self.models.is_empty()
-            && recipe.is_some_and(|recipe| recipe.rules().races && recipe.effort != Effort::Fast);
+        let applies = self.models.is_empty() && recipe.effort != Effort::Fast;
         if self.options.budget.is_some() && !applies {
-            let detail = "a budget or time limit scales the portfolio of effort default or best from recipe 3 on: remove it, or \
-                          remove models, ensemble, effort and recipe";
+            let detail = "a budget or time limit scales the portfolio of effort default or best: remove it, or remove \
+                          models, ensemble and effort";
             return Err(PlanError::new(ErrorCode::BadRecipe, detail));
         }
         self.valid_budget()

@@ -9,7 +9,7 @@ use super::{
 use crate::{
     Engine, Shape,
     learners::trees::ObjectiveKind,
-    metrics::{DEFAULT_TWEEDIE_POWER, deviance_metric, deviance_power, ranking_metrics},
+    metrics::{DEFAULT_TWEEDIE_POWER, deviance_metric, deviance_power},
 };
 
 const GLM: &str = "glm";
@@ -45,15 +45,6 @@ impl Deviance {
         let Some(given) = deviance_power(name).filter(|_| planner.task == Task::Regression) else {
             return Ok(None);
         };
-        if !recipe.rules().trains_for_deviance {
-            if ranking_metrics(planner.task, 0, named).contains(&name) {
-                return Ok(None);
-            }
-            let detail = format!(
-                "the metric '{name}' needs recipe 4, unless all models have its objective: remove the option recipe"
-            );
-            return Err(PlanError::new(ErrorCode::MetricUnknown, detail));
-        }
         if name.contains('=') && !TWEEDIE_POWERS.contains(&given) {
             let detail = format!(
                 "the power in '{name}' must be a number from 1.01 to 1.99: for 1 use poisson_deviance, and for 2 \
@@ -141,16 +132,6 @@ impl Deviance {
         );
         Err(PlanError::new(ErrorCode::MetricUnknown, detail).in_column(target))
     }
-}
-
-/// Rejects `objective=gamma` in a recipe whose workers may not know it.
-pub(super) fn check_objective(kind: &str, params: &Params) -> Result<(), PlanError> {
-    let is_gamma = kind == BOOSTING && ObjectiveKind::from_params(params) == ObjectiveKind::Gamma;
-    if is_gamma && !params.rules().has_fourth_options {
-        let detail = "objective=gamma needs recipe 4: remove it, or set recipe to 4";
-        return Err(PlanError::new(ErrorCode::BadRecipe, detail));
-    }
-    Ok(())
 }
 
 fn target_summary<'a>(planner: &Planner<'a>) -> Option<&'a Summary> {

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dml_core::{Column, Effort, Gap, Monotone, Recipe, Task, Threshold, recipe::RecipeFields};
+use dml_core::{Column, Effort, Gap, Monotone, Recipe, Task, Threshold};
 use serde::Serialize;
 
 use super::{NewRequirements, NewValidation};
@@ -87,13 +87,8 @@ dml_core::with_exhaustive_fields! {
         /// applies to the probability of the positive one. Only gradient boosting is then trained.
         #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
         pub monotone: BTreeMap<String, Monotone>,
-        /// The version of the training procedure. Defaults to 5. Version 1 is that of release 0.1.0, and has none of the
-        /// options `effort`, `weight`, `time`, `threshold` and `positive`.
-        #[serde(skip_serializing_if = "Option::is_none", default)]
-        #[cfg_attr(feature = "schema", schemars(range(min = 1, max = 5)))]
-        pub recipe: Option<u32>,
         /// The formats of the training file, as its upload reports them. The models read their input in these formats.
-        /// Defaults to those of the dataset's latest upload. Recipe 1 stores none.
+        /// Defaults to those of the dataset's latest upload.
         #[serde(skip_serializing_if = "Option::is_none", default)]
         pub formats: Option<InputFormats>,
         /// The formats that apply unless `formats` or a recipe among the hyperparameters decides.
@@ -164,7 +159,6 @@ impl FitOptions {
             threshold: _,
             positive: _,
             monotone: _,
-            recipe: _,
             formats: _,
             default_formats: _,
             requires: _,
@@ -220,7 +214,6 @@ impl FitOptions {
             threshold,
             positive: _,
             monotone: _,
-            recipe: _,
             formats: _,
             default_formats: _,
             requires: _,
@@ -231,75 +224,10 @@ impl FitOptions {
             || matches!(validation, Some(NewValidation::Folds(_)))
     }
 
-    /// Returns each option that recipe 1 lacks: its name, the first recipe that has it, and whether it is set.
-    fn later_options(&self) -> [(&'static str, u32, bool); 12] {
-        let Self {
-            task: _,
-            features: _,
-            group: _,
-            validation: _,
-            metric: _,
-            seed: _,
-            priority: _,
-            effort,
-            budget,
-            weight,
-            time,
-            gap,
-            timezone,
-            text,
-            fold_column,
-            validate_on,
-            threshold,
-            positive,
-            monotone,
-            recipe: _,
-            formats: _,
-            default_formats: _,
-            requires: _,
-        } = self;
-        [
-            ("effort", 2, effort.is_some()),
-            ("budget", 2, budget.is_some()),
-            ("weight", 2, weight.is_some()),
-            ("time", 2, time.is_some()),
-            ("threshold", 2, threshold.is_some()),
-            ("positive", 2, positive.is_some()),
-            ("fold_column", 4, fold_column.is_some()),
-            ("validate_on", 4, validate_on.is_some()),
-            ("monotone", 4, !monotone.is_empty()),
-            ("gap", 5, gap.is_some()),
-            ("timezone", 5, timezone.is_some()),
-            ("text", 5, !text.is_empty()),
-        ]
-    }
-
-    /// Returns the name of an option that is set and that recipe `version` lacks.
-    #[doc(hidden)]
-    pub fn first_option_after(&self, version: u32) -> Option<&'static str> {
-        let mut all = self.later_options().into_iter();
-        all.find_map(|(name, first, is_set)| (is_set && first > version).then_some(name))
-    }
-
-    /// Returns the first recipe that has all options that are set.
-    #[doc(hidden)]
-    pub fn first_recipe(&self) -> u32 {
-        let set = self.later_options().into_iter().filter(|(_, _, is_set)| *is_set);
-        let combination = (self.time.is_some() && self.group.is_some()).then_some(4);
-        set.map(|(_, first, _)| first).chain(combination).max().unwrap_or(1)
-    }
-
-    /// Returns the first recipe that has the option with this name.
-    #[doc(hidden)]
-    pub fn first_recipe_of(option: &str) -> u32 {
-        let mut all = Self::default().later_options().into_iter();
-        all.find_map(|(name, first, _)| (name == option).then_some(first)).unwrap_or(1)
-    }
-
-    /// Sets the options that lead to `recipe`, except its version and its metric.
+    /// Sets the options that lead to `recipe`, except its metric.
     #[doc(hidden)]
     pub fn copy_recipe(&mut self, recipe: Recipe) {
-        let RecipeFields {
+        let Recipe {
             effort,
             weight,
             time,
@@ -311,14 +239,14 @@ impl FitOptions {
             positive,
             monotone,
             formats,
-            // Callers differ in these.
-            version: _,
+            // Callers differ in this.
             metric: _,
             // These are not among the options.
+            version: _,
             race: _,
             is_nested: _,
             forecast: _,
-        } = recipe.into_fields();
+        } = recipe;
         self.effort = Some(effort);
         self.weight = weight;
         self.time = time;
@@ -364,8 +292,6 @@ macro_rules! with_recipe_fields {
             timezone: Option<String>,
             /// The features that are free text, however often their values repeat.
             text: Option<Vec<String>>,
-            /// The version of the training procedure. Defaults to 5.
-            recipe: Option<u32>,
             /// The formats of the training file. Defaults to those of the dataset's latest upload.
             formats: Option<$crate::table::InputFormats>,
             $($after)*
@@ -391,7 +317,6 @@ macro_rules! with_recipe_fields {
                     threshold: self.threshold.clone(),
                     positive: self.positive.clone(),
                     monotone: self.monotone.clone().unwrap_or_default(),
-                    recipe: self.recipe,
                     formats: self.formats.clone(),
                     effort: None,
                     budget: None,

@@ -4,7 +4,7 @@ use dml_core::{
     Column, ColumnType, Dataset, Digest, Effort, ErrorCode, ForecastOptions, Metric, ModelSpec, Params, Plan,
     Recipe, Summary, Task, TrainingSpec, Validation,
     job::LearningProblem,
-    recipe::{Aggregate, FORECASTER, Frequency, Gaps, RecipeFields},
+    recipe::{Aggregate, FORECASTER, Frequency, Gaps},
 };
 
 use super::{FitOptions, NewValidation, PlanError, TrainingRequest, options::used_formats};
@@ -30,14 +30,12 @@ pub(super) fn plan(
     request: &TrainingRequest,
     dataset_id: Digest,
     dataset: &Dataset,
-    recipe: Option<&Recipe>,
+    recipe: &Recipe,
     mut options: ForecastOptions,
 ) -> Result<TrainingSpec, PlanError> {
-    let recipe = recipe.filter(|recipe| recipe.rules().has_fourth_options);
-    let mut recipe = recipe.ok_or_else(|| invalid("a forecast needs recipe 4: set recipe to 4"))?.clone();
+    let mut recipe = recipe.clone();
     check_other_options(request, &recipe)?;
     options.timezone = recipe.timezone.take().or(options.timezone);
-    let is_adjusted = recipe.rules().adjusts_forecasts;
     if !(1..=MAX_HORIZON).contains(&options.horizon) {
         return Err(invalid(format!("a forecast needs a horizon from 1 to {MAX_HORIZON} steps")));
     }
@@ -63,22 +61,14 @@ pub(super) fn plan(
         options.time_of_day = Some(time_of_day.trim().into());
         time = date.trim().into();
     }
-    if !is_adjusted
-        && (options.aggregate.is_some() || options.until.is_some() || options.time_of_day.is_some())
-    {
-        return Err(invalid("aggregate, until and a time in two columns need recipe 5: remove the recipe"));
-    }
     if matches!(options.aggregate, Some(Aggregate::Sum | Aggregate::Count)) {
         options.gaps.get_or_insert(Gaps::Zero);
     }
     let roles = resolve_roles(dataset, &request.target, &mut time, &mut options)?;
     let time_format = time_format(request, &recipe, &time);
-    let notation = match is_adjusted {
-        true => Notation::of_table(dataset, &time, &options, &time_format).map_err(invalid)?,
-        false => Notation::default(),
-    };
+    let notation = Notation::of_table(dataset, &time, &options, &time_format).map_err(invalid)?;
     let column = dataset.column(&time).expect("the roles are columns");
-    if is_adjusted && options.timezone.is_none() && column.r#type == ColumnType::DateTime {
+    if options.timezone.is_none() && column.r#type == ColumnType::DateTime {
         options.timezone = time_format.time_zone().map(Into::into);
     }
     check_time(column, &options, notation)?;
@@ -116,7 +106,7 @@ pub(super) fn plan(
     recipe.metric = (metric == Metric::Rmse).then(|| metric.name().into());
     recipe.forecast = Some(options);
     recipe.formats = used_formats(&recipe, dataset, &problem)?;
-    if is_adjusted && time_format.has_zone() && !time_format.has_utc_offsets() {
+    if time_format.has_zone() && !time_format.has_utc_offsets() {
         // Other models store no format for UTC, but a forecaster must tell it from local time.
         let mut formats = recipe.formats.as_deref().and_then(InputFormats::from_json).unwrap_or_default();
         formats.set_column(&time, column.r#type, ValueFormat::in_utc());
@@ -166,12 +156,11 @@ fn check_other_options(request: &TrainingRequest, recipe: &Recipe) -> Result<(),
         priority: _,
         time: _,
         timezone: _,
-        recipe: _,
         formats: _,
         default_formats: _,
         requires: _,
     } = &request.options;
-    let RecipeFields {
+    let Recipe {
         weight,
         fold_column,
         threshold,
@@ -188,7 +177,7 @@ fn check_other_options(request: &TrainingRequest, recipe: &Recipe) -> Result<(),
         is_nested: _,
         formats: _,
         forecast: _,
-    } = recipe.clone().into_fields();
+    } = recipe;
     let is_other =
         |model: &super::NewModel| model.kind != FORECASTER || !model.params.hyperparameters().0.is_empty();
     let all = [

@@ -35,7 +35,7 @@ pub fn ranking_metric(spec: &TrainingSpec) -> &str {
     spec.metric.as_deref().unwrap_or(metrics::primary(spec.problem.task))
 }
 
-/// Returns the metric that ranks models with a recipe if the request states none.
+/// Returns the metric that ranks the models if the request states none.
 pub fn default_metric(task: Task, recipe: &Recipe, models: &[&Params], is_named: bool) -> &'static str {
     // With a threshold, accuracy would mostly measure where the threshold lies. Log loss rates the probabilities that
     // it applies to, and is less noisy than the metric that it may be tuned for.
@@ -68,7 +68,7 @@ impl Leaderboard {
 
         let is_decided = statuses.iter().all(|status| status.report.is_some() || status.state.is_final());
         let winner =
-            order.iter().copied().find(is_contender).filter(|_| is_decided && spec.recipe().is_some());
+            order.iter().copied().find(is_contender).filter(|_| is_decided && spec.provenance().has_recipe);
         let contenders: Vec<&Assessment> = (0..spec.candidate_count())
             .filter(is_contender)
             .filter_map(|index| reports[index].as_ref()?.assessment.as_ref())
@@ -119,7 +119,7 @@ pub struct StoredReport {
     pub importance: Option<BTreeMap<String, f64>>,
     pub permutation: Option<PermutationImportance>,
     pub curves: Option<Curves>,
-    /// The metrics and what recipe 2 adds to them, without the three fields above.
+    /// The metrics with their details, without the three fields above. Recipe 1 has only metrics.
     pub assessment: Option<Assessment>,
 }
 

@@ -13,13 +13,13 @@ use std::{
 
 use arrow_array::RecordBatch;
 use bytes::Bytes;
-use dml_core::{Dataset, Digest, Effort, ErrorCode, Training, TrainingSpec, capabilities::ModelKind};
+use dml_core::{Dataset, Digest, Effort, ErrorCode, Job, Training, TrainingSpec, capabilities::ModelKind};
 
 use super::{
     NEVER_CANCELLED, NewValidation, PlanError, Runner, TrainingRequest,
     leaderboard::{Leaderboard, StoredReport},
     metric_notes::best_model_notes,
-    notes::{dataset_notes, race_note, result_notes, survey_notes, warnings_first},
+    notes::{dataset_notes, race_note, result_notes, survey_notes, target_column_notes, warnings_first},
     own_validation::{JoinedTable, table_signature},
     training::NO_VALIDATION,
     type_notes::type_notes,
@@ -209,11 +209,11 @@ impl LocalTable {
             Some(features) => self.store_sparse(features, request.options.task)?,
             None => self.store(numbered_key),
         };
-        // With cross-validation, which every recipe has, the last split has all rows.
+        // With cross-validation, the last split has all rows.
         request.options.validation = Some(NewValidation::Folds(2));
         let spec = self.plan(request.clone(), runner.engine, &dataset)?;
         let recipe = spec.recipe();
-        if recipe.as_ref().is_some_and(|recipe| recipe.has_final_stage()) {
+        if recipe.has_final_stage() {
             return Err(needs_validation("tuning for this threshold or metric"));
         }
         let stored = self.sparse.as_ref().map(|features| sparse::without_features(&spec, &dataset, features));
@@ -226,12 +226,10 @@ impl LocalTable {
         let repeats =
             |features: &Arc<SparseFeatures>| features.repeats_note(&spec.problem, &spec.models[0].params);
         let mut notes = Vec::from_iter(self.sparse.as_ref().and_then(repeats));
-        if let Some(survey) = survey {
-            notes.extend(Survey::from_bytes(&inputs.blob(survey)?).map_err(PlanError::internal)?.notes());
-        }
+        notes.extend(Survey::from_bytes(&inputs.blob(survey)?).map_err(PlanError::internal)?.notes());
         // Of the notes that follow from the recipe, only warnings concern a model that is not validated.
-        let plain = dataset_notes(&dataset, &spec, None);
-        let all = dataset_notes(&dataset, &spec, recipe.as_ref());
+        let plain = target_column_notes(&dataset, &spec.problem);
+        let all = dataset_notes(&dataset, &spec, &recipe);
         notes.extend(all.into_iter().filter(|note| note.warning || plain.contains(note)));
         notes.extend(type_notes(&request, &spec, &dataset, self.notes()));
         Ok((Model::from_bytes(&inputs.blob(model)?)?, warnings_first(notes)))
@@ -291,7 +289,7 @@ impl ChunkSink for InterruptibleSink<'_> {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct LocalTraining {
-    /// The training's ID. A cluster gives it the same one, unless it has to shard a model for lack of memory.
+    /// The training's ID. A cluster gives it the same one, unless it has to adapt the training to its memory.
     pub id: Digest,
     /// The best model. For a request with `ensemble`, it is the best member.
     pub model: Model,
@@ -339,7 +337,7 @@ impl LocalTraining {
             return Err(PlanError::new(ErrorCode::NoModelYet, message));
         };
         let metrics = leaderboard.report(index).cloned().unwrap_or_default();
-        let survey = training.spec.survey_id(id).and_then(|survey| jobs.get(&survey)?.result());
+        let survey = jobs.get(&training.spec.survey_id(id)).and_then(Job::result);
         let mut notes = collect_notes(&training.spec, &leaderboard, survey, inputs)?;
         if let Some(shortlist) = training.spec.shortlist_id(id).and_then(|job| jobs.get(&job)?.result()) {
             notes.extend(race_note(&training.spec, &inputs.blob(shortlist)?)?);
@@ -361,7 +359,7 @@ fn collect_notes(
         let survey = Survey::from_bytes(&inputs.blob(survey)?).map_err(PlanError::internal)?;
         notes.extend(survey_notes(spec, &survey, Some(leaderboard)));
     }
-    notes.extend(dataset_notes(&*inputs.dataset(spec.problem.dataset)?, spec, spec.recipe().as_ref()));
+    notes.extend(dataset_notes(&*inputs.dataset(spec.problem.dataset)?, spec, &spec.recipe()));
     notes.extend(best_model_notes(spec, leaderboard));
     for (model, status) in spec.models.iter().zip(&leaderboard.statuses) {
         if let Some(error) = &status.error {

@@ -1,4 +1,4 @@
-//! The objectives, class weights and decision rules that follow from the ranking metric in recipe 3.
+//! The objectives, class weights and decision rules that follow from the ranking metric.
 
 use dml_core::{ErrorCode, Metric, Params, Recipe, Summary, Task, Threshold, TrainingSpec, Value};
 
@@ -30,11 +30,10 @@ impl MetricDefaults {
     /// hyperparameters of the models that the request names.
     pub(super) fn resolve(
         planner: &Planner<'_>,
-        recipe: Option<&mut Recipe>,
+        recipe: &mut Recipe,
         named: &[Params],
         allows_threshold: bool,
     ) -> Result<Self, PlanError> {
-        let Some(recipe) = recipe else { return Ok(Self::default()) };
         // A repeated request states the metric that the first one implied, and must get the same recipe.
         let name = planner.options.metric.as_deref().unwrap_or(ranking_metrics(planner.task, 2, named)[0]);
         if let Some(deviance) = Deviance::resolve(planner, recipe, name, named)? {
@@ -45,13 +44,6 @@ impl MetricDefaults {
         recipe.metric = None;
         let Some(metric) = Metric::from_name(name) else { return Ok(Self::default()) };
         let objective = ObjectiveKind::for_metric(metric).filter(|_| planner.task == Task::Regression);
-        if !recipe.rules().trains_for_metric {
-            if objective.is_some_and(ObjectiveKind::is_relative) {
-                let detail = format!("the metric '{metric}' needs recipe 3: remove the option recipe");
-                return Err(PlanError::new(ErrorCode::MetricUnknown, detail));
-            }
-            return Ok(Self::default());
-        }
         if let Some(objective) = objective {
             check_target(planner, metric, objective)?;
             recipe.metric = Some(name.into());
@@ -86,10 +78,8 @@ impl MetricDefaults {
     ) -> Params {
         let is_monotone =
             params.0.keys().chain(searched.iter().copied()).any(|name| name.starts_with("monotone."));
-        let needs_histograms = is_monotone || params.int("shards") > 1;
-        let objective = self
-            .objective
-            .map(|objective| if needs_histograms { objective.approximation() } else { objective });
+        let objective =
+            self.objective.map(|objective| if is_monotone { objective.approximation() } else { objective });
         let own_objective = objective.unwrap_or_else(|| ObjectiveKind::from_params(&params));
         if let Some((name, power)) =
             self.deviance.and_then(|deviance| deviance.power_param(kind, own_objective))
@@ -114,8 +104,8 @@ impl MetricDefaults {
 }
 
 impl TrainingRequest {
-    /// Replaces the default objectives in this request's `spec` that keep a booster from being sharded, but none that the
-    /// request states. Returns `true` if there were any.
+    /// Replaces the default objectives in this request's `spec` that keep a booster's rows from going to disk, but none
+    /// that the request states. Returns `true` if there were any.
     #[doc(hidden)]
     pub fn make_shardable(&self, spec: &mut TrainingSpec) -> bool {
         let is_default = self.models.iter().all(|model| !model.params.0.contains_key(OBJECTIVE));
@@ -133,8 +123,7 @@ impl TrainingRequest {
 
 /// Returns a note if the models are ranked by a metric that they are not trained for.
 pub(super) fn metric_note(spec: &TrainingSpec, recipe: &Recipe) -> Option<Note> {
-    let name =
-        spec.metric.as_deref().filter(|_| recipe.rules().trains_for_metric && recipe.threshold.is_none())?;
+    let name = spec.metric.as_deref().filter(|_| recipe.threshold.is_none())?;
     let metric = Metric::from_name(name)?;
     if let Some(exact) = ObjectiveKind::for_metric(metric).filter(|objective| objective.renews_leaves()) {
         let nearest = exact.approximation().name();
@@ -223,8 +212,6 @@ mod tests {
             assert!(chosen.metrics.values[metric] < squared.metrics.values[metric], "{metric}");
             assert_eq!(train(skewed, json!({"models": with(objective)})).unwrap().id, chosen.id);
         }
-        let earlier = train(skewed, json!({"metric": "mae", "recipe": 2})).unwrap();
-        assert!(!earlier.model.params.0.contains_key(OBJECTIVE));
     }
 
     #[test]
@@ -234,7 +221,6 @@ mod tests {
             |request| train(rare, request).unwrap().model.threshold().map(|rule| rule.probability);
         assert!(threshold(json!({"metric": "f1"})).unwrap() < 0.4);
         assert_eq!(threshold(json!({"metric": "f1", "threshold": 0.7})), Some(0.7));
-        assert_eq!(threshold(json!({"metric": "f1", "recipe": 2})), None);
         let request = json!({"metric": "balanced_accuracy", "task": "classification"});
         let multiclass = train(|row| (row % 3) as f64, request).unwrap();
         assert_eq!(multiclass.model.decision_weights().len(), 3);
@@ -261,31 +247,30 @@ mod tests {
         let searched =
             plan("mape", json!([{"kind": BOOSTING, "space": {"objective": ["huber", "poisson"]}}]));
         assert!(!searched.0.contains_key(OBJECTIVE));
-        assert_eq!(Recipe::from_params(&searched).unwrap().metric.as_deref(), Some("mape"));
+        assert_eq!(Recipe::from_params(&searched).metric.as_deref(), Some("mape"));
     }
 
     #[test]
-    fn only_a_default_objective_gives_way_to_shards() {
+    fn only_a_default_objective_gives_way_to_rows_on_disk() {
         let engine = Engine::new(Registry::default());
         let mut dataset = Arc::unwrap_or_clone(skewed_dataset());
         dataset.rows *= 50_000;
         dataset.chunks[0].rows *= 500;
         dataset.chunks = vec![dataset.chunks.clone(); 100].concat();
         let plan = |params: Json| {
-            let request = json!({"dataset": "table", "target": "y", "metric": "mae", "models": booster(params), "recipe": 4});
+            let request =
+                json!({"dataset": "table", "target": "y", "metric": "mae", "models": booster(params)});
             let request: TrainingRequest = serde_json::from_value(request).unwrap();
             (request.plan(&engine, &dataset).unwrap(), request)
         };
-        let (sharded, _) = plan(json!({"shards": 4}));
-        assert_eq!((sharded.models[0].params.text(OBJECTIVE), sharded.models[0].plan.units), ("huber", 4));
-
         let (mut spec, request) = plan(json!({}));
         let estimator = engine.memory_estimator(&dataset, 2);
         let budget = estimator.fit(&spec, &spec.models[0]) / 2;
-        assert_eq!(estimator.sharded_plan(&spec, &spec.models[0], budget), None);
+        let spilling = engine.memory_estimator(&dataset, 2).spilling();
+        assert!(spilling.fit(&spec, &spec.models[0]) > budget);
         assert!(request.make_shardable(&mut spec));
-        assert!(estimator.sharded_plan(&spec, &spec.models[0], budget).is_some());
-        assert!(metric_note(&spec, &spec.recipe().unwrap()).unwrap().message.contains("approximates mae"));
+        assert!(spilling.fit(&spec, &spec.models[0]) <= budget);
+        assert!(metric_note(&spec, &spec.recipe()).unwrap().message.contains("approximates mae"));
 
         let (mut spec, request) = plan(json!({"objective": "absolute_error"}));
         assert!(!request.make_shardable(&mut spec));
@@ -336,13 +321,10 @@ mod tests {
     }
 
     #[test]
-    fn unsuitable_targets_and_recipes_are_rejected() {
+    fn unsuitable_targets_and_hyperparameters_are_rejected() {
         for (request, words) in [
             (json!({"metric": "mape"}), "always positive"),
             (json!({"metric": "rmsle"}), "never negative"),
-            (json!({"metric": "rmsle", "recipe": 2}), "recipe 3"),
-            (json!({"models": [{"kind": "neural_network"}], "recipe": 2}), "recipe 3"),
-            (json!({"models": booster(json!({"linear_trend": true})), "recipe": 2}), "recipe 3"),
             (json!({"models": booster(json!({"linear_trend": true, "monotone.x": 1}))}), "linear_trend"),
         ] {
             let error = train(|row| noise(row, 1), request).unwrap_err().to_string();

@@ -31,7 +31,7 @@ pub(super) fn best_model_notes(spec: &TrainingSpec, leaderboard: &Leaderboard) -
     if leaderboard.baseline().is_none() && ranking_metric(spec) == Metric::Accuracy.name() {
         notes.extend(majority_class(report));
     }
-    let recipe = spec.recipe().unwrap_or_default();
+    let recipe = spec.recipe();
     let is_undecided = recipe.threshold.is_none() && spec.ensemble.is_none();
     let is_random_holdout = matches!(spec.validation, Validation::Holdout(_))
         && recipe.time.is_none()

@@ -2,11 +2,10 @@
 //!
 //! Both use this code, so [`Trainer`](crate::Trainer) gives the same training ID and the same model as `dml train`.
 
-mod boosting_params;
 mod budget;
+mod class_weights;
 mod deviance;
 mod error;
-mod fifth_options;
 mod fit_options;
 mod forecast;
 mod leaderboard;
@@ -20,13 +19,14 @@ mod own_validation;
 mod periods;
 mod planner;
 mod rare_class;
-mod request_body;
 mod runner;
 mod simplify;
 mod space;
+mod stated_recipe;
 mod study;
 mod study_request;
 mod threshold;
+mod time_and_text;
 mod time_limit;
 mod time_zone;
 mod training;
@@ -43,11 +43,9 @@ pub(crate) use local::LocalTable;
 pub use local::{LocalTraining, train};
 pub(crate) use runner::{NEVER_CANCELLED, Runner};
 pub use space::{NewSpace, ParamSetting};
-pub use study_request::{NewStudy, StudyRequest};
+pub use study_request::StudyRequest;
 pub use time_limit::TimeLimit;
-pub use training_request::{
-    NewEnsemble, NewModel, NewRequirements, NewTraining, NewValidation, TrainingRequest,
-};
+pub use training_request::{NewEnsemble, NewModel, NewRequirements, NewValidation, TrainingRequest};
 
 /// The parts that the services of a cluster share with this module. They are not a stable API.
 #[doc(hidden)]
@@ -59,11 +57,9 @@ pub mod internal {
         metric_notes::{class_notes, majority_class},
         monotone::unshared_constraint_note,
         notes::{dataset_notes, race_note, result_notes, survey_notes, warnings_first},
-        options::RequestedRecipe,
         own_validation::{JoinedTable, VALIDATION_COLUMN, table_signature},
         periods::{ValidationPeriod, validation_periods},
         planner::{needs_regression, resolve_task},
-        request_body::object_or_array,
         runner::Runner,
         training::MAX_MEMBERS,
         type_notes::{inferred_task_note, numeric_text_notes, type_notes},

@@ -1,6 +1,6 @@
 //! The notes of a training or study: on its columns, and on its results.
 
-use dml_core::{Dataset, Recipe, Remedy, TrainingSpec, Validation, sort::SharedSort};
+use dml_core::{Dataset, Recipe, Remedy, TrainingSpec, Validation, job::LearningProblem, sort::SharedSort};
 
 use super::{
     leaderboard::{Leaderboard, ranking_metric},
@@ -28,8 +28,15 @@ const MIN_VALIDATION_GROUPS: f64 = 30.0;
 const MIN_RELIANCE: f64 = 0.05;
 
 /// Returns the notes that follow from the statistics of the target and the features.
-pub fn dataset_notes(dataset: &Dataset, spec: &TrainingSpec, recipe: Option<&Recipe>) -> Vec<Note> {
-    let problem = &spec.problem;
+pub fn dataset_notes(dataset: &Dataset, spec: &TrainingSpec, recipe: &Recipe) -> Vec<Note> {
+    let mut notes = target_column_notes(dataset, &spec.problem);
+    notes.extend(option_notes(dataset, spec, recipe));
+    notes.retain(|note| recipe.provenance().has_note(&note.code));
+    notes
+}
+
+/// Returns the notes on the values of the target, which hold for any recipe and validation.
+pub(super) fn target_column_notes(dataset: &Dataset, problem: &LearningProblem) -> Vec<Note> {
     let target = dataset.column(&problem.target).into_iter();
     let mut notes: Vec<Note> = target.flat_map(|target| target_notes(target, problem.task)).collect();
     if let Some(target) = dataset.column(&problem.target).filter(|target| target.nulls > 0) {
@@ -41,22 +48,26 @@ pub fn dataset_notes(dataset: &Dataset, spec: &TrainingSpec, recipe: Option<&Rec
         );
         notes.push(Note::info("target-missing", message));
     }
+    notes
+}
+
+/// Returns the notes on how the recipe's options suit the table.
+fn option_notes(dataset: &Dataset, spec: &TrainingSpec, recipe: &Recipe) -> Vec<Note> {
+    let problem = &spec.problem;
     if spec.is_forecast() {
-        notes.extend(recipe.into_iter().flat_map(|recipe| time_zone_notes(dataset, problem, recipe)));
-        return notes;
+        return time_zone_notes(dataset, problem, recipe);
     }
-    notes.extend(recipe.and_then(|recipe| metric_note(spec, recipe)));
-    notes.extend(recipe.and_then(|recipe| reversed_constraint_note(dataset, spec, recipe)));
-    notes.extend(recipe.into_iter().flat_map(|recipe| time_zone_notes(dataset, problem, recipe)));
-    notes.extend(recipe.and_then(|recipe| resolution_note(dataset, spec, recipe)));
-    if let Some(group) =
-        problem.group.as_ref().filter(|_| recipe.is_some_and(|recipe| recipe.fold_column.is_some()))
-    {
+    let mut notes = Vec::from_iter(metric_note(spec, recipe));
+    notes.extend(reversed_constraint_note(dataset, spec, recipe));
+    notes.extend(time_zone_notes(dataset, problem, recipe));
+    notes.extend(resolution_note(dataset, spec));
+    if let Some(group) = problem.group.as_ref().filter(|_| recipe.fold_column.is_some()) {
         let message = "the validation rows are as given, even if they share groups with the training rows; the groups apply to \
                        early stopping, target encodings and confidence intervals";
         notes.push(Note::info("groups-within-folds", message).in_column(group));
     }
-    let could_use_time = recipe.is_some_and(|recipe| recipe.time.is_none() && recipe.fold_column.is_none())
+    let could_use_time = recipe.time.is_none()
+        && recipe.fold_column.is_none()
         && problem.group.is_none()
         && spec.ensemble.is_none();
     // A date that most rows lack is that of an event, not of the row.
@@ -77,7 +88,7 @@ pub fn survey_notes(spec: &TrainingSpec, survey: &Survey, leaderboard: Option<&L
     let mut notes = survey.notes();
     notes.extend(group_note(spec, survey.groups()));
     if let Some(leaderboard) = leaderboard {
-        notes.extend(single_period_note(spec, survey));
+        notes.extend(single_period_note(spec, survey).filter(|note| spec.provenance().has_note(&note.code)));
         notes.extend(perfect_score_note(spec, survey, leaderboard));
         notes.extend(repeated_id_note(leaderboard, survey));
     }
@@ -86,7 +97,7 @@ pub fn survey_notes(spec: &TrainingSpec, survey: &Survey, leaderboard: Option<&L
 
 /// Returns the warning `target-leakage` if the best model is nearly perfect, although no feature was suspect on its own.
 fn perfect_score_note(spec: &TrainingSpec, survey: &Survey, leaderboard: &Leaderboard) -> Option<Note> {
-    let winner = leaderboard.winner.filter(|winner| spec.models[*winner].params.rules().finds_leaks)?;
+    let winner = leaderboard.winner.filter(|_| spec.provenance().finds_leaks)?;
     let best = best_single_model(spec, leaderboard).unwrap_or(winner);
     let permutation =
         leaderboard.reports[best].as_ref()?.permutation.as_ref().filter(|_| !survey.has_leaks())?;
@@ -95,6 +106,16 @@ fn perfect_score_note(spec: &TrainingSpec, survey: &Survey, leaderboard: &Leader
     let subject = if columns.len() == 1 { "it alone predicts" } else { "together they predict" };
     let message = format!("{subject} '{}' almost perfectly ({score:.4})", spec.problem.target);
     Some(with_exclusion(Note::warning(LEAKAGE, message), columns, spec.problem.features.len()))
+}
+
+/// Returns the warning `target-leakage` of a stored training whose survey did not look for leaks.
+fn unsurveyed_leakage_note(spec: &TrainingSpec, leaderboard: &Leaderboard) -> Option<Note> {
+    let provenance = spec.provenance();
+    let best = best_single_model(spec, leaderboard).filter(|_| !provenance.finds_leaks)?;
+    let permutation = leaderboard.reports[best].as_ref()?.permutation.as_ref()?;
+    // Recipes 1 and 2 suspect only a single column.
+    let max_columns = if provenance.version >= 3 { 2 } else { 1 };
+    joint_leakage_warning(&spec.problem.target, leaderboard.report(best)?, permutation, max_columns)
 }
 
 /// Returns the best model but the ensemble, which is not permuted itself.
@@ -126,12 +147,7 @@ pub fn result_notes(spec: &TrainingSpec, leaderboard: &Leaderboard) -> Vec<Note>
         return summary.map(|summary| summary.notes.clone()).unwrap_or_default();
     }
     let single = best_single_model(spec, leaderboard);
-    // Later recipes have this warning among the notes of the survey.
-    let leakage = single.filter(|index| !spec.models[*index].params.rules().finds_leaks).and_then(|index| {
-        let permutation = leaderboard.reports[index].as_ref()?.permutation.as_ref()?;
-        let max_columns = if spec.models[index].params.rules().has_extended_diagnostics { 2 } else { 1 };
-        joint_leakage_warning(&spec.problem.target, leaderboard.report(index)?, permutation, max_columns)
-    });
+    let leakage = unsurveyed_leakage_note(spec, leaderboard);
     let no_gain = leaderboard.winner.and_then(|winner| {
         // The baseline covers other rows than the sample of an ensemble.
         let is_sampled_ensemble =
@@ -164,6 +180,7 @@ pub fn result_notes(spec: &TrainingSpec, leaderboard: &Leaderboard) -> Vec<Note>
         .chain(threshold)
         .chain(untested)
         .chain(unconstrained)
+        .filter(|note| spec.provenance().has_note(&note.code))
         .collect()
 }
 
@@ -201,7 +218,7 @@ pub fn race_note(spec: &TrainingSpec, shortlist: &[u8]) -> Result<Option<Note>, 
     let names = (0..spec.candidate_count() as u32).zip(spec.model_names());
     let eliminated: Vec<String> =
         names.filter(|(index, _)| !finalists.contains(index)).map(|(_, name)| name).collect();
-    let share = spec.recipe().and_then(|recipe| recipe.race?.trial_share());
+    let share = spec.recipe().race.and_then(|race| race.trial_share());
     let rows =
         share.map_or_else(String::new, |share| format!(" on {:.1}% of the training rows", 100.0 * share));
     let message = format!(

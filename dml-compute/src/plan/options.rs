@@ -23,45 +23,6 @@ use crate::{
 /// Pairs of class labels whose second one is the positive class, however frequent it is.
 const CONVENTIONAL_CLASSES: [[&str; 2]; 4] = [["0", "1"], ["-1", "1"], ["false", "true"], ["no", "yes"]];
 
-/// The recipe that a request asks for.
-#[doc(hidden)]
-#[derive(Clone)]
-pub enum RequestedRecipe {
-    /// Version 1.
-    First,
-    /// A later version, which the request states.
-    Current(Recipe),
-    /// The request states no version, so an earlier one may take the place of this recipe.
-    Unspecified {
-        recipe: Recipe,
-        /// Set if the request names its models. It then means the same in all versions, and refers to an existing
-        /// resource of version 1.
-        names_models: bool,
-        /// Set if the request has only options of version 1.
-        allows_first: bool,
-    },
-}
-
-impl RequestedRecipe {
-    /// Returns the recipe that release 0.3.0 gave this request, if the formats' UTC offsets make it differ.
-    pub fn without_utc_offsets(&self) -> Option<Self> {
-        let mut earlier = self.clone();
-        let (Self::Current(recipe) | Self::Unspecified { recipe, .. }) = &mut earlier else { return None };
-        let formats = InputFormats::from_json(recipe.formats.as_deref()?)?;
-        let plain = Some(formats.without_utc_offsets()).filter(|plain| *plain != formats)?;
-        recipe.formats = stored_formats(&plain);
-        Some(earlier)
-    }
-
-    /// Returns the recipe that applies if no earlier release is involved, or `None` for version 1.
-    pub(super) fn preferred(&self) -> Option<&Recipe> {
-        match self {
-            Self::First => None,
-            Self::Current(recipe) | Self::Unspecified { recipe, .. } => Some(recipe),
-        }
-    }
-}
-
 /// The parts of a request that determine its recipe.
 pub(super) struct RecipeRequest<'a> {
     pub(super) options: &'a FitOptions,
@@ -71,27 +32,13 @@ pub(super) struct RecipeRequest<'a> {
     pub(super) default_effort: Effort,
     /// Unset if the request's other fields override an effort that the hyperparameters carry.
     pub(super) inherits_effort: bool,
-    /// Set if the request leaves nothing to a default, as one made by `to_request`. Without a recipe, it then
-    /// describes a resource of version 1.
-    pub(super) is_complete: bool,
 }
 
 impl RecipeRequest<'_> {
     /// Merges the options with the recipe in the hyperparameters. The options take precedence.
-    pub(super) fn resolve(&self, target: Option<&Column>) -> Result<RequestedRecipe, PlanError> {
+    pub(super) fn resolve(&self, target: Option<&Column>) -> Result<Recipe, PlanError> {
         let carried = self.params.iter().filter_map(|params| carried_recipe(params).transpose());
         let carried = carried.collect::<Result<Vec<_>, _>>()?;
-        let new_option = self.options.first_option_after(1);
-        match (self.options.recipe, new_option) {
-            (Some(1), None) => return Ok(RequestedRecipe::First),
-            (Some(1), Some(option)) => {
-                return Err(bad_recipe(format!("recipe 1 has no option {option}: remove one of them")));
-            }
-            (None | Some(2..=VERSION), _) => {}
-            (Some(other), _) => {
-                return Err(bad_recipe(format!("recipe must be from 1 to {VERSION}, not {other}")));
-            }
-        }
         let mut merged = carried.into_iter().map(|recipe| self.merge(recipe, target));
         if let Some(recipe) = merged.next() {
             if merged.any(|other| other != recipe) {
@@ -101,22 +48,10 @@ impl RecipeRequest<'_> {
                 );
                 return Err(bad_recipe(detail));
             }
-            return Ok(RequestedRecipe::Current(recipe));
+            return Ok(recipe);
         }
-        let mut recipe = Recipe::current(self.default_effort);
-        recipe.formats = stored_formats(&self.options.default_formats);
-        let recipe = self.merge(recipe, target);
-        Ok(if self.options.recipe.is_some() {
-            RequestedRecipe::Current(recipe)
-        } else if self.is_complete && new_option.is_none() {
-            RequestedRecipe::First
-        } else {
-            RequestedRecipe::Unspecified {
-                recipe,
-                names_models: !self.params.is_empty(),
-                allows_first: new_option.is_none(),
-            }
-        })
+        let formats = stored_formats(&self.options.default_formats);
+        Ok(self.merge(Recipe { formats, ..Recipe::new(self.default_effort) }, target))
     }
 
     fn merge(&self, mut recipe: Recipe, target: Option<&Column>) -> Recipe {
@@ -131,7 +66,6 @@ impl RecipeRequest<'_> {
             threshold,
             positive,
             monotone,
-            recipe: version,
             formats,
             // The plan applies these.
             task: _,
@@ -152,8 +86,7 @@ impl RecipeRequest<'_> {
         recipe.positive = positive.or(recipe.positive.filter(is_class));
         recipe.effort =
             effort.unwrap_or(if self.inherits_effort { recipe.effort } else { self.default_effort });
-        recipe.version = version.unwrap_or(recipe.version);
-        let can_race = self.inherits_effort && recipe.rules().races && recipe.effort != Effort::Fast;
+        let can_race = self.inherits_effort && recipe.effort != Effort::Fast;
         recipe.race = recipe.race.filter(|_| can_race);
         recipe.weight = weight.or(recipe.weight);
         recipe.time = time.or(recipe.time);
@@ -185,7 +118,7 @@ pub(super) fn used_formats(
     const BYTES_PER_COLUMN: usize = 128;
     let Some(json) = &recipe.formats else { return Ok(None) };
     let mut formats = InputFormats::from_json(json).ok_or_else(|| reserved_name("dml.formats"))?;
-    if !recipe.rules().has_local_calendar || recipe.forecast.is_some() {
+    if recipe.forecast.is_some() {
         formats = formats.without_time_zones();
     }
     let is_derived = dataset.columns.iter().any(|column| column.name.starts_with(FEATURE_SET_MARKER));
@@ -202,14 +135,16 @@ fn bad_recipe(detail: String) -> PlanError {
     PlanError::new(ErrorCode::BadRecipe, detail)
 }
 
-/// Returns the recipe among a model's hyperparameters. Rejects reserved entries that a response would not contain.
+/// Returns the current recipe with the options among a model's hyperparameters, if they hold a recipe of any version.
+/// Rejects reserved entries that a response would not contain.
 fn carried_recipe(params: &Params) -> Result<Option<Recipe>, PlanError> {
-    let recipe = Recipe::from_params(params);
-    let expected = recipe.as_ref().map(|recipe| recipe.apply(&Params::default())).unwrap_or_default();
+    let mut stored = Recipe::from_params(params);
+    stored.version = stored.version.min(VERSION);
+    let expected = stored.apply(&Params::default());
     let mut reserved = params.0.iter().filter(|(name, _)| name.starts_with(PREFIX));
     match reserved.find(|(name, value)| expected.0.get(*name) != Some(value)) {
         Some((name, _)) => Err(reserved_name(name)),
-        None => Ok(recipe),
+        None => Ok((!expected.0.is_empty()).then_some(Recipe { version: VERSION, ..stored })),
     }
 }
 
@@ -232,10 +167,6 @@ pub(super) fn check_recipe(
     }
     if let Some(name) = &recipe.time {
         check_column(dataset, problem, name, "time", ErrorCode::BadTime, time_defect)?;
-        if problem.group.is_some() && !recipe.rules().has_fourth_options {
-            let detail = "time together with group needs recipe 4: remove one of them, or set recipe to 4";
-            return Err(PlanError::new(ErrorCode::BadTime, detail).in_column(name));
-        }
     }
     if let Some(name) = &recipe.fold_column {
         check_column(dataset, problem, name, "fold", ErrorCode::BadFolds, |_| None)?;

@@ -25,10 +25,6 @@ fn conflict(option: &str, other: &str) -> PlanError {
     bad_folds(format!("{option} and {other} are two ways to choose the validation rows: use one of them"))
 }
 
-fn needs_recipe_4(option: &str) -> PlanError {
-    PlanError::new(ErrorCode::BadRecipe, format!("{option} needs recipe 4: remove it, or set recipe to 4"))
-}
-
 /// Returns the validation that a recipe's fold column defines. A repeated request may have `stated` the same.
 pub(super) fn of_fold_column(
     recipe: &Recipe,
@@ -36,9 +32,6 @@ pub(super) fn of_fold_column(
     stated: Option<NewValidation>,
     rows: u64,
 ) -> Result<Validation, PlanError> {
-    if !recipe.rules().has_fourth_options {
-        return Err(needs_recipe_4("fold_column"));
-    }
     if recipe.time.is_some() {
         return Err(conflict("fold_column", "time"));
     }
@@ -77,9 +70,6 @@ impl FitOptions {
         ];
         if let Some((_, other)) = others.into_iter().find(|(is_set, _)| *is_set) {
             return Err(conflict("validate_on", other));
-        }
-        if self.recipe.is_some_and(|version| version < 4) {
-            return Err(needs_recipe_4("validate_on"));
         }
         self.validate_on = None;
         self.fold_column = Some(VALIDATION_COLUMN.into());

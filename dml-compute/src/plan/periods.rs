@@ -36,7 +36,7 @@ pub fn validation_periods(
     survey: &Survey,
     leaderboard: &Leaderboard,
 ) -> Vec<ValidationPeriod> {
-    let recipe = spec.recipe().unwrap_or_default();
+    let recipe = spec.recipe();
     let assessment = leaderboard.winner.and_then(|winner| leaderboard.assessment(winner));
     let time = recipe.time.as_ref().and_then(|name| dataset.column(name));
     let Some((assessment, time)) = assessment.zip(time) else { return Vec::new() };
@@ -69,9 +69,11 @@ fn format_time(time: f64, r#type: ColumnType) -> String {
 
 /// Returns the warning `single-period` if all validation rows have the same time.
 pub(super) fn single_period_note(spec: &TrainingSpec, survey: &Survey) -> Option<Note> {
-    let recipe =
-        spec.recipe().filter(|recipe| recipe.rules().has_more_intervals && recipe.fold_column.is_none())?;
-    let time = recipe.time.as_ref().filter(|_| spec.is_validated() && !spec.is_forecast())?;
+    let recipe = spec.recipe();
+    let time = recipe
+        .time
+        .as_ref()
+        .filter(|_| spec.is_validated() && !spec.is_forecast() && recipe.fold_column.is_none())?;
     let Validation::Holdout(fraction) = spec.validation else { return None };
     let message = "all validation rows have the same time, so the intervals leave out how the score varies from one time to the \
                    next, and later scores may lie outside them";

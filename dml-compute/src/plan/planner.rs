@@ -7,14 +7,13 @@ use dml_core::{
 
 use super::{
     FitOptions, NewValidation, PlanError,
-    boosting_params::{check_boosting_recipe, check_weighted_classes},
-    deviance::check_objective,
-    fifth_options::check_fifth_options,
+    class_weights::check_weighted_classes,
     leaderboard::default_metric,
     monotone::check_constraints,
     options::{check_recipe, check_supports_weights},
     own_validation,
     rare_class::threshold_metric,
+    time_and_text::check_time_and_text,
 };
 use crate::{
     Engine,
@@ -22,7 +21,7 @@ use crate::{
         ProblemError, check_problem, default_task, max_folds, rare_class_rows, shape, suggested_task,
         with_group_column,
     },
-    learners::{gradient_boosting, neural_network::NETWORK, text::TEXT_MODEL, trees::ObjectiveKind},
+    learners::gradient_boosting,
     metrics,
 };
 
@@ -39,34 +38,26 @@ pub(super) struct Planner<'a> {
 
 impl Planner<'_> {
     /// Validates the columns, the recipe and the validation scheme. Returns a spec without models, ensemble or metric,
-    /// and the completed recipe. `default_folds` chooses the validation of a recipe if the request does not.
+    /// and the completed recipe. `default_folds` chooses the validation if the request does not.
     pub(super) fn base_spec(
         &self,
         engine: &Engine,
-        recipe: Option<&Recipe>,
+        recipe: &Recipe,
         default_folds: impl Fn(&Recipe, &LearningProblem) -> Option<u32>,
-    ) -> Result<(TrainingSpec, Option<Recipe>), PlanError> {
+    ) -> Result<(TrainingSpec, Recipe), PlanError> {
         let dataset = self.dataset;
-        if recipe.is_some_and(|recipe| recipe.forecast.is_some()) {
+        if recipe.forecast.is_some() {
             return Err(PlanError::new(
                 ErrorCode::BadForecast,
                 "a forecaster cannot be tuned: train it instead",
             ));
-        }
-        let fourth_option = self.options.first_option_after(3);
-        if let Some(option) =
-            fourth_option.filter(|_| !recipe.is_some_and(|recipe| recipe.rules().has_fourth_options))
-        {
-            let first = FitOptions::first_recipe_of(option);
-            let detail = format!("{option} needs recipe {first}: remove it, or set recipe to {first}");
-            return Err(PlanError::new(ErrorCode::BadRecipe, detail));
         }
         if self.options.validate_on.is_some() {
             let detail = "validate_on names a table of a cluster: pass the table to Trainer::train_and_validate instead";
             return Err(PlanError::new(ErrorCode::BadFolds, detail));
         }
         let group = self.options.group.as_deref();
-        let is_text_group = recipe.zip(group).is_some_and(|(recipe, group)| recipe.text.contains(group));
+        let is_text_group = group.is_some_and(|group| recipe.text.contains(group));
         let mut problem = check_learning_problem(
             dataset,
             self.dataset_id,
@@ -76,33 +67,28 @@ impl Planner<'_> {
             group,
             is_text_group,
         )?;
-        let mut recipe = recipe.map(|recipe| check_recipe(recipe, dataset, &problem)).transpose()?;
-        for role in recipe.iter().flat_map(|recipe| recipe.weight.iter().chain(&recipe.fold_column)) {
+        let mut recipe = check_recipe(recipe, dataset, &problem)?;
+        for role in recipe.weight.iter().chain(&recipe.fold_column) {
             problem.features.retain(|feature| feature != role);
             if problem.features.is_empty() {
                 return Err(ProblemError::NoFeatures { target: problem.target }.into());
             }
         }
-        if let Some(recipe) = &mut recipe {
-            check_constraints(recipe, dataset, &problem)?;
-            check_fifth_options(recipe, dataset, &problem)?;
-        }
+        check_constraints(&recipe, dataset, &problem)?;
+        check_time_and_text(&mut recipe, dataset, &problem)?;
         let rows = max_folds(dataset, &problem);
-        let folds = match &recipe {
-            Some(recipe) if recipe.time.is_some() => {
-                has_periods(recipe, dataset, &problem).then_some(DEFAULT_PERIODS)
-            }
-            Some(_) | None if rows < MIN_HOLDOUT_ROWS => Some(rows.min(DEFAULT_FOLDS) as u32),
-            Some(_) if has_few_minority_rows(dataset, &problem, MIN_FOLDED_MINORITY_ROWS) => None,
-            Some(recipe) => default_folds(recipe, &problem),
-            None => None,
+        let folds = if recipe.time.is_some() {
+            has_periods(&recipe, dataset, &problem).then_some(DEFAULT_PERIODS)
+        } else if rows < MIN_HOLDOUT_ROWS {
+            Some(rows.min(DEFAULT_FOLDS) as u32)
+        } else if has_few_minority_rows(dataset, &problem, MIN_FOLDED_MINORITY_ROWS) {
+            None
+        } else {
+            default_folds(&recipe, &problem)
         };
         let validation = self.validation.or(folds.map(NewValidation::Folds)).unwrap_or(DEFAULT_HOLDOUT);
-        let fold_column = recipe.as_ref().and_then(|recipe| dataset.column(recipe.fold_column.as_ref()?));
-        let validation = match recipe.as_ref().zip(fold_column) {
-            Some((recipe, column)) => {
-                own_validation::of_fold_column(recipe, column, self.validation, dataset.rows)?
-            }
+        let validation = match recipe.fold_column.as_ref().and_then(|name| dataset.column(name)) {
+            Some(column) => own_validation::of_fold_column(&recipe, column, self.validation, dataset.rows)?,
             None => check_validation(validation, rows)?,
         };
         let spec = TrainingSpec {
@@ -126,11 +112,9 @@ impl Planner<'_> {
         kind: &str,
         params: &Params,
     ) -> Result<(), PlanError> {
-        if Recipe::from_params(params).is_some_and(|recipe| recipe.weight.is_some()) {
+        if Recipe::from_params(params).weight.is_some() {
             check_supports_weights(engine, kind, problem.task)?;
         }
-        check_recipe_supports(kind, params, params.0.keys())?;
-        check_objective(kind, params)?;
         if kind == BOOSTING {
             gradient_boosting::check_dataset(params, self.dataset, problem)?;
             check_weighted_classes(params, self.dataset, problem)?;
@@ -138,14 +122,7 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Validates the ranking metric for recipe 1. Returns `None` if it is the task's default.
-    pub(super) fn first_recipe_metric(&self, classes: usize) -> Result<Option<String>, PlanError> {
-        let metric = check_metric(metrics::ranking(self.task, classes), self.options.metric.as_deref())?;
-        Ok(metric.filter(|metric| *metric != metrics::primary(self.task)).map(Into::into))
-    }
-
-    /// Validates the ranking metric of models with a recipe, or chooses the default. `is_named` is set if the request
-    /// names the models.
+    /// Validates the ranking metric, or chooses the default. `is_named` is set if the request names the models.
     pub(super) fn metric(
         &self,
         problem: &LearningProblem,
@@ -158,7 +135,7 @@ impl Planner<'_> {
         }
         let classes = shape(self.dataset, problem).classes;
         let mut supported = metrics::ranking_metrics(self.task, classes, models.iter().copied());
-        if self.task == Task::Regression && recipe.rules().trains_for_deviance {
+        if self.task == Task::Regression {
             supported.retain(|metric| !metrics::DEVIANCES.contains(metric));
             supported.extend(metrics::DEVIANCES);
         }
@@ -171,47 +148,6 @@ impl Planner<'_> {
 
 /// The algorithm that has a choice of objectives.
 pub(super) const BOOSTING: &str = "gradient_boosting";
-
-/// The algorithms and hyperparameters that need recipe 3, which keeps them from workers that would ignore them.
-const THIRD_RECIPE_PARAMS: &[(&str, &str)] = &[
-    (BOOSTING, "arithmetic_features"),
-    (BOOSTING, "category_crosses"),
-    (BOOSTING, "group_statistics"),
-    (BOOSTING, "integer_categories"),
-    (BOOSTING, "l1_regularization"),
-    (BOOSTING, "linear_trend"),
-    (BOOSTING, "min_child_weight"),
-    (BOOSTING, "min_split_gain"),
-    (BOOSTING, "one_hot_max_size"),
-    (BOOSTING, "random_strength"),
-    ("lasso", "alpha_scale"),
-];
-
-/// Rejects the algorithm, the objective in `params`, or one of the hyperparameters `names`, if it needs a later recipe.
-pub(super) fn check_recipe_supports<'a>(
-    kind: &str,
-    params: &Params,
-    mut names: impl Iterator<Item = &'a String> + Clone,
-) -> Result<(), PlanError> {
-    if kind == BOOSTING {
-        check_boosting_recipe(params, names.clone())?;
-    }
-    if kind == TEXT_MODEL && !params.rules().has_fourth_options {
-        let detail = format!("{kind} needs recipe 4: remove it, or set recipe to 4");
-        return Err(PlanError::new(ErrorCode::BadRecipe, detail));
-    }
-    let objective = ObjectiveKind::from_params(params);
-    let option = match kind == BOOSTING && objective.is_relative() {
-        true => Some(format!("objective={}", objective.name())),
-        false if kind == NETWORK => Some(kind.to_string()),
-        false => names.find(|name| THIRD_RECIPE_PARAMS.contains(&(kind, name.as_str()))).cloned(),
-    };
-    let Some(option) = option.filter(|_| !params.rules().has_extended_algorithms) else { return Ok(()) };
-    Err(PlanError::new(
-        ErrorCode::BadRecipe,
-        format!("{option} needs recipe 3: remove it, or set recipe to 3"),
-    ))
-}
 
 /// Maximum total size of a training's records, in bytes. Db nodes keep them in memory and send them in one
 /// message.
@@ -300,8 +236,7 @@ fn has_periods(recipe: &Recipe, dataset: &Dataset, problem: &LearningProblem) ->
     let time = recipe.time.as_ref().and_then(|name| dataset.column(name));
     let Some((time, target)) = time.zip(dataset.column(&problem.target)) else { return false };
     let has_few_times = matches!(&time.summary, Summary::Numeric { counts, .. } if (1..2 * DEFAULT_PERIODS as usize).contains(&counts.len()));
-    recipe.rules().validates_on_periods
-        && dataset.rows.saturating_sub(target.nulls + time.nulls) >= MIN_ROWS
+    dataset.rows.saturating_sub(target.nulls + time.nulls) >= MIN_ROWS
         && max_folds(dataset, problem) >= MIN_GROUPS
         && !has_few_times
         && !has_few_minority_rows(dataset, problem, MIN_MINORITY_ROWS)

@@ -62,7 +62,7 @@ pub(super) fn rare_class_folds(
     problem: &LearningProblem,
 ) -> Option<u32> {
     // One group might have the whole class, and its fold could not be fitted.
-    if !recipe.rules().keeps_rare_classes || problem.group.is_some() {
+    if problem.group.is_some() {
         return None;
     }
     let is_tuned = match &recipe.threshold {
@@ -88,7 +88,7 @@ pub(super) fn threshold_metric(recipe: &Recipe, models: &[&Params], has_rare_cla
         let factor = params.float("scale_pos_weight");
         params.text("class_weight") == "balanced" || (factor > 0.0 && factor != 1.0)
     };
-    let applies = recipe.rules().selects_by_ranking && (has_rare_class || models.iter().any(weights_classes));
+    let applies = has_rare_class || models.iter().any(weights_classes);
     ThresholdGoal::of(recipe.threshold.as_ref()).filter(|_| applies)?.ranking_metric()
 }
 
@@ -105,26 +105,26 @@ mod tests {
 
     /// Plans the portfolio for 20,000 rows with these classes, and returns the share of the rows that its last booster
     /// holds out and the thousandths that a trial gets.
-    fn samples(class: fn(u64) -> u64, metric: &str, recipe: u32) -> (f64, u32) {
+    fn samples(class: fn(u64) -> u64, metric: &str) -> (f64, u32) {
         let rows = (0..20_000).map(|row| format!("{},c{}\n", noise(row, 0), class(row)));
         let table = format!("x,y\n{}", String::from_iter(rows));
         let mut chunks = Vec::new();
         let summary = TableReader::new(ReadOptions::default()).read(table.as_bytes(), &mut chunks).unwrap();
         let dataset = MemoryInputs::default().put_table(&chunks, summary.columns);
-        let request =
-            json!({"dataset": "", "target": "y", "metric": metric, "recipe": recipe, "budget": 0.01});
+        let request = json!({"dataset": "", "target": "y", "metric": metric, "budget": 0.01});
         let request: TrainingRequest = serde_json::from_value(request).unwrap();
         let spec = request.plan(&Engine::new(Registry::default()), &dataset).unwrap();
         let booster = spec.models.iter().rfind(|model| model.kind == "gradient_boosting").unwrap();
-        (booster.params.float("validation_fraction"), spec.recipe().unwrap().race.unwrap().trial_permille)
+        (booster.params.float("validation_fraction"), spec.recipe().race.unwrap().trial_permille)
     }
 
     #[test]
     fn early_stopping_and_trials_get_enough_rows_of_a_rare_class() {
         let binary: fn(u64) -> u64 = |row| u64::from(row.is_multiple_of(100));
-        assert_eq!([3, 4].map(|recipe| samples(binary, "log_loss", recipe).0), [0.1, 0.2]);
+        let balanced: fn(u64) -> u64 = |row| row % 2;
+        assert_eq!([balanced, binary].map(|class| samples(class, "log_loss").0), [0.1, 0.2]);
         let three: fn(u64) -> u64 = |row| if row < 125 { 2 } else { row % 2 };
-        assert_eq!(samples(three, "macro_f1", 4).1, 800);
-        assert!(samples(three, "log_loss", 4).1 < 800 && samples(three, "macro_f1", 3).1 < 800);
+        assert_eq!(samples(three, "macro_f1").1, 800);
+        assert!(samples(three, "log_loss").1 < 800);
     }
 }

@@ -64,37 +64,29 @@ impl Runner<'_> {
         }
     }
 
-    /// Runs only the jobs that fit the first model of a cross-validated training on all rows. Returns the survey, if
-    /// there is one, and the model.
+    /// Runs only the jobs that fit the first model of a cross-validated training on all rows. Returns the survey and
+    /// the model.
     pub(super) fn run_final_fit(
         &mut self,
         spec: &TrainingSpec,
         inputs: &mut MemoryInputs,
         watcher: Option<&mut dyn Watcher>,
-    ) -> Result<(Option<Digest>, Digest), WorkError> {
+    ) -> Result<(Digest, Digest), WorkError> {
         let id = spec.id();
-        let survey = spec.survey_id(id);
-        let scans = 1.0 + f64::from(survey.is_some());
-        let total = scans + FIT_WEIGHT;
-        let mut done = 0.0;
+        let total = 2.0 + FIT_WEIGHT;
         let mut jobs: BTreeMap<Digest, Job> = BTreeMap::new();
         // The first jobs on all rows are the survey and then the profile.
-        let mut prepared = loop {
-            let next = reconcile(spec, id, |job| jobs.get(job)).into_iter().find(|job| {
-                matches!(
-                    job.work,
-                    Work::Prepare { split: Split::All, .. } | Work::Fit { split: Split::All, .. }
-                )
-            });
+        let mut scan = |done: f64| {
+            let mut missing = reconcile(spec, id, |job| jobs.get(job)).into_iter();
+            let next = missing.find(|job| matches!(job.work, Work::Fit { split: Split::All, .. }));
             let mut job = Job::new(next.expect("a cross-validated training profiles all rows"));
             let result = self.run(&job.spec, inputs, done / total..(done + 1.0) / total)?;
-            done += 1.0;
-            if Some(job.spec.id()) != survey {
-                break result;
-            }
             finish(&mut job, result);
             jobs.insert(job.spec.id(), job);
+            Ok::<_, WorkError>(result)
         };
+        let survey = scan(0.0)?;
+        let mut prepared = scan(1.0)?;
         let model = &spec.models[0];
         if let Some(features) = inputs.sparse.clone() {
             let profile =
@@ -109,9 +101,9 @@ impl Runner<'_> {
                 let model = self.engine.run_watched(&fit, &interruptible, watcher)?;
                 inputs.put(model)
             }
-            None => self.run(&fit, inputs, done / total..1.0)?,
+            None => self.run(&fit, inputs, 2.0 / total..1.0)?,
         };
-        Ok((survey.and_then(|survey| jobs.get(&survey)?.result()), fitted))
+        Ok((survey, fitted))
     }
 
     /// Runs a job, and stores its result. Each unit advances the progress within `span`.

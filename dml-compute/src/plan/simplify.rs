@@ -6,16 +6,14 @@ use super::{PlanError, TrainingRequest};
 use crate::{Engine, engine::shape};
 
 impl TrainingRequest {
-    /// Returns a request for the same training that leaves to defaults what it can. This request must have the complete
-    /// hyperparameters of its models, as a response shows them.
+    /// Returns a request for the same training, with the current recipe, that leaves to defaults what it can. This request
+    /// must have the complete hyperparameters of its models, as a response shows them.
     #[doc(hidden)]
     pub fn simplified(mut self, engine: &Engine, dataset: &Dataset) -> Result<Self, PlanError> {
         let spec = self.plan(engine, dataset)?;
-        let recipe = self.models.first().and_then(|model| Recipe::from_params(&model.params));
-        let recipe_params =
-            recipe.as_ref().map(|recipe| recipe.apply(&Params::default())).unwrap_or_default();
+        let recipe = spec.recipe();
+        let recipe_params = recipe.apply(&Params::default());
         let shape = shape(dataset, &spec.problem);
-        self.options.recipe = Some(recipe.as_ref().map_or(1, |recipe| recipe.version));
 
         // A training does not record which of its values were defaults, so the planner decides on each edit.
         let mut attempt = |edit: &dyn Fn(&mut Self)| {
@@ -25,9 +23,7 @@ impl TrainingRequest {
                 self = edited;
             }
         };
-        if let Some(recipe) = &recipe {
-            attempt(&|request| request.move_to_options(recipe));
-        }
+        attempt(&|request| request.move_to_options(&recipe));
         attempt(&|request| request.models.clear());
         attempt(&|request| {
             for model in request.models.iter_mut().filter(|model| model.kind != ENSEMBLE) {
@@ -57,9 +53,7 @@ impl TrainingRequest {
         if recipe.forecast.is_some() {
             self.options.metric.clone_from(&recipe.metric);
         }
-        let mut only_race = Recipe::current(recipe.effort);
-        only_race.version = recipe.version;
-        only_race.race = recipe.race;
+        let only_race = Recipe { race: recipe.race, ..Recipe::new(recipe.effort) };
         self.models.retain(|model| model.kind != ENSEMBLE || recipe.race.is_some());
         for model in &mut self.models {
             let own = model.params.hyperparameters();

@@ -11,14 +11,14 @@ use super::{
     NewSpace, PlanError, Range, SearchDomain, StudyRequest,
     metric::MetricDefaults,
     monotone::constrain,
-    options::{RecipeRequest, RequestedRecipe, reserved_name},
-    planner::{BOOSTING, Planner, check_recipe_supports, check_size, needs_regression, resolve_task},
+    options::{RecipeRequest, reserved_name},
+    planner::{BOOSTING, Planner, check_size, needs_regression, resolve_task},
     training::ignore_shards,
 };
 use crate::{
     Domain, Engine, Shape,
     engine::{max_folds, shape},
-    metrics, search,
+    search,
 };
 
 /// Maximum number of trials in a study.
@@ -44,8 +44,6 @@ const DEFAULT_TRIALS: u32 = 50;
 /// Default number of TPE trials that can run at once. Twelve keep eight workers busy although trials differ in length, and
 /// a larger window would leave 50 trials too few scores to learn from.
 const DEFAULT_WINDOW: u32 = 12;
-/// The same for a recipe that runs them in batches.
-const DEFAULT_BATCH: u32 = 4;
 /// Default reduction factor for successive halving: one in this many trials advances.
 const DEFAULT_REDUCTION: u32 = 4;
 
@@ -64,31 +62,30 @@ impl StudyRequest {
         self.check_effort()?;
         let mut request = self.clone();
         request.options.match_columns(&mut request.target, &dataset.columns);
-        let requested = request.requested_recipe(dataset)?;
-        request.plan_recipe(engine, dataset.id(), dataset, requested.preferred())
+        let recipe = request.requested_recipe(dataset)?;
+        request.plan_recipe(engine, dataset.id(), dataset, &recipe)
     }
 
-    /// Returns the recipe that the request asks for. A cluster may have to use another.
+    /// Returns the recipe with the options of the request, and with those that its fixed hyperparameters carry.
     #[doc(hidden)]
-    pub fn requested_recipe(&self, dataset: &Dataset) -> Result<RequestedRecipe, PlanError> {
+    pub fn requested_recipe(&self, dataset: &Dataset) -> Result<Recipe, PlanError> {
         let request = RecipeRequest {
             options: &self.options,
             params: self.models.iter().map(|space| &space.params).collect(),
             default_effort: Effort::Default,
             inherits_effort: false,
-            is_complete: is_complete(self),
         };
         request.resolve(dataset.column(&self.target))
     }
 
-    /// Plans the request with `recipe`, or with version 1 if it is `None`.
+    /// Plans the request with its [recipe](Self::requested_recipe).
     #[doc(hidden)]
     pub fn plan_recipe(
         &self,
         engine: &Engine,
         dataset_id: Digest,
         dataset: &Dataset,
-        recipe: Option<&Recipe>,
+        recipe: &Recipe,
     ) -> Result<StudySpec, PlanError> {
         let Self { target, options, .. } = self;
         let variants: Vec<_> =
@@ -128,17 +125,6 @@ fn objectives(space: &NewSpace) -> Vec<Params> {
 /// More than the number of objectives and their aliases. It bounds the work for a list that is not validated yet.
 const MAX_OBJECTIVES: usize = 32;
 
-/// Returns `true` if a request leaves nothing to a default, as one made by `StudyView::to_request`.
-fn is_complete(new: &StudyRequest) -> bool {
-    let has_problem = new.options.task.is_some()
-        && new.options.features.is_some()
-        && new.options.validation.is_some()
-        && new.options.metric.is_some();
-    let has_search = new.strategy.is_some() && new.trials.is_some() && new.keep.is_some();
-    let has_spaces = !new.models.is_empty() && new.models.iter().all(|model| !model.space.is_empty());
-    has_problem && has_search && has_spaces && new.options.seed.is_some() && new.options.priority.is_some()
-}
-
 fn trial_folds(shape: &Shape) -> Option<u32> {
     let cells = shape.rows.saturating_mul(shape.columns as u64);
     (shape.rows <= MAX_CROSS_VALIDATED_ROWS && cells <= MAX_CROSS_VALIDATED_CELLS).then_some(TRIAL_FOLDS)
@@ -160,14 +146,12 @@ fn build_spec(
     engine: &Engine,
     planner: &Planner<'_>,
     new: &StudyRequest,
-    recipe: Option<&Recipe>,
+    recipe: &Recipe,
 ) -> Result<StudySpec, PlanError> {
     let dataset = planner.dataset;
     let (base, mut recipe) =
         planner.base_spec(engine, recipe, |_, problem| trial_folds(&shape(dataset, problem)))?;
-    if let Some(recipe) = &mut recipe {
-        recipe.is_nested = recipe.fold_column.is_none() && can_reserve_rows(dataset, &base);
-    }
+    recipe.is_nested = recipe.fold_column.is_none() && can_reserve_rows(dataset, &base);
     let task = base.problem.task;
     let strategy = new.strategy.unwrap_or(Strategy::Tpe);
     let mut requested_spaces = match new.models.as_slice() {
@@ -183,17 +167,12 @@ fn build_spec(
     };
     let shape = shape(dataset, &base.problem);
     let named = Vec::from_iter(requested_spaces.iter().flat_map(objectives));
-    let defaults = MetricDefaults::resolve(planner, recipe.as_mut(), &named, true)?;
+    let defaults = MetricDefaults::resolve(planner, &mut recipe, &named, true)?;
     for space in &mut requested_spaces {
-        ignore_shards(recipe.as_ref(), &space.kind, &mut space.params);
+        ignore_shards(&space.kind, &mut space.params);
         let searched = Vec::from_iter(space.space.keys());
-        if let Some(recipe) = &recipe {
-            constrain(recipe, dataset, planner.target, &space.kind, &mut space.params, &searched)?;
-        }
-        space.params = defaults.apply(engine, &space.kind, space.params.clone(), &searched);
-        space.params = recipe
-            .as_ref()
-            .map_or_else(|| space.params.hyperparameters(), |recipe| recipe.apply(&space.params));
+        constrain(&recipe, dataset, planner.target, &space.kind, &mut space.params, &searched)?;
+        space.params = recipe.apply(&defaults.apply(engine, &space.kind, space.params.clone(), &searched));
     }
     let spaces =
         requested_spaces.iter().map(|space| check_space(engine, task, strategy, space.clone(), &shape));
@@ -208,7 +187,6 @@ fn build_spec(
     }
     let mut variants = Vec::new();
     for space in &requested_spaces {
-        check_recipe_supports(&space.kind, &space.params, space.space.keys())?;
         for params in objectives(space) {
             let params = engine.registry().check(&space.kind, task, &params)?;
             planner.check_model(engine, &base.problem, &space.kind, &params)?;
@@ -237,16 +215,10 @@ fn build_spec(
         }
     };
     let trials = check_bounds("trials", trials, (1, MAX_TRIALS))?;
-    let has_window = recipe.as_ref().is_some_and(|recipe| recipe.rules().has_trial_window);
-    let default_batch = if has_window { DEFAULT_WINDOW } else { DEFAULT_BATCH };
-    let batch = check_bounds("batch", new.batch.unwrap_or(default_batch), (1, MAX_UNITS_PER_ROUND))?;
+    let batch = check_bounds("batch", new.batch.unwrap_or(DEFAULT_WINDOW), (1, MAX_UNITS_PER_ROUND))?;
     let reduction = check_bounds("reduction", new.reduction.unwrap_or(DEFAULT_REDUCTION), (2, 1_000))?;
     let keep = check_bounds("keep", new.keep.unwrap_or(1), (1, MAX_MODELS as u32))?;
-    let ranked_by = match &recipe {
-        Some(recipe) => Some(planner.metric(&base.problem, recipe, &Vec::from_iter(&variants), false)?),
-        None => planner.first_recipe_metric(shape.classes)?,
-    };
-    let metric = ranked_by.clone().unwrap_or_else(|| metrics::primary(task).into());
+    let metric = planner.metric(&base.problem, &recipe, &Vec::from_iter(&variants), false)?;
     let is_small = dataset.rows.saturating_mul(dataset.columns.len() as u64) < SMALL_TABLE_CELLS;
     let max_per_unit = if is_small { TRIALS_PER_UNIT } else { 1 };
     let search = match strategy {
@@ -266,7 +238,7 @@ fn build_spec(
             }
         }
     };
-    let training = TrainingSpec { metric: ranked_by, ..base };
+    let training = TrainingSpec { metric: Some(metric.clone()), ..base };
     check_size(&training, keep as usize)?;
     let spec = StudySpec { training, spaces, strategy, trials, reduction, metric, keep, search };
     engine.check_study_size(dataset, &spec)?;
@@ -390,7 +362,7 @@ fn check_space(
         };
         dimensions.insert(name, dimension);
     }
-    let plan = engine.plan_incremental(&new.kind, &fixed, shape)?;
+    let plan = engine.plan_fit(&new.kind, &fixed, shape)?;
     Ok((Space { kind: new.kind, fixed: new.params, dimensions }, plan.rounds))
 }
 

@@ -32,10 +32,6 @@ pub(super) fn check_threshold(recipe: &Recipe) -> Result<Option<Threshold>, Plan
         other => return Ok(other.clone()),
     };
     let goal = ThresholdGoal::parse(text).map_err(invalid)?;
-    if !matches!(goal, ThresholdGoal::Metric(_)) && !recipe.rules().has_fourth_options {
-        let detail = format!("the threshold {goal} needs recipe 4: remove it, or set recipe to 4");
-        return Err(PlanError::new(ErrorCode::BadRecipe, detail));
-    }
     Ok(Some(Threshold::Tuned(goal.to_string())))
 }
 
@@ -75,8 +71,7 @@ pub(super) fn not_binary(option: &str, dataset: &Dataset, problem: &LearningProb
 
 /// Returns the warnings that the winner's threshold misses a required precision, and that it rests on few rows.
 pub(super) fn threshold_notes(spec: &TrainingSpec, leaderboard: &Leaderboard) -> Option<Vec<Note>> {
-    let recipe = spec.recipe().filter(|recipe| recipe.rules().keeps_rare_classes)?;
-    let goal = ThresholdGoal::of(recipe.threshold.as_ref())?;
+    let goal = ThresholdGoal::of(spec.recipe().threshold.as_ref())?;
     let winner = leaderboard.winner?;
     let assessment = leaderboard.assessment(winner)?;
     let report = leaderboard.report(winner)?;

@@ -9,9 +9,6 @@ use crate::{
 
 /// Warns of features that have UTC offsets but no known zone, and names those whose times a stated zone takes for UTC.
 pub(super) fn time_zone_notes(dataset: &Dataset, problem: &LearningProblem, recipe: &Recipe) -> Vec<Note> {
-    if !recipe.rules().has_local_calendar {
-        return Vec::new();
-    }
     let zones = zone_names(recipe, dataset);
     let formats = recipe.formats.as_deref().and_then(InputFormats::from_json).unwrap_or_default();
     let datetimes = dataset.columns.iter().filter(|column| column.r#type == ColumnType::DateTime);
@@ -96,15 +93,6 @@ mod tests {
         assert!(
             !finds_winter_rush_hours(&only_offsets) && has_note(only_offsets.notes(), "timezone-unknown")
         );
-    }
-
-    #[test]
-    fn recipe_4_ignores_the_name_of_a_zone() {
-        let mut earlier = request();
-        earlier.options.recipe = Some(4);
-        let [named, unnamed] = [ZONE, "-04:00"].map(|zone| train(&earlier, Some(zone)));
-        assert_eq!(named.training_id(), unnamed.training_id());
-        assert_eq!(named.model().to_bytes(), unnamed.model().to_bytes());
     }
 
     #[test]

@@ -4,7 +4,7 @@ use dml_core::{
     Dataset, Digest, Effort, EnsembleSpec, ErrorCode, Method, ModelSpec, Params, Plan, Recipe, TrainingSpec,
     Validation, Value,
     job::LearningProblem,
-    recipe::{ENSEMBLE, Race, RecipeFields},
+    recipe::{ENSEMBLE, Race},
     training::MAX_MODELS,
 };
 
@@ -12,8 +12,8 @@ use super::{
     NewEnsemble, NewModel, NewValidation, PlanError, TrainingRequest,
     metric::MetricDefaults,
     monotone::{constrain, keep_constrainable},
-    options::{RecipeRequest, RequestedRecipe},
-    planner::{DEFAULT_HOLDOUT, Planner, check_size, needs_regression, resolve_task},
+    options::RecipeRequest,
+    planner::{BOOSTING, DEFAULT_HOLDOUT, Planner, check_size, needs_regression, resolve_task},
     rare_class::{enlarge_samples, rare_class_folds},
 };
 use crate::{
@@ -36,34 +36,33 @@ impl TrainingRequest {
     pub fn plan(&self, engine: &Engine, dataset: &Dataset) -> Result<TrainingSpec, PlanError> {
         let mut request = self.clone();
         request.options.match_columns(&mut request.target, &dataset.columns);
-        let requested = request.requested_recipe(engine, dataset)?;
-        request.plan_recipe(engine, dataset.id(), dataset, requested.preferred())
+        let recipe = request.requested_recipe(dataset)?;
+        request.plan_recipe(engine, dataset.id(), dataset, &recipe)
     }
 
-    /// Returns the recipe that the request asks for. A cluster may have to use another.
+    /// Returns the recipe with the options of the request, and with those that its models' hyperparameters carry.
     #[doc(hidden)]
-    pub fn requested_recipe(&self, engine: &Engine, dataset: &Dataset) -> Result<RequestedRecipe, PlanError> {
+    pub fn requested_recipe(&self, dataset: &Dataset) -> Result<Recipe, PlanError> {
         let is_portfolio = self.models.is_empty() && self.ensemble.is_none();
         let request = RecipeRequest {
             options: &self.options,
             params: self.models.iter().map(|model| &model.params).collect(),
             default_effort: if is_portfolio { Effort::Default } else { Effort::Fast },
             inherits_effort: self.ensemble.is_none(),
-            is_complete: is_complete(engine, self),
         };
         request.resolve(dataset.column(&self.target))
     }
 
-    /// Plans the request with `recipe`, or with version 1 if it is `None`.
+    /// Plans the request with its [recipe](Self::requested_recipe).
     #[doc(hidden)]
     pub fn plan_recipe(
         &self,
         engine: &Engine,
         dataset_id: Digest,
         dataset: &Dataset,
-        recipe: Option<&Recipe>,
+        recipe: &Recipe,
     ) -> Result<TrainingSpec, PlanError> {
-        if let Some(forecast) = self.forecast.clone().or_else(|| recipe?.forecast.clone()) {
+        if let Some(forecast) = self.forecast.clone().or_else(|| recipe.forecast.clone()) {
             return super::forecast::plan(self, dataset_id, dataset, recipe, forecast);
         }
         let Self { target, options, .. } = self;
@@ -78,27 +77,11 @@ impl TrainingRequest {
     }
 }
 
-/// Resets a valid `shards` to 1 if the recipe leaves sharding to the cluster. Returns the value that has no effect.
-pub(super) fn ignore_shards(recipe: Option<&Recipe>, kind: &str, params: &mut Params) -> Option<Value> {
-    let is_ignored =
-        kind == "gradient_boosting" && recipe.is_some_and(|recipe| recipe.rules().ignores_shards);
-    let shards =
-        params.0.get_mut("shards").filter(|shards| is_ignored && matches!(shards, Value::Int(2..=1024)))?;
+/// Resets a valid `shards` to 1, because the cluster divides a fit by itself. Returns the value that has no effect.
+pub(super) fn ignore_shards(kind: &str, params: &mut Params) -> Option<Value> {
+    let is_ignored = |shards: &&mut Value| kind == BOOSTING && matches!(shards, Value::Int(2..=1024));
+    let shards = params.0.get_mut("shards").filter(is_ignored)?;
     Some(std::mem::replace(shards, Value::Int(1)))
-}
-
-/// Returns `true` if a request leaves nothing to a default, as one made by `TrainingView::to_request`.
-fn is_complete(engine: &Engine, new: &TrainingRequest) -> bool {
-    let Some(task) = new.options.task else { return false };
-    let has_all_params = |model: &NewModel| {
-        let completed = engine.registry().check(&model.kind, task, &model.params);
-        completed.is_ok_and(|completed| completed.0.len() == model.params.0.len())
-    };
-    let has_all_fields = new.options.features.is_some()
-        && new.options.validation.is_some()
-        && new.options.seed.is_some()
-        && new.options.priority.is_some();
-    has_all_fields && (1..=MAX_MODELS).contains(&new.models.len()) && new.models.iter().all(has_all_params)
 }
 
 /// Validates the request as far as possible before training starts, and partitions each job into work units.
@@ -106,9 +89,9 @@ fn build_spec(
     engine: &Engine,
     planner: &Planner<'_>,
     new: &TrainingRequest,
-    recipe: Option<&Recipe>,
+    recipe: &Recipe,
 ) -> Result<TrainingSpec, PlanError> {
-    if let Some((recipe, ensemble)) = recipe.zip(new.ensemble) {
+    if let Some(ensemble) = new.ensemble {
         check_ensemble_recipe(recipe, ensemble.method)?;
     }
     let budget = new.budget(recipe)?;
@@ -127,37 +110,28 @@ fn build_spec(
     let named = named_models(&new.models)?;
     let is_portfolio = named.is_empty();
     let named_params = Vec::from_iter(named.iter().map(|(_, params)| params.clone()));
-    let defaults = MetricDefaults::resolve(planner, recipe.as_mut(), &named_params, new.ensemble.is_none())?;
+    let defaults = MetricDefaults::resolve(planner, &mut recipe, &named_params, new.ensemble.is_none())?;
     let (mut requested, mut race) = if is_portfolio {
-        portfolio(engine, recipe.as_ref(), budget, planner.dataset, &base.problem)
+        portfolio(engine, &recipe, budget, planner.dataset, &base.problem)
     } else {
         // Models that were copied from a race repeat it only together with its ensemble.
         let lists_ensemble = named.len() < new.models.len();
-        (named, recipe.as_ref().and_then(|recipe| recipe.race).filter(|_| lists_ensemble))
+        (named, recipe.race.filter(|_| lists_ensemble))
     };
     if let Some(deviance) = defaults.deviance.filter(|_| is_portfolio) {
         deviance.adapt_portfolio(engine, planner, &shape, &mut requested);
     }
-    if let Some(recipe) = &mut recipe {
-        if is_portfolio && recipe.rules().keeps_rare_classes {
-            enlarge_samples(&mut requested, race.as_mut(), requested_metric, planner.dataset, &base.problem);
-        }
-        recipe.race = race;
+    if is_portfolio {
+        enlarge_samples(&mut requested, race.as_mut(), requested_metric, planner.dataset, &base.problem);
     }
-    let recipe = recipe.as_ref();
+    recipe.race = race;
     let is_bagging = new.ensemble.is_some_and(|ensemble| ensemble.method == Method::Bagging);
     let mut models: Vec<ModelSpec> = Vec::new();
     let mut ignored_shards = Vec::new();
     for (kind, mut params) in requested {
-        let shards = ignore_shards(recipe, &kind, &mut params);
-        if let Some(recipe) = recipe {
-            constrain(recipe, planner.dataset, planner.target, &kind, &mut params, &[])?;
-        }
-        let params = defaults.apply(engine, &kind, params, &[]);
-        let params = match recipe {
-            Some(recipe) => recipe.apply(&params),
-            None => params,
-        };
+        let shards = ignore_shards(&kind, &mut params);
+        constrain(&recipe, planner.dataset, planner.target, &kind, &mut params, &[])?;
+        let params = recipe.apply(&defaults.apply(engine, &kind, params, &[]));
         let params = engine.registry().complete(&kind, task, &params, &shape)?;
         planner.check_model(engine, &base.problem, &kind, &params)?;
         let plan = engine.plan_fit(&kind, &params, &shape)?;
@@ -174,14 +148,9 @@ fn build_spec(
         }
     }
     let ensemble = check_ensemble(new.ensemble, base.validation, models.len())?;
-    let metric = match recipe {
-        Some(recipe) => {
-            let params: Vec<&Params> = models.iter().map(|model| &model.params).collect();
-            Some(planner.metric(&base.problem, recipe, &params, !is_portfolio)?)
-        }
-        None => planner.first_recipe_metric(shape.classes)?,
-    };
-    if let Some(recipe) = recipe.filter(|recipe| recipe.has_ensemble()) {
+    let params: Vec<&Params> = models.iter().map(|model| &model.params).collect();
+    let metric = Some(planner.metric(&base.problem, &recipe, &params, !is_portfolio)?);
+    if recipe.has_ensemble() {
         check_bagging(recipe.effort, base.validation, models.len())?;
         let params = recipe.apply(&Params::default());
         models.push(ModelSpec { kind: ENSEMBLE.into(), params, plan: Plan::sequential(1) });
@@ -199,19 +168,14 @@ fn build_spec(
 /// Makes a training fit its only model on all rows, and nothing else. Fails if the request needs validation.
 fn skip_validation(spec: &mut TrainingSpec) -> Result<(), PlanError> {
     spec.validation = Validation::Folds(0);
-    let recipe = spec.recipe().filter(|recipe| recipe.rules().has_fourth_options);
-    let detail = match recipe {
-        None => "0 folds need recipe 4: use 2 or more, or set recipe to 4",
-        Some(_) if spec.models.len() > 1 => {
-            "comparing several models needs validation: name one, or use 2 folds or more"
-        }
-        Some(recipe) if recipe.fold_column.is_some() => {
-            "0 folds contradict the fold column: remove one of them"
-        }
-        Some(_) if spec.has_final_stage() => {
-            "this effort, threshold or metric needs validation: remove it, or use 2 folds or more"
-        }
-        Some(_) => return Ok(()),
+    let detail = if spec.models.len() > 1 {
+        "comparing several models needs validation: name one, or use 2 folds or more"
+    } else if spec.recipe().fold_column.is_some() {
+        "0 folds contradict the fold column: remove one of them"
+    } else if spec.has_final_stage() {
+        "this effort, threshold or metric needs validation: remove it, or use 2 folds or more"
+    } else {
+        return Ok(());
     };
     Err(PlanError::new(ErrorCode::BadFolds, detail))
 }
@@ -226,10 +190,8 @@ fn named_models(models: &[NewModel]) -> Result<Vec<(String, Params)>, PlanError>
         );
         return Err(PlanError::new(ErrorCode::TooManyModels, detail));
     }
-    let is_ensemble = |model: &NewModel| {
-        model.kind == ENSEMBLE
-            && Recipe::from_params(&model.params).is_some_and(|recipe| recipe.has_ensemble())
-    };
+    let is_ensemble =
+        |model: &NewModel| model.kind == ENSEMBLE && Recipe::from_params(&model.params).has_ensemble();
     let named = models.iter().filter(|model| !is_ensemble(model));
     Ok(named.map(|model| (model.kind.clone(), model.params.hyperparameters())).collect())
 }
@@ -237,15 +199,11 @@ fn named_models(models: &[NewModel]) -> Result<Vec<(String, Params)>, PlanError>
 /// Returns the models of a request that names none, and the settings of their race.
 fn portfolio(
     engine: &Engine,
-    recipe: Option<&Recipe>,
+    recipe: &Recipe,
     budget: f64,
     dataset: &Dataset,
     problem: &LearningProblem,
 ) -> (Vec<(String, Params)>, Option<Race>) {
-    let Some(recipe) = recipe else {
-        let defaults = engine.registry().defaults(problem.task).into_iter();
-        return (defaults.map(|algorithm| (algorithm.name.into(), Params::default())).collect(), None);
-    };
     let (mut models, race) = engine.lineup(recipe, budget, dataset, problem);
     if !recipe.monotone.is_empty() {
         keep_constrainable(&mut models);
@@ -272,7 +230,7 @@ fn check_bagging(effort: Effort, validation: Validation, candidates: usize) -> R
 
 /// Rejects the options that the members of an `ensemble` cannot have.
 fn check_ensemble_recipe(recipe: &Recipe, method: Method) -> Result<(), PlanError> {
-    let RecipeFields {
+    let Recipe {
         effort,
         time,
         fold_column,
@@ -289,9 +247,9 @@ fn check_ensemble_recipe(recipe: &Recipe, method: Method) -> Result<(), PlanErro
         is_nested: _,
         formats: _,
         forecast: _,
-    } = recipe.clone().into_fields();
+    } = recipe;
     let options = [
-        (effort != Effort::Fast, format!("effort {}", effort.name())),
+        (*effort != Effort::Fast, format!("effort {}", effort.name())),
         (time.is_some(), "time".into()),
         (fold_column.is_some(), "fold_column or validate_on".into()),
         (weight.is_some(), "weight".into()),

@@ -7,7 +7,7 @@ use dml_core::{
 };
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::{FitOptions, TimeLimit, request_body::object_or_array};
+use super::{FitOptions, TimeLimit, stated_recipe::CurrentRecipe};
 
 /// A request to create a training.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -44,7 +44,16 @@ impl TrainingRequest {
     /// Creates a request to train the default portfolio, with all columns except `target` as features. `dataset`
     /// is an ID or a name.
     pub fn new(dataset: impl Into<String>, target: impl Into<String>) -> Self {
-        NewTraining::new(dataset, target).into()
+        Self {
+            dataset: dataset.into(),
+            target: target.into(),
+            models: Vec::new(),
+            ensemble: None,
+            name: None,
+            time_limit: None,
+            forecast: None,
+            options: FitOptions::default(),
+        }
     }
 
     /// Like [`Self::new`], for a table that is passed along with the request, as to [`Trainer`](crate::Trainer).
@@ -206,20 +215,10 @@ impl TrainingRequest {
     }
 }
 
-impl From<NewTraining> for TrainingRequest {
-    fn from(new: NewTraining) -> Self {
-        let NewTraining { dataset, target, models, ensemble, name, .. } = new;
-        let NewTraining { task, features, group, validation, metric, seed, priority, .. } = new;
-        let options =
-            FitOptions { task, features, group, validation, metric, seed, priority, ..FitOptions::default() };
-        Self { dataset, target, models, ensemble, name, time_limit: None, forecast: None, options }
-    }
-}
-
 crate::with_recipe_fields! {
     /// The JSON object of a request. Error messages list the fields in this order.
     #[derive(Deserialize)]
-    #[serde(deny_unknown_fields)]
+    #[serde(deny_unknown_fields, expecting = "an object")]
     struct TrainingFields { effort: Option<Effort>, budget: Option<f64>, } .. {
         requires: Option<NewRequirements>,
         task: Option<Task>,
@@ -245,6 +244,8 @@ crate::with_recipe_fields! {
         aggregate: Option<Aggregate>,
         until: Option<String>,
         time_of_day: Option<String>,
+        #[serde(rename = "recipe")]
+        _recipe: Option<CurrentRecipe>,
     }
 }
 
@@ -275,80 +276,14 @@ macro_rules! forecast_options {
 
 impl<'de> Deserialize<'de> for TrainingRequest {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        object_or_array::<NewTraining, _, _, _>(deserializer, "NewTraining", |fields: TrainingFields| {
-            let mut options = fields.fit_options();
-            let forecast = forecast_options!(fields, options);
-            let TrainingFields { effort, budget, features, requires, .. } = fields;
-            let TrainingFields { dataset, target, models, ensemble, name, time_limit, .. } = fields;
-            let options =
-                FitOptions { effort, budget, features, requires: requires.unwrap_or_default(), ..options };
-            Self { dataset, target, models, ensemble, name, time_limit, forecast, options }
-        })
-    }
-}
-
-/// The basic fields of a [`TrainingRequest`].
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct NewTraining {
-    /// Regression or classification. By default, a target of text, booleans or two distinct numbers is classified.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub task: Option<Task>,
-    /// The dataset ID or name, or a versioned file as `file:NAME[@VERSION]`.
-    pub dataset: String,
-    /// The target column.
-    pub target: String,
-    /// The models to train. Defaults to a portfolio that depends on the effort, the task and the size of the table.
-    #[serde(skip_serializing_if = "Vec::is_empty", default)]
-    pub models: Vec<NewModel>,
-    /// The feature columns. Defaults to all columns except the target, `group` and `weight`.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub features: Option<Vec<String>>,
-    /// The group column. Rows with the same value in it (such as a patient ID) stay on one side of the train/test
-    /// split.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub group: Option<String>,
-    /// The validation method. Defaults to a 20% holdout or to cross-validation, depending on the effort and the size
-    /// of the table.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub validation: Option<NewValidation>,
-    /// The random seed. Defaults to 0.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub seed: Option<u64>,
-    /// The scheduling priority. Higher values run first. Defaults to 0.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub priority: Option<i32>,
-    /// The name. Derived from the dataset and the target by default.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub name: Option<String>,
-    /// The ensemble settings, to combine the models into an ensemble.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub ensemble: Option<NewEnsemble>,
-    /// The metric that ranks the models, such as `macro_f1`. Defaults to RMSE for regression, and to log loss for
-    /// classification, or to accuracy for named models with effort `fast`.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub metric: Option<String>,
-}
-
-impl NewTraining {
-    /// Creates a request to train the default portfolio, with all columns except `target` as features. `dataset`
-    /// is an ID or a name.
-    pub fn new(dataset: impl Into<String>, target: impl Into<String>) -> Self {
-        Self {
-            task: None,
-            dataset: dataset.into(),
-            target: target.into(),
-            models: Vec::new(),
-            features: None,
-            group: None,
-            validation: None,
-            seed: None,
-            priority: None,
-            name: None,
-            ensemble: None,
-            metric: None,
-        }
+        let fields = TrainingFields::deserialize(deserializer)?;
+        let mut options = fields.fit_options();
+        let forecast = forecast_options!(fields, options);
+        let TrainingFields { effort, budget, features, requires, .. } = fields;
+        let TrainingFields { dataset, target, models, ensemble, name, time_limit, .. } = fields;
+        let options =
+            FitOptions { effort, budget, features, requires: requires.unwrap_or_default(), ..options };
+        Ok(Self { dataset, target, models, ensemble, name, time_limit, forecast, options })
     }
 }
 

@@ -1,6 +1,6 @@
 //! SVG plots of model evaluations and studies.
 //!
-//! A classification plot shows ROC curves and the confusion matrix and, for a model with a recipe, precision-recall
+//! A classification plot shows ROC curves and the confusion matrix and, if the report has them, precision-recall
 //! and calibration curves. A regression plot shows predicted against
 //! actual values, and residuals. Models that are trained incrementally also get a learning curve. The same
 //! evaluation always produces identical output.

@@ -122,7 +122,7 @@ fn plot_with_probabilities(classes: usize, power: i32) -> String {
         });
         tally.record(&scoring, &scores, row, class.unwrap_or(0) as f64, Weight::unweighted(1));
     }
-    let summary = scoring.summarize(vec![tally], false);
+    let summary = scoring.summarize(vec![tally]);
     let curves = Curves { roc: summary.roc, learning: Some(overfitting_curve()), ..Curves::default() };
     let calibration = summary.calibration.as_ref();
     draw_with_probabilities("loans", &summary.report, &curves, calibration, &summary.precision_recall)

@@ -177,7 +177,7 @@ const TPE_STREAM: u64 = 13;
 /// Suggests up to `count` trials numbered from `first`, given the trials `done` in earlier rounds. Returns
 /// fewer when the trial budget or the search space is exhausted.
 ///
-/// From recipe 5, TPE ignores the scores of the `spec.search.units - 1` trials before each, which may still be running.
+/// TPE ignores the scores of the `spec.search.units - 1` trials before each, which may still be running.
 pub fn suggest(spec: &StudySpec, done: &[Trial], first: u32, count: u32) -> Vec<Suggestion> {
     let seed = spec.training.seed;
     let numbers = first..spec.trials.min(first.saturating_add(count));
@@ -187,14 +187,10 @@ pub fn suggest(spec: &StudySpec, done: &[Trial], first: u32, count: u32) -> Vec<
             let all = numbers.filter(|n| size.is_none_or(|size| u64::from(*n) < size));
             all.filter_map(|n| space::grid_point(spec, n, u64::from(n))).collect()
         }
-        (Strategy::Tpe, _) => match spec.window() {
-            Some(window) => numbers.filter_map(|n| suggest_in_window(spec, done, window, n)).collect(),
-            None => {
-                let has_startup = done.len() >= STARTUP_TRIALS as usize;
-                let estimator = has_startup.then(|| tpe::ParzenEstimator::new(spec, done, &[]));
-                suggest_tpe(spec, done, estimator, STARTUP_TRIALS, numbers)
-            }
-        },
+        (Strategy::Tpe, _) => {
+            let window = spec.search.units.max(1);
+            numbers.filter_map(|n| suggest_in_window(spec, done, window, n)).collect()
+        }
         // A finite space is sampled without replacement.
         (Strategy::Random | Strategy::LatinHypercube | Strategy::Halving, Some(size))
             if size <= spec.trials.into() =>
@@ -271,7 +267,7 @@ fn suggest_in_window(spec: &StudySpec, done: &[Trial], window: u32, number: u32)
         let pending = Vec::from_iter(pending.iter().map(without_score));
         let estimator =
             (n >= startup && !scored.is_empty()).then(|| tpe::ParzenEstimator::new(spec, scored, &pending));
-        suggest_tpe(spec, trials, estimator, startup, n..n + 1).pop()
+        suggest_tpe(spec, trials, estimator, startup, n)
     };
 
     // A discrete space needs the pending trials to avoid repeating one. In a continuous space, only the estimator needs
@@ -286,34 +282,26 @@ fn suggest_in_window(spec: &StudySpec, done: &[Trial], window: u32, number: u32)
     suggest_one(number, &trials)
 }
 
-/// Suggests trials that differ from the `earlier` ones. Without an estimator, the first `startup` trials form a Latin
+/// Suggests trial `n`, which differs from the `earlier` ones. Without an estimator, the first `startup` trials form a Latin
 /// hypercube, and any others are random.
 fn suggest_tpe(
     spec: &StudySpec,
     earlier: &[Trial],
     estimator: Option<tpe::ParzenEstimator>,
     startup: u32,
-    numbers: Range<u32>,
-) -> Vec<Suggestion> {
+    n: u32,
+) -> Option<Suggestion> {
     let study = spec.id();
-    let mut seen: BTreeSet<Digest> = earlier.iter().map(|trial| trial.id(study)).collect();
-    let mut suggestions = Vec::new();
-    for n in numbers {
-        let seed = rng::draw(rng::draw(spec.training.seed, TPE_STREAM), n.into());
-        let modeled = estimator.iter().flat_map(|estimator| {
-            (0..TPE_ATTEMPTS).map(move |attempt| estimator.suggest(n, rng::draw(seed, attempt)))
-        });
-        let hypercube = (n < startup).then(|| latin_hypercube_point(spec, n, startup));
-        let sampled = (0..RANDOM_ATTEMPTS).map(|attempt| random(spec, n, attempt));
-        let grid = (0..size(&spec.spaces).unwrap_or(0)).filter_map(|place| space::grid_point(spec, n, place));
-        let is_new =
-            |candidate: &Suggestion| seen.insert(trial_id(study, candidate.space, &candidate.params));
-        // Take the first unseen point. The chain is lazy, so `is_new` marks only that one as seen. For a finite space
-        // it ends with the whole grid, so finding none means that the space is exhausted.
-        match modeled.chain(hypercube).chain(sampled).chain(grid).find(is_new) {
-            Some(suggestion) => suggestions.push(suggestion),
-            None => break,
-        }
-    }
-    suggestions
+    let seen: BTreeSet<Digest> = earlier.iter().map(|trial| trial.id(study)).collect();
+    let seed = rng::draw(rng::draw(spec.training.seed, TPE_STREAM), n.into());
+    let modeled = estimator.iter().flat_map(|estimator| {
+        (0..TPE_ATTEMPTS).map(move |attempt| estimator.suggest(n, rng::draw(seed, attempt)))
+    });
+    let hypercube = (n < startup).then(|| latin_hypercube_point(spec, n, startup));
+    let sampled = (0..RANDOM_ATTEMPTS).map(|attempt| random(spec, n, attempt));
+    let grid = (0..size(&spec.spaces).unwrap_or(0)).filter_map(|place| space::grid_point(spec, n, place));
+    let is_new =
+        |candidate: &Suggestion| !seen.contains(&trial_id(study, candidate.space, &candidate.params));
+    // For a finite space the chain ends with the whole grid, so finding none means that the space is exhausted.
+    modeled.chain(hypercube).chain(sampled).chain(grid).find(is_new)
 }

@@ -142,18 +142,16 @@ fn suggestions_depend_only_on_earlier_trials() {
     }
 }
 
-/// Returns a study by TPE with this version of the recipe, of which `at_once` trials can run together.
-fn tpe_study(version: u32, trials: u32, at_once: u32, mut spaces: Vec<Space>) -> StudySpec {
-    let mut recipe = Recipe::default();
-    recipe.version = version;
-    spaces.iter_mut().for_each(|space| space.fixed = recipe.apply(&space.fixed));
+/// Returns a study by TPE of which `at_once` trials can run together.
+fn tpe_study(trials: u32, at_once: u32, mut spaces: Vec<Space>) -> StudySpec {
+    spaces.iter_mut().for_each(|space| space.fixed = Recipe::default().apply(&space.fixed));
     let search = Plan { rounds: trials.div_ceil(at_once), units: at_once, fold: true };
     StudySpec { search, ..study(Strategy::Tpe, trials, spaces) }
 }
 
 #[test]
 fn a_trial_depends_on_all_scores_before_its_window_and_on_none_within() {
-    let spec = tpe_study(5, 36, 12, mixed());
+    let spec = tpe_study(36, 12, mixed());
     let done = run_study(&spec);
     for n in 0..36_usize {
         let before = (n + 1).saturating_sub(12);
@@ -173,29 +171,10 @@ fn a_trial_depends_on_all_scores_before_its_window_and_on_none_within() {
 #[test]
 fn a_window_covers_a_finite_space_once() {
     let size = size(&finite()).unwrap() as u32;
-    let spec = tpe_study(5, size + 3, 12, finite());
+    let spec = tpe_study(size + 3, 12, finite());
     let done = run_study(&spec);
     let distinct = BTreeSet::from_iter(done.iter().map(|trial| trial.id(spec.id())));
     assert_eq!([done.len(), distinct.len()], [size as usize; 2]);
-}
-
-/// Returns the searched hyperparameters of a study's trials.
-fn tried_values(spec: &StudySpec) -> Vec<Params> {
-    run_study(spec).iter().map(|trial| trial.params.hyperparameters()).collect()
-}
-
-#[test]
-fn a_window_of_one_is_the_sequential_search() {
-    assert_eq!(tried_values(&tpe_study(5, 20, 1, mixed())), tried_values(&tpe_study(4, 20, 1, mixed())));
-}
-
-#[test]
-fn the_trials_of_recipe_4_never_change() {
-    let tried = [mixed(), finite()].map(|spaces| tried_values(&tpe_study(4, 24, 4, spaces)));
-    assert_eq!(
-        Digest::of_value(&tried).to_string(),
-        "7010444539e85fde7e299ec3fa4b03955bcf7d0c77b9d650dccf827760f6643b"
-    );
 }
 
 #[test]

@@ -209,7 +209,8 @@ fn training(models: &[Plan], seed: u64) -> Training {
         features: vec!["x".into()],
         group: None,
     };
-    let model = |plan: &Plan| ModelSpec { kind: "tree".into(), params: Params::default(), plan: *plan };
+    let params = crate::Recipe::default().apply(&Params::default());
+    let model = |plan: &Plan| ModelSpec { kind: "tree".into(), params: params.clone(), plan: *plan };
     let models = models.iter().map(model).collect();
     let validation = Validation::Holdout(0.2);
     let spec = TrainingSpec {

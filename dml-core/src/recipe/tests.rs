@@ -8,7 +8,7 @@ use super::*;
 use crate::{
     Digest, Job, ModelSpec, Params, Parent, Plan, Task, Training, TrainingSpec, Validation, Value,
     job::LearningProblem,
-    training::{State, reconcile},
+    training::{State, reconcile, state_of},
 };
 
 const PLAN: Plan = Plan { rounds: 1, units: 1, fold: true };
@@ -80,7 +80,7 @@ fn states(training: &Training, jobs: &Jobs) -> Vec<State> {
 #[test]
 fn a_recipe_round_trips_through_hyperparameters() {
     let own = Params([("alpha".into(), Value::Float(1.0))].into());
-    assert_eq!(Recipe::from_params(&own), None);
+    assert_eq!(Recipe::from_params(&own), Recipe { version: 1, ..Recipe::default() });
     let full = Recipe {
         version: VERSION,
         race: Some(Race::new(2, 250)),
@@ -99,9 +99,9 @@ fn a_recipe_round_trips_through_hyperparameters() {
         monotone: [("net.debt".into(), Monotone::Down)].into(),
         forecast: Some(crate::ForecastOptions::new(7).series(["store"])),
     };
-    assert_eq!(Recipe::from_params(&full.apply(&own)).as_ref(), Some(&full));
+    assert_eq!(Recipe::from_params(&full.apply(&own)), full);
     let replaced = Recipe::default().apply(&full.apply(&own));
-    assert_eq!(Recipe::from_params(&replaced), Some(Recipe::default()));
+    assert_eq!(Recipe::from_params(&replaced), Recipe::default());
     assert_eq!(replaced.hyperparameters(), own);
 }
 
@@ -145,9 +145,8 @@ fn the_ensemble_waits_for_a_model_whose_jobs_are_not_replicated_yet() {
 }
 
 /// Returns a training of one model with the default effort, as a study creates.
-fn single_model(version: u32) -> Training {
-    let mut training =
-        training(&Recipe { version, ..Recipe::new(Effort::Default) }, Validation::Holdout(0.2));
+fn single_model() -> Training {
+    let mut training = training(&Recipe::new(Effort::Default), Validation::Holdout(0.2));
     training.spec.models.truncate(1);
     training
 }
@@ -160,16 +159,15 @@ fn the_only_model_is_refitted_during_its_validation_unless_that_chooses_its_iter
         let missing = reconcile(&training.spec, training.spec.id(), |id| jobs.get(id));
         Vec::from_iter(missing.into_iter().map(|spec| spec.role))
     };
-    assert_eq!(first_fits(&single_model(5)), ["fit/0/0", "fit/0/refit"]);
-    assert_eq!(first_fits(&single_model(4)), ["fit/0/0"]);
-    let mut stopping = single_model(5);
+    assert_eq!(first_fits(&single_model()), ["fit/0/0", "fit/0/refit"]);
+    let mut stopping = single_model();
     stopping.spec.models[0].params.0.insert("early_stopping".into(), Value::Bool(true));
     assert_eq!(first_fits(&stopping), ["fit/0/0"]);
 }
 
 #[test]
 fn an_early_refit_may_end_in_any_order_or_fail() {
-    let training = single_model(5);
+    let training = single_model();
     let jobs = run(&training, &[], &[]);
     assert_eq!(states(&training, &jobs), [State::Succeeded]);
     for choices in 0..64 {
@@ -179,11 +177,84 @@ fn an_early_refit_may_end_in_any_order_or_fail() {
     assert_eq!(states(&training, &run(&training, &["fit/0/refit"], &[])), [State::Failed]);
 }
 
+/// Returns a stored training of two models with a retired recipe, and its jobs with the `finished` roles and one open job.
+fn retired(version: u32, finished: &[&str]) -> (Training, Jobs) {
+    let training = training(&Recipe { version, ..Recipe::default() }, Validation::Holdout(0.2));
+    let job = |role: &str| {
+        let work = training.spec.fit(crate::Split::All, Digest::MIN, "tree", &Params::default());
+        Job::new(crate::JobSpec { parent: Some(training.spec.id()), role: role.into(), work, plan: PLAN })
+    };
+    let progress = crate::Progress::finished(&PLAN, Digest::MIN, Vec::new());
+    let finished = finished.iter().map(|role| Job { progress: progress.clone(), ..job(role) });
+    let jobs = [job("evaluate/1")].into_iter().chain(finished).map(|job| (job.spec.id(), job)).collect();
+    (training, jobs)
+}
+
+#[test]
+fn an_unfinished_training_of_a_retired_recipe_fails_and_keeps_its_finished_models() {
+    for version in (1..VERSION).chain([VERSION + 1]) {
+        let (mut training, jobs) = retired(version, &["prepare/0", "fit/0/0", "evaluate/0", "fit/1/0"]);
+        let id = training.spec.id();
+        let statuses = [0, 1].map(|model| training.model_status(id, model, |id| jobs.get(id)));
+        assert_eq!(statuses.each_ref().map(|status| status.state), [State::Succeeded, State::Failed]);
+        assert_eq!(statuses.each_ref().map(|status| status.is_retired), [false, true]);
+        assert_eq!(statuses.each_ref().map(|status| status.model), [Some(Digest::MIN); 2]);
+        assert_eq!(state_of(&statuses), State::Failed);
+
+        let parent = Parent::Training(&training);
+        assert_eq!(parent.reconcile(id, |_| None), []);
+        assert!(parent.needed_jobs(id, jobs.keys().copied(), |id| jobs.get(id)).is_empty());
+        assert!(!parent.is_unfinished(id, |id| jobs.get(id)));
+
+        training.stops = 1;
+        assert_eq!(states(&training, &jobs), [State::Succeeded, State::Cancelled]);
+    }
+}
+
+#[test]
+fn a_finished_training_of_a_retired_recipe_has_succeeded() {
+    for version in 1..VERSION {
+        let mut roles = vec!["prepare/0", "fit/0/0", "evaluate/0", "fit/1/0", "evaluate/1"];
+        roles.extend((version > 1).then_some("survey"));
+        let (training, jobs) = retired(version, &roles);
+        let statuses =
+            [0, 1].map(|model| training.model_status(training.spec.id(), model, |id| jobs.get(id)));
+        assert_eq!(state_of(&statuses), State::Succeeded);
+        assert!(statuses.iter().all(|status| status.permille == 1000 && status.error.is_none()));
+    }
+}
+
+#[test]
+fn a_study_of_a_retired_recipe_fails_unless_its_search_has_finished() {
+    let fixed = Recipe { version: VERSION - 1, ..Recipe::default() }.apply(&Params::default());
+    let spec = crate::StudySpec {
+        training: TrainingSpec { models: Vec::new(), ..single_model().spec },
+        spaces: vec![crate::Space { kind: "tree".into(), fixed, dimensions: BTreeMap::new() }],
+        strategy: crate::Strategy::Random,
+        trials: 1,
+        reduction: 2,
+        metric: "log_loss".into(),
+        keep: 1,
+        search: PLAN,
+    };
+    let id = spec.id();
+    let work = crate::Work::Search { study: spec.clone(), prepared: Vec::new() };
+    assert_eq!(work.kind(), Err(UnsupportedRecipe));
+    assert_eq!(spec.reconcile(id, |_| None), []);
+
+    let mut search = Job::new(crate::JobSpec { parent: Some(id), role: "search".into(), work, plan: PLAN });
+    let study = crate::Study { spec, priority: 0, stops: 0 };
+    let outcome = |search: &Job| {
+        let status = study.status(id, |job| (*job == search.spec.id()).then_some(search));
+        (status.state, status.is_retired)
+    };
+    assert_eq!(outcome(&search), (State::Failed, true));
+    search.progress = crate::Progress::finished(&PLAN, Digest::MIN, Vec::new());
+    assert_eq!(outcome(&search), (State::Succeeded, false));
+}
+
 fn race() -> Training {
-    training(
-        &Recipe { race: Some(Race::new(1, 500)), ..Recipe::current(Effort::Default) },
-        Validation::Folds(2),
-    )
+    training(&Recipe { race: Some(Race::new(1, 500)), ..Recipe::new(Effort::Default) }, Validation::Folds(2))
 }
 
 #[test]

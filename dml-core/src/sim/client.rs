@@ -401,9 +401,10 @@ fn dataset(rng: &mut SeededRng) -> Dataset {
 
 fn study(rng: &mut SeededRng, dataset: Digest) -> Study {
     let search = Plan { rounds: 1 + rng.below(4) as u32, units: 1 + rng.below(6) as u32, fold: true };
+    let fixed = Recipe::new(Effort::Default).apply(&Params::default());
     let mut spec = StudySpec {
         training: TrainingSpec { models: Vec::new(), ..training(rng, dataset) },
-        spaces: Vec::new(),
+        spaces: alloc::vec![Space { kind: "kind".into(), fixed, dimensions: Default::default() }],
         strategy: Strategy::Random,
         trials: search.rounds * search.units,
         reduction: 1,
@@ -413,8 +414,6 @@ fn study(rng: &mut SeededRng, dataset: Digest) -> Study {
     };
     // Half of the studies have a window, so their units depend on each other.
     if spec.training.seed.is_multiple_of(2) {
-        let fixed = Recipe::current(Effort::Default).apply(&Params::default());
-        spec.spaces.push(Space { kind: "kind".into(), fixed, dimensions: Default::default() });
         spec.strategy = Strategy::Tpe;
     }
     Study { spec, priority: rng.below(2) as i32, stops: 0 }
@@ -444,22 +443,17 @@ fn training(rng: &mut SeededRng, dataset: Digest) -> TrainingSpec {
     }
     let validation = if rng.one_in(4) { Validation::Folds(2) } else { Validation::Holdout(0.2) };
     let seed = rng.next_u64();
-    // A quarter of the trainings have a recipe, whose later jobs depend on the results of all models.
-    if seed.is_multiple_of(4) {
-        let effort = Effort::ALL[(seed / 4 % 3) as usize];
-        let recipe = if effort != Effort::Fast && (seed / 12).is_multiple_of(2) {
-            Recipe { race: Some(Race::new(1, 500)), ..Recipe::current(effort) }
-        } else {
-            Recipe::new(effort)
-        };
-        if recipe.has_ensemble() {
-            models.push(ModelSpec {
-                kind: ENSEMBLE.into(),
-                params: Params::default(),
-                plan: Plan::sequential(1),
-            });
-        }
-        models.iter_mut().for_each(|model| model.params = recipe.apply(&model.params));
+    // A quarter of the trainings draw their effort. Above the fast one, later jobs depend on the results of all models.
+    let effort = if seed.is_multiple_of(4) { Effort::ALL[(seed / 4 % 3) as usize] } else { Effort::Fast };
+    let race = (effort != Effort::Fast && (seed / 12).is_multiple_of(2)).then(|| Race::new(1, 500));
+    let recipe = Recipe { race, ..Recipe::new(effort) };
+    if recipe.has_ensemble() {
+        models.push(ModelSpec {
+            kind: ENSEMBLE.into(),
+            params: Params::default(),
+            plan: Plan::sequential(1),
+        });
     }
+    models.iter_mut().for_each(|model| model.params = recipe.apply(&model.params));
     TrainingSpec { problem, models, validation, seed, prepare, evaluate, ensemble: None, metric: None }
 }

@@ -31,6 +31,8 @@ pub struct Provenance {
     pub adjusts_forecasts: bool,
     /// A model lists the features that most training rows lack, so a prediction can warn if another one is empty.
     pub lists_missing_features: bool,
+    /// The survey has scored each feature alone. Without that, only a model's importances can reveal a leak.
+    pub finds_leaks: bool,
 }
 
 impl Provenance {
@@ -48,12 +50,26 @@ impl Provenance {
             needs_model_file_7: version >= 4,
             adjusts_forecasts: version >= 5,
             lists_missing_features: version >= 5,
+            finds_leaks: version >= 5,
         }
     }
 
     /// Returns `true` if this program cannot train with the version, which holds for all but [`VERSION`].
     pub fn is_retired(self) -> bool {
         self.version != VERSION
+    }
+
+    /// Returns `true` if the trainings and studies of this version show the note with `code`. Notes are derived when they are
+    /// read, and those of a later procedure may not hold for an earlier one.
+    pub fn has_note(self, code: &str) -> bool {
+        let first_version = match code {
+            "monotone-other-class" | "time-suggested" => 2,
+            "approximate-ranking" | "metric-approximated" | "metric-only-ranks" => 3,
+            "few-positives" => 4,
+            "single-period" | "timezone-from-utc" | "timezone-unknown" => 5,
+            _ => 1,
+        };
+        self.version >= first_version
     }
 
     /// Returns the error of a training or study that cannot finish because its version [is retired](Self::is_retired).

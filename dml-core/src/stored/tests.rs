@@ -4,8 +4,8 @@ use alloc::{collections::BTreeMap, string::String, vec, vec::Vec};
 
 use super::*;
 use crate::{
-    Digest, Effort, FeatureLevel, Job, JobRequirements, JobSpec, Params, Plan, Progress, Recipe, Split, Task,
-    Threshold, Work, job::LearningProblem, recipe::Stage, record::Names,
+    Digest, Effort, Job, JobRequirements, JobSpec, Params, Plan, Progress, Recipe, Split, Task, Threshold,
+    Work, job::LearningProblem, recipe::Stage, record::Names,
 };
 
 fn params(json: &str) -> Params {
@@ -39,7 +39,7 @@ fn names(stored: &[&str]) -> Names {
 #[test]
 fn a_recipe_and_a_stage_keep_their_encoding() {
     let stored = concat!(
-        r#"{"alpha":0.5,"dml.effort":"best","dml.nested":true,"dml.positive":"yes","dml.recipe":2,"#,
+        r#"{"alpha":0.5,"dml.effort":"best","dml.nested":true,"dml.positive":"yes","dml.recipe":5,"#,
         r#""dml.stage":"{\"select\":{\"metric\":\"auc\",\"splits\":[],\"candidates\":[]}}","#,
         r#""dml.threshold":"f1","dml.time":"day","dml.weight":"amount"}"#
     );
@@ -60,23 +60,31 @@ fn a_recipe_and_a_stage_keep_their_encoding() {
 }
 
 #[test]
-fn only_known_recipes_and_stages_are_decoded() {
+fn only_the_current_recipe_and_known_stages_are_decoded() {
     let later_survey = r#"{"dml.recipe":6,"dml.stage":"\"survey\""}"#;
     for (stored, expected) in [
-        ("{}", Ok(JobKind::Fit)),
-        (r#"{"dml.recipe":2}"#, Ok(JobKind::Fit)),
-        (r#"{"dml.recipe":3}"#, Ok(JobKind::Fit)),
-        (r#"{"dml.recipe":4}"#, Ok(JobKind::Fit)),
+        ("{}", Err(UnsupportedRecipe)),
+        (r#"{"dml.recipe":2}"#, Err(UnsupportedRecipe)),
+        (r#"{"dml.recipe":3}"#, Err(UnsupportedRecipe)),
+        (r#"{"dml.recipe":4}"#, Err(UnsupportedRecipe)),
         (r#"{"dml.recipe":5}"#, Ok(JobKind::Fit)),
-        (r#"{"dml.recipe":6}"#, Err(UnknownRecipe)),
-        (r#"{"dml.recipe":2,"dml.stage":"\"distill\""}"#, Err(UnknownRecipe)),
-        (r#"{"dml.recipe":2,"dml.stage":1}"#, Err(UnknownRecipe)),
-        (later_survey, Err(UnknownRecipe)),
+        (r#"{"dml.recipe":6}"#, Err(UnsupportedRecipe)),
+        (r#"{"dml.recipe":5,"dml.stage":"\"distill\""}"#, Err(UnsupportedRecipe)),
+        (r#"{"dml.recipe":5,"dml.stage":1}"#, Err(UnsupportedRecipe)),
+        (later_survey, Err(UnsupportedRecipe)),
     ] {
         assert_eq!(fit(stored).kind(), expected, "{stored}");
-        assert_eq!(fit(stored).feature_level() <= FeatureLevel::CURRENT, expected.is_ok(), "{stored}");
     }
     assert_eq!(Stage::of(&fit(later_survey)), Some(Stage::Survey));
+}
+
+#[test]
+fn hyperparameters_without_a_recipe_get_version_2_only_with_an_option() {
+    let own = params(r#"{"alpha":0.5}"#);
+    let absent = Recipe::from_params(&own);
+    assert_eq!(absent.apply(&own), own);
+    let with_option = Recipe { positive: Some("yes".into()), ..absent }.apply(&own);
+    assert_eq!(with_option, params(r#"{"alpha":0.5,"dml.positive":"yes","dml.recipe":2}"#));
 }
 
 #[test]

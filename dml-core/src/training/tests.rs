@@ -13,7 +13,8 @@ fn spec(models: usize, validation: Validation) -> TrainingSpec {
         group: None,
     };
     let kinds = ["tree", "forest", "tree"];
-    let model = |m: usize| ModelSpec { kind: kinds[m].into(), params: Params::default(), plan: PLAN };
+    let params = crate::Recipe::default().apply(&Params::default());
+    let model = |m: usize| ModelSpec { kind: kinds[m].into(), params: params.clone(), plan: PLAN };
     let models = (0..models).map(model).collect();
     TrainingSpec {
         problem,
@@ -98,7 +99,7 @@ proptest! {
         let id = spec.id();
         prop_assert_eq!(&run_to_completion(&spec, &choices), &all);
         let splits = spec.splits().len();
-        prop_assert_eq!(all.len(), splits + spec.models.len() * (splits + 1));
+        prop_assert_eq!(all.len(), 1 + splits + spec.models.len() * (splits + 1));
         let needed = (0..spec.models.len()).flat_map(|m| spec.jobs_of(id, m));
         prop_assert_eq!(crate::id::distinct(needed), all.keys().copied().collect::<Vec<_>>());
         prop_assert!(all.values().all(|job| job.spec.parent == Some(id)));

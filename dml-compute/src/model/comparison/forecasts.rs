@@ -20,7 +20,7 @@ use crate::{
 /// Returns `true` if both models are forecasters whose series and times have the same columns and meaning.
 pub fn is_by_step(models: [&Model; 2]) -> bool {
     let [first, second] = models.map(|model| {
-        let recipe = Recipe::from_params(&model.params)?;
+        let recipe = Recipe::from_params(&model.params);
         let options = recipe.forecast?;
         Some((recipe.time, options.time_of_day, options.timezone, options.series))
     });
@@ -129,8 +129,9 @@ impl<'a> Side<'a> {
             }
         }
         result.table_rows = table_rows as u64;
-        let warning =
-            rows.check(model.params.rules()).map_err(|reason| refusal(format!("for {name}, {reason}")))?;
+        let warning = rows
+            .check(model.params.provenance().adjusts_forecasts)
+            .map_err(|reason| refusal(format!("for {name}, {reason}")))?;
         let (steps, step_notes) = rows.steps();
         let on_covariates =
             |note: &Note| note.columns.iter().any(|name| forecaster.options.known.contains(name));

@@ -72,7 +72,7 @@ pub(super) fn without_features(
     let mut spec = spec.clone();
     spec.problem.dataset = Dataset { rows: dataset.rows, columns, chunks: dataset.chunks.clone() }.id();
     spec.problem.features.clear();
-    // Shards and later rounds read dense rows. They do not change the trees.
+    // Later rounds read dense rows. They do not change the trees.
     spec.models[0].plan = Plan::sequential(1);
     Ok(spec)
 }

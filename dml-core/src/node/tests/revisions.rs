@@ -82,7 +82,7 @@ fn the_sides_converge_on_the_result_without_failures() {
 
 #[test]
 fn the_sides_of_a_race_converge_on_the_result_without_failures() {
-    let recipe = Recipe { race: Some(Race::new(1, 500)), ..Recipe::current(Effort::Default) };
+    let recipe = Recipe { race: Some(Race::new(1, 500)), ..Recipe::new(Effort::Default) };
     let failures = [["", "fit/0/trial-0"], ["fit/0/trial-0", "fit/1/trial-0"], ["fit/0/0", "evaluate/1"]];
     for (seed, failing) in (0..6).zip(failures.iter().cycle()) {
         let (mut undisturbed, id) = start_recipe(seed, &recipe);

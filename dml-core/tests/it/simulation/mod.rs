@@ -132,7 +132,8 @@ fn training(rng: &mut SeededRng, seed: u64) -> TrainingSpec {
     };
     let prepare = plan(1);
     let evaluate = plan(1);
-    let models = (0..3).map(|_| ModelSpec { kind: "kind".into(), params: Params::default(), plan: plan(3) });
+    let params = dml_core::Recipe::default().apply(&Params::default());
+    let models = (0..3).map(|_| ModelSpec { kind: "kind".into(), params: params.clone(), plan: plan(3) });
     let mut models: Vec<ModelSpec> = models.collect();
     models.truncate(1 + rng.below(3));
     let validation = if rng.one_in(3) { Validation::Folds(2) } else { Validation::Holdout(0.2) };

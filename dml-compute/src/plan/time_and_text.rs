@@ -1,4 +1,4 @@
-//! Validates the options that recipe 5 adds: the gap, the time zone and the declared texts.
+//! Validates the options on times and texts: the gap, the time zone and the declared texts.
 
 use dml_core::{Column, ColumnType, Dataset, ErrorCode, Gap, Recipe, Summary, job::LearningProblem};
 use jiff::tz::TimeZoneDatabase;
@@ -7,22 +7,11 @@ use super::PlanError;
 use crate::engine::missing_column_hint;
 
 /// Checks the options of a recipe whose time column is valid, and gives the time zone its canonical spelling.
-pub(super) fn check_fifth_options(
+pub(super) fn check_time_and_text(
     recipe: &mut Recipe,
     dataset: &Dataset,
     problem: &LearningProblem,
 ) -> Result<(), PlanError> {
-    let options = [
-        ("gap", recipe.gap.is_some()),
-        ("timezone", recipe.timezone.is_some()),
-        ("text", !recipe.text.is_empty()),
-    ];
-    if let Some((option, _)) = options.into_iter().find(|(_, is_set)| *is_set)
-        && !recipe.rules().has_fifth_options
-    {
-        let detail = format!("{option} needs recipe 5: remove it, or set recipe to 5");
-        return Err(PlanError::new(ErrorCode::BadRecipe, detail));
-    }
     if let Some(gap) = recipe.gap {
         check_gap(gap, recipe.time.as_ref().and_then(|time| dataset.column(time)))?;
     }
