@@ -26,7 +26,7 @@ use dml::{
         prepare::{Moments, Profile},
         table::{CHUNK_CELLS, Limits, decode, encode, read_table, write_csv},
     },
-    core::{Dataset, JobSpec, Params, Split, Task, Value, Work, job::LearningProblem},
+    core::{Dataset, JobSpec, Params, Recipe, Split, Task, Value, Work, job::LearningProblem},
 };
 use ndarray::Array1;
 
@@ -133,15 +133,15 @@ fn fit_boosting(
     problem: LearningProblem,
 ) -> Result<Model, BoxError> {
     let engine = Engine::new(Registry::default());
-    let job = |plan, work| JobSpec { parent: None, role: "bench".into(), work, plan };
-    let work = Work::Prepare { problem: problem.clone(), split: SPLIT, seed: 0 };
-    let prepared = engine.run(&job(engine.plan_prepare(dataset), work), inputs)?;
+    let recipe = Recipe::default();
+    let prepared = engine.prepare(&problem, &recipe, SPLIT, inputs)?;
     let prepared = inputs.put(prepared);
     let kind = "gradient_boosting";
-    let params = engine.registry().check(kind, TASK, &Params::default())?;
+    let params = recipe.apply(&engine.registry().check(kind, TASK, &Params::default())?);
     let plan = engine.plan_fit(kind, &params, &shape(dataset, &problem))?;
     let work = Work::Fit { problem, split: SPLIT, prepared, kind: kind.into(), params, seed: 0, bag: None };
-    Ok(Model::from_bytes(&engine.run(&job(plan, work), inputs)?)?)
+    let job = JobSpec { parent: None, role: "bench".into(), work, plan };
+    Ok(Model::from_bytes(&engine.run(&job, inputs)?)?)
 }
 
 /// An encoded single-chunk table, and the values that learners cache for it.

@@ -26,7 +26,7 @@ use dml::{
         Engine, Scores, WorkError,
         engine::{check_problem, shape},
     },
-    core::{JobSpec, Params, Split, Task, Value, Work},
+    core::{JobSpec, Params, Recipe, Split, Task, Value, Work},
 };
 
 /// The allocator that DML's programs use.
@@ -84,7 +84,8 @@ fn run(name: &str, kind: &str, params: &[(&str, Value)], count: usize) -> Result
     let task = registry.get(kind)?.kind().tasks.last().copied().unwrap_or(Task::Regression);
     let problem = check_problem(&table.dataset, task, TARGET, None)?;
     let overrides = Params(params.iter().map(|(name, value)| ((*name).to_string(), value.clone())).collect());
-    let params = registry.check(kind, task, &overrides)?;
+    let recipe = Recipe::default();
+    let params = recipe.apply(&registry.check(kind, task, &overrides)?);
     let split = Split::All;
     let job = |plan, work| JobSpec { parent: None, role: "bench".into(), work, plan };
     let mut prepare_s = f64::INFINITY;
@@ -92,9 +93,7 @@ fn run(name: &str, kind: &str, params: &[(&str, Value)], count: usize) -> Result
     let mut model = Vec::new();
     for _ in 0..env::var("DML_BENCH_TIMES").map_or(Ok(3), |times| times.parse::<usize>())? {
         let engine = Engine::new(Registry::default());
-        let work = Work::Prepare { problem: problem.clone(), split, seed: 1 };
-        let (seconds, profile) =
-            timed(|| engine.run(&job(engine.plan_prepare(&table.dataset), work), &table))?;
+        let (seconds, profile) = timed(|| engine.prepare(&problem, &recipe, split, &table))?;
         prepare_s = prepare_s.min(seconds);
         let prepared = Digest::of(&profile);
         table.results = vec![profile.into()];

@@ -14,8 +14,9 @@ use dml_compute::{
     },
 };
 use dml_core::{
-    ColumnType, Digest, JobSpec, Member, Node, NodeId, Params, Plan, Split, Task, Work,
+    ColumnType, Digest, JobSpec, Member, Node, NodeId, Params, Recipe, Split, Task, Work,
     node::{Effect, Envelope, Event, Request, Settings},
+    recipe::Stage,
     record::Record,
     swim::{self, Swim},
 };
@@ -139,7 +140,7 @@ pub(crate) fn model_package(bytes: &[u8]) {
     }
 }
 
-/// Returns a small table and the prepare job of a training on it.
+/// Returns a small table and the profile job of a training on it.
 pub(crate) fn training_fixture(task: Task) -> (MemoryInputs, JobSpec) {
     let lines = (0..20).map(|n| format!("{n},{},{}\n", ["a", "b", ""][n % 3], 2 * n)).collect::<String>();
     let csv = std::io::Cursor::new(format!("x,word,y\n{lines}"));
@@ -148,15 +149,19 @@ pub(crate) fn training_fixture(task: Task) -> (MemoryInputs, JobSpec) {
     let dataset = inputs.put_table(&chunks, columns);
     let target = if task == Task::Regression { "y" } else { "word" };
     let problem = check_problem(&dataset, task, target, None).expect("the target suits the task");
-    let plan = Engine::new(Registry::default()).plan_prepare(&dataset);
-    let work = Work::Prepare { problem, split: Split::All, seed: 0 };
-    (inputs, JobSpec { parent: None, role: "prepare".into(), work, plan })
+    let engine = Engine::new(Registry::default());
+    let job = |stage: Stage| {
+        let work = Work::stage(&problem, &Recipe::default(), &stage, Split::All, 0);
+        JobSpec { parent: None, role: "prepare".into(), work, plan: engine.plan_prepare(&dataset) }
+    };
+    let survey = inputs.put(engine.run(&job(Stage::Survey), &inputs).expect("the survey succeeds"));
+    (inputs, job(Stage::Profile { survey }))
 }
 
-/// Returns a fit job on the prepared table for each algorithm that supports the task, plus one for sharded boosting.
+/// Returns a fit job on the prepared table for each algorithm that supports the task.
 fn fits(engine: &Engine, inputs: &mut MemoryInputs, prepare: &JobSpec, profile: Vec<u8>) -> Vec<JobSpec> {
     let prepared = inputs.put(profile);
-    let Work::Prepare { problem, split, seed } = &prepare.work else { panic!("expected a prepare job") };
+    let Work::Fit { problem, split, seed, .. } = &prepare.work else { panic!("expected a profile job") };
     let dataset =
         dml_compute::Inputs::dataset(inputs, problem.dataset).expect("the dataset is in the inputs");
     let fit = |kind: &str| {
@@ -167,6 +172,7 @@ fn fits(engine: &Engine, inputs: &mut MemoryInputs, prepare: &JobSpec, profile: 
             given.0.extend(["max_iter", "hidden_units"].map(two));
         }
         let params = engine.registry().check(kind, problem.task, &given).expect("the values are valid");
+        let params = Recipe::default().apply(&params);
         let plan =
             engine.plan_fit(kind, &params, &shape(&dataset, problem)).expect("the algorithm is registered");
         let problem = problem.clone();
@@ -176,15 +182,11 @@ fn fits(engine: &Engine, inputs: &mut MemoryInputs, prepare: &JobSpec, profile: 
         JobSpec { parent: None, role: "fit".into(), work, plan }
     };
     let algorithms = engine.registry().algorithms();
-    let mut fits: Vec<_> = algorithms
+    algorithms
         .iter()
         .filter(|algorithm| algorithm.tasks.contains(&problem.task))
         .map(|algorithm| fit(algorithm.name))
-        .collect();
-    let mut shards = fit("gradient_boosting");
-    shards.plan = Plan { rounds: 100 * 31, units: 2, fold: true };
-    fits.push(shards);
-    fits
+        .collect()
 }
 
 /// Reduces the input as another worker's partial profile of a table, then starts every fit from the result.

@@ -35,7 +35,7 @@ use dml::{
         model::Predictor,
         table::{Limits, read_rows, read_table},
     },
-    core::{JobSpec, Params, Split, Task, Value, Work, rng},
+    core::{JobSpec, Params, Recipe, Split, Task, Value, Work, rng},
 };
 use serde_json::{Value as Json, json};
 use table::{DatasetWriter, Rows, StoredTable, TARGET};
@@ -191,13 +191,13 @@ fn fit(name: &str, directory: &Path, in_memory: bool, output: &Path) -> Result<J
     let engine = Engine::new(Registry::default());
     let registry = engine.registry();
     let overrides = Params(params.into_iter().map(|(name, value)| (name.to_string(), value)).collect());
-    let params = registry.check(kind, task, &overrides)?;
+    let recipe = Recipe::default();
+    let params = recipe.apply(&registry.check(kind, task, &overrides)?);
     let split = Split::All;
     let job = |plan, work| JobSpec { parent: None, role: "bench".into(), work, plan };
 
     let start = Instant::now();
-    let work = Work::Prepare { problem: problem.clone(), split, seed: 1 };
-    let profile = engine.run(&job(engine.plan_prepare(&stored.dataset), work), &stored)?;
+    let profile = engine.prepare(&problem, &recipe, split, &stored)?;
     let prepared = stored.put(profile);
     let prepare_s = start.elapsed().as_secs_f64();
     let plan = engine.plan_fit(kind, &params, &shape(&stored.dataset, &problem))?;

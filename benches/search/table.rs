@@ -10,7 +10,7 @@ use dml::{
         search::History,
         table::{Limits, read_table},
     },
-    core::{Dimension, JobSpec, Params, Plan, Space, Task, TrainingSpec, Validation, Value, Work},
+    core::{Dimension, JobSpec, Params, Plan, Recipe, Space, Task, TrainingSpec, Validation, Value, Work},
 };
 
 use super::study;
@@ -43,7 +43,7 @@ impl BoostingObjective {
         let engine = Engine::new(Registry::default());
         let problem = check_problem(&dataset, Task::Regression, target, None)?;
         let training = TrainingSpec {
-            problem: problem.clone(),
+            problem,
             models: Vec::new(),
             validation: Validation::Holdout(0.25),
             seed: 0,
@@ -53,26 +53,22 @@ impl BoostingObjective {
             metric: None,
         };
         let split = training.validation_splits()[0];
-        let prepare = Work::Prepare { problem, split, seed: training.seed };
-        let profile = engine.run(&job(training.prepare, prepare), &inputs)?;
+        let profile = engine.prepare(&training.problem, &Recipe::default(), split, &inputs)?;
         let prepared = inputs.put(profile);
         Ok(Self { engine, inputs, training, prepared })
     }
 
     /// Returns the root mean squared error of one trial with these hyperparameters.
     pub(crate) fn error(&self, params: &Params) -> Result<f64, Box<dyn Error>> {
-        let mut fixed = params.clone();
+        let mut fixed = Recipe::default().apply(params);
         fixed.0.insert("n_estimators".into(), Value::Int(50));
         let space = Space { kind: "gradient_boosting".into(), fixed, dimensions: BTreeMap::new() };
         let single_unit = Plan { rounds: 1, units: 1, fold: true };
         let study = study(self.training.clone(), space, 1, single_unit);
         let work = Work::Search { study, prepared: vec![self.prepared] };
-        let history = History::from_bytes(&self.engine.run(&job(single_unit, work), &self.inputs)?)?;
+        let job = JobSpec { parent: None, role: "bench".into(), work, plan: single_unit };
+        let history = History::from_bytes(&self.engine.run(&job, &self.inputs)?)?;
         let trial = history.trials.first().ok_or("the study ran no trial")?;
         trial.score.ok_or_else(|| trial.error.clone().unwrap_or_default().into())
     }
-}
-
-fn job(plan: Plan, work: Work) -> JobSpec {
-    JobSpec { parent: None, role: "bench".into(), work, plan }
 }

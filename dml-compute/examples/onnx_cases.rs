@@ -22,17 +22,18 @@ use dml_compute::{
     engine::{check_problem, shape},
     table,
 };
-use dml_core::{
-    Dataset, Digest, JobSpec, Method, Params, Recipe, Split, Task, Value, Work, recipe::Stage, rng,
-};
+use dml_core::{Dataset, Digest, JobSpec, Method, Params, Recipe, Split, Task, Value, Work, rng};
 
 /// Number of rows to predict.
 const ROWS: usize = 1000;
 /// Number of rows of a large table to train on.
 const TRAINING_ROWS: usize = 3000;
 
-/// The table that is trained with a recipe, and so has derived features.
-const RECIPE_TABLE: &str = "derived";
+/// The table that has every kind of derived feature.
+const DERIVED_TABLE: &str = "derived";
+
+/// The targets of the generated tables. As features, they would leave the derived ones nothing to explain.
+const TARGETS: &[&str] = &["y", "label", "is_high"];
 
 type ExampleResult<T> = Result<T, Box<dyn Error>>;
 
@@ -48,8 +49,8 @@ fn main() -> ExampleResult<()> {
         ("houses", houses, vec![("price", Regression), ("prefer", Classification)]),
         ("odd", edge_case_table(), vec![("y", Regression), ("label", Classification)]),
         (
-            RECIPE_TABLE,
-            recipe_table(),
+            DERIVED_TABLE,
+            derived_table(),
             vec![("y", Regression), ("label", Classification), ("is_high", Classification)],
         ),
     ];
@@ -61,9 +62,10 @@ fn main() -> ExampleResult<()> {
     let mut covered = BTreeSet::new();
     for (table, csv, targets) in &tables {
         for (target, task) in targets {
-            let recipe = (*table == RECIPE_TABLE).then(Recipe::default);
-            let fixture = Fixture::new(&engine, csv, *task, target, recipe)?;
-            if fixture.recipe.is_some() {
+            let is_derived = *table == DERIVED_TABLE;
+            let excluded = if is_derived { TARGETS } else { &[] };
+            let fixture = Fixture::new(&engine, csv, *task, target, excluded, Recipe::default())?;
+            if is_derived {
                 fixture.write_recipe_options(&out, &format!("{table}-{target}"))?;
             }
             fixture.write_ensembles(&out, &format!("{table}-{target}"))?;
@@ -118,8 +120,7 @@ fn write_codes(engine: &Engine, out: &Path) -> ExampleResult<()> {
     for (target, task, linear) in
         [("y", Task::Regression, "ridge"), ("label", Task::Classification, "logistic")]
     {
-        let recipe = Recipe::current(dml_core::Effort::Fast);
-        let fixture = Fixture::new(engine, text.as_bytes(), task, target, Some(recipe))?;
+        let fixture = Fixture::new(engine, text.as_bytes(), task, target, TARGETS, Recipe::default())?;
         let model = fixture.fit("gradient_boosting", &crosses)?;
         if !model.pipeline.names().iter().any(|name| name.starts_with("count(") && name.contains(", ")) {
             return Err(format!("the model of {target} has no sparse cross").into());
@@ -159,8 +160,7 @@ fn write_generated_features(engine: &Engine, out: &Path) -> ExampleResult<()> {
     ];
     let params = Params(names.map(|name| (name.to_string(), Value::Int(16))).into());
     for (target, task) in [("y", Task::Regression), ("label", Task::Classification)] {
-        let recipe = Recipe::current(dml_core::Effort::Fast);
-        let fixture = Fixture::new(engine, text.as_bytes(), task, target, Some(recipe))?;
+        let fixture = Fixture::new(engine, text.as_bytes(), task, target, TARGETS, Recipe::default())?;
         let model = fixture.fit("gradient_boosting", &params)?;
         let columns = model.pipeline.names().join(" ");
         for kind in ["difference(", "ratio(", "target(", "deviation(", "code_0("] {
@@ -188,8 +188,7 @@ fn write_text_models(engine: &Engine, out: &Path) -> ExampleResult<()> {
         text.push_str(&format!("\"{title}\",{x},\"{}\",{y},c{}\n", chosen[3..].join("\t"), y % 6));
     }
     for (target, task) in [("y", Task::Regression), ("label", Task::Classification)] {
-        let recipe = Recipe::current(dml_core::Effort::Fast);
-        let fixture = Fixture::new(engine, text.as_bytes(), task, target, Some(recipe))?;
+        let fixture = Fixture::new(engine, text.as_bytes(), task, target, TARGETS, Recipe::default())?;
         let chars = fixture.fit("text_linear", &Params::default())?;
         if !["title:ngrams=0", "body:ngrams=0"]
             .iter()
@@ -203,9 +202,8 @@ fn write_text_models(engine: &Engine, out: &Path) -> ExampleResult<()> {
         let ensemble = Model::ensemble(Method::Stacking, &[(&chars, 0.5), (&words, 0.3), (&tree, 0.2)])?;
         fixture.write(&chars, &out.join(format!("text-{target}")))?;
         if task == Task::Regression {
-            let mut recipe = Recipe::current(dml_core::Effort::Fast);
-            recipe.metric = Some("poisson_deviance".into());
-            let counts = Fixture::new(engine, text.as_bytes(), task, target, Some(recipe))?;
+            let recipe = Recipe { metric: Some("poisson_deviance".into()), ..Recipe::default() };
+            let counts = Fixture::new(engine, text.as_bytes(), task, target, TARGETS, recipe)?;
             counts.write(&counts.fit("text_linear", &Params::default())?, &out.join("text-poisson"))?;
         }
         fixture.write(&ensemble, &out.join(format!("text-{target}-ensemble")))?;
@@ -245,7 +243,7 @@ struct Fixture<'a> {
     inputs: MemoryInputs,
     dataset: Arc<Dataset>,
     problem: dml_core::job::LearningProblem,
-    recipe: Option<Recipe>,
+    recipe: Recipe,
     prepared: Digest,
     rows: Vec<serde_json::Map<String, serde_json::Value>>,
 }
@@ -256,27 +254,16 @@ impl<'a> Fixture<'a> {
         csv: &[u8],
         task: Task,
         target: &str,
-        recipe: Option<Recipe>,
+        excluded: &[&str],
+        recipe: Recipe,
     ) -> ExampleResult<Self> {
         let mut inputs = MemoryInputs::default();
         let (chunks, columns) = table::read_table(Cursor::new(csv), table::Limits::default())?;
         let [batch] = &chunks[..] else { return Err("the table must have exactly one chunk".into()) };
         let dataset = inputs.put_table(&chunks, columns);
         let mut problem = check_problem(&dataset, task, target, None)?;
-        let mut run = |work| {
-            let job =
-                JobSpec { parent: None, role: "prepare".into(), work, plan: engine.plan_prepare(&dataset) };
-            engine.run(&job, &inputs).map(|result| inputs.put(result))
-        };
-        let prepared = match &recipe {
-            None => run(Work::Prepare { problem: problem.clone(), split: Split::All, seed: 1 })?,
-            Some(recipe) => {
-                // The other targets would leave the derived features nothing to explain.
-                problem.features.retain(|name| !["y", "label", "is_high"].contains(&name.as_str()));
-                let survey = run(stage_work(&problem, recipe, &Stage::Survey)?)?;
-                run(stage_work(&problem, recipe, &Stage::Profile { survey })?)?
-            }
-        };
+        problem.features.retain(|name| !excluded.contains(&name.as_str()));
+        let prepared = inputs.put(engine.prepare(&problem, &recipe, Split::All, &inputs)?);
         let mut rows = perturbed(table::to_json_rows(batch));
         rows.iter_mut().for_each(|row| row.retain(|name, _| problem.features.contains(name)));
         Ok(Self { engine, inputs, dataset, problem, recipe, prepared, rows })
@@ -285,7 +272,7 @@ impl<'a> Fixture<'a> {
     fn fit(&self, kind: &str, params: &Params) -> ExampleResult<Model> {
         let registry = self.engine.registry();
         let params = registry.check(kind, self.problem.task, params)?;
-        let params = self.recipe.as_ref().map_or_else(|| params.clone(), |recipe| recipe.apply(&params));
+        let params = self.recipe.apply(&params);
         let plan = self.engine.plan_fit(kind, &params, &shape(&self.dataset, &self.problem))?;
         let problem = self.problem.clone();
         let prepared = self.prepared;
@@ -382,34 +369,14 @@ fn write_local_times(engine: &Engine, out: &Path) -> ExampleResult<()> {
         csv += &format!("2023-11-{:02}T{:02}:00:00,{},{}.5\n", 1 + hour / 24, hour % 24, hour % 7, hour % 24);
     }
     for (name, zone) in [("new-york", "America/New_York"), ("fixed", "Etc/GMT-3")] {
-        let mut recipe = Recipe::current(dml_core::Effort::Fast);
-        recipe.timezone = Some(zone.into());
-        let fixture = Fixture::new(engine, csv.as_bytes(), Task::Regression, "y", Some(recipe))?;
+        let recipe = Recipe { timezone: Some(zone.into()), ..Recipe::default() };
+        let fixture = Fixture::new(engine, csv.as_bytes(), Task::Regression, "y", TARGETS, recipe)?;
         for kind in ["ridge", "gradient_boosting"] {
             fixture
                 .write(&fixture.fit(kind, &Params::default())?, &out.join(format!("zone-{name}-{kind}")))?;
         }
     }
     Ok(())
-}
-
-fn stage_work(
-    problem: &dml_core::job::LearningProblem,
-    recipe: &Recipe,
-    stage: &Stage,
-) -> ExampleResult<Work> {
-    let mut params = recipe.apply(&Params::default());
-    params.0.insert("dml.stage".into(), Value::Text(serde_json::to_string(stage)?));
-    let prepared = problem.dataset;
-    Ok(Work::Fit {
-        problem: problem.clone(),
-        split: Split::All,
-        prepared,
-        kind: String::new(),
-        params,
-        seed: 1,
-        bag: None,
-    })
 }
 
 fn csv(batch: &RecordBatch) -> Vec<u8> {
@@ -505,8 +472,8 @@ fn edge_case_table() -> Vec<u8> {
     text.into_bytes()
 }
 
-/// Generates a table for the features of a recipe: dates around 1970, repeated times, many categories and free text.
-fn recipe_table() -> Vec<u8> {
+/// Generates a table for the derived features: dates around 1970, repeated times, many categories and free text.
+fn derived_table() -> Vec<u8> {
     const WORDS: [&str; 12] =
         ["good", "Good", "GOOD!", "bad.", "(bad)", "été", "Été", "東京", "iPhone", "a/b", "don't", "NA"];
     let mut text = String::from("day,x,at,shop,review,row_id,y,label,is_high\n");

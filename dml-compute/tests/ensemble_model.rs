@@ -13,7 +13,8 @@ use dml_compute::{
     table::{self, Limits, ReadOptions},
 };
 use dml_core::{
-    ColumnType, Dataset, Digest, JobSpec, Method, Params, Plan, Split, Task, TrainingSpec, Validation, Work,
+    ColumnType, Dataset, Digest, JobSpec, Method, Params, Plan, Recipe, Split, Task, TrainingSpec,
+    Validation, Work,
 };
 use ndarray::{Array1, Array2, array};
 use serde::{Deserialize, Serialize};
@@ -121,10 +122,11 @@ impl Penguins {
 
     fn fit(&mut self, kind: &str) -> Model {
         let problem = &self.training.problem;
-        let prepare = Work::Prepare { problem: problem.clone(), split: Split::All, seed: 1 };
-        let profile = self.engine.run(&job(self.training.prepare, prepare), &self.inputs).unwrap();
+        let recipe = Recipe::default();
+        let profile = self.engine.prepare(problem, &recipe, Split::All, &self.inputs).unwrap();
         let prepared = self.inputs.put(profile);
-        let params = self.engine.registry().check(kind, problem.task, &Params::default()).unwrap();
+        let params =
+            recipe.apply(&self.engine.registry().check(kind, problem.task, &Params::default()).unwrap());
         let plan = self.engine.plan_fit(kind, &params, &shape(&self.dataset, problem)).unwrap();
         let fit = self.training.fit(Split::All, prepared, kind, &params);
         Model::from_bytes(&self.engine.run(&job(plan, fit), &self.inputs).unwrap()).unwrap()

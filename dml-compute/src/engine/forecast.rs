@@ -91,12 +91,10 @@ pub(super) fn with_division<T>(
     let (options, time) = recipe.forecast.as_ref().zip(recipe.time.as_ref()).ok_or_else(corrupt_job)?;
     let size = Size::estimate(dataset, problem, &recipe).ok_or_else(corrupt_job)?;
     let is_other = |name: &&String| !is_input(name, time, options) && !name.starts_with(FEATURE_SET_MARKER);
-    let is_adjusted = recipe.rules().adjusts_forecasts;
     let formats = recipe.formats.as_deref().and_then(InputFormats::from_json).unwrap_or_default();
-    let notation = is_adjusted.then(|| Notation::of_table(dataset, time, options, &formats.column(time)));
+    let notation = Notation::of_table(dataset, time, options, &formats.column(time));
     let forecast = Job {
-        is_adjusted,
-        notation: notation.transpose().map_err(WorkError::Input)?.unwrap_or_default(),
+        notation: notation.map_err(WorkError::Input)?,
         dataset,
         read_chunk: &|chunk| read_chunk(dataset, chunk, inputs),
         interrupt: &|| inputs.check_interrupt(),
@@ -225,12 +223,11 @@ impl Size {
         let span =
             time.filter(|_| options.gaps == Some(Gaps::Zero)).map(|time| max_steps(time, options.frequency));
         let steps = (keys.min(rows) * span.unwrap_or(0.0)).min(MAX_VALUES as f64).max(1.25 * rows);
-        let responses = if recipe.rules().adjusts_forecasts && known > 0.0 { 8.0 } else { 0.0 };
+        let responses = if known > 0.0 { 8.0 } else { 0.0 };
         let history = steps * (9.0 + 4.0 * known + responses);
         let attributes = problem.features.len().min(MAX_COVARIATES + options.series.len()) as f64;
         // The model exists as values, as the learner's bytes and as a file.
-        let adjustments = if recipe.rules().adjusts_forecasts { 16.0 } else { 0.0 };
-        let model = 3.0 * forecasts * (adjustments + if known > 0.0 { 80.0 + 4.0 * known } else { 40.0 });
+        let model = 3.0 * forecasts * if known > 0.0 { 96.0 + 4.0 * known } else { 56.0 };
         let booster = 3.0 * (8.0 * rows).min(40_000.0) * 8.0 * (32.0 + attributes + 4.0 * known);
         let chunk = dataset.chunks.iter().map(|chunk| chunk.bytes).max().unwrap_or(0) as f64;
         let loaded = history + series * (400.0 + 24.0 * attributes);
@@ -247,7 +244,7 @@ impl Size {
         // At this size, each of two units has just enough to do.
         let max_panel = SMALL_PANEL_BYTES + work / 2.0 * PANEL_BYTES_PER_FORECAST;
         let max_panel = max_panel.min(Division::MAX_BYTES as f64);
-        let pays = recipe.rules().divides_forecasts && dataset.rows >= MIN_DIVIDED_ROWS && panel <= max_panel;
+        let pays = dataset.rows >= MIN_DIVIDED_ROWS && panel <= max_panel;
         let units = work / FORECASTS_PER_UNIT.max(panel / PANEL_BYTES_PER_FORECAST);
         let division = pays.then(|| Division::plan((units as u32).min(MAX_UNITS)));
         let working = model + booster + 3.0 * chunk;

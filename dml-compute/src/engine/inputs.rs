@@ -46,7 +46,7 @@ pub trait Inputs: Sync {
 ///
 /// ```
 /// use dml_compute::{Engine, MemoryInputs, Model, Registry, engine::{check_problem, shape}, table::{Limits, read_table}};
-/// use dml_core::{JobSpec, Params, Split, Task, Work};
+/// use dml_core::{JobSpec, Params, Recipe, Split, Task, Work};
 ///
 /// let lines = (0..40).map(|x| format!("{x},{}\n", 2 * x + 1)).collect::<String>();
 /// let (chunks, columns) = read_table(std::io::Cursor::new(format!("x,y\n{lines}")), Limits::default())?;
@@ -56,11 +56,10 @@ pub trait Inputs: Sync {
 /// let engine = Engine::new(Registry::default());
 /// let problem = check_problem(&dataset, Task::Regression, "y", None)?;
 /// let split = Split::All;
-/// let work = Work::Prepare { problem: problem.clone(), split, seed: 0 };
-/// let prepare = JobSpec { parent: None, role: "prepare".into(), work, plan: engine.plan_prepare(&dataset) };
-/// let prepared = inputs.put(engine.run(&prepare, &inputs)?);
+/// let recipe = Recipe::default();
+/// let prepared = inputs.put(engine.prepare(&problem, &recipe, split, &inputs)?);
 ///
-/// let params = engine.registry().check("ridge", problem.task, &Params::default())?;
+/// let params = recipe.apply(&engine.registry().check("ridge", problem.task, &Params::default())?);
 /// let plan = engine.plan_fit("ridge", &params, &shape(&dataset, &problem))?;
 /// let work = Work::Fit { problem, split, prepared, kind: "ridge".into(), params, seed: 0, bag: None };
 /// let model = engine.run(&JobSpec { parent: None, role: "fit".into(), work, plan }, &inputs)?;

@@ -6,17 +6,15 @@
 //!
 //! | work | partial result | result |
 //! |---|---|---|
-//! | prepare | a [`Profile`](crate::preprocess::prepare::Profile) | the merged profile |
 //! | fit | specific to the algorithm | a [`Model`] in its native format |
 //! | a [stage](dml_core::recipe::Stage) of a recipe | depends on the stage | a [`Survey`], a profile, a [`Selection`] or a model |
-//! | evaluate | each model's statistics on its test rows | an [`Evaluation`] or [`Assessment`] as JSON |
+//! | evaluate | each model's statistics on its test rows | an [`Assessment`] as JSON |
 //! | search | trials of a study, as a [`History`] | all trials |
 //! | predict | the predictions for some chunks, as a chunk | the partial results in order |
 
 use std::time::Duration;
 
 use dml_core::{Body, Dataset, IntervalCoverage, JobKind, JobSpec, Params, Plan, Training, Work};
-use rayon::prelude::*;
 
 mod cache;
 mod estimate;
@@ -70,7 +68,6 @@ pub use inputs::{Inputs, MemoryInputs};
 pub(crate) use packed_chunk::PackedChunk;
 pub use portfolio::default_folds;
 pub(crate) use portfolio::portfolio_folds;
-use prepare::Scan;
 pub use prepare::Survey;
 pub use problem::{
     MIN_ROWS, ProblemError, check_problem, default_task, max_folds, missing_column_hint, shape,
@@ -174,7 +171,7 @@ impl Engine {
         &self.registry
     }
 
-    /// Partitions a prepare job into work units.
+    /// Partitions a survey or a profile into work units.
     pub fn plan_prepare(&self, dataset: &Dataset) -> Plan {
         plan_by_cells(dataset, CELLS_PER_UNIT)
     }
@@ -208,7 +205,6 @@ impl Engine {
         let dataset = inputs.dataset(job.work.dataset())?;
         match kind {
             _ if job.work.is_forecast() => forecast::unit(job, index, state, inputs),
-            JobKind::Prepare => Scan::new(job, &dataset, inputs)?.profile_unit(None, index),
             JobKind::Fit => self.fit_unit(job, round, index, state, inputs),
             JobKind::Stage { stage, recipe, .. } => {
                 StageRunner { engine: self, job, stage, recipe, inputs }.unit(round, index, state)
@@ -307,10 +303,6 @@ impl Engine {
         let done = |state| RoundOutcome { state, finished: true };
         match kind {
             _ if job.work.is_forecast() => forecast::reduce(job, state, partials, inputs),
-            JobKind::Prepare => {
-                let dataset = inputs.dataset(job.work.dataset())?;
-                Scan::new(job, &dataset, inputs)?.profile_reduce(None, partials).map(done)
-            }
             JobKind::Fit => {
                 let outcome = self.fit_reduce(job, round, state, partials, inputs)?;
                 self.calibrate_outcome(job, outcome, inputs)
@@ -368,11 +360,6 @@ impl Engine {
             let units = 0..job.plan.units;
             let unit = |index| self.unit(job, round, index, state.as_deref(), inputs);
             let partials: Vec<Vec<u8>> = match job.work {
-                // Run units in parallel, as a worker does: one unit has too few chunks to use all threads.
-                Work::Prepare { .. } => {
-                    let results: Vec<_> = units.into_par_iter().with_max_len(1).map(unit).collect();
-                    results.into_iter().collect::<Result<_, _>>()?
-                }
                 Work::Search { ref study, .. } if study.window().is_some() => {
                     let mut known = state.clone();
                     let mut partials = Vec::new();
@@ -384,7 +371,11 @@ impl Engine {
                     }
                     partials
                 }
-                Work::Fit { .. } | Work::Evaluate { .. } | Work::Search { .. } | Work::Predict { .. } => {
+                Work::Prepare { .. }
+                | Work::Fit { .. }
+                | Work::Evaluate { .. }
+                | Work::Search { .. }
+                | Work::Predict { .. } => {
                     let observed =
                         units.map(|index| unit(index).and_then(|partial| after_unit().map(|()| partial)));
                     observed.collect::<Result<_, _>>()?
@@ -405,8 +396,7 @@ impl Engine {
 
 /// Decodes a job. The error is retryable, because another worker may know the recipe.
 fn kind_of(job: &JobSpec) -> Result<JobKind<'_>, WorkError> {
-    let why = || format!("the job '{}' has a recipe of a later version: upgrade this worker", job.role);
-    job.work.kind().map_err(|_| WorkError::Unavailable(why()))
+    job.work.kind().map_err(|error| WorkError::Unavailable(error.to_string()))
 }
 
 fn check_partial_count(job: &JobSpec, partials: &[&[u8]]) -> Result<(), WorkError> {

@@ -71,8 +71,7 @@ const BOOSTED: [Boosting; 4] = [
 impl Engine {
     /// Returns the algorithms to train with this recipe, each with the hyperparameters that differ from its defaults.
     /// They are based on the [default algorithms](crate::Registry::defaults). If the rows are weighted, algorithms
-    /// that do not support weights are left out. Recipe 3 starts from these models, and replaces the boosted ones if it
-    /// holds a race.
+    /// that do not support weights are left out. A race replaces the boosted ones.
     pub fn portfolio(
         &self,
         recipe: &Recipe,
@@ -173,7 +172,7 @@ fn is_small_table(shape: &Shape) -> bool {
 /// Returns the number of folds for a request that names no models, or `None` for a holdout.
 pub(crate) fn portfolio_folds(recipe: &Recipe, shape: &Shape) -> Option<u32> {
     let folds = default_folds(recipe.effort, shape)?;
-    if !recipe.rules().races || recipe.effort != Effort::Best || shape.rows <= tuning::MAX_UNRACED_ROWS {
+    if recipe.effort != Effort::Best || shape.rows <= tuning::MAX_UNRACED_ROWS {
         return Some(folds);
     }
     let (small, large) = tuning::BEST_FOLDS;

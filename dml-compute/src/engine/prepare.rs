@@ -1,11 +1,12 @@
 //! The jobs that precede fitting: the survey of the whole table, and the profile of each split's training rows.
 
 use arrow_array::RecordBatch;
-use dml_core::{Dataset, Digest, JobSpec, Params, Plan, Recipe, Split, Work, job::LearningProblem};
+use dml_core::{Dataset, JobSpec, Params, Plan, Recipe, Split, Work, job::LearningProblem};
+use rayon::prelude::*;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
-    Inputs, read_chunk,
+    Engine, Inputs, read_chunk,
     risks::{RiskSurvey, Risks, SurveyedTable},
     splits::{
         copies::copies_note,
@@ -16,6 +17,7 @@ use super::{
         text_groups::TextGroups,
         time_split::{TimeSample, TimeWindow, gap_length},
     },
+    stage::unknown_stage,
     trailer,
 };
 use crate::{
@@ -123,43 +125,58 @@ impl Survey {
     }
 }
 
+impl Engine {
+    /// Runs the survey of a table and the profile of one split on this machine. Returns the profile, which is the blob
+    /// `prepared` of the fits that have this recipe.
+    pub fn prepare(
+        &self,
+        problem: &LearningProblem,
+        recipe: &Recipe,
+        split: Split,
+        inputs: &dyn Inputs,
+    ) -> Result<Vec<u8>, WorkError> {
+        let dataset = &inputs.dataset(problem.dataset)?;
+        let plan = self.plan_prepare(dataset);
+        let scan = Scan { dataset, problem, split, recipe, seed: 0, plan, inputs };
+        // One unit has too few chunks to use all threads.
+        let units = || (0..plan.units).into_par_iter().with_max_len(1);
+        let partials: Vec<_> = units().map(|index| scan.survey_unit(index)).collect::<Result<_, _>>()?;
+        let survey = scan.survey_reduce(&Vec::from_iter(partials.iter().map(Vec::as_slice)))?;
+        let partials: Vec<_> =
+            units().map(|index| scan.profile_unit(&survey, index)).collect::<Result<_, _>>()?;
+        scan.profile_reduce(&survey, &Vec::from_iter(partials.iter().map(Vec::as_slice)))
+    }
+}
+
 /// The inputs of a survey or profile job.
 pub(super) struct Scan<'a> {
-    pub(super) dataset: &'a Dataset,
-    pub(super) problem: &'a LearningProblem,
-    pub(super) split: Split,
-    /// The recipe, or nothing for version 1.
-    pub(super) params: Params,
-    pub(super) seed: u64,
-    pub(super) plan: Plan,
-    pub(super) inputs: &'a dyn Inputs,
+    dataset: &'a Dataset,
+    problem: &'a LearningProblem,
+    split: Split,
+    recipe: &'a Recipe,
+    seed: u64,
+    plan: Plan,
+    inputs: &'a dyn Inputs,
 }
 
 impl<'a> Scan<'a> {
     pub(super) fn new(
         job: &'a JobSpec,
+        recipe: &'a Recipe,
         dataset: &'a Dataset,
         inputs: &'a dyn Inputs,
     ) -> Result<Self, WorkError> {
-        let (problem, split, params, seed) = match &job.work {
-            Work::Prepare { problem, split, seed } => (problem, split, Params::default(), seed),
-            Work::Fit { problem, split, params, seed, .. } => (problem, split, params.clone(), seed),
-            Work::Evaluate { .. } | Work::Search { .. } | Work::Predict { .. } => {
-                return Err(WorkError::Corrupt { what: "a job", why: "it does not prepare a fit".into() });
-            }
-        };
-        Ok(Self { dataset, problem, split: *split, params, seed: *seed, plan: job.plan, inputs })
+        let Work::Fit { problem, split, seed, .. } = &job.work else { return Err(unknown_stage()) };
+        Ok(Self { dataset, problem, split: *split, recipe, seed: *seed, plan: job.plan, inputs })
     }
 
     pub(super) fn survey_unit(&self, index: u32) -> Result<Vec<u8>, WorkError> {
-        let Self { dataset, inputs, .. } = *self;
-        let recipe = self.recipe();
+        let Self { dataset, recipe, inputs, .. } = *self;
         let time = &recipe.time;
         // A split by time is not stratified, and already keeps copies together. A fold column applies as it is.
-        let surveys_rows = self.params.rules().stratifies && time.is_none() && recipe.fold_column.is_none();
+        let surveys_rows = time.is_none() && recipe.fold_column.is_none();
         let limits = FeatureLimits::with_texts(dataset, self.problem, &recipe.text);
-        let table = SurveyedTable { dataset, problem: self.problem, recipe: &recipe, limits: &limits };
-        let surveys_risks = recipe.rules().finds_leaks;
+        let table = SurveyedTable { dataset, problem: self.problem, recipe, limits: &limits };
         let survey_chunk = |chunk| {
             let batch = read_chunk(dataset, chunk, inputs)?;
             let times = time.as_ref().map(|time| self.sample_times(time, chunk, &batch)).transpose()?;
@@ -168,22 +185,19 @@ impl<'a> Scan<'a> {
                 .transpose()?;
             Ok(PartialSurvey {
                 rows,
-                risks: surveys_risks.then(|| RiskSurvey::of_chunk(&table, chunk, &batch)).transpose()?,
-                entities: EntitySurvey::of_chunk(dataset, self.problem, &recipe, &batch)?,
+                risks: Some(RiskSurvey::of_chunk(&table, chunk, &batch)?),
+                entities: EntitySurvey::of_chunk(dataset, self.problem, recipe, &batch)?,
                 times: times.unwrap_or_default(),
-                table: TableSurvey::of_chunk(&limits, dataset.rows, &batch, self.params.rules())?,
+                table: TableSurvey::of_chunk(&limits, dataset.rows, &batch)?,
             })
         };
         let mut survey = PartialSurvey::default();
-        // The column summaries alone decide about numbers and a few categories.
-        if surveys_rows || surveys_risks || time.is_some() || !limits.candidates.is_empty() {
-            let chunks = self.plan.unit_range(index, dataset.chunks.len());
-            let merge = |part| {
-                survey.merge(part, &limits);
-                Ok(())
-            };
-            map_ordered(chunks, 1, || inputs.check_interrupt(), survey_chunk, merge)?;
-        }
+        let chunks = self.plan.unit_range(index, dataset.chunks.len());
+        let merge = |part| {
+            survey.merge(part, &limits);
+            Ok(())
+        };
+        map_ordered(chunks, 1, || inputs.check_interrupt(), survey_chunk, merge)?;
         let bytes = trailer::append(serialize(&survey), survey.rows);
         let bytes = trailer::prepend(ENTITIES_MARKER, survey.entities, bytes);
         Ok(trailer::prepend(RISKS_MARKER, survey.risks, bytes))
@@ -202,8 +216,7 @@ impl<'a> Scan<'a> {
     }
 
     pub(super) fn survey_reduce(&self, partials: &[&[u8]]) -> Result<Vec<u8>, WorkError> {
-        let Self { dataset, problem, .. } = *self;
-        let recipe = self.recipe();
+        let Self { dataset, problem, recipe, .. } = *self;
         let limits = FeatureLimits::with_texts(dataset, problem, &recipe.text);
         let mut survey = PartialSurvey::default();
         for bytes in partials {
@@ -213,16 +226,11 @@ impl<'a> Scan<'a> {
             let (part, rows) = parse::<PartialSurvey, RowSurvey>(bytes, SURVEY)?;
             survey.merge(PartialSurvey { rows, entities, risks, ..part }, &limits);
         }
-        let plan = survey.table.decide(
-            &limits,
-            self.dataset.rows,
-            self.recipe().time.as_deref(),
-            self.params.rules(),
-        );
-        let table = SurveyedTable { dataset, problem, recipe: &recipe, limits: &limits };
+        let plan = survey.table.decide(&limits, dataset.rows, recipe.time.as_deref());
+        let table = SurveyedTable { dataset, problem, recipe, limits: &limits };
         let risks = survey.risks.map(|risks| risks.findings(&table, &plan));
         let mut rows = survey.rows.map(RowSurvey::findings);
-        let mut entities = survey.entities.and_then(|found| found.findings(dataset, problem, &recipe));
+        let mut entities = survey.entities.and_then(|found| found.findings(dataset, problem, recipe));
         if let Some((groups, _)) = risks.as_ref().and_then(|risks| risks.text_groups.as_ref()) {
             // Rare classes are listed by keys that would divide the groups, and the text needs no further advice.
             rows.iter_mut().for_each(|rows| rows.rare_rows.clear());
@@ -233,10 +241,10 @@ impl<'a> Scan<'a> {
         Ok(trailer::prepend(RISKS_MARKER, risks, bytes))
     }
 
-    /// Extends an error about the training rows of a recipe's validation split, which another split may not have.
+    /// Extends an error about the training rows of a validation split, which another split may not have.
     fn with_remedy(&self, error: WorkError) -> WorkError {
-        let recipe = Recipe::from_params(&self.params).filter(|_| self.split != Split::All);
-        let (Some(recipe), WorkError::Input(why)) = (recipe, &error) else { return error };
+        let recipe = self.recipe;
+        let (WorkError::Input(why), false) = (&error, self.split == Split::All) else { return error };
         WorkError::Input(match recipe.time {
             Some(_) if recipe.gap.is_some() => {
                 format!("in one validation period, {why}: use a shorter gap or a smaller holdout")
@@ -249,19 +257,13 @@ impl<'a> Scan<'a> {
         })
     }
 
-    fn recipe(&self) -> Recipe {
-        Recipe::from_params(&self.params).unwrap_or_default()
-    }
-
     /// Reads the result of the survey. Returns its plan, the split's test period if it has one, and the structure of its rows.
     fn read_survey(
         &self,
-        survey: Option<Digest>,
+        survey: &[u8],
     ) -> Result<(FeaturePlan, Option<TimeWindow>, RowStructure), WorkError> {
-        let Some(survey) = survey else { return Ok(Default::default()) };
-        let survey = Survey::from_bytes(&self.inputs.blob(survey)?)?;
-        let recipe = self.recipe();
-        let window = survey.window(self.split, &recipe, self.dataset);
+        let survey = Survey::from_bytes(survey)?;
+        let window = survey.window(self.split, self.recipe, self.dataset);
         let Survey { times, plan, rows, entities, risks } = survey;
         let test_groups = window.zip(self.problem.group.as_ref()).map(|(window, group)| {
             entities.spans.choose(window.period(), self.seed).ok_or_else(|| {
@@ -272,7 +274,7 @@ impl<'a> Scan<'a> {
             })
         });
         // The latest rows share groups with the others, so early stopping then holds out whole groups instead.
-        let stops_on_latest_rows = recipe.rules().stops_on_latest_rows && self.problem.group.is_none();
+        let stops_on_latest_rows = self.problem.group.is_none();
         let time_quantiles = if stops_on_latest_rows { times.training_quantiles(window) } else { Vec::new() };
         let structure = RowStructure {
             has_copies: rows.copied_share.is_some(),
@@ -281,7 +283,7 @@ impl<'a> Scan<'a> {
             text_groups: risks.text_groups.map(|(groups, _)| groups),
             time_quantiles,
         };
-        match recipe.time {
+        match &self.recipe.time {
             Some(time) if window.is_none() && self.split != Split::All => Err(WorkError::Input(format!(
                 "the time column '{time}' has too few distinct values in the rows that have a target: choose \
                  another column, or validate on random rows"
@@ -290,11 +292,11 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// Profiles the training rows of one unit. `survey` is `None` for recipe version 1.
-    pub(super) fn profile_unit(&self, survey: Option<Digest>, index: u32) -> Result<Vec<u8>, WorkError> {
-        let Self { dataset, problem, inputs, .. } = *self;
+    /// Profiles the training rows of one unit, given the result of the survey.
+    pub(super) fn profile_unit(&self, survey: &[u8], index: u32) -> Result<Vec<u8>, WorkError> {
+        let Self { dataset, problem, recipe, inputs, .. } = *self;
         let (plan, window, structure) = self.read_survey(survey)?;
-        let mut params = self.params.clone();
+        let mut params = recipe.apply(&Params::default());
         if let Some(window) = window {
             window.store(&mut params);
         }
@@ -307,9 +309,10 @@ impl<'a> Scan<'a> {
                 .into_iter()
                 .for_each(|feature| feature.values = FeatureValues::FreeText);
         }
-        let limits = FeatureLimits::with_texts(dataset, problem, &self.recipe().text);
+        let limits = FeatureLimits::with_texts(dataset, problem, &recipe.text);
         let target = dataset.column(&problem.target).expect("the profile has found the target");
-        let reader = StatisticsReader::new(&plan, &limits, target).for_recipe(&self.recipe(), dataset);
+        let weight = recipe.weight.as_ref().and_then(|name| dataset.column(name));
+        let reader = StatisticsReader::new(&plan, &limits, target, weight);
         let profile_chunk = |chunk| {
             let mut part = empty.clone();
             let batch = read_chunk(dataset, chunk, inputs)?;
@@ -329,9 +332,6 @@ impl<'a> Scan<'a> {
             profile.merge(part)
         };
         map_ordered(chunks, CHUNKS_PER_THREAD, || inputs.check_interrupt(), profile_chunk, merge)?;
-        if survey.is_none() {
-            return Ok(profile.to_bytes());
-        }
         statistics.retain_sample(&profile);
         Ok(Prepared {
             window: None,
@@ -343,11 +343,7 @@ impl<'a> Scan<'a> {
         .to_bytes())
     }
 
-    pub(super) fn profile_reduce(
-        &self,
-        survey: Option<Digest>,
-        partials: &[&[u8]],
-    ) -> Result<Vec<u8>, WorkError> {
+    pub(super) fn profile_reduce(&self, survey: &[u8], partials: &[&[u8]]) -> Result<Vec<u8>, WorkError> {
         let mut parts = partials.iter().map(|bytes| Prepared::from_bytes(bytes));
         let no_partials = || WorkError::Corrupt { what: "a round", why: "it has no partial results".into() };
         let mut all = parts.next().ok_or_else(no_partials)??;
@@ -358,9 +354,6 @@ impl<'a> Scan<'a> {
             all.statistics.merge(part.statistics)?;
         }
         all.profile.check().map_err(|error| self.with_remedy(error))?;
-        if survey.is_none() {
-            return Ok(all.profile.to_bytes());
-        }
         all.statistics.retain_sample(&all.profile);
         (all.plan, all.window, all.structure) = self.read_survey(survey)?;
         Ok(all.to_bytes())
@@ -399,7 +392,7 @@ impl PartialSurvey {
     }
 }
 
-/// The dependencies between training rows, which splits within a fit must respect. From recipe 3.
+/// The dependencies between training rows, which splits within a fit must respect.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct RowStructure {
     has_copies: bool,
@@ -438,7 +431,7 @@ impl RowStructure {
     }
 }
 
-/// The result of a prepare job or a profile stage. A prepare job has only the profile.
+/// The result of a profile stage.
 pub(super) struct Prepared {
     /// The test period, if the rows are split by time.
     pub(super) window: Option<TimeWindow>,
@@ -448,7 +441,7 @@ pub(super) struct Prepared {
     pub(super) profile: Profile,
 }
 
-/// Starts the result of a profile stage. A bare [`Profile`] cannot start with this byte.
+/// Starts the part that every result of a profile stage has, which follows the optional ones.
 const MARKER: [u8; 5] = *b"\xffDML2";
 
 /// Starts the weights of the sampled rows, which precede the rest of a weighted result.
@@ -492,10 +485,10 @@ impl Prepared {
     }
 
     fn from_unweighted_bytes(bytes: &[u8]) -> Result<Self, WorkError> {
-        let ((window, plan, statistics), rest) = match bytes.strip_prefix(&MARKER) {
-            Some(bytes) => postcard::take_from_bytes(bytes).map_err(|error| corrupt(PROFILE, &error))?,
-            None => (Default::default(), bytes),
-        };
+        let unmarked = || WorkError::Corrupt { what: PROFILE, why: "it lacks its marker".into() };
+        let bytes = bytes.strip_prefix(&MARKER).ok_or_else(unmarked)?;
+        let ((window, plan, statistics), rest) =
+            postcard::take_from_bytes(bytes).map_err(|error| corrupt(PROFILE, &error))?;
         Ok(Self {
             window,
             structure: RowStructure::default(),

@@ -57,7 +57,7 @@ impl Engine {
             return Ok(result.into());
         };
         let mut model = Model::from_bytes(result)?;
-        set_race(&mut model.params, Recipe::from_params(params).and_then(|recipe| recipe.race));
+        set_race(&mut model.params, Recipe::from_params(params).race);
         Ok(model.to_bytes())
     }
 }
@@ -74,7 +74,7 @@ fn without_race(work: &Work) -> (Work, Option<f64>) {
 
 /// Replaces the settings of a race, and keeps the entries that belong to neither the recipe nor the algorithm.
 fn set_race(params: &mut Params, race: Option<Race>) {
-    let mut recipe = Recipe::from_params(params).unwrap_or_default();
+    let mut recipe = Recipe::from_params(params);
     recipe.race = race;
     params.0.extend(recipe.apply(&Params::default()).0);
 }

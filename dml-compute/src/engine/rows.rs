@@ -10,7 +10,7 @@ use std::{
 
 use arrow_array::RecordBatch;
 use dml_compute_learners::SparseMatrix;
-use dml_core::{Bag, Dataset, Digest, Params, Task, job::LearningProblem, recipe::RecipeRules, rng};
+use dml_core::{Bag, Dataset, Digest, Params, Task, job::LearningProblem, rng};
 use ndarray::{Array1, Array2, Order};
 
 use super::{
@@ -67,21 +67,13 @@ pub(super) struct Preprocessing {
 }
 
 impl Preprocessing {
-    pub(super) fn new(
-        bytes: &[u8],
-        encoding: Encoding,
-        rules: RecipeRules,
-        zones: &ZoneNames,
-    ) -> Result<Self, WorkError> {
+    pub(super) fn new(bytes: &[u8], encoding: Encoding, zones: &ZoneNames) -> Result<Self, WorkError> {
         let Prepared { window, structure, plan, statistics, profile } = Prepared::from_bytes(bytes)?;
-        let (mut pipeline, mut out_of_fold) = fit_pipelines(&profile, &plan, &statistics, encoding, rules)?;
+        let (mut pipeline, mut out_of_fold) = fit_pipelines(&profile, &plan, &statistics, encoding)?;
         for each in out_of_fold.iter_mut().chain([&mut pipeline]) {
             each.set_time_zones(zones, &profile);
         }
-        let fallbacks = match rules.has_category_fallbacks {
-            true => choose_fallbacks(&pipeline, &profile, &plan, &statistics),
-            false => Vec::new(),
-        };
+        let fallbacks = choose_fallbacks(&pipeline, &profile, &plan, &statistics);
         let sample_folds = statistics.sample_folds();
         let classes = profile.classes();
         let class_indices = classes.iter().cloned().zip(0..).collect();

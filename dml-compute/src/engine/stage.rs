@@ -80,8 +80,10 @@ impl StageRunner<'_> {
                     FitAction::Reuse(_) => Ok(Vec::new()),
                 }
             }
-            Stage::Survey => Scan::new(job, &dataset, inputs)?.survey_unit(index),
-            Stage::Profile { survey } => Scan::new(job, &dataset, inputs)?.profile_unit(Some(survey), index),
+            Stage::Survey => Scan::new(job, &recipe, &dataset, inputs)?.survey_unit(index),
+            Stage::Profile { survey } => {
+                Scan::new(job, &recipe, &dataset, inputs)?.profile_unit(&inputs.blob(survey)?, index)
+            }
             Stage::Sample { profile, .. } => engine.sample_unit(job, (&recipe, profile), index, inputs),
             Stage::Select { .. } => {
                 Selector::new(&engine.registry, job, &stage, recipe, &dataset, inputs)?.unit(index)
@@ -112,9 +114,9 @@ impl StageRunner<'_> {
                     FitAction::Reuse(models) => models.to_model(inputs),
                 }
             }
-            Stage::Survey => Scan::new(job, &*dataset()?, inputs)?.survey_reduce(partials),
+            Stage::Survey => Scan::new(job, &recipe, &*dataset()?, inputs)?.survey_reduce(partials),
             Stage::Profile { survey } => {
-                Scan::new(job, &*dataset()?, inputs)?.profile_reduce(Some(survey), partials)
+                Scan::new(job, &recipe, &*dataset()?, inputs)?.profile_reduce(&inputs.blob(survey)?, partials)
             }
             Stage::Sample { .. } => Ok(partials.concat()),
             Stage::Select { .. } => {

@@ -1,7 +1,10 @@
 use std::{collections::BTreeMap, io::Cursor, sync::Arc};
 
 use arrow_array::{Array, Float64Array, RecordBatch, StringArray};
-use dml_core::{Digest, ModelSpec, Split, Task, TrainingSpec, Validation, job::LearningProblem, rng};
+use dml_core::{
+    Digest, ModelSpec, Recipe, Split, Task, TrainingSpec, Validation, Value, job::LearningProblem,
+    recipe::Stage, rng,
+};
 
 use super::*;
 use crate::{Fit, Reduced, Scores, learners};
@@ -73,6 +76,7 @@ impl Fixture {
     fn training(&self, kind: &str, given: &[(&str, Value)], validation: Validation) -> TrainingSpec {
         let params =
             self.engine.registry().check(kind, self.problem.task, &crate::testing::params(given)).unwrap();
+        let params = Recipe::default().apply(&params);
         let plan = self.engine.plan_fit(kind, &params, &shape(&self.dataset, &self.problem)).unwrap();
         TrainingSpec {
             problem: self.problem.clone(),
@@ -86,30 +90,45 @@ impl Fixture {
         }
     }
 
+    /// Runs a job, and adds its result to the inputs.
+    fn run(&mut self, job: &JobSpec) -> Digest {
+        let bytes = self.engine.run(job, &self.inputs).unwrap();
+        self.inputs.put(bytes)
+    }
+
+    fn stage(&self, recipe: &Recipe, stage: &Stage, split: Split) -> JobSpec {
+        let plan = self.with_three_units(self.engine.plan_prepare(&self.dataset));
+        job("prepare", plan, Work::stage(&self.problem, recipe, stage, split, 1))
+    }
+
+    /// Runs the survey, and returns the job that profiles a split.
+    fn prepare_with(&mut self, recipe: &Recipe, split: Split) -> JobSpec {
+        let survey = self.run(&self.stage(recipe, &Stage::Survey, Split::All));
+        self.stage(recipe, &Stage::Profile { survey }, split)
+    }
+
     fn prepare(&mut self, split: Split) -> JobSpec {
-        let work = Work::Prepare { problem: self.problem.clone(), split, seed: 1 };
-        job("prepare", self.with_three_units(self.engine.plan_prepare(&self.dataset)), work)
+        self.prepare_with(&Recipe::default(), split)
+    }
+
+    /// Runs the jobs that precede a fit, and returns that.
+    fn fit_with(&mut self, recipe: &Recipe, kind: &str, given: &[(&str, Value)], split: Split) -> JobSpec {
+        let prepare = self.prepare_with(recipe, split);
+        let prepared = self.run(&prepare);
+        let ModelSpec { kind, params, plan } =
+            self.training(kind, given, Validation::Holdout(0.2)).models.remove(0);
+        let problem = self.problem.clone();
+        let params = recipe.apply(&params);
+        job("fit", plan, Work::Fit { problem, split, prepared, kind, params, seed: 5, bag: None })
     }
 
     fn fit(&mut self, kind: &str, split: Split) -> JobSpec {
-        let prepare = self.prepare(split);
-        let profile = self.engine.run(&prepare, &self.inputs).unwrap();
-        let prepared = self.inputs.put(profile);
-        let params = self.engine.registry().check(kind, self.problem.task, &Params::default()).unwrap();
-        let shape = shape(&self.dataset, &self.problem);
-        let plan = self.engine.plan_fit(kind, &params, &shape).unwrap();
-        let problem = self.problem.clone();
-        job(
-            "fit",
-            plan,
-            Work::Fit { problem, split, prepared, kind: kind.into(), params, seed: 5, bag: None },
-        )
+        self.fit_with(&Recipe::default(), kind, &[], split)
     }
 
     fn model(&mut self, kind: &str, split: Split) -> Digest {
         let fit = self.fit(kind, split);
-        let bytes = self.engine.run(&fit, &self.inputs).unwrap();
-        self.inputs.put(bytes)
+        self.run(&fit)
     }
 
     fn evaluate(&mut self, models: Vec<(Digest, Split)>) -> Evaluation {
@@ -197,36 +216,20 @@ fn results_do_not_depend_on_unit_order_or_cache() {
 
 fn run_shuffled(job: &JobSpec, inputs: &MemoryInputs) -> Vec<u8> {
     let uncached = Engine::new(Registry::default()).with_cache_bytes(0);
-    run_shuffled_on(job, inputs, |_, _| &uncached)
-}
-
-/// Runs a job, with `node` choosing the engine for each round and unit.
-fn run_shuffled_on<'a>(
-    job: &JobSpec,
-    inputs: &MemoryInputs,
-    node: impl Fn(u32, u32) -> &'a Engine,
-) -> Vec<u8> {
-    exchanged_bytes(job, inputs, node).pop().expect("the result")
+    exchanged_bytes(job, inputs, &uncached).pop().expect("the result")
 }
 
 /// Returns every partial result and state that workers exchange during a job, ending with its result.
-fn exchanged_bytes<'a>(
-    job: &JobSpec,
-    inputs: &MemoryInputs,
-    node: impl Fn(u32, u32) -> &'a Engine,
-) -> Vec<Vec<u8>> {
+fn exchanged_bytes(job: &JobSpec, inputs: &MemoryInputs, engine: &Engine) -> Vec<Vec<u8>> {
     let mut all = Vec::new();
     let mut state: Option<Vec<u8>> = None;
     for round in 0..job.plan.rounds {
         let mut order: Vec<u32> = (0..job.plan.units).collect();
         order.sort_by_key(|unit| rng::draw(u64::from(round), u64::from(*unit)));
-        let unit = |index: &u32| {
-            (*index, node(round, *index).unit(job, round, *index, state.as_deref(), inputs).unwrap())
-        };
+        let unit = |index: &u32| (*index, engine.unit(job, round, *index, state.as_deref(), inputs).unwrap());
         let partials: BTreeMap<u32, Vec<u8>> = order.iter().map(unit).collect();
         let partials: Vec<Vec<u8>> = partials.into_values().collect();
-        let outcome =
-            node(round, job.plan.units).reduce(job, round, state.as_deref(), &partials, inputs).unwrap();
+        let outcome = engine.reduce(job, round, state.as_deref(), &partials, inputs).unwrap();
         all.extend(partials);
         all.push(outcome.state.clone());
         if outcome.finished {
@@ -334,21 +337,43 @@ fn categories_are_recognized_in_numeric_columns() {
 
 #[test]
 fn a_class_without_training_rows_counts_as_wrong() {
-    let split = Split::Holdout { seed: 1, fraction: 0.3 };
-    let tests = (0..300).filter(|row| split.is_test(*row)).take(5).collect::<Vec<_>>();
     let class = |row: u64| match row {
-        row if tests.contains(&row) => "rare",
+        295.. => "rare",
         row if row.is_multiple_of(2) => "even",
         _ => "odd",
     };
-    let lines: String = (0..300).map(|row| format!("{},{}\n", row % 2 * 10 + row % 3, class(row))).collect();
-    let mut fixture = Fixture::new(format!("x,y\n{lines}").as_bytes(), Task::Classification, "y");
-    let model = fixture.model("decision_tree", split);
+    let lines: String =
+        (0..300).map(|row| format!("{row},{},{}\n", row % 2 * 10 + row % 3, class(row))).collect();
+    let mut fixture = Fixture::new(format!("t,x,y\n{lines}").as_bytes(), Task::Classification, "y");
+    fixture.problem.features = vec!["x".into()];
+    let split = Split::Holdout { seed: 1, fraction: 0.3 };
+    let fit = fixture.fit_with(
+        &Recipe { time: Some("t".into()), ..Recipe::default() },
+        "decision_tree",
+        &[],
+        split,
+    );
+    let model = fixture.run(&fit);
     let report = fixture.evaluate(vec![(model, split)]).report;
-    let rows = (0..300).filter(|row| split.is_test(*row)).count() as f64;
-    assert_eq!(report.rows as f64, rows);
-    assert!((report.get("accuracy").unwrap() - (rows - 5.0) / rows).abs() < 1e-12);
+    assert_eq!(report.rows, 90);
+    assert!((report.get("accuracy").unwrap() - 85.0 / 90.0).abs() < 1e-12);
     assert_eq!(report.confusion.unwrap().labels, ["even", "odd", "rare"]);
+}
+
+#[test]
+fn preparing_on_one_machine_gives_the_result_of_the_profile_job() {
+    let mut fixture = Fixture::new(PENGUINS, Task::Classification, "species");
+    let recipe = Recipe::default();
+    let split = Split::Holdout { seed: 11, fraction: 0.25 };
+    let plan = fixture.engine.plan_prepare(&fixture.dataset);
+    let mut run = |stage, split| {
+        let work = Work::stage(&fixture.problem, &recipe, &stage, split, 0);
+        fixture.run(&job("prepare", plan, work))
+    };
+    let survey = run(Stage::Survey, Split::All);
+    let expected = run(Stage::Profile { survey }, split);
+    let profile = fixture.engine.prepare(&fixture.problem, &recipe, split, &fixture.inputs).unwrap();
+    assert_eq!(Digest::of(&profile), expected);
 }
 
 /// In a table sorted by class, the first rows contain only one class.
@@ -439,7 +464,7 @@ fn evaluations_include_importance_and_curves() {
     let mut fixture = Fixture::new(table.as_bytes(), Task::Classification, "y");
     let evaluation = fixture.folds("decision_tree", 3);
     let permutation = evaluation.permutation.unwrap();
-    assert_eq!((permutation.metric.as_str(), permutation.rows), ("accuracy", 400));
+    assert_eq!((permutation.metric.as_str(), permutation.rows), ("log_loss", 400));
     assert!(permutation.worse["x"] > 0.3 && permutation.worse["noise"].abs() < 0.02, "{permutation:?}");
     let curves = evaluation.curves.unwrap();
     assert_eq!((curves.roc.len(), curves.roc[0].class.as_str()), (1, "b"));
@@ -459,15 +484,16 @@ fn evaluations_include_importance_and_curves() {
 #[test]
 fn staged_models_have_a_learning_curve() {
     let mut fixture = Fixture::new(HOUSES, Task::Regression, "price");
+    let split = Split::Holdout { seed: 3, fraction: 0.3 };
     for kind in ["gradient_boosting", "random_forest", "extra_trees"] {
-        let evaluation = fixture.folds(kind, 3);
+        let model = fixture.model(kind, split);
+        let evaluation = fixture.evaluate(vec![(model, split)]);
         let curve = evaluation.curves.unwrap().learning.unwrap();
         let steps = curve.points.iter().map(|point| point.steps).collect::<Vec<_>>();
         assert_eq!(steps, (1..20).chain((20..=100).step_by(5)).collect::<Vec<_>>());
         let first = curve.points[0];
         let last = *curve.points.last().unwrap();
         assert!(last.train < last.test && last.test < first.test, "{kind}: {first:?} {last:?}");
-        // The report averages the folds' RMSE and the curve their squared errors, so they differ slightly.
         let rmse = evaluation.report.get("rmse").unwrap();
         assert!((last.test / rmse - 1.0).abs() < 0.02, "{kind}: {last:?} {rmse}");
     }
@@ -482,17 +508,30 @@ fn importance_and_curves_do_not_depend_on_partitioning() {
     let evaluations = [1, 2, 5].map(|units| {
         let plan = Plan { units, ..fixture.engine.plan_evaluate(&fixture.dataset) };
         let work = Work::Evaluate { problem: fixture.problem.clone(), models: models.clone() };
-        fixture.engine.run(&job("evaluate", plan, work), &fixture.inputs).unwrap()
+        Evaluation::from_json(&fixture.engine.run(&job("evaluate", plan, work), &fixture.inputs).unwrap())
+            .unwrap()
     });
-    assert!(evaluations.iter().all(|bytes| *bytes == evaluations[0]));
+    for evaluation in &evaluations {
+        assert_eq!(evaluation.curves, evaluations[0].curves);
+        assert_same_permutation(evaluation, &evaluations[0]);
+    }
 }
 
-/// Each patient has a random label and ten rows.
+/// Losses are floats, so the partitioning affects the rounding of their sums.
+#[track_caller]
+fn assert_same_permutation(a: &Evaluation, b: &Evaluation) {
+    let [a, b] = [a, b].map(|evaluation| evaluation.permutation.as_ref().unwrap());
+    assert!(a.rows == b.rows && a.worse.keys().eq(b.worse.keys()), "{a:?} {b:?}");
+    assert!(a.worse.iter().all(|(name, worse)| (worse - b.worse[name]).abs() < 1e-12), "{a:?} {b:?}");
+}
+
+/// Each patient has a random label and ten rows, which are no exact copies.
 #[test]
 fn rows_of_a_group_are_on_one_side() {
     let evaluate = |patients: u64, split: Split, grouped: bool, format_id: fn(u64) -> String| {
         let ill = |patient: u64| rng::draw(5, patient) >> 63;
-        let row = |row: u64| format!("{},{}.5,{}\n", format_id(row / 10), row / 10, ill(row / 10));
+        let row =
+            |row: u64| format!("{},{}.0{},{}\n", format_id(row / 10), row / 10, row % 10, ill(row / 10));
         let csv = format!("patient,x,ill\n{}", (0..patients * 10).map(row).collect::<String>());
         let mut fixture = Fixture::new(csv.as_bytes(), Task::Classification, "ill");
         if grouped {
@@ -535,13 +574,43 @@ fn holdout_of_few_groups_is_whole_and_not_empty() {
 }
 
 #[test]
-fn a_recipe_of_a_later_version_is_refused() {
+fn the_jobs_of_other_recipes_are_refused() {
     let mut fixture = Fixture::new(PENGUINS, Task::Classification, "species");
-    let mut job = fixture.fit("logistic", Split::Fold { seed: 3, folds: 2, fold: 0 });
-    let Work::Fit { params, .. } = &mut job.work else { unreachable!() };
-    params.0.insert("dml.recipe".into(), Value::Int(99));
-    let error = fixture.engine.run(&job, &fixture.inputs).unwrap_err();
-    assert!(error.to_string().contains("upgrade this worker"), "{error}");
-    let session = super::FitSession::new(&fixture.engine, &job, 0, None, &fixture.inputs);
-    assert_eq!(session.err().map(|error| error.to_string()), Some(error.to_string()));
+    let fit = fixture.fit("logistic", Split::Fold { seed: 3, folds: 2, fold: 0 });
+    let fits = [1, 2, 4, 99].map(|version| {
+        let mut fit = fit.clone();
+        let Work::Fit { params, .. } = &mut fit.work else { unreachable!() };
+        *params = Recipe { version, ..Recipe::default() }.apply(params);
+        fit
+    });
+    let prepare = Work::Prepare { problem: fixture.problem.clone(), split: Split::All, seed: 1 };
+    for job in fits.into_iter().chain([job("prepare", Plan::sequential(1), prepare)]) {
+        let error = fixture.engine.run(&job, &fixture.inputs).unwrap_err();
+        assert!(error.to_string().contains("a recipe that this release cannot train with"), "{error}");
+        let session = FitSession::new(&fixture.engine, &job, 0, None, &fixture.inputs);
+        assert_eq!(session.err().map(|error| error.to_string()), Some(error.to_string()));
+    }
+}
+
+#[test]
+fn sessions_from_the_same_state_have_one_origin_and_survive_a_failed_reduce_step() {
+    let mut fixture = Fixture::new(PENGUINS, Task::Classification, "species");
+    let mut job = fixture.fit("logistic", Split::All);
+    job.plan.units = 2;
+    let session =
+        |round, state| FitSession::new(&fixture.engine, &job, round, state, &fixture.inputs).unwrap();
+    let mut first = session(0, None);
+    let units = first.units(&[0, 1]).unwrap();
+    assert!(first.reduce(&[&units[0], &units[1]]).unwrap().is_none());
+    let state = first.state().unwrap();
+    let mut later = session(1, Some(&state));
+    assert!(later.origin() == session(1, Some(&state)).origin() && later.origin() != first.origin());
+
+    let units = later.units(&[0, 1]).unwrap();
+    assert!(later.reduce(&[&units[0]]).is_err(), "a partial result is missing");
+    assert_eq!((later.round(), &later.state().unwrap()), (1, &state));
+    for session in [&mut first, &mut later] {
+        assert!(session.reduce(&[&units[0], &units[1]]).unwrap().is_none());
+    }
+    assert_eq!(later.state().unwrap(), first.state().unwrap());
 }

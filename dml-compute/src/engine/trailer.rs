@@ -1,4 +1,4 @@
-//! Optional data before or after a serialized result. Recipes that have none keep their bytes.
+//! Optional data before or after a serialized result.
 
 use serde::{Serialize, de::DeserializeOwned};
 

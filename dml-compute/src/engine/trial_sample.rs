@@ -67,7 +67,7 @@ impl TrialSample {
 
     /// Returns the expected size of the copy for a recipe's trials, or `None` if none is made.
     pub(super) fn expected_bytes(dataset: &Dataset, recipe: &Recipe) -> Option<f64> {
-        let share = recipe.race?.trial_share().filter(|_| recipe.rules().divides_races)?;
+        let share = recipe.race?.trial_share()?;
         let table_bytes: u64 = dataset.chunks.iter().map(|chunk| chunk.bytes).sum();
         Some(share * (table_bytes as f64 + ROW_BYTES * dataset.rows as f64))
             .filter(|bytes| *bytes <= MAX_BYTES)

@@ -65,15 +65,14 @@ impl Engine {
     /// Partitions the evaluations of a training, whose models and validation must be set. Unlike
     /// [`Engine::plan_evaluate`], it gives costly models enough units to show progress.
     pub fn plan_evaluate_models(&self, dataset: &Dataset, training: &TrainingSpec) -> Plan {
-        let table = TableBounds::new(dataset, &training.problem, training.recipe().as_ref());
+        let table = TableBounds::new(dataset, &training.problem, &training.recipe());
         let splits = training.validation_splits();
         let rows = dataset.rows as f64 * splits.first().map_or(1.0, |split| split.training_share());
         let learners = training.models.iter().filter_map(|model| self.registry.get(&model.kind).ok());
         let costs = learners
             .map(|learner| learner.prediction_cost(rows as u64, table.width(learner.kind().encoding)));
         let budget = EvaluationBudget::new(dataset.rows, &splits, costs.max().unwrap_or(0));
-        let is_bounded = training.rules().bounds_evaluation;
-        let resolution = ScoreResolution::new(is_bounded, table.shape.classes, budget.test_rows);
+        let resolution = ScoreResolution::new(table.shape.classes, budget.test_rows);
         let block_rows = budget.test_rows / f64::from(MAX_SATURATED_UNITS) / JACKKNIFE_BLOCKS as f64;
         let mut plan = self.plan_evaluate(dataset);
         if resolution != ScoreResolution::FULL && block_rows > resolution.levels() {

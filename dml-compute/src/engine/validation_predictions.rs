@@ -1,20 +1,21 @@
 //! The out-of-fold predictions of a finished training, for every row of its table.
 //!
 //! They repeat what the evaluation did: each part of the validation rows gets the ensemble weights, the threshold and the
-//! decision weights that were fitted on the other parts. Those are not stored, so they are fitted again.
+//! decision weights that were fitted on the other parts. Those are not stored, so they are fitted again. For a
+//! retired recipe, that may give [other ones](ValidationPredictor::has_other_choices).
 
 use std::{ops::Range, sync::Arc};
 
 use arrow_array::{ArrayRef, Float64Array, Int64Array, RecordBatch, StringArray};
 use dml_core::{
-    Dataset, Digest, Job, JobKind, Method, Recipe, Split, Threshold, TrainingSpec, job::LearningProblem,
+    Dataset, Digest, Job, Method, Recipe, Split, Threshold, TrainingSpec, job::LearningProblem, recipe::Stage,
 };
 use ndarray::{Array2, ArrayView2, Axis};
 
 use super::{
     Engine, Inputs, Selection,
     evaluation::{assess::Assessor, assessment::CrossFit, evaluate::Evaluator},
-    kind_of, read_chunk,
+    read_chunk,
     selection::select::Selector,
     stage::unknown_stage,
 };
@@ -41,6 +42,7 @@ pub struct ValidationPredictor {
     /// The threshold that the request has fixed.
     threshold: Option<DecisionThreshold>,
     cross_fit: CrossFit,
+    is_retired: bool,
 }
 
 /// A model of the training.
@@ -79,13 +81,12 @@ impl ValidationPredictor {
         let is_ensemble = models.iter().any(|(index, _)| spec.ensemble_index() == Some(*index));
         if is_ensemble {
             let select = spec.selection_id(id).and_then(|id| job(&id)).ok_or_else(missing)?;
-            let JobKind::Stage { stage, recipe, .. } = kind_of(&select.spec)? else {
-                return Err(unknown_stage());
-            };
-            cross_fit = Selector::new(&engine.registry, &select.spec, &stage, recipe, &dataset, inputs)?
-                .cross_fit()?;
+            let stage = Stage::of(&select.spec.work).ok_or_else(unknown_stage)?;
             temperature =
                 Selection::sections(&inputs.blob(select.result().ok_or_else(missing)?)?)?.temperature;
+            cross_fit =
+                Selector::new(&engine.registry, &select.spec, &stage, spec.recipe(), &dataset, inputs)?
+                    .cross_fit(temperature)?;
             weights = cross_fit.member_weights.iter().flatten().map(|(index, _)| (*index, 0.0)).collect();
             weights.sort_by_key(|(index, _)| *index);
             weights.dedup();
@@ -101,13 +102,12 @@ impl ValidationPredictor {
 
         let first = members.first().ok_or_else(missing)?;
         let evaluator = Evaluator::new(&engine.registry, &dataset, &spec.problem, &first.fits, inputs)?;
-        let Recipe { threshold, positive, .. } = spec.recipe().unwrap_or_default();
+        let Recipe { threshold, positive, .. } = spec.recipe();
         let fixed =
             if let Some(Threshold::Fixed(probability)) = threshold { Some(probability) } else { None };
-        let tunes = threshold.is_some() && fixed.is_none()
-            || spec.recipe().is_some_and(|recipe| recipe.decision_metric().is_some());
-        if let Some(assessor) = Assessor::new(&evaluator).filter(|_| tunes && !is_ensemble) {
-            cross_fit = assessor.assess()?.cross_fit;
+        let tunes = threshold.is_some() && fixed.is_none() || spec.recipe().decision_metric().is_some();
+        if tunes && !is_ensemble {
+            cross_fit = Assessor::new(&evaluator)?.assess()?.cross_fit;
         }
         let classes = evaluator.classes.clone();
         drop(evaluator);
@@ -126,12 +126,18 @@ impl ValidationPredictor {
             temperature,
             threshold,
             cross_fit,
+            is_retired: spec.provenance().is_retired(),
         })
     }
 
     /// Returns `true` if the reported scores are estimates for all validation rows from a stratified sample.
     pub fn has_estimated_scores(&self) -> bool {
         self.cross_fit.has_repeats
+    }
+
+    /// Returns `true` if the training's weights or thresholds were fitted by another procedure than those used here.
+    pub fn has_other_choices(&self) -> bool {
+        self.is_retired && self.cross_fit != CrossFit::default()
     }
 
     /// Divides the table into consecutive slices for [`Self::predict`], each as a chunk and its rows.
@@ -157,7 +163,7 @@ impl ValidationPredictor {
         for member in &self.members {
             let evaluator =
                 Evaluator::new(&engine.registry, &self.dataset, &self.problem, &member.fits, inputs)?;
-            let assessor = Assessor::new(&evaluator);
+            let assessor = Assessor::new(&evaluator)?;
             for (fold, model) in evaluator.models.iter().enumerate() {
                 evaluator.scan(model, chunk..chunk + 1, |scorer| {
                     scorer.score(&scorer.sample(rows.clone(), true, 0, 1.0), |batch, scores, _| {
@@ -165,8 +171,7 @@ impl ValidationPredictor {
                         let scores = combine(self.method, &[1.0], &[&scores]).unwrap_or(scores);
                         for (row, scores) in batch.iter().zip(as_matrix(&scores).rows()) {
                             // Either there is one fold, or each is one part.
-                            let part =
-                                fold + assessor.as_ref().map_or(0, |assessor| assessor.part(scorer, *row));
+                            let part = fold + assessor.part(scorer, *row);
                             places[row - rows.start] = Some(Place { fold, part });
                             let weight = self.weight(member, part);
                             // A member without weight may predict NaN.

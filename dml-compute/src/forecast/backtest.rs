@@ -179,10 +179,9 @@ pub(super) fn trials(
         let rows = (0..panel.horizon).map(|index| (index, series.known_at(origin + 1 + index as i64)));
         let corrections = booster.map(|booster| booster.corrections(&layout, &context, origin, rows));
         context.inputs = None;
-        let fitted = panel.effects(cutoff).filter(|effects| effects.affects(series));
-        let effects = fitted
-            .iter()
-            .flat_map(|effects| steps.iter().map(|step| effects.at(series, origin + *step as i64)));
+        let fitted = panel.effects(cutoff);
+        let affected = if fitted.affects(series) { &steps[..] } else { &[] };
+        let effects = affected.iter().map(|step| fitted.at(series, origin + *step as i64));
         Ok(Some(Trial {
             series: index,
             origin,
@@ -213,13 +212,8 @@ pub(super) fn score(job: &Job, panel: &Panel, mut trials: Vec<Trial>, has_booste
         return None;
     }
     let total = own.forecasts.iter().sum::<f64>() / own.actuals.iter().sum::<f64>();
-    let are_amounts = match panel.is_adjusted {
-        true => {
-            own.actuals.iter().sum::<f64>()
-                >= MIN_NET_SHARE * own.actuals.iter().map(|value| value.abs()).sum::<f64>()
-        }
-        false => panel.first_negative == i64::MAX,
-    };
+    let are_amounts = own.actuals.iter().sum::<f64>()
+        >= MIN_NET_SHARE * own.actuals.iter().map(|value| value.abs()).sum::<f64>();
     let mut summary = Backtest {
         origins: origins.len() as u32,
         from: panel.text(cutoff + 1),
@@ -233,9 +227,7 @@ pub(super) fn score(job: &Job, panel: &Panel, mut trials: Vec<Trial>, has_booste
     let intervals = calibrate(job, panel, &trials);
     let past: Vec<_> =
         trials.into_par_iter().map(|trial| trial.into_past(panel, intervals.as_ref())).collect();
-    if panel.is_adjusted {
-        breakdown::describe(panel, &past, &mut summary);
-    }
+    breakdown::describe(panel, &past, &mut summary);
     Some(Outcome { summary, weight, intervals, past })
 }
 
@@ -245,7 +237,7 @@ fn apply_weights(job: &Job, panel: &Panel, trials: &mut [Trial]) -> f64 {
     let losses = |trial: &Trial| std::array::from_fn(|at| trial.loss(panel, weight_of(at), job.fits_mean));
     let losses: Vec<(i64, [f64; WEIGHT_STEPS + 1])> =
         trials.par_iter().map(|trial| (trial.origin, losses(trial))).collect();
-    let has_effects = panel.effects(panel.start).is_some_and(|fitted| fitted.effects.uses_covariates());
+    let has_effects = panel.effects(panel.start).effects.uses_covariates();
     let default = if has_effects { DEFAULT_WEIGHT / 2.0 } else { DEFAULT_WEIGHT };
     let best_until = |end: i64| {
         let ended = Vec::from_iter(losses.iter().filter(|(origin, _)| origin + panel.horizon as i64 <= end));
@@ -307,7 +299,7 @@ fn calibrate(job: &Job, panel: &Panel, trials: &[Trial]) -> Option<Intervals> {
         }
         return Intervals::fit(&rows, &[], true);
     }
-    Intervals::fit(&rows, &inputs[..if has_spread { 2 + usize::from(panel.is_adjusted) } else { 1 }], true)
+    Intervals::fit(&rows, if has_spread { &inputs } else { &inputs[..1] }, true)
 }
 
 /// Forecasts and the values that occurred.

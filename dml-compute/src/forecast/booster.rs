@@ -8,7 +8,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use dml_core::{Digest, Effort, Params, Recipe, Task, Value, rng};
+use dml_core::{Digest, Params, Recipe, Task, Value, rng};
 use ndarray::Array2;
 use rayon::prelude::*;
 
@@ -24,9 +24,6 @@ use crate::{
 };
 
 const ALGORITHM: &str = "gradient_boosting";
-
-/// The recipe whose boosting rules apply. It is the same for the forecasts of every recipe, and so are their values.
-const RECIPE: u32 = 4;
 
 /// The number of sampled origins, and of sampled steps for each.
 const ORIGINS: usize = 8000;
@@ -55,8 +52,7 @@ impl Booster {
         let layout = Layout::new(panel, cutoff);
         let Some(rows) = Examples::sample(job, panel, &layout, cutoff)? else { return Ok(None) };
         let objective = if job.fits_mean { "squared_error" } else { "absolute_error" };
-        let is_long =
-            panel.is_adjusted && panel.calendar.is_intraday() && cutoff - panel.start >= LONG_HISTORY;
+        let is_long = panel.calendar.is_intraday() && cutoff - panel.start >= LONG_HISTORY;
         let params = [
             ("objective", Value::Text(objective.into())),
             ("n_estimators", Value::Int(if is_long { 200 } else { 120 })),
@@ -65,9 +61,8 @@ impl Booster {
             ("min_samples_leaf", Value::Int(40)),
             ("colsample_bytree", Value::Float(0.7)),
         ];
-        let mut recipe = Recipe::new(Effort::Fast);
-        recipe.version = RECIPE;
-        let params = recipe.apply(&Params(params.map(|(name, value)| (name.into(), value)).into()));
+        let params =
+            Recipe::default().apply(&Params(params.map(|(name, value)| (name.into(), value)).into()));
         let shape = Shape { rows: rows.block.y.len() as u64, columns: rows.width(), chunks: 1, classes: 0 };
         let registry = Registry::default();
         let params = registry.complete(ALGORITHM, Task::Regression, &params, &shape).map_err(internal)?;
@@ -147,7 +142,7 @@ impl<'a> Examples<'a> {
             let steps =
                 (0..horizon.min(STEPS_PER_ORIGIN)).map(|at| 1 + rng::permute(seed, at, horizon) as usize);
             let adjusted = |time: i64| panel.effect(cutoff, series, time).remove(series.value(time));
-            let extremes = panel.effects(cutoff).map_or(&[][..], |effects| &effects.extremes[series.index]);
+            let extremes = &panel.effects(cutoff).extremes[series.index];
             // No target may lie after the cutoff, or a backtest would train on the values that it is scored on.
             let has_target = |step: &usize| {
                 let time = origin + *step as i64;

@@ -141,7 +141,7 @@ impl Extents {
         // Rounding can make rows around midnight look like one time of day that daylight saving has shifted.
         let crosses_midnight =
             self.is_rounded && times.iter().any(|time| calendar.step(*time) != calendar.period(*time));
-        if job.is_adjusted && clock.has_dates() && (crosses_midnight || !calendar.fits(times)) {
+        if clock.has_dates() && (crosses_midnight || !calendar.fits(times)) {
             match (job.options.frequency, Calendar::half_months(times)) {
                 (Some(frequency), _) if job.options.aggregate.is_some() => {
                     return Ok(Calendar::of_periods(frequency));

@@ -9,7 +9,7 @@ use super::{
     effects::{Effect, FittedEffects},
     extremes,
     panel::{Panel, Series},
-    theta::{Theta, Variant, mean, running_totals, tail},
+    theta::{Theta, mean, running_totals, tail},
 };
 
 /// The number of seasons over which a series is scaled.
@@ -114,22 +114,16 @@ impl Context {
         if tail(&observed, panel.silence(series)).iter().all(|value| value.is_nan()) {
             return None;
         }
-        if let Some(effects) = panel.effects(layout.cutoff) {
-            if effects.affects(series) {
-                remove_effects(&mut observed, effects, series, origin, season);
-            }
-            extremes::limit(&mut observed, &panel.seasons);
+        let effects = panel.effects(layout.cutoff);
+        if effects.affects(series) {
+            remove_effects(&mut observed, effects, series, origin, season);
         }
+        extremes::limit(&mut observed, &panel.seasons);
         let values = fill_gaps(&observed, season);
         let Changes { change: changes, magnitude } = Changes::new(&observed, &values, season);
         let scale = changes.unwrap_or(magnitude / values.len() as f64);
         let staleness = observed.iter().rev().take_while(|value| value.is_nan()).count();
-        let variant = match panel.effects(layout.cutoff) {
-            Some(effects) if effects.is_logarithmic(series) => Variant::Logarithmic,
-            Some(_) => Variant::Reverting,
-            None => Variant::Classic,
-        };
-        let theta = Theta::fit(&values[..values.len() - staleness], season, variant);
+        let theta = Theta::fit(&values[..values.len() - staleness], season, effects.is_logarithmic(series));
         let latest = tail(&values, (2 * season).max(8));
         let volatility = if changes.is_some() { mean_change(latest, 1) / scale } else { 0.0 };
         let mut context = Self {
@@ -146,9 +140,7 @@ impl Context {
             return Some(context);
         }
         // From the first years of the other series, the booster has learned to add a season to a short history.
-        let borrows_season =
-            panel.effects(layout.cutoff).is_some_and(|effects| effects.borrows_season(series));
-        if borrows_season && values.len() < 2 * season {
+        if effects.borrows_season(series) && values.len() < 2 * season {
             return Some(context);
         }
 

@@ -58,9 +58,9 @@ pub(super) fn collect(
     stored: &[StoredSeries],
     summary: &ForecastSummary,
 ) -> Vec<Note> {
-    let effects = panel.effects(panel.origin);
+    let fitted = panel.effects(panel.origin);
     let mut notes = Vec::from_iter(panel.findings.iter().map(Finding::note).chain(gaps(job, panel)));
-    notes.extend(effects.into_iter().flat_map(|effects| effect_notes(job, panel, effects)));
+    notes.extend(effect_notes(job, panel, fitted));
     notes.extend(clock_notes(job, panel));
     let ended = Vec::from_iter(panel.series.iter().filter(|series| stored[series.index].context.is_none()));
     if let Some(first) = ended.first() {
@@ -85,7 +85,7 @@ pub(super) fn collect(
     }
     let is_short = |series: &&Series| panel.origin - series.start + 1 < (2 * panel.seasons[0]).max(4) as i64;
     let short = Vec::from_iter(panel.series.iter().filter(is_short));
-    let knows_year = effects.is_some_and(|fitted| fitted.effects.knows_year());
+    let knows_year = fitted.effects.knows_year();
     let lacks_year =
         !knows_year && short.len() == stored.len() && summary.cycle.as_deref() == Some("last year");
     if lacks_year && panel.seasons[0] > 1 {
@@ -113,7 +113,7 @@ pub(super) fn collect(
         note.more_columns = (summary.ignored.len() - note.columns.len()) as _;
         notes.push(note);
     }
-    let has_effects = effects.is_some_and(|fitted| fitted.effects.uses_covariates());
+    let has_effects = fitted.effects.uses_covariates();
     if !summary.known.is_empty() && summary.boosting_weight == 0.0 && !has_effects {
         let message = "the history is too short to learn the effect of the known covariates, so the forecast ignores them";
         notes.push(Note::warning("covariates-unused", message));
@@ -168,7 +168,7 @@ fn gaps(job: &Job, panel: &Panel) -> Option<Note> {
     let values = || panel.series.iter().flat_map(|series| &series.values).filter(|value| !value.is_nan());
     let are_counts = job.options.gaps.is_none()
         && values().all(|value| *value > 0.0 && value.fract() == 0.0)
-        && (!panel.is_adjusted || values().any(|value| *value <= SMALL_COUNT));
+        && values().any(|value| *value <= SMALL_COUNT);
     if are_counts {
         message
             .push_str(", but the values are counts that are never 0: if absent rows mean 0, use --gaps zero");
@@ -227,10 +227,7 @@ fn effect_notes(job: &Job, panel: &Panel, fitted: &FittedEffects) -> Vec<Note> {
 fn clock_notes(job: &Job, panel: &Panel) -> Vec<Note> {
     let mut notes = Vec::new();
     if let Some(zone) = &job.options.timezone {
-        let message = match panel.is_adjusted {
-            true => format!("times follow the days and hours of {zone}"),
-            false => format!("times are read and written in UTC, and follow the days and hours of {zone}"),
-        };
+        let message = format!("times follow the days and hours of {zone}");
         notes.push(Note::info("forecast-timezone", message));
     }
     if let Some(time) = panel.shifted.filter(|_| !panel.clock.has_zone()) {
@@ -267,7 +264,7 @@ fn backtest_notes(job: &Job, backtest: &Backtest, has_extremes: bool) -> Vec<Not
     }
     if let Some(ratio) = backtest.total_ratio.filter(|ratio| (ratio - 1.0).abs() > MAX_BIAS) {
         // Medians fall short of the total, so they explain no excess.
-        let remedy = match job.fits_mean || job.is_adjusted && ratio > 1.0 {
+        let remedy = match job.fits_mean || ratio > 1.0 {
             true => "check for a recent change of level",
             false if has_extremes => {
                 "check the extreme values; if sales are rare, --metric rmse gives means, which add up"

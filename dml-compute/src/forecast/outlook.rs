@@ -44,9 +44,6 @@ impl Outlook {
         steps: &[usize],
     ) -> Option<Self> {
         let mut context = Context::new(panel, layout, series, origin, steps)?;
-        if !panel.is_adjusted {
-            return Some(Self { facts: Facts::of_context(&context, origin < panel.first_negative), context });
-        }
         let season = panel.seasons[0];
         let observed = observed(panel, series, origin);
         let values = fill_gaps(&observed, season);

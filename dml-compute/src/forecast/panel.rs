@@ -137,7 +137,8 @@ pub(super) struct Panel {
     pub(super) attributes: Vec<(String, i64)>,
     /// The values of each known covariate that has text, up to one more than [`MAX_CODES`].
     pub(super) categories: Vec<BTreeSet<String>>,
-    pub(super) first_negative: i64,
+    /// The first step with a negative value. Nothing reads it, but it is part of a stored job result.
+    first_negative: i64,
     /// The series and the steps whose two values were averaged.
     pub(super) repeated: BTreeSet<(usize, i64)>,
     /// The first time that is an hour off the calendar.
@@ -147,11 +148,12 @@ pub(super) struct Panel {
     /// The number of gaps that were filled with zeros.
     pub(super) zeros: u64,
     pub(super) rows: u64,
-    pub(super) is_adjusted: bool,
+    /// The version of the serialized form.
+    version: u8,
     /// Set if a row stands for the period that contains its time.
     is_aggregated: bool,
     pub(super) slack: Option<Slack>,
-    /// The effects that the history shows up to the backtest's first origin, and up to its end. Empty unless it is adjusted.
+    /// The effects that the history shows up to the backtest's first origin, and up to its end.
     effects: Vec<FittedEffects>,
     pub(super) findings: Vec<Finding>,
 }
@@ -190,7 +192,7 @@ impl Panel {
             valueless: None,
             zeros: 0,
             rows: 0,
-            is_adjusted: job.is_adjusted,
+            version: 1,
             is_aggregated,
             slack,
             effects: Vec::new(),
@@ -208,9 +210,7 @@ impl Panel {
             panel.check_shared_calendar()?;
         }
         panel.finish(fills);
-        if job.is_adjusted {
-            panel.adjust(job, fills)?;
-        }
+        panel.adjust(job, fills)?;
         Ok(panel)
     }
 
@@ -282,10 +282,7 @@ impl Panel {
                 let Some(step) = self.calendar.locate(time, self.is_aggregated) else { continue };
                 let series = &mut self.series[index];
                 let planned = series.end() + 1..=self.origin + (self.horizon + EVENT_REACH) as i64;
-                if self.is_adjusted
-                    && planned.contains(&step)
-                    && self.origin - series.end() <= self.horizon as i64
-                {
+                if planned.contains(&step) && self.origin - series.end() <= self.horizon as i64 {
                     series.store_plan(step, columns, row);
                 }
                 if !(series.start..=series.end()).contains(&step) || !window.contains(&time) {
@@ -454,18 +451,19 @@ impl Panel {
     }
 
     /// Returns the effects that were fitted up to the backtest's cutoff, or up to the origin.
-    pub(super) fn effects(&self, cutoff: i64) -> Option<&FittedEffects> {
-        if cutoff < self.origin { self.effects.first() } else { self.effects.last() }
+    pub(super) fn effects(&self, cutoff: i64) -> &FittedEffects {
+        let fitted = if cutoff < self.origin { self.effects.first() } else { self.effects.last() };
+        fitted.expect("reading a panel fits its effects")
     }
 
     /// Returns the known effect at a step of a series.
     pub(super) fn effect(&self, cutoff: i64, series: &Series, step: i64) -> Effect {
-        self.effects(cutoff).map_or(Effect::NONE, |effects| effects.at(series, step))
+        self.effects(cutoff).at(series, step)
     }
 
     /// Returns `true` if the whole history shows that a value is extreme.
     pub(super) fn is_extreme(&self, series: usize, step: i64) -> bool {
-        self.effects.last().is_some_and(|effects| effects.extremes[series].contains(&step))
+        self.effects(self.origin).extremes[series].contains(&step)
     }
 
     /// Formats the end of a step, as `until` states it.

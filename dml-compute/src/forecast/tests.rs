@@ -157,10 +157,7 @@ fn a_forecaster_is_golden_for_any_threads_and_order_of_rows() {
     reversed[1..].reverse();
     for (threads, csv) in [(1, csv.clone()), (3, reversed.join("\n"))] {
         let pool = rayon::ThreadPoolBuilder::new().num_threads(threads).build().unwrap();
-        let mut request = request(by_store().known(["promo"]));
-        // A file states its recipe, and this digest is that of a released one.
-        request.options.recipe = Some(4);
-        let model = pool.install(|| try_train(&csv, &request).unwrap());
+        let model = pool.install(|| train(&csv, by_store().known(["promo"])));
         assert_eq!(Digest::of(&model.model().to_bytes()).short(), "8c89c098c16a");
     }
 }

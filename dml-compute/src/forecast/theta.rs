@@ -1,5 +1,6 @@
 //! The Theta method: exponential smoothing that drifts by half the linear trend (Hyndman and Billah 2003, "Unmasking the
-//! Theta method"), on values from which a classical decomposition has removed the season.
+//! Theta method"), on values from which a classical decomposition has removed the season. The level reverts to the mean as
+//! far as it has in the past.
 
 /// The smoothing rates, of which the one with the least squared error is used.
 const RATES: [f64; 8] = [0.05, 0.1, 0.2, 0.3, 0.45, 0.6, 0.8, 1.0];
@@ -23,15 +24,6 @@ const PERSISTENCE_MARGIN: f64 = 0.2;
 /// The number of standard deviations from which a recent change of level is clear.
 const CLEAR_CHANGE: f64 = 3.0;
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Variant {
-    Classic,
-    /// The level reverts to the mean as far as it has in the past, and two cycles suffice to estimate a season's noise.
-    Reverting,
-    /// The same on logarithms, if all values are positive.
-    Logarithmic,
-}
-
 /// A fitted series.
 pub(super) struct Theta {
     level: f64,
@@ -43,14 +35,15 @@ pub(super) struct Theta {
 }
 
 impl Theta {
-    /// Fits the latest of `values`, which must be finite and not empty.
-    pub(super) fn fit(values: &[f64], period: usize, variant: Variant) -> Self {
+    /// Fits the latest of `values`, which must be finite and not empty. With `prefers_logs`, it fits their logarithms if
+    /// all are positive.
+    pub(super) fn fit(values: &[f64], period: usize, prefers_logs: bool) -> Self {
         let values = tail(values, (12 * period).clamp(60, 336).max(3 * period));
         let is_positive = values.iter().all(|value| *value > 0.0);
-        let is_log = variant == Variant::Logarithmic && is_positive;
+        let is_log = prefers_logs && is_positive;
         let logs = Vec::from_iter(values.iter().filter(|_| is_log).map(|value| libm::log(*value)));
         let values = if is_log { &logs } else { values };
-        let uses_ends = variant != Variant::Classic && values.len() < 3 * period;
+        let uses_ends = values.len() < 3 * period;
         let season = Season::fit(values, period, is_positive && !is_log, uses_ends);
         let adjusted = values
             .iter()
@@ -64,7 +57,7 @@ impl Theta {
         let drift =
             if values.len() < (2 * period).max(MIN_TREND_VALUES) { 0.0 } else { slope(&adjusted) / 2.0 };
         let mut theta = Self { level, drift, lag, season, is_log };
-        if variant != Variant::Classic && adjusted.len() >= MIN_REVERTING_VALUES {
+        if adjusted.len() >= MIN_REVERTING_VALUES {
             let center = mean(&adjusted);
             let share = persistence(&adjusted, center, rate);
             theta.level = center + share * (level - center);

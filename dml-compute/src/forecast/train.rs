@@ -16,7 +16,7 @@ use super::{
     booster::Booster,
     breakdown::PastForecast,
     columns::KEY_END,
-    effects::{EVENT_REACH, Effects},
+    effects::EVENT_REACH,
     features::Layout,
     forecaster::{Adjustments, SeriesAdjustments, Stored, StoredSeries},
     notes,
@@ -41,8 +41,6 @@ pub(crate) struct Job<'a> {
     /// Set to forecast the mean instead of the median.
     pub(crate) fits_mean: bool,
     pub(crate) seed: u64,
-    /// Set to check the table and to remove known effects, as recipe 5 does.
-    pub(crate) is_adjusted: bool,
     pub(crate) notation: Notation,
 }
 
@@ -153,25 +151,15 @@ pub(super) fn finish(
             context,
         })
     };
-    let mut series = panel.series.iter().zip(drafts).map(store).collect::<Result<Vec<_>, WorkError>>()?;
+    let series = panel.series.iter().zip(drafts).map(store).collect::<Result<Vec<_>, WorkError>>()?;
     let past = outcome.as_mut().map(|outcome| std::mem::take(&mut outcome.past)).unwrap_or_default();
-    let is_nonnegative = match panel.is_adjusted {
-        true => facts.iter().flatten().all(|facts| facts.is_floored),
-        false => panel.first_negative == i64::MAX,
-    };
-    let adjustments = match panel.effects(panel.origin) {
-        Some(fitted) => Some(adjustments(job, &panel, fitted.after(panel.origin), facts, past, &series)),
-        None => {
-            let latest = past.into_iter().filter(|past| past.origin == panel.origin - panel.horizon as i64);
-            latest.for_each(|past| series[past.series].backtest = past.forecasts);
-            None
-        }
-    };
+    let is_nonnegative = facts.iter().flatten().all(|facts| facts.is_floored);
+    let adjustments = adjustments(job, &panel, facts, past, &series);
 
     let is_attribute =
         |name: &String| panel.attributes.iter().any(|(found, change)| found == name && *change == i64::MAX);
     let (attributes, ignored): (Vec<_>, Vec<_>) = job.others.iter().cloned().partition(is_attribute);
-    let has_words = panel.is_adjusted && panel.clock.has_dates();
+    let has_words = panel.clock.has_dates();
     let mut summary = ForecastSummary {
         time: job.time.into(),
         series: job.options.series.clone(),
@@ -223,10 +211,8 @@ pub(super) fn finish(
         weight,
         series,
     };
-    let bytes = postcard::to_allocvec(&stored)
-        .and_then(|bytes| adjustments.iter().try_fold(bytes, |bytes, more| postcard::to_extend(more, bytes)));
     Ok(Trained {
-        bytes: bytes.expect("a forecaster is plain data"),
+        bytes: postcard::to_allocvec(&(stored, adjustments)).expect("a forecaster is plain data"),
         attributes,
         intervals: outcome.and_then(|outcome| outcome.intervals),
         is_nonnegative,
@@ -238,7 +224,6 @@ pub(super) fn finish(
 fn adjustments(
     job: &Job,
     panel: &Panel,
-    effects: Effects,
     facts: Vec<Option<Facts>>,
     mut backtest: Vec<PastForecast>,
     stored: &[StoredSeries],
@@ -249,6 +234,7 @@ fn adjustments(
             past.actuals = Vec::new();
         }
     }
+    let effects = panel.effects(panel.origin).after(panel.origin);
     let has_events = effects.event_covariates().next().is_some();
     let of_series = |(series, facts): (&Series, Option<Facts>)| {
         let steps =

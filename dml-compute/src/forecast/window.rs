@@ -46,8 +46,7 @@ impl Window {
             return refuse(format!("no row has a value of '{}'{bound}", job.target));
         }
         let mut findings = Vec::new();
-        let regular =
-            if job.is_adjusted { without_strays(&extents, &times, until.is_some()) } else { &times };
+        let regular = without_strays(&extents, &times, until.is_some());
         if regular.len() < times.len() {
             // The times may be rounded down, so rows of the history can lie after the last regular one.
             let late_stray = times.iter().find(|time| Some(*time) > regular.last());

@@ -21,10 +21,10 @@
 //! depend only on the order of the categories, so this finds the best split for regression and for two
 //! classes (Breiman et al. 1984, section 4.2.2). Dense numeric columns have no missing-value indicator.
 //!
-//! The table describes [`Pipeline::new`]. In a training with a [`Recipe`](dml_core::Recipe), a date or a text with
+//! The table describes [`Pipeline::new`]. In a training, a date or a text with
 //! many values also gets *derived columns*, which follow those of its [`FeatureEncoding`]: calendar parts, target and
 //! frequency encodings, and word features. A boosted model may also have *generated columns*, such as the ratio of two
-//! features, which follow the columns of all features. From recipe 4, a category that training lacked may get a
+//! features, which follow the columns of all features. A category that training lacked may get a
 //! *fallback*, which replaces all columns of its feature with typical values.
 
 mod choose;

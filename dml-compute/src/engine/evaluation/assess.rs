@@ -2,13 +2,15 @@
 
 use std::ops::Range;
 
-use dml_core::{Params, Recipe, Summary, rng};
+use dml_core::{Recipe, Summary, rng};
 use serde::{Deserialize, Serialize};
 
 use super::{
+    class_sample::ClassSample,
     diagnostics::Diagnostics,
     evaluate::{ChunkScorer, Evaluator, sampling_seed},
     periods::{BiasTally, has_periods},
+    permutation::Permuter,
 };
 use crate::{
     engine::{
@@ -19,16 +21,13 @@ use crate::{
     },
     error::WorkError,
     metrics::{
-        BaselineTally, GainTally, JACKKNIFE_BLOCKS, PartTally, Report, ScoreResolution, Scoring, Weight,
-        WeightScale,
+        BaselineTally, GainTally, JACKKNIFE_BLOCKS, PartTally, ScoreResolution, Scoring, SelectionLoss,
+        Weight, WeightScale,
     },
 };
 
 /// Number of parts into which a holdout is divided.
 pub(crate) const HOLDOUT_PARTS: usize = 5;
-
-/// Approximate number of rows sampled for the learning curve, which only the last fold has.
-const LEARNING_ROWS: f64 = 20_000.0;
 
 /// Maximum number of rows times classes on which decision weights are tuned and scored.
 pub(crate) const MAX_DECISION_SCORES: usize = 1 << 21;
@@ -37,14 +36,16 @@ pub(crate) const MAX_DECISION_SCORES: usize = 1 << 21;
 const BIAS_MARKER: [u8; 5] = *b"\xffDMLB";
 
 /// Returns the number of jackknife blocks in each part of a validation with this many splits.
-pub(crate) fn blocks_per_part(params: &Params, splits: usize) -> usize {
-    if params.rules().pools_metrics { JACKKNIFE_BLOCKS.div_ceil(splits.max(1)) } else { 1 }
+pub(crate) fn blocks_per_part(splits: usize) -> usize {
+    JACKKNIFE_BLOCKS.div_ceil(splits.max(1))
 }
 
-/// Evaluates models with a recipe.
+/// Computes the metrics and diagnostics of the models of an [`Evaluator`].
 pub(crate) struct Assessor<'a> {
     pub(crate) evaluator: &'a Evaluator<'a>,
     scoring: Scoring,
+    /// The loss in which permutation importance is expressed.
+    loss: SelectionLoss,
     /// `None` if the rows are not weighted.
     pub(super) weight_scale: Option<WeightScale>,
     part_seed: u64,
@@ -63,7 +64,7 @@ struct AssessmentPartial {
     parts: Vec<PartTally>,
     baseline: BaselineTally,
     diagnostics: Diagnostics,
-    /// It precedes the partials of a unit, in the recipes that use it.
+    /// See [`UnitResult`].
     #[serde(skip)]
     gain: GainTally,
     /// See [`BIAS_MARKER`].
@@ -71,11 +72,14 @@ struct AssessmentPartial {
     bias: BiasTally,
 }
 
+/// The gain, the statistics and the weight of the permuted rows, for each model.
+type UnitResult = (Vec<GainTally>, Vec<AssessmentPartial>, Vec<f64>);
+
 impl<'a> Assessor<'a> {
-    /// Returns `None` if the evaluator's models have no recipe.
-    pub(crate) fn new(evaluator: &'a Evaluator<'a>) -> Option<Self> {
-        let (model, _) = evaluator.models.first()?;
-        let recipe = Recipe::from_params(&model.params)?;
+    pub(crate) fn new(evaluator: &'a Evaluator<'a>) -> Result<Self, WorkError> {
+        let no_models = || WorkError::Corrupt { what: "an evaluation", why: "it has no models".into() };
+        let (model, _) = evaluator.models.first().ok_or_else(no_models)?;
+        let recipe = Recipe::from_params(&model.params);
         let weight_scale =
             recipe.weight.map(|name| match evaluator.dataset.column(&name).map(|column| &column.summary) {
                 Some(Summary::Numeric { min, mean, .. }) if *min >= 0.0 && *mean > 0.0 => {
@@ -92,17 +96,14 @@ impl<'a> Assessor<'a> {
             Some(Summary::Numeric { max, .. }) => Some(*max),
             Some(_) | None => None,
         };
-        let resolution = ScoreResolution::new(
-            model.params.rules().bounds_evaluation,
-            evaluator.classes.len(),
-            evaluator.budget.test_rows,
-        );
-        Some(Self {
+        let resolution = ScoreResolution::new(evaluator.classes.len(), evaluator.budget.test_rows);
+        Ok(Self {
             evaluator,
-            blocks: blocks_per_part(&model.params, evaluator.models.len()),
+            blocks: blocks_per_part(evaluator.models.len()),
             latest_time,
             scoring: Scoring::new(evaluator.problem.task, &evaluator.classes, &model.params)
                 .with_resolution(resolution),
+            loss: SelectionLoss::from_params(evaluator.problem.task, &model.params),
             weight_scale,
             part_seed: sampling_seed(evaluator.content, "parts"),
             sample_seed: evaluator.sample_seed(),
@@ -139,8 +140,8 @@ impl<'a> Assessor<'a> {
         }
         let splitter = &scorer.chunk.splitter;
         // A holdout of a single time would be one block, so it is divided like rows without a time.
-        let divides_time = self.scoring.has_more_intervals && !self.is_cross_validation();
-        let latest = self.latest_time.filter(|latest| !(divides_time && splitter.tests_only(*latest)));
+        let latest =
+            self.latest_time.filter(|latest| self.is_cross_validation() || !splitter.tests_only(*latest));
         match latest.and_then(|latest| splitter.time_position(row, latest)) {
             Some(position) => ((position * self.blocks as f64) as usize).min(self.blocks - 1),
             // The keys of a few groups are consecutive, and hashing them would merge more groups.
@@ -209,17 +210,12 @@ impl<'a> Assessor<'a> {
     fn tune_decision_weights(&self) -> Result<Option<Assessment>, WorkError> {
         let evaluator = self.evaluator;
         let params = &evaluator.models[0].0.params;
-        if Recipe::from_params(params).unwrap_or_default().decision_metric().is_none() {
+        if Recipe::from_params(params).decision_metric().is_none() {
             return Ok(None);
         }
         let max_rows = MAX_DECISION_SCORES / evaluator.classes.len().max(1);
         let predictions = evaluator.out_of_fold(max_rows.min(evaluator.budget.max_predictions() as usize))?;
         Ok(Some(predictions.assess(evaluator.problem.task, params)))
-    }
-
-    /// Computes only the metrics, on the whole table.
-    pub(crate) fn report(&self) -> Result<Report, WorkError> {
-        Ok(self.assess()?.evaluation.report)
     }
 
     /// Computes the metrics and curves, on the whole table.
@@ -241,11 +237,22 @@ impl<'a> Assessor<'a> {
         Ok(Assessment::new(&self.scoring, summary, evaluator.budget.sample_fraction()))
     }
 
+    /// Returns `None` if there are too many features to permute each one.
+    fn permuter(&self) -> Option<Permuter> {
+        let evaluator = self.evaluator;
+        let budget = evaluator.budget.with_permutations_of_one_fold(evaluator.models.len());
+        let fraction = budget.permuted_fraction(evaluator.problem.features.len())?;
+        Some(Permuter {
+            seed: sampling_seed(evaluator.content, "permutation"),
+            sample: ClassSample::new(fraction, &evaluator.class_rows),
+            loss: self.loss,
+        })
+    }
+
     /// Returns the serialized statistics of each model on a unit's rows.
     pub(crate) fn unit(&self, unit: &UnitRows) -> Result<Vec<u8>, WorkError> {
         let evaluator = self.evaluator;
-        let permuter =
-            evaluator.permuter(evaluator.budget.with_permutations_of_one_fold(evaluator.models.len()));
+        let permuter = self.permuter();
         let mut partials = self.empty_partials();
         for (index, (model, partial)) in evaluator.models.iter().zip(&mut partials).enumerate() {
             evaluator.scan(model, unit.chunks.clone(), |scorer| {
@@ -266,8 +273,7 @@ impl<'a> Assessor<'a> {
                     partial.diagnostics.learning.add(evaluator.learning_curve(
                         scorer,
                         slice,
-                        LEARNING_ROWS,
-                        self.weight_scale.filter(|_| model.0.params.rules().has_extended_diagnostics),
+                        self.weight_scale,
                     )?);
                 }
                 Ok(())
@@ -275,12 +281,8 @@ impl<'a> Assessor<'a> {
         }
         let weights = Vec::from_iter(partials.iter().map(|partial| partial.diagnostics.permuted.weight));
         let biases = self.has_periods().then(|| Vec::from_iter(partials.iter().map(|partial| partial.bias)));
-        let mut bytes = Evaluator::encode_partials(&partials)?;
-        if self.scoring.is_paired {
-            let gains = Vec::from_iter(partials.into_iter().map(|partial| partial.gain));
-            bytes.splice(..0, Evaluator::encode_partials(&gains)?);
-        }
-        let bytes = trailer::append(bytes, evaluator.permutation_loss().and(Some(weights)));
+        let gains = Vec::from_iter(partials.iter_mut().map(|partial| std::mem::take(&mut partial.gain)));
+        let bytes = postcard::to_allocvec::<UnitResult>(&(gains, partials, weights)).map_err(corrupt)?;
         Ok(trailer::prepend(BIAS_MARKER, biases, bytes))
     }
 
@@ -325,20 +327,16 @@ impl<'a> Assessor<'a> {
         let mut sums = self.empty_partials();
         let mut gains = vec![GainTally::default(); sums.len()];
         let mut biases = vec![BiasTally::default(); sums.len()];
-        let corrupt = |error: postcard::Error| WorkError::Corrupt {
-            what: "a partial evaluation result",
-            why: error.to_string(),
-        };
         for bytes in partials {
-            let (next, mut bytes) =
+            evaluator.inputs.check_interrupt()?;
+            let (next, bytes) =
                 trailer::take_header::<Vec<BiasTally>>(BIAS_MARKER, bytes).map_err(corrupt)?;
             biases.iter_mut().zip(next.into_iter().flatten()).for_each(|(sum, next)| sum.add(next));
-            if self.scoring.is_paired {
-                let (next, rest) = postcard::take_from_bytes::<Vec<GainTally>>(bytes).map_err(corrupt)?;
-                gains.iter_mut().zip(next).for_each(|(sum, next)| sum.add(next));
-                bytes = rest;
+            let (next, models, weights): UnitResult = postcard::from_bytes(bytes).map_err(corrupt)?;
+            if models.len() != sums.len() {
+                return Err(corrupt("it has the wrong number of models"));
             }
-            let (models, weights) = evaluator.decode_partials::<AssessmentPartial>(bytes)?;
+            gains.iter_mut().zip(next).for_each(|(sum, next)| sum.add(next));
             for (sum, weight) in sums.iter_mut().zip(weights) {
                 sum.diagnostics.permuted.weight += weight;
             }
@@ -366,21 +364,19 @@ impl<'a> Assessor<'a> {
         assessment.baseline_margins = GainTally::margins(&self.scoring, &gains);
         // The baseline's intervals assume independent rows, which a single group or time cannot justify, and errors that do
         // not depend on the weights.
-        let is_weighted = self.scoring.jackknifes_weights && self.weight_scale.is_some();
-        if self.scoring.is_pooled
-            && (is_weighted || assessment.report().interval.is_empty())
+        if (self.weight_scale.is_some() || assessment.report().interval.is_empty())
             && let Some(baseline) = &mut assessment.baseline
         {
             baseline.interval.clear();
         }
-        diagnostics.add_to(&mut assessment.evaluation, evaluator.problem);
-        if let Some(loss) = evaluator.permutation_loss() {
-            assessment.evaluation.permutation =
-                diagnostics.permuted.loss_importance(loss, &evaluator.problem.features);
-        }
+        diagnostics.add_to(&mut assessment.evaluation, evaluator.problem, self.loss);
         let fitted = evaluator.fitted_summary()?;
         assessment.evaluation.importance = fitted.importance;
         assessment.iterations = fitted.iterations;
         Ok(assessment.to_json())
     }
+}
+
+fn corrupt(why: impl ToString) -> WorkError {
+    WorkError::Corrupt { what: "a partial evaluation result", why: why.to_string() }
 }

@@ -1,4 +1,4 @@
-//! The evaluation of a model with a recipe, and the choice among several.
+//! The evaluation of a model, and the choice among several.
 
 use std::{cmp::Ordering, collections::BTreeMap};
 
@@ -14,7 +14,7 @@ use crate::{
     },
 };
 
-/// The result of an evaluation job for models with a [`Recipe`](dml_core::Recipe). Its JSON form is that of
+/// The result of an evaluation job. Its JSON form is that of
 /// [`Evaluation`] plus [`Self::EXTRA_KEYS`], `baseline_margins`, `biases`, `thresholds`, `decision_weights` and `forecast`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -26,14 +26,13 @@ pub struct Assessment {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub parts: Vec<Metrics>,
     /// If the parts are periods, the mean prediction minus the mean target in each. For two classes, those are the probability
-    /// and the share of the positive one, and more classes have no bias. From recipe 5.
+    /// and the share of the positive one, and more classes have no bias.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub biases: Vec<Option<f64>>,
     /// The metrics of the best constant prediction for the training rows, on the same test rows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub baseline: Option<Report>,
-    /// The gain over the baseline that is significant in a paired test, for the default loss and that of the objective. From
-    /// recipe 4.
+    /// The gain over the baseline that is significant in a paired test, for the default loss and that of the objective.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub baseline_margins: BTreeMap<String, f64>,
     /// The mean number of boosting iterations over the folds.
@@ -52,7 +51,7 @@ pub struct Assessment {
     /// One precision-recall curve for each ROC curve.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub precision_recall: Vec<PrecisionRecallCurve>,
-    /// The confusion matrix of a binary classifier at other thresholds. From recipe 3.
+    /// The confusion matrix of a binary classifier at other thresholds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub thresholds: Option<ThresholdCurve>,
     /// The [decision weights](crate::Model::decision_weights) by class, which are cross-fitted like a tuned threshold.
@@ -123,7 +122,7 @@ impl Assessment {
         }
     }
 
-    /// Parses the result of an evaluation job, with or without a recipe.
+    /// Parses the result of an evaluation job. That of an earlier recipe may lack all but the [`Evaluation`].
     pub fn from_json(bytes: &[u8]) -> Result<Self, WorkError> {
         serde_json::from_slice(bytes)
             .map_err(|error| WorkError::Corrupt { what: "a report", why: error.to_string() })

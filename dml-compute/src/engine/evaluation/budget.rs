@@ -4,7 +4,7 @@
 //! Permutation importance has a sample of its own, so that its extra predictions about equal those of the
 //! evaluation, clamped between [`MIN_PERMUTATIONS`] and [`MAX_PERMUTATIONS`].
 
-use dml_core::{Dataset, Recipe, Split, TrainingSpec};
+use dml_core::{Dataset, Split, TrainingSpec};
 
 use crate::{engine::shape, metrics::ScoreResolution, table::Note};
 
@@ -76,13 +76,9 @@ impl EvaluationBudget {
 }
 
 /// Returns the note `approximate-ranking` if a training has too many test rows for the full [`ScoreResolution`].
-pub(crate) fn resolution_note(dataset: &Dataset, spec: &TrainingSpec, recipe: &Recipe) -> Option<Note> {
+pub(crate) fn resolution_note(dataset: &Dataset, spec: &TrainingSpec) -> Option<Note> {
     let test_rows = EvaluationBudget::new(dataset.rows, &spec.validation_splits(), 0).test_rows;
-    let resolution = ScoreResolution::new(
-        recipe.rules().bounds_evaluation,
-        shape(dataset, &spec.problem).classes,
-        test_rows,
-    );
+    let resolution = ScoreResolution::new(shape(dataset, &spec.problem).classes, test_rows);
     let message = "ROC AUC and average precision are approximate for this many validation rows and classes: close \
                    probabilities count as ties, which tends to lower average precision slightly";
     (resolution != ScoreResolution::FULL).then(|| Note::info("approximate-ranking", message))

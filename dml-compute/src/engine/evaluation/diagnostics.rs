@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::evaluate::{Evaluation, LabeledChunk, sampling_seed};
 use crate::{
     learner::Scores,
-    metrics::{Curves, LearningTally, PermutationTally, PredictionSample},
+    metrics::{Curves, LearningTally, PermutationTally, PredictionSample, SelectionLoss},
 };
 
 /// The statistics of one model on some of its rows, other than those for metrics.
@@ -35,13 +35,13 @@ impl Diagnostics {
     }
 
     /// Stores the permutation importance, and the curves other than ROC.
-    pub(super) fn add_to(&self, evaluation: &mut Evaluation, problem: &LearningProblem) {
+    pub(super) fn add_to(&self, evaluation: &mut Evaluation, problem: &LearningProblem, loss: SelectionLoss) {
         let curves = Curves {
             roc: evaluation.curves.take().unwrap_or_default().roc,
             predicted: self.predictions.points(),
             learning: self.learning.curve(problem.task),
         };
         evaluation.curves = Some(curves).filter(|curves| *curves != Curves::default());
-        evaluation.permutation = self.permuted.importance(problem.task, &problem.features);
+        evaluation.permutation = self.permuted.loss_importance(loss, &problem.features);
     }
 }

@@ -5,25 +5,19 @@ use std::{collections::BTreeMap, ops::Range};
 use arrow_array::RecordBatch;
 use dml_core::{ColumnType, Dataset, Digest, Split, Summary, Task, job::LearningProblem, rng};
 use ndarray::{Array2, ArrayView1, aview1};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize};
 
-use super::{
-    assess::Assessor, budget::EvaluationBudget, class_sample::ClassSample, diagnostics::Diagnostics,
-    permutation::Permuter,
-};
+use super::{assess::Assessor, budget::EvaluationBudget, class_sample::ClassSample};
 use crate::{
     engine::{
         Assessment, Inputs, UnitRows, forecast,
         rare_class::class_rows,
         read_chunk,
         splits::row_split::{RowSplitter, Side, SplitRule},
-        trailer,
     },
     error::WorkError,
     learner::Scores,
-    metrics::{
-        Curves, LearningTally, Metrics, PermutationImportance, Report, SelectionLoss, Tally, WeightScale,
-    },
+    metrics::{Curves, LearningTally, PermutationImportance, Report, WeightScale},
     model::{Model, Predictor, align_classes, batches::BATCHES_PER_THREAD},
     preprocess::{
         pipeline::Pipeline,
@@ -32,7 +26,7 @@ use crate::{
     registry::Registry,
 };
 
-/// The result of an evaluation job. Its JSON form has the report's fields plus `importance`, `permutation`
+/// The part of an [`Assessment`] that every stored evaluation has. Its JSON form has the report's fields plus `importance`, `permutation`
 /// and `curves`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Evaluation {
@@ -57,8 +51,8 @@ impl Evaluation {
     }
 }
 
-/// Evaluates a set of models, each on the test rows of its split, using a common list of classes. Models with
-/// a recipe are passed on to an [`Assessor`].
+/// Predicts with a set of models, each on the test rows of its split, using a common list of classes. An [`Assessor`]
+/// scores the predictions.
 pub(crate) struct Evaluator<'a> {
     registry: &'a Registry,
     pub(crate) dataset: &'a Dataset,
@@ -67,19 +61,12 @@ pub(crate) struct Evaluator<'a> {
     pub(crate) problem: &'a LearningProblem,
     pub(crate) models: Vec<(Model, Split)>,
     pub(crate) classes: Vec<String>,
-    /// The rows of each class in the table, or empty if samples are to be uniform.
+    /// The rows of each class in the table.
     pub(super) class_rows: Vec<f64>,
     pub(crate) budget: EvaluationBudget,
     /// The test rows on which the metrics are computed.
     pub(crate) sample: ClassSample,
-    inputs: &'a dyn Inputs,
-}
-
-/// The statistics of one model on some of its test rows.
-#[derive(Serialize, Deserialize)]
-struct EvaluationPartial {
-    tally: Tally,
-    diagnostics: Diagnostics,
+    pub(super) inputs: &'a dyn Inputs,
 }
 
 /// Properties of the fitted models, averaged over the folds. Each is `None` if the algorithm does not report it.
@@ -107,7 +94,7 @@ pub(crate) struct ChunkScorer<'a> {
 }
 
 /// Approximate number of rows sampled for learning curves: enough for a smooth curve at low cost.
-const LEARNING_ROWS: f64 = 50_000.0;
+const LEARNING_ROWS: f64 = 20_000.0;
 
 impl<'a> Evaluator<'a> {
     pub(crate) fn new(
@@ -143,9 +130,7 @@ impl<'a> Evaluator<'a> {
         let splits: Vec<Split> = models.iter().map(|(_, split)| *split).collect();
         let cost = models.iter().map(|(model, _)| model.prediction_cost(registry)).max().unwrap_or(0);
         let budget = EvaluationBudget::new(dataset.rows, &splits, cost);
-        let keeps_rare_classes =
-            models.first().is_some_and(|(model, _)| model.params.rules().keeps_rare_classes);
-        let class_rows = if keeps_rare_classes { class_rows(dataset, problem, &classes) } else { Vec::new() };
+        let class_rows = class_rows(dataset, problem, &classes);
         let sample = ClassSample::new(budget.sample_fraction().unwrap_or(1.0), &class_rows);
         Self {
             registry,
@@ -163,23 +148,7 @@ impl<'a> Evaluator<'a> {
 
     /// Computes only the metrics, on the whole table.
     pub(crate) fn report(&self) -> Result<Report, WorkError> {
-        if let Some(assessor) = Assessor::new(self) {
-            return assessor.report();
-        }
-        let mut metrics = Vec::new();
-        for model in &self.models {
-            let mut tally = Tally::new(self.problem.task, self.classes.len());
-            self.scan(model, 0..self.dataset.chunks.len(), |scorer| {
-                let rows = self.evaluated_rows(scorer, 0..scorer.chunk.truth.len());
-                scorer.score(&rows, |_, scores, truth| tally.record(&scores, truth))
-            })?;
-            metrics.push(tally.metrics());
-        }
-        Ok(self.summarize(&metrics))
-    }
-
-    fn summarize(&self, folds: &[Metrics]) -> Report {
-        Metrics::summarize(folds, &self.classes).with_sample_fraction(self.budget.sample_fraction())
+        Ok(Assessor::new(self)?.assess()?.evaluation.report)
     }
 
     /// Loads a model and visits each of `chunks` with it. A loaded model can be large, so callers finish one
@@ -227,89 +196,23 @@ impl<'a> Evaluator<'a> {
         sampling_seed(self.content, "evaluation")
     }
 
-    fn empty_partials(&self) -> Vec<EvaluationPartial> {
-        let partial = |_| EvaluationPartial {
-            tally: Tally::new(self.problem.task, self.classes.len()),
-            diagnostics: Diagnostics::default(),
-        };
-        self.models.iter().map(partial).collect()
-    }
-
-    pub(super) fn permuter(&self, budget: EvaluationBudget) -> Option<Permuter> {
-        let fraction = budget.permuted_fraction(self.problem.features.len())?;
-        Some(Permuter {
-            seed: sampling_seed(self.content, "permutation"),
-            sample: ClassSample::new(fraction, &self.class_rows),
-            loss: self.permutation_loss(),
-        })
-    }
-
-    /// See [`Permuter::loss`].
-    pub(super) fn permutation_loss(&self) -> Option<SelectionLoss> {
-        let (model, _) = self.models.first()?;
-        model
-            .params
-            .rules()
-            .has_extended_diagnostics
-            .then(|| SelectionLoss::from_params(self.problem.task, &model.params))
-    }
-
     /// Returns the serialized statistics of each model on a unit's test rows.
     pub(crate) fn unit(&self, unit: &UnitRows) -> Result<Vec<u8>, WorkError> {
         if let Some(model) = self.forecaster() {
             return forecast::assessment(model);
         }
-        if let Some(assessor) = Assessor::new(self) {
-            return assessor.unit(unit);
-        }
-        let permuter = self.permuter(self.budget);
-        let mut partials = self.empty_partials();
-        for (model, partial) in self.models.iter().zip(&mut partials) {
-            self.scan(model, unit.chunks.clone(), |scorer| {
-                let slice = unit.within_chunk(scorer.chunk.truth.len());
-                let record = |rows: &[usize], scores: Scores, truth: ArrayView1<f64>| {
-                    partial.tally.record(&scores, truth);
-                    partial.diagnostics.sample(self.content, scorer.chunk, rows, &scores);
-                };
-                scorer.score(&self.evaluated_rows(scorer, slice.clone()), record)?;
-                if let Some(permuter) = &permuter {
-                    permuter.record(scorer, unit, &mut partial.diagnostics.permuted)?;
-                }
-                partial.diagnostics.learning.add(self.learning_curve(scorer, slice, LEARNING_ROWS, None)?);
-                Ok(())
-            })?;
-        }
-        Self::encode_partials(&partials)
-    }
-
-    pub(super) fn encode_partials(partials: &[impl Serialize]) -> Result<Vec<u8>, WorkError> {
-        postcard::to_allocvec(partials).map_err(|error| corrupt(&error.to_string()))
-    }
-
-    /// Parses the result of a unit, which has one entry per model, and from recipe 3 the weight of each one's permuted rows.
-    pub(super) fn decode_partials<T: DeserializeOwned>(
-        &self,
-        bytes: &[u8],
-    ) -> Result<(Vec<T>, Vec<f64>), WorkError> {
-        self.inputs.check_interrupt()?;
-        let (partials, weights) =
-            trailer::parse::<Vec<T>, Vec<f64>>(bytes).map_err(|error| corrupt(&error.to_string()))?;
-        if partials.len() != self.models.len() {
-            return Err(corrupt("it has the wrong number of models"));
-        }
-        Ok((partials, weights.unwrap_or_default()))
+        Assessor::new(self)?.unit(unit)
     }
 
     /// Returns the model's loss after successive steps on a sample of the test and training rows in `slice`.
-    /// The sample of the whole table has about `sample_rows` rows.
+    /// The sample of the whole table has about [`LEARNING_ROWS`] rows.
     pub(super) fn learning_curve(
         &self,
         scorer: &ChunkScorer,
         slice: Range<usize>,
-        sample_rows: f64,
         weight_scale: Option<WeightScale>,
     ) -> Result<LearningTally, WorkError> {
-        let fraction = sample_rows / self.dataset.rows as f64;
+        let fraction = LEARNING_ROWS / self.dataset.rows as f64;
         let seed = sampling_seed(self.content, "learning");
         let model = scorer.predictor.model();
         // Each call of `staged` prepares the whole model again, so it gets several batches at once.
@@ -345,36 +248,12 @@ impl<'a> Evaluator<'a> {
         Ok(learning)
     }
 
-    /// Merges the partial results and returns the [`Evaluation`] as JSON.
+    /// Merges the partial results and returns the [`Assessment`] as JSON.
     pub(crate) fn reduce(&self, partials: &[&[u8]]) -> Result<Vec<u8>, WorkError> {
         if self.forecaster().is_some() {
             return Ok(partials.concat());
         }
-        if let Some(assessor) = Assessor::new(self) {
-            return assessor.reduce(partials);
-        }
-        let mut sums = self.empty_partials();
-        for bytes in partials {
-            for (sum, part) in sums.iter_mut().zip(self.decode_partials::<EvaluationPartial>(bytes)?.0) {
-                sum.tally.add(part.tally);
-                sum.diagnostics.add(part.diagnostics);
-            }
-        }
-        let metrics: Vec<Metrics> = sums.iter().map(|partial| partial.tally.metrics()).collect();
-        let mut folds = sums.into_iter();
-        let Some(mut all) = folds.next() else { return Err(corrupt("it has no models")) };
-        for fold in folds {
-            all.tally.add(fold.tally);
-            all.diagnostics.add(fold.diagnostics);
-        }
-        let mut evaluation = Evaluation {
-            report: self.summarize(&metrics),
-            importance: self.fitted_summary()?.importance,
-            permutation: None,
-            curves: Some(Curves { roc: all.tally.curves(&self.classes), ..Curves::default() }),
-        };
-        all.diagnostics.add_to(&mut evaluation, self.problem);
-        serde_json::to_vec(&evaluation).map_err(|error| corrupt(&error.to_string()))
+        Assessor::new(self)?.reduce(partials)
     }
 
     /// Loads each model and averages what it reports about itself.
@@ -519,8 +398,4 @@ pub(super) fn true_targets(
             Ok(indices.get(label).map_or(classes.len() as f64, |index| f64::from(*index)))
         }),
     }
-}
-
-fn corrupt(why: &str) -> WorkError {
-    WorkError::Corrupt { what: "a partial evaluation result", why: why.into() }
 }

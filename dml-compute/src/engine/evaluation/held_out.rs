@@ -105,17 +105,14 @@ impl HeldOut {
         inputs: &dyn Inputs,
     ) -> Result<Scores, WorkError> {
         let model = member.model();
-        let rule = if model.params.rules().stratifies {
+        let rule = if model.params.provenance().stratifies {
             SplitRule::new(self.split, &model.params)
         } else {
             self.plain.rule.clone()
         };
         let sample = self.choose(&rule, inputs)?;
-        let metric = Recipe::from_params(&model.params).and_then(|recipe| recipe.metric);
-        if model.task == Task::Regression
-            && model.params.rules().trains_for_deviance
-            && metric.is_some_and(|metric| metric != Metric::Mae.name())
-        {
+        let metric = Recipe::from_params(&model.params).metric;
+        if model.task == Task::Regression && metric.is_some_and(|metric| metric != Metric::Mae.name()) {
             self.scoring.get_or_init(|| Scoring::new(model.task, &[], &model.params));
         }
         let mut parts = Vec::new();

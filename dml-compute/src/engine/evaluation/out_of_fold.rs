@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use dml_core::{Params, Recipe, Task, rng};
+use dml_core::{Params, Recipe, Task};
 use ndarray::{Array1, Array2, Axis};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
@@ -44,7 +44,7 @@ pub(crate) struct PartPredictions {
     pub(crate) truth: Vec<f64>,
     /// Each row's positive sample weight, or `None` if the rows are not weighted.
     pub(crate) weights: Option<Vec<f64>>,
-    /// Each row's [block](Assessor::block). It is sent separately, by the recipes that use it.
+    /// Each row's [block](Assessor::block). It is sent separately.
     #[serde(skip)]
     pub(crate) blocks: Vec<u8>,
     /// The number of validation rows that each row represents, or empty if that is 1. It is sent separately.
@@ -87,7 +87,7 @@ struct PartBuffer {
 }
 
 impl Evaluator<'_> {
-    /// Predicts a seeded sample of at most `max_rows` test rows. The models must have a recipe.
+    /// Predicts a seeded sample of about `max_rows` test rows, or all if there are fewer.
     pub(crate) fn out_of_fold(&self, max_rows: usize) -> Result<OutOfFold, WorkError> {
         self.out_of_fold_with(None, max_rows, 0..self.dataset.chunks.len())
     }
@@ -100,12 +100,14 @@ impl Evaluator<'_> {
         chunks: Range<usize>,
     ) -> Result<OutOfFold, WorkError> {
         let sample = if sample.is_some() { sample } else { self.stratified_sample(max_rows, false)? };
-        let no_recipe = || WorkError::Input("out-of-fold predictions need models with a recipe".into());
-        let assessor = Assessor::new(self).ok_or_else(no_recipe)?;
+        let assessor = Assessor::new(self)?;
         let seed = sampling_seed(self.content, "out-of-fold");
         let (fraction, sample_fraction) = match &sample {
             Some(sample) => (1.0, sample.fraction),
-            None => self.sampling_bound(seed, max_rows)?,
+            None => {
+                let fraction = self.uniform_fraction(max_rows);
+                (fraction.unwrap_or(1.0), fraction)
+            }
         };
         let mut buffers = Vec::new();
         for model in &self.models {
@@ -151,36 +153,15 @@ impl Evaluator<'_> {
         })
     }
 
-    /// Returns the bound below which at most `max_rows` test rows have their random number, and the share of the test
-    /// rows that these are unless they are all.
-    fn sampling_bound(&self, seed: u64, max_rows: usize) -> Result<(f64, Option<f64>), WorkError> {
+    /// Returns the share of the test rows that is about `max_rows`, or `None` if all of them fit.
+    fn uniform_fraction(&self, max_rows: usize) -> Option<f64> {
         if self.dataset.rows <= max_rows as u64 {
-            return Ok((1.0, None));
+            return None;
         }
-        if self.models.first().is_some_and(|(model, _)| model.params.rules().divides_races) {
-            // The expected number of test rows takes no pass over the table, which a unit has only a part of.
-            let missing = self.dataset.column(&self.problem.target).map_or(0, |target| target.nulls);
-            let test_rows = self.budget.test_rows * (1.0 - missing as f64 / self.dataset.rows as f64);
-            let fraction = Some(max_rows as f64 / test_rows).filter(|fraction| *fraction < 1.0);
-            return Ok((fraction.unwrap_or(1.0), fraction));
-        }
-        let mut smallest: Vec<f64> = Vec::new();
-        let mut test_rows = 0;
-        for model in &self.models {
-            self.scan_targets(model, 0..self.dataset.chunks.len(), |chunk, _| {
-                let rows = chunk.sample(0..chunk.truth.len(), true, seed, 1.0);
-                test_rows += rows.len();
-                smallest.extend(rows.into_iter().map(|row| rng::uniform(seed, chunk.first_row + row as u64)));
-                if smallest.len() > max_rows {
-                    smallest.select_nth_unstable_by(max_rows, f64::total_cmp);
-                    smallest.truncate(max_rows + 1);
-                }
-                Ok(())
-            })?;
-        }
-        Ok(smallest
-            .get(max_rows)
-            .map_or((1.0, None), |bound| (*bound, Some(max_rows as f64 / test_rows as f64))))
+        // The expected number of test rows takes no pass over the table, which a unit has only a part of.
+        let missing = self.dataset.column(&self.problem.target).map_or(0, |target| target.nulls);
+        let test_rows = self.budget.test_rows * (1.0 - missing as f64 / self.dataset.rows as f64);
+        Some(max_rows as f64 / test_rows).filter(|fraction| *fraction < 1.0)
     }
 }
 
@@ -205,10 +186,9 @@ impl OutOfFold {
     /// has no baseline, feature importance or learning curve.
     pub(crate) fn assess(&self, task: Task, params: &Params) -> Assessment {
         let rows: usize = self.parts.iter().map(|part| part.truth.len()).sum();
-        let resolution =
-            ScoreResolution::new(params.rules().bounds_evaluation, self.classes.len(), rows as f64);
+        let resolution = ScoreResolution::new(self.classes.len(), rows as f64);
         let mut scoring = Scoring::new(task, &self.classes, params).with_resolution(resolution);
-        let recipe = Recipe::from_params(params).unwrap_or_default();
+        let recipe = Recipe::from_params(params);
         let tuning = recipe.decision_metric().map(|metric| (metric, self.decision_tuner()));
         let weights = || self.parts.iter().flat_map(|part| part.weights.iter().flatten());
         let mean_weight = weights().next().map_or(1.0, |_| weights().sum::<f64>() / weights().count() as f64);
@@ -216,7 +196,7 @@ impl OutOfFold {
         // The rows of each class that a uniform sample would have had so far.
         let mut uniform_rows = vec![0.5_f64; self.classes.len() + 1];
         let mut sample = PredictionSample::default();
-        let blocks = blocks_per_part(params, if self.is_cross_validation { self.parts.len() } else { 1 });
+        let blocks = blocks_per_part(if self.is_cross_validation { self.parts.len() } else { 1 });
         let mut tallies = Vec::new();
         let mut gain = GainTally::default();
         let center = self.parts.iter().flat_map(|part| &part.truth).sum::<f64>() / rows as f64;

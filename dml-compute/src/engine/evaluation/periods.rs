@@ -7,7 +7,7 @@ use crate::{engine::Assessment, learner::Scores, metrics::Scoring};
 
 /// Returns `true` if the folds of a model with these hyperparameters are periods that report their bias.
 pub(super) fn has_periods(params: &Params, is_cross_validation: bool) -> bool {
-    is_cross_validation && params.rules().validates_on_periods && params.time_column().is_some()
+    is_cross_validation && params.time_column().is_some()
 }
 
 /// The weighted sum of the predictions minus the targets. For two classes, those are the probability and the indicator of the

@@ -13,7 +13,7 @@ use super::{class_sample::ClassSample, evaluate::ChunkScorer};
 use crate::{
     engine::UnitRows,
     error::WorkError,
-    metrics::{PermutationTally, SelectionLoss, add_loss},
+    metrics::{PermutationTally, SelectionLoss},
 };
 
 /// A shuffle of fewer rows leaves too many in place, so they take their values from the whole chunk instead.
@@ -23,8 +23,7 @@ const MIN_SHUFFLED_ROWS: usize = 20;
 pub(crate) struct Permuter {
     pub(crate) seed: u64,
     pub(crate) sample: ClassSample,
-    /// The weighted loss of recipe 3, or `None` for the unweighted errors of earlier ones.
-    pub(crate) loss: Option<SelectionLoss>,
+    pub(crate) loss: SelectionLoss,
 }
 
 impl Permuter {
@@ -50,19 +49,16 @@ impl Permuter {
                 x
             };
             let mut sum = 0.0;
-            scorer.score_encoded(&chosen, encode, |rows, scores, truth| match self.loss {
-                Some(loss) => {
-                    for (at, row) in rows.iter().enumerate() {
-                        sum += self.sample.weight(chunk, *row) * loss.of_row(&scores, at, truth[at]);
-                    }
+            scorer.score_encoded(&chosen, encode, |rows, scores, truth| {
+                for (at, row) in rows.iter().enumerate() {
+                    sum += self.sample.weight(chunk, *row) * self.loss.of_row(&scores, at, truth[at]);
                 }
-                None => sum = add_loss(sum, &scores, truth),
             })?;
             Ok::<_, WorkError>(sum)
         };
         let (rows, baseline) = if unit.has_task(0) { (chosen.len(), loss(&|_, _| ())?) } else { (0, 0.0) };
         tally.weight += chosen[..rows].iter().map(|row| self.sample.weight(chunk, *row)).sum::<f64>();
-        let is_small = self.loss.is_some() && chosen.len() < MIN_SHUFFLED_ROWS;
+        let is_small = chosen.len() < MIN_SHUFFLED_ROWS;
         // The values of a stratified sample are not distributed like those of the table.
         let draws_from_chunk = is_small || self.sample.is_stratified();
         let mut losses = Vec::new();

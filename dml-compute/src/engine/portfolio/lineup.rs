@@ -1,4 +1,4 @@
-//! Fits the portfolio to a table and a budget, from recipe 3 on.
+//! Fits the portfolio to a table and a budget.
 //!
 //! Every table starts with the portfolio of its effort, and a wide one also gets a sparse linear model. A race then
 //! replaces the boosted models by the first entries of `tuning::PORTFOLIO` that suit the table. The numbers of entrants
@@ -38,7 +38,7 @@ impl Engine {
         problem: &LearningProblem,
     ) -> (Vec<(String, Params)>, Option<Race>) {
         let (mut models, race) = self.general_lineup(recipe, budget, dataset, problem);
-        if recipe.rules().models_text && recipe.monotone.is_empty() && self.registry.get(TEXT_MODEL).is_ok() {
+        if recipe.monotone.is_empty() && self.registry.get(TEXT_MODEL).is_ok() {
             adapt_to_text(&mut models, recipe, dataset, problem);
         }
         (models, race)
@@ -53,13 +53,10 @@ impl Engine {
         problem: &LearningProblem,
     ) -> (Vec<(String, Params)>, Option<Race>) {
         let mut models = self.portfolio(recipe, dataset, problem);
-        if !recipe.rules().races || recipe.effort == Effort::Fast {
+        if recipe.effort == Effort::Fast {
             return (models, None);
         }
-        let categories = match recipe.rules().tunes_for_categories {
-            true => Categories::new(dataset, problem),
-            false => Categories::default(),
-        };
+        let categories = Categories::new(dataset, problem);
         let shape = shape(dataset, problem);
         let lineup = Lineup {
             level: &categories.levels(&shape)[usize::from(recipe.effort == Effort::Best)],
@@ -68,7 +65,6 @@ impl Engine {
             shape,
             task: problem.task,
             has_time: recipe.time.is_some(),
-            growth: if recipe.rules().scales_with_rows { growth(shape.rows) } else { 1.0 },
             target: dataset.column(&problem.target).map(|column| &column.summary),
         };
         let is_usable = |kind: &str| {
@@ -105,8 +101,6 @@ struct Lineup<'a> {
     shape: Shape,
     task: Task,
     has_time: bool,
-    /// See [`growth`].
-    growth: f64,
     target: Option<&'a Summary>,
 }
 
@@ -114,6 +108,11 @@ impl Lineup<'_> {
     fn is_large(&self) -> bool {
         let (rows, values) = tuning::LARGE_TABLE;
         self.shape.rows >= rows || self.shape.rows.saturating_mul(self.shape.columns as u64) >= values
+    }
+
+    /// Returns the factor by which the table's rows raise the work of a boosted model.
+    fn growth(&self) -> f64 {
+        (self.shape.rows as f64 / tuning::GROWING_WORK_ROWS).max(1.0)
     }
 
     fn scale_count(&self, count: f64) -> f64 {
@@ -205,7 +204,7 @@ impl Lineup<'_> {
         let leaves = given.int("max_leaves");
         let (rows, factor) = tuning::MORE_LEAVES;
         let wanted = leaves as f64 * if self.shape.rows >= rows { factor } else { 1.0 };
-        let wanted = wanted * self.growth.sqrt().min(tuning::MAX_LEAF_GROWTH);
+        let wanted = wanted * self.growth().sqrt().min(tuning::MAX_LEAF_GROWTH);
         let affordable = self.total_leaves() * tuning::MAX_LEARNING_RATE / tuning::TOTAL_STEP;
         wanted.min(affordable.max(tuning::MIN_LEAVES)) as i64
     }
@@ -216,7 +215,7 @@ impl Lineup<'_> {
         let generated: i64 = GENERATED_COLUMNS.iter().map(|name| given.int(name)).sum();
         // Limit the iterations by the work, to which generated columns add, and by the size of the model.
         let by_work =
-            self.passes(self.level.fit_cells * self.growth) * columns / (columns + generated as f64);
+            self.passes(self.level.fit_cells * self.growth()) * columns / (columns + generated as f64);
         let by_size = self.total_leaves() / given.int("max_leaves") as f64;
         let iterations = self.scale_count(self.level.iterations).min(by_work).min(by_size);
         let iterations = iterations.clamp(tuning::ITERATIONS.0, tuning::ITERATIONS.1);
@@ -240,11 +239,6 @@ impl Lineup<'_> {
         }
         schedule
     }
-}
-
-/// Returns the factor by which a table's rows raise the work of a boosted model.
-fn growth(rows: u64) -> f64 {
-    (rows as f64 / tuning::GROWING_WORK_ROWS).max(1.0)
 }
 
 /// Rounds a hyperparameter to four decimals, to keep it readable.
@@ -275,7 +269,6 @@ mod tests {
             shape,
             task: Task::Regression,
             has_time: false,
-            growth: growth(rows),
             target: None,
         }
     }
@@ -287,7 +280,7 @@ mod tests {
             let task = if entry.kind == "logistic" { Task::Classification } else { Task::Regression };
             for lineup in [lineup(50, 30, 100.0), lineup(250_000, 10_000, 0.01)] {
                 let (kind, params) = lineup.model(entry);
-                let checked = registry.check(&kind, task, &Recipe::current(Effort::Default).apply(&params));
+                let checked = registry.check(&kind, task, &Recipe::new(Effort::Default).apply(&params));
                 assert!(checked.is_ok(), "{}: {checked:?}", entry.params);
             }
         }

@@ -57,7 +57,7 @@ pub(super) fn adapt_to_text(
     let texts = limits.candidates.iter().filter(|(_, candidate)| *candidate == Candidate::Text);
     let found = Vec::from_iter(texts.map(|(at, _)| match limits.declared_texts.contains(at) {
         true => Evidence::Clear,
-        false => evidence(limits.columns[*at], recipe, dataset.rows, unlisted_bytes),
+        false => evidence(limits.columns[*at], dataset.rows, unlisted_bytes),
     }));
     if found.iter().all(|evidence| *evidence == Evidence::None) {
         return;
@@ -102,7 +102,7 @@ fn may_repeat(column: &Column, rows: u64) -> bool {
     matches!(&column.summary, Summary::Numeric { min, max, counts, .. } if counts.is_empty() && max - min > rows as f64)
 }
 
-fn evidence(column: &Column, recipe: &Recipe, rows: u64, unlisted_bytes: f64) -> Evidence {
+fn evidence(column: &Column, rows: u64, unlisted_bytes: f64) -> Evidence {
     let Summary::Categories { distinct, top, .. } = &column.summary else { return Evidence::None };
     let (size, (possible, clear)) = match distinct {
         None if is_identifier_name(&column.name) => return Evidence::None,
@@ -114,9 +114,8 @@ fn evidence(column: &Column, recipe: &Recipe, rows: u64, unlisted_bytes: f64) ->
             let present = rows.saturating_sub(column.nulls) as f64;
             let is_sparse = FeatureLimits::is_sparse(present, *distinct as f64)
                 || FeatureLimits::is_few_sentences(present, *distinct as f64, mean_words);
-            let is_repeated_text = recipe.rules().handles_repeated_text
-                && FeatureLimits::has_many_texts(*distinct as f64)
-                && mean_words >= MIN_REPEATED_WORDS;
+            let is_repeated_text =
+                FeatureLimits::has_many_texts(*distinct as f64) && mean_words >= MIN_REPEATED_WORDS;
             if !is_sparse && !is_repeated_text && values().all(|value| value.len() <= MAX_CATEGORY_BYTES) {
                 return Evidence::None;
             }

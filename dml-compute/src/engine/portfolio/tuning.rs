@@ -1,4 +1,4 @@
-//! Every tunable constant from recipe 3 on: the portfolio, the budgets and the rules of the race.
+//! Every tunable constant: the portfolio, the budgets and the rules of the race.
 //!
 //! Work is counted in cells: rows times features, times classes if there are more than two.
 
@@ -31,9 +31,9 @@ pub(super) enum Condition {
     Forecast,
     /// Regression of a non-negative target whose standard deviation exceeds its mean.
     SkewedTarget,
-    /// Most features are categorical, and several have many values. Never before recipe 4.
+    /// Most features are categorical, and several have many values.
     Codes,
-    /// There are more than two classes, and most features have few values. Never before recipe 4.
+    /// There are more than two classes, and most features have few values.
     DiscreteClasses,
 }
 
@@ -43,7 +43,7 @@ const fn entry(kind: &'static str, rows: Range<u64>, condition: Condition, param
 
 const ANY: u64 = u64::MAX;
 
-/// The models that join the linear models and forests of recipe 2, from the most generally useful. A training takes the
+/// The models that join the linear models and forests in a race, from the most generally useful. A training takes the
 /// first that apply to its table and its task. Entries with the same generated features share one feature search.
 /// `benches/quality/portfolio.py` measures what each entry adds.
 #[rustfmt::skip]
@@ -167,7 +167,7 @@ pub(super) const FEW_CATEGORIES: usize = 32;
 /// The number of rows from which a text with too many values to count is taken for a code.
 pub(super) const ROWS_OF_UNCOUNTED_CODES: u64 = 50_000;
 
-/// The number of rows up to which a table gets the models of recipe 2, unless the budget exceeds 1.
+/// The number of rows up to which a table gets no race, unless the budget exceeds 1.
 pub(super) const MAX_UNRACED_ROWS: u64 = 600;
 /// The folds of effort `best` above that size, for a small table and for a larger one. A race refits its models instead
 /// of bagging them, so folds serve only to select.

@@ -1,5 +1,5 @@
 //! The part of the survey that finds what would make a validation score too good: features that leak the target, labels that
-//! overlap in time, and texts that repeat. From recipe 5.
+//! overlap in time, and texts that repeat.
 
 mod leak_sample;
 mod leaks;

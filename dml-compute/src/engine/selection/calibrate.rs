@@ -55,7 +55,7 @@ impl Engine {
         Ok(outcome)
     }
 
-    /// Adds prediction intervals or decision weights to a job's result if it is a final model of recipe 3.
+    /// Adds prediction intervals or decision weights to a job's result if it is a final model.
     pub(crate) fn calibrate(
         &self,
         job: &JobSpec,
@@ -63,11 +63,8 @@ impl Engine {
         inputs: &dyn Inputs,
     ) -> Result<Vec<u8>, WorkError> {
         let Work::Fit { problem, split, params, .. } = &job.work else { return Ok(result) };
-        if !params.rules().calibrates {
-            return Ok(result);
-        }
         let kind = kind_of(job)?;
-        let recipe = Recipe::from_params(params).unwrap_or_default();
+        let recipe = Recipe::from_params(params);
         if let JobKind::Stage { stage: Stage::Finish { candidate, .. }, .. } = &kind
             && recipe.decision_metric().is_some()
         {
@@ -172,8 +169,7 @@ impl<'a> ValidationSample<'a> {
         // Training rows say little about new groups or later periods, and a refitted tree varies as much as a fold's.
         let is_unstable = last.kind == "decision_tree" && weight >= MAX_TREE_WEIGHT;
         // The user's own folds may differ from the training rows in either way.
-        let has_own_folds =
-            Recipe::from_params(&last.params).is_some_and(|recipe| recipe.fold_column.is_some());
+        let has_own_folds = Recipe::from_params(&last.params).fold_column.is_some();
         if is_unstable || has_own_folds || self.problem.group.is_some() || last.params.time_column().is_some()
         {
             self.training = None;
@@ -247,9 +243,8 @@ impl<'a> ValidationSample<'a> {
         let is_symmetric = recipe.time.is_some();
         let target = self.dataset.column(&self.problem.target).map(|column| &column.summary);
         // Negative targets may be confined to the test rows, or to rows without weight.
-        let is_amount = recipe.rules().keeps_amounts_nonnegative
-            && (sections.min_prediction.is_some()
-                || matches!(target, Some(Summary::Numeric { min, .. }) if *min >= 0.0));
+        let is_amount = sections.min_prediction.is_some()
+            || matches!(target, Some(Summary::Numeric { min, .. }) if *min >= 0.0);
         if is_amount {
             (sections.amount_scale, sections.intervals) =
                 AmountScale::fit(&self.rows, &self.features, is_symmetric).unzip();
@@ -287,12 +282,12 @@ fn spread_inputs(model: &Model, registry: &Registry) -> Result<Vec<SpreadInput>,
 }
 
 impl OutOfFold {
-    /// Fits a temperature, and applies it to all rows. If `needs_minority` is set, enough rows must lie outside the largest
-    /// class, because a temperature multiplies the probability of a rare one.
+    /// Fits a temperature, and applies it to all rows. Enough rows must lie outside the largest class, because a temperature
+    /// multiplies the probability of a rare one.
     ///
     /// Thresholds must be on the final model's scale, so it is not cross-fitted. One parameter makes the log loss
     /// optimistic by only about 1 / rows.
-    pub(super) fn calibrate_probabilities(&mut self, needs_minority: bool) -> Option<Temperature> {
+    pub(super) fn calibrate_probabilities(&mut self) -> Option<Temperature> {
         const MIN_MINORITY_ROWS: usize = 30;
         let mut class_rows = vec![0; self.classes.len()];
         for class in self.parts.iter().flat_map(|part| &part.truth) {
@@ -301,7 +296,7 @@ impl OutOfFold {
             }
         }
         let minority = class_rows.iter().sum::<usize>() - class_rows.iter().max()?;
-        if needs_minority && minority < MIN_MINORITY_ROWS {
+        if minority < MIN_MINORITY_ROWS {
             return None;
         }
         let losses = self.parts.iter().map(|part| {
@@ -343,12 +338,11 @@ mod tests {
             parts: vec![part(4), part(20)],
         };
         let mut expected = part(4).scores;
-        predictions.calibrate_probabilities(true).unwrap().apply(&mut expected);
+        predictions.calibrate_probabilities().unwrap().apply(&mut expected);
         assert!(predictions.parts.iter().all(|part| part.scores == expected));
 
         // Two rows of a class are too few to change its probability.
         predictions.parts = vec![part(200)];
-        assert_eq!(predictions.calibrate_probabilities(true), None);
-        assert!(predictions.calibrate_probabilities(false).is_some());
+        assert_eq!(predictions.calibrate_probabilities(), None);
     }
 }

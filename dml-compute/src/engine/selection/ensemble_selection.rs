@@ -97,7 +97,7 @@ impl Library {
         if library.ranking.as_ref().is_some_and(|(ranking, _)| ranking.is_roc_auc()) {
             library.prefer_log_loss(candidates);
         }
-        if task == Task::Classification && params.rules().selects_by_ranking {
+        if task == Task::Classification {
             library.exclude_diverged(candidates);
         }
         Some(library)
@@ -306,14 +306,12 @@ mod tests {
     fn a_metric_of_the_order_prefers_the_better_order_to_the_lower_log_loss() {
         let calibrated: fn(usize) -> f64 = |row| if (5..35).contains(&row) { 0.5 } else { 0.005 };
         let ordered: fn(usize) -> f64 = |row| if row < 20 { 0.51 } else { 0.5 };
-        let mut recipe = Recipe::current(Effort::Best);
+        let mut recipe = Recipe::new(Effort::Best);
         assert!(binary_weights("log_loss", &recipe, [calibrated, ordered])[0] > 0.9);
         recipe.threshold = Some(Threshold::Tuned("f1".into()));
         for metric in ["average_precision", "roc_auc", "f1"] {
             assert_eq!(binary_weights(metric, &recipe, [calibrated, ordered]), [0.0, 1.0], "{metric}");
         }
-        recipe.version = 3;
-        assert!(binary_weights("average_precision", &recipe, [calibrated, ordered])[0] > 0.9);
     }
 
     #[test]
@@ -321,7 +319,7 @@ mod tests {
         // Both miss five positives, and the second has one false positive less.
         let calibrated: fn(usize) -> f64 = |row| if (5..35).contains(&row) { 0.5 } else { 0.005 };
         let timid: fn(usize) -> f64 = |row| if (5..34).contains(&row) { 0.51 } else { 0.5 };
-        let recipe = Recipe::current(Effort::Best);
+        let recipe = Recipe::new(Effort::Best);
         assert_eq!(binary_weights("roc_auc", &recipe, [calibrated, timid]), [1.0, 0.0]);
     }
 
@@ -330,11 +328,9 @@ mod tests {
         let sound: fn(usize) -> f64 = |row| if (10..30).contains(&row) { 0.5 } else { 0.01 };
         // It is certain of every row, and by chance right about some that the other one misses.
         let diverged: fn(usize) -> f64 = |row| f64::from(!(8..992).contains(&row));
-        let mut recipe = Recipe::current(Effort::Best);
+        let recipe = Recipe::new(Effort::Best);
         for metric in ["log_loss", "average_precision"] {
             assert_eq!(binary_weights(metric, &recipe, [sound, diverged]), [1.0, 0.0], "{metric}");
         }
-        recipe.version = 3;
-        assert!(binary_weights("log_loss", &recipe, [sound, diverged])[1] > 0.0);
     }
 }

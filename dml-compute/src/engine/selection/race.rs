@@ -139,7 +139,7 @@ impl<'a> Shortlister<'a> {
             return Err(unknown_stage());
         };
         let metric = metric.as_deref().unwrap_or(metrics::primary(problem.task));
-        let needs_pilot = recipe.rules().keeps_rare_classes && metric != Metric::LogLoss.name();
+        let needs_pilot = metric != Metric::LogLoss.name();
         // The last models of a race are the most flexible.
         let pilot = trials.last().filter(|_| needs_pilot).map_or(&[][..], |(_, models)| &models[..]);
         Ok(Self {

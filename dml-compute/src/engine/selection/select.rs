@@ -34,7 +34,7 @@ use crate::{
     error::WorkError,
     learner::Scores,
     metrics::{self, PermutationImportance, ThresholdGoal},
-    preprocess::pipeline::Sections,
+    preprocess::{calibration::Temperature, pipeline::Sections},
     registry::Registry,
 };
 
@@ -123,17 +123,15 @@ struct CandidatePredictions {
     bytes: u64,
     /// `true` if the validation models have the same classes, so that they can be averaged.
     has_equal_classes: bool,
+    /// The jackknife block of each row, by part.
+    blocks: Vec<Vec<u8>>,
 }
 
 impl CandidatePredictions {
     fn from_bytes(bytes: &[u8]) -> Result<Self, WorkError> {
-        let (mut partial, rest) = postcard::take_from_bytes::<Self>(bytes).map_err(corrupt)?;
-        if rest.is_empty() {
-            return Ok(partial);
-        }
-        let (blocks, repeats) = trailer::parse::<Vec<Vec<u8>>, Vec<Vec<u32>>>(rest).map_err(corrupt)?;
+        let (mut partial, repeats) = trailer::parse::<Self, Vec<Vec<u32>>>(bytes).map_err(corrupt)?;
         let mut repeats = repeats.into_iter().flatten();
-        for (part, blocks) in partial.predictions.parts.iter_mut().zip(blocks) {
+        for (part, blocks) in partial.predictions.parts.iter_mut().zip(std::mem::take(&mut partial.blocks)) {
             part.blocks = blocks;
             part.repeats = repeats.next().unwrap_or_default();
         }
@@ -182,12 +180,9 @@ impl<'a> Selector<'a> {
         else {
             return Ok(Vec::new());
         };
-        let mut sample = None;
-        if self.recipe.rules().keeps_rare_classes {
-            let pilot = &self.candidates[self.reports()?.1].models;
-            sample =
-                pilot_sample(self.registry, self.dataset, self.problem, pilot, self.splits, self.inputs)?;
-        }
+        let pilot = &self.candidates[self.reports()?.1].models;
+        let sample =
+            pilot_sample(self.registry, self.dataset, self.problem, pilot, self.splits, self.inputs)?;
         let models = load_models(&candidate.models, self.inputs)?;
         let bytes = models.iter().map(|model| model.learner.len() as u64).sum();
         let has_equal_classes = models.windows(2).all(|pair| pair[0].classes == pair[1].classes);
@@ -199,12 +194,8 @@ impl<'a> Selector<'a> {
         let blocks = Vec::from_iter(predictions.parts.iter().map(|part| part.blocks.clone()));
         let repeats = Vec::from_iter(predictions.parts.iter().map(|part| part.repeats.clone()));
         let repeats = repeats.iter().any(|part| !part.is_empty()).then_some(repeats);
-        let partial = postcard::to_allocvec(&CandidatePredictions { predictions, bytes, has_equal_classes })
-            .map_err(corrupt)?;
-        Ok(trailer::append(
-            trailer::append(partial, self.recipe.rules().pools_metrics.then_some(blocks)),
-            repeats,
-        ))
+        let partial = CandidatePredictions { predictions, bytes, has_equal_classes, blocks };
+        Ok(trailer::append(postcard::to_allocvec(&partial).map_err(corrupt)?, repeats))
     }
 
     /// Returns the evaluation of each candidate, and the position of the best.
@@ -217,22 +208,34 @@ impl<'a> Selector<'a> {
     }
 
     pub(crate) fn reduce(&self, partials: &[&[u8]]) -> Result<Vec<u8>, WorkError> {
-        let (selection, assessment, calibration) = self.select(partials)?;
+        let (selection, assessment, calibration) =
+            self.select(partials, |weights, predictions| self.calibrate(weights, predictions))?;
         Ok(selection.to_json(assessment.as_ref(), calibration))
     }
 
-    /// Runs the whole job, and returns the choices with which it scores the ensemble.
-    pub(crate) fn cross_fit(&self) -> Result<CrossFit, WorkError> {
+    /// Runs the whole job again, and returns the choices with which it scores the ensemble. `temperature` is the one in
+    /// the job's result, so that the thresholds are on the scale of the stored model.
+    pub(crate) fn cross_fit(&self, temperature: Option<Temperature>) -> Result<CrossFit, WorkError> {
+        let calibrate = |_: &[f64], predictions: &mut OutOfFold| {
+            let mut calibration = EnsembleCalibration::default();
+            calibration.sections.temperature = temperature;
+            if let Some(temperature) = temperature {
+                predictions.parts.iter_mut().for_each(|part| temperature.apply(&mut part.scores));
+            }
+            Ok(calibration)
+        };
         let partials = (0..self.division.units()).map(|index| self.unit(index));
         let partials = partials.collect::<Result<Vec<_>, _>>()?;
-        let (_, assessment, _) = self.select(&Vec::from_iter(partials.iter().map(Vec::as_slice)))?;
+        let (_, assessment, _) =
+            self.select(&Vec::from_iter(partials.iter().map(Vec::as_slice)), calibrate)?;
         Ok(assessment.map(|assessment| assessment.cross_fit).unwrap_or_default())
     }
 
-    /// Returns the selection and, for an ensemble, its evaluation and calibration.
+    /// Returns the selection and, for an ensemble, its evaluation and calibration. See [`Self::calibrate`].
     fn select(
         &self,
         partials: &[&[u8]],
+        calibrate: impl FnOnce(&[f64], &mut OutOfFold) -> Result<EnsembleCalibration, WorkError>,
     ) -> Result<(Selection, Option<Assessment>, EnsembleCalibration), WorkError> {
         let (reports, best) = self.reports()?;
         if !self.recipe.has_ensemble() {
@@ -263,12 +266,10 @@ impl<'a> Selector<'a> {
         for (index, (part, weights)) in predictions.parts.iter_mut().zip(&part_weights).enumerate() {
             part.scores = weighted_scores(&partials, index, weights)?;
         }
-        let calibration = self.calibrate(&weights, &mut predictions)?;
+        let calibration = calibrate(&weights, &mut predictions)?;
 
         let mut assessment = predictions.assess(self.problem.task, &params);
-        if self.recipe.rules().selects_by_ranking
-            && ThresholdGoal::of(self.recipe.threshold.as_ref()).is_some()
-        {
+        if ThresholdGoal::of(self.recipe.threshold.as_ref()).is_some() {
             // The threshold must suit the final weights, whose probabilities may have another scale than those of the parts.
             for (index, part) in predictions.parts.iter_mut().enumerate() {
                 part.scores = weighted_scores(&partials, index, &weights)?;
@@ -281,12 +282,10 @@ impl<'a> Selector<'a> {
             assessment.thresholds = tuned.thresholds;
         }
         assessment.baseline = reports[best].baseline.clone();
-        if self.recipe.rules().has_extended_diagnostics {
-            let members = reports.iter().zip(&weights);
-            let members = members
-                .filter_map(|(report, weight)| Some((report.evaluation.permutation.as_ref()?, *weight)));
-            assessment.evaluation.permutation = PermutationImportance::mean(&Vec::from_iter(members));
-        }
+        let members = reports.iter().zip(&weights);
+        let members =
+            members.filter_map(|(report, weight)| Some((report.evaluation.permutation.as_ref()?, *weight)));
+        assessment.evaluation.permutation = PermutationImportance::mean(&Vec::from_iter(members));
         assessment.evaluation.importance = mean_importance(
             reports.into_iter().map(|report| report.evaluation.importance).zip(weights.clone()),
         );
@@ -305,12 +304,8 @@ impl<'a> Selector<'a> {
         predictions: &mut OutOfFold,
     ) -> Result<EnsembleCalibration, WorkError> {
         let mut calibration = EnsembleCalibration::default();
-        if !self.recipe.rules().calibrates {
-            return Ok(calibration);
-        }
         if self.problem.task == Task::Classification {
-            let needs_minority = self.recipe.rules().keeps_rare_classes;
-            calibration.sections.temperature = predictions.calibrate_probabilities(needs_minority);
+            calibration.sections.temperature = predictions.calibrate_probabilities();
             return Ok(calibration);
         }
         let mut sample =

@@ -134,8 +134,7 @@ impl EntitySurvey {
 /// Returns the features that may be repeated IDs. There are none if the user has chosen groups, folds or a time.
 fn candidates<'a>(dataset: &'a Dataset, problem: &LearningProblem, recipe: &Recipe) -> Vec<&'a Column> {
     // Later rows show by themselves whether the entities return.
-    let is_timed = recipe.time.is_some() && recipe.rules().validates_on_periods;
-    if !recipe.rules().finds_entities || problem.group.is_some() || recipe.fold_column.is_some() || is_timed {
+    if problem.group.is_some() || recipe.fold_column.is_some() || recipe.time.is_some() {
         return Vec::new();
     }
     let has_many_values = |column: &Column| match &column.summary {
@@ -152,10 +151,7 @@ fn candidates<'a>(dataset: &'a Dataset, problem: &LearningProblem, recipe: &Reci
     let features = BTreeSet::from_iter(&problem.features);
     let is_candidate = |column: &&Column| {
         let name = &column.name;
-        has_many_values(column)
-            && features.contains(name)
-            && recipe.time.as_ref() != Some(name)
-            && !is_category(name)
+        has_many_values(column) && features.contains(name) && !is_category(name)
     };
     let rank = |column: &Column| (!is_identifier_name(&column.name), column.r#type.is_numeric());
     let mut ranked =

@@ -57,7 +57,7 @@ pub(crate) struct SplitRule {
 impl SplitRule {
     /// Creates the rule of a fit or a model, whose `params` may hold a recipe and a [`TimeWindow`].
     pub(crate) fn new(split: Split, params: &Params) -> Self {
-        let recipe = Recipe::from_params(params).unwrap_or_default();
+        let recipe = Recipe::from_params(params);
         let time = recipe.time.zip(TimeWindow::from_params(params));
         let mut rule = Self {
             split,
@@ -69,7 +69,7 @@ impl SplitRule {
             fold_column: recipe.fold_column,
             weight: recipe.weight,
             groups_copies: params.groups_copies(),
-            may_stratify: params.rules().stratifies,
+            may_stratify: params.provenance().stratifies,
             rare_rows: params.rare_rows(),
         };
         if let (true, Split::Holdout { seed, .. } | Split::Fold { seed, .. }) =

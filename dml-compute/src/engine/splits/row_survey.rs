@@ -1,4 +1,4 @@
-//! Finds what the splits of recipe 3 need to know about the whole table: its copies, groups and rare classes.
+//! Finds what the splits need to know about the whole table: its copies, groups and rare classes.
 
 use std::collections::BTreeSet;
 

@@ -126,17 +126,12 @@ impl TimeSample {
                 Some(TimeWindow { from: boundary(&times, 1.0 - fraction)?, until: end, gap })
             }
             Split::Fold { folds, fold, .. } => {
-                let start = |fold: u32| match recipe.rules().validates_on_periods {
-                    // The first model trains on as many rows as all periods have, so it resembles the final one.
-                    true => {
-                        let earliest = onset.or(times.first().copied())?;
-                        let unusable = times.partition_point(|time| *time < earliest + gap);
-                        let first = f64::midpoint(unusable as f64 / times.len() as f64, 1.0);
-                        boundary(&times, first + (1.0 - first) * f64::from(fold) / f64::from(folds))
-                    }
-                    // The first of the `folds + 1` periods is only trained on.
-                    false => boundary(&times, f64::from(fold + 1) / f64::from(folds + 1)),
-                };
+                // The first model trains on as many rows as all periods have, so it resembles the final one.
+                let earliest = onset.or(times.first().copied())?;
+                let unusable = times.partition_point(|time| *time < earliest + gap);
+                let first = f64::midpoint(unusable as f64 / times.len() as f64, 1.0);
+                let start =
+                    |fold: u32| boundary(&times, first + (1.0 - first) * f64::from(fold) / f64::from(folds));
                 Some(TimeWindow {
                     from: start(fold)?,
                     until: if fold + 1 < folds { start(fold + 1) } else { end },
@@ -183,29 +178,23 @@ mod tests {
         Some(TimeWindow { from, until, gap: 0.0 })
     }
 
-    fn recipe(version: u32, is_nested: bool) -> Recipe {
-        let mut recipe = Recipe::default();
-        recipe.version = version;
-        recipe.is_nested = is_nested;
-        recipe
+    fn recipe(is_nested: bool) -> Recipe {
+        Recipe { is_nested, ..Recipe::default() }
     }
 
     const HOLDOUT: Split = Split::Holdout { seed: 0, fraction: 0.25 };
 
     #[test]
-    fn a_holdout_is_the_latest_rows_and_folds_expand() {
+    fn a_holdout_is_the_latest_rows() {
         let times = sample((0..100).rev());
-        assert_eq!(times.window(HOLDOUT, &recipe(4, false), 0.0, None), window(75.0, None));
-        assert_eq!(times.window(Split::All, &recipe(4, false), 0.0, None), None);
-        let folds = [0, 1, 2]
-            .map(|fold| times.window(Split::Fold { seed: 0, folds: 3, fold }, &recipe(4, false), 0.0, None));
-        assert_eq!(folds, [window(25.0, Some(50.0)), window(50.0, Some(75.0)), window(75.0, None)]);
+        assert_eq!(times.window(HOLDOUT, &recipe(false), 0.0, None), window(75.0, None));
+        assert_eq!(times.window(Split::All, &recipe(false), 0.0, None), None);
     }
 
     #[test]
     fn periods_cover_the_later_half_and_follow_a_gap() {
         let period = |fold, gap| {
-            sample(0..120).window(Split::Fold { seed: 0, folds: 3, fold }, &recipe(5, false), gap, None)
+            sample(0..120).window(Split::Fold { seed: 0, folds: 3, fold }, &recipe(false), gap, None)
         };
         let folds = [0, 1, 2].map(|fold| period(fold, 0.0));
         assert_eq!(folds, [window(60.0, Some(80.0)), window(80.0, Some(100.0)), window(100.0, None)]);
@@ -225,7 +214,7 @@ mod tests {
 
     #[test]
     fn a_nested_split_ends_before_the_reserved_rows() {
-        let nested = sample(0..100).window(HOLDOUT, &recipe(4, true), 0.0, None).unwrap();
+        let nested = sample(0..100).window(HOLDOUT, &recipe(true), 0.0, None).unwrap();
         let sides = [Some(59.0), Some(60.0), Some(79.0), Some(80.0), None].map(|time| nested.side(time));
         assert_eq!(sides, [Side::Training, Side::Test, Side::Test, Side::Unused, Side::Unused]);
     }
@@ -233,7 +222,7 @@ mod tests {
     #[test]
     fn ties_leave_training_rows() {
         assert_eq!(
-            sample([1; 90].into_iter().chain([2; 10])).window(HOLDOUT, &recipe(4, false), 0.0, None),
+            sample([1; 90].into_iter().chain([2; 10])).window(HOLDOUT, &recipe(false), 0.0, None),
             window(2.0, None)
         );
     }

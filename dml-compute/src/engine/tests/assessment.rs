@@ -1,4 +1,4 @@
-//! Tests of the evaluation of models with a recipe, and of the choice among them.
+//! Tests of the evaluation of models, and of the choice among them.
 
 use dml_core::{Effort, Method, Params, Recipe, Threshold};
 use ndarray::Array1;
@@ -117,12 +117,12 @@ fn jobs_trials_and_predictions_in_memory_have_the_same_metrics() {
             assert_eq!(assessment.baseline.as_ref().unwrap().rows, assessment.report().rows);
             assert_close(&fixture.evaluator(&models).report().unwrap(), assessment.report());
 
-            let mut predictions = fixture.evaluator(&models).out_of_fold(999).unwrap();
+            let mut predictions = fixture.evaluator(&models).out_of_fold(1000).unwrap();
             let bytes = postcard::to_allocvec(&predictions).unwrap();
             let received: OutOfFold = postcard::from_bytes(&bytes).unwrap();
-            // Recipe 2 has one block per part, and its wire format has no block numbers.
+            // The blocks are sent separately.
             for part in &mut predictions.parts {
-                assert_eq!(std::mem::take(&mut part.blocks), vec![0_u8; part.truth.len()]);
+                assert_eq!(std::mem::take(&mut part.blocks).len(), part.truth.len());
             }
             assert_eq!(received, predictions);
             let in_memory = received.assess(fixture.problem.task, &models[0].0.params);
@@ -160,7 +160,7 @@ fn candidates_share_a_bounded_sample_whose_parts_keep_groups_together() {
 #[test]
 fn the_confusion_matrix_of_a_sample_has_the_true_share_of_a_rare_class() {
     let mut fixture = loans();
-    let models = fixture.models_with_recipe("logistic", &folds(), &Recipe::current(Effort::Fast));
+    let models = fixture.models_with_recipe("logistic", &folds(), &Recipe::new(Effort::Fast));
     let rare_share = |assessment: Assessment| {
         let report = assessment.report();
         let rare_rows: u64 = report.confusion.as_ref().unwrap().matrix[1].iter().sum();
@@ -191,7 +191,8 @@ fn json_extends_that_of_an_evaluation() {
     assert_eq!((assessment.iterations, assessment.threshold), (Some(100), Some(0.2)));
     assert!(assessment.evaluation.curves.as_ref().unwrap().learning.is_some());
     let mut json: serde_json::Map<_, _> = serde_json::from_slice(&assessment.to_json()).unwrap();
-    assert!(Assessment::EXTRA_KEYS.iter().all(|key| json.remove(*key).is_some()));
+    let mut keys = Assessment::EXTRA_KEYS.iter().chain(&["baseline_margins", "thresholds"]);
+    assert!(keys.all(|key| json.remove(*key).is_some()));
     let old = serde_json::to_vec(&json).unwrap();
     assert_eq!(serde_json::from_slice::<Evaluation>(&old).unwrap(), assessment.evaluation);
     assert_eq!(Evaluation::from_json(&assessment.to_json()).unwrap(), assessment.evaluation);
@@ -277,13 +278,13 @@ fn noisy_model(seed: u64, mae: f64, is_cross_validation: bool) -> Assessment {
             scores,
             truth: vec![0.0; 20],
             weights: None,
-            blocks: Vec::new(),
+            blocks: (0..20).collect(),
             repeats: Vec::new(),
         }
     };
     let parts = (0..5).map(part).collect();
     let predictions = OutOfFold { classes: Vec::new(), is_cross_validation, sample_fraction: None, parts };
-    predictions.assess(Task::Regression, &Params::default())
+    predictions.assess(Task::Regression, &Recipe::default().apply(&Params::default()))
 }
 
 #[test]
@@ -341,7 +342,7 @@ fn decision_weights_are_not_scored_on_the_rows_that_tuned_them() {
         parts: vec![part([0.0, 0.0, 1.0]), part([0.65, 0.0, 0.35])],
     };
     for metric in ["balanced_accuracy", "macro_f1", "mcc"] {
-        let mut tuned = Recipe::current(Effort::Fast);
+        let mut tuned = Recipe::new(Effort::Fast);
         tuned.metric = Some(metric.into());
         let assessment = predictions.assess(Task::Classification, &tuned.apply(&Params::default()));
         assert_eq!(Vec::from_iter(assessment.decision_weights.values().copied()), [1.0, 2.0, 2.0]);

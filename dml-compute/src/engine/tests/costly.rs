@@ -93,7 +93,7 @@ fn a_costly_model_is_evaluated_on_a_stated_sample_in_many_units() {
     let whole = evaluate(Plan::sequential(1));
     assert_eq!((sliced.report.rows, &sliced.curves), (whole.report.rows, &whole.curves));
     assert!((rmse(&sliced.report) / rmse(&whole.report) - 1.0).abs() < 1e-12);
-    assert_eq!(sliced.permutation, whole.permutation);
+    assert_same_permutation(&sliced, &whole);
     assert!(sliced.permutation.is_some_and(|found| found.rows < 800 && found.worse["x0"] > 0.3));
 }
 

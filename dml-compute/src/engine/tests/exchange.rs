@@ -14,12 +14,13 @@ fn states_and_partials_are_golden() {
     let mut found = Vec::new();
     let mut record = |label: &str, job: &JobSpec, inputs: &MemoryInputs| {
         let engine = Engine::new(Registry::default());
-        let all = exchanged_bytes(job, inputs, |_, _| &engine).concat();
+        let all = exchanged_bytes(job, inputs, &engine).concat();
         found.push((label.to_string(), Digest::of(&all).to_string()[..16].to_string()));
     };
     for (csv, task, target) in [(PENGUINS, Classification, "species"), (HOUSES, Regression, "price")] {
         let mut fixture = Fixture::new(csv, task, target);
         let split = Split::Holdout { seed: 3, fraction: 0.2 };
+        record("survey", &fixture.stage(&Recipe::default(), &Stage::Survey, Split::All), &fixture.inputs);
         record("prepare", &fixture.prepare(split), &fixture.inputs);
         for kind in fixture.engine.registry().algorithms() {
             if !kind.tasks.contains(&task) || !kind.deterministic {
@@ -31,17 +32,6 @@ fn states_and_partials_are_golden() {
             }
             record(kind.name, &fit, &fixture.inputs);
         }
-        let mut shards = fixture.fit("gradient_boosting", split);
-        if let Work::Fit { params, .. } = &mut shards.work {
-            params.0.insert("n_estimators".into(), dml_core::Value::Int(4));
-        }
-        shards.plan = Plan { rounds: 4 * 31, units: 3, fold: true };
-        record("gradient_boosting over shards", &shards, &fixture.inputs);
-        if let Work::Fit { params, .. } = &mut shards.work {
-            let by_depth = [("max_depth", 6), ("max_leaves", 64), ("min_samples_leaf", 1)];
-            params.0.extend(by_depth.map(|(name, value)| (name.into(), dml_core::Value::Int(value))));
-        }
-        record("the same by depth", &shards, &fixture.inputs);
 
         let models = vec![(fixture.model("gradient_boosting", split), split)];
         let work = Work::Evaluate { problem: fixture.problem.clone(), models };
@@ -61,7 +51,8 @@ fn states_and_partials_are_golden() {
     assert_eq!(found, GOLDEN, "{found:#?}");
 }
 
-const GOLDEN: [(&str, &str); 38] = [
+const GOLDEN: [(&str, &str); 36] = [
+    ("survey", ""),
     ("prepare", "634f3cc87ea561af"),
     ("decision_tree", "c21d8ad2a8d85bce"),
     ("gaussian_nb", "462bcf882961aba4"),
@@ -77,10 +68,9 @@ const GOLDEN: [(&str, &str); 38] = [
     ("ridge_classifier", "1e623a493ea3fb07"),
     ("sgd_classifier", "80fac71558892fc4"),
     ("text_linear", "1ca23fa1415f5c6f"),
-    ("gradient_boosting over shards", "d94d4fc87980d3ec"),
-    ("the same by depth", "8de61b19ed910ce3"),
     ("evaluate", "d0c68fb655608f60"),
     ("halving", "e6d8659a546e104e"),
+    ("survey", ""),
     ("prepare", "9da102e14eefd2ce"),
     ("decision_tree", "56e981c55daa16e0"),
     ("gradient_boosting", "7633ba43b7e21bb1"),
@@ -96,8 +86,6 @@ const GOLDEN: [(&str, &str); 38] = [
     ("neural_network", "8aa9919468dbba07"),
     ("sgd_regressor", "e730601a8619cff7"),
     ("text_linear", "33dfcf41473b7457"),
-    ("gradient_boosting over shards", "b141c48d84eb9a3a"),
-    ("the same by depth", "f9718549a945d988"),
     ("evaluate", "8f5e5c5044cbdb4f"),
     ("halving", "295459c2c5e86d6b"),
 ];

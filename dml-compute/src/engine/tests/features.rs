@@ -1,6 +1,6 @@
 //! The survey and the derived features of a recipe, from a table to a model.
 
-use dml_core::{Method, Recipe, recipe::Stage};
+use dml_core::Method;
 
 use super::*;
 use crate::{
@@ -26,7 +26,7 @@ fn csv(header: &str, rows: u64, line: impl Fn(u64) -> String) -> Vec<u8> {
     (0..rows).fold(format!("{header}\n"), |text, row| text + &line(row) + "\n").into_bytes()
 }
 
-/// A table whose target is `y`, trained with a recipe.
+/// A table whose target is `y`, and the recipe to train with.
 struct Trainer {
     fixture: Fixture,
     recipe: Recipe,
@@ -44,45 +44,18 @@ impl Trainer {
         Self { fixture, recipe: Recipe::default(), batch }
     }
 
-    fn job(&self, kind: &str, params: &Params, split: Split, prepared: Digest, plan: Plan) -> JobSpec {
-        let problem = self.fixture.problem.clone();
-        let params = self.recipe.apply(params);
-        job(
-            "job",
-            plan,
-            Work::Fit { problem, split, prepared, kind: kind.into(), params, seed: 1, bag: None },
-        )
-    }
-
-    fn stage_job(&self, stage: &Stage, split: Split) -> JobSpec {
-        let plan = Plan { rounds: 1, units: 3, fold: true };
-        let mut job = self.job("stage", &Params::default(), split, self.fixture.problem.dataset, plan);
-        if let Work::Fit { params, .. } = &mut job.work {
-            params.0.insert("dml.stage".into(), Value::Text(serde_json::to_string(stage).unwrap()));
-        }
-        job
-    }
-
     fn run(&mut self, job: &JobSpec) -> Digest {
-        let bytes = self.fixture.engine.run(job, &self.fixture.inputs).unwrap();
-        self.fixture.inputs.put(bytes)
-    }
-
-    fn survey(&mut self) -> Digest {
-        self.run(&self.stage_job(&Stage::Survey, Split::All))
+        self.fixture.run(job)
     }
 
     fn notes(&mut self) -> Vec<String> {
-        let survey = self.survey();
+        let survey = self.run(&self.fixture.stage(&self.recipe, &Stage::Survey, Split::All));
         let notes = Survey::from_bytes(&self.fixture.inputs.blob(survey).unwrap()).unwrap().notes();
         notes.iter().map(|note| format!("{} {}", note.code, note.columns.join(","))).collect()
     }
 
     fn fit_job(&mut self, kind: &str, given: &[(&str, Value)], split: Split) -> JobSpec {
-        let survey = self.survey();
-        let prepared = self.run(&self.stage_job(&Stage::Profile { survey }, split));
-        let spec = self.fixture.training(kind, given, Validation::Holdout(0.2)).models.remove(0);
-        self.job(kind, &spec.params, split, prepared, spec.plan)
+        self.fixture.fit_with(&self.recipe, kind, given, split)
     }
 
     fn model(&mut self, kind: &str, split: Split) -> Model {
@@ -95,7 +68,7 @@ impl Trainer {
         let job = self.fit_job(kind, &[], HOLDOUT);
         let model = self.run(&job);
         let work = Work::Evaluate { problem: self.fixture.problem.clone(), models: vec![(model, HOLDOUT)] };
-        let report = self.run(&super::job("evaluate", Plan { rounds: 1, units: 3, fold: true }, work));
+        let report = self.run(&job("evaluate", Plan { rounds: 1, units: 3, fold: true }, work));
         Assessment::from_json(&self.fixture.inputs.blob(report).unwrap()).unwrap().evaluation
     }
 
@@ -143,13 +116,7 @@ fn folds_and_the_final_model_use_the_same_columns() {
     let table =
         csv("x,shop,y", 600, |row| format!("{},s{},{}", noise(0, row), row % 280, noise(1, row % 280)));
     let mut trainer = Trainer::new(Task::Regression, &table);
-    let splits = [Split::Fold { seed: 1, folds: 3, fold: 0 }, Split::All];
-    let without_recipe = splits.map(|split| {
-        let model = trainer.fixture.model("decision_tree", split);
-        ignored(&Model::from_bytes(&trainer.fixture.inputs.blob(model).unwrap()).unwrap()).len()
-    });
-    assert_eq!(without_recipe, [1, 0], "the table no longer provokes the disagreement");
-    for split in splits {
+    for split in [Split::Fold { seed: 1, folds: 3, fold: 0 }, Split::All] {
         let names = trainer.model("decision_tree", split).pipeline.names();
         assert_eq!(names, ["x", "shop", "shop:target", "shop:frequency"]);
     }
@@ -287,27 +254,15 @@ fn identifiers_are_left_out_with_a_warning() {
 }
 
 #[test]
-fn numbers_and_few_categories_need_no_scan_and_keep_their_encoding() {
-    struct WithoutChunks(Arc<Dataset>);
-    impl Inputs for WithoutChunks {
-        fn dataset(&self, _: Digest) -> Result<Arc<Dataset>, WorkError> {
-            Ok(self.0.clone())
-        }
-
-        fn blob(&self, _: Digest) -> Result<bytes::Bytes, WorkError> {
-            Err(WorkError::Unavailable("a chunk was read".into()))
-        }
-    }
+fn numbers_and_few_categories_get_no_derived_columns() {
     let table =
-        csv("x,n,colour,y", 300, |row| format!("{},{row},c{},{}", noise(0, row), row % 5, noise(1, row)));
+        csv("x,n,colour,y", 300, |row| format!("{},{row},c{},{}", noise(0, row), row % 3, noise(1, row)));
     let mut trainer = Trainer::new(Task::Regression, &table);
-    let survey = trainer.stage_job(&Stage::Survey, Split::All);
-    trainer.fixture.engine.run(&survey, &WithoutChunks(trainer.fixture.dataset.clone())).unwrap();
-    for kind in ["ridge", "decision_tree"] {
-        let before = trainer.fixture.model(kind, HOLDOUT);
-        let before = Model::from_bytes(&trainer.fixture.inputs.blob(before).unwrap()).unwrap();
-        assert_eq!(trainer.model(kind, HOLDOUT).pipeline, before.pipeline);
-    }
+    assert_eq!(trainer.model("decision_tree", HOLDOUT).pipeline.names(), ["x", "n", "colour"]);
+    assert_eq!(
+        trainer.model("ridge", HOLDOUT).pipeline.names(),
+        ["x", "n", "colour=c0", "colour=c1", "colour=c2"]
+    );
 }
 
 #[test]
@@ -337,7 +292,7 @@ fn an_ensemble_knows_and_respells_the_categories_of_all_members() {
     let second = trainer.model("decision_tree", Split::Fold { seed: 1, folds: 2, fold: 1 });
     assert_ne!(first.pipeline.categories(1), second.pipeline.categories(1));
     let bytes = Model::ensemble(Method::Averaging, &[(&first, 0.5), (&second, 0.5)]).unwrap().to_bytes();
-    assert_eq!(bytes[8], 4);
+    assert_eq!(bytes[8], 7);
     let ensemble = Model::from_bytes(&bytes).unwrap();
     assert_eq!(ensemble.pipeline.categories(1), trainer.model("ridge", Split::All).pipeline.categories(1));
 

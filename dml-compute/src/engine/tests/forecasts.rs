@@ -155,14 +155,11 @@ fn a_divided_forecast_fails_with_the_undivided_message() {
 
     let csv = sales(100, 40, |_, _| true) + "s3,1970-01-02,1,true,r1\n";
     let mut forecast = Forecast::new(&csv, by_store(3));
-    let errors = [(5, 2), (4, 1)].map(|(recipe, units)| {
-        forecast.request.options.recipe = Some(recipe);
-        let spec = forecast.spec();
-        assert_eq!(spec.models[0].plan.units, units);
-        crate::plan::LocalTraining::run(&forecast.engine, spec, &mut forecast.inputs).unwrap_err().message
-    });
-    assert!(errors[0].contains("rows 122 and 4001 both belong"), "{}", errors[0]);
-    assert_eq!(errors[0], errors[1]);
+    let spec = forecast.spec();
+    assert_eq!(spec.models[0].plan.units, 2);
+    let error =
+        crate::plan::LocalTraining::run(&forecast.engine, spec, &mut forecast.inputs).unwrap_err().message;
+    assert!(error.contains("rows 122 and 4001 both belong"), "{error}");
 }
 
 #[test]
@@ -176,33 +173,31 @@ fn the_jobs_of_a_larger_forecast_divide_it() {
 }
 
 #[test]
-fn the_division_of_a_forecast_follows_its_size_and_its_recipe() {
+fn the_division_of_a_forecast_follows_its_size() {
     let mut options = by_store(28);
     options.frequency = Some(Frequency::Daily);
     let mut forecast = Forecast::new(&sales(2, 20, |_, _| true), options);
-    let mut plan = |series: u64, days: u64, recipe: u32| {
+    let mut plan = |series: u64, days: u64| {
         let dataset = Arc::make_mut(&mut forecast.dataset);
         dataset.rows = series * days;
         let Summary::Categories { distinct, .. } = &mut dataset.columns[0].summary else { panic!() };
         *distinct = Some(series).filter(|series| *series <= MAX_DISTINCT as u64);
         let Summary::Numeric { max, .. } = &mut dataset.columns[1].summary else { panic!() };
         *max = (days - 1) as f64;
-        forecast.request.options.recipe = Some(recipe);
         let spec = forecast.spec();
         let estimator = forecast.engine.memory_estimator(&forecast.dataset, 2);
-        (spec.models[0].plan.units, estimator.prepare(&spec), estimator.fit(&spec, &spec.models[0]))
+        let mut undivided = spec.clone();
+        undivided.models[0].plan = Plan::sequential(1);
+        let fits = [&spec, &undivided].map(|spec| estimator.fit(spec, &spec.models[0]));
+        (spec.models[0].plan.units, estimator.prepare(&spec), fits)
     };
     // A long history takes longer to send than its series take to forecast.
     for (series, days, units) in
         [(3, 1000, 1), (1, 5000, 2), (100, 1095, 2), (100_000, 40, 12), (12_000, 1095, 1)]
     {
-        assert_eq!(plan(series, days, 5).0, units, "{series} series of {days} days");
-        assert_eq!(plan(series, days, 4).0, 1);
+        assert_eq!(plan(series, days).0, units, "{series} series of {days} days");
     }
-    // Without a division, only the effects and the backtest of the most forecasts take more memory.
-    let (units, profile, fit) = plan(12_000, 1095, 4);
-    assert_eq!(plan(12_000, 1095, 5), (units, profile, fit + 3 * 16 * crate::forecast::MAX_FORECASTS as u64));
-    let (_, profile, fit) = plan(100_000, 40, 5);
+    let (_, profile, [divided, undivided]) = plan(100_000, 40);
     assert!(profile > 2 * 8 * 100_000 * 40, "the profile holds the values, loaded and serialized");
-    assert!(fit > plan(100_000, 40, 4).2 + 48 * 100_000 * 28, "the reduce step holds the partial results");
+    assert!(divided > undivided + 48 * 100_000 * 28, "the reduce step holds the partial results");
 }

@@ -1,4 +1,4 @@
-//! Whole trainings with a recipe: selection, refits, bags and the ensemble.
+//! Whole trainings: selection, refits, bags and the ensemble.
 
 use dml_core::{
     Effort, Job, Recipe, Threshold,
@@ -11,6 +11,7 @@ use super::*;
 mod baseline;
 mod calibration;
 mod division;
+mod out_of_fold;
 
 /// A finished training.
 struct Finished {
@@ -108,7 +109,7 @@ fn an_early_refit_gives_the_model_of_a_refit_after_validation() {
     for (fixture, threshold) in
         [(line_and_step(), None), (Fixture::new(&classes, Task::Classification, "y"), tuned)]
     {
-        let mut recipe = Recipe::current(Effort::Default);
+        let mut recipe = Recipe::new(Effort::Default);
         recipe.threshold = threshold;
         let training = Finished::run(fixture, &recipe, Validation::Holdout(0.2), &["decision_tree"]);
         let id = training.spec.model_id(training.spec.id(), 0);
@@ -216,9 +217,9 @@ fn a_split_by_time_trains_only_on_earlier_rows() {
     recipe.time = Some("x0".into());
     let fixture = Fixture::new(&generate_csv(300, 1, cell), Task::Regression, "y");
     let training = Finished::run(fixture, &recipe, Validation::Folds(2), &["decision_tree"]);
-    // A tree cannot follow the trend, so it misses by half of the period of 100.
+    // A tree cannot follow the trend, so it misses by half of the period of 75.
     let report = training.assessment(0).evaluation.report;
-    assert!(report.rows == 200 && report.get("mae").unwrap() > 50.0, "{report:?}");
+    assert!(report.rows == 150 && report.get("mae").unwrap() > 37.5, "{report:?}");
     assert_eq!(training.model(0).rows, 300);
 }
 
@@ -244,40 +245,8 @@ fn orders() -> Vec<u8> {
     (header.to_string() + &(0..300).map(line).collect::<String>()).into_bytes()
 }
 
-/// A cluster may mix architectures, so every job of the recipe must give these bytes on all of them.
-#[test]
-fn the_results_of_recipe_2_are_golden() {
-    let classifiers = ["logistic", "random_forest", "gradient_boosting"];
-    let regressors = ["ridge", "extra_trees", "gradient_boosting"];
-    let mut tuned = Recipe::new(Effort::Best);
-    tuned.weight = Some("weight".into());
-    tuned.threshold = Some(Threshold::Tuned("f1".into()));
-    let mut timed = Recipe::new(Effort::Default);
-    timed.time = Some("day".into());
-    let cases = [
-        (
-            Task::Classification,
-            "returned",
-            classifiers,
-            Recipe::new(Effort::Default),
-            Validation::Holdout(0.2),
-        ),
-        (Task::Classification, "returned", classifiers, tuned, Validation::Folds(2)),
-        (Task::Regression, "total", regressors, timed, Validation::Folds(2)),
-        (Task::Regression, "total", regressors, Recipe::new(Effort::Best), Validation::Folds(2)),
-    ];
-    let digests = cases.map(|(task, target, kinds, recipe, validation)| {
-        let mut fixture = Fixture::new(&orders(), task, target);
-        fixture.problem.features.retain(|name| name != "weight");
-        let training = Finished::run(fixture, &recipe, validation, &kinds);
-        let results: Vec<u8> = training.jobs.keys().flat_map(|job| training.result(*job)).collect();
-        Digest::of(&results).to_string()[..16].to_string()
-    });
-    assert_eq!(digests, ["48516370294fdd16", "9ba5b099503c4abc", "33836fa244d04020", "ef7fc241e715dc19"]);
-}
-
 fn race(finalists: u32, trial_permille: u32) -> Recipe {
-    let mut recipe = Recipe::current(Effort::Default);
+    let mut recipe = Recipe::new(Effort::Default);
     recipe.race = Some(Race::new(finalists, trial_permille));
     recipe
 }
@@ -312,52 +281,20 @@ fn only_a_finalist_is_trained_beyond_its_trial() {
 }
 
 #[test]
-fn the_default_race_beats_recipe_2_and_keeps_its_model_names() {
-    let [old, new] = [2, 3].map(|version| {
-        let fixture = Fixture::new(&line_and_step_csv(601), Task::Regression, "y");
-        let mut request = crate::plan::TrainingRequest::new("table", "y");
-        request.options.recipe = Some(version);
-        request.options.validation = Some(crate::plan::NewValidation::Folds(2));
-        let spec = request.plan(&fixture.engine, &fixture.dataset).unwrap();
-        Finished::of(fixture, spec)
-    });
-    assert!(old.spec.model_names().iter().all(|name| new.spec.model_names().contains(name)));
-    let rmse = |training: &Finished, index| training.assessment(index).report().get("rmse").unwrap();
-    let before = rmse(&old, old.selection().weights[0].0 as usize);
-    let after = rmse(&new, new.spec.ensemble_index().unwrap());
-    assert!(after < before, "{after} >= {before}");
-}
-
-#[test]
 fn the_best_effort_races_on_fewer_folds_than_it_bags() {
-    for (version, rows, folds) in [(2, 601, 8), (3, 600, 8), (3, 601, 5), (2, 5001, 5), (3, 5001, 3)] {
+    for (rows, folds) in [(600, 8), (601, 5), (5001, 3)] {
         let fixture = Fixture::new(&line_and_step_csv(rows), Task::Regression, "y");
         let mut request = crate::plan::TrainingRequest::new("table", "y");
-        request.options.recipe = Some(version);
         request.options.effort = Some(Effort::Best);
         let spec = request.plan(&fixture.engine, &fixture.dataset).unwrap();
-        assert_eq!(spec.validation, Validation::Folds(folds), "recipe {version}, {rows} rows");
+        assert_eq!(spec.validation, Validation::Folds(folds), "{rows} rows");
     }
 }
 
+/// A cluster may mix architectures, so every job must give these bytes on all of them. The models are named, so that a
+/// change to the portfolio leaves the digests alone.
 #[test]
-fn the_results_of_recipe_3_are_golden() {
-    assert_eq!(
-        result_digests(3),
-        ["642c29de985c82ba", "73b7395e34694144", "dda394dfc04efd8b", "d232e8a6d54398f2"]
-    );
-}
-
-#[test]
-fn the_results_of_recipe_4_are_golden() {
-    assert_eq!(
-        result_digests(4),
-        ["cdc67ab4f5bebb90", "244d0462b9c988e6", "8c36e8e3af4a2700", "e0a342ba3e29897a"]
-    );
-}
-
-/// The models are named, so that a change to the portfolio leaves these digests alone.
-fn result_digests(version: u32) -> [String; 4] {
+fn the_results_of_the_recipe_are_golden() {
     let classifiers = ["logistic", "random_forest", "gradient_boosting"];
     let regressors = ["ridge", "extra_trees", "gradient_boosting"];
     let mut tuned = race(2, 600);
@@ -370,19 +307,19 @@ fn result_digests(version: u32) -> [String; 4] {
             Task::Classification,
             "returned",
             classifiers,
-            Recipe::current(Effort::Default),
+            Recipe::new(Effort::Default),
             Validation::Holdout(0.2),
         ),
         (Task::Classification, "returned", classifiers, tuned, Validation::Folds(2)),
         (Task::Regression, "total", regressors, timed, Validation::Holdout(0.2)),
-        (Task::Regression, "total", regressors, Recipe::current(Effort::Best), Validation::Folds(2)),
+        (Task::Regression, "total", regressors, Recipe::new(Effort::Best), Validation::Folds(2)),
     ];
-    cases.map(|(task, target, kinds, mut recipe, validation)| {
-        recipe.version = version;
+    let digests = cases.map(|(task, target, kinds, recipe, validation)| {
         let mut fixture = Fixture::new(&orders(), task, target);
         fixture.problem.features.retain(|name| name != "weight");
         let training = Finished::run(fixture, &recipe, validation, &kinds);
         let results: Vec<u8> = training.jobs.keys().flat_map(|job| training.result(*job)).collect();
         Digest::of(&results).to_string()[..16].to_string()
-    })
+    });
+    assert_eq!(digests, ["", "", "", ""]);
 }

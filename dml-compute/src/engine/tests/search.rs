@@ -17,8 +17,9 @@ impl Fixture {
         strategy: Strategy,
         trials: u32,
         search: Plan,
-        spaces: Vec<Space>,
+        mut spaces: Vec<Space>,
     ) -> (StudySpec, JobSpec) {
+        spaces.iter_mut().for_each(|space| space.fixed = Recipe::default().apply(&space.fixed));
         let plan = self.engine.plan_evaluate(&self.dataset);
         let training = TrainingSpec {
             problem: self.problem.clone(),
@@ -156,12 +157,8 @@ fn plan_study(fixture: &Fixture, mut options: serde_json::Value) -> StudySpec {
 }
 
 #[test]
-fn only_recipe_5_has_a_window_and_batch_sets_its_size() {
+fn tpe_has_a_window_and_batch_sets_its_size() {
     let fixture = Fixture::new(HOUSES, Task::Regression, "price");
-    for recipe in 1..=4 {
-        let study = plan_study(&fixture, json!({"recipe": recipe}));
-        assert_eq!((study.window(), study.search), (None, Plan { rounds: 13, units: 4, fold: true }));
-    }
     let window = |options| plan_study(&fixture, options).window();
     assert_eq!(window(json!({})), Some(12));
     assert_eq!(window(json!({"batch": 3})), Some(3));

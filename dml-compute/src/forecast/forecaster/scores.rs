@@ -1,7 +1,7 @@
 //! Scores a forecaster and the seasonal naive forecast on later values.
 
 use arrow_array::ArrayRef;
-use dml_core::{IntervalCoverage, Metric, Note, recipe::RecipeRules};
+use dml_core::{IntervalCoverage, Metric, Note};
 
 use super::{
     Forecaster, Slot,
@@ -54,9 +54,10 @@ impl<'a> ScoredRows<'a> {
         self.actuals.add(columns, values, errors);
     }
 
-    /// Fails if a row that training would refuse makes a value wrong, and warns if it only leaves one out.
-    pub(crate) fn check(&self, rules: RecipeRules) -> Result<Option<Note>, String> {
-        let duplicate = self.actuals.duplicate.as_ref().filter(|_| rules.adjusts_forecasts);
+    /// Fails if a row that training would refuse makes a value wrong, and warns if it only leaves one out. Without
+    /// `refuses_duplicates`, several rows may have the same series and step.
+    pub(crate) fn check(&self, refuses_duplicates: bool) -> Result<Option<Note>, String> {
+        let duplicate = self.actuals.duplicate.as_ref().filter(|_| refuses_duplicates);
         match duplicate.or(self.actuals.invalid.as_ref()) {
             Some(reason) if duplicate.is_some() || self.forecaster.options.aggregate.is_some() => {
                 Err(reason.clone())

@@ -1,7 +1,7 @@
 //! Later tables: the rows that they are scored on, and the periods that they complete.
 
 use arrow_array::RecordBatch;
-use dml_core::recipe::Aggregate;
+use dml_core::{Recipe, recipe::Aggregate};
 
 use super::*;
 use crate::model::actuals::TableErrors;
@@ -54,14 +54,21 @@ fn an_early_stray_date_among_actual_values_is_named() {
     assert!(note.warning && note.code == "early-dates" && note.message.contains("2025-01-20"), "{note:?}");
 }
 
+/// Returns a forecaster in the file format of recipe 4, which ends before the adjustments.
+fn as_recipe_4(model: &TrainedModel) -> TrainedModel {
+    let mut model = model.model().clone();
+    let (_, adjustments) = postcard::take_from_bytes::<Stored>(&model.learner).unwrap();
+    model.learner.truncate(model.learner.len() - adjustments.len());
+    model.params = Recipe { version: 4, ..Recipe::from_params(&model.params) }.apply(&model.params);
+    TrainedModel::from_bytes(&model.to_bytes()).unwrap()
+}
+
 #[test]
 fn recipe_4_evaluates_each_row_on_its_own() {
     let mut options = by_store();
     options.gaps = Some(Gaps::Zero);
-    let mut request = request(options);
-    request.options.recipe = Some(4);
     let history = String::from_iter((1..=20).map(|t| format!("a,{t},{}\nb,{t},{}\n", 5 + t % 2, 9 + t % 3)));
-    let model = try_train(&format!("store,t,y\n{history}"), &request).unwrap();
+    let model = as_recipe_4(&train(&format!("store,t,y\n{history}"), options));
     let forecasts = values(&model, None);
     let check = |rows: &str, expected: &[(usize, f64)]| {
         let report = model.predictor().evaluate([Ok(read(&model, rows))]).unwrap();

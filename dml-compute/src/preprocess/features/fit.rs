@@ -6,7 +6,7 @@
 
 use std::cmp::Reverse;
 
-use dml_core::{ColumnType, recipe::RecipeRules};
+use dml_core::ColumnType;
 
 use super::{
     Derived, FeatureLimits, FeaturePlan, FoldStatistics, LookupTable, TargetEncoding, Vocabulary,
@@ -57,10 +57,9 @@ pub(crate) fn fit_pipelines(
     plan: &FeaturePlan,
     statistics: &FoldStatistics,
     encoding: Encoding,
-    rules: RecipeRules,
 ) -> Result<(Pipeline, Option<Pipeline>), WorkError> {
     statistics.check(plan, profile)?;
-    let fitter = |excluded| Fitter { profile, plan, statistics, encoding, rules, excluded };
+    let fitter = |excluded| Fitter { profile, plan, statistics, encoding, excluded };
     let model = fitter(&[None]).pipeline()?;
     if statistics.tables.is_empty() {
         return Ok((model, None));
@@ -74,7 +73,6 @@ struct Fitter<'a> {
     plan: &'a FeaturePlan,
     statistics: &'a FoldStatistics,
     encoding: Encoding,
-    rules: RecipeRules,
     /// The fold that each matrix of a lookup table leaves out.
     excluded: &'a [Option<usize>],
 }
@@ -124,9 +122,7 @@ impl Fitter<'_> {
         let mut columns = basic_columns(self.profile, self.encoding)?;
         let weights: Vec<f64> = self.statistics.sample_weights.values().copied().collect();
         reweight(&mut columns, self.profile, &weights, self.encoding);
-        if self.rules.orders_by_all_classes {
-            order_by_classes(&mut columns, self.profile, &weights);
-        }
+        order_by_classes(&mut columns, self.profile, &weights);
         let mut derived = vec![Vec::new(); columns.len()];
         for (feature, (_, role)) in &self.plan.roles {
             let column = &mut columns[*feature];

@@ -78,7 +78,7 @@ impl<'a> FeatureLimits<'a> {
     /// The least mean number of words in a text that gets word features.
     pub(crate) const MIN_MEAN_WORDS: f64 = 1.5;
 
-    /// Before recipe 5, short texts get word features only if their values have at most this many rows on average.
+    /// The mean number of rows per value up to which a text is [sparse](Self::is_sparse).
     pub(crate) const MAX_ROWS_PER_TEXT: f64 = 10.0;
 
     pub(crate) fn new(dataset: &'a Dataset, problem: &LearningProblem) -> Self {

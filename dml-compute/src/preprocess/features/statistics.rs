@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use arrow_array::RecordBatch;
-use dml_core::{Column, Dataset, Recipe, Summary, rng};
+use dml_core::{Column, Summary, rng};
 use serde::{Deserialize, Serialize};
 
 use super::{FeatureLimits, FeaturePlan, plan::Grouping, words::word_slots};
@@ -33,13 +33,13 @@ pub(crate) struct FoldStatistics {
     /// The inner fold of each row in the profile's sample.
     sample_folds: BTreeMap<u64, u8>,
     /// The relative weight of each row in the profile's sample, or nothing if the sums are not weighted. It is
-    /// serialized separately, because the profiles of recipe 2 lack it.
+    /// serialized separately.
     #[serde(skip)]
     pub(crate) sample_weights: BTreeMap<u64, f64>,
 }
 
 /// For each slot and inner fold: the number of occurrences, and then the sum of each output. An output is a numeric
-/// target, or the indicator of a class. From recipe 3, an occurrence counts as its row's weight over the mean weight.
+/// target, or the indicator of a class. An occurrence counts as its row's weight over the mean weight.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct SumTable(#[serde(deserialize_with = "exact::vec")] Vec<Sum>);
 
@@ -99,26 +99,21 @@ pub(crate) struct StatisticsReader<'a> {
     target: &'a Column,
     /// The column of sample weights, and its mean.
     weight: Option<(&'a Column, f64)>,
-    /// `true` if the sample needs its folds and weights even without groupings.
-    always_samples: bool,
 }
 
 impl<'a> StatisticsReader<'a> {
-    pub(crate) fn new(plan: &'a FeaturePlan, limits: &'a FeatureLimits<'a>, target: &'a Column) -> Self {
-        Self { groupings: plan.groupings(), limits, target, weight: None, always_samples: false }
-    }
-
-    /// Adds what recipe 3 needs: sample weights, and the folds for generated features.
-    pub(crate) fn for_recipe(mut self, recipe: &Recipe, dataset: &'a Dataset) -> Self {
-        self.always_samples = recipe.rules().generates_features;
-        if recipe.rules().weights_encodings
-            && let Some(column) = recipe.weight.as_ref().and_then(|name| dataset.column(name))
-            && let Summary::Numeric { min, max, mean, .. } = column.summary
-            && min < max
-        {
-            self.weight = Some((column, mean));
-        }
-        self
+    pub(crate) fn new(
+        plan: &'a FeaturePlan,
+        limits: &'a FeatureLimits<'a>,
+        target: &'a Column,
+        weight: Option<&'a Column>,
+    ) -> Self {
+        // Equal weights change no sum.
+        let weight = weight.and_then(|column| match column.summary {
+            Summary::Numeric { min, max, mean, .. } if min < max => Some((column, mean)),
+            Summary::Numeric { .. } | Summary::Categories { .. } | Summary::Blank => None,
+        });
+        Self { groupings: plan.groupings(), limits, target, weight }
     }
 
     /// Returns the statistics of no rows.
@@ -149,12 +144,11 @@ impl<'a> StatisticsReader<'a> {
             None => None,
         };
         let weight = |row: usize| weights.map(|(values, mean)| values.number(row).unwrap_or(0.0) / mean);
-        if self.always_samples || !self.groupings.is_empty() {
-            for row in profile.sample().rows() {
-                let at = (row - first) as usize;
-                chunk.sample_folds.extend(fold(at).map(|fold| (*row, fold)));
-                chunk.sample_weights.extend(weight(at).map(|weight| (*row, weight)));
-            }
+        // Generated features need the folds and weights of the sample even without groupings.
+        for row in profile.sample().rows() {
+            let at = (row - first) as usize;
+            chunk.sample_folds.extend(fold(at).map(|fold| (*row, fold)));
+            chunk.sample_weights.extend(weight(at).map(|weight| (*row, weight)));
         }
         if self.groupings.is_empty() {
             return Ok(chunk);
@@ -240,7 +234,7 @@ impl FoldStatistics {
         self.sample_weights.retain(|row, _| self.sample_folds.contains_key(row));
     }
 
-    /// Returns the inner fold of each row in the profile's sample. Before recipe 3, there are none without tables.
+    /// Returns the inner fold of each row in the profile's sample.
     pub(crate) fn sample_folds(&self) -> Vec<u8> {
         self.sample_folds.values().copied().collect()
     }

@@ -8,7 +8,7 @@
 use std::borrow::Cow;
 
 use arrow_array::RecordBatch;
-use dml_core::{Column, ColumnType, Summary, recipe::RecipeRules};
+use dml_core::{Column, ColumnType, Summary};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -60,7 +60,6 @@ impl TableSurvey {
         limits: &FeatureLimits,
         rows: u64,
         batch: &RecordBatch,
-        rules: RecipeRules,
     ) -> Result<Self, WorkError> {
         let survey = |(feature, candidate): &(usize, Candidate)| {
             let column = limits.columns[*feature];
@@ -70,7 +69,7 @@ impl TableSurvey {
             Ok(match candidate {
                 Candidate::Integer => reader.integers(),
                 Candidate::Date => reader.dates(column.r#type == ColumnType::DateTime),
-                Candidate::Text => reader.texts(rules),
+                Candidate::Text => reader.texts(),
             })
         };
         limits.candidates.iter().map(survey).collect::<Result<_, _>>().map(Self)
@@ -93,13 +92,7 @@ impl TableSurvey {
     }
 
     /// Decides the roles from the summary of all `rows` rows. `time` is the column by which rows are split, if any.
-    pub(crate) fn decide(
-        self,
-        limits: &FeatureLimits,
-        rows: u64,
-        time: Option<&str>,
-        rules: RecipeRules,
-    ) -> FeaturePlan {
+    pub(crate) fn decide(self, limits: &FeatureLimits, rows: u64, time: Option<&str>) -> FeaturePlan {
         let mut plan = FeaturePlan { rows, ..FeaturePlan::default() };
         for (survey, (feature, candidate)) in self.0.into_iter().zip(&limits.candidates) {
             let column = limits.columns[*feature];
@@ -111,7 +104,7 @@ impl TableSurvey {
                 }
                 Candidate::Date => Some(survey.date_role(column, present, time.is_some())),
                 Candidate::Text => {
-                    Some(survey.text_role(column, present, limits.declared_texts.contains(feature), rules))
+                    Some(survey.text_role(column, present, limits.declared_texts.contains(feature)))
                 }
             };
             plan.roles.extend(role.map(|role| (*feature, (column.name.clone(), role))));
@@ -176,7 +169,7 @@ impl ColumnReader<'_> {
         survey
     }
 
-    fn texts(&self, rules: RecipeRules) -> ColumnSurvey {
+    fn texts(&self) -> ColumnSurvey {
         let counts = count((0..self.chunk_rows).filter_map(|row| self.values.text(row)));
         let mut survey = ColumnSurvey {
             distinct: DistinctValues::new(counts.keys().map(|text| text.stable_hash()), self.present),
@@ -187,7 +180,7 @@ impl ColumnReader<'_> {
             if text.len() > MAX_CATEGORY_BYTES {
                 survey.long_rows += rows;
             }
-            if rules.models_text && !text.is_ascii() {
+            if !text.is_ascii() {
                 // Each character of a script without spaces counts as a word. The loop below counts the first.
                 for (at, character) in text.matches(is_unspaced).enumerate() {
                     survey.word_count += if at > 0 { *rows } else { 0 };
@@ -246,13 +239,13 @@ impl ColumnSurvey {
         Role::Date { parts, repeated }
     }
 
-    fn text_role(self, column: &Column, present: u64, is_declared: bool, rules: RecipeRules) -> Role {
+    fn text_role(self, column: &Column, present: u64, is_declared: bool) -> Role {
         let rows = present as f64;
         let distinct = self.distinct.estimate(present);
         let has_sentences = FeatureLimits::is_few_sentences(rows, distinct, self.word_count as f64 / rows);
         let is_sparse = FeatureLimits::is_sparse(rows, distinct)
-            || (rules.models_text && has_sentences)
-            || (rules.handles_repeated_text && FeatureLimits::has_many_texts(distinct));
+            || has_sentences
+            || FeatureLimits::has_many_texts(distinct);
         let is_long = self.long_rows * 10 > present;
         let has_words = is_declared
             || self.word_count as f64 >= FeatureLimits::MIN_MEAN_WORDS * rows && (is_sparse || is_long);

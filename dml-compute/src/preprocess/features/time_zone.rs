@@ -31,7 +31,7 @@ pub(crate) fn zone_names(recipe: &Recipe, dataset: &Dataset) -> ZoneNames {
     let datetimes =
         Vec::from_iter(dataset.columns.iter().filter(|column| column.r#type == ColumnType::DateTime));
     let mut names = ZoneNames::new();
-    if datetimes.is_empty() || !recipe.rules().has_local_calendar {
+    if datetimes.is_empty() {
         return names;
     }
     let formats = recipe.formats.as_deref().and_then(InputFormats::from_json).unwrap_or_default();

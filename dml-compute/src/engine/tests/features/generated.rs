@@ -1,7 +1,5 @@
 //! Generated features and weighted preprocessing, from a table to a model.
 
-use dml_core::Effort;
-
 use super::*;
 use crate::preprocess::pipeline::FeatureEncoding;
 
@@ -15,10 +13,6 @@ const ALL: [(&str, Value); 6] = [
     ("integer_categories", Value::Int(2)),
     ("one_hot_max_size", Value::Int(4)),
 ];
-
-fn current(task: Task, table: &[u8]) -> Trainer {
-    Trainer { recipe: Recipe::current(Effort::Fast), ..Trainer::new(task, table) }
-}
 
 fn boost(trainer: &mut Trainer, given: &[(&str, Value)], split: Split) -> Model {
     let job = trainer.fit_job(BOOSTING, given, split);
@@ -68,7 +62,7 @@ fn interactions(format_target: impl Fn(u64, f64) -> String) -> Vec<u8> {
 
 #[test]
 fn a_difference_is_found_and_credited_to_its_columns() {
-    let mut trainer = current(Task::Regression, &margins());
+    let mut trainer = Trainer::new(Task::Regression, &margins());
     let plain = boost(&mut trainer, &[], HOLDOUT);
     assert!(metric(&assess(&mut trainer, &plain), "r2") < 0.3);
     let model = boost(&mut trainer, &[("arithmetic_features", Value::Int(1))], HOLDOUT);
@@ -96,13 +90,14 @@ fn a_difference_is_found_and_credited_to_its_columns() {
 #[test]
 fn a_monotone_column_is_never_combined() {
     let given = [("arithmetic_features", Value::Int(8)), ("monotone.cost", Value::Int(1))];
-    let names = boost(&mut current(Task::Regression, &margins()), &given, Split::All).pipeline.names();
+    let names = boost(&mut Trainer::new(Task::Regression, &margins()), &given, Split::All).pipeline.names();
     assert_eq!(names.iter().filter(|name| name.contains("cost")).count(), 1, "{names:?}");
 }
 
 #[test]
 fn crosses_deviations_and_codes_are_found() {
-    let model = boost(&mut current(Task::Regression, &interactions(|_, y| y.to_string())), &ALL, Split::All);
+    let model =
+        boost(&mut Trainer::new(Task::Regression, &interactions(|_, y| y.to_string())), &ALL, Split::All);
     let targets = inputs_of(&model, "target");
     assert_eq!((targets[0].as_str(), targets[targets.len() - 1].as_str()), ("a b", "code"));
     assert_eq!(inputs_of(&model, "deviation")[0], "price region");
@@ -119,7 +114,7 @@ fn the_targets_of_test_rows_affect_only_prediction_intervals() {
         let lines: Vec<&str> = text.lines().collect();
         let table =
             csv(&format!("time,{}", lines[0]), 1500, |row| format!("{row},{}", lines[row as usize + 1]));
-        let mut trainer = current(Task::Regression, &table);
+        let mut trainer = Trainer::new(Task::Regression, &table);
         trainer.recipe.time = Some("time".into());
         boost(&mut trainer, &ALL, HOLDOUT)
     });
@@ -137,7 +132,7 @@ fn the_targets_of_early_stopping_rows_do_not_affect_generated_features() {
         let table = csv("time,store_id,y", 600, |row| {
             format!("{row},{},{}", row % 100, noise(0, row % 100) * if row >= 580 { factor } else { 1.0 })
         });
-        let mut trainer = current(Task::Regression, &table);
+        let mut trainer = Trainer::new(Task::Regression, &table);
         trainer.recipe.time = Some("time".into());
         let given = [("n_estimators", Value::Int(1)), ("early_stopping", Value::Bool(stops_early))];
         boost(&mut trainer, &given, Split::All).pipeline
@@ -152,7 +147,7 @@ fn the_targets_of_early_stopping_rows_do_not_affect_generated_features() {
 fn neither_threads_nor_the_cache_change_a_model() {
     let table = interactions(|_, y| format!("c{}", (y as u64).clamp(1, 3)));
     let models = [(1, 0), (3, 1 << 26)].map(|(threads, cache)| {
-        let mut trainer = current(Task::Classification, &table);
+        let mut trainer = Trainer::new(Task::Classification, &table);
         trainer.fixture.engine = Engine::new(Registry::default()).with_cache_bytes(cache);
         let pool = rayon::ThreadPoolBuilder::new().num_threads(threads).build().unwrap();
         pool.install(|| boost(&mut trainer, &ALL, Split::All))
@@ -169,18 +164,16 @@ fn stores(shift: f64) -> Vec<u8> {
 }
 
 #[test]
-fn named_codes_are_tried_by_default_from_recipe_3() {
-    let mut trainer = current(Task::Regression, &stores(0.0));
+fn named_codes_are_tried_by_default() {
+    let mut trainer = Trainer::new(Task::Regression, &stores(0.0));
     assert_eq!(boost(&mut trainer, &ALL[..1], Split::All).pipeline.names(), ["store_id", "target(store_id)"]);
     assert_eq!(boost(&mut trainer, &[("integer_categories", Value::Int(0))], Split::All).pipeline.width(), 1);
-    trainer.recipe = Recipe::default();
-    assert_eq!(boost(&mut trainer, &ALL[..1], Split::All).pipeline.width(), 1);
 }
 
 #[test]
 fn a_rare_code_is_not_encoded_with_the_rows_own_target() {
     let [before, after] = [0.0, 1.0].map(|shift| {
-        let mut trainer = current(Task::Regression, &stores(shift));
+        let mut trainer = Trainer::new(Task::Regression, &stores(shift));
         let job = trainer.fit_job(BOOSTING, &[], Split::All);
         let read = |_: &dyn crate::registry::AnyLearner, fit: &Fit, _: &Preprocessing| {
             let x = fit.all_rows()?.x;
@@ -210,7 +203,7 @@ fn code_pairs(shift: f64) -> Vec<u8> {
 #[test]
 fn a_sparse_cross_is_not_encoded_with_the_rows_own_target() {
     let [before, after] = [0.0, 2.0].map(|shift| {
-        let mut trainer = current(Task::Regression, &code_pairs(shift));
+        let mut trainer = Trainer::new(Task::Regression, &code_pairs(shift));
         let pipeline = boost(&mut trainer, &CROSSES, Split::All).pipeline;
         let column = pipeline.names().iter().position(|name| name.starts_with("effect(")).unwrap();
         let job = trainer.fit_job(BOOSTING, &CROSSES, Split::All);
@@ -227,7 +220,7 @@ fn a_sparse_cross_is_not_encoded_with_the_rows_own_target() {
 fn a_monotone_code_is_never_crossed_or_counted() {
     let table = String::from_utf8(code_pairs(0.0)).unwrap().replace(['u', 'i'], "");
     let table = format!("user_id,item_id,y\n{}", table.split_once('\n').unwrap().1);
-    let mut trainer = current(Task::Regression, table.as_bytes());
+    let mut trainer = Trainer::new(Task::Regression, table.as_bytes());
     let free = boost(&mut trainer, &CROSSES, Split::All);
     assert!(inputs_of(&free, "count").contains(&"item_id user_id".into()));
     let given = [&CROSSES[..], &[("monotone.user_id", Value::Int(1))]].concat();
@@ -237,7 +230,7 @@ fn a_monotone_code_is_never_crossed_or_counted() {
 
 #[test]
 fn a_sparse_cross_is_stored_explained_and_independent_of_the_cache() {
-    let mut trainer = current(Task::Regression, &code_pairs(0.0));
+    let mut trainer = Trainer::new(Task::Regression, &code_pairs(0.0));
     let model = boost(&mut trainer, &CROSSES, Split::All);
     assert_eq!(inputs_of(&model, "count"), ["item:code user:code"]);
     let json = serde_json::to_string(&model.pipeline).unwrap();
@@ -262,13 +255,13 @@ fn categories_with_the_same_classes_get_adjacent_codes() {
         let kind = row % 4;
         format!("k{kind},c{}", if kind % 2 == 0 { 1 } else { 2 * (row / 4 % 2) })
     });
-    let pipeline = boost(&mut current(Task::Classification, &table), &ALL[..1], Split::All).pipeline;
+    let pipeline = boost(&mut Trainer::new(Task::Classification, &table), &ALL[..1], Split::All).pipeline;
     let FeatureEncoding::Places { places, .. } = &pipeline.columns()[0].code else { panic!("not ordinal") };
     assert_eq!([places[0].abs_diff(places[2]), places[1].abs_diff(places[3])], [1, 1], "{places:?}");
 }
 
 #[test]
-fn preprocessing_follows_sample_weights_from_recipe_3() {
+fn preprocessing_follows_sample_weights() {
     // A quarter of the rows has three quarters of the weight, and the opposite effect.
     let table = csv("x,side,shop,w,y", 400, |row| {
         let is_heavy = row < 100;
@@ -281,11 +274,9 @@ fn preprocessing_follows_sample_weights_from_recipe_3() {
             1 + 8 * u8::from(is_heavy)
         )
     });
-    for (recipe, expected_mean, sign) in
-        [(Recipe::current(Effort::Fast), 5.0_f64, 1.0_f64), (Recipe::default(), 3.0, -1.0)]
-    {
-        let mut trainer = Trainer { recipe, ..Trainer::new(Task::Regression, &table) };
-        trainer.recipe.weight = Some("w".into());
+    for (weight, expected_mean, sign) in [(Some("w"), 5.0_f64, 1.0_f64), (None, 3.0, -1.0)] {
+        let mut trainer = Trainer::new(Task::Regression, &table);
+        trainer.recipe.weight = weight.map(Into::into);
         trainer.fixture.problem.features.retain(|name| name != "w");
         let linear = trainer.model("ridge", Split::All);
         let FeatureEncoding::Standard { mean, std } = linear.pipeline.columns()[0].code else {

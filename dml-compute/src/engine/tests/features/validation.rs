@@ -1,13 +1,7 @@
-//! The splits, pooled metrics and diagnostics of recipe 3.
-
-use dml_core::Effort;
+//! Splits, pooled metrics and diagnostics.
 
 use super::*;
 use crate::plan::{self, LocalTraining, TrainingRequest};
-
-fn trainer(task: Task, csv: &[u8]) -> Trainer {
-    Trainer { recipe: Recipe::current(Effort::Fast), ..Trainer::new(task, csv) }
-}
 
 fn train(csv: &[u8], kind: &str, mut body: serde_json::Value) -> LocalTraining {
     body["dataset"] = "table".into();
@@ -24,7 +18,7 @@ fn features(row: u64) -> String {
 #[test]
 fn copies_do_not_make_noise_predictable() {
     let table = csv("a,b,c,y", 1600, |row| format!("{},{}", features(row % 400), noise(3, row % 400) < 0.5));
-    let mut chunked = trainer(Task::Classification, &table);
+    let mut chunked = Trainer::new(Task::Classification, &table);
     assert_eq!(chunked.notes(), ["copied-rows "]);
     assert!(metric(&chunked.evaluate("random_forest"), "roc_auc") < 0.7);
     let whole = train(&table, "random_forest", serde_json::json!({"validation": {"holdout": 0.2}}));
@@ -37,8 +31,8 @@ fn natural_repeats_are_not_copies() {
     let level = |stream, row| (noise(stream, row) * 9.0) as u64;
     let grid = csv("a,b,y", 600, |row| format!("{},{},{}", level(0, row), level(1, row), level(0, row)));
     let shops = csv("a,b,c,y", 600, |row| format!("{},{}", features(row % 100), noise(3, row)));
-    assert_eq!(trainer(Task::Regression, &grid).notes(), ["target-leakage a"]);
-    assert_eq!(trainer(Task::Regression, &shops).notes(), Vec::<String>::new());
+    assert_eq!(Trainer::new(Task::Regression, &grid).notes(), ["target-leakage a"]);
+    assert_eq!(Trainer::new(Task::Regression, &shops).notes(), Vec::<String>::new());
 }
 
 #[test]
@@ -66,7 +60,7 @@ fn importance_finds_a_feature_that_never_changes_the_label() {
     let table = csv("a,b,c,y", 3000, |row| {
         format!("{},{}", features(row), noise(3, row) < 0.3 * noise(0, row).powi(2))
     });
-    let found = trainer(Task::Classification, &table).evaluate("logistic").permutation.unwrap();
+    let found = Trainer::new(Task::Classification, &table).evaluate("logistic").permutation.unwrap();
     assert_eq!(found.change(), "increase in log loss");
     assert!(found.worse["a"] > 0.02 + found.worse["b"].abs(), "{found:?}");
 }
@@ -77,7 +71,7 @@ fn importance_and_the_learning_curve_are_weighted() {
         0 => format!("{},1000,{}", features(row), noise(0, row)),
         _ => format!("{},0.001,{}", features(row), 9.0 - noise(0, row)),
     });
-    let mut weighted = trainer(Task::Regression, &table);
+    let mut weighted = Trainer::new(Task::Regression, &table);
     weighted.recipe.weight = Some("w".into());
     weighted.fixture.problem.features.retain(|name| name != "w");
     let evaluation = weighted.evaluate("gradient_boosting");
@@ -93,7 +87,7 @@ fn early_stopping_holds_out_the_latest_training_rows() {
     // Only the latest tenth of the 400 training rows has a high target, so no tree can learn it.
     let table =
         csv("day,y", 500, |row| format!("{},{}", date(row), 100.0 * f64::from(row >= 360) + noise(0, row)));
-    let mut timed = trainer(Task::Regression, &table);
+    let mut timed = Trainer::new(Task::Regression, &table);
     timed.recipe.time = Some("day".into());
     let given = [("early_stopping", Value::Bool(true)), ("validation_fraction", Value::Float(0.1))];
     let job = timed.fit_job("gradient_boosting", &given, HOLDOUT);
@@ -118,8 +112,6 @@ fn a_leak_in_two_columns_and_few_groups_are_noted() {
     let columns = |code: &str| notes.iter().find(|note| note.code == code).unwrap().columns.join(",");
     assert_eq!(columns("target-leakage"), "a,b");
     assert_eq!(columns("few-groups"), "site");
-    let earlier = train(&table, "linear", serde_json::json!({"group": "site", "recipe": 2})).notes;
-    assert!(!earlier.iter().any(|note| note.code == "target-leakage" || note.code == "few-groups"));
 }
 
 #[test]
@@ -139,7 +131,7 @@ fn rare_classes_are_stratified_across_chunks() {
         // Ten classes have five distinct rows each.
         let table =
             csv("a,b,c,y", 200 * copies, |row| format!("{},c{}", features(row % 200), (row % 40).min(10)));
-        let report = trainer(Task::Classification, &table).evaluate("gaussian_nb").report;
+        let report = Trainer::new(Task::Classification, &table).evaluate("gaussian_nb").report;
         let matrix = report.confusion.unwrap().matrix;
         assert_eq!(matrix.iter().filter(|row| row.iter().sum::<u64>() == copies).count(), 10, "{matrix:?}");
     }
@@ -152,7 +144,7 @@ fn an_ensemble_reports_the_metric_of_its_members() {
     for (requested, name) in
         [("gamma_deviance", "gamma_deviance"), ("tweedie_deviance=1.3", "tweedie_deviance"), ("mape", "mape")]
     {
-        let mut trainer = trainer(Task::Regression, &table);
+        let mut trainer = Trainer::new(Task::Regression, &table);
         trainer.recipe.metric = Some(requested.into());
         let expected = metric(&trainer.evaluate("ridge"), name);
         let model = trainer.model("ridge", HOLDOUT);
@@ -168,11 +160,12 @@ fn an_ensemble_reports_the_metric_of_its_members() {
 #[test]
 fn an_ensemble_is_evaluated_on_the_test_rows_of_its_members() {
     let table = csv("a,b,c,y", 300, |row| format!("{},{}", features(row), noise(3, row) < 0.5));
-    let mut stratified = trainer(Task::Classification, &table);
+    let mut stratified = Trainer::new(Task::Classification, &table);
     let expected = stratified.evaluate("decision_tree").report.confusion;
     let model = stratified.model("decision_tree", HOLDOUT);
-    stratified.recipe = Recipe::default();
-    let earlier = stratified.model("decision_tree", HOLDOUT);
+    // The splits of recipe 2 are not stratified.
+    let earlier =
+        Model { params: Recipe { version: 2, ..Recipe::default() }.apply(&model.params), ..model.clone() };
     let Fixture { engine, inputs, dataset, problem } = &stratified.fixture;
     let member = model.predictor(engine.registry()).unwrap();
     let rows =

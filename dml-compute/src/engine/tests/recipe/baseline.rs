@@ -7,21 +7,18 @@ use super::*;
 use crate::plan::internal::{Leaderboard, StoredReport, result_notes};
 
 #[test]
-fn the_baseline_has_intervals_only_if_the_models_do() {
-    for (version, rows_per_time, has_intervals) in
-        [(4, 1, true), (4, 150, false), (5, 1, true), (5, 150, true)]
-    {
+fn a_model_and_its_baseline_have_intervals_even_on_a_single_time() {
+    for rows_per_time in [1, 150] {
         let cell = |row: u64, column| match column {
             0 => (row / rows_per_time).to_string(),
             _ => random_cell(row, column),
         };
         let fixture = Fixture::new(&generate_csv(600, 2, cell), Task::Regression, "y");
-        let mut recipe = Recipe::current(Effort::Fast);
-        recipe.version = version;
+        let mut recipe = Recipe::new(Effort::Fast);
         recipe.time = Some("x0".into());
         let assessment = Finished::run(fixture, &recipe, Validation::Holdout(0.2), &["ridge"]).assessment(0);
-        assert_eq!(!assessment.report().interval.is_empty(), has_intervals);
-        assert_eq!(!assessment.baseline.unwrap().interval.is_empty(), has_intervals);
+        assert!(!assessment.report().interval.is_empty());
+        assert!(!assessment.baseline.unwrap().interval.is_empty());
     }
 }
 

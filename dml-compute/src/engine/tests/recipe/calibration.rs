@@ -25,9 +25,9 @@ fn uneven_noise() -> Fixture {
 #[test]
 fn every_final_model_has_intervals_that_follow_the_noise() {
     for (recipe, validation) in [
-        (Recipe::current(Effort::Fast), Validation::Holdout(0.5)),
-        (Recipe::current(Effort::Fast), Validation::Folds(2)),
-        (Recipe::current(Effort::Best), Validation::Folds(2)),
+        (Recipe::new(Effort::Fast), Validation::Holdout(0.5)),
+        (Recipe::new(Effort::Fast), Validation::Folds(2)),
+        (Recipe::new(Effort::Best), Validation::Folds(2)),
         (race(1, 1000), Validation::Holdout(0.5)),
     ] {
         let training = Finished::run(uneven_noise(), &recipe, validation, &["linear", "ridge"]);
@@ -75,8 +75,7 @@ fn an_underconfident_ensemble_is_calibrated_and_explained() {
         _ => (rng::uniform(rng::draw(1, 0), row) > 0.5).to_string(),
     };
     let fixture = Fixture::new(&generate_csv(600, 1, cell), Task::Classification, "y");
-    let training =
-        Finished::run(fixture, &Recipe::current(Effort::Best), Validation::Folds(2), &["logistic"]);
+    let training = Finished::run(fixture, &Recipe::new(Effort::Best), Validation::Folds(2), &["logistic"]);
     let loss = |index| training.assessment(index).report().get("log_loss").unwrap();
     assert!(loss(1) < 0.7 * loss(0), "{:?}", [0, 1].map(loss));
 

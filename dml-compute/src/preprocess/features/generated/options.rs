@@ -28,8 +28,6 @@ pub(crate) struct GenerationOptions {
     /// `false` to try only [named codes](Self::is_named_code) as categories.
     pub(super) tries_all_integers: bool,
     pub(super) one_hot_size: usize,
-    /// `true` if the search oversamples the rare class of a binary target.
-    pub(super) keeps_rare_class: bool,
     /// The features that must not be inputs: a combination would bypass a monotone constraint, and would not carry
     /// over to later times.
     pub(super) excluded: Vec<String>,
@@ -44,16 +42,15 @@ impl GenerationOptions {
         }
         let count = |name: &str| params.int(name).max(0) as usize;
         let tries_all_integers = params.0.contains_key("integer_categories");
-        let is_automatic = !tries_all_integers && params.rules().generates_features && named_codes > 0;
+        let is_automatic = !tries_all_integers && named_codes > 0;
         let excluded = monotone_columns(params).map(|(name, _)| name).chain(params.time_column());
         Self {
             arithmetic: count("arithmetic_features"),
             crosses: count("category_crosses"),
-            sparse_crosses: if params.rules().has_sparse_crosses { count("category_crosses") } else { 0 },
+            sparse_crosses: count("category_crosses"),
             deviations: count("group_statistics"),
             integers: if is_automatic { MAX_NAMED_CODES } else { count("integer_categories") },
             tries_all_integers,
-            keeps_rare_class: params.rules().keeps_rare_classes,
             one_hot_size: count("one_hot_max_size"),
             excluded: excluded.map(String::from).collect(),
         }

@@ -89,17 +89,13 @@ pub(super) struct SearchSample {
 }
 
 impl SearchSample {
-    pub(super) fn read(
-        rows: &dyn Rows,
-        stopping: Option<StoppingSplit>,
-        keeps_rare_class: bool,
-    ) -> Result<Self, WorkError> {
+    pub(super) fn read(rows: &dyn Rows, stopping: Option<StoppingSplit>) -> Result<Self, WorkError> {
         let class_rows = rows.class_rows();
         let training_rows: u64 =
             rows.target().map_or_else(|| class_rows.iter().sum(), |moments| moments.count);
         let capacity = capacity(rows.width()) as f64;
         let share = capacity * chunk_step(rows) as f64 / training_rows.max(1) as f64;
-        let is_stratified = keeps_rare_class && class_rows.len() == 2;
+        let is_stratified = class_rows.len() == 2;
         let strata = Vec::from_iter(class_rows.iter().filter(|_| is_stratified).map(|rows| *rows as f64));
         let sample = Self::read_share(rows, stopping, share, &strata)?;
         // A bag or a trial has only some of the profiled rows.

@@ -50,7 +50,7 @@ pub(crate) fn generate(
     rows: &dyn Rows,
     stopping: Option<StoppingSplit>,
 ) -> Result<GeneratedColumns, WorkError> {
-    let sample = SearchSample::read(rows, stopping, options.keeps_rare_class)?;
+    let sample = SearchSample::read(rows, stopping)?;
     let mut residuals: Vec<_> = sample.classes.iter().map(|class| Residuals::new(&sample, *class)).collect();
     let mut sources = read_sources(pipeline, &sample);
     fit_additive_model(&mut sources, &mut residuals, rows)?;
