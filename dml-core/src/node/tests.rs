@@ -226,6 +226,12 @@ fn training(models: &[Plan], seed: u64) -> Training {
     Training { spec, priority: 0, stops: 0 }
 }
 
+/// Returns the search spaces of a study with the current recipe.
+fn spaces() -> Vec<study::Space> {
+    let fixed = crate::Recipe::default().apply(&Params::default());
+    vec![study::Space { kind: "tree".into(), fixed, dimensions: Default::default() }]
+}
+
 /// Returns a dataset and a training on it.
 fn dataset_and_training() -> (Body, Body) {
     (
@@ -234,12 +240,13 @@ fn dataset_and_training() -> (Body, Body) {
     )
 }
 
-/// Returns a node that holds a dataset and a training with these models.
+/// Returns a node that holds a dataset and a training with these models, whose survey has finished.
 fn node_with_training(models: &[Plan]) -> (TestNode, Digest, TrainingSpec) {
     let mut fixture = TestNode::new();
     fixture.create(Body::Dataset(sample_dataset(0)), "table");
     let training = training(models, 0);
     let id = fixture.create(Body::Training(training.clone()), "first");
+    fixture.step().expect("the survey");
     (fixture, id, training.spec)
 }
 

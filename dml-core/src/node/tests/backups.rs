@@ -68,8 +68,7 @@ fn an_overdue_unit_gets_one_backup_and_the_first_result_counts() {
 fn of_the_jobs_with_several_units_and_rounds_only_a_forecast_gets_backups() {
     for forecast in [None, Some(crate::ForecastOptions::new(7))] {
         from_both_nodes(|net, node| {
-            let mut recipe = Recipe::new(crate::Effort::Fast);
-            recipe.forecast.clone_from(&forecast);
+            let recipe = Recipe { forecast: forecast.clone(), ..Recipe::default() };
             let mut training = training(&[SINGLE_UNIT], 0);
             training.spec.models[0].params = recipe.apply(&training.spec.models[0].params);
             training.spec.prepare = Plan { rounds: 2, units: 2, fold: true };
@@ -155,7 +154,6 @@ fn a_later_scan_gives_each_worker_the_chunks_that_it_has_surveyed() {
     from_both_nodes(|net, node| {
         let mut training = training(&[SINGLE_UNIT], 0);
         training.spec.prepare.units = 3;
-        training.spec.models[0].params = Recipe::default().apply(&Params::default());
         net.create(1, Body::Training(training));
         for lease in ["a", "b", "c"].map(|name| take(net, node, name, 100)) {
             finish(net, node, lease, None);
@@ -180,7 +178,6 @@ fn a_new_owner_learns_from_the_leases_which_worker_has_which_chunks() {
     net.create(1, Body::Dataset(sample_dataset(0)));
     let mut training = training(&[SINGLE_UNIT], 0);
     training.spec.prepare.units = 3;
-    training.spec.models[0].params = Recipe::default().apply(&Params::default());
     net.create(1, Body::Training(training));
     let leases = ["a", "b", "c"].map(|name| (name, take(&mut net, 1, name, 100)));
     net.kill(1);
@@ -233,7 +230,6 @@ fn a_lease_that_a_renewal_has_brought_gets_a_backup_if_other_units_are_finished(
 fn survey_with_a_straggler(net: &mut TestCluster, node: u8) -> Ticket {
     let mut training = training(&[SINGLE_UNIT], 0);
     training.spec.prepare.units = 2;
-    training.spec.models[0].params = Recipe::default().apply(&Params::default());
     net.create(1, Body::Training(training));
     let [quick, _] = ["near", "far"].map(|name| take(net, node, name, 100));
     finish(net, node, quick, None);

@@ -233,7 +233,7 @@ fn scheduling_is_fair_across_owners_and_respects_priority() {
         training.spec.prepare = Plan { rounds: 1, units: 90, fold: true };
         let (id, _) = net.create(owner, Body::Training(training));
         assert_eq!(net.owners(id), [owner]);
-        id.child("prepare/0")
+        id.child("survey")
     };
     // One node owns one job, another owns two, and the worker claims from the third.
     let jobs = [(1, 1), (3, 2), (3, 3)].map(|(owner, seed)| make(&mut net, owner, seed, 0));
@@ -493,8 +493,8 @@ fn conflicting_results_are_counted_and_converge() {
     net.advance(8);
     assert!(net.nodes.values().map(Node::divergences).sum::<u64>() > 0, "the conflict is detected");
     net.assert_converged(2);
-    let prepare = id.child("prepare/0");
-    let kept = net.nodes[&1].catalog.job(&prepare).and_then(Job::result);
+    let survey = id.child("survey");
+    let kept = net.nodes[&1].catalog.job(&survey).and_then(Job::result);
     assert_eq!(kept, [1, 2].map(|n| Digest::of(&[n])).into_iter().min());
 }
 

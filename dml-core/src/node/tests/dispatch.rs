@@ -197,17 +197,10 @@ fn trial_is_abandoned_before_its_study_fails() {
     let strategy = study::Strategy::Random;
     let metric = "rmse".into();
     let search = SINGLE_UNIT;
-    let spec = StudySpec {
-        training,
-        spaces: Vec::new(),
-        strategy,
-        trials: 1,
-        reduction: 4,
-        metric,
-        keep: 1,
-        search,
-    };
+    let spec =
+        StudySpec { training, spaces: spaces(), strategy, trials: 1, reduction: 4, metric, keep: 1, search };
     let study = fixture.create(Body::Study(Study { spec: spec.clone(), priority: 0, stops: 0 }), "study");
+    fixture.step().expect("the survey");
     fixture.step().expect("the preparation");
     for lost in 0..2 * MAX_LOST_LEASES {
         let work = fixture.claim(1);
@@ -341,7 +334,7 @@ fn jobs_alternate_by_priority_then_locality() {
         training.priority = priority;
         training.spec.prepare = many;
         training.spec.problem.dataset = sample_dataset(dataset).id();
-        fixture.create(Body::Training(training), "t").child("prepare/0")
+        fixture.create(Body::Training(training), "t").child("survey")
     };
     let [near, far] = [1, 0].map(|dataset| make(&mut fixture, dataset, 0));
     let next = |fixture: &mut TestNode| {

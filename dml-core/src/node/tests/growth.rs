@@ -41,8 +41,8 @@ fn write(node: &mut Node, disk: &mut BTreeMap<Digest, Record>, request: Request)
 
 #[test]
 fn archived_jobs_equal_those_on_disk_also_after_a_restart() {
-    let first_recipe = training(&[SINGLE_UNIT; 2], 0);
-    let mut best = first_recipe.clone();
+    let fast = training(&[SINGLE_UNIT; 2], 0);
+    let mut best = fast.clone();
     best.spec.validation = Validation::Folds(3);
     best.spec
         .models
@@ -50,7 +50,7 @@ fn archived_jobs_equal_those_on_disk_also_after_a_restart() {
         .for_each(|model| model.params = Recipe::new(Effort::Best).apply(&model.params));
     let spec = StudySpec {
         training: training(&[], 0).spec,
-        spaces: Vec::new(),
+        spaces: spaces(),
         strategy: study::Strategy::Random,
         trials: 1,
         reduction: 4,
@@ -59,7 +59,7 @@ fn archived_jobs_equal_those_on_disk_also_after_a_restart() {
         search: SINGLE_UNIT,
     };
     for (body, failing) in [
-        (Body::Training(first_recipe), ""),
+        (Body::Training(fast), ""),
         (Body::Training(best.clone()), ""),
         (Body::Training(best), "fit/0/1"),
         (Body::Study(Study { spec, priority: 0, stops: 0 }), ""),

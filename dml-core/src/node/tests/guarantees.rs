@@ -208,14 +208,14 @@ fn a_job_and_its_replicas_go_only_to_nodes_with_its_level() {
 }
 
 #[test]
-fn an_unknown_recipe_gets_no_jobs() {
+fn a_retired_or_unknown_recipe_gets_no_jobs() {
     let mut net = TestCluster::new(1);
     net.create(1, table(0));
-    let mut later = training(&[SINGLE_UNIT], 0);
-    later.spec.models[0]
-        .params
-        .0
-        .insert("dml.recipe".into(), Value::Int(i64::from(crate::recipe::VERSION) + 1));
-    let (id, _) = net.create(1, Body::Training(later));
-    assert_eq!(net.nodes[&1].catalog.resource_records(id), [id]);
+    for version in [crate::recipe::VERSION - 1, crate::recipe::VERSION + 1] {
+        let mut other = training(&[SINGLE_UNIT], 0);
+        other.spec.models[0].params.0.insert("dml.recipe".into(), Value::Int(version.into()));
+        let (id, _) = net.create(1, Body::Training(other));
+        assert_eq!(net.nodes[&1].catalog.resource_records(id), [id]);
+        assert!(!net.nodes[&1].is_unfinished(id));
+    }
 }

@@ -36,10 +36,11 @@ fn finished_units_are_replicated_in_groups_and_resent_without_the_earlier_ones()
     for body in [prediction(Digest::MIN, LARGE.units), Body::Training(training(&[LARGE], 0))] {
         let mut net = TestCluster::new(2);
         net.create(1, Body::Dataset(sample_dataset(0)));
-        let has_prepare_job = body.as_job().is_none();
+        // A fit follows the survey and the preparation.
+        let scans = if body.as_job().is_none() { 2 } else { 0 };
         net.create(1, body);
         net.advance(3);
-        if has_prepare_job {
+        for _ in 0..scans {
             finish_unit(&mut net);
         }
         let job = finish_unit(&mut net).slot.job;

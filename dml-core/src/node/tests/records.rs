@@ -33,7 +33,7 @@ fn a_training_and_its_first_jobs_are_one_write() {
     fixture.create(Body::Dataset(sample_dataset(0)), "t");
     let (_, effects) = fixture.send(create());
     let [Effect::Persist { write: 2, records }] = effects.as_slice() else { panic!("{effects:?}") };
-    let mut ids = vec![training.spec.id(), training.spec.id().child("prepare/0")];
+    let mut ids = vec![training.spec.id(), training.spec.id().child("survey")];
     ids.sort_unstable();
     assert_eq!(records.iter().map(|(id, _)| *id).collect::<Vec<_>>(), ids);
     assert_eq!(
@@ -309,13 +309,13 @@ fn deleted_training_loses_its_jobs_and_can_be_recreated() {
     );
     assert_eq!(fixture.refusal(success_report(lease)), not_found("job", lease.slot.job));
     fixture.create(Body::Training(training(&[SINGLE_UNIT], 0)), "again");
-    let prepare = spec.jobs_of(id, 0)[0];
+    let survey = spec.jobs_of(id, 0)[0];
     assert_eq!(
-        [id, prepare].map(|id| fixture.node.record(&id).expect("the entry exists").life),
+        [id, survey].map(|id| fixture.node.record(&id).expect("the entry exists").life),
         [3, 1],
         "a child is removed with its root"
     );
-    assert_eq!(fixture.step().map(|lease| lease.slot.job), Some(prepare));
+    assert_eq!(fixture.step().map(|lease| lease.slot.job), Some(survey));
 }
 
 #[test]

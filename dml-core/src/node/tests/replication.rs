@@ -206,7 +206,7 @@ fn jobs_are_replicated_with_their_training() {
         assert_eq!(net.request(1, Request::Delete { id, name: None }), Response::Done);
         // Nodes that hold the tombstone receive the new generation like any other change.
         net.create(1, training);
-        let lacks = |node: &Node| node.catalog.job(&id.child("prepare/0")).is_none();
+        let lacks = |node: &Node| node.catalog.job(&id.child("survey")).is_none();
         assert!(!net.nodes.values().any(lacks), "training {seed}: a replica lacks its job");
     }
 }

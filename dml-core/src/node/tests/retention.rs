@@ -287,7 +287,7 @@ fn a_resource_that_outlives_a_prune_keeps_what_it_depends_on() {
         let (dataset, training) = dataset_and_training();
         let spec = StudySpec {
             training: TrainingSpec { models: Vec::new(), ..training.as_training().unwrap().spec.clone() },
-            spaces: Vec::new(),
+            spaces: spaces(),
             strategy: study::Strategy::Random,
             trials: 1,
             reduction: 1,

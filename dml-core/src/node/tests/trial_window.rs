@@ -1,17 +1,13 @@
 //! Tests of the scheduling of a study whose trials have a sliding window.
 
 use super::{net::TestCluster, *};
-use crate::{
-    recipe::{Effort, Recipe},
-    resources::WorkerResources,
-};
+use crate::resources::WorkerResources;
 
 /// Returns a study by TPE of which `window` trials can run at once.
-fn tpe_study(version: u32, trials: u32, window: u32) -> Body {
-    let fixed = Recipe { version, ..Recipe::new(Effort::Default) }.apply(&Params::default());
+fn tpe_study(trials: u32, window: u32) -> Body {
     let spec = StudySpec {
         training: training(&[], 0).spec,
-        spaces: vec![study::Space { kind: "kind".into(), fixed, dimensions: Default::default() }],
+        spaces: spaces(),
         strategy: study::Strategy::Tpe,
         trials,
         reduction: 4,
@@ -66,7 +62,7 @@ fn assert_units(work: &[Assignment], expected: core::ops::Range<u32>) {
 
 #[test]
 fn a_slow_trial_holds_up_only_the_trials_beyond_its_window() {
-    let (mut net, first) = start(1, tpe_study(5, 30, 12));
+    let (mut net, first) = start(1, tpe_study(30, 12));
     assert_units(&first, 0..12);
     assert!(first.iter().all(|assignment| assignment.progress.units.is_empty()));
 
@@ -95,7 +91,7 @@ fn a_slow_trial_holds_up_only_the_trials_beyond_its_window() {
 
 #[test]
 fn a_finished_trial_wakes_a_claim_that_waits_at_another_node() {
-    let (mut net, first) = start(3, tpe_study(5, 30, 12));
+    let (mut net, first) = start(3, tpe_study(30, 12));
     let ticket = send_claim(&mut net, 3, 20_000);
     assert!(!net.replies.contains_key(&ticket));
     finish(&mut net, &first[..1]);
@@ -104,7 +100,7 @@ fn a_finished_trial_wakes_a_claim_that_waits_at_another_node() {
 
 #[test]
 fn an_adopted_trial_gets_no_backup_before_the_trials_that_it_needs() {
-    let (mut net, first) = start(1, tpe_study(5, 13, 12));
+    let (mut net, first) = start(1, tpe_study(13, 12));
     finish(&mut net, &first[1..]);
     let resources = WorkerResources { slots: 1, speed: Some(100), ..WorkerResources::default() };
     let resources = WorkerResources { level: Some(crate::level::FeatureLevel::CURRENT), ..resources };
@@ -126,17 +122,8 @@ fn an_adopted_trial_gets_no_backup_before_the_trials_that_it_needs() {
 }
 
 #[test]
-fn recipe_4_waits_for_the_whole_batch() {
-    let (mut net, batch) = start(1, tpe_study(4, 30, 4));
-    assert_units(&batch, 0..4);
-    assert_eq!(batch[0].spec.plan, Plan { rounds: 8, units: 4, fold: true });
-    finish(&mut net, &batch[..3]);
-    assert_units(&claim_all(&mut net, 1), 0..0);
-}
-
-#[test]
 fn a_long_study_has_rounds_of_bounded_size() {
-    let (_, first) = start(1, tpe_study(5, 2_500, 12));
+    let (_, first) = start(1, tpe_study(2_500, 12));
     assert_units(&first, 0..12);
     assert_eq!(first[0].spec.plan, Plan { rounds: 3, units: 834, fold: true });
 }
