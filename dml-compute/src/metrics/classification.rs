@@ -5,7 +5,7 @@ use ndarray::ArrayView1;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Metrics, RocCurve, Weight,
+    Metrics, Weight,
     auc::{ScoreHistogram, set_roc_auc},
     confusion::ConfusionCounts,
     interval,
@@ -104,13 +104,6 @@ impl ClassificationTally {
         let histograms = self.roc.iter().map(|roc| (roc, roc.totals().map(Weight::unweighted)));
         set_roc_auc(&mut metrics, histograms, has_enough_rows);
         metrics
-    }
-
-    /// Returns the ROC curves, labeled with `labels`.
-    pub(super) fn curves(&self, labels: &[String]) -> Vec<RocCurve> {
-        let first = if self.roc.len() == 1 { 1 } else { 0 };
-        let curves = self.roc.iter().zip(labels.iter().skip(first));
-        curves.filter_map(|(roc, class)| roc.curve(class)).collect()
     }
 }
 

@@ -85,8 +85,7 @@ pub use rare_class::detects_rare_class;
 pub(crate) use rare_class::probability_warning;
 pub use regression::RegressionTally;
 pub use report::{
-    Confusion, MAX_CONFUSION, Metrics, Report, compare, leaderboard_columns, primary, rank, ranking,
-    tie_breaker,
+    Confusion, MAX_CONFUSION, Metrics, Report, compare, leaderboard_columns, primary, rank, tie_breaker,
 };
 pub(crate) use resolution::{MAX_FULL_SCORES, ScoreResolution};
 pub use sample::PredictionSample;
@@ -147,14 +146,6 @@ impl Tally {
             (Self::Regression(tally), Self::Regression(next)) => tally.add(next),
             (Self::Classification(_), Self::Regression(_))
             | (Self::Regression(_), Self::Classification(_)) => {}
-        }
-    }
-
-    /// Returns the ROC curves, labeled with `labels`. Empty for regression.
-    pub(crate) fn curves(&self, labels: &[String]) -> Vec<RocCurve> {
-        match self {
-            Self::Classification(tally) => tally.curves(labels),
-            Self::Regression(_) => Vec::new(),
         }
     }
 

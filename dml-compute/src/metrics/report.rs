@@ -11,10 +11,7 @@ use dml_core::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{
-    classification::MAX_AUC_CLASSES,
-    interval::{self, Interval},
-};
+use super::interval::{self, Interval};
 
 /// Maximum number of classes for which a confusion matrix is reported.
 pub const MAX_CONFUSION: usize = 100;
@@ -33,19 +30,6 @@ pub(super) fn primary_metric(task: Task) -> Metric {
     match task {
         Task::Classification => Accuracy,
         Task::Regression => Rmse,
-    }
-}
-
-/// Returns the metrics by which models can be ranked, given the task and class count. The primary one is
-/// first. A training has [more](super::ranking_metrics).
-pub fn ranking(task: Task, classes: usize) -> &'static [&'static str] {
-    const CLASSIFICATION: &[&str] =
-        &[Accuracy.name(), BalancedAccuracy.name(), MacroF1.name(), LogLoss.name(), RocAuc.name()];
-    const REGRESSION: &[&str] = &[Rmse.name(), Mae.name(), R2.name()];
-    match task {
-        Task::Classification if classes > MAX_AUC_CLASSES => &CLASSIFICATION[..4],
-        Task::Classification => CLASSIFICATION,
-        Task::Regression => REGRESSION,
     }
 }
 

@@ -37,9 +37,11 @@ pub(super) struct RecipeRequest<'a> {
 impl RecipeRequest<'_> {
     /// Merges the options with the recipe in the hyperparameters. The options take precedence.
     pub(super) fn resolve(&self, target: Option<&Column>) -> Result<Recipe, PlanError> {
-        let carried = self.params.iter().filter_map(|params| carried_recipe(params).transpose());
-        let carried = carried.collect::<Result<Vec<_>, _>>()?;
-        let mut merged = carried.into_iter().map(|recipe| self.merge(recipe, target));
+        self.params.iter().try_for_each(|params| check_reserved_names(params))?;
+        let carrying = self.params.iter().filter(|params| params.provenance().has_recipe);
+        // The options of a recipe of any version carry over to the current one.
+        let carried = carrying.map(|params| Recipe { version: VERSION, ..Recipe::from_params(params) });
+        let mut merged = carried.map(|recipe| self.merge(recipe, target));
         if let Some(recipe) = merged.next() {
             if merged.any(|other| other != recipe) {
                 let detail = format!(
@@ -135,16 +137,15 @@ fn bad_recipe(detail: String) -> PlanError {
     PlanError::new(ErrorCode::BadRecipe, detail)
 }
 
-/// Returns the current recipe with the options among a model's hyperparameters, if they hold a recipe of any version.
-/// Rejects reserved entries that a response would not contain.
-fn carried_recipe(params: &Params) -> Result<Option<Recipe>, PlanError> {
-    let mut stored = Recipe::from_params(params);
-    stored.version = stored.version.min(VERSION);
-    let expected = stored.apply(&Params::default());
+/// Rejects the reserved entries among a model's hyperparameters that a response would not contain.
+fn check_reserved_names(params: &Params) -> Result<(), PlanError> {
+    let mut recipe = Recipe::from_params(params);
+    recipe.version = recipe.version.min(VERSION);
+    let expected = recipe.apply(&Params::default());
     let mut reserved = params.0.iter().filter(|(name, _)| name.starts_with(PREFIX));
     match reserved.find(|(name, value)| expected.0.get(*name) != Some(value)) {
         Some((name, _)) => Err(reserved_name(name)),
-        None => Ok((!expected.0.is_empty()).then_some(Recipe { version: VERSION, ..stored })),
+        None => Ok(()),
     }
 }
 
@@ -297,4 +298,52 @@ pub(super) fn check_supports_weights(engine: &Engine, kind: &str, task: Task) ->
         supported.join(", ")
     );
     Err(PlanError::new(ErrorCode::BadWeight, detail))
+}
+
+#[cfg(test)]
+mod tests {
+    use dml_core::TrainingSpec;
+    use serde_json::{Value as Json, json};
+
+    use super::*;
+    use crate::{
+        MemoryInputs, Registry,
+        plan::TrainingRequest,
+        table::{ReadOptions, TableReader},
+    };
+
+    fn plan(mut request: Json) -> Result<TrainingSpec, PlanError> {
+        let rows = (0..100).map(|row| format!("{row},{},{}\n", 1 + row % 3, 2 * row));
+        let table = format!("x,w,y\n{}", String::from_iter(rows));
+        let mut chunks = Vec::new();
+        let summary = TableReader::new(ReadOptions::default()).read(table.as_bytes(), &mut chunks).unwrap();
+        let dataset = MemoryInputs::default().put_table(&chunks, summary.columns);
+        request["dataset"] = json!("table");
+        request["target"] = json!("y");
+        let request: TrainingRequest = serde_json::from_value(request).unwrap();
+        request.plan(&Engine::new(Registry::default()), &dataset)
+    }
+
+    #[test]
+    fn copied_hyperparameters_of_any_recipe_carry_their_options_to_the_current_one() {
+        let copied = |version: u32| {
+            plan(json!({"models": [{"kind": "ridge", "params": {"dml.recipe": version, "dml.weight": "w"}}]}))
+        };
+        let expected = plan(json!({"models": [{"kind": "ridge"}], "weight": "w"})).unwrap();
+        for version in 2..=VERSION {
+            assert_eq!(copied(version).unwrap(), expected);
+        }
+        assert!(copied(VERSION + 1).unwrap_err().to_string().contains("dml.recipe"));
+    }
+
+    #[test]
+    fn a_request_that_leaves_nothing_to_a_default_gets_the_current_recipe() {
+        let expected = plan(json!({"models": [{"kind": "ridge"}]})).unwrap();
+        let complete = json!({
+            "models": [{"kind": "ridge", "params": expected.models[0].params.hyperparameters()}],
+            "task": "regression", "features": ["x", "w"], "validation": {"holdout": 0.2}, "seed": 0, "priority": 0,
+        });
+        assert_eq!(plan(complete).unwrap(), expected);
+        assert_eq!(expected.recipe().version, VERSION);
+    }
 }

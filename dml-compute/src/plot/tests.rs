@@ -23,9 +23,15 @@ fn classification() -> (Report, Curves) {
     };
     let mut p = Array2::from_shape_fn((300, 3), raw);
     p.rows_mut().into_iter().for_each(|mut row| row /= row.sum());
+    let scores = Scores::Probabilities(p);
+    let scoring = Scoring::new(Task::Classification, &labels, &Params::default());
+    let mut ranked = PartTally::new(&scoring);
+    for (row, class) in truth.iter().enumerate() {
+        ranked.record(&scoring, &scores, row, *class, Weight::unweighted(1));
+    }
+    let curves = Curves { roc: scoring.summarize(vec![ranked]).roc, ..Curves::default() };
     let mut tally = Tally::new(Task::Classification, 3);
-    tally.record(&Scores::Probabilities(p), truth.view());
-    let curves = Curves { roc: tally.curves(&labels), ..Curves::default() };
+    tally.record(&scores, truth.view());
     (Metrics::summarize(&[tally.metrics()], &labels), curves)
 }
 

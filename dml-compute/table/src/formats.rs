@@ -93,14 +93,7 @@ impl InputFormats {
         self.restricted_to(|name| self.columns[name] != ValueFormat::in_utc())
     }
 
-    /// Returns the formats as release 0.3.0 found them, which did not record UTC offsets.
-    #[doc(hidden)]
-    pub fn without_utc_offsets(&self) -> Self {
-        let unnamed = self.without_time_zones();
-        unnamed.restricted_to(|name| unnamed.columns[name] != ValueFormat::with_utc_offsets())
-    }
-
-    /// Returns the formats as release 0.4.0 found them, which recorded a time zone only as UTC offsets.
+    /// Returns the formats with plain UTC offsets in place of each named time zone.
     #[doc(hidden)]
     #[must_use]
     pub fn without_time_zones(&self) -> Self {
