@@ -43,11 +43,7 @@ pub(crate) struct ValidationSet {
 pub(crate) struct ValidationLoss {
     loss: i128,
     /// The number of validation rows per class. For regression, a single count.
-    #[serde(rename = "held")]
     validation_rows: Vec<u64>,
-    /// The number of training rows.
-    #[serde(rename = "others")]
-    training_rows: u64,
 }
 
 /// The rule by which a fit chooses its [`ValidationSet`].
@@ -132,7 +128,6 @@ impl ValidationSet {
             let rows = first + block * ROWS_PER_BATCH..;
             for ((scores, is_held_out), row) in scores.chunks_exact(outputs).zip(is_held_out).zip(rows) {
                 if !is_held_out {
-                    tally.training_rows += 1;
                     continue;
                 }
                 let y = targets.y[row];
@@ -181,17 +176,6 @@ impl ValidationLoss {
         self.loss = self.loss.saturating_add(other.loss);
         self.validation_rows.resize(self.validation_rows.len().max(other.validation_rows.len()), 0);
         self.validation_rows.iter_mut().zip(&other.validation_rows).for_each(|(to, from)| *to += from);
-        self.training_rows += other.training_rows;
-    }
-
-    /// Returns true if there is at least one validation row.
-    pub(crate) fn has_rows(&self) -> bool {
-        self.validation_rows.iter().any(|&rows| rows > 0)
-    }
-
-    /// Returns true if no rows are left for training.
-    pub(crate) fn has_no_training_rows(&self) -> bool {
-        self.training_rows == 0
     }
 
     /// Returns the mean loss. `bounds` must be those that the loss was computed with. Sample weights have a mean

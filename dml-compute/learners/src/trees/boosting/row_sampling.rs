@@ -158,11 +158,6 @@ impl RowSampler {
         Ok(Some(Self { plan, seed: fit.seed, pilot, scores, trees: 0, class_factors }))
     }
 
-    /// Returns the approximate memory usage.
-    pub(crate) fn bytes(&self) -> usize {
-        size_of_val(&self.scores[..])
-    }
-
     /// Adds the fit's next trees to the raw scores of the pilot.
     pub(crate) fn add_trees(
         &mut self,

@@ -188,12 +188,6 @@ impl Histogram {
         add_all(&mut self.cells, &other.cells, -1);
     }
 
-    /// Returns this histogram minus another.
-    pub(crate) fn without(&self, other: &Self) -> Self {
-        let cells = self.cells.iter().zip(&other.cells).map(|(all, some)| all.wrapping_sub(*some));
-        Self { cells: cells.collect(), channels: self.channels }
-    }
-
     /// Returns the cells of one feature, in bin order.
     pub(crate) fn feature(&self, table: &BinnedTable, feature: usize) -> &[i64] {
         let at = |i: usize| table.bin_offsets[i] as usize * self.channels;

@@ -1,12 +1,11 @@
 //! Tests of rare classes, events and values, and of class weights.
 
 use dml_core::{Recipe, rng};
-use ndarray::s;
 
 use super::testing::{Workers, parse, run};
 use crate::{
-    Block, Moments, Predict,
-    testing::{MAX_SAMPLE_ROWS, block, noise, probabilities, values},
+    Block, Moments, Predict, Rows,
+    testing::{TestTable, block, noise, probabilities, values},
     trees::{Bins, bins::MAX_BINS},
 };
 
@@ -96,7 +95,7 @@ fn the_trees_follow_a_heavy_tail() {
     let predicted = values(run(&table, 0, &params, Workers::Steady).predict(&table.x));
     let error = (predicted - &table.y).pow2().mean().unwrap();
     // No model does better with equal-frequency bins than the mean of each.
-    let coarse = Bins::of(&table.x.slice(s![..MAX_SAMPLE_ROWS, ..]).to_owned(), MAX_BINS);
+    let coarse = Bins::of(&TestTable::new(&table, 1, 0).sample().unwrap().x, MAX_BINS);
     let mut targets = vec![Vec::new(); MAX_BINS];
     for (&x, &y) in table.x.iter().zip(&table.y) {
         targets[usize::from(coarse.bin(0, x))].push(y);
