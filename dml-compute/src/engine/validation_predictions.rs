@@ -135,7 +135,7 @@ impl ValidationPredictor {
         self.cross_fit.has_repeats
     }
 
-    /// Returns `true` if the training's weights or thresholds were fitted by another procedure than those used here.
+    /// Returns `true` if the training's weights or thresholds may differ from those used here, because its recipe is retired.
     pub fn has_other_choices(&self) -> bool {
         self.is_retired && self.cross_fit != CrossFit::default()
     }

@@ -7,7 +7,7 @@ use dml_core::{Metric, Task};
 use ndarray::ArrayView1;
 use serde::{Deserialize, Serialize};
 
-use super::{Weight, add_loss, classification::log_loss};
+use super::{Weight, classification::log_loss};
 use crate::learner::Scores;
 
 /// Training and test loss by number of steps, pooled over all folds.
@@ -53,7 +53,10 @@ impl LearningTally {
         let sum = &mut self.steps.entry(steps).or_default()[usize::from(is_test)];
         sum.rows += truth.len() as u64;
         sum.loss = match scores {
-            Scores::Values(_) => add_loss(sum.loss, scores, truth),
+            Scores::Values(values) => values
+                .iter()
+                .zip(truth)
+                .fold(sum.loss, |sum, (value, truth)| sum + (value - truth) * (value - truth)),
             Scores::Probabilities(p) => {
                 let true_class_probability =
                     |(p, class): (ArrayView1<f64>, &f64)| p.get(*class as usize).copied().unwrap_or(0.0);

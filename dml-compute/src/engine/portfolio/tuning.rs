@@ -172,8 +172,8 @@ pub(super) const MAX_UNRACED_ROWS: u64 = 600;
 /// The folds of effort `best` above that size, for a small table and for a larger one. A race refits its models instead
 /// of bagging them, so folds serve only to select.
 pub(super) const BEST_FOLDS: (u32, u32) = (5, 3);
-/// The numbers of rows, and of rows times features, from which a race has no decision tree and no forests. They cannot be
-/// sharded, so the models of such a table would otherwise depend on the size of the workers.
+/// The numbers of rows, and of rows times features, from which a race has no decision tree and no forests. They cannot
+/// keep their rows on disk, so the models of such a table would otherwise depend on the size of the workers.
 pub(super) const LARGE_TABLE: (u64, u64) = (2_000_000, 200_000_000);
 /// The maximum number of entrants per finalist.
 pub(super) const ENTRANTS_PER_FINALIST: f64 = 2.0;

@@ -68,7 +68,7 @@ impl Trainer {
         let job = self.fit_job(kind, &[], HOLDOUT);
         let model = self.run(&job);
         let work = Work::Evaluate { problem: self.fixture.problem.clone(), models: vec![(model, HOLDOUT)] };
-        let report = self.run(&job("evaluate", Plan { rounds: 1, units: 3, fold: true }, work));
+        let report = self.run(&super::job("evaluate", Plan { rounds: 1, units: 3, fold: true }, work));
         Assessment::from_json(&self.fixture.inputs.blob(report).unwrap()).unwrap().evaluation
     }
 
