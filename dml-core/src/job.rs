@@ -2,7 +2,7 @@
 //!
 //! Each work unit of a round is a deterministic function `unit(job, round, index, state) -> partial`. A reduce step,
 //! `fold(state, partials in index order) -> state`, ends the round. The partitioning of a job depends only on the data
-//! and the spec. The exception is the number of row shards, which never changes a result.
+//! and the spec.
 //!
 //! The units of a round are independent, except that a study's trial may also read the results of earlier trials.
 
@@ -16,7 +16,6 @@ use crate::{
     id::Digest,
     injected_bugs::{self, Bug},
     lease::WorkUnit,
-    level::FeatureLevel,
     merge::{self, Merge},
     param::Params,
     recipe::Stage,
@@ -49,13 +48,6 @@ impl Plan {
     /// Creates a plan with one unit per round, for work that is sequential or too small to distribute.
     pub fn sequential(rounds: u32) -> Self {
         Self { rounds: rounds.max(1), units: 1, fold: true }
-    }
-
-    /// Creates the plan of a search job whose units are row shards. Its rounds are unlimited, because their number depends
-    /// on trials that are not chosen yet.
-    #[doc(hidden)]
-    pub fn sharded_search(shards: u32) -> Self {
-        Self { rounds: u32::MAX, units: shards, fold: true }
     }
 
     /// Creates a plan with `rounds` passes over all rows. Each unit covers consecutive chunks with about
@@ -106,7 +98,7 @@ pub struct LearningProblem {
 #[derive(Debug, Clone, PartialEq, PartialOrd, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Work {
-    /// Computes statistics of the training rows, from which each model derives its preprocessing.
+    /// The statistics of the training rows in a stored training of recipe 1. It cannot run.
     Prepare {
         /// The learning problem.
         problem: LearningProblem,
@@ -121,7 +113,7 @@ pub enum Work {
         problem: LearningProblem,
         /// The train/test split.
         split: Split,
-        /// The result of the `Prepare` job for the same split.
+        /// The result of the [`Stage::Profile`] of the same split.
         prepared: Digest,
         /// The name of the algorithm.
         kind: String,
@@ -144,7 +136,7 @@ pub enum Work {
     Search {
         /// The study's specification.
         study: StudySpec,
-        /// The results of the `Prepare` jobs for the validation splits.
+        /// The result of the [`Stage::Profile`] of each validation split.
         prepared: Vec<Digest>,
     },
     /// Predicts every row of a dataset.
@@ -178,26 +170,6 @@ impl Work {
             Self::Evaluate { models, .. } => models.iter().map(|(model, _)| *model).collect(),
             Self::Search { prepared, .. } => prepared.clone(),
             Self::Predict { model, .. } => alloc::vec![*model],
-        }
-    }
-
-    /// Returns the feature level that is needed to run the job. See [`Params::feature_level`].
-    pub fn feature_level(&self) -> FeatureLevel {
-        match self {
-            Self::Fit { params, .. } => params.feature_level(),
-            Self::Search { study, .. } => study.feature_level(),
-            Self::Prepare { .. } | Self::Evaluate { .. } | Self::Predict { .. } => FeatureLevel::FIRST,
-        }
-    }
-
-    /// Returns `true` if the job's plan may depend on the memory of the workers.
-    pub(crate) fn can_be_resharded(&self) -> bool {
-        match self {
-            Self::Fit { params, .. } => params.rules().adapts_to_memory,
-            Self::Search { study, .. } => {
-                study.spaces.first().is_some_and(|space| space.fixed.rules().adapts_to_memory)
-            }
-            Self::Prepare { .. } | Self::Evaluate { .. } | Self::Predict { .. } => false,
         }
     }
 
@@ -244,15 +216,9 @@ impl JobSpec {
         }
     }
 
-    /// Returns `true` for the search job of a study if its work units are row shards instead of trials.
-    #[doc(hidden)]
-    pub fn is_sharded_search(&self) -> bool {
-        matches!(self.work, Work::Search { .. }) && self.plan == Plan::sharded_search(self.plan.units)
-    }
-
-    /// Returns `true` if the specs differ at most in their sharding.
+    /// Returns `true` if the specs differ at most in a plan that does not affect the result.
     fn has_same_result(&self, other: &Self) -> bool {
-        self.work.can_be_resharded() && self.work == other.work
+        self.work.may_be_sharded() && self.work == other.work
     }
 }
 
@@ -390,12 +356,13 @@ impl Merge for Job {
     /// left out a model that failed on only one side of a partition. Unless the generations of their records decide,
     /// the spec with the lexicographically smaller JSON wins on every node, together with its progress.
     ///
-    /// Of two shardings of the same work, a finished one wins, and otherwise the finer one, which needs less memory.
+    /// Of two plans for the same work, a finished one wins, and otherwise the smaller one, which is not sharded.
     fn merge(&mut self, other: Self) -> bool {
         if self.spec != other.spec {
             let json = |spec: &JobSpec| serde_json::to_vec(spec).expect("specs have string keys");
+            let rank = |job: &Self| (job.is_finished(), Reverse(job.spec.plan));
             let changed = match self.spec.has_same_result(&other.spec) {
-                true => (other.is_finished(), other.spec.plan) > (self.is_finished(), self.spec.plan),
+                true => rank(&other) > rank(self),
                 false => json(&other.spec) < json(&self.spec),
             };
             if changed {
@@ -404,8 +371,8 @@ impl Merge for Job {
             return changed;
         }
         let mut changed = self.progress.merge(other.progress);
-        if self.is_finished() && self.spec.work.can_be_resharded() {
-            // A finer sharding discards a failure, so keeping it here would make the order of merges matter.
+        if self.is_finished() && self.spec.work.may_be_sharded() {
+            // A smaller plan discards a failure, so keeping it here would make the order of merges matter.
             return self.failure.take().is_some() || changed;
         }
         if let Some(theirs) = other.failure

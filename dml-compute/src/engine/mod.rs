@@ -6,17 +6,15 @@
 //!
 //! | work | partial result | result |
 //! |---|---|---|
-//! | prepare | a [`Profile`](crate::preprocess::prepare::Profile) | the merged profile |
 //! | fit | specific to the algorithm | a [`Model`] in its native format |
 //! | a [stage](dml_core::recipe::Stage) of a recipe | depends on the stage | a [`Survey`], a profile, a [`Selection`] or a model |
-//! | evaluate | each model's statistics on its test rows | an [`Evaluation`] or [`Assessment`] as JSON |
+//! | evaluate | each model's statistics on its test rows | an [`Assessment`] as JSON |
 //! | search | trials of a study, as a [`History`] | all trials |
 //! | predict | the predictions for some chunks, as a chunk | the partial results in order |
 
 use std::time::Duration;
 
-use dml_core::{Body, Dataset, IntervalCoverage, JobKind, JobSpec, Params, Plan, Training, Value, Work};
-use rayon::prelude::*;
+use dml_core::{Body, Dataset, IntervalCoverage, JobKind, JobSpec, Params, Plan, Training, Work};
 
 mod cache;
 mod estimate;
@@ -70,7 +68,6 @@ pub use inputs::{Inputs, MemoryInputs};
 pub(crate) use packed_chunk::PackedChunk;
 pub use portfolio::default_folds;
 pub(crate) use portfolio::portfolio_folds;
-use prepare::Scan;
 pub use prepare::Survey;
 pub use problem::{
     MIN_ROWS, ProblemError, check_problem, default_task, max_folds, missing_column_hint, shape,
@@ -88,7 +85,6 @@ pub use sparse::SparseFeatures;
 pub use splits::holdout_fit::HoldoutFit;
 use stage::{StageRunner, unknown_stage};
 use study::StudyRunner;
-pub use study::{ShardedSearch, TrialFit};
 pub use unit_rows::UnitRows;
 #[doc(hidden)]
 pub use validation_predictions::ValidationPredictor;
@@ -175,7 +171,7 @@ impl Engine {
         &self.registry
     }
 
-    /// Partitions a prepare job into work units.
+    /// Partitions a survey or a profile into work units.
     pub fn plan_prepare(&self, dataset: &Dataset) -> Plan {
         plan_by_cells(dataset, CELLS_PER_UNIT)
     }
@@ -183,21 +179,6 @@ impl Engine {
     /// Partitions a fit into rounds and work units. `params` must be complete; see [`Registry::check`].
     pub fn plan_fit(&self, kind: &str, params: &Params, shape: &Shape) -> Result<Plan, AlgorithmError> {
         Ok(self.registry.get(kind)?.plan(params, shape))
-    }
-
-    /// Partitions a fit that may be stopped early into rounds of about equal progress. Sharding is disabled,
-    /// because a sharded round is only part of an iteration.
-    pub fn plan_incremental(
-        &self,
-        kind: &str,
-        params: &Params,
-        shape: &Shape,
-    ) -> Result<Plan, AlgorithmError> {
-        let mut params = params.clone();
-        if let Some(shards) = params.0.get_mut("shards") {
-            *shards = Value::Int(1);
-        }
-        self.plan_fit(kind, &params, shape)
     }
 
     /// Partitions an evaluation into work units.
@@ -224,7 +205,6 @@ impl Engine {
         let dataset = inputs.dataset(job.work.dataset())?;
         match kind {
             _ if job.work.is_forecast() => forecast::unit(job, index, state, inputs),
-            JobKind::Prepare => Scan::new(job, &dataset, inputs)?.profile_unit(None, index),
             JobKind::Fit => self.fit_unit(job, round, index, state, inputs),
             JobKind::Stage { stage, recipe, .. } => {
                 StageRunner { engine: self, job, stage, recipe, inputs }.unit(round, index, state)
@@ -232,9 +212,6 @@ impl Engine {
             JobKind::Evaluate { problem, models, .. } => {
                 let unit = UnitRows::new(&job.plan, index, dataset.chunks.len());
                 Evaluator::new(&self.registry, &dataset, problem, models, inputs)?.unit(&unit)
-            }
-            JobKind::Search { .. } if job.is_sharded_search() => {
-                ShardedSearch::from_state(state)?.unit(self, index, inputs)
             }
             JobKind::Search { study, prepared, .. } => {
                 let search = StudyRunner { engine: self, study, prepared, dataset: &dataset, inputs };
@@ -307,9 +284,6 @@ impl Engine {
                 why: "its work units cannot be abandoned".into(),
             });
         };
-        if job.is_sharded_search() {
-            return Ok(ShardedSearch::abandon_unit());
-        }
         Ok(study::abandon_unit(study, &job.plan, round, index, &decode_history(state)?).to_bytes())
     }
 
@@ -329,10 +303,6 @@ impl Engine {
         let done = |state| RoundOutcome { state, finished: true };
         match kind {
             _ if job.work.is_forecast() => forecast::reduce(job, state, partials, inputs),
-            JobKind::Prepare => {
-                let dataset = inputs.dataset(job.work.dataset())?;
-                Scan::new(job, &dataset, inputs)?.profile_reduce(None, partials).map(done)
-            }
             JobKind::Fit => {
                 let outcome = self.fit_reduce(job, round, state, partials, inputs)?;
                 self.calibrate_outcome(job, outcome, inputs)
@@ -344,11 +314,6 @@ impl Engine {
             JobKind::Evaluate { problem, models, .. } => {
                 let dataset = inputs.dataset(problem.dataset)?;
                 Evaluator::new(&self.registry, &dataset, problem, models, inputs)?.reduce(partials).map(done)
-            }
-            JobKind::Search { study, prepared, .. } if job.is_sharded_search() => {
-                let dataset = inputs.dataset(job.work.dataset())?;
-                let runner = StudyRunner { engine: self, study, prepared, dataset: &dataset, inputs };
-                ShardedSearch::from_state(state)?.reduce(&runner, partials)
             }
             JobKind::Search { study, .. } => {
                 study::reduce(study, &job.plan, round, decode_history(state)?, partials)
@@ -395,12 +360,7 @@ impl Engine {
             let units = 0..job.plan.units;
             let unit = |index| self.unit(job, round, index, state.as_deref(), inputs);
             let partials: Vec<Vec<u8>> = match job.work {
-                // Run units in parallel, as a worker does: one unit has too few chunks to use all threads.
-                Work::Prepare { .. } => {
-                    let results: Vec<_> = units.into_par_iter().with_max_len(1).map(unit).collect();
-                    results.into_iter().collect::<Result<_, _>>()?
-                }
-                Work::Search { ref study, .. } if study.window().is_some() && !job.is_sharded_search() => {
+                Work::Search { ref study, .. } if study.window().is_some() => {
                     let mut known = state.clone();
                     let mut partials = Vec::new();
                     for index in units {
@@ -411,7 +371,11 @@ impl Engine {
                     }
                     partials
                 }
-                Work::Fit { .. } | Work::Evaluate { .. } | Work::Search { .. } | Work::Predict { .. } => {
+                Work::Prepare { .. }
+                | Work::Fit { .. }
+                | Work::Evaluate { .. }
+                | Work::Search { .. }
+                | Work::Predict { .. } => {
                     let observed =
                         units.map(|index| unit(index).and_then(|partial| after_unit().map(|()| partial)));
                     observed.collect::<Result<_, _>>()?
@@ -432,8 +396,7 @@ impl Engine {
 
 /// Decodes a job. The error is retryable, because another worker may know the recipe.
 fn kind_of(job: &JobSpec) -> Result<JobKind<'_>, WorkError> {
-    let why = || format!("the job '{}' has a recipe of a later version: upgrade this worker", job.role);
-    job.work.kind().map_err(|_| WorkError::Unavailable(why()))
+    job.work.kind().map_err(|error| WorkError::Unavailable(error.to_string()))
 }
 
 fn check_partial_count(job: &JobSpec, partials: &[&[u8]]) -> Result<(), WorkError> {

@@ -69,7 +69,7 @@ impl SamplingPlan {
     pub(crate) fn new(params: &Params, rows: f64, classes: usize) -> Option<Self> {
         let needs_all_rows =
             ObjectiveKind::from_params(params).renews_leaves() || params.bool("linear_trend");
-        if !params.rules().samples_by_gradient || needs_all_rows {
+        if needs_all_rows {
             return None;
         }
         let rate = match params.float("gradient_sampling") {
@@ -156,11 +156,6 @@ impl RowSampler {
         let mut class_factors = Vec::from_iter(fit.rows.class_rows().into_iter().enumerate().map(factor));
         class_factors.resize(objective.classes(), 1.0);
         Ok(Some(Self { plan, seed: fit.seed, pilot, scores, trees: 0, class_factors }))
-    }
-
-    /// Returns the approximate memory usage.
-    pub(crate) fn bytes(&self) -> usize {
-        size_of_val(&self.scores[..])
     }
 
     /// Adds the fit's next trees to the raw scores of the pilot.
