@@ -2,11 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use axum::{Router, body::Body, routing::get};
+use axum::{Router, body::Body};
 use dml::{
     compute::{Engine, Registry},
     net::{
-        Client, ClientError, Db, Peer, Problem, Worker,
+        Client, ClientError, Db, Peer, Worker,
         link::Link,
         telemetry::{
             log_search::LogQuery,

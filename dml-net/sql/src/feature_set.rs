@@ -24,6 +24,7 @@ use crate::{
     over_limit,
     query::{PreparedQuery, ResultColumn},
     result::TypeEvidence,
+    syntax::tokenize,
     values::{RowBuffer, bind_row},
 };
 

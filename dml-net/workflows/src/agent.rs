@@ -7,7 +7,7 @@ use std::{
 };
 
 use dml_core::{
-    ErrorCode, WorkerResources,
+    WorkerResources,
     ledger::{Actor, Workflow},
     workflow::{Assignment, AttemptId, Claim, StopReason},
 };

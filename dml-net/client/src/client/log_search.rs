@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use dml_core::ErrorCode;
-use dml_net_protocol::{compile_once, format::parse_duration, problem::Problem, routes::LOG_SEARCH};
+use dml_net_protocol::{compile_once, format::parse_duration, routes::LOG_SEARCH};
 use dml_net_transport::telemetry::log_search::{LogQuery, LogResults};
 use hyper::header::{self, HeaderValue};
 use tokio::time::Instant;

@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use dml_core::{
     Digest, ErrorCode, Note, Scope,
-    ledger::{
-        DeploymentChange, Key, ModelVersion, MonitoringChange, Namespace, Operation, Reference, Selector,
-    },
+    ledger::{DeploymentChange, Key, ModelVersion, Namespace, Operation, Reference, Selector},
     serving::{DeploymentStatus, LatencyHistogram, Rates},
 };
 use dml_net_protocol::{

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use dml_compute::table::{
-    ALL_COLUMNS, BadRows, ERROR_COLUMN, InputSignature, OutputFormat, ReadOptions, RowDecoder, TableReader,
-    TimeSpellings, condense, find_columns, find_kept_columns,
+    ALL_COLUMNS, BadRows, InputSignature, OutputFormat, ReadOptions, RowDecoder, TableReader, TimeSpellings,
+    condense, find_columns, find_kept_columns,
 };
 use dml_core::{Chunk, Dataset, ErrorCode, Note, ledger::Item};
 use dml_net_client::link::Upload;

@@ -1,13 +1,9 @@
 //! Copies a model into the registry with its lineage, so that the version outlives its training.
 
 use bytes::Bytes;
-use dml_compute::{
-    Model,
-    import::{LibraryOutput, python},
-    model::drift::Baseline,
-};
+use dml_compute::{Model, import::python, model::drift::Baseline};
 use dml_core::{
-    Digest, ErrorCode, Note, Params, Recipe, RecordKind, Scope, Task,
+    Digest, ErrorCode, Note, Params, RecordKind, Scope, Task,
     ledger::{Annotations, Key, Namespace, Operation},
     training::State,
 };

@@ -20,7 +20,7 @@ use super::{
     Workflows, query,
     start::{self, bad_field, resolve},
 };
-use crate::{Requester, deployments::status::own_key, idempotency::IdempotencyKey, ledger::UserLedger};
+use crate::{Requester, deployments::status::own_key, idempotency::IdempotencyKey};
 
 #[compile_once]
 impl Workflows<'_> {

@@ -5,10 +5,7 @@ use axum::{
     http::{HeaderMap, header},
     response::{Html, IntoResponse, Response},
 };
-use dml_compute::{
-    Algorithm,
-    metrics::{Report, SegmentScores},
-};
+use dml_compute::{Algorithm, metrics::SegmentScores};
 use dml_net_protocol::{
     json::{CachedJson, Json},
     permission::Permission::{Read, Write},

@@ -16,7 +16,7 @@ use dml_net_protocol::{
     view::{AnnotationChange, DatasetDetails, NewModelVersion},
 };
 use dml_net_transport::rpc::OCTET_STREAM;
-use futures_util::{StreamExt, stream};
+use futures_util::stream;
 
 use super::{
     contents::{Contents, TrustedResource},
@@ -191,7 +191,7 @@ impl Replay<'_> {
         }
         let records = serde_json::to_vec(&SavedResource { root, jobs }).expect("records have string keys");
         let frames = [Bytes::from(records)].into_iter().chain(blobs.into_values()).flat_map(frame);
-        let body = Body::from_stream(stream::iter(frames).map(Ok::<_, Infallible>));
+        let body = Body::from_stream(stream::iter(frames.map(Ok::<_, Infallible>)));
         self.client.import_records(None, body).await?;
         Ok(())
     }
