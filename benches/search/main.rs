@@ -5,7 +5,7 @@
 //! line per function and seed. With a table, the objective is the validation error of gradient boosting. `-- serve
 //! TABLE TARGET` evaluates that objective for other programs, reading one line of JSON hyperparameters at a time.
 //!
-//! For `tpe`, BATCH is the size of the sliding window. `tpe_batches` waits for whole batches, as recipes 1 to 4 do.
+//! For `tpe`, BATCH is the size of the sliding window.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "the benchmark prints its results")]
 
 mod table;
@@ -98,11 +98,11 @@ fn placeholder_training(seed: u64) -> TrainingSpec {
 /// Runs a study and returns the lowest objective value that it finds.
 fn search(
     dimensions: BTreeMap<String, Dimension>,
-    (strategy, recipe, trials, batch): (Strategy, Option<&Recipe>, u32, u32),
+    (strategy, trials, batch): (Strategy, u32, u32),
     seed: u64,
     value: impl Fn(&Params) -> Result<f64, Box<dyn Error>>,
 ) -> Result<f64, Box<dyn Error>> {
-    let fixed = recipe.map_or_else(Params::default, |recipe| recipe.apply(&Params::default()));
+    let fixed = Recipe::new(Effort::Default).apply(&Params::default());
     let space = Space { kind: "function".into(), fixed, dimensions };
     let plan = Plan { rounds: trials.div_ceil(batch), units: batch, fold: true };
     let spec = StudySpec { strategy, ..study(placeholder_training(seed), space, trials, plan) };
@@ -141,19 +141,15 @@ fn main() -> Result<(), Box<dyn Error>> {
     let [strategy, trials, batch, seeds, table @ ..] = &args[..] else {
         return Err("usage: search STRATEGY TRIALS BATCH SEEDS [TABLE TARGET]".into());
     };
-    let recipe = (*strategy != "tpe_batches").then(|| Recipe::current(Effort::Default));
     let strategy = match *strategy {
         "random" => Strategy::Random,
         "latin_hypercube" => Strategy::LatinHypercube,
-        "tpe" | "tpe_batches" => Strategy::Tpe,
+        "tpe" => Strategy::Tpe,
         other => {
-            return Err(format!(
-                "unknown strategy '{other}': use tpe, tpe_batches, random or latin_hypercube"
-            )
-            .into());
+            return Err(format!("unknown strategy '{other}': use tpe, random or latin_hypercube").into());
         }
     };
-    let settings = (strategy, recipe.as_ref(), trials.parse()?, batch.parse::<u32>()?.max(1));
+    let settings = (strategy, trials.parse()?, batch.parse::<u32>()?.max(1));
     let seeds: u64 = seeds.parse()?;
     if let [csv, target] = table {
         let table = BoostingObjective::read(Path::new(csv), target)?;

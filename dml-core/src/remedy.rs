@@ -25,8 +25,6 @@ pub enum Remedy {
     TuneThreshold { positive: Option<String> },
     /// Use 5-fold cross-validation.
     CrossValidate,
-    /// Ask for the current recipe, instead of a stored result of an earlier one.
-    UseRecipe { version: u32 },
 }
 
 impl Remedy {
@@ -41,7 +39,6 @@ impl Remedy {
             Self::ValidateByGroup { .. } => "to validate on new values",
             Self::TuneThreshold { .. } => "to find more",
             Self::CrossValidate => "to evaluate on all rows",
-            Self::UseRecipe { .. } => "for the current procedure",
         }
     }
 
@@ -62,7 +59,6 @@ impl Remedy {
                 format!("; {purpose}, set the threshold option to f1 and the positive option to '{class}'")
             }
             Self::CrossValidate => format!("; {purpose}, use 5-fold cross-validation"),
-            Self::UseRecipe { version } => format!("; ask for recipe {version} to train it anew"),
         }
     }
 }

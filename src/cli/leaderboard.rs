@@ -75,7 +75,7 @@ pub(crate) fn evaluation_summary(task: Task, target: &str, report: &Report) -> S
 /// Returns a line to follow [`evaluation_summary`] if a forecaster's scores may not cover exactly the table's `rows`.
 pub(crate) fn scored_steps(params: &Params, report: &Report, rows: u64) -> String {
     let steps = counted(report.rows, "step");
-    match Recipe::from_params(params).and_then(|recipe| recipe.forecast) {
+    match Recipe::from_params(params).forecast {
         Some(options) if options.aggregate.is_some() => {
             format!("\nthe scores cover {steps}, each with the rows of one series and complete period")
         }

@@ -186,6 +186,7 @@ pub(crate) async fn train_within(
 pub(crate) fn outcome(training: &TrainingView) -> Result<(), CliError> {
     match training.state {
         State::Succeeded | State::Running | State::Queued => Ok(()),
+        State::Failed if training.best.is_some() => Err(CliError::failed("the training cannot finish")),
         State::Failed => Err(CliError::failed("no model could be trained")),
         State::Cancelled => Err(CliError::failed("the training was cancelled")
             .hint("repeat the `dml train` command to resume it")),

@@ -65,7 +65,6 @@ impl<'a> NotePrinter<'a> {
                 format!("add --threshold f1 --positive {}", quote(&class))
             }
             Remedy::CrossValidate => "use --folds 5".into(),
-            Remedy::UseRecipe { version } => format!("add --recipe {version}"),
         }
     }
 }

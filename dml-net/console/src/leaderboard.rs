@@ -20,9 +20,6 @@ const PLAIN_METRICS: [Metric; 2] = [Metric::Accuracy, Metric::Mae];
 /// How far the scale of the intervals reaches beyond that of the best model, in widths of that interval.
 const SCALE_REACH: f64 = 3.0;
 
-/// The first recipe that pools the predictions of all folds.
-const POOLING_RECIPE: u32 = 3;
-
 /// Renders the models of trainings that share a task and target. The first training determines the metrics.
 pub(super) fn render(trainings: &[TrainingView]) -> Markup {
     let Some(first) = trainings.first() else { return html! {} };
@@ -53,7 +50,8 @@ pub(super) fn render(trainings: &[TrainingView]) -> Markup {
             }
         }
     };
-    let is_pooled = |training: &TrainingView| training.recipe >= POOLING_RECIPE;
+    let is_pooled =
+        |training: &TrainingView| dml_core::recipe::Provenance::of_version(training.recipe).pools_metrics;
     html! {
         div.wide.ranking tabindex="0" { table.leaderboard {
             thead { tr {

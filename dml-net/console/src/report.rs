@@ -193,7 +193,7 @@ fn method(model: &ModelView, version: Option<&ModelVersionView>, training: Optio
             ("Training", of_training(|training| format::name(training.name.as_deref(), &training.id))),
             ("Validation", of_training(training_split)),
             ("Grouped by", training.and_then(|training| training.group.clone())),
-            ("Weighted by", Recipe::from_params(&model.params).and_then(|recipe| recipe.weight)),
+            ("Weighted by", Recipe::from_params(&model.params).weight),
             ("Ranked by", of_training(|training| training.ranked_by().into())),
             ("Effort", of_training(|training| training.effort.name().into())),
             ("Seed", of_training(|training| training.seed.to_string())),

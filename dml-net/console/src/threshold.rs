@@ -24,7 +24,7 @@ use crate::{
 pub(super) fn section(model: &ModelView, reference: &str, selected: Option<usize>) -> Markup {
     let Some(positive) = &model.positive else { return html! {} };
     let Some(curve) = model.thresholds.as_ref().filter(|curve| !curve.points.is_empty()) else {
-        return html! { p.muted { "To try other decision thresholds, open a model from a training with recipe 3 or later." } };
+        return html! { p.muted { "To try other decision thresholds, open a validated model of a training. An older one may have to be trained again." } };
     };
     let negative = model.classes.iter().flatten().find(|class| *class != positive).map_or("", String::as_str);
     let own = curve.points.iter().rposition(|point| point[0] <= model.threshold.unwrap_or(0.5));
@@ -34,7 +34,7 @@ pub(super) fn section(model: &ModelView, reference: &str, selected: Option<usize
         curve.points.iter().map(|point| cells(*point, curve.negatives, curve.positives)).collect();
     let for_script: Vec<String> = all.iter().map(|cells| cells.join("|")).collect();
     let cell = |index: usize| html! { span data-cell=(index) { (all[selected][index]) } };
-    let is_weighted = Recipe::from_params(&model.params).is_some_and(|recipe| recipe.weight.is_some());
+    let is_weighted = Recipe::from_params(&model.params).weight.is_some();
     html! {
         section #threshold data-points=(for_script.join(";")) {
             h2 { "Decision threshold" }

@@ -315,7 +315,6 @@ pub(super) fn word_remedy(remedy: Remedy) -> String {
             format!("with the threshold f1 and the positive class '{class}'")
         }
         Remedy::CrossValidate => "with 5-fold cross-validation".into(),
-        Remedy::UseRecipe { version } => format!("with recipe {version}"),
     };
     format!("train again {change}")
 }

@@ -1,6 +1,6 @@
-//! Finds the largest worker for a resource, and shards the jobs that it cannot hold.
+//! Finds the largest worker for a resource, and adapts the jobs that exceed its memory.
 
-use dml_core::{Body, Feature, JobRequirements, Requirements, Training, node::Request};
+use dml_core::{Body, JobRequirements, Requirements, node::Request};
 use dml_net_client::link::LinkError;
 use dml_net_protocol::{compile_once, view::NodeView};
 
@@ -35,12 +35,6 @@ impl Capacity {
         let (name, largest) = suitable.max_by_key(|(_, worker)| (worker.memory, worker.disk))?;
         Some(Self { worker: name.clone(), memory: largest.memory, threads, disk: largest.disk.unwrap_or(0) })
     }
-
-    /// Makes a sharded job reserve over half of the memory, so that a worker runs one of its units at a time. Two would
-    /// evict the cached shards, which every round would then read and bin again.
-    fn reserve_for_shards(&self, requirements: &mut JobRequirements, role: &str) {
-        requirements.set_estimate(role, requirements.of_job(role).memory.max(self.memory / 2 + 1));
-    }
 }
 
 #[compile_once]
@@ -53,59 +47,22 @@ impl WorkerState {
         Ok(workers.into_iter().filter(|worker| worker.active).collect())
     }
 
-    /// Returns the requirements of a resource's jobs. The fits and searches that exceed `capacity` keep their rows
-    /// on disk from recipe 5 on, or else are sharded from recipe 3 on, where that is possible. Other jobs may still exceed it.
+    /// Returns the requirements of a resource's jobs, and the disk cache in which boosting could keep the rows that exceed
+    /// the memory of `capacity`. It keeps them there if `capacity` has that much. Other jobs may still exceed the memory.
     pub async fn estimate_within(
         &self,
         body: &Body,
         declared: Requirements,
         capacity: &Capacity,
-    ) -> Result<JobRequirements, LinkError> {
-        let mut requirements = self.estimate(body, declared.clone(), capacity.threads).await?;
+    ) -> Result<(JobRequirements, u64), LinkError> {
+        let requirements = self.estimate(body, declared.clone(), capacity.threads).await?;
         if declared.memory > 0 || requirements.peak_memory() <= capacity.memory {
-            return Ok(requirements);
+            return Ok((requirements, 0));
         }
-        if body.feature_level() >= Feature::Assistance.level() {
-            let spilling = self.estimate_with(body, declared.clone(), capacity.threads, true).await?;
-            let mut adapted = requirements.clone();
-            if (1..=capacity.disk).contains(&adapted.spill_beyond(capacity.memory, &spilling)) {
-                return Ok(adapted);
-            }
-        }
-        let threads = capacity.threads as usize;
-        if let Body::Training(Training { spec, .. }) = body
-            && spec.rules().adapts_to_memory
-        {
-            let dataset = self.dataset(spec.problem.dataset).await?;
-            let sharded =
-                self.engine.memory_estimator(&dataset, threads).shard_training(spec, capacity.memory);
-            let plans = Vec::from_iter(sharded.models.iter().map(|model| model.plan));
-            let sharded = Body::Training(Training { spec: sharded, priority: 0, stops: 0 });
-            requirements = self.estimate(&sharded, declared, capacity.threads).await?;
-            for (index, plan) in plans.into_iter().enumerate() {
-                if plan != spec.models[index].plan {
-                    let role = format!("fit/{index}");
-                    requirements.set_sharded_plan(&role, plan);
-                    capacity.reserve_for_shards(&mut requirements, &role);
-                    // The last fit can have an estimate of its own.
-                    capacity.reserve_for_shards(
-                        &mut requirements,
-                        &format!("{role}/{}", spec.splits().len() - 1),
-                    );
-                }
-            }
-        } else if let Body::Study(study) = body
-            && study.spec.recipe().is_some_and(|recipe| recipe.rules().adapts_to_memory)
-        {
-            let dataset = self.dataset(study.spec.training.problem.dataset).await?;
-            let estimator = self.engine.memory_estimator(&dataset, threads);
-            if let Some((plan, bytes)) = estimator.shard_search(&study.spec, capacity.memory) {
-                requirements.set_sharded_plan("search", plan);
-                requirements.set_estimate("search", bytes);
-                capacity.reserve_for_shards(&mut requirements, "search");
-            }
-        }
-        Ok(requirements)
+        let spilling = self.estimate_with(body, declared, capacity.threads, true).await?;
+        let mut adapted = requirements.clone();
+        let disk = adapted.spill_beyond(capacity.memory, &spilling);
+        Ok((if disk <= capacity.disk { adapted } else { requirements }, disk))
     }
 }
 

@@ -206,7 +206,7 @@ impl UnitTask {
         let round = slot.round;
         inputs.check_interrupt()?;
         if let WorkUnit::Unit(unit) = slot.piece
-            && (GatherParticipant::can_share(&spec) || spec.is_sharded_search() && !is_abandoned)
+            && GatherParticipant::can_share(&spec)
         {
             let member = GatherParticipant {
                 shared: &shared,
@@ -216,11 +216,7 @@ impl UnitTask {
                 slot,
                 unit,
             };
-            let output = match spec.is_sharded_search() {
-                true => member.run_trial_rounds(state.as_deref()),
-                false => member.run_rounds(state.as_ref()),
-            };
-            if let Some(output) = output {
+            if let Some(output) = member.run_rounds(state.as_ref()) {
                 return Ok(output);
             }
         }

@@ -45,16 +45,15 @@ impl WorkerState {
         if let Some(training) = body.as_training() {
             let spec = &training.spec;
             requirements.set_estimate("prepare", estimator.prepare(spec));
-            if let Some(recipe) = spec.recipe() {
-                requirements.set_estimate("survey", estimator.survey(spec, &recipe));
-                requirements.set_estimate("sample", estimator.sample(spec));
-                if recipe.effort != Effort::Fast {
-                    requirements.set_estimate("select", estimator.select(spec));
-                }
-                let last = spec.splits().len() - 1;
-                for index in (0..spec.models.len()).filter(|_| spec.has_final_stage()) {
-                    requirements.set_estimate(&format!("fit/{index}/{last}"), estimator.finish(spec, index));
-                }
+            let recipe = spec.recipe();
+            requirements.set_estimate("survey", estimator.survey(spec, &recipe));
+            requirements.set_estimate("sample", estimator.sample(spec));
+            if recipe.effort != Effort::Fast {
+                requirements.set_estimate("select", estimator.select(spec));
+            }
+            let last = spec.splits().len() - 1;
+            for index in (0..spec.models.len()).filter(|_| spec.has_final_stage()) {
+                requirements.set_estimate(&format!("fit/{index}/{last}"), estimator.finish(spec, index));
             }
             for (index, model) in spec.models[..spec.candidate_count()].iter().enumerate() {
                 requirements.set_estimate(&format!("fit/{index}"), estimator.fit(spec, model));
@@ -62,9 +61,7 @@ impl WorkerState {
             }
         } else if let Some(study) = body.as_study() {
             requirements.set_estimate("prepare", estimator.prepare_study(&study.spec));
-            if let Some(recipe) = study.spec.recipe() {
-                requirements.set_estimate("survey", estimator.survey(&study.spec.training, &recipe));
-            }
+            requirements.set_estimate("survey", estimator.survey(&study.spec.training, &study.spec.recipe()));
             requirements.set_estimate("search", estimator.search(&study.spec));
         } else if let Some(JobSpec { role, work: Work::Predict { model, .. }, .. }) =
             body.as_job().map(|job| &job.spec)
@@ -165,7 +162,7 @@ impl WorkerState {
                     disk: own.disk.unwrap_or(0),
                 };
                 let capacity = Capacity::of(&self.active_workers().await?, &declared).unwrap_or(alone);
-                requirements = self.estimate_within(&child, declared.clone(), &capacity).await?;
+                (requirements, _) = self.estimate_within(&child, declared.clone(), &capacity).await?;
             }
             let name = record.names.latest().map(String::from);
             let id = child.id_for(record.owner());

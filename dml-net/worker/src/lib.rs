@@ -30,7 +30,6 @@ mod speed;
 #[doc(hidden)]
 pub mod streams;
 mod threads;
-mod trial_rounds;
 
 use std::{
     net::SocketAddr,

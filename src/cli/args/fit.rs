@@ -1,7 +1,7 @@
 //! Options shared by `dml train` and `dml tune`.
 
 use clap::ValueEnum;
-use dml_compute::plan::FitFields;
+use dml_compute::plan::{FitFields, internal::CurrentRecipe};
 use dml_core::{Gap, Monotone, Task, Threshold};
 use dml_net::{
     protocol::format::{parse_constraint, parse_threshold},
@@ -100,11 +100,8 @@ pub(crate) struct FitArgs {
     /// The class that precision, recall and the threshold refer to [default: 1, true, yes, or the rarer class]
     #[arg(long, value_name = "CLASS", allow_negative_numbers = true, help_heading = TWO_CLASSES)]
     positive: Option<String>,
-    /// Use this version of the training procedure [default: 5]
-    ///
-    /// Versions 1 to 4 reproduce the results of DML 0.1.0 to 0.4.0.
-    #[arg(long, value_name = "N")]
-    recipe: Option<u32>,
+    #[arg(long = "recipe", hide = true, value_name = "N", value_parser = check_recipe)]
+    _recipe: Option<()>,
     /// Set the random seed [default: 0]
     ///
     /// The same data, options and seed produce bit-identical results on any number of workers.
@@ -154,7 +151,6 @@ impl FitArgs {
             threshold: self.threshold.clone(),
             positive: self.positive.clone(),
             monotone: self.monotone.iter().cloned().collect(),
-            recipe: self.recipe,
             // Only `dml train` has these.
             effort: None,
             budget: None,
@@ -179,6 +175,12 @@ impl FitArgs {
         let has_secret = self.table.contains("://") && self.table.contains(['?', '@']);
         if self.table == "-" || has_options || has_secret { "NEW.csv" } else { &self.table }
     }
+}
+
+/// Accepts only the current recipe, as a request does, so that a script with another one gets the remedy.
+fn check_recipe(text: &str) -> Result<(), String> {
+    let version: serde_json::Value = text.parse().map_err(|_| "remove this option")?;
+    serde_json::from_value::<CurrentRecipe>(version).map(drop).map_err(|error| error.to_string())
 }
 
 /// A value of `--task`.

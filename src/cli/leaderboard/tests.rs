@@ -16,7 +16,7 @@ fn lines(fields: Json) -> Vec<String> {
     let mut training = json!({
         "id": Digest::of(b"training"), "name": "t-y", "state": "succeeded", "progress": 0.5, "task": "classification",
         "dataset": Digest::of(b"dataset"), "target": "y", "features": ["x"], "validation": {"holdout": 0.2}, "seed": 0,
-        "priority": 0, "created_ms": 0, "best": fields["models"][0]["id"],
+        "recipe": 1, "priority": 0, "created_ms": 0, "best": fields["models"][0]["id"],
     });
     training.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
     let console = Console::new(false).wide(true);

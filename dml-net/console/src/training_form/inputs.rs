@@ -4,7 +4,7 @@ use dml_compute::{
     metrics::{DEVIANCES, THRESHOLD_METRICS, heading, ranking_metrics},
     table::DATE_INDEX,
 };
-use dml_core::{Column, Effort, Method, Summary, Task, dataset::Count, recipe};
+use dml_core::{Column, Effort, Method, Summary, Task, dataset::Count};
 use dml_net_protocol::{routes::escape, view::DatasetView};
 use maud::{Markup, html};
 use serde_json::Value as Json;
@@ -219,14 +219,6 @@ impl TrainingForm<'_> {
     }
 
     fn run_fieldset(&self) -> Markup {
-        let current = recipe::VERSION.to_string();
-        let recipes = [
-            ("1", "1, as in DML 0.1.0"),
-            ("2", "2, as in DML 0.2.0"),
-            ("3", "3, as in DML 0.3.0"),
-            ("4", "4, as in DML 0.4.0"),
-            (current.as_str(), current.as_str()),
-        ];
         let methods = [Method::Averaging, Method::Voting, Method::Stacking, Method::Bagging];
         html! {
             fieldset {
@@ -243,7 +235,6 @@ impl TrainingForm<'_> {
                         (field("Fault-tolerant ensemble", "--ensemble", self.submitted.select("ensemble", "Off", methods.map(|method| (method.name(), method.name()))),
                             "Still predicts if some of its models are unavailable. It needs a holdout, and replaces the ensemble that an effort may build."))
                     }
-                    (field("Recipe", "--recipe", self.submitted.select("recipe", "Automatic", recipes), "The version of the training procedure."))
                     (field("Priority", "--priority", self.submitted.integer("priority", "0"), "Higher runs first on a busy cluster."))
                     (field("Worker labels", "--require-label", self.submitted.text("labels", "gpu, zone=eu-1"), "Runs only on workers with all of these labels."))
                     (field("Slots per work unit", "--require-slots", self.submitted.integer("slots", "1"), ""))

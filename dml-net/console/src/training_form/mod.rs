@@ -17,7 +17,6 @@ use dml_compute::engine::{default_task, target_notes};
 use dml_core::{ErrorCode, Task};
 use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{
-    leaderboard::with_remedy,
     problem::Problem,
     routes::escape,
     view::{DatasetView, Note},
@@ -34,21 +33,8 @@ use crate::{
     format,
     layout::{self, Layout, PageResult, redirect},
     live::Stopping,
-    trainings::word_remedy,
     upload,
 };
-
-/// The codes of the notes that only the response to a creation has.
-const FALLBACK_NOTES: [&str; 8] = [
-    "recipe-1-fallback",
-    "recipe-1-reused",
-    "recipe-2-fallback",
-    "recipe-2-reused",
-    "recipe-3-fallback",
-    "recipe-3-reused",
-    "recipe-4-fallback",
-    "recipe-4-reused",
-];
 
 /// The fields whose values are names of columns.
 const COLUMN_FIELDS: [&str; 9] =
@@ -256,11 +242,11 @@ async fn create(
                 return Ok(time_limit::start(client, layout, stopping, request, limit).await?);
             }
             let training = client.create_training(&request).await?;
-            created(layout, &format!("trainings/{}", training.id), &training.notes, warnings)
+            created(layout, &format!("trainings/{}", training.id), &warnings)
         }
         FormMode::Tune => {
             let study = client.create_study(&study_request(fields.0, &columns)?).await?;
-            created(layout, &format!("studies/{}", study.id), &study.notes, Vec::new())
+            redirect(layout, &format!("studies/{}", study.id))
         }
     })
 }
@@ -290,18 +276,15 @@ async fn submit(
     Ok((status, page).into_response())
 }
 
-/// Leads to the page at `path`. The `warnings` and the notes on a fallback to recipe 1 come first, because that page does not
-/// have them.
-fn created(layout: &Layout, path: &str, notes: &[Note], mut warnings: Vec<Note>) -> Response {
-    let title = if warnings.is_empty() { "Submitted with recipe 1" } else { "Submitted with warnings" };
-    let fallbacks = notes.iter().filter(|note| FALLBACK_NOTES.contains(&note.code.as_str()));
-    warnings.extend(fallbacks.map(|note| with_remedy(note, &word_remedy)));
+/// Leads to the page at `path`. The `warnings` come first, because that page does not have them.
+fn created(layout: &Layout, path: &str, warnings: &[Note]) -> Response {
+    let title = "Submitted with warnings";
     if warnings.is_empty() {
         return redirect(layout, path);
     }
     let main = html! {
         h1 { (title) }
-        (upload::notes("Notes", &warnings))
+        (upload::notes("Notes", warnings))
         div.actions { a.button href=(path) { "Continue" } }
     };
     layout.page(title, main)

@@ -126,7 +126,6 @@ impl<'a> FormFields<'a> {
             positive: self.column("positive"),
             monotone: constraints
                 .map_err(|_| Self::invalid("monotone", "COLUMN=up or COLUMN=down on each line"))?,
-            recipe: self.read("recipe", "a version number")?,
             formats: self.get("formats").map(formats).transpose()?,
             default_formats: InputFormats::default(),
             requires: self.requirements()?,

@@ -91,7 +91,7 @@ mod tests {
         });
         let training = json!({
             "id": id, "name": "t-y", "state": "succeeded", "progress": 1, "task": "regression", "dataset": id,
-            "target": "y", "features": ["x"], "validation": {"holdout": 0.2}, "seed": 0, "priority": 0, "created_ms": 0,
+            "target": "y", "features": ["x"], "validation": {"holdout": 0.2}, "seed": 0, "priority": 0, "created_ms": 0, "recipe": 1,
             "models": models,
         });
         let notes = metric_notes(&serde_json::from_value(training).unwrap());

@@ -94,7 +94,7 @@ pub fn model_verdict(model: &ModelView, baseline: Option<&Report>) -> Option<Str
     let (_, figures) = figures(model.task, &scores, baseline)?;
     let mut text = format!("This model {figures}.");
     text.extend(model.positive.as_ref().and_then(|class| positive_class(&scores, class)));
-    let threshold = Recipe::from_params(&model.params).and_then(|recipe| recipe.threshold);
+    let threshold = Recipe::from_params(&model.params).threshold;
     let cost = baseline
         .zip(model.positive.as_deref())
         .and_then(|(baseline, class)| CostComparison::new(&scores, baseline, class, threshold.as_ref()));

@@ -189,7 +189,6 @@ impl Interface {
             }
             Remedy::CrossValidate if self.syntax == Syntax::Python => set("folds", "5"),
             Remedy::CrossValidate => set("validation", &format!("{{ {} }}", set("folds", "5"))),
-            Remedy::UseRecipe { version } => set("recipe", &version.to_string()),
         };
         format!("use {change}")
     }

@@ -68,6 +68,9 @@ dml_compute::with_recipe_fields! {
         until: Option<String>,
         /// The column with the time of day, if `time` has only the date.
         time_of_day: Option<String>,
+        #[serde(rename = "recipe")]
+        #[schemars(skip)]
+        _recipe: Option<dml_compute::plan::internal::CurrentRecipe>,
     }
 }
 

@@ -35,7 +35,7 @@ impl ModelReader {
         };
         let forecaster = trained.first().filter(|model| model.is_forecaster() && feature_set.is_none());
         let forecast = forecaster.and_then(|model| {
-            let recipe = Recipe::from_params(&model.params)?;
+            let recipe = Recipe::from_params(&model.params);
             Some(
                 ForecastColumns {
                     time: recipe.time?,

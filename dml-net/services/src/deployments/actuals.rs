@@ -32,7 +32,6 @@ use super::{
     actual_scores::{ActualScores, VersionErrors},
     forecast_comparison::StoredComparison,
     outcomes::{SPOOL_BYTES, read_rows},
-    retraining::require_checks,
     status::{self, if_found},
 };
 use crate::{
@@ -100,10 +99,6 @@ impl ActualsTable {
         let version = Version::find(ledger, &key, name).await?;
         let version = version.ok_or_else(|| status::undeployed(&key, ledger.own()))?;
         let serving = load(&ledger.cx, version.blob).await?;
-        // A rollback can put such a version under a workflow that was applied for another.
-        if query.require_history {
-            require_checks(&serving.model().params)?;
-        }
         let mut working_bytes = SLOT_BYTES * serving.forecast_summary().map_or(0, forecast_count);
         if deployment.canary.is_some() || deployment.shadow.is_some() {
             working_bytes += 2 * serving.forecast_summary().map_or(0, forecast_bytes);

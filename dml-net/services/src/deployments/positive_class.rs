@@ -12,7 +12,7 @@ use crate::registry::contract::Contract;
 pub(super) fn of(contract: &Contract, lineage: &Lineage) -> Option<String> {
     let [_, second] = contract.classes.as_slice() else { return None };
     let declared = contract.rule.as_ref().and_then(|rule| rule.positive.clone());
-    let positive = declared.or_else(|| Recipe::from_params(&lineage.params)?.positive);
+    let positive = declared.or_else(|| Recipe::from_params(&lineage.params).positive);
     Some(canonical(positive.as_ref().unwrap_or(second)).to_string())
 }
 

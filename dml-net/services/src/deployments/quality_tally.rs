@@ -149,10 +149,8 @@ impl VersionTally {
             classes: ClassIndex::new(&contract.classes, positive.as_deref()),
             positive,
             expected: report.map(estimates).unwrap_or_default(),
-            has_incomparable_metrics: recipe.is_some_and(|recipe| {
-                recipe.weight.is_some()
-                    || recipe.forecast.is_some_and(|options| options.gaps == Some(Gaps::Zero))
-            }),
+            has_incomparable_metrics: recipe.weight.is_some()
+                || recipe.forecast.is_some_and(|options| options.gaps == Some(Gaps::Zero)),
             ..Self::default()
         }
     }
@@ -302,7 +300,7 @@ mod tests {
         let has_decayed = |gaps| {
             let mut options = dml_core::ForecastOptions::new(1);
             options.gaps = Some(gaps);
-            let mut recipe = Recipe::current(dml_core::Effort::Fast);
+            let mut recipe = Recipe::new(dml_core::Effort::Fast);
             recipe.time = Some("day".into());
             recipe.forecast = Some(options);
             let lineage = serde_json::json!({

@@ -1,7 +1,7 @@
 //! Writes the workflows that keep a deployment current.
 
 use dml_core::{
-    Digest, ErrorCode, Metric, Note, Params, Recipe, Scope,
+    Digest, ErrorCode, Metric, Note, Recipe, Scope,
     capabilities::ModelKind,
     ledger::{Deployment, Key, Namespace, Selector},
 };
@@ -141,7 +141,6 @@ impl Deployments<'_> {
             let detail = "a forecaster is retrained by DML, not by a script: remove the option";
             return Err(Problem::of(ErrorCode::BadField, detail));
         }
-        require_checks(&serving.params)?;
         check_interval(&new)?;
         let history = new.history.unwrap_or_else(|| format!("{}-history", key.name()));
         let history = history.strip_prefix(FILE_PREFIX).unwrap_or(&history);
@@ -158,7 +157,7 @@ impl Deployments<'_> {
             return Err(Problem::of(ErrorCode::BadField, detail));
         }
         let mut view = RetrainingView::default();
-        let options = Recipe::from_params(&serving.params).and_then(|recipe| recipe.forecast);
+        let options = Recipe::from_params(&serving.params).forecast;
         let mut template = FORECASTER_TEMPLATE;
         if options.is_some_and(|options| !options.known.is_empty()) {
             template = template.split("\n[steps.forecast]").next().unwrap_or(template);
@@ -265,16 +264,6 @@ impl Deployments<'_> {
 
 fn workflow_name(deployment: &Key, suffix: &str, own: &str) -> String {
     format!("{}-{suffix}", deployment.relative_to(own))
-}
-
-/// Refuses a forecaster whose recipe would train a successor without checking the end of its table.
-pub(super) fn require_checks(serving: &Params) -> Result<(), Problem> {
-    if serving.rules().adjusts_forecasts {
-        return Ok(());
-    }
-    let detail = "the serving forecaster's recipe does not check the end of its table, so a successor could be deployed on \
-                  an incomplete period: train it again with the current recipe, and deploy that";
-    Err(Problem::of(ErrorCode::BadForecast, detail))
 }
 
 fn check_interval(new: &NewRetraining) -> Result<(), Problem> {

@@ -24,7 +24,7 @@ pub(super) fn of(model: &Model, is_native: bool) -> Vec<Note> {
 pub(super) fn of_onnx(lineage: &Lineage) -> Vec<Note> {
     let message = "the threshold is declared in the file's metadata, which only DML applies; elsewhere, compare the \
                    probability of the positive class with it, and ignore the graph's labels";
-    let threshold = Recipe::from_params(&lineage.params).and_then(|recipe| recipe.threshold);
+    let threshold = Recipe::from_params(&lineage.params).threshold;
     Vec::from_iter(threshold.map(|_| Note::warning("export-without-threshold", message)))
 }
 

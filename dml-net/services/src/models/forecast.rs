@@ -141,8 +141,8 @@ impl Output {
         summary: Option<&ForecastSummary>,
         format: OutputFormat,
     ) -> Self {
-        let is_spelled =
-            matches!(format, OutputFormat::Csv | OutputFormat::Tsv) && model.params.rules().adjusts_forecasts;
+        let is_spelled = matches!(format, OutputFormat::Csv | OutputFormat::Tsv)
+            && model.params.provenance().adjusts_forecasts;
         let mut spellings = TimeSpellings::default();
         if let Some((history, summary)) = resolved.training_dataset().zip(summary).filter(|_| is_spelled)
             && let Ok(history) = fetch(cx, history).await

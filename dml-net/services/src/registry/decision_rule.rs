@@ -55,7 +55,7 @@ impl DecisionRule {
     }
 
     pub(super) fn of_native(model: &Model) -> Self {
-        let recipe = Recipe::from_params(&model.params).unwrap_or_default();
+        let recipe = Recipe::from_params(&model.params);
         Self {
             positive: model.positive_class().map(|class| model.classes[class].clone()),
             threshold: model.threshold().map(|threshold| threshold.probability),
@@ -81,7 +81,7 @@ impl DecisionRule {
     pub(super) async fn add_tuning(&mut self, cx: &Context, training: Option<Digest>) -> Result<(), Problem> {
         let Some(id) = training.filter(|_| self.threshold.is_some()) else { return Ok(()) };
         let record = optional(fetch_record(cx, id).await)?;
-        let requested = record.and_then(|record| record.training()?.spec.recipe()?.threshold);
+        let requested = record.and_then(|record| record.training()?.spec.recipe().threshold);
         if let Some(Threshold::Tuned(metric)) = requested {
             self.tuned_for = Some(metric);
         }
@@ -100,7 +100,7 @@ impl DecisionRule {
 /// classes alphabetically.
 pub(super) fn default_positive_note(model: &Model) -> Option<Note> {
     let [first, second] = model.classes.as_slice() else { return None };
-    let is_declared = Recipe::from_params(&model.params).is_some_and(|recipe| recipe.positive.is_some());
+    let is_declared = Recipe::from_params(&model.params).positive.is_some();
     let is_evident = matching_class("true", &model.classes) == Some(1);
     if !model.is_imported() || is_declared || is_evident {
         return None;

@@ -1,12 +1,11 @@
 //! Admission control: determines what the jobs of a new resource need, and refuses what no worker can hold.
 //!
-//! A boosted fit that exceeds every worker's memory keeps its rows in a worker's disk cache. Without enough disk space, and
-//! in recipes 3 and 4, it is divided into shards that each fit in memory. Recipes 1 and 2 are sharded too, but that gives a
-//! training another ID, and their studies are refused.
+//! A boosted fit that exceeds every worker's memory keeps its rows in a worker's disk cache. Without enough disk space, it
+//! is refused too.
 
 use dml_compute::search::{self, History, Suggestion, Trial};
 use dml_core::{
-    Body, ErrorCode, JobRequirements, Requirements, StudySpec, Training, TrainingSpec,
+    Body, ErrorCode, JobRequirements, Plan, Requirements, StudySpec, Training, TrainingSpec,
     resources::{MAX_LABEL_BYTES, MAX_LABELS, is_valid_label},
 };
 use dml_net_protocol::{
@@ -29,51 +28,67 @@ const SAMPLED_TRIALS: u32 = 8;
 /// The requirements of a resource's jobs, compared with the workers.
 enum Admission {
     Admitted(JobRequirements),
-    /// A job exceeds this capacity, even in shards.
-    TooLarge(JobRequirements, Capacity),
+    TooLarge(Shortage),
+}
+
+/// Requirements of which a job exceeds the largest worker.
+struct Shortage {
+    requirements: JobRequirements,
+    capacity: Capacity,
+    /// The disk cache in which boosting could keep the rows that exceed the memory, in bytes.
+    disk: u64,
 }
 
 impl Admission {
     fn into_result(self, body: &Body) -> Result<JobRequirements, Problem> {
-        let (requirements, capacity) = match self {
+        let shortage = match self {
             Self::Admitted(requirements) => return Ok(requirements),
-            Self::TooLarge(requirements, capacity) => (requirements, capacity),
+            Self::TooLarge(shortage) => shortage,
         };
-        let prepare = requirements.of_job("prepare").memory;
-        let needed = if prepare > capacity.memory { prepare } else { requirements.peak_memory() };
-        let (subject, remedy) = explain(body, &requirements, capacity.memory);
-        Err(refusal(&subject, needed, &capacity, &remedy))
+        let (subject, remedy) = explain(body, &shortage.requirements, shortage.capacity.memory);
+        Err(shortage.refusal(&subject, &remedy))
     }
 }
 
-fn refusal(subject: &str, needed: u64, capacity: &Capacity, remedy: &str) -> Problem {
-    let detail = format!(
-        "{subject} needs up to {} of memory, but the largest worker, {}, has {} for work units: add a worker with more \
-         memory, or {remedy}",
-        size(needed),
-        capacity.worker,
-        size(capacity.memory)
-    );
-    Problem::of(ErrorCode::NotEnoughMemory, detail)
+impl Shortage {
+    fn refusal(&self, subject: &str, remedy: &str) -> Problem {
+        let Self { requirements, capacity, disk } = self;
+        let prepare = requirements.of_job("prepare").memory;
+        let needed = if prepare > capacity.memory { prepare } else { requirements.peak_memory() };
+        let mut detail = format!(
+            "{subject} needs up to {} of memory, but the largest worker, {}, has {} for work units: add a worker with more \
+             memory, or {remedy}",
+            size(needed),
+            capacity.worker,
+            size(capacity.memory)
+        );
+        if *disk > capacity.disk {
+            detail += &format!(
+                "; to keep its rows on disk, boosting needs a `--disk-cache` of {}, and that worker has {}",
+                size(*disk),
+                size(capacity.disk)
+            );
+        }
+        Problem::of(ErrorCode::NotEnoughMemory, detail)
+    }
 }
 
-/// Returns the requirements of the jobs of `body`. A fit or a search that no worker can hold is sharded if possible.
+/// Returns the requirements of the jobs of `body`.
 ///
 /// Missing labels and slots are not an error: the jobs wait for a suitable worker.
 pub(super) async fn admit(
     cx: &Context,
-    body: &mut Body,
+    body: &Body,
     requested: &NewRequirements,
 ) -> Result<JobRequirements, Problem> {
     let requirements = assess(cx, body, requested).await?.into_result(body)?;
     // The final training evaluates other rows than the trials. Nobody could be told if it were too large by then.
     if let Some(study) = body.as_study()
-        && let Some(mut training) = sample_final_training(cx, &study.spec).await?
-        && let Admission::TooLarge(needed, capacity) = assess(cx, &mut training, requested).await?
+        && let Some(training) = sample_final_training(cx, &study.spec).await?
+        && let Admission::TooLarge(shortage) = assess(cx, &training, requested).await?
         && !exists(cx, body).await?
     {
-        let remedy = "use fewer rows or smaller models";
-        return Err(refusal("the study's final training", needed.peak_memory(), &capacity, remedy));
+        return Err(shortage.refusal("the study's final training", "use fewer rows or smaller models"));
     }
     Ok(requirements)
 }
@@ -108,18 +123,29 @@ pub(super) async fn admit_training(
     let requested = &request.options.requires;
     let mut notes = Vec::new();
     let mut admission = assess(cx, body, requested).await?;
-    // First make the boosters shardable. That loses no model, and models can be left out only if a booster fits.
-    if let (Admission::TooLarge(requirements, capacity), Body::Training(training)) = (&admission, &mut *body)
+    // A forecast gives the same model in one work unit, which needs no memory for partial results.
+    if let (Admission::TooLarge(_), Body::Training(training)) = (&admission, &mut *body)
+        && let [model] = training.spec.models.as_mut_slice()
+        && model.params.is_forecast()
+        && model.plan.has_shards()
+    {
+        model.plan = Plan::sequential(1);
+        admission = assess(cx, body, requested).await?;
+    }
+    // First let the boosters keep their rows on disk. That loses no model, and models can be left out only if a booster fits.
+    if let (Admission::TooLarge(Shortage { requirements, capacity, .. }), Body::Training(training)) =
+        (&admission, &mut *body)
         && has_oversized_booster(&training.spec, requirements, capacity.memory)
         && request.make_shardable(&mut training.spec)
     {
-        let message = "boosting uses an objective that can be sharded, because the exact one for this metric needs more \
-                       memory than any worker has; add a larger worker and train again to use the exact one";
+        let message = "boosting uses an objective that can keep its rows on disk, because the exact one for this metric needs \
+                       more memory than any worker has; add a larger worker and train again to use the exact one";
         notes.push(Note::warning("objective-replaced", message));
         admission = assess(cx, body, requested).await?;
     }
     // Then leave out the default models that are still too large, but never one that the user named.
-    if let (Admission::TooLarge(requirements, capacity), Body::Training(training)) = (&admission, &mut *body)
+    if let (Admission::TooLarge(Shortage { requirements, capacity, .. }), Body::Training(training)) =
+        (&admission, &mut *body)
         && request.models.is_empty()
         && let Some(note) = omit_oversized_models(&mut training.spec, requirements, capacity.memory)
     {
@@ -130,18 +156,17 @@ pub(super) async fn admit_training(
         admission = assess(cx, body, requested).await?;
     }
     // The largest default model is not the obstacle, because it could be left out.
-    if let (Admission::TooLarge(requirements, capacity), Body::Training(training)) = (&admission, &*body)
+    if let Admission::TooLarge(shortage) = &admission
         && request.models.is_empty()
-        && training.spec.rules().races
-        && requirements.of_job("prepare").memory <= capacity.memory
+        && shortage.requirements.of_job("prepare").memory <= shortage.capacity.memory
     {
         let remedy = "use a lower budget and a smaller holdout, name the models, or replace the estimate with --require-memory";
-        return Err(refusal("the default training", requirements.peak_memory(), capacity, remedy));
+        return Err(shortage.refusal("the default training", remedy));
     }
     Ok((admission.into_result(body)?, notes))
 }
 
-async fn assess(cx: &Context, body: &mut Body, requested: &NewRequirements) -> Result<Admission, Problem> {
+async fn assess(cx: &Context, body: &Body, requested: &NewRequirements) -> Result<Admission, Problem> {
     let worker = &cx.worker;
     let mut declared = check_requirements(requested)?;
     declared.labels.extend(worker.algorithm_labels(body).await?);
@@ -150,39 +175,23 @@ async fn assess(cx: &Context, body: &mut Body, requested: &NewRequirements) -> R
         return Ok(Admission::Admitted(requirements));
     }
     let workers = worker.active_workers().await?;
-    // Workers that report no resources get only the default class, so an estimate would keep the jobs from them.
-    if !workers.is_empty() && workers.iter().all(|worker| worker.resources.is_none()) {
-        return Ok(Admission::Admitted(JobRequirements::new(declared)));
-    }
     let Some(capacity) = Capacity::of(&workers, &declared) else {
-        // The workers that return are probably as small as those for which the resource was sharded.
+        // The workers that return are probably as small as those for which the resource was planned.
         let record = worker.link.record(body.id_for(cx.new_owner().await?)).await?;
         let stored = record.map(|record| record.names.metadata().requirements());
-        let sharded = stored.filter(|stored| stored.is_adapted_to_memory() && stored.declared == declared);
-        return Ok(Admission::Admitted(sharded.unwrap_or(requirements)));
+        let adapted = stored.filter(|stored| stored.is_adapted_to_memory() && stored.declared == declared);
+        return Ok(Admission::Admitted(adapted.unwrap_or(requirements)));
     };
-    let mut requirements = worker.estimate_within(body, declared.clone(), &capacity).await?;
+    let (requirements, disk) = worker.estimate_within(body, declared, &capacity).await?;
     // An existing resource may have finished on workers that have left since.
     if requirements.peak_memory() <= capacity.memory || exists(cx, body).await? {
         return Ok(Admission::Admitted(requirements));
     }
-    // Nodes of earlier releases also run recipes 1 and 2, and take the plans only from the spec.
-    if let Body::Training(training) = &mut *body
-        && !training.spec.rules().adapts_to_memory
-    {
-        let dataset = cx.dataset(training.spec.problem.dataset).await?;
-        let estimator = worker.engine.memory_estimator(&dataset, capacity.threads as usize);
-        training.spec = estimator.shard_training(&training.spec, capacity.memory);
-        requirements = worker.estimate(body, declared, capacity.threads).await?;
-        if requirements.peak_memory() <= capacity.memory || exists(cx, body).await? {
-            return Ok(Admission::Admitted(requirements));
-        }
-    }
-    Ok(Admission::TooLarge(requirements, capacity))
+    Ok(Admission::TooLarge(Shortage { requirements, capacity, disk }))
 }
 
 /// Returns `true` if the resource that the user would create exists already.
-pub(super) async fn exists(cx: &Context, body: &Body) -> Result<bool, Problem> {
+async fn exists(cx: &Context, body: &Body) -> Result<bool, Problem> {
     Ok(cx.worker.link.record(body.id_for(cx.new_owner().await?)).await?.is_some())
 }
 
@@ -235,7 +244,7 @@ fn omit_oversized_models(
     let (oversized, kept): (Vec<usize>, Vec<usize>) =
         (0..spec.candidate_count()).partition(|index| model_memory(spec, requirements, *index) > memory);
     let keeps_booster = kept.iter().any(|index| spec.models[*index].kind == BOOSTING);
-    if !keeps_booster || !spec.rules().adapts_to_memory || spec.ensemble.is_some() {
+    if !keeps_booster || spec.ensemble.is_some() {
         return None;
     }
     let needed = oversized.iter().map(|index| model_memory(spec, requirements, *index)).max()?;
@@ -260,8 +269,8 @@ fn explain(body: &Body, requirements: &JobRequirements, memory: u64) -> (String,
         return ("reading the table".into(), "use fewer features".into());
     }
     if body.as_study().is_some() {
-        let remedy = "use fewer rows or features, or a search space of smaller models (only gradient_boosting is sharded, \
-                      from recipe 3 on, and not with an absolute or quantile loss or with early stopping in halving)";
+        let remedy = "use fewer rows or features, or a search space of smaller models (only gradient_boosting can keep its \
+                      rows on disk, and not with an absolute or quantile loss)";
         return ("a trial".into(), remedy.into());
     }
     let Some(training) = body.as_training() else {

@@ -7,8 +7,7 @@ pub(super) mod long_running;
 mod moved_name;
 pub(super) mod out_of_fold;
 pub(crate) mod predictions;
-mod recipe_version;
-mod shard_warning;
+mod retired;
 pub(super) mod stored_report;
 pub(crate) mod studies;
 pub(super) mod study_status;
@@ -19,7 +18,10 @@ pub(super) mod training_status;
 use std::{sync::Arc, time::Duration};
 
 use dml_compute::plan::internal::{ForecastColumns, type_notes, warnings_first};
-use dml_core::{Body, Dataset, Digest, ErrorCode, JobRequirements, Recipe, RecordKind, Scope, Training};
+use dml_core::{
+    Body, Dataset, Digest, Effort, ErrorCode, JobRequirements, Params, RecordKind, Scope, Training,
+    recipe::VERSION,
+};
 use dml_net_protocol::{
     compile_once,
     json::CachedJson,
@@ -28,15 +30,12 @@ use dml_net_protocol::{
 };
 use dml_net_sql::FeatureSetVersion;
 
-use self::{
-    long_running::LongRunning, recipe_version::build_with_recipe, shard_warning::shard_warning,
-    training_status::TrainingSnapshot,
-};
+use self::{long_running::LongRunning, training_status::TrainingSnapshot};
 use crate::{
     Context, Listing, Requester, Services,
     datasets::{dataset_record::record_notes, import::resolve_dataset, validation_table, wide_table},
     idempotency::IdempotencyKey,
-    lookup::{check_name, fetch_family, internal_error, is_outage, resolve_id},
+    lookup::{check_name, fetch_family, internal_error, resolve_id},
 };
 
 pub use self::long_running::{Update, Updates};
@@ -121,13 +120,10 @@ async fn create(
     key: &IdempotencyKey,
     request: TrainingRequest,
 ) -> Result<Created<TrainingView>, Problem> {
-    let StartedTraining { id, replicas, notes, shard_warning, is_joined } = start(cx, key, request).await?;
+    let StartedTraining { id, replicas, notes, is_joined } = start(cx, key, request).await?;
     let mut view = TrainingSnapshot::fetch(cx, id, 0, 0).await?.view(cx).await?;
     if is_joined && !view.state.is_final() {
         view.notes.push(Note::info("training-joined", "an identical training was already running"));
-    }
-    if !view.state.is_final() {
-        view.notes.extend(shard_warning);
     }
     view.notes = warnings_first(notes.into_iter().chain(view.notes));
     Ok(Created { view, replicas })
@@ -138,10 +134,8 @@ pub(super) struct StartedTraining {
     pub(super) id: Digest,
     /// The number of durable replicas.
     replicas: u32,
-    /// The notes on the validation table, the columns' types and the name, and the reason why the recipe is not the requested one.
+    /// The notes on the validation table, the hyperparameters, the columns' types and the name.
     notes: Vec<Note>,
-    /// Not stored, because it describes the current workers.
-    shard_warning: Option<Note>,
     /// Set if the request has a budget and neither created nor resumed the training, so a time limit must not cancel it.
     is_joined: bool,
 }
@@ -160,21 +154,17 @@ pub(super) async fn start(
         None => default_name(cx, wide.as_ref().map_or(dataset_id, |wide| wide.id), &request.target).await?,
     };
     // The request is registered as planned, because admission may adapt it to the current workers.
-    let mut planned_id = body.id();
+    let planned_id = body.id();
     let mut admitted = admission::admit_training(cx, &mut body, &request).await;
     if admitted.as_ref().is_err_and(|problem| problem.is(ErrorCode::NotEnoughMemory))
-        && let Some(fallback) = admit_smaller_recipe(cx, original, &body).await?
+        && let Some((smaller, requirements, notes)) = admit_lower_budget(cx, &original, &body).await?
     {
-        // A retry resolves to the existing training of that recipe, so its key must stand for that one.
-        planned_id = fallback.planned_id;
-        body = fallback.body;
-        notes = fallback.notes;
-        admitted = Ok(fallback.admitted);
+        body = smaller;
+        admitted = Ok((requirements, notes));
     }
     let (requirements, mut lasting_notes) = admitted?;
     lasting_notes.extend(wide.into_iter().flat_map(|wide| wide.notes));
     cx.idempotency.register(key, &("training", planned_id, &name))?;
-    let shard_warning = shard_warning(cx, &body, &requirements).await?;
     let is_joined = request.options.budget.is_some() && is_submitted(cx, &body).await?;
     let earlier = moved_name::holder(cx, RecordKind::Training, &name).await;
     let (id, replicas) = long_running::create(cx, body, name.clone(), &requirements).await?;
@@ -182,7 +172,7 @@ pub(super) async fn start(
     if !lasting_notes.is_empty() {
         record_notes(cx, id, &lasting_notes).await?;
     }
-    Ok(StartedTraining { id, replicas, notes, shard_warning, is_joined })
+    Ok(StartedTraining { id, replicas, notes, is_joined })
 }
 
 /// A dataset with periods as columns, and the notes on turning those into rows.
@@ -201,51 +191,36 @@ async fn lengthen(cx: &Context, request: &mut TrainingRequest) -> Result<Option<
     Ok((table.id != id).then_some(WideSource { id, notes }))
 }
 
-/// A training that was admitted in place of one that needs more memory.
-struct Fallback {
-    /// The ID of the body before admission.
-    planned_id: Digest,
-    body: Body,
-    /// See [`StartedTraining::notes`].
-    notes: Vec<Note>,
-    /// The result of [`admission::admit_training`].
-    admitted: (JobRequirements, Vec<Note>),
-}
-
-/// Plans and admits a request with recipe 4, after its training `refused` has fit no worker. Returns `None` if the request
-/// states its recipe, or is refused again.
-///
-/// Later recipes have larger default models, a copy of the trials' rows and the partial results of a divided forecast. A
-/// request that fits the workers with recipe 4 must not be refused because the default recipe needs more.
-async fn admit_smaller_recipe(
+/// Admits a request with the largest of some lower budgets, after its training `refused` has fit no worker. Returns `None`
+/// if its budget is stated or does not apply, or if it is refused again.
+async fn admit_lower_budget(
     cx: &Context,
-    mut request: TrainingRequest,
+    request: &TrainingRequest,
     refused: &Body,
-) -> Result<Option<Fallback>, Problem> {
-    const VERSION: u32 = 4;
-    let recipe = refused.as_training().and_then(|training| training.spec.recipe());
-    let version = recipe.map_or(1, |recipe| recipe.version);
-    if request.options.recipe.is_some() || version <= VERSION {
+) -> Result<Option<(Body, JobRequirements, Vec<Note>)>, Problem> {
+    const BUDGETS: [f64; 4] = [0.5, 0.25, 0.0625, 0.01];
+    let recipe = refused.as_training().map(|training| training.spec.recipe()).unwrap_or_default();
+    let has_portfolio =
+        request.models.is_empty() && recipe.effort != Effort::Fast && recipe.forecast.is_none();
+    if !has_portfolio || request.options.budget.is_some() {
         return Ok(None);
     }
-    request.options.recipe = Some(VERSION);
-    // Only an outage is reported. Otherwise the first refusal is the one that describes the request.
-    let none_unless_outage = |problem: Problem| if is_outage(&problem) { Err(problem) } else { Ok(None) };
-    let (_, mut body, mut notes) = match build(cx, &mut request).await {
-        Ok(built) => built,
-        Err(problem) => return none_unless_outage(problem),
-    };
-    let planned_id = body.id();
-    let admitted = match admission::admit_training(cx, &mut body, &request).await {
-        Ok(admitted) => admitted,
-        Err(problem) => return none_unless_outage(problem),
-    };
-    let message = format!(
-        "recipe {VERSION} is used because recipe {version} needs more memory than any worker has; to use recipe \
-         {version}, add a larger worker and state the recipe"
-    );
-    notes.push(Note::warning("recipe-4-fallback", message));
-    Ok(Some(Fallback { planned_id, body, notes, admitted }))
+    for budget in BUDGETS {
+        let mut request = request.clone();
+        request.options.budget = Some(budget);
+        let (_, mut body, _) = build(cx, &mut request).await?;
+        let (requirements, mut notes) = match admission::admit_training(cx, &mut body, &request).await {
+            Err(problem) if problem.is(ErrorCode::NotEnoughMemory) => continue,
+            admitted => admitted?,
+        };
+        let message = format!(
+            "the budget is {budget}, because the default one needs more memory than any worker has; add a larger worker and \
+             train again to use the default"
+        );
+        notes.insert(0, Note::warning("budget-lowered", message));
+        return Ok(Some((body, requirements, notes)));
+    }
+    Ok(None)
 }
 
 /// Plans a request. Returns the ID of its dataset, the training, and the [notes](StartedTraining::notes).
@@ -255,17 +230,22 @@ async fn build(cx: &Context, request: &mut TrainingRequest) -> Result<(Digest, B
         training_table(cx, &request.dataset, &mut request.target, &mut request.options).await?;
     let (table_id, dataset, mut notes) =
         validation_table::append(cx, dataset_id, dataset, &request.target, &mut request.options).await?;
-    let requested = request.requested_recipe(engine, &dataset)?;
-    let build = |recipe: Option<&Recipe>| {
-        let spec = request.plan_recipe(engine, table_id, &dataset, recipe)?;
-        Ok(Body::Training(Training { spec, priority: request.options.priority.unwrap_or(0), stops: 0 }))
-    };
-    let (body, note) = build_with_recipe(cx, requested, build).await?;
-    notes.extend(note);
-    if let Some(training) = body.as_training() {
-        notes.extend(type_notes(request, &training.spec, &dataset, &upload_notes));
-    }
-    Ok((dataset_id, body, notes))
+    let recipe = request.requested_recipe(&dataset)?;
+    let spec = request.plan_recipe(engine, table_id, &dataset, &recipe)?;
+    notes.extend(copied_recipe_note(request.models.iter().map(|model| &model.params)));
+    notes.extend(type_notes(request, &spec, &dataset, &upload_notes));
+    let training = Training { spec, priority: request.options.priority.unwrap_or(0), stops: 0 };
+    Ok((dataset_id, Body::Training(training), notes))
+}
+
+/// Warns if hyperparameters were copied from a result of another recipe, which the request therefore does not reproduce.
+fn copied_recipe_note<'a>(params: impl Iterator<Item = &'a Params>) -> Option<Note> {
+    let copied = params.map(Params::provenance).find(|copied| copied.has_recipe && copied.is_retired())?;
+    let message = format!(
+        "the params are from recipe {}, but recipe {VERSION} trains, so the result may differ",
+        copied.version
+    );
+    Some(Note::warning("recipe-ignored", message))
 }
 
 /// Returns `true` if a training exists and is not cancelled.

@@ -93,6 +93,9 @@ impl Trainings<'_> {
             let predictor = predictor.map_err(|error| inputs.explain(error))?;
             let slices = predictor.slices();
             notes.extend(predictor.has_estimated_scores().then(|| differing_score(SAMPLED)));
+            notes.extend(predictor.has_other_choices().then(|| {
+                differing_score("the training's recipe is retired, so its folds may have had other weights and thresholds")
+            }));
             let predict = move |(chunk, rows)| {
                 // A blocking thread outlives a request whose client has gone.
                 let _memory = &memory;
@@ -229,7 +232,7 @@ fn score_notes(spec: &TrainingSpec, leaderboard: &Leaderboard, index: usize) -> 
     if own.get("sample_fraction").is_some() {
         notes.push(differing_score(SAMPLED));
     }
-    if spec.validation_splits().len() > 1 && !spec.rules().pools_metrics {
+    if spec.validation_splits().len() > 1 && !spec.provenance().pools_metrics {
         notes.push(differing_score("recipes 1 and 2 report the mean of the folds' scores"));
     }
     notes

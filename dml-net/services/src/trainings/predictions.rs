@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dml_compute::{engine::UnitRows, table::OutputFormat};
 use dml_core::{
-    Body, Digest, ErrorCode, Feature, Job, JobSpec, Recipe, Scope, Work,
+    Body, Digest, ErrorCode, Job, JobSpec, Scope, Work,
     record::{Metadata, RecordKind},
     training::State,
 };
@@ -88,35 +88,8 @@ impl Predictions<'_> {
         let plan = cx.worker.engine.plan_prediction(&input.dataset, predictor.model());
         let job = Job::new(JobSpec::prediction(resolved.digest, dataset_id, request.interval, plan));
         cx.idempotency.register(key, &("prediction", job.spec.id(), &name))?;
-        let mut body = Body::Job(job);
-        let mut requirements = admission::admit(&cx, &mut body, &request.requires).await?;
-        // An earlier worker would predict the failed rows, and cannot load a model that has formats.
-        if input.has_failed_rows() || !predictor.model().formats().is_empty() {
-            cx.worker.link.require(Feature::InputFormats).await?;
-            requirements.declared.level = Some(Feature::InputFormats.level());
-        }
-        if predictor.model().is_imported() {
-            cx.worker.link.require(Feature::ImportedModels).await?;
-            requirements.declared.level = Some(Feature::ImportedModels.level());
-        }
-        if predictor.model().params.rules().has_model_sections {
-            cx.worker.link.require(Feature::Recipe3).await?;
-            requirements.declared.level = Some(Feature::Recipe3.level());
-        }
-        if predictor.model().params.rules().needs_model_file_7 {
-            cx.worker.link.require(Feature::Recipe4).await?;
-            requirements.declared.level = Some(Feature::Recipe4.level());
-        }
-        // An imported model has a recipe only for its decision rule.
-        if predictor.model().is_imported() && Recipe::from_params(&predictor.model().params).is_some() {
-            cx.worker.link.require(Feature::DecisionRules).await?;
-            requirements.declared.level = Some(Feature::DecisionRules.level());
-        }
-        // An earlier worker cannot load a model that has time zones.
-        if predictor.model().params.rules().has_local_calendar && !predictor.model().is_imported() {
-            cx.worker.link.require(Feature::Recipe5).await?;
-            requirements.declared.level = Some(Feature::Recipe5.level());
-        }
+        let body = Body::Job(job);
+        let requirements = admission::admit(&cx, &body, &request.requires).await?;
         let dataset = dataset_record::fetch(&cx, dataset_id).await?;
         let inputs = literal!(PredictionInputs {
             model_name: Some(resolved.name()),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dml_compute::plan::internal::warnings_first;
-use dml_core::{Body, Recipe, RecordKind, Scope, Study};
+use dml_core::{Body, RecordKind, Scope, Study};
 use dml_net_protocol::{
     compile_once,
     json::CachedJson,
@@ -12,11 +12,9 @@ use dml_net_protocol::{
 };
 
 use super::{
-    admission, default_name,
+    admission, copied_recipe_note, default_name,
     long_running::{self, LongRunning, Updates},
     moved_name,
-    recipe_version::build_with_recipe,
-    shard_warning::shard_warning,
     study_status::StudySnapshot,
     training_table,
 };
@@ -52,27 +50,21 @@ impl Studies<'_> {
             training_table(&cx, &request.dataset, &mut request.target, &mut request.options).await?;
         let (table_id, dataset, notes) =
             validation_table::append(&cx, dataset_id, dataset, &request.target, &mut request.options).await?;
-        let requested = request.requested_recipe(&dataset)?;
-        let build = |recipe: Option<&Recipe>| {
-            let spec = request.plan_recipe(&cx.worker.engine, table_id, &dataset, recipe)?;
-            Ok(Body::Study(Study { spec, priority: request.options.priority.unwrap_or(0), stops: 0 }))
-        };
-        let (mut body, note) = build_with_recipe(&cx, requested, build).await?;
+        let recipe = request.requested_recipe(&dataset)?;
+        let spec = request.plan_recipe(&cx.worker.engine, table_id, &dataset, &recipe)?;
+        let body = Body::Study(Study { spec, priority: request.options.priority.unwrap_or(0), stops: 0 });
+        let copied = copied_recipe_note(request.models.iter().map(|space| &space.params));
         let name = match &request.name {
             Some(name) => check_name(name)?,
             None => format!("{}-tuned", default_name(&cx, dataset_id, &request.target).await?),
         };
         cx.idempotency.register(key, &("study", body.id(), &name))?;
-        let requirements = admission::admit(&cx, &mut body, &request.options.requires).await?;
-        let shard_warning = shard_warning(&cx, &body, &requirements).await?;
+        let requirements = admission::admit(&cx, &body, &request.options.requires).await?;
         let earlier = moved_name::holder(&cx, RecordKind::Study, &name).await;
         let (id, replicas) = long_running::create(&cx, body, name.clone(), &requirements).await?;
         let moved = moved_name::note("study", &name, earlier, id);
         let mut view = StudySnapshot::fetch(&cx, id, 0, 0).await?.view(&cx).await?;
-        if !view.state.is_final() {
-            view.notes.extend(shard_warning);
-        }
-        view.notes = warnings_first(notes.into_iter().chain(note).chain(moved).chain(view.notes));
+        view.notes = warnings_first(notes.into_iter().chain(copied).chain(moved).chain(view.notes));
         Ok(Created { view, replicas })
     }
 

@@ -3,27 +3,28 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use dml_compute::{
-    engine::ShardedSearch,
     plan::internal::{unshared_constraint_note, warnings_first},
     search::{self, History, Trial},
 };
-use dml_core::{Digest, Job, Recipe, Strategy, Study, record::RecordKind, training::State};
+use dml_core::{Digest, Job, ModelSpec, Strategy, Study, TrainingSpec, record::RecordKind, training::State};
 use dml_net_client::link::LinkError;
 use dml_net_protocol::{
     literal,
     problem::Problem,
-    view::{NewSpace, StudyView, TrialsView},
+    view::{NewSpace, Paging, StudyView, TrialsView},
 };
 use futures_util::{StreamExt, stream};
 
 use super::{
     long_running::{LongRunning, RecordSnapshot},
+    retired,
     training_notes::column_notes,
     training_status::TrainingSnapshot,
 };
 use crate::{
     Context,
-    lookup::{FETCH_CONCURRENCY, internal_error},
+    lookup::{FETCH_CONCURRENCY, optional},
+    pagination::fetch_page,
 };
 
 /// Number of top trials in a study's view.
@@ -45,26 +46,8 @@ impl StudySnapshot {
         self.jobs.get(id).map(|(job, _)| job)
     }
 
-    /// Fetches the state of the search if it is sharded and unfinished.
-    async fn sharded_search(&self, cx: &Context) -> Result<Option<ShardedSearch>, Problem> {
-        let search = self.job(&self.study.spec.search_id(self.id));
-        let Some(search) = search.filter(|job| job.spec.is_sharded_search() && !job.is_finished()) else {
-            return Ok(None);
-        };
-        let Some(state) = search.progress.state else { return Ok(Some(ShardedSearch::default())) };
-        match cx.worker.blob(state).await {
-            Ok(bytes) => ShardedSearch::from_state(Some(&bytes[..])).map(Some).map_err(internal_error),
-            // A later state has replaced it in the meantime.
-            Err(LinkError::NoBlob(_)) => Ok(Some(ShardedSearch::default())),
-            Err(error) => Err(error.into()),
-        }
-    }
-
     /// Fetches the trials of all completed rounds and those finished so far in the current round.
     async fn trials(&self, cx: &Context) -> Result<History, Problem> {
-        if let Some(search) = self.sharded_search(cx).await? {
-            return search.trials().map_err(internal_error);
-        }
         let Some(search) = self.job(&self.study.spec.search_id(self.id)) else {
             return Ok(History::default());
         };
@@ -108,10 +91,49 @@ impl StudySnapshot {
             Err(error) => return Err(error.into()),
         };
         let Some(training) = cx.worker.engine.best_training(spec, &dataset, trials) else { return Ok(None) };
-        match TrainingSnapshot::fetch(cx, training.id().owned_by(self.owner.as_deref()), 0, 0).await {
-            Ok(snapshot) => Ok(Some(snapshot)),
-            Err(problem) if problem.status == 404 => Ok(None),
-            Err(problem) => Err(problem),
+        let id = training.id().owned_by(self.owner.as_deref());
+        match optional(TrainingSnapshot::fetch(cx, id, 0, 0).await)? {
+            None if spec.provenance().is_retired() => {
+                self.find_training(cx, &training, trials.ranked(&spec.metric)[0]).await
+            }
+            found => Ok(found),
+        }
+    }
+
+    /// Searches for the training of the `best` trial that is like `planned`. A retired recipe had other defaults and divided
+    /// the work differently, both of which are part of the ID.
+    async fn find_training(
+        &self,
+        cx: &Context,
+        planned: &TrainingSpec,
+        best: &Trial,
+    ) -> Result<Option<TrainingSnapshot>, Problem> {
+        let tried = best.params.hyperparameters();
+        let is_best = |model: &ModelSpec| {
+            model.kind == best.kind
+                && tried.0.iter().all(|(name, value)| model.params.0.get(name) == Some(value))
+        };
+        let is_like_planned = |stored: &TrainingSpec| {
+            (&stored.problem, stored.validation, stored.seed)
+                == (&planned.problem, planned.validation, planned.seed)
+                && stored.recipe() == planned.recipe()
+                && stored.models.len() == planned.models.len()
+                && stored.models.first().is_some_and(is_best)
+        };
+        let mut paging = Paging::newest(1000);
+        loop {
+            let (entries, end) = fetch_page(cx, RecordKind::Training, &paging).await?;
+            let found = entries.iter().find(|entry| {
+                entry.record.owner() == self.owner.as_deref()
+                    && entry.record.training().is_some_and(|training| is_like_planned(&training.spec))
+            });
+            if let Some(entry) = found {
+                return optional(TrainingSnapshot::fetch(cx, entry.id, 0, 0).await);
+            }
+            paging.cursor = end.next_cursor;
+            if paging.cursor.is_none() {
+                return Ok(None);
+            }
         }
     }
 }
@@ -144,20 +166,29 @@ impl LongRunning for StudySnapshot {
     async fn view(&self, cx: &Context) -> Result<StudyView, Problem> {
         let spec = &self.study.spec;
         let status = self.study.status(self.id, |id| self.job(id));
-        let (trials, permille) = match self.sharded_search(cx).await? {
-            Some(search) => (search.trials().map_err(internal_error)?, search.permille(spec)),
-            None => (self.trials(cx).await?, status.permille),
-        };
+        let trials = self.trials(cx).await?;
         let ranked = trials.ranked(&spec.metric);
-        let training = match status.state.is_final() {
+        let training = match status.state.is_final() && !status.is_retired {
             true => self.best_training(cx, &trials).await?,
             false => None,
         };
-        let study = StudyView {
+        let recipe = spec.recipe();
+        let training_id = training.as_ref().map(|training| training.id);
+        let test_score =
+            match training.filter(|training| recipe.is_nested && training.state() == State::Succeeded) {
+                Some(training) => {
+                    let leaderboard = training.leaderboard(cx).await?;
+                    leaderboard
+                        .best()
+                        .and_then(|best| leaderboard.report(best)?.values.get(&spec.metric).copied())
+                }
+                None => None,
+            };
+        let mut view = literal!(StudyView {
             id: self.id,
             name: self.name.clone(),
             state: status.state,
-            progress: f64::from(permille) / 1000.0,
+            progress: f64::from(status.permille) / 1000.0,
             task: spec.training.problem.task,
             dataset: spec.training.problem.dataset,
             target: spec.training.problem.target.clone(),
@@ -180,55 +211,29 @@ impl LongRunning for StudySnapshot {
             rounds: trials.trials.iter().map(|trial| u64::from(trial.rounds)).sum(),
             leaders: ranked.into_iter().take(LEADERBOARD_LEN).map(without_recipe).collect(),
             importance: search::importance(spec, &trials.trials),
-            training: training.as_ref().map(|training| training.id),
+            training: training_id,
             error: status.error,
-        };
-        let recipe = spec.recipe();
-        let survey = spec.survey_id(self.id).and_then(|id| self.job(&id)?.result());
-        let mut notes =
-            column_notes(&cx.worker, &cx.reports, &spec.training, recipe.as_ref(), survey, None).await?;
+            recipe: recipe.version,
+            weight: recipe.weight.clone(),
+            time: recipe.time.clone(),
+            gap: recipe.gap,
+            timezone: recipe.timezone.clone(),
+            text: recipe.text.clone(),
+            fold_column: recipe.fold_column.clone(),
+            positive: recipe.positive.clone(),
+            threshold: recipe.threshold.clone(),
+            monotone: recipe.monotone.clone(),
+            nested: recipe.is_nested,
+            test_score,
+            notes: Vec::new(),
+        });
+        let survey = self.job(&spec.survey_id(self.id)).and_then(Job::result);
+        let mut notes = Vec::from_iter(status.is_retired.then(|| retired::study_note(&view, &recipe)));
+        notes.extend(column_notes(&cx.worker, &cx.reports, &spec.training, &recipe, survey, None).await?);
         let fixed = Vec::from_iter(spec.spaces.iter().map(|space| &space.fixed));
         notes.extend(unshared_constraint_note(&fixed, &fixed));
-        let notes = warnings_first(notes);
-        let version = recipe.as_ref().map_or(1, |recipe| recipe.version);
-        let Recipe {
-            weight,
-            time,
-            gap,
-            timezone,
-            text,
-            fold_column,
-            positive,
-            threshold,
-            monotone,
-            is_nested,
-            ..
-        } = recipe.unwrap_or_default();
-        let test_score = match training.filter(|training| is_nested && training.state() == State::Succeeded) {
-            Some(training) => {
-                let leaderboard = training.leaderboard(cx).await?;
-                leaderboard
-                    .best()
-                    .and_then(|best| leaderboard.report(best)?.values.get(&spec.metric).copied())
-            }
-            None => None,
-        };
-        Ok(literal!(StudyView {
-            study,
-            recipe: version,
-            weight,
-            time,
-            gap,
-            timezone,
-            text,
-            fold_column,
-            positive,
-            threshold,
-            monotone,
-            nested: is_nested,
-            test_score,
-            notes,
-        }))
+        view.notes = warnings_first(notes);
+        Ok(view)
     }
 }
 

@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use dml_compute::plan::internal::{budget_notes, keeps_smaller_budget};
-use dml_core::{Digest, ErrorCode, Scope, node::Request, recipe::RecipeRules, training::State};
+use dml_core::{Digest, ErrorCode, Scope, node::Request, training::State};
 use dml_net_protocol::{
     compile_once,
     leaderboard::NAME_MOVED,
@@ -61,9 +61,9 @@ impl Trainings<'_> {
         request.dataset = resolve_dataset(&cx, &request.dataset, None).await?.id.to_string();
         audit::note("dataset", &request.dataset);
         let mut requests = request.budget_ladder()?;
-        let (_, first, _) = build(&cx, &mut requests[0].clone()).await?;
-        let rules = first.as_training().expect("a training was built").spec.rules();
-        requests.extend(request.larger_budgets(rules));
+        // Refuse an invalid request before any training starts.
+        build(&cx, &mut requests[0].clone()).await?;
+        requests.extend(request.larger_budgets());
         let mut rungs = Vec::new();
         for request in requests {
             let temporary_name =
@@ -76,7 +76,7 @@ impl Trainings<'_> {
             rungs.push(Rung { request, id, temporary_name });
         }
         let (updates, receiver) = mpsc::unbounded_channel();
-        let mut ladder = Ladder { cx, rules, deadline, updates, started: None, best: None };
+        let mut ladder = Ladder { cx, deadline, updates, started: None, best: None };
         tokio::spawn(propagate_async(async move {
             let last = ladder.climb(&rungs).await.unwrap_or_else(TimeLimitUpdate::Problem);
             drop(ladder.updates.send(last));
@@ -104,7 +104,6 @@ impl Rung {
 /// The task that runs the trainings of one request.
 struct Ladder {
     cx: Context,
-    rules: RecipeRules,
     deadline: Instant,
     /// Sending fails, harmlessly, once the client has gone.
     updates: mpsc::UnboundedSender<TimeLimitUpdate>,
@@ -177,7 +176,7 @@ impl Ladder {
         for (at, training) in successes {
             let rung = &rungs[*at];
             let training = training.view(&self.cx).await?;
-            if !best.as_ref().is_some_and(|best| self.is_better(best, &training)) {
+            if !best.as_ref().is_some_and(|best| is_better(best, &training)) {
                 winner = Some((rung, training.id));
                 best = Some(training);
             }
@@ -192,7 +191,7 @@ impl Ladder {
     async fn keep(&mut self, rung: &Rung, id: Digest) -> Result<(), Problem> {
         let mut named = self.submit(&rung.request).await?;
         if named.view.id != id {
-            let detail = "a table or the cluster's version changed during the training: repeat the request";
+            let detail = "a table changed during the training: repeat the request";
             return Err(Problem::of(ErrorCode::NoModelYet, detail));
         }
         // The name's earlier holder is the one before this request, not a smaller budget.
@@ -203,15 +202,6 @@ impl Ladder {
         }
         self.best = Some((named, rung.budget()));
         Ok(())
-    }
-
-    /// Returns `true` if `best` remains the result although a training with a larger budget has succeeded.
-    fn is_better(&self, best: &TrainingView, larger: &TrainingView) -> bool {
-        let metrics = |training: &TrainingView| {
-            let model = training.models.iter().find(|model| Some(model.id) == training.best);
-            model.and_then(|model| report(model.metrics.as_ref())).unwrap_or_default()
-        };
-        keeps_smaller_budget(self.rules, best.ranked_by(), &metrics(best), &metrics(larger))
     }
 
     /// Until a training has started, the client is still waiting and can try another worker. Afterwards the running
@@ -276,13 +266,22 @@ impl Ladder {
         if training.state() != State::Succeeded {
             return Ok(Ended::Failed(Box::new(created)));
         }
-        if !self.best.as_ref().is_some_and(|(best, _)| self.is_better(&best.view, &created.view)) {
+        if !self.best.as_ref().is_some_and(|(best, _)| is_better(&best.view, &created.view)) {
             self.keep(rung, id).await?;
             // The training now has another name, so this removes only the name. If it fails, the result still stands.
             drop(db_request(&self.cx, Request::Delete { id, name }).await);
         }
         Ok(Ended::Succeeded)
     }
+}
+
+/// Returns `true` if `best` remains the result although a training with a larger budget has succeeded.
+fn is_better(best: &TrainingView, larger: &TrainingView) -> bool {
+    let metrics = |training: &TrainingView| {
+        let model = training.models.iter().find(|model| Some(model.id) == training.best);
+        model.and_then(|model| report(model.metrics.as_ref())).unwrap_or_default()
+    };
+    keeps_smaller_budget(best.ranked_by(), &metrics(best), &metrics(larger))
 }
 
 fn stopping() -> Problem {

@@ -12,7 +12,7 @@ pub(super) async fn column_notes(
     worker: &WorkerState,
     reports: &ReportCache,
     spec: &TrainingSpec,
-    recipe: Option<&Recipe>,
+    recipe: &Recipe,
     survey: Option<Digest>,
     leaderboard: Option<&Leaderboard>,
 ) -> Result<Vec<Note>, Problem> {
@@ -20,8 +20,8 @@ pub(super) async fn column_notes(
     if let Some(survey) = survey {
         notes.extend(survey_notes(spec, &*reports.survey(worker, survey).await?, leaderboard));
     }
-    // Only a study has no leaderboard.
-    if let Some(recipe) = recipe.filter(|recipe| leaderboard.is_none() && !recipe.is_nested) {
+    // Only a study has no leaderboard. One of recipe 1 never reserved rows, however many it had.
+    if leaderboard.is_none() && !recipe.is_nested && recipe.provenance().has_recipe {
         let message = if recipe.fold_column.is_some() {
             "the given validation rows both choose and score the best trial, so its score is somewhat optimistic"
         } else {

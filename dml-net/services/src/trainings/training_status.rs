@@ -11,7 +11,7 @@ use dml_compute::{
     },
 };
 use dml_core::{
-    Digest, Effort, Job, JobRequirements, Params, Recipe, Training, Validation,
+    Digest, Effort, Job, Params, Recipe, Training, Validation,
     record::RecordKind,
     training::{ModelStatus, State, state_of},
 };
@@ -27,6 +27,7 @@ use tokio::sync::OnceCell;
 
 use super::{
     long_running::{LongRunning, RecordSnapshot},
+    retired,
     training_notes::column_notes,
 };
 use crate::{
@@ -43,7 +44,6 @@ pub(crate) struct TrainingSnapshot {
     pub(crate) training: Training,
     /// Each job with its number of leased work units.
     jobs: BTreeMap<Digest, (Job, u32)>,
-    requirements: JobRequirements,
     /// The warnings about defaults that admission has changed.
     admission_notes: Vec<Note>,
     leaderboard: OnceCell<Leaderboard>,
@@ -58,6 +58,11 @@ impl TrainingSnapshot {
     pub(crate) fn statuses(&self) -> Vec<ModelStatus> {
         let models = 0..self.training.spec.models.len();
         models.map(|index| self.training.model_status(self.id, index, |id| self.job(id))).collect()
+    }
+
+    /// Returns `true` if the training has failed because it was unfinished when its recipe was retired.
+    pub(super) fn is_retired(&self) -> bool {
+        self.training.spec.provenance().is_retired() && self.statuses().iter().any(|status| status.is_retired)
     }
 
     /// Returns the ranking of the models, for which it fetches their reports once.
@@ -131,9 +136,7 @@ impl TrainingSnapshot {
         let spec = &self.training.spec;
         let id = spec.model_id(self.id, index);
         let fit = self.job(&id);
-        let planned =
-            self.requirements.sharded_plan(&format!("fit/{index}")).unwrap_or(spec.models[index].plan);
-        let plan = fit.map_or(planned, |fit| fit.spec.plan);
+        let plan = spec.models[index].plan;
         let is_fitted = fit.is_some_and(Job::is_finished);
         let leased =
             spec.jobs_of(self.id, index).iter().any(|job| self.jobs.get(job).is_some_and(|(_, n)| *n > 0));
@@ -160,7 +163,13 @@ impl TrainingSnapshot {
         }
     }
 
-    async fn training_view(&self, cx: &Context, leaderboard: &Leaderboard) -> Result<TrainingView, Problem> {
+    /// Returns the view without notes. `survey` is the result of the survey.
+    async fn view_without_notes(
+        &self,
+        cx: &Context,
+        leaderboard: &Leaderboard,
+        survey: Option<Digest>,
+    ) -> Result<TrainingView, Problem> {
         let spec = &self.training.spec;
         let statuses = &leaderboard.statuses;
         let names = spec.model_names();
@@ -184,7 +193,8 @@ impl TrainingSnapshot {
         let leased = self.jobs.values().any(|(_, leased)| *leased > 0);
         let state = state_of(statuses);
         let state = if state == State::Queued && leased { State::Running } else { state };
-        Ok(TrainingView {
+        let recipe = spec.recipe();
+        Ok(literal!(TrainingView {
             id: self.id,
             name: self.name.clone(),
             state,
@@ -204,19 +214,37 @@ impl TrainingSnapshot {
                 method: ensemble.method,
                 min_members: Some(ensemble.min_members),
             }),
-            metric: self.stated_metric(),
-        })
+            metric: self.stated_metric(&recipe),
+            recipe: recipe.version,
+            effort: recipe.effort,
+            weight: recipe.weight,
+            time: recipe.time,
+            gap: recipe.gap,
+            timezone: recipe.timezone,
+            text: recipe.text,
+            fold_column: recipe.fold_column,
+            positive: recipe.positive,
+            threshold: recipe.threshold,
+            monotone: recipe.monotone,
+            baseline: leaderboard.baseline().cloned(),
+            selection: self.selection(cx, leaderboard, recipe.effort).await?,
+            periods: self.periods(cx, leaderboard, survey).await?,
+            forecast: leaderboard.assessment(0).and_then(|assessment| assessment.forecast.clone()),
+            notes: Vec::new(),
+        }))
     }
 
     /// Returns the ranking metric, unless it is the task's primary one and `to_request` can do without it.
-    fn stated_metric(&self) -> Option<String> {
+    fn stated_metric(&self, recipe: &Recipe) -> Option<String> {
         let spec = &self.training.spec;
-        let Some(recipe) = spec.recipe() else { return spec.metric.clone() };
+        if !recipe.provenance().has_recipe {
+            return spec.metric.clone();
+        }
         let task = spec.problem.task;
         let models: Vec<_> =
             spec.models[..spec.candidate_count()].iter().map(|model| &model.params).collect();
         let is_implied =
-            |metric: &str| metric == primary(task) && metric == default_metric(task, &recipe, &models, true);
+            |metric: &str| metric == primary(task) && metric == default_metric(task, recipe, &models, true);
         spec.metric.clone().filter(|metric| !is_implied(metric))
     }
 
@@ -266,7 +294,7 @@ impl TrainingSnapshot {
         survey: Option<Digest>,
     ) -> Result<Vec<PeriodView>, Problem> {
         let spec = &self.training.spec;
-        let is_by_time = spec.recipe().is_some_and(|recipe| recipe.time.is_some());
+        let is_by_time = spec.recipe().time.is_some();
         let Some(survey) = survey.filter(|_| is_by_time && leaderboard.winner.is_some()) else {
             return Ok(Vec::new());
         };
@@ -299,7 +327,6 @@ impl LongRunning for TrainingSnapshot {
             created_ms,
             training,
             jobs,
-            requirements: names.metadata().requirements(),
             admission_notes: names.metadata().notes(),
             leaderboard: OnceCell::new(),
         })
@@ -316,54 +343,20 @@ impl LongRunning for TrainingSnapshot {
     async fn view(&self, cx: &Context) -> Result<TrainingView, Problem> {
         let spec = &self.training.spec;
         let leaderboard = self.leaderboard(cx).await?;
-        let recipe = spec.recipe();
-        let survey = spec.survey_id(self.id).and_then(|id| self.job(&id)?.result());
-        let column_notes =
-            column_notes(&cx.worker, &cx.reports, spec, recipe.as_ref(), survey, Some(leaderboard)).await?;
-        let version = recipe.as_ref().map_or(1, |recipe| recipe.version);
-        let Recipe {
-            effort,
-            weight,
-            time,
-            gap,
-            timezone,
-            text,
-            fold_column,
-            positive,
-            threshold,
-            monotone,
-            ..
-        } = recipe.unwrap_or_default();
-        let mut details = literal!(TrainingView {
-            training: self.training_view(cx, leaderboard).await?,
-            recipe: version,
-            effort,
-            weight,
-            time,
-            gap,
-            timezone,
-            text,
-            fold_column,
-            positive,
-            threshold,
-            monotone,
-            baseline: leaderboard.baseline().cloned(),
-            selection: self.selection(cx, leaderboard, effort).await?,
-            periods: self.periods(cx, leaderboard, survey).await?,
-            forecast: leaderboard.assessment(0).and_then(|assessment| assessment.forecast.clone()),
-            notes: Vec::new(),
-        });
+        let survey = self.job(&spec.survey_id(self.id)).and_then(Job::result);
+        let mut view = self.view_without_notes(cx, leaderboard, survey).await?;
         let notes = [
+            Vec::from_iter(self.is_retired().then(|| retired::training_note(self.id, spec))),
             self.admission_notes.clone(),
             result_notes(spec, leaderboard),
-            column_notes,
-            metric_notes(&details),
+            column_notes(&cx.worker, &cx.reports, spec, &spec.recipe(), survey, Some(leaderboard)).await?,
+            metric_notes(&view),
         ];
         let eliminated = match self.shortlist() {
             Some(shortlist) => race_note(spec, &cx.worker.blob(shortlist).await?).map_err(internal_error)?,
             None => None,
         };
-        details.notes = warnings_first(notes.into_iter().flatten().chain(eliminated));
-        Ok(details)
+        view.notes = warnings_first(notes.into_iter().flatten().chain(eliminated));
+        Ok(view)
     }
 }

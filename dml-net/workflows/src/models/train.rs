@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 use dml_compute::metrics::Report;
-use dml_core::{Effort, Params, RecordKind, Task, ledger::Reference, training::State};
+use dml_core::{Effort, Note, Params, RecordKind, Task, ledger::Reference, recipe::VERSION, training::State};
 use dml_net_protocol::{
     format::{counted, metric, parse_duration},
     routes::FILE_PREFIX,
@@ -83,6 +83,9 @@ dml_compute::with_recipe_fields! {
         /// The resources that each work unit of the training needs.
         #[serde(default)]
         requires: NewRequirements,
+        /// Has no effect. A stored definition may have it, and must keep running.
+        #[schemars(skip)]
+        recipe: Option<u32>,
     }
 }
 
@@ -169,6 +172,7 @@ impl Step for Train {
         if arguments.target.is_none() && arguments.like.is_none() {
             return Err(StepError::permanent(MISSING_TARGET));
         }
+        warn_of_recipe(context, arguments.recipe);
         let mut options = arguments.fit_options();
         let forecast = dml_compute::forecast_options!(arguments, options);
         let mut data = match (&arguments.like, arguments.features) {
@@ -198,6 +202,16 @@ impl Step for Train {
         }
         let training = submit(context, &request).await?;
         finish(context, &training, data.feature_set).await
+    }
+}
+
+/// Warns that the argument `recipe` has no effect, if a step has it.
+pub(super) fn warn_of_recipe(context: &StepContext, stated: Option<u32>) {
+    if let Some(version) = stated {
+        let message = format!(
+            "recipe = {version} has no effect, because recipe {VERSION} always trains: remove it from the step"
+        );
+        context.add_notes(&[Note::warning("recipe-ignored", message)]);
     }
 }
 

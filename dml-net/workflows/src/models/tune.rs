@@ -4,9 +4,7 @@ use async_trait::async_trait;
 use dml_core::{RecordKind, Strategy, Task, training::State};
 use dml_net_protocol::{
     format::counted,
-    view::{
-        NewRequirements, NewSpace, NewValidation, StudyRequest, StudyView, TrainingRequest, TrainingView,
-    },
+    view::{NewRequirements, NewSpace, NewValidation, StudyRequest, StudyView, TrainingView},
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -59,6 +57,9 @@ dml_compute::with_recipe_fields! {
         /// The resources that each trial needs.
         #[serde(default)]
         requires: NewRequirements,
+        /// Has no effect. A stored definition may have it, and must keep running.
+        #[schemars(skip)]
+        recipe: Option<u32>,
     }
 }
 
@@ -69,6 +70,7 @@ impl Step for Tune {
     type Outputs = TrainOutputs;
 
     async fn run(&self, arguments: TuneArguments, context: &StepContext) -> Result<TrainOutputs, StepError> {
+        train::warn_of_recipe(context, arguments.recipe);
         let mut options = arguments.fit_options();
         let data = TrainingData::prepare(context, arguments.dataset, arguments.features).await?;
         options.features = data.columns;
@@ -86,7 +88,7 @@ impl Step for Tune {
         let mut training = finish(context, &study).await?;
         // The training is a resource of its own, which submitting the study again does not resume.
         if matches!(training.state, State::Cancelled | State::Failed) {
-            let mut repeated = TrainingRequest::from(training.to_request(training.dataset.to_string()));
+            let mut repeated = training.to_request(training.dataset.to_string());
             repeated.options.requires = request.options.requires;
             training = train::submit(context, &repeated).await?;
         }

@@ -221,7 +221,7 @@ impl Client {
 /// From recipe 3, a model without formats was trained without any. The dataset's notes may be of a later upload.
 fn stores_formats(model: &ModelView) -> bool {
     let recipe = Recipe::from_params(&model.params);
-    recipe.is_some_and(|recipe| recipe.formats.is_some() || recipe.rules().has_model_sections)
+    recipe.formats.is_some() || recipe.provenance().has_model_sections
 }
 
 impl PredictionSummary {

@@ -90,7 +90,7 @@ pub(super) async fn rerun_page(
     let banner = html! {
         p.notice { "These are the settings of " a href={ "trainings/" (escape(training)) } { "an existing training" }
             @if is_other_table { ", without the end of its history" }
-            ". The new one uses the current recipe. If you keep the name, it moves to the new training." }
+            ". If you keep the name, it moves to the new training." }
         @if !others.is_empty() {
             form.inline action="forecast" {
                 input type="hidden" name="like" value=(training);
@@ -116,9 +116,7 @@ pub(crate) async fn submit(
         Err(problem) => Err(problem.into()),
     };
     match result {
-        Ok(training) => {
-            Ok(created(&layout, &format!("trainings/{}", training.id), &training.notes, Vec::new()))
-        }
+        Ok(training) => Ok(created(&layout, &format!("trainings/{}", training.id), &[])),
         Err(ClientError::Problem(problem)) => {
             let page = render(&layout, &dataset, &layout::alert(&problem), &fields);
             Ok((StatusCode::from_u16(problem.status).unwrap_or_default(), page).into_response())

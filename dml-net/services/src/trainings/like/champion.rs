@@ -3,21 +3,21 @@
 use std::sync::Arc;
 
 use dml_compute::{Model, metrics::ModelObjective, model::FEATURE_SET_MARKER};
-use dml_core::{Effort, Note, Params, Recipe, Threshold, ledger::Namespace};
+use dml_core::{Digest, Effort, Note, Params, Recipe, RecordKind, Threshold, ledger::Namespace};
 use dml_net_protocol::{
     ledger::Consistency,
     problem::Problem,
-    view::{FitOptions, ModelVersionView, NewEnsemble, NewModel, TrainingRequest},
+    view::{ModelVersionView, NewEnsemble, NewModel, TrainingRequest},
 };
 use dml_net_worker::serving::LoadedModel;
 
-use super::portfolio;
+use super::{portfolio, stated_params};
 use crate::{
     Context,
     datasets::dataset_record,
     deployments::status,
     ledger::UserLedger,
-    lookup::{internal_error, optional},
+    lookup::{internal_error, optional, resolve_id},
     models::{
         model_loader::load,
         model_resolution::resolve_uncached,
@@ -65,16 +65,14 @@ impl Champion {
         };
         let mut champion =
             Self { reference, request: request_for(model.model()), model, columns: Vec::new() };
-        if let Some(recipe) =
-            Recipe::from_params(&champion.model.model().params).filter(|recipe| recipe.forecast.is_some())
-        {
+        let recipe = Recipe::from_params(&champion.model.model().params);
+        if recipe.forecast.is_some() {
             champion.request.options.seed = origin.map(|origin| origin.snapshot.training.spec.seed);
-            champion.request.forecast.clone_from(&recipe.forecast);
-            set_recipe(&mut champion.request.options, Some(recipe));
+            set_recipe(&mut champion.request, recipe);
             return Ok(champion);
         }
         if let Some(origin) = origin {
-            champion.read_training(cx, &origin, notes).await?;
+            champion.columns = origin.read(cx, &mut champion.request, notes).await?;
             return Ok(champion);
         }
         if champion.model.model().is_imported() {
@@ -91,56 +89,6 @@ impl Champion {
         Ok(champion)
     }
 
-    async fn read_training(
-        &mut self,
-        cx: &Context,
-        origin: &Origin,
-        notes: &mut Vec<Note>,
-    ) -> Result<(), Problem> {
-        let spec = &origin.snapshot.training.spec;
-        let request = &mut self.request;
-        set_recipe(&mut request.options, spec.recipe());
-        request.options.group.clone_from(&spec.problem.group);
-        // A fold column implies the validation, which differs for another table.
-        request.options.validation = request.options.fold_column.is_none().then(|| spec.validation.into());
-        // Only the recipe has the power of a metric such as `tweedie_deviance=1.3`.
-        if !request.options.metric.as_ref().is_some_and(|metric| metric.contains('=')) {
-            request.options.metric.clone_from(&spec.metric);
-        }
-        request.options.seed = Some(spec.seed);
-        let mut dataset = None;
-        // The worker's cache may still hold a deleted dataset.
-        if let Some(table) = optional(dataset_record::fetch(cx, spec.problem.dataset).await)? {
-            dataset = optional(cx.dataset(table.id).await)?;
-            self.columns = table.columns.into_iter().map(|column| column.name).collect();
-        }
-        if let Some(index) = origin.member.filter(|index| *index < spec.candidate_count()) {
-            let params = origin.snapshot.model_params(cx, index).await?;
-            request.models = vec![new_model(&spec.models[index].kind, &params)];
-            return Ok(());
-        }
-        request.ensemble = spec
-            .ensemble
-            .map(|ensemble| NewEnsemble { method: ensemble.method, min_members: Some(ensemble.min_members) });
-        let worker = cx.worker.clone();
-        let snapshot = origin.snapshot.clone();
-        let open = request.clone();
-        let search =
-            move || portfolio::find(&worker.engine, &snapshot.training.spec, dataset.as_deref(), open);
-        match tokio::task::spawn_blocking(search).await.map_err(internal_error)? {
-            Some(portfolio::Budget::Known(budget)) => request.options.budget = budget,
-            Some(portfolio::Budget::Unknown) => {
-                let message = "the default budget is used, because the champion's cannot be determined";
-                notes.push(Note::info("like-default-budget", message));
-            }
-            None => {
-                let candidates = spec.models[..spec.candidate_count()].iter();
-                request.models = candidates.map(|model| new_model(&model.kind, &model.params)).collect();
-            }
-        }
-        Ok(())
-    }
-
     async fn read_file(&mut self, notes: &mut Vec<Note>) -> Result<(), Problem> {
         let loaded = self.model.clone();
         let members = tokio::task::spawn_blocking(move || loaded.model().member_params());
@@ -148,9 +96,9 @@ impl Champion {
         let model = self.model.model();
         // The file of an ensemble may have a recipe only in its members.
         let recipe = Recipe::from_params(members.first().map_or(&model.params, |(_, params)| params));
-        let is_fast = recipe.as_ref().is_none_or(|recipe| recipe.effort == Effort::Fast);
+        let is_fast = recipe.effort == Effort::Fast;
         let request = &mut self.request;
-        set_recipe(&mut request.options, recipe);
+        set_recipe(request, recipe);
         if members.is_empty() {
             request.models = vec![new_model(&model.kind, &model.params)];
         } else if is_fast {
@@ -190,13 +138,66 @@ impl Champion {
         let fixed = model.threshold().map(|threshold| Threshold::Fixed(threshold.probability));
         options.threshold = fixed.map(|fixed| tuned_for.map_or(fixed, Threshold::Tuned));
         // Recipe 1 has no positive class, and an ensemble may have it only in its members.
-        if model.is_imported() || Recipe::from_params(&model.params).is_some() {
+        if model.is_imported() || model.params.provenance().has_recipe {
             options.positive = model.positive_class().map(|index| model.classes[index].clone());
         }
     }
 }
 
 impl Origin {
+    /// Completes `request` from the training. Returns the columns of its table, or none if that is gone.
+    async fn read(
+        &self,
+        cx: &Context,
+        request: &mut TrainingRequest,
+        notes: &mut Vec<Note>,
+    ) -> Result<Vec<String>, Problem> {
+        let spec = &self.snapshot.training.spec;
+        set_recipe(request, spec.recipe());
+        request.options.group.clone_from(&spec.problem.group);
+        // A fold column implies the validation, which differs for another table.
+        request.options.validation = request.options.fold_column.is_none().then(|| spec.validation.into());
+        // Only the recipe has the power of a metric such as `tweedie_deviance=1.3`.
+        if !request.options.metric.as_ref().is_some_and(|metric| metric.contains('=')) {
+            request.options.metric.clone_from(&spec.metric);
+        }
+        request.options.seed = Some(spec.seed);
+        let mut dataset = None;
+        let mut columns = Vec::new();
+        // The worker's cache may still hold a deleted dataset.
+        if let Some(table) = optional(dataset_record::fetch(cx, spec.problem.dataset).await)? {
+            dataset = optional(cx.dataset(table.id).await)?;
+            columns = table.columns.into_iter().map(|column| column.name).collect();
+        }
+        if let Some(index) = self.member.filter(|index| *index < spec.candidate_count()) {
+            let params = self.snapshot.model_params(cx, index).await?;
+            request.models = vec![new_model(&spec.models[index].kind, &params)];
+            return Ok(columns);
+        }
+        request.ensemble = spec
+            .ensemble
+            .map(|ensemble| NewEnsemble { method: ensemble.method, min_members: Some(ensemble.min_members) });
+        let worker = cx.worker.clone();
+        let snapshot = self.snapshot.clone();
+        let open = request.clone();
+        let search =
+            move || portfolio::find(&worker.engine, &snapshot.training.spec, dataset.as_deref(), open);
+        match tokio::task::spawn_blocking(search).await.map_err(internal_error)? {
+            // Recipe 1 had no efforts, so its portfolio stands for the default one.
+            Some(_) if !spec.provenance().has_recipe => request.options.effort = None,
+            Some(portfolio::Budget::Known(budget)) => request.options.budget = budget,
+            Some(portfolio::Budget::Unknown) => {
+                let message = "the default budget is used, because the champion's cannot be determined";
+                notes.push(Note::info("like-default-budget", message));
+            }
+            None => {
+                let candidates = spec.models[..spec.candidate_count()].iter();
+                request.models = candidates.map(|model| new_model(&model.kind, &model.params)).collect();
+            }
+        }
+        Ok(columns)
+    }
+
     /// Returns `None` if the version has no training, or if that is deleted or private. A winner stands for its training.
     async fn of_version(cx: &Context, version: &ModelVersionView) -> Result<Option<Self>, Problem> {
         let Some(id) = version.lineage.training else { return Ok(None) };
@@ -250,19 +251,43 @@ fn request_for(model: &Model) -> TrainingRequest {
     TrainingRequest::for_target(&model.target).task(model.task).features(features)
 }
 
-fn set_recipe(options: &mut FitOptions, recipe: Option<Recipe>) {
-    options.recipe = Some(recipe.as_ref().map_or(1, |recipe| recipe.version));
-    let Some(recipe) = recipe else { return };
-    options.metric.clone_from(&recipe.metric);
-    options.copy_recipe(recipe);
+/// Returns the request of the training that `text` names, if that was unfinished when its recipe was retired. It may have
+/// no model to stand for it.
+pub(super) async fn retired_request(
+    cx: &Context,
+    text: &str,
+    notes: &mut Vec<Note>,
+) -> Result<Option<(Digest, TrainingRequest)>, Problem> {
+    // Any error recurs when the text is resolved as a model.
+    let Ok(id) = resolve_id(cx, RecordKind::Training, text).await else { return Ok(None) };
+    let snapshot = TrainingSnapshot::fetch(cx, id, 0, 0).await?;
+    // A name goes on meaning the last training that succeeded.
+    if !snapshot.is_retired() || !id.to_string().starts_with(text) {
+        return Ok(None);
+    }
+    let spec = &snapshot.training.spec;
+    let problem = &spec.problem;
+    let features = problem.features.iter().filter(|name| !name.starts_with(FEATURE_SET_MARKER));
+    let mut request = TrainingRequest::new(problem.dataset.to_string(), &problem.target)
+        .task(problem.task)
+        .features(features);
+    request.name.clone_from(&snapshot.name);
+    let recipe = spec.recipe();
+    if recipe.forecast.is_some() {
+        request.options.seed = Some(spec.seed);
+        set_recipe(&mut request, recipe);
+    } else {
+        Origin { snapshot: snapshot.into(), member: None }.read(cx, &mut request, notes).await?;
+    }
+    Ok(Some((id, request)))
+}
+
+fn set_recipe(request: &mut TrainingRequest, recipe: Recipe) {
+    request.forecast.clone_from(&recipe.forecast);
+    request.options.metric.clone_from(&recipe.metric);
+    request.options.copy_recipe(recipe);
 }
 
 fn new_model(kind: &str, params: &Params) -> NewModel {
-    let mut own = params.hyperparameters();
-    own.0.remove("default_output");
-    // These follow from the option, which the request may override, and from the new table's classes.
-    for column in Recipe::from_params(params).unwrap_or_default().monotone.keys() {
-        own.0.remove(&format!("monotone.{column}"));
-    }
-    NewModel { kind: kind.into(), params: own }
+    NewModel { kind: kind.into(), params: stated_params(params) }
 }

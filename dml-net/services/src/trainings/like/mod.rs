@@ -8,16 +8,16 @@ use dml_compute::{
     plan::{FitFields, FitOptions, internal::VALIDATION_COLUMN},
     table::condense,
 };
-use dml_core::{Effort, ErrorCode, ForecastOptions, Note, Scope, recipe::ForecastFields};
+use dml_core::{Effort, ErrorCode, ForecastOptions, Note, Params, Recipe, Scope, recipe::ForecastFields};
 use dml_net_protocol::{
     compile_once, literal,
     problem::Problem,
     view::{NewValidation, RepeatedRequest, TrainingRequest},
 };
 
-use self::champion::Champion;
+use self::champion::{Champion, retired_request};
 use super::Trainings;
-use crate::Requester;
+use crate::{Requester, datasets::import::resolve_dataset};
 
 #[compile_once]
 impl Trainings<'_> {
@@ -31,6 +31,20 @@ impl Trainings<'_> {
     ) -> Result<RepeatedRequest, Problem> {
         let cx = self.0.authorize(user, Scope::Write)?;
         let mut notes = Vec::new();
+        // On its own table, the request of a retired training needs no model that reads the rows.
+        let mut retired_notes = Vec::new();
+        if let Some((id, own)) = retired_request(&cx, model, &mut retired_notes).await?
+            && (given.dataset.is_empty()
+                || resolve_dataset(&cx, &given.dataset, None).await?.id.to_string() == own.dataset)
+        {
+            let request = repeat(own, &given, &mut retired_notes);
+            return Ok(literal!(RepeatedRequest {
+                model: id.to_string(),
+                request,
+                feature_set: None,
+                notes: retired_notes
+            }));
+        }
         let champion = Champion::find(&cx, model, &mut notes).await?;
         let mut request = merge(champion.request.clone(), &given, &mut notes);
         if request.target.is_empty() {
@@ -50,6 +64,17 @@ impl Trainings<'_> {
     }
 }
 
+/// Like [`merge`], for the table that `own` has trained on. The name, the validation rows and the end of a history stay.
+fn repeat(mut own: TrainingRequest, given: &TrainingRequest, notes: &mut Vec<Note>) -> TrainingRequest {
+    remove_contradictions(&mut own, given);
+    let dataset = own.dataset.clone();
+    let name = given.name.clone().or(own.name.clone());
+    let mut request = fill(own, given, notes);
+    request.dataset = dataset;
+    request.name = name;
+    request
+}
+
 /// Fills the fields that `given` leaves open from the champion's request, unless they contradict the others.
 fn merge(mut own: TrainingRequest, given: &TrainingRequest, notes: &mut Vec<Note>) -> TrainingRequest {
     remove_contradictions(&mut own, given);
@@ -63,6 +88,11 @@ fn merge(mut own: TrainingRequest, given: &TrainingRequest, notes: &mut Vec<Note
     }
     // The end of the champion's history would hide the new rows.
     own.forecast.iter_mut().for_each(|forecast| forecast.until = None);
+    fill(own, given, notes)
+}
+
+/// Returns `given` with the models and the options that it leaves open from `own`.
+fn fill(own: TrainingRequest, given: &TrainingRequest, notes: &mut Vec<Note>) -> TrainingRequest {
     let mut request = given.clone();
     request.forecast = match (request.forecast, own.forecast) {
         (Some(given), Some(own)) => Some(merge_forecast(given, own)),
@@ -131,7 +161,7 @@ fn remove_contradictions(own: &mut TrainingRequest, given: &TrainingRequest) {
 
 /// Fills in the options that the request does not set.
 fn merge_options(given: FitOptions, own: FitOptions) -> FitOptions {
-    let mut merged = FitOptions::from_fields(FitFields {
+    FitOptions::from_fields(FitFields {
         task: given.task.or(own.task),
         features: given.features.or(own.features),
         group: given.group.or(own.group),
@@ -150,15 +180,12 @@ fn merge_options(given: FitOptions, own: FitOptions) -> FitOptions {
         positive: given.positive.or(own.positive),
         formats: given.formats.or(own.formats),
         monotone: own.monotone.into_iter().chain(given.monotone).collect(),
-        recipe: given.recipe,
         // These are not repeated.
         priority: given.priority,
         validate_on: given.validate_on,
         default_formats: given.default_formats,
         requires: given.requires,
-    });
-    merged.recipe = merged.recipe.or(own.recipe.filter(|version| *version >= merged.first_recipe()));
-    merged
+    })
 }
 
 /// Fills in the options of a forecast that the request does not set.
@@ -172,9 +199,20 @@ fn merge_forecast(given: ForecastOptions, own: ForecastOptions) -> ForecastOptio
         gaps: given.gaps.or(own.gaps),
         timezone: given.timezone.or(own.timezone),
         aggregate: given.aggregate.or(own.aggregate),
-        until: given.until,
+        until: given.until.or(own.until),
         time_of_day: given.time_of_day.or(own.time_of_day),
     })
+}
+
+/// Returns the hyperparameters that a request states, without those that planning adds.
+pub(super) fn stated_params(params: &Params) -> Params {
+    let mut own = params.hyperparameters();
+    own.0.remove("default_output");
+    // These follow from the option, which the request may override, and from the new table's classes.
+    for column in Recipe::from_params(params).monotone.keys() {
+        own.0.remove(&format!("monotone.{column}"));
+    }
+    own
 }
 
 #[cfg(test)]
@@ -205,7 +243,7 @@ mod tests {
             (json!({"group": "g"}), json!({"time": "t"})),
             (json!({"time": "t", "gap": "7d"}), json!({"group": "g"})),
             (json!({"time": "t", "gap": "7d"}), json!({"validate_on": "v"})),
-            (json!({"time": "t", "validation": {"folds": 3}, "recipe": 3}), json!({"fold_column": "f"})),
+            (json!({"time": "t", "validation": {"folds": 3}}), json!({"fold_column": "f"})),
             (json!({"fold_column": "f"}), json!({"validate_on": "v"})),
             (json!({"fold_column": "f"}), json!({"validation": {"folds": 3}})),
             (json!({"budget": 2.0}), json!({"models": ridge})),
@@ -215,7 +253,6 @@ mod tests {
                 json!({"task": "classification", "metric": "f1", "threshold": 0.1}),
                 json!({"task": "regression"}),
             ),
-            (json!({"recipe": 1}), json!({"threshold": 0.1})),
         ] {
             assert_eq!(merged(own, given.clone()), (given, Vec::new()));
         }
@@ -240,8 +277,8 @@ mod tests {
 
     #[test]
     fn a_time_zone_alone_replaces_that_of_a_forecast() {
-        let own = json!({"horizon": 3, "timezone": "Asia/Tokyo", "recipe": 4});
-        let expected = json!({"horizon": 3, "timezone": "Europe/Oslo", "recipe": 4});
+        let own = json!({"horizon": 3, "timezone": "Asia/Tokyo"});
+        let expected = json!({"horizon": 3, "timezone": "Europe/Oslo"});
         assert_eq!(merged(own, json!({"timezone": "Europe/Oslo"})).0, expected);
     }
 

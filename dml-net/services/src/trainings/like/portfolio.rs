@@ -19,8 +19,10 @@ pub(super) fn find(
     dataset: Option<&Dataset>,
     mut request: TrainingRequest,
 ) -> Option<Budget> {
-    let recipe = spec.recipe().unwrap_or_default();
-    if let Some(dataset) = dataset {
+    let recipe = spec.recipe();
+    // The planner cannot reproduce the hyperparameters of a retired recipe.
+    let is_retired = recipe.provenance().is_retired();
+    if let Some(dataset) = dataset.filter(|_| !is_retired) {
         // The marker of a feature set counts as a column.
         request.options.features = Some(spec.problem.features.clone());
         // A budget has an effect only on a race.
@@ -35,14 +37,15 @@ pub(super) fn find(
     if recipe.race.is_some() {
         return Some(Budget::Unknown);
     }
-    if dataset.is_some() || recipe.effort == Effort::Fast {
+    if !is_retired && (dataset.is_some() || recipe.effort == Effort::Fast) {
         return None;
     }
     // Without a race, the table decides only the hyperparameters, and whether sparse linear models follow.
     let any_table = Dataset { rows: 1, columns: Vec::new(), chunks: Vec::new() };
     let usual = engine.portfolio(&recipe, &any_table, &spec.problem);
     let first_kinds = spec.models.iter().take(usual.len()).map(|model| &model.kind);
-    first_kinds.eq(usual.iter().map(|(kind, _)| kind)).then_some(Budget::Known(None))
+    let has_usual_kinds = first_kinds.eq(usual.iter().map(|(kind, _)| kind));
+    (has_usual_kinds && spec.ensemble.is_none()).then_some(Budget::Known(None))
 }
 
 /// Ignores the partitioning, which admission may have adapted to the workers.
