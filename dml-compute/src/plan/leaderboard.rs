@@ -65,12 +65,14 @@ impl Leaderboard {
         let mut order: Vec<usize> = (0..statuses.len()).collect();
         order.shared_sort_by(|a, b| metrics::rank(metric, |name| value(*a, name), |name| value(*b, name)));
         order.shared_sort_by_key(|index| Some(*index) != ensemble);
+        let rank = |index: usize| reports[index].as_ref()?.rank;
+        order.shared_sort_by_key(|index| rank(*index).unwrap_or(usize::MAX));
 
         let is_decided = statuses.iter().all(|status| status.report.is_some() || status.state.is_final());
         let winner =
             order.iter().copied().find(is_contender).filter(|_| is_decided && spec.provenance().has_recipe);
         let contenders: Vec<&Assessment> = (0..spec.candidate_count())
-            .filter(is_contender)
+            .filter(|index| is_contender(index) && rank(*index).is_none())
             .filter_map(|index| reports[index].as_ref()?.assessment.as_ref())
             .collect();
         let was_compared = winner.is_some() && ensemble.is_none() && contenders.len() > 1;
@@ -121,6 +123,8 @@ pub struct StoredReport {
     pub curves: Option<Curves>,
     /// The metrics with their details, without the three fields above. Recipe 1 has only metrics.
     pub assessment: Option<Assessment>,
+    /// The model's position in the ranking, if it comes from a snapshot of format 1, which has only the final metrics.
+    rank: Option<usize>,
 }
 
 impl StoredReport {
@@ -130,6 +134,7 @@ impl StoredReport {
         let importance = take_field(&mut fields, "importance");
         let permutation = take_field(&mut fields, "permutation");
         let curves = take_field(&mut fields, "curves");
+        let rank = take_field(&mut fields, "rank");
         fields.retain(|key, _| !Selection::is_own_key(key));
         let assessment = serde_json::from_value(fields.clone().into()).ok();
         fields.retain(|key, _| !Assessment::EXTRA_KEYS.contains(&key.as_str()));
@@ -138,7 +143,7 @@ impl StoredReport {
         fields.remove("thresholds");
         fields.remove("decision_weights");
         fields.remove("forecast");
-        Ok(Self { metrics: fields.into(), importance, permutation, curves, assessment })
+        Ok(Self { metrics: fields.into(), importance, permutation, curves, assessment, rank })
     }
 
     /// Returns the value of a metric.

@@ -61,6 +61,7 @@ pub mod internal {
         periods::{ValidationPeriod, validation_periods},
         planner::{needs_regression, resolve_task},
         runner::Runner,
+        stated_recipe::CurrentRecipe,
         training::MAX_MEMBERS,
         type_notes::{inferred_task_note, numeric_text_notes, type_notes},
         wide_table::{ForecastColumns, LongTable, WideTable},

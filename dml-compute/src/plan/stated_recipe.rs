@@ -4,7 +4,8 @@ use dml_core::recipe::VERSION;
 use serde::{Deserialize, Deserializer, de::Error};
 
 /// The number of the current recipe. Any other fails to deserialize, so that no request gets a procedure it did not ask for.
-pub(super) struct CurrentRecipe;
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CurrentRecipe;
 
 impl<'de> Deserialize<'de> for CurrentRecipe {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
