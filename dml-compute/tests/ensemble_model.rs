@@ -178,7 +178,9 @@ fn every_prediction_path_is_bit_identical_to_combine() {
             let held_out_scores = |model: &Model| {
                 held_out.scores(&model.predictor(&registry).unwrap(), &penguins.inputs).unwrap()
             };
-            assert_eq!(bits(&held_out_scores(&model)), bits(&combined(&held_out_scores)), "{method:?}");
+            // The recipe decides which rows are held out.
+            let with_recipe = Model { params: Recipe::default().apply(&model.params), ..model.clone() };
+            assert_eq!(bits(&held_out_scores(&with_recipe)), bits(&combined(&held_out_scores)), "{method:?}");
 
             let report = model.predictor(&registry).unwrap().evaluate([Ok(penguins.table.clone())]).unwrap();
             assert!(report.get(metric).unwrap() > 0.85, "{report:?}");

@@ -220,15 +220,9 @@ fn assigned_trials<'h>(
 ) -> Vec<(Suggestion, Option<&'h Trial>)> {
     let first = round.saturating_mul(plan.units);
     match study.strategy {
-        // A TPE suggestion depends on the earlier suggestions of the same round.
         Strategy::Tpe => {
-            let number = first.saturating_add(index);
-            // A continuous space never repeats a suggestion, so the earlier ones need not be replayed. A window replays its own.
-            let needs_replay = study.window().is_none() && !search::is_continuous(&study.spaces);
-            let from = if needs_replay { first } else { number };
-            let suggestions = search::suggest(study, &history.trials, from, number - from + 1);
-            let assigned = suggestions.into_iter().filter(|suggestion| suggestion.number == first + index);
-            return assigned.map(|suggestion| (suggestion, None)).collect();
+            let suggestions = search::suggest(study, &history.trials, first.saturating_add(index), 1);
+            return suggestions.into_iter().map(|suggestion| (suggestion, None)).collect();
         }
         // Trials are independent, so they are divided evenly among all units.
         Strategy::Grid | Strategy::Random | Strategy::LatinHypercube => {

@@ -28,7 +28,8 @@ pub use halving::rungs;
 pub(crate) use halving::{fit_budget, rung_trials};
 pub use importance::{IMPORTANCE_CAVEAT, importance};
 pub use report::table;
-pub use space::{is_continuous, size};
+use space::is_continuous;
+pub use space::size;
 
 /// Number of Latin hypercube trials that run before [`Strategy::Tpe`] starts to model the results. A large window has more.
 pub const STARTUP_TRIALS: u32 = 10;

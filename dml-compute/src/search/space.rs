@@ -13,7 +13,7 @@ pub fn size(spaces: &[Space]) -> Option<u64> {
 }
 
 /// Returns `true` if every space has a continuous dimension, so that sampled points do not repeat.
-pub fn is_continuous(spaces: &[Space]) -> bool {
+pub(super) fn is_continuous(spaces: &[Space]) -> bool {
     spaces.iter().all(|space| points(space).is_none())
 }
 

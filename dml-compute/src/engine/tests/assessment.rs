@@ -43,12 +43,13 @@ fn recipe(change: impl FnOnce(&mut Recipe)) -> Recipe {
 }
 
 impl Fixture {
-    /// Fits a model for each split, and adds the recipe afterwards so that it affects only the evaluation.
+    /// Fits a model for each split, and adds the recipe's options afterwards so that they affect only the evaluation.
     fn models_with_recipe(&mut self, kind: &str, splits: &[Split], recipe: &Recipe) -> Vec<(Model, Split)> {
         let model = |split: &Split| {
             let digest = self.model(kind, *split);
-            let model = Model::from_bytes(&self.inputs.blob(digest).unwrap()).unwrap();
-            (Model { params: recipe.apply(&model.params), ..model }, *split)
+            let mut model = Model::from_bytes(&self.inputs.blob(digest).unwrap()).unwrap();
+            model.params.0.extend(recipe.apply(&Params::default()).0);
+            (model, *split)
         };
         splits.iter().map(model).collect()
     }

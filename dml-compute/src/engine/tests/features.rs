@@ -55,7 +55,11 @@ impl Trainer {
     }
 
     fn fit_job(&mut self, kind: &str, given: &[(&str, Value)], split: Split) -> JobSpec {
-        self.fixture.fit_with(&self.recipe, kind, given, split)
+        let mut job = self.fixture.fit_with(&self.recipe, kind, given, split);
+        if let Work::Fit { seed, .. } = &mut job.work {
+            *seed = 1;
+        }
+        job
     }
 
     fn model(&mut self, kind: &str, split: Split) -> Model {

@@ -144,7 +144,11 @@ fn trial_score_matches_the_final_model() {
         (fixture.inputs.put(bytes), split)
     });
     let models = models.collect();
-    let evaluation = fixture.evaluate(models);
+    // Like a trial, a single unit sums the losses in the order of the rows.
+    let work = Work::Evaluate { problem: fixture.problem.clone(), models };
+    let report =
+        fixture.engine.run(&super::job("evaluate", Plan::sequential(1), work), &fixture.inputs).unwrap();
+    let evaluation = Evaluation::from_json(&report).unwrap();
     assert_eq!(evaluation.report.values, best.metrics);
 }
 
