@@ -16,7 +16,7 @@ use serde::Serialize;
 
 use super::{
     UploadChunk,
-    request::{error_for_status, header_notes, json},
+    request::{error_for_status, header_notes},
 };
 use crate::{Client, ClientError};
 

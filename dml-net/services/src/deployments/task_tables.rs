@@ -201,7 +201,7 @@ impl<'a> TaskTables<'a> {
             .is_some_and(|format| format == OutputFormat::Xlsx || self.keeps_all && format.has_types())
     }
 
-    fn add(&mut self, mut source: Source, input: &mut TaskInput) {
+    fn add(&mut self, mut source: Source, input: &TaskInput) {
         let table = &source.table;
         if let Some(column) = input.id_column() {
             let names: Vec<&str> = table.columns.iter().map(|column| column.name.as_str()).collect();
