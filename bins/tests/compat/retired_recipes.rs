@@ -72,6 +72,17 @@ async fn like_and_copied_params_train_with_the_current_recipe() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn like_keeps_the_hyperparameters_of_a_training_that_named_the_usual_algorithms() {
+    let fixture = Fixture::open(&V0_2, "embedded");
+    let mut requests = V0_2.expected().inputs.requests.iter();
+    let (_, _, old) =
+        requests.find(|(path, body, _)| path == "/v1/trainings" && body["dataset"] == "counts").unwrap();
+    let like = fixture.client.request_like(old, &TrainingRequest::new("counts", "")).await.unwrap().request;
+    let boosting = like.models.iter().find(|model| model.kind == "gradient_boosting").unwrap();
+    assert_eq!(boosting.params.int("n_estimators"), 8);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn retraining_gives_a_deployment_the_current_recipe() {
     let fixture = Fixture::open(&V0_4, "level-4");
     let client = &fixture.client;

@@ -251,17 +251,20 @@ fn request_for(model: &Model) -> TrainingRequest {
     TrainingRequest::for_target(&model.target).task(model.task).features(features)
 }
 
-/// Returns the request of the training that `text` names, if that was unfinished when its recipe was retired. It may have
+/// Returns the request of the training whose ID is `text`, if that was unfinished when its recipe was retired. It may have
 /// no model to stand for it.
 pub(super) async fn retired_request(
     cx: &Context,
     text: &str,
     notes: &mut Vec<Note>,
 ) -> Result<Option<(Digest, TrainingRequest)>, Problem> {
+    // Only an ID counts, because a name goes on meaning the last training that succeeded.
+    if !text.chars().all(|c| c.is_ascii_hexdigit()) {
+        return Ok(None);
+    }
     // Any error recurs when the text is resolved as a model.
     let Ok(id) = resolve_id(cx, RecordKind::Training, text).await else { return Ok(None) };
-    let snapshot = TrainingSnapshot::fetch(cx, id, 0, 0).await?;
-    // A name goes on meaning the last training that succeeded.
+    let Ok(snapshot) = TrainingSnapshot::fetch(cx, id, 0, 0).await else { return Ok(None) };
     if !snapshot.is_retired() || !id.to_string().starts_with(text) {
         return Ok(None);
     }

@@ -22,9 +22,9 @@ pub(super) fn find(
     let recipe = spec.recipe();
     // The planner cannot reproduce the hyperparameters of a retired recipe.
     let is_retired = recipe.provenance().is_retired();
+    // The marker of a feature set counts as a column.
+    request.options.features = Some(spec.problem.features.clone());
     if let Some(dataset) = dataset.filter(|_| !is_retired) {
-        // The marker of a feature set counts as a column.
-        request.options.features = Some(spec.problem.features.clone());
         // A budget has an effect only on a race.
         let others = common_budgets().filter(|_| recipe.race.is_some());
         for budget in [None].into_iter().chain(others.map(Some)) {
@@ -37,15 +37,31 @@ pub(super) fn find(
     if recipe.race.is_some() {
         return Some(Budget::Unknown);
     }
-    if !is_retired && (dataset.is_some() || recipe.effort == Effort::Fast) {
+    let is_fast = recipe.effort == Effort::Fast;
+    let may_be_portfolio = match dataset {
+        Some(_) if !is_retired => false,
+        // Most fast trainings name their models, perhaps the usual algorithms with hyperparameters of their own.
+        Some(dataset) if is_fast => {
+            request.plan(engine, dataset).is_ok_and(|planned| has_same_values(&planned, spec))
+        }
+        Some(_) | None => !is_fast,
+    };
+    if !may_be_portfolio || spec.ensemble.is_some() {
         return None;
     }
     // Without a race, the table decides only the hyperparameters, and whether sparse linear models follow.
     let any_table = Dataset { rows: 1, columns: Vec::new(), chunks: Vec::new() };
     let usual = engine.portfolio(&recipe, &any_table, &spec.problem);
     let first_kinds = spec.models.iter().take(usual.len()).map(|model| &model.kind);
-    let has_usual_kinds = first_kinds.eq(usual.iter().map(|(kind, _)| kind));
-    (has_usual_kinds && spec.ensemble.is_none()).then_some(Budget::Known(None))
+    first_kinds.eq(usual.iter().map(|(kind, _)| kind)).then_some(Budget::Known(None))
+}
+
+/// Returns `true` if the models in the same places agree on the hyperparameters that both have.
+fn has_same_values(a: &TrainingSpec, b: &TrainingSpec) -> bool {
+    a.models.iter().zip(&b.models).all(|(a, b)| {
+        let own = a.params.hyperparameters();
+        own.0.iter().all(|(name, value)| b.params.0.get(name).is_none_or(|other| other == value))
+    })
 }
 
 /// Ignores the partitioning, which admission may have adapted to the workers.
