@@ -37,7 +37,7 @@ use dml::{
         dataset::{Chunk, Column, ColumnType, Summary},
         job::{JobSpec, Plan, Work},
         lease::Lease,
-        node::{Claim, Request, WorkOutcome},
+        node::{Call, Claim, Request, WorkOutcome},
         record::Names,
     },
     net::{db, transport::server::serve},
@@ -218,14 +218,7 @@ async fn work(
     samples: mpsc::UnboundedSender<Result<Duration, String>>,
 ) -> Result<(), BoxError> {
     let claim = |slots: usize, wait_ms| {
-        Request::Claim(Claim {
-            worker: format!("worker-{n}"),
-            slots: slots as u32,
-            capacity: slots as u32,
-            have: Vec::new(),
-            wait_ms,
-            address: None,
-        })
+        Request::Claim(Claim { wait_ms, ..Claim::new(format!("worker-{n}"), slots as u32) })
     };
     let mut connection = Connection::open(address).await?;
     let mut work = Vec::new();
@@ -233,9 +226,9 @@ async fn work(
         if work.is_empty() {
             work = connection.request::<ClaimResponse>(&claim(slots, 20_000)).await?.work;
         }
-        let report =
-            |unit: LeasedUnit| Request::Report { lease: unit.lease, outcome: WorkOutcome::Partial(result) };
-        let requests: Vec<Request> = work.drain(..).flat_map(|unit| [report(unit), claim(1, 0)]).collect();
+        let report = |unit: LeasedUnit| Request::report(unit.lease, WorkOutcome::Partial(result));
+        let requests: Vec<Call> =
+            work.drain(..).flat_map(|unit| [report(unit), claim(1, 0)]).map(Call::of_cluster).collect();
         let start = Instant::now();
         let responses = connection.send("POST", "/v1/asks", &serde_json::to_vec(&requests)?).await?;
         for response in serde_json::from_slice::<Vec<Value>>(&responses)? {

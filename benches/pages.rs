@@ -104,14 +104,7 @@ async fn main() -> Result<(), BoxError> {
     clone_trainings(&small_store, &large_store, models)?;
     let large = Deployment::start(large_store)?;
     for n in 0..NODES {
-        let claim = Claim {
-            worker: format!("worker-{n}"),
-            slots: 1,
-            capacity: 1,
-            have: Vec::new(),
-            wait_ms: 0,
-            address: None,
-        };
+        let claim = Claim::new(format!("worker-{n}"), 1);
         large.link.ask(&Request::Claim(claim)).await?;
     }
     println!("{:40} {:>10} {:>22} {:>10}", "", "1 model", format!("{models} models"), "KiB");

@@ -15,7 +15,7 @@ use dml_compute::{
 };
 use dml_core::{
     ColumnType, Digest, JobSpec, Member, Node, NodeId, Params, Recipe, Split, Task, Work,
-    node::{Effect, Envelope, Event, Request, Settings},
+    node::{Authority, Effect, Envelope, Event, Request, Settings},
     recipe::Stage,
     record::Record,
     swim::{self, Swim},
@@ -327,7 +327,10 @@ pub(crate) fn ask(bytes: &[u8]) {
     let Ok(request) = serde_json::from_slice::<Request>(bytes) else { return };
     let mut node = node_with_peer(1, 2);
     for ticket in 1..3 {
-        drive(&mut node, Event::Request { ticket, request: request.clone(), time_ms: 7 });
+        drive(
+            &mut node,
+            Event::Request { ticket, request: request.clone(), authority: Authority::Cluster, time_ms: 7 },
+        );
     }
     drive(&mut node, Event::Tick);
 }

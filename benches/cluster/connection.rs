@@ -3,7 +3,10 @@
 use std::net::SocketAddr;
 
 use dml::{
-    core::{Body, node::Request},
+    core::{
+        Body,
+        node::{Call, Request},
+    },
     net::transport::handshake::{CLUSTER, VERSION},
 };
 use serde::de::DeserializeOwned;
@@ -27,14 +30,15 @@ impl Connection {
 
     /// Sends a request to a db node's state machine.
     pub(crate) async fn request<T: DeserializeOwned>(&mut self, request: &Request) -> Result<T, BoxError> {
-        let bytes = self.send("POST", "/v1/ask", &serde_json::to_vec(request)?).await?;
+        let call = Call::of_cluster(request.clone());
+        let bytes = self.send("POST", "/v1/ask", &serde_json::to_vec(&call)?).await?;
         let text = || String::from_utf8_lossy(&bytes).into_owned();
         serde_json::from_slice(&bytes).map_err(|error| format!("{error}: {}", text()).into())
     }
 
     /// Creates a record durably.
     pub(crate) async fn create(&mut self, body: Body) -> Result<(), BoxError> {
-        let response: Value = self.request(&Request::Create { body, name: None }).await?;
+        let response: Value = self.request(&Request::create(body, None)).await?;
         if response["created"].is_object() { Ok(()) } else { Err(response.to_string().into()) }
     }
 

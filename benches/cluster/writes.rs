@@ -140,7 +140,10 @@ async fn write_until(nodes: Vec<SocketAddr>, kind: System, client: usize, until:
             System::Dml => (
                 "POST",
                 "/v1/ask".into(),
-                format!(r#"{{"create":{{"body":{{"dataset":{}}},"name":null}}}}"#, record().1),
+                format!(
+                    r#"{{"authority":"cluster","request":{{"create":{{"body":{{"dataset":{}}},"name":null}}}}}}"#,
+                    record().1
+                ),
             ),
             // Each client has its own alias, so every write changes it.
             System::Ledger => (

@@ -134,7 +134,7 @@ fn a_restarted_node_answers_its_first_request_as_a_member_of_the_cluster() {
             assert_eq!(ask(restarted, &find), Ok(Response::Found(id)));
         } else {
             let body = Body::Token(Token::new(&id.to_string(), Scope::Read, None));
-            let created = ask(restarted, &Request::Create { body, name: None });
+            let created = ask(restarted, &Request::create(body, None));
             assert!(matches!(created, Ok(Response::Created { replicas: 3, .. })), "{created:?}");
         }
         db_cluster.wait_for_membership();

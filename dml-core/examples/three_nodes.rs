@@ -12,7 +12,7 @@ use std::{
 
 use dml_core::{
     Body, Chunk, Dataset, Digest, Member, Node, NodeId, RecordKind,
-    node::{Effect, Event, Request, Response, Settings, Ticket},
+    node::{Authority, Effect, Event, Request, Response, Settings, Ticket},
 };
 
 const CONTENT: &[u8] = b"a blob, which the nodes never interpret";
@@ -26,7 +26,7 @@ fn main() {
     let chunk = Chunk { digest: Digest::of(CONTENT), rows: 1, bytes: CONTENT.len() as u64 };
     let blobs = Blobs::from([(chunk.digest, CONTENT.to_vec())]);
     let body = Body::Dataset(Dataset { rows: 1, columns: Vec::new(), chunks: vec![chunk] });
-    let created = cluster.request(ids[2], Request::Create { body, name: Some("report".into()) }, blobs);
+    let created = cluster.request(ids[2], Request::create(body, Some("report".into())), blobs);
     let Response::Created { id, replicas: 3, .. } = created else { panic!("not replicated: {created:?}") };
     println!("{} is written through {}", id.short(), ids[2]);
 
@@ -157,7 +157,11 @@ impl Cluster {
         self.last_ticket += 1;
         let ticket = self.last_ticket;
         let time_ms = self.now.as_millis() as u64;
-        self.network.send(node, Event::Request { ticket, request, time_ms }, blobs);
+        self.network.send(
+            node,
+            Event::Request { ticket, request, authority: Authority::Cluster, time_ms },
+            blobs,
+        );
         let deadline = self.now + Duration::from_secs(60);
         while self.now < deadline {
             self.run_for(STEP);

@@ -9,11 +9,7 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    id::Digest,
-    level::FeatureLevel,
-    record::{Body, Record},
-};
+use crate::id::Digest;
 
 /// The memory up to which a work unit counts as needing none. Each worker sets this much aside per slot.
 pub const NEGLIGIBLE_MEMORY: u64 = 16 << 20;
@@ -58,9 +54,6 @@ pub struct Requirements {
     pub slots: u32,
     /// The peak memory of a work unit, in bytes.
     pub memory: u64,
-    /// The feature level that the worker must have, if release 0.2.0 cannot run the job.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub level: Option<FeatureLevel>,
     /// The disk cache that the worker must have, in bytes, if a work unit keeps its rows there.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk: Option<u64>,
@@ -69,17 +62,17 @@ pub struct Requirements {
 impl Default for Requirements {
     /// Returns the default class, which any worker can run.
     fn default() -> Self {
-        Self { labels: BTreeSet::new(), slots: 1, memory: 0, level: None, disk: None }
+        Self { labels: BTreeSet::new(), slots: 1, memory: 0, disk: None }
     }
 }
 
 impl Requirements {
-    /// Returns `true` for the default class. A worker of release 0.1.0 gets no other.
+    /// Returns `true` for the default class.
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Returns `true` if the class needs only one slot, at any feature level.
+    /// Returns `true` if the class needs only one slot.
     pub(crate) fn is_minimal(&self) -> bool {
         self.labels.is_empty() && self.slots == 1 && self.memory == 0
     }
@@ -143,15 +136,6 @@ impl JobRequirements {
     /// Creates requirements without estimates.
     pub fn new(declared: Requirements) -> Self {
         Self { declared, ..Self::default() }
-    }
-
-    /// Returns the stored requirements of a root record, with at least the feature level of its recipe and its owner.
-    pub fn of_record(root: &Record) -> Self {
-        let mut requirements = root.names.metadata().requirements();
-        let level = root.body.as_ref().map(Body::feature_level).and_then(FeatureLevel::stated);
-        let level = level.max(root.owner().map(|_| crate::Feature::Isolation.level()));
-        requirements.declared.level = requirements.declared.level.max(level);
-        requirements
     }
 
     /// Records the estimated peak memory of the jobs with `role`.
@@ -232,11 +216,6 @@ pub struct WorkerResources {
     pub free_memory: u64,
     /// The number of threads that a work unit can use.
     pub threads: u32,
-    /// The latest [recipe version](crate::recipe::VERSION) that it can run, or 0 if it does not state one.
-    pub recipe: u32,
-    /// Its feature level, if it states one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub level: Option<FeatureLevel>,
     /// The capacity of its disk cache, in bytes, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk: Option<u64>,
@@ -251,7 +230,6 @@ impl WorkerResources {
         class.labels.is_subset(&self.labels)
             && class.slots <= self.slots
             && class.memory <= self.memory
-            && class.level <= self.level
             && class.disk <= self.disk
     }
 }
@@ -286,7 +264,6 @@ mod tests {
             slots: 2,
             memory: 0,
             disk: None,
-            level: None,
         });
         for (at, requirements) in (1..).zip([&labeled, &JobRequirements::default(), &labeled]) {
             names.assign(Metadata::requirements_name(requirements), at);
@@ -301,6 +278,15 @@ mod tests {
             r#"{"estimates":{"fit/0":67108864},"sharded":{"fit/0":{"rounds":9,"units":3,"fold":true}}}"#;
         let requirements: JobRequirements = serde_json::from_str(stored).unwrap();
         assert_eq!(requirements.of_job("fit/0/0").memory, 64 * MIB);
+    }
+
+    #[test]
+    fn the_feature_level_of_release_0_5_0_is_ignored() {
+        let stored = r#"{"declared":{"labels":["gpu"],"slots":1,"memory":0,"level":5}}"#;
+        let requirements: JobRequirements = serde_json::from_str(stored).unwrap();
+        let worker =
+            WorkerResources { labels: ["gpu".into()].into(), slots: 1, ..WorkerResources::default() };
+        assert!(worker.can_hold(&requirements.of_job("survey")));
     }
 
     proptest! {

@@ -12,13 +12,11 @@ use serde::{Deserialize, Serialize};
 use crate::{
     dataset::{Chunk, Column, ColumnType, Dataset, Summary},
     id::Digest,
-    node::{Cursor, Request},
-    record::RecordKind,
     sort::SharedSort,
 };
 
 /// The start of the column name that marks a segment. It is the [stamp](crate::ledger::Stamp) of a ledger that does not
-/// exist, so nodes that predate streams replicate and hide the record, and never collect it.
+/// exist, so db nodes replicate and hide the record as they do content, and never collect it.
 const MARKER: &str = "dml-content/0000000000000000/0/";
 
 const VERSION: u32 = 1;
@@ -119,17 +117,9 @@ pub(crate) fn marker(record: &Dataset) -> Option<&str> {
     Some(column.name.as_str()).filter(|name| name.starts_with(MARKER))
 }
 
-/// Returns the request for a page of the segments of one stream, or of all.
-///
-/// [`Request`] is exhaustive, so this is a search for the start of their markers among jobs, which users cannot list.
-pub fn list_request(stream: Option<&str>, after: Option<Cursor>) -> Request {
-    let prefix = stream.map_or_else(|| MARKER.into(), |stream| format!("{MARKER}{stream}\n"));
-    Request::List { kind: RecordKind::Job, after, limit: 1000, search: Some(prefix) }
-}
-
-/// Returns `true` for the search of a [`list_request`].
-pub(crate) fn is_list_request(kind: RecordKind, search: &str) -> bool {
-    kind == RecordKind::Job && search.starts_with(MARKER)
+/// Returns the start of the [markers](marker) of one stream's segments, or of all.
+pub(crate) fn marker_prefix(stream: Option<&str>) -> String {
+    stream.map_or_else(|| MARKER.into(), |stream| format!("{MARKER}{stream}\n"))
 }
 
 /// Returns the groups of segments to merge: [`FAN_IN`] or more of one size tier, or any within a window that has ended.
@@ -169,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn version_1_is_written_and_read_and_is_content_to_earlier_nodes() {
+    fn version_1_is_written_and_read_and_counts_as_content() {
         // Never change this file. A new format gets one of its own.
         let fixture = include_str!("stored/segment-1.json");
         let record: Dataset = serde_json::from_str(fixture).unwrap();

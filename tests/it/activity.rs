@@ -82,8 +82,7 @@ async fn every_node_has_a_history_of_its_usage() {
 async fn a_worker_that_reports_nothing_has_no_history() {
     let parts = cluster(1, 1);
     // A worker that claims work and never reports its activity.
-    let claim =
-        Claim { worker: "mute".into(), slots: 0, capacity: 1, have: Vec::new(), wait_ms: 0, address: None };
+    let claim = Claim { slots: 0, ..Claim::new("mute", 1) };
     Link::new([Peer::router(parts.db.router())]).ask(&Request::Claim(claim)).await.unwrap();
     eventually(async || (parts.client.usage(&[]).await.unwrap().len() == 2).then_some(())).await;
     let page = Browser(parts.api.clone()).get("/cluster").await.text;

@@ -377,14 +377,7 @@ async fn jobs_page_lists_unfinished_jobs() {
     let waiting = browser.get("/jobs").await.text;
     assert!(waiting.contains("penguins-species") && waiting.contains("No running work units"), "{waiting}");
     assert!(waiting.contains("0 of 3 trials completed"), "{waiting}");
-    let claim = dml::core::node::Claim {
-        worker: "silent".into(),
-        slots: 1,
-        capacity: 1,
-        have: Vec::new(),
-        wait_ms: 0,
-        address: None,
-    };
+    let claim = dml::core::node::Claim::new("silent", 1);
     let link = dml::net::link::Link::new([Peer::router(parts.db.router())]);
     link.ask(&dml::core::node::Request::Claim(claim)).await.unwrap();
     let leased = browser.get("/jobs").await.text;

@@ -259,7 +259,7 @@ pub(crate) async fn user(link: &Link, api: &Peer, owner: &str, scope: Scope) -> 
     let secret = format!("dml_{}", dml::Digest::of_value(&(owner, scope.name())));
     for name in [Metadata::owner_name(owner), owner.into()] {
         let body = Record::Token(Token::new(&secret, scope, None));
-        link.ask(&DbRequest::Create { body, name: Some(name) }).await.unwrap();
+        link.ask(&DbRequest::create(body, Some(name))).await.unwrap();
     }
     api.clone().with_header(header::AUTHORIZATION, HeaderValue::try_from(format!("Bearer {secret}")).unwrap())
 }

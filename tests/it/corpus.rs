@@ -19,7 +19,7 @@ use dml::{
         search::{History, Trial},
         table::{Limits, ParquetWriter, read_rows},
     },
-    core::node::{Envelope, Event, Request},
+    core::node::{Authority, Envelope, Event, Request},
     core::swim::{self, Swim},
     core::{Digest, Params, Task, Value},
     net::transport::{
@@ -199,7 +199,8 @@ fn message_batches() -> Vec<Vec<u8>> {
     let mut sent = Vec::new();
     for (ticket, file) in (1..).zip(files) {
         let request: Request = serde_json::from_slice(&fs::read(file).unwrap()).unwrap();
-        let mut envelopes = drive(&mut two, Event::Request { ticket, request, time_ms: 7 });
+        let mut envelopes =
+            drive(&mut two, Event::Request { ticket, request, authority: Authority::Cluster, time_ms: 7 });
         for _ in 0..8 {
             let (to_one, to_two): (Vec<Envelope>, Vec<Envelope>) =
                 envelopes.into_iter().partition(|envelope| envelope.to == member(1).id);

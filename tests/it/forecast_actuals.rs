@@ -306,9 +306,9 @@ async fn a_new_deployment_does_not_inherit_scores_that_a_removal_left_behind() {
     let router = cluster.db.router().layer(from_fn(|request: Request, next: Next| async move {
         let (head, body) = request.into_parts();
         let body = to_bytes(body, usize::MAX).await.unwrap();
-        let sent = serde_json::from_slice::<node::Extended<node::Request>>(&body);
-        if sent.is_ok_and(|sent| matches!(sent.value, node::Request::Delete { .. })) {
-            return Json(node::Extended::from(node::Response::Done)).into_response();
+        let sent = serde_json::from_slice::<node::Call>(&body);
+        if sent.is_ok_and(|sent| matches!(sent.request, node::Request::Delete { .. })) {
+            return Json(node::Response::Done).into_response();
         }
         next.run(Request::from_parts(head, body.into())).await
     }));

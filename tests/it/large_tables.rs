@@ -74,7 +74,7 @@ impl Fixture {
             link.put_blob(inputs.blob(chunk.digest).unwrap().to_vec()).await.unwrap();
         }
         let body = Body::Dataset(Dataset::clone(dataset));
-        db.ask(Request::Create { body, name: Some("table".into()) }).await.unwrap();
+        db.ask(Request::create(body, Some("table".into()))).await.unwrap();
         let api = Worker::new(link.clone(), Arc::new(Engine::new(Registry::default())), Options::default());
         let fixture = Self { db, link, client: Client::new([Peer::router(api.router())]), disk };
         fixture.add_workers(workers, memory).await;
@@ -105,7 +105,7 @@ impl Fixture {
     }
 
     async fn requirements(&self, id: Digest) -> JobRequirements {
-        JobRequirements::of_record(&self.link.record(id).await.unwrap().unwrap())
+        self.link.record(id).await.unwrap().unwrap().names.metadata().requirements()
     }
 
     /// Returns a memory that is too small for the largest job of a resource.

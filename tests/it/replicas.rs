@@ -82,7 +82,7 @@ async fn wait_for_full_replication(cluster: &Cluster) {
     let mut another = || {
         rows += 1;
         let table = Dataset { rows, columns: Vec::new(), chunks: Vec::new() };
-        Request::Create { body: Body::Dataset(table), name: None }
+        Request::create(Body::Dataset(table), None)
     };
     for db in cluster.dbs() {
         while !matches!(db.ask(another()).await, Ok(Response::Created { replicas: 3, .. })) {

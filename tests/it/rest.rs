@@ -365,23 +365,16 @@ async fn prediction_results_are_readable_after_the_first_batch() {
     let new = PredictionRequest::new("line-y", "long");
     assert_eq!(cluster.client.create_prediction(&new).await.unwrap().units, 2);
     let link = Link::new([Peer::router(cluster.db.router())]);
-    let claim = Claim {
-        worker: "slow".into(),
-        slots: 2,
-        capacity: 2,
-        have: Vec::new(),
-        wait_ms: 10_000,
-        address: None,
-    };
+    let claim = Claim { wait_ms: 10_000, ..Claim::new("slow", 2) };
     let Response::Work(mut held) = link.ask(&node::Request::Claim(claim)).await.unwrap() else { panic!() };
     held.sort_by_key(|assignment| assignment.lease.slot.piece);
     let [first, second] = [held[0].lease, held[1].lease];
     let outcome = WorkOutcome::Released { pause_ms: 0 };
-    link.ask(&node::Request::Report { lease: first, outcome }).await.unwrap();
+    link.ask(&node::Request::report(first, outcome)).await.unwrap();
     let renewed = link.clone();
     let slow = tokio::spawn(async move {
         loop {
-            let renew = node::Request::Renew { worker: "slow".into(), leases: vec![second] };
+            let renew = node::Request::Renew { worker: "slow".into(), leases: vec![second], resources: None };
             renewed.ask(&renew).await.unwrap();
             tokio::time::sleep(Duration::from_millis(100)).await;
         }

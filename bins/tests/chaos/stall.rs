@@ -32,22 +32,16 @@ fn a_pause_of_the_db_nodes_costs_only_a_dead_workers_lease() {
     let plan = Plan { rounds: 1, units: 2, fold: false };
     let job = Job::new(JobSpec { parent: None, role: "predict".into(), work, plan });
     for body in [Body::Dataset(table), Body::Job(job)] {
-        ask(db, &Request::Create { body, name: None }).unwrap();
+        ask(db, &Request::create(body, None)).unwrap();
     }
     let claim = |worker: &str| {
-        let claim = Claim {
-            worker: worker.into(),
-            slots: 1,
-            capacity: 1,
-            have: Vec::new(),
-            wait_ms: 3000,
-            address: None,
-        };
+        let claim = Claim { wait_ms: 3000, ..Claim::new(worker, 1) };
         let Response::Work(work) = ask(db, &Request::Claim(claim)).unwrap() else { panic!("not work") };
         work.first().map(|assignment| assignment.lease)
     };
     let [live, dead] = ["live", "dead"].map(|worker| claim(worker).unwrap());
-    let renew = || ask(db, &Request::Renew { worker: "live".into(), leases: vec![live] }).unwrap();
+    let renew =
+        || ask(db, &Request::Renew { worker: "live".into(), leases: vec![live], resources: None }).unwrap();
     let processes = || db_cluster.processes.iter().flatten();
     processes().for_each(|process| signal(&process.0, Signal::STOP));
     sleep(Settings::default().lease + Duration::from_secs(1));
@@ -58,6 +52,6 @@ fn a_pause_of_the_db_nodes_costs_only_a_dead_workers_lease() {
         claim("idle")
     });
     assert_eq!(reassigned.map(|lease| lease.slot), Some(dead.slot));
-    let report = Request::Report { lease: live, outcome: WorkOutcome::Partial(put(b"result")) };
+    let report = Request::report(live, WorkOutcome::Partial(put(b"result")));
     assert_eq!(ask(db, &report).unwrap(), Response::Done);
 }

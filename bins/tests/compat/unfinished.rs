@@ -100,7 +100,7 @@ async fn the_command_of_a_retired_study_submits_its_request_again() {
     let current = client.create_study(&serde_json::from_value(request).unwrap()).await.unwrap().id;
     let mut study = link.record(current).await.unwrap().unwrap().body.unwrap().into_study().unwrap();
     study.spec.spaces[0].fixed.0.insert("dml.recipe".into(), 4.into());
-    db.ask(Request::Create { body: Body::Study(study), name: Some("old (b)".into()) }).await.unwrap();
+    db.ask(Request::create(Body::Study(study), Some("old (b)".into()))).await.unwrap();
     tokio::spawn(async move { worker.run().await });
 
     let old = client.watch_study("old (b)", |_| ()).await.unwrap();

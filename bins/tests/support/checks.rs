@@ -9,7 +9,7 @@ use std::{
 
 use dml_core::{
     Digest, RecordKind,
-    node::{Request, Response, Route},
+    node::{Call, Request, Response, Route},
 };
 use dml_net::view::{LeaseView, ModelView, NodeView, Page, Role, RoutingView};
 
@@ -31,7 +31,7 @@ pub(crate) fn until(limit: Duration, what: &str, mut check: impl FnMut() -> Resu
 
 /// Sends a request to a db node's state machine.
 pub(crate) fn ask(db: SocketAddr, request: &Request) -> Result<Response, String> {
-    let body = serde_json::to_vec(request).unwrap();
+    let body = serde_json::to_vec(&Call::of_cluster(request.clone())).unwrap();
     http::post(db, "/v1/ask", &body).map_err(|error| format!("{db}: {error}"))
 }
 
@@ -158,7 +158,7 @@ pub(crate) fn all_ids(db: SocketAddr, kind: RecordKind) -> Result<BTreeSet<Diges
     let mut after = None;
     loop {
         let page = ask(db, &Request::List { kind, after, limit: 1000, search: None })?;
-        let Response::Page { entries, next } = page else { return Err(format!("{db}: {page:?}")) };
+        let Response::Page { entries, next, .. } = page else { return Err(format!("{db}: {page:?}")) };
         ids.extend(entries.into_iter().map(|entry| entry.id));
         after = next;
         if after.is_none() {

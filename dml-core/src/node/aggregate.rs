@@ -14,7 +14,7 @@ use crate::{id::Digest, merge::Merge, record::RecordKind};
 pub(super) fn merge_responses(request: &Request, parts: Vec<Response>) -> Response {
     if let Request::Find { kind, text } = request {
         merge_matches(*kind, text, parts)
-    } else if let Request::List { limit, .. } = request {
+    } else if let Request::List { limit, .. } | Request::ListSegments { limit, .. } = request {
         merge_pages(*limit, parts)
     } else if let Request::Workers = request {
         merge_workers(parts)
@@ -37,8 +37,9 @@ fn not_found(what: &str, text: &str) -> Response {
 /// Resolves a lookup to the resource that received the name last, or else to the only one with this ID
 /// prefix.
 fn merge_matches(kind: RecordKind, text: &str, parts: Vec<Response>) -> Response {
-    let matches =
-        parts.into_iter().flat_map(|part| if let Response::Matches(all) = part { all } else { Vec::new() });
+    let matches = parts
+        .into_iter()
+        .flat_map(|part| if let Response::Matches { found, .. } = part { found } else { Vec::new() });
     let mut named = None;
     let mut prefix_matches = BTreeSet::new();
     for (id, at) in matches {
@@ -63,7 +64,7 @@ fn merge_pages(limit: usize, parts: Vec<Response>) -> Response {
     let mut more = false;
     let mut end = None;
     for part in parts {
-        let Response::Page { entries, next } = part else { continue };
+        let Response::Page { entries, next, .. } = part else { continue };
         // This node's entries beyond its cursor are unknown, so the merged page must end there.
         if let Some(cursor) = next {
             more = true;
@@ -92,10 +93,10 @@ fn merge_pages(limit: usize, parts: Vec<Response>) -> Response {
     sorted.truncate(limit.max(1));
     let cursor = |entry: &RecordEntry| Cursor { created_ms: entry.created_ms, id: entry.id };
     let next = sorted.last().filter(|_| more).map(cursor);
-    Response::Page { entries: sorted, next }
+    Response::Page { entries: sorted, next, is_incomplete: false }
 }
 
-/// Merges the worker lists of all nodes, keeping each worker's latest status and adding up its leases.
+/// Merges the worker lists of all nodes, keeping each worker's latest status and resources, and adding up its leases.
 fn merge_workers(parts: Vec<Response>) -> Response {
     let mut all: BTreeMap<String, WorkerInfo> = BTreeMap::new();
     for part in parts {
@@ -111,6 +112,8 @@ fn merge_workers(parts: Vec<Response>) -> Response {
                         known.address = seen.address.or(known.address);
                     }
                     known.address = known.address.or(seen.address);
+                    let reports = known.resources.take().into_iter().chain(seen.resources);
+                    known.resources = reports.min_by_key(|(_, age_ms)| *age_ms);
                 }
                 None => {
                     all.insert(seen.worker.clone(), seen);

@@ -5,7 +5,7 @@
 use alloc::{vec, vec::Vec};
 use core::time::Duration;
 
-use super::{Claim, Extended, Extension, Node, Ticket, matching::ClaimFilter};
+use super::{Assignment, Claim, Node, Ticket, matching::ClaimFilter};
 use crate::{
     lease::{HolderPace, Slot, WorkUnit},
     member::NodeId,
@@ -111,27 +111,22 @@ impl Node {
 
     /// Serves a claim for which there is no other work with a backup, or forwards it to a peer that has one. Returns `false`
     /// if it did neither.
-    pub(super) fn serve_backup(&mut self, ticket: Ticket, claim: &Claim, extension: &Extension) -> bool {
-        let Some(speed) = extension.worker_speed().filter(|_| extension.takes_backups) else { return false };
-        if let Some(work) = self.assign_backup(claim, extension, speed) {
-            self.grant(ticket, work);
+    pub(super) fn serve_backup(&mut self, ticket: Ticket, claim: &Claim) -> bool {
+        let Some(speed) = claim.resources.speed.filter(|_| claim.takes_backups) else { return false };
+        if let Some(backup) = self.assign_backup(claim, speed) {
+            self.grant(ticket, vec![backup]);
             return true;
         }
         let Some((peer, offers_received)) = self.peer_with_backup(ticket, speed) else { return false };
         if let Some(waiting) = self.claims.start_forwarding(ticket) {
             waiting.asked_for_backup.insert(peer, offers_received);
         }
-        self.forward_claim(peer, Extended::new(claim.clone(), extension.clone()), ticket, 1);
+        self.forward_claim(peer, claim.clone(), ticket, 1);
         true
     }
 
-    fn assign_backup(
-        &mut self,
-        claim: &Claim,
-        extension: &Extension,
-        speed: u32,
-    ) -> Option<Extended<Vec<super::Assignment>>> {
-        let filter = ClaimFilter::new(claim, extension);
+    fn assign_backup(&mut self, claim: &Claim, speed: u32) -> Option<Assignment> {
+        let filter = ClaimFilter::new(claim);
         for index in 0..self.backups.slots.len() {
             let (slot, _) = self.backups.slots[index];
             let class = self.scheduler.owner_of(&slot.job).zip(self.scheduler.class_of(&slot.job));
@@ -142,9 +137,7 @@ impl Node {
                 && let Some(lease) = self.leases.grant_backup(self.now, slot, root, &claim.worker)
             {
                 self.backups.slots.remove(index);
-                let work = vec![self.assignment(lease)?];
-                let extension = Extension { backup_speed: Some(needed), ..self.classes_of(&work) };
-                return Some(Extended::new(work, extension));
+                return Some(Assignment { backup_speed: Some(needed), ..self.assignment(lease)? });
             }
         }
         None

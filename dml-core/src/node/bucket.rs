@@ -3,14 +3,11 @@
 //! A worker writes the objects under a new random prefix, and then sends a request with a [`PrefixRef`]. A prefix
 //! therefore belongs to one generation of one resource, and is garbage once no replica lists it.
 
-use alloc::{
-    string::{String, ToString},
-    vec::Vec,
-};
+use alloc::string::{String, ToString};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Envelope, Extended, Message, Node, Refusal, Request, Ticket};
+use super::{Create, Node, Refusal, Request};
 use crate::{
     id::Digest,
     record::{Metadata, Names},
@@ -26,35 +23,6 @@ pub enum PrefixRef {
     /// With a creation or a report: a prefix that was read from the record. The request is refused if the resource has
     /// been deleted since, because the objects may be gone.
     Existing(String),
-}
-
-impl Extended<Request> {
-    /// Returns the blobs that a node must have before it handles this request.
-    pub fn required_blobs(&self) -> Vec<Digest> {
-        let mut blobs = request_blobs(&self.value, self.extension.prefix.as_ref());
-        blobs.extend(self.extension.blobs());
-        blobs
-    }
-}
-
-impl Extended<Envelope> {
-    /// Returns the blobs that a node must have before it handles this message.
-    pub fn required_blobs(&self) -> Vec<Digest> {
-        let mut blobs = if let Message::Ask { request, .. } = &self.value.message {
-            request_blobs(request, self.extension.prefix.as_ref())
-        } else {
-            self.value.blobs()
-        };
-        blobs.extend(self.extension.blobs());
-        blobs
-    }
-}
-
-fn request_blobs(request: &Request, prefix: Option<&PrefixRef>) -> Vec<Digest> {
-    let Request::Create { body, name } = request else { return request.blobs() };
-    // An edit cannot create a record, so it adds no references.
-    let is_edit = name.as_deref().is_some_and(Metadata::is_amendment);
-    if is_edit || prefix.is_some() && body.as_dataset().is_some() { Vec::new() } else { body.blobs() }
 }
 
 impl Node {
@@ -78,30 +46,35 @@ impl Node {
     }
 
     /// Returns an error if a request relies on a prefix that its resource does not list.
-    pub(super) fn check_prefix(&self, ticket: Ticket, request: &Request) -> Option<Refusal> {
-        let PrefixRef::Existing(prefix) = self.request_extension(ticket).prefix? else { return None };
-        let is_listed = |id: Digest| {
-            self.catalog
-                .get(&id)
-                .is_some_and(|record| record.names.metadata().prefixes().any(|listed| listed == prefix))
-        };
-        if let Request::Create { body, .. } = request {
-            let id = self.created_id(ticket, body);
-            (!is_listed(id))
-                .then(|| Refusal::NotFound { what: body.kind().name().into(), text: id.to_string() })
-        } else if let Request::Report { lease, .. } = request {
-            (!is_listed(lease.root)).then_some(Refusal::StaleLease { slot: lease.slot })
-        } else {
-            None
+    pub(super) fn check_prefix(&self, request: &Request) -> Option<Refusal> {
+        if let Request::Create(create) = request {
+            return self.check_created_prefix(create);
         }
+        let Request::Report(report) = request else { return None };
+        let is_stale = self.lacks_prefix(report.lease.root, report.prefix.as_ref());
+        is_stale.then_some(Refusal::StaleLease { slot: report.lease.slot })
     }
 
-    /// Adds a creation's new prefix to the names of its resource, unless they already list one.
-    pub(super) fn adopt_prefix(&self, ticket: Ticket, names: &mut Names, time_ms: u64) {
-        if let Some(PrefixRef::New(prefix)) = self.request_extension(ticket).prefix
-            && names.metadata().prefixes().next().is_none()
-        {
-            names.assign(Metadata::prefix_name(&prefix), time_ms);
-        }
+    pub(super) fn check_created_prefix(&self, create: &Create) -> Option<Refusal> {
+        let prefix = create.prefix.as_ref()?;
+        let id = create.id();
+        self.lacks_prefix(id, Some(prefix))
+            .then(|| Refusal::NotFound { what: create.body.kind().name().into(), text: id.to_string() })
+    }
+
+    fn lacks_prefix(&self, id: Digest, prefix: Option<&PrefixRef>) -> bool {
+        let Some(PrefixRef::Existing(prefix)) = prefix else { return false };
+        self.catalog
+            .get(&id)
+            .is_none_or(|record| record.names.metadata().prefixes().all(|listed| listed != prefix))
+    }
+}
+
+/// Adds a creation's new prefix to the names of its resource, unless they already list one.
+pub(super) fn adopt_prefix(prefix: Option<PrefixRef>, names: &mut Names, time_ms: u64) {
+    if let Some(PrefixRef::New(prefix)) = prefix
+        && names.metadata().prefixes().next().is_none()
+    {
+        names.assign(Metadata::prefix_name(&prefix), time_ms);
     }
 }

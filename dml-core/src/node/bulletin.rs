@@ -9,7 +9,7 @@ use alloc::{
 
 use serde::{Deserialize, Serialize};
 
-use super::{Claim, Extended, JobClass, Node, matching::ClaimFilter};
+use super::{Claim, JobClass, Node, matching::ClaimFilter};
 use crate::id::Digest;
 
 /// The maximum number of resources that are listed for one class. The others appear as these run out of work.
@@ -77,8 +77,8 @@ impl Bulletin {
     }
 
     /// Removes one work unit that the claim would accept. Returns `false` if there is none.
-    pub fn take_unit(&mut self, claim: &Extended<Claim>) -> bool {
-        let filter = ClaimFilter::new(&claim.value, &claim.extension);
+    pub fn take_unit(&mut self, claim: &Claim) -> bool {
+        let filter = ClaimFilter::new(claim);
         let accepts = |class: &JobClass| filter.accepts(&class.owner, &class.requirements, class.priority);
         let accepted = self.available.iter_mut().filter(|work| accepts(&work.class));
         for (root, count) in accepted.flat_map(|work| &mut work.units) {
@@ -91,8 +91,8 @@ impl Bulletin {
     }
 
     /// Returns `true` if some work needs more than the claim's free resources, so that the claim may reserve its worker.
-    pub fn may_reserve(&self, claim: &Extended<Claim>) -> bool {
-        let filter = ClaimFilter::new(&claim.value, &claim.extension);
+    pub fn may_reserve(&self, claim: &Claim) -> bool {
+        let filter = ClaimFilter::new(claim);
         self.available.iter().any(|AvailableWork { class, .. }| {
             filter.is_eligible(&class.owner, &class.requirements, class.priority)
                 && !filter.has_space_for(&class.requirements)

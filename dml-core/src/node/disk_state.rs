@@ -6,22 +6,24 @@
 
 use alloc::vec::Vec;
 
-use super::{Node, Refusal, Response, Ticket};
+use super::{Node, NodeStatus, Refusal, Response, Ticket};
 use crate::member::NodeId;
 
 /// The state of a node's disk.
 #[derive(Default, Clone, Copy, PartialEq, Eq)]
 pub(super) struct DiskState {
-    /// Set while it is full or hung. A peer also reports this while it is being drained.
+    /// Set while it is full or hung.
     pub(super) is_full: bool,
     pub(super) is_slow: bool,
+    /// Set for a peer that is giving up its replicas. It is excused as if its disk were full.
+    is_draining: bool,
     pub(super) is_excused: bool,
 }
 
 impl DiskState {
     /// Updates `is_excused`, and returns `true` if it has changed.
     fn excuse(&mut self, excuses_slow: bool) -> bool {
-        let is_excused = self.is_full || self.is_slow && excuses_slow;
+        let is_excused = self.is_full || self.is_draining || self.is_slow && excuses_slow;
         core::mem::replace(&mut self.is_excused, is_excused) != is_excused
     }
 }
@@ -43,10 +45,9 @@ impl Node {
         self.disk.is_excused
     }
 
-    /// Returns `true` if peers are told that the disk is full. A draining node says so too, because any version of a
-    /// peer then gives it no new replicas and no ownership.
-    pub(super) fn advertises_full_disk(&self) -> bool {
-        self.disk.is_full || self.is_draining()
+    /// Returns the status to send with the routing row.
+    pub(super) fn status(&self) -> NodeStatus {
+        NodeStatus { is_full: self.disk.is_full, is_slow: self.disk.is_slow, is_draining: self.is_draining() }
     }
 
     /// Handles the local disk becoming full or having free space again.
@@ -62,10 +63,11 @@ impl Node {
         }
     }
 
-    /// Handles the disk state that a peer sent with its routing row.
-    pub(super) fn on_peer_disk(&mut self, at: NodeId, is_full: bool, is_slow: bool) {
+    /// Handles the status that a peer sent with its routing row.
+    pub(super) fn on_peer_status(&mut self, at: NodeId, status: NodeStatus) {
+        let NodeStatus { is_full, is_slow, is_draining } = status;
         let Some(peer) = self.peers.get_mut(&at) else { return };
-        let disk = DiskState { is_full, is_slow, ..peer.disk };
+        let disk = DiskState { is_full, is_slow, is_draining, ..peer.disk };
         if core::mem::replace(&mut peer.disk, disk) != disk {
             self.update_excuses();
         }
@@ -75,7 +77,8 @@ impl Node {
     pub(super) fn update_excuses(&mut self) {
         let disks =
             || self.peers.values().filter(|peer| peer.active).map(|peer| peer.disk).chain([self.disk]);
-        let excuses_slow = 2 * disks().filter(|disk| disk.is_full || disk.is_slow).count() < disks().count();
+        let unhealthy = disks().filter(|disk| disk.is_full || disk.is_slow || disk.is_draining).count();
+        let excuses_slow = 2 * unhealthy < disks().count();
         for (id, peer) in &mut self.peers {
             if !peer.disk.excuse(excuses_slow) {
                 continue;

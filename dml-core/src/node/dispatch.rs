@@ -8,11 +8,7 @@ use alloc::{
 };
 use core::{cmp::Reverse, time::Duration};
 
-use super::{
-    Assignment, Claim, Node, Response, Ticket,
-    extension::{ClassOffer, Extended, Extension, JobClass},
-    matching::ClaimFilter,
-};
+use super::{Assignment, Claim, ClassOffer, JobClass, Node, Response, Ticket, matching::ClaimFilter};
 use crate::{
     id::Digest,
     job::Progress,
@@ -105,37 +101,38 @@ impl Node {
                 self.claims.set_parked(ticket, true);
                 return self.end_claim_if(is_due, ticket);
             }
-            let claim = waiting.claim.clone();
-            let mut extension = self.with_reservation(ticket, &claim);
+            let mut claim = waiting.claim.clone();
+            // The node that receives the claim from the worker decides these, because it sees the offers of all nodes.
             if self.requesting_peer(ticket).is_none() {
-                extension.next_owner = self.next_owner(ticket, &claim, &extension);
+                claim.next_owner = None;
+                claim.reserved_for = self.reservation_for(&claim);
+                claim.next_owner = self.next_owner(ticket, &claim);
             }
-            let Some(source) = self.next_source(ticket, &claim, &extension) else {
-                if self.serve_backup(ticket, &claim, &extension) {
+            let Some(source) = self.next_source(ticket, &claim) else {
+                if self.serve_backup(ticket, &claim) {
                     return;
                 }
                 // A reservation can end without any new work, so a reserved worker's claim is not parked.
-                self.claims.set_parked(ticket, extension.reserved_for.is_none());
+                self.claims.set_parked(ticket, claim.reserved_for.is_none());
                 return self.end_claim_if(is_due, ticket);
             };
             if source.node != self.me.id {
                 if let Some(waiting) = self.claims.start_forwarding(ticket) {
-                    waiting.forwarded_for.clone_from(&extension.next_owner);
+                    waiting.forwarded_for.clone_from(&claim.next_owner);
                 }
-                self.forward_claim(source.node, Extended::new(claim, extension), ticket, source.jobs);
+                self.forward_claim(source.node, claim, ticket, source.jobs);
                 continue;
             }
             // If this assigns nothing, it has parked every job that the claim accepts, so the loop ends.
-            let work = match self.assign(&claim, &extension) {
+            let work = match self.assign(&claim) {
                 Ok(work) => work,
                 Err(until) => return self.claims.defer(ticket, until),
             };
             if !work.is_empty() {
-                if extension.next_owner.is_none() {
+                if claim.next_owner.is_none() {
                     self.stride_pass += stride(&work, source.jobs);
                 }
-                let classes = self.classes_of(&work);
-                self.grant(ticket, Extended::new(work, classes));
+                self.grant(ticket, work);
             }
         }
     }
@@ -145,11 +142,11 @@ impl Node {
         if !is_due {
             return;
         }
+        let is_preempting = self.claims[&ticket].claim.preemption.is_some();
         self.claims.remove(&ticket);
         // The peer clears this node's offer when an ordinary claim gets no work, so the next offer must be sent
         // even if it is unchanged.
-        let requester =
-            self.requesting_peer(ticket).filter(|_| self.request_extension(ticket).preemption.is_none());
+        let requester = self.requesting_peer(ticket).filter(|_| !is_preempting);
         if let Some(peer) = requester.and_then(|id| self.peers.get_mut(&id)) {
             peer.offers_sent.clear();
         }
@@ -157,33 +154,30 @@ impl Node {
     }
 
     /// Responds to a claim with work.
-    pub(super) fn grant(&mut self, ticket: Ticket, work: Extended<Vec<Assignment>>) {
-        work.extension.classes.values().for_each(|class| self.reservations.on_assigned(&class.requirements));
+    pub(super) fn grant(&mut self, ticket: Ticket, work: Vec<Assignment>) {
+        work.iter().for_each(|assignment| self.reservations.on_assigned(&assignment.class.requirements));
         self.claims.remove(&ticket);
-        self.respond_extended(ticket, Extended::new(Response::Work(work.value), work.extension));
+        self.respond(ticket, Response::Work(work));
     }
 
-    /// Returns a claim's extension with the class for which its worker is reserved. The node that receives the
-    /// claim from the worker decides that, because it sees the offers of all nodes.
-    fn with_reservation(&mut self, ticket: Ticket, claim: &Claim) -> Extension {
-        let mut extension = self.request_extension(ticket);
-        if self.requesting_peer(ticket).is_none() {
-            let local = self.local_offers();
-            let remote = self.peers.values().filter(|peer| peer.active).flat_map(|peer| &peer.offers);
-            let offers: Vec<&ClassOffer> = local.iter().chain(remote).collect();
-            extension.reserved_for = None;
-            extension.next_owner = None;
-            let filter = ClaimFilter::new(claim, &extension);
-            extension.reserved_for =
-                self.reservations.update(self.now, self.settings.lease, &claim.worker, &filter, &offers);
-        }
-        extension
+    /// Returns the class for which a claim's worker is reserved.
+    fn reservation_for(&mut self, claim: &Claim) -> Option<JobClass> {
+        let local = self.local_offers();
+        let remote = self.peers.values().filter(|peer| peer.active).flat_map(|peer| &peer.offers);
+        let offers: Vec<&ClassOffer> = local.iter().chain(remote).collect();
+        self.reservations.update(
+            self.now,
+            self.settings.lease,
+            &claim.worker,
+            &ClaimFilter::new(claim),
+            &offers,
+        )
     }
 
     /// Chooses the owner with the least load on the worker, if several have work for it. Equal shares of each worker add up
     /// to equal shares of the cluster, so db nodes exchange no accounts.
-    fn next_owner(&mut self, ticket: Ticket, claim: &Claim, extension: &Extension) -> Option<String> {
-        let filter = ClaimFilter::new(claim, extension);
+    fn next_owner(&mut self, ticket: Ticket, claim: &Claim) -> Option<String> {
+        let filter = ClaimFilter::new(claim);
         let mut owners: BTreeSet<&str> = self.scheduler.ready_classes().map(|ready| ready.owner).collect();
         owners.retain(|wanted| {
             let accepts =
@@ -211,8 +205,8 @@ impl Node {
 
     /// Chooses the source with the highest priority, then the lowest pass value. A claim that a peer forwarded is
     /// only served locally.
-    fn next_source(&mut self, ticket: Ticket, claim: &Claim, extension: &Extension) -> Option<WorkSource> {
-        let filter = ClaimFilter::new(claim, extension);
+    fn next_source(&mut self, ticket: Ticket, claim: &Claim) -> Option<WorkSource> {
+        let filter = ClaimFilter::new(claim);
         let accepts = |owner: &str, class: &_, priority| filter.accepts(owner, class, priority);
         let mut sources = Vec::new();
         let next_job = self.scheduler.next_accepted(&[], filter.excluded_roots(), &accepts);
@@ -240,7 +234,7 @@ impl Node {
             }
         }
         // Pass values do not distinguish owners, so one owner's sources draw lots, with better odds for more jobs.
-        if extension.next_owner.is_some() {
+        if claim.next_owner.is_some() {
             let lot = |source: &WorkSource| {
                 rng::mix(rng::mix(ticket) ^ source.node.number()) / u64::from(source.jobs.max(1))
             };
@@ -249,7 +243,7 @@ impl Node {
         }
         // A source without suitable work keeps up with the others, so that it cannot build up credit.
         let least_pass = sources.iter().map(|((_, pass, _), _)| *pass).min()?;
-        if extension.preemption.is_none() {
+        if claim.preemption.is_none() {
             self.stride_pass = self.stride_pass.max(least_pass);
             self.peers.values_mut().for_each(|peer| peer.stride_pass = peer.stride_pass.max(least_pass));
         }
@@ -262,26 +256,26 @@ impl Node {
         &mut self,
         from: NodeId,
         forwarded: ForwardedClaim,
-        work: Extended<Vec<Assignment>>,
+        work: Vec<Assignment>,
     ) -> Vec<Assignment> {
         let ForwardedClaim { ticket, offers_received, jobs, is_preempting } = forwarded;
         let owner = self.claims.get_mut(&ticket).and_then(|waiting| waiting.forwarded_for.take());
         if let Some(peer) = self.peers.get_mut(&from) {
             if owner.is_none() {
-                peer.stride_pass += stride(&work.value, jobs);
+                peer.stride_pass += stride(&work, jobs);
             }
             // Keep an offer that arrived in the meantime, because it may be newer than this response.
-            if work.value.is_empty() && !is_preempting && peer.offers_received == offers_received {
+            if work.is_empty() && !is_preempting && peer.offers_received == offers_received {
                 peer.offers.retain(|offer| owner.as_ref().is_some_and(|owner| *owner != offer.class.owner));
             }
         }
-        let Some(waiting) = self.claims.end_forwarding(ticket) else { return work.value };
-        if work.value.is_empty() && is_preempting {
+        let Some(waiting) = self.claims.end_forwarding(ticket) else { return work };
+        if work.is_empty() && is_preempting {
             waiting.declined_by.push((from, owner));
         }
         // With no slots, the worker has left in the meantime.
-        if work.value.is_empty() || waiting.claim.slots == 0 {
-            return work.value;
+        if work.is_empty() || waiting.claim.slots == 0 {
+            return work;
         }
         self.grant(ticket, work);
         Vec::new()
@@ -289,8 +283,8 @@ impl Node {
 
     /// Leases the next work units that a worker can accept, in scheduling order. Fails with the time until which the first is
     /// reserved for another worker.
-    fn assign(&mut self, claim: &Claim, extension: &Extension) -> Result<Vec<Assignment>, Duration> {
-        let mut filter = ClaimFilter::new(claim, extension);
+    fn assign(&mut self, claim: &Claim) -> Result<Vec<Assignment>, Duration> {
+        let mut filter = ClaimFilter::new(claim);
         let mut work = Vec::new();
         while let Some(id) =
             self.scheduler.next_accepted(&claim.have, filter.excluded_roots(), &|owner, class, priority| {
@@ -319,7 +313,7 @@ impl Node {
                 break;
             }
             let root = self.catalog.root(id);
-            if extension.worker_speed().is_some()
+            if claim.resources.speed.is_some()
                 && let Some(until) =
                     self.leases.reserved_until(self.now, root, slot, &claim.worker, has_other_worker)
             {
@@ -330,12 +324,12 @@ impl Node {
             }
             let lease = self.leases.grant(self.now, slot, root, &claim.worker);
             self.record_reader(&lease, &claim.worker);
-            self.watch_pace(&slot, extension.worker_speed(), self.now);
+            self.watch_pace(&slot, claim.resources.speed, self.now);
             self.scheduler.record_grant(&id);
             filter.take(self.scheduler.class_of(&id).expect("the job is open").0);
             work.extend(self.assignment(lease));
             // The next slot may be another owner's. The worker claims again at once.
-            if extension.next_owner.is_some() {
+            if claim.next_owner.is_some() {
                 break;
             }
         }
@@ -359,18 +353,6 @@ impl Node {
         }
     }
 
-    /// Returns the extension that tells a worker the classes of its assignments.
-    pub(super) fn classes_of(&self, work: &[Assignment]) -> Extension {
-        let classes = work.iter().filter_map(|assignment| {
-            let job = assignment.lease.slot.job;
-            let (requirements, priority) = self.scheduler.class_of(&job)?;
-            let owner = self.scheduler.owner_of(&job)?.into();
-            let class = JobClass { requirements: requirements.clone(), priority, owner };
-            (class != JobClass::default()).then_some((job, class))
-        });
-        Extension { classes: classes.collect(), ..Extension::default() }
-    }
-
     /// Builds the assignment for a lease.
     pub(super) fn assignment(&self, lease: Lease) -> Option<Assignment> {
         let job = self.catalog.job(&lease.slot.job)?;
@@ -381,7 +363,18 @@ impl Node {
         let spec = job.spec.clone();
         let progress = Progress { units, ..job.progress };
         let lease_ms = self.settings.lease.as_millis() as u64;
-        Some(Assignment { lease, lease_ms, lost: self.leases.lost_count(&lease.slot), spec, progress })
+        let lost = self.leases.lost_count(&lease.slot);
+        let class = self.class_of(&lease.slot.job).unwrap_or_default();
+        Some(Assignment { lease, lease_ms, lost, spec, progress, class, backup_speed: None })
+    }
+
+    fn class_of(&self, job: &Digest) -> Option<JobClass> {
+        let (requirements, priority) = self.scheduler.class_of(job)?;
+        Some(JobClass {
+            requirements: requirements.clone(),
+            priority,
+            owner: self.scheduler.owner_of(job)?.into(),
+        })
     }
 
     /// Returns `true` if this node has granted or adopted a lease that is still active.

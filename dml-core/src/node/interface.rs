@@ -1,18 +1,17 @@
-//! The events, effects, requests, responses and settings of the db node state machine.
+//! The events, effects, responses and settings of the db node state machine.
 
 use alloc::{string::String, vec::Vec};
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::Envelope;
+use super::{Assignment, Authority, Denial, Envelope, NameDigests, Request};
 use crate::{
     id::Digest,
-    job::{JobSpec, Progress},
     lease::{Lease, Slot},
     member::{KnownMember, Member, NodeId},
-    record::{Body, Metadata, Record, RecordKind},
-    replication::write_transfer_time,
+    record::Record,
+    resources::WorkerResources,
     routing::ReplicaState,
     swim::Health,
 };
@@ -30,6 +29,8 @@ pub enum Event {
         ticket: Ticket,
         /// The request.
         request: Request,
+        /// Whose rights apply.
+        authority: Authority,
         /// The wall-clock time in milliseconds since the Unix epoch, used for user-visible timestamps.
         time_ms: u64,
     },
@@ -64,9 +65,8 @@ pub enum Effect {
     Reply(Ticket, Response),
     /// Delete these blobs, which no record references any more.
     Discard(Vec<Digest>),
-    /// Persist the member list, to be passed to [`Node::restore_members`](super::Node::restore_members) after
-    /// a restart.
-    Remember(Vec<KnownMember>),
+    /// Persist this knowledge of the cluster, for the next start.
+    Remember(Remembered),
     /// Send a message to another db node. Delivery is not guaranteed.
     Send {
         /// The recipient.
@@ -76,204 +76,15 @@ pub enum Effect {
     },
 }
 
-/// A request from a worker or client to a db node.
-#[expect(clippy::large_enum_variant, reason = "few are alive at a time, and each is moved once")]
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Request {
-    /// Create a resource. If it already exists, add the name and resume it if it was cancelled.
-    Create {
-        /// The resource's content.
-        body: Body,
-        /// A name to assign to it.
-        name: Option<String>,
-    },
-    /// Resolve a name, an ID or an ID prefix.
-    Find {
-        /// The type of resource to search.
-        kind: RecordKind,
-        /// The text that the user entered.
-        text: String,
-    },
-    /// List resources, newest first.
-    List {
-        /// The type of resource to list.
-        kind: RecordKind,
-        /// The `next` cursor of the previous page.
-        after: Option<Cursor>,
-        /// The maximum number of entries.
-        limit: usize,
-        /// A case-insensitive substring that one of the resource's names must contain.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        search: Option<String>,
-    },
-    /// Get a record and its child jobs as soon as their version differs from `seen` (a long poll).
-    Watch {
-        /// The record's ID.
-        id: Digest,
-        /// The version that the requester has, or 0 for none.
-        seen: u64,
-        /// The maximum time to wait for a newer version.
-        wait_ms: u64,
-    },
-    /// Cancel a training.
-    Cancel {
-        /// The training's ID.
-        id: Digest,
-    },
-    /// Delete a resource and its children. Deletion is idempotent. A training's jobs can only be deleted with
-    /// the training.
-    Delete {
-        /// The ID of the dataset, training or prediction.
-        id: Digest,
-        /// The name that was used to select the resource. If the resource has other names, which other users
-        /// may rely on, only this name is removed and the response is [`Response::Found`].
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        name: Option<String>,
-    },
-    /// Redeem a single-use token. The token's owner node deletes it, so later attempts get
-    /// [`Refusal::NotFound`].
-    Redeem {
-        /// The token's ID.
-        id: Digest,
-    },
-    /// Request work, and wait if none is available.
-    Claim(Claim),
-    /// Renew leases.
-    Renew {
-        /// The worker that holds them.
-        worker: String,
-        /// The leases to renew.
-        leases: Vec<Lease>,
-    },
-    /// Report a result, or release a lease.
-    Report {
-        /// The lease.
-        lease: Lease,
-        /// The outcome of the work unit.
-        outcome: WorkOutcome,
-    },
-    /// Release all leases of a worker that has left.
-    Leave {
-        /// The worker's name.
-        worker: String,
-        /// Set if the worker was found dead instead of leaving gracefully.
-        dead: bool,
-    },
-    /// Find the resource that a record belongs to.
-    Locate {
-        /// The record's ID.
-        id: Digest,
-    },
-    /// Get the holders and the owner of a record's resource.
-    Route {
-        /// The record's ID.
-        id: Digest,
-    },
-    /// Find an unfinished resource that depends on any of the given datasets or blobs.
-    Users {
-        /// The IDs of the datasets and blobs.
-        of: Vec<Digest>,
-        /// A dependent resource to ignore.
-        except: Digest,
-    },
-    /// List the leases on a resource.
-    Leases {
-        /// The ID of the resource's root record.
-        id: Digest,
-    },
-    /// List the known workers.
-    Workers,
-}
-
-impl Request {
-    /// Returns `true` if a delayed duplicate of this request could undo later changes, so that it must run at
-    /// most once.
-    pub(super) fn is_write(&self) -> bool {
-        match self {
-            Self::Create { .. } | Self::Cancel { .. } | Self::Delete { .. } | Self::Redeem { .. } => true,
-            Self::Watch { .. } | Self::Find { .. } | Self::List { .. } | Self::Route { .. } => false,
-            Self::Leases { .. } | Self::Workers | Self::Locate { .. } | Self::Users { .. } => false,
-            Self::Claim(_) | Self::Renew { .. } | Self::Report { .. } | Self::Leave { .. } => false,
-        }
-    }
-
-    /// Returns the blobs that a node must have before it handles this request.
-    pub fn blobs(&self) -> Vec<Digest> {
-        match self {
-            // An edit needs the body only to identify the record.
-            Self::Create { name: Some(name), .. } if Metadata::is_amendment(name) => Vec::new(),
-            Self::Create { body, .. } => body.blobs(),
-            Self::Report {
-                outcome: WorkOutcome::Partial(blob) | WorkOutcome::State { state: blob, .. },
-                ..
-            } => {
-                alloc::vec![*blob]
-            }
-            Self::Report { outcome: WorkOutcome::Failed(_) | WorkOutcome::Released { .. }, .. } => Vec::new(),
-            Self::Find { .. } | Self::List { .. } | Self::Watch { .. } | Self::Workers => Vec::new(),
-            Self::Claim(_) | Self::Renew { .. } | Self::Leave { .. } => Vec::new(),
-            Self::Cancel { .. } | Self::Delete { .. } | Self::Redeem { .. } | Self::Leases { .. } => {
-                Vec::new()
-            }
-            Self::Locate { .. } | Self::Route { .. } | Self::Users { .. } => Vec::new(),
-        }
-    }
-}
-
-impl Request {
-    /// Returns how long the node may deliberately delay its response, for a long poll or to replicate a large
-    /// dataset.
-    pub fn wait_ms(&self) -> u64 {
-        if let Self::Watch { wait_ms, .. } = self {
-            *wait_ms
-        } else if let Self::Claim(claim) = self {
-            claim.wait_ms
-        } else if let Self::Create { body, .. } = self {
-            write_transfer_time(body.bytes()).as_millis() as u64
-        } else {
-            0
-        }
-    }
-}
-
-/// A worker's request for work.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Claim {
-    /// The worker's unique name.
-    pub worker: String,
-    /// The number of work units that it can accept now.
-    pub slots: u32,
-    /// The number of work units that it can run concurrently.
-    pub capacity: u32,
-    /// The datasets and blobs that it has cached.
-    pub have: Vec<Digest>,
-    /// The maximum time to wait for work.
-    pub wait_ms: u64,
-    /// The address of its API, which is also used for liveness checks.
-    pub address: Option<core::net::SocketAddr>,
-}
-
-/// The outcome of a work unit.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum WorkOutcome {
-    /// The digest of a unit's partial result.
-    Partial(Digest),
-    /// The result of a reduce step.
-    State {
-        /// The digest of the new job state.
-        state: Digest,
-        /// Set if the job needs no further rounds.
-        finished: bool,
-    },
-    /// The input is invalid, so the work unit would fail on any worker.
-    Failed(String),
-    /// The work unit was not completed and may be retried after a pause.
-    Released {
-        /// The length of the pause, capped at the lease duration.
-        pause_ms: u64,
-    },
+/// What a node knows of its cluster and needs after a restart.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Remembered {
+    /// For [`Node::restore_removed`](super::Node::restore_removed). Persist it before the members.
+    pub removed: Vec<NodeId>,
+    /// For [`Node::restore_members`](super::Node::restore_members).
+    pub members: Vec<KnownMember>,
+    /// For [`Node::restore_names`](super::Node::restore_names).
+    pub names: Vec<NameDigests>,
 }
 
 /// The position in a list after which the next page starts.
@@ -283,25 +94,6 @@ pub struct Cursor {
     pub created_ms: u64,
     /// The ID of that entry.
     pub id: Digest,
-}
-
-/// A leased work unit, with everything that is needed to run it.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Assignment {
-    /// The lease, which the worker must renew.
-    pub lease: Lease,
-    /// The time until the lease expires unless it is renewed.
-    pub lease_ms: u64,
-    /// The number of earlier leases on this work unit that were lost. From
-    /// [`MAX_LOST_LEASES`](crate::lease::MAX_LOST_LEASES) on, the unit is assumed to crash its workers, and
-    /// is abandoned if the job [allows that](crate::job::Work::can_abandon_units).
-    #[serde(default)]
-    pub lost: u32,
-    /// The job's specification.
-    pub spec: JobSpec,
-    /// The job's progress: the state to start from, and the partial results to reduce or those of the trials that a trial
-    /// depends on.
-    pub progress: Progress,
 }
 
 /// A db node's view of a worker.
@@ -318,13 +110,9 @@ pub struct WorkerInfo {
     /// The address of its API, if it has reported one.
     pub address: Option<core::net::SocketAddr>,
     /// Its status: active, left or failed.
-    #[serde(default, skip_serializing_if = "is_active")]
     pub health: Health,
-}
-
-/// Returns `true` for the default status, which is omitted because older nodes know only active workers.
-fn is_active(health: &Health) -> bool {
-    *health == Health::Active
+    /// The resources that it last reported, with their age in milliseconds.
+    pub resources: Option<(WorkerResources, u64)>,
 }
 
 /// A record in a list or watch response.
@@ -355,12 +143,17 @@ pub enum Response {
     },
     /// The ID that a lookup resolved to.
     Found(Digest),
+    /// The trainings that received a name, latest first. Empty if there is at most one.
+    Bearers(Vec<Digest>),
     /// A page of a list.
     Page {
         /// The entries on this page.
         entries: Vec<RecordEntry>,
         /// The cursor for the next page, if there is one.
         next: Option<Cursor>,
+        /// Set if unreachable nodes may have resources that belong in the list.
+        #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+        is_incomplete: bool,
     },
     /// A record and its children.
     Family {
@@ -375,9 +168,16 @@ pub enum Response {
     Lost(Vec<Lease>),
     /// The known workers.
     Workers(Vec<WorkerInfo>),
-    /// One node's matches for a lookup. Each ID comes with the time at which it was given the name, or with
-    /// `None` if it matched by ID prefix.
-    Matches(Vec<(Digest, Option<u64>)>),
+    /// One node's matches for a lookup.
+    Matches {
+        /// The IDs, each with the rank that it has by the time at which it was given the name, or with `None` if it
+        /// matched by ID prefix.
+        found: Vec<(Digest, Option<u64>)>,
+        /// The rank and ID of the name's latest bearer that the node knows of and that the lookup may have missed.
+        missable: Option<(u64, Digest)>,
+        /// The rank and ID of the best match that was left out because the user may not read it.
+        hidden: Option<(Option<u64>, Digest)>,
+    },
     /// The holders and the owner of a resource.
     Route(Route),
     /// A description of a dependent resource, if there is one.
@@ -439,6 +239,16 @@ pub enum Refusal {
         /// The name or ID that was requested.
         text: String,
     },
+    /// The user lacks the right to an existing resource. The message is that of [`Self::NotFound`], so it reveals nothing.
+    #[error("there is no {what} '{text}'")]
+    Denied {
+        /// The right that is lacking.
+        denial: Denial,
+        /// The type of resource that was requested.
+        what: String,
+        /// The name or ID that was requested.
+        text: String,
+    },
     /// An ID prefix matches several resources.
     #[error("the prefix '{text}' matches {count} IDs: use a longer prefix")]
     Ambiguous {
@@ -482,14 +292,16 @@ pub enum Refusal {
         copies: u32,
         /// The number of replicas required.
         wanted: u32,
+        /// The nodes that did not acknowledge it.
+        lagging: Vec<NodeId>,
     },
-    /// The request is too large to schedule. See [`Body::is_within_limits`].
+    /// The request is too large to schedule. See [`Body::is_within_limits`](crate::Body::is_within_limits).
     #[error(
         "the request has more folds, models or work units than a db node can schedule: split it into smaller requests"
     )]
     TooManyUnits,
-    /// One entry of metadata is too large, or the resource has reached a limit of a db node below feature level 3.
-    #[error("the resource has too many names or too much metadata: upgrade every db node, or send less")]
+    /// One entry of metadata is too large, or the resource has too many readers.
+    #[error("the resource has too many names or too much metadata: send less")]
     TooManyNames,
 }
 

@@ -1,22 +1,21 @@
 //! Access to private resources, and a node's knowledge of whether its cluster is isolated.
 //!
-//! A request may name its [user](Extension::user). The node that has a record checks that user against it, so the check
-//! needs no other node, and does not depend on knowing that the cluster is isolated.
+//! A request states its [authority](super::Authority), which may be a user's. The node that has a record checks that
+//! user against it, so the check needs no other node, and does not depend on knowing that the cluster is isolated.
 
 use alloc::{string::ToString, vec::Vec};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Extended, Extension, Node, Refusal, Request, Response, Ticket, rpc::resource_type};
+use super::{Call, Node, Refusal, Request, Response, Ticket, rpc::resource_type};
 use crate::{
     id::Digest,
     ledger::{Actor, DEFAULT_OWNER},
     member::NodeId,
-    record::Body,
     revocation::Revocation,
 };
 
-/// The reason why a request for an existing resource was refused as if that did not exist.
+/// The reason why a request for an existing resource was [denied](Refusal::Denied).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -83,34 +82,31 @@ impl Node {
         *root != id && self.catalog.body(&id).is_some() && !self.routes_to(peer, &id)
     }
 
-    /// Returns the ID of the record that a creation refers to.
-    pub(super) fn created_id(&self, ticket: Ticket, body: &Body) -> Digest {
-        body.id_for(self.request_owner(ticket))
-    }
-
     /// Returns the refusal of a request for one resource, if its user lacks the right.
-    pub(super) fn check_access(&self, ticket: Ticket, request: &Request) -> Option<Extended<Response>> {
-        let user = self.request_user(ticket)?;
+    pub(super) fn check_access(&self, call: &Call) -> Option<Refusal> {
+        let user = call.authority.user()?;
+        let request = &call.request;
         let id = match request {
-            Request::Create { body, .. } => self.created_id(ticket, body),
-            Request::Watch { id, .. } | Request::Leases { id } => *id,
+            Request::Create(create) => create.id(),
+            Request::Watch { id, .. } | Request::Leases { id } | Request::Retain { id, .. } => *id,
             Request::Cancel { id } | Request::Delete { id, .. } | Request::Redeem { id } => *id,
             // Each node filters its part of these.
             Request::Find { .. } | Request::List { .. } | Request::Users { .. } => return None,
+            Request::Bearers { .. } | Request::ListSegments { .. } => return None,
             // These read no record for a user.
             Request::Route { .. } | Request::Locate { .. } | Request::Workers => return None,
-            Request::Claim(_) | Request::Renew { .. } | Request::Report { .. } | Request::Leave { .. } => {
+            Request::Claim(_) | Request::Renew { .. } | Request::Report(_) | Request::Leave { .. } => {
                 return None;
             }
         };
         let root = self.catalog.get(&self.catalog.root(id));
-        let is_for_another =
-            self.request_owner(ticket).is_some_and(|owner| !user.is_admin && owner != user.owner);
+        let owner = if let Request::Create(create) = request { create.owner.as_ref() } else { None };
+        let is_for_another = owner.is_some_and(|owner| !user.is_admin && *owner != user.owner);
+        let is_change = request.is_write() || matches!(request, Request::Retain { .. });
         let is_deleted = root.is_none_or(|root| root.body.is_none());
         let denial = if root.is_some_and(|root| !root.is_readable_by(user)) {
             Some(Denial::Hidden)
-        } else if is_for_another || request.is_write() && root.is_some_and(|root| !root.is_writable_by(user))
-        {
+        } else if is_for_another || is_change && root.is_some_and(|root| !root.is_writable_by(user)) {
             Some(Denial::ReadOnly)
         } else if is_deleted
             && matches!(request, Request::Leases { .. })
@@ -122,20 +118,16 @@ impl Node {
         } else {
             return None;
         };
-        let refusal = Refusal::NotFound { what: resource_type(request).into(), text: id.to_string() };
-        Some(Extended::new(Response::Refused(refusal), Extension { denial, ..Extension::default() }))
+        let what = resource_type(request).into();
+        let text = id.to_string();
+        Some(match denial {
+            Some(denial) => Refusal::Denied { denial, what, text },
+            None => Refusal::NotFound { what, text },
+        })
     }
 
     /// Adds or removes a reader of an existing resource.
-    pub(super) fn share(
-        &mut self,
-        ticket: Ticket,
-        body: &Body,
-        reader: &str,
-        is_granted: bool,
-        time_ms: u64,
-    ) {
-        let id = self.created_id(ticket, body);
+    pub(super) fn share(&mut self, ticket: Ticket, id: Digest, reader: &str, is_granted: bool, time_ms: u64) {
         let Some(record) = self.catalog.get(&id) else {
             // The request was routed with a stale table, and is retried on another holder.
             return self.respond(ticket, Response::Refused(Refusal::NoAnswer));

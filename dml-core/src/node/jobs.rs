@@ -4,14 +4,13 @@ use super::Node;
 use crate::{
     id::Digest,
     job::Job,
-    level::FeatureLevel,
     record::{Body, Record},
     resources::JobRequirements,
 };
 
 impl Node {
     pub(super) fn requirements(&self, root: &Digest) -> JobRequirements {
-        self.catalog.get(root).map(JobRequirements::of_record).unwrap_or_default()
+        self.catalog.get(root).map(|record| record.names.metadata().requirements()).unwrap_or_default()
     }
 
     /// Creates the missing jobs of the resource that `id` belongs to, and updates which of its jobs are
@@ -22,11 +21,8 @@ impl Node {
             return;
         }
         let requirements = self.requirements(&root);
-        // This node would create the wrong jobs for a later recipe.
-        if requirements.declared.level <= Some(FeatureLevel::CURRENT) {
-            self.reconcile(root);
-            self.restart_sharded_jobs(root);
-        }
+        self.reconcile(root);
+        self.restart_sharded_jobs(root);
         let needed = self.catalog.needed_jobs(root);
         let mut has_open_job = false;
         for member in self.catalog.resource_records(root) {

@@ -3,10 +3,7 @@
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
 use core::{cmp::Reverse, time::Duration};
 
-use super::{
-    Claim,
-    extension::{ClassOffer, Extension, JobClass},
-};
+use super::{Claim, ClassOffer, JobClass};
 use crate::{
     id::Digest,
     resources::{OwnerLoad, Requirements},
@@ -14,20 +11,19 @@ use crate::{
 
 /// The work that a claim can still accept.
 pub(super) struct ClaimFilter<'a> {
-    extension: &'a Extension,
+    claim: &'a Claim,
     free_slots: u32,
     free_memory: u64,
 }
 
 impl<'a> ClaimFilter<'a> {
-    pub(super) fn new(claim: &Claim, extension: &'a Extension) -> Self {
-        let free_memory = extension.resources.as_ref().map_or(u64::MAX, |resources| resources.free_memory);
-        Self { extension, free_slots: claim.slots, free_memory }
+    pub(super) fn new(claim: &'a Claim) -> Self {
+        Self { claim, free_slots: claim.slots, free_memory: claim.resources.free_memory }
     }
 
     /// Returns `true` if the worker can start a work unit of this owner, class and priority now.
     pub(super) fn accepts(&self, owner: &str, class: &Requirements, priority: i32) -> bool {
-        self.extension.next_owner.as_deref().is_none_or(|next| next == owner)
+        self.claim.next_owner.as_deref().is_none_or(|next| next == owner)
             && self.is_eligible(owner, class, priority)
             && self.has_space_for(class)
             && self.is_unreserved(owner, class, priority)
@@ -39,12 +35,12 @@ impl<'a> ClaimFilter<'a> {
 
     /// Returns an owner's use of the worker.
     pub(super) fn load(&self, owner: &str) -> OwnerLoad {
-        self.extension.loads.get(owner).copied().unwrap_or_default()
+        self.claim.loads.get(owner).copied().unwrap_or_default()
     }
 
     /// Returns the resources whose jobs the worker does not accept.
     pub(super) fn excluded_roots(&self) -> &'a [Digest] {
-        self.extension.preemption.as_ref().map_or(&[], |preemption| &preemption.except)
+        self.claim.preemption.as_ref().map_or(&[], |preemption| &preemption.except)
     }
 
     /// Subtracts an assigned work unit from the free resources.
@@ -55,14 +51,8 @@ impl<'a> ClaimFilter<'a> {
 
     /// Returns `true` if the worker would accept the class once enough of its work units have finished.
     pub(super) fn is_eligible(&self, owner: &str, class: &Requirements, priority: i32) -> bool {
-        let can_hold = match &self.extension.resources {
-            Some(resources) => resources.can_hold(class),
-            None if self.extension.is_current => {
-                class.labels.is_empty() && class.slots == 1 && class.level <= self.extension.level
-            }
-            None => class.is_default(),
-        };
-        can_hold && self.extension.preemption.as_ref().is_none_or(|terms| terms.admits(owner, priority))
+        self.claim.resources.can_hold(class)
+            && self.claim.preemption.as_ref().is_none_or(|terms| terms.admits(owner, priority))
     }
 
     pub(super) fn has_space_for(&self, class: &Requirements) -> bool {
@@ -71,7 +61,7 @@ impl<'a> ClaimFilter<'a> {
 
     /// Returns `true` unless the work unit would take resources that are being collected for another class.
     fn is_unreserved(&self, owner: &str, class: &Requirements, priority: i32) -> bool {
-        let Some(reserved) = &self.extension.reserved_for else { return true };
+        let Some(reserved) = &self.claim.reserved_for else { return true };
         // A minimal class takes no memory, so it cannot delay a job that waits only for memory.
         let is_harmless = class.is_minimal()
             && reserved.requirements.slots == 1

@@ -17,7 +17,6 @@ mod claim_queue;
 mod deletions;
 mod disk_state;
 mod dispatch;
-mod extension;
 mod handoff;
 mod interface;
 mod isolation;
@@ -37,6 +36,7 @@ mod removal;
 mod replacement;
 mod replica_report;
 mod replication;
+mod request;
 mod restore;
 mod results;
 mod retention;
@@ -47,6 +47,7 @@ mod stats;
 mod tombstone_gc;
 mod unreachable;
 mod watches;
+mod work;
 mod workers;
 mod write_quorum;
 
@@ -60,20 +61,21 @@ use core::time::Duration;
 pub use bucket::PrefixRef;
 #[doc(hidden)]
 pub use bulletin::Bulletin;
-pub use extension::{Continuation, Extended, Extension, JobClass, Preemption};
 pub use interface::{
-    Assignment, Claim, Cursor, Effect, Event, Holder, LeaseInfo, RecordEntry, Refusal, Request, Response,
-    Route, Settings, Ticket, WorkOutcome, WorkerInfo,
+    Cursor, Effect, Event, Holder, LeaseInfo, RecordEntry, Refusal, Remembered, Response, Route, Settings,
+    Ticket, WorkerInfo,
 };
 pub use isolation::Denial;
 #[doc(hidden)]
 pub use journal::StoredRecords;
 pub use name_index::NameDigests;
-pub use protocol::{Envelope, Message, Offer, ResourceRecords};
+pub use protocol::{ClassOffer, Envelope, Message, NodeStatus, ResourceRecords};
 pub use rebalance::{Inventory, ReplicaMove, plan_rebalance};
 pub use removal::{MAX_REMOVED, RemovalError};
 pub use replica_report::ReplicaReport;
+pub use request::{Authority, Call, Create, Request};
 pub use stats::{NodeCounters, NodeStats};
+pub use work::{Assignment, Claim, Continuation, JobClass, Preemption, Report, WorkOutcome};
 
 use crate::{
     deadline_map::DeadlineMap,
@@ -119,7 +121,7 @@ pub struct Node {
     /// The time of the current event.
     now: Duration,
     /// The effects that the next call to [`Self::act`] returns.
-    effects: Vec<Extended<Effect>>,
+    effects: Vec<Effect>,
     catalog: Catalog,
     leases: Leases,
     scheduler: Scheduler,
@@ -291,12 +293,6 @@ impl Node {
     /// A busy runtime can ingest all queued events first, so that they share one write, one set of messages
     /// and one pass over the queues.
     pub fn ingest(&mut self, now: Duration, event: Event) {
-        self.ingest_extended(now, event.into());
-    }
-
-    /// Like [`Self::ingest`], with the extension of a request or message.
-    pub fn ingest_extended(&mut self, now: Duration, event: Extended<Event>) {
-        let Extended { value: event, extension } = event;
         self.now = now;
         self.catalog.evict_decoded();
         self.recovery.until.get_or_insert(now + self.settings.patience);
@@ -309,13 +305,12 @@ impl Node {
             Event::Request { ticket, .. } if self.has_left() => {
                 self.respond(ticket, Response::Refused(Refusal::NoAnswer))
             }
-            Event::Request { ticket, request, time_ms } => {
-                self.set_request_extension(ticket, extension);
-                self.route_request(ticket, request, time_ms);
+            Event::Request { ticket, request, authority, time_ms } => {
+                self.route_request(ticket, Call { authority, request }, time_ms);
             }
             Event::Gone(ticket) => self.on_requester_gone(ticket),
             Event::Persisted(write) => self.on_persisted(write),
-            Event::Letter(envelope) => self.on_envelope(envelope, extension),
+            Event::Letter(envelope) => self.on_envelope(envelope),
             Event::Active(member) => self.on_peer_active(member),
             Event::Inactive(id) => self.on_peer_inactive(id),
             Event::Full(full) => self.on_disk_full(full),
@@ -325,11 +320,6 @@ impl Node {
 
     /// Returns the effects of all events ingested since the last call.
     pub fn act(&mut self) -> Vec<Effect> {
-        self.act_extended().into_iter().map(|effect| effect.value).collect()
-    }
-
-    /// Like [`Self::act`], with the extensions to deliver with responses and messages.
-    pub fn act_extended(&mut self) -> Vec<Extended<Effect>> {
         // Membership comes first, because ownership and replica placement depend on it.
         self.apply_membership_changes();
 
@@ -445,40 +435,37 @@ impl Node {
     }
 
     /// Handles a request on this node, without routing it.
-    fn serve_locally(&mut self, ticket: Ticket, request: Request, time_ms: u64) {
-        if let Some(refusal) = self.check_access(ticket, &request) {
-            return self.respond_extended(ticket, refusal);
-        }
-        if let Some(refusal) = self.check_prefix(ticket, &request) {
+    fn serve_locally(&mut self, ticket: Ticket, call: Call, time_ms: u64) {
+        if let Some(refusal) = self.check_access(&call).or_else(|| self.check_prefix(&call.request)) {
             return self.respond(ticket, Response::Refused(refusal));
         }
+        let Call { authority, request } = call;
         let now = self.now;
         let wait = |ms| now + Duration::from_millis(ms).min(self.settings.max_wait);
         let response = match request {
-            Request::Create { body, name } => return self.create(ticket, body, name, time_ms),
+            Request::Create(create) => return self.create(ticket, create, time_ms),
             Request::Cancel { id } => return self.cancel(ticket, id),
-            Request::Delete { id, name } => return self.delete(ticket, id, name),
+            Request::Delete { id, name } => return self.delete(ticket, id, name, authority),
+            Request::Retain { id, change } => return self.apply_retention(ticket, id, change, time_ms),
             Request::Redeem { id } => return self.redeem(ticket, id),
             Request::Watch { id, seen, wait_ms } => return self.watch(ticket, id, seen, wait(wait_ms)),
             Request::Claim(claim) => {
                 let until = wait(claim.wait_ms);
-                self.on_worker_claim(&claim, self.request_extension(ticket));
+                self.on_worker_claim(&claim);
                 self.claims.insert(ticket, PendingClaim::new(claim, until));
                 return;
             }
-            Request::Report { lease, outcome } => {
-                self.touch_worker(&lease);
-                let response = self.on_report(lease, outcome, self.request_extension(ticket));
+            Request::Report(report) => {
+                self.touch_worker(&report.lease);
+                let response = self.on_report(report);
                 return self.respond_when_durable(ticket, response);
             }
-            Request::Leases { id } => match self.request_extension(ticket).retention {
-                Some(change) => return self.apply_retention(ticket, id, change, time_ms),
-                None => self.list_leases(id),
-            },
+            Request::Leases { id } => self.list_leases(id),
             // These never get here: `rpc.rs` handles them by scatter-gather or from the routing table.
             Request::Renew { .. } | Request::Leave { .. } | Request::Route { .. } => Response::Done,
             Request::Find { .. } | Request::List { .. } | Request::Workers => Response::Done,
             Request::Locate { .. } | Request::Users { .. } => Response::Done,
+            Request::Bearers { .. } | Request::ListSegments { .. } => Response::Done,
         };
         self.respond(ticket, response);
     }
@@ -539,7 +526,7 @@ impl Node {
             };
         }
         let records = self.journal.take_writes(&self.catalog);
-        self.effects.push(Effect::Persist { write: self.write_seq, records }.into());
+        self.effects.push(Effect::Persist { write: self.write_seq, records });
         let in_flight = self.in_flight_writes.entry(self.write_seq).or_default();
         in_flight.unreferenced = self.catalog.take_unreferenced();
         in_flight.replica_states = held;

@@ -147,7 +147,7 @@ impl NameIndex {
 }
 
 impl Node {
-    /// Restores the [names](super::Extension::names) that an earlier incarnation persisted.
+    /// Restores the [names](super::Remembered::names) that an earlier incarnation persisted.
     pub fn restore_names(&mut self, saved: impl IntoIterator<Item = NameDigests>) {
         for names in saved.into_iter().filter(|names| self.catalog.get(&names.root).is_none()) {
             for (key, bearer) in names.assigned() {

@@ -1,12 +1,9 @@
 //! Offers, through which db nodes tell each other how much work they have available in each scheduling class.
 
-use alloc::{collections::BTreeMap, vec, vec::Vec};
+use alloc::{collections::BTreeMap, vec::Vec};
 use core::cmp::Reverse;
 
-use super::{
-    Message, Node, Offer,
-    extension::{ClassOffer, Extension, JobClass},
-};
+use super::{ClassOffer, JobClass, Message, Node};
 use crate::{
     member::NodeId,
     resources::{Requirements, UnitCounts},
@@ -68,24 +65,13 @@ impl Node {
                 recipients.push(*id);
             }
         }
-        // A peer that ignores the extension must see only the work that its claims can take.
-        let default = offers.iter().find(|offer| offer.class.requirements.is_default());
-        let summary = default
-            .map(|offer| Offer { jobs: offer.jobs, priority: offer.class.priority })
-            .unwrap_or_default();
         for id in recipients {
-            let extension = Extension { offers: offers.clone(), backup_speed, ..Extension::default() };
-            self.send_extended(id, Message::Offer(summary), extension);
+            self.send(id, Message::Offer { classes: offers.clone(), backup_speed });
         }
     }
 
     /// Records a peer's offer of work.
-    pub(super) fn on_offer(&mut self, from: NodeId, summary: Offer, extension: Extension) {
-        let Extension { mut offers, backup_speed, .. } = extension;
-        if offers.is_empty() && summary.jobs > 0 {
-            let class = JobClass { priority: summary.priority, ..JobClass::default() };
-            offers = vec![ClassOffer { class, jobs: summary.jobs, unserved: false }];
-        }
+    pub(super) fn on_offer(&mut self, from: NodeId, mut offers: Vec<ClassOffer>, backup_speed: Option<u32>) {
         offers.truncate(MAX_OFFERED_CLASSES);
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.offers = offers;

@@ -7,11 +7,8 @@ use alloc::{
 use core::time::Duration;
 
 use super::{
-    Effect, Envelope, Message, NameDigests, Node, Response, Ticket,
-    disk_state::DiskState,
-    extension::{ClassOffer, Extended, Extension},
-    outbox::Outbox,
-    protocol::VERSION,
+    Call, ClassOffer, Effect, Envelope, Message, NameDigests, Node, Remembered, Response, Ticket,
+    disk_state::DiskState, outbox::Outbox, protocol::VERSION,
 };
 use crate::{
     id::Digest,
@@ -155,8 +152,9 @@ impl Node {
         let me = KnownMember { member: self.me, moved: self.address_changed };
         let others =
             self.peers.values().map(|peer| KnownMember { member: peer.member, moved: peer.address_changed });
-        let extension = Extension { names: self.names.superseding(), ..self.removals() };
-        self.effects.push(Extended::new(Effect::Remember(others.chain([me]).collect()), extension));
+        let members = others.chain([me]).collect();
+        let names = self.names.superseding();
+        self.effects.push(Effect::Remember(Remembered { removed: self.removals(), members, names }));
     }
 
     /// Returns the other db nodes, and whether each is active.
@@ -216,11 +214,6 @@ impl Node {
     }
 
     pub(super) fn send(&mut self, to: NodeId, message: Message) {
-        self.send_extended(to, message, Extension::default());
-    }
-
-    /// Like [`Self::send`], with an extension.
-    pub(super) fn send_extended(&mut self, to: NodeId, message: Message, extension: Extension) {
         let Some(peer) = self.peers.get(&to) else { return };
         let envelope = Envelope {
             v: VERSION,
@@ -231,9 +224,10 @@ impl Node {
             floor: peer.outbox.low_water_mark(),
             settled: self.rpc.low_water_mark(),
             trace: None,
+            is_congested: false,
             message,
         };
-        self.effects.push(Extended::new(Effect::Send { to, letter: envelope }, extension));
+        self.effects.push(Effect::Send { to, letter: envelope });
     }
 
     /// Handles a peer that has joined, become reachable again or restarted.
@@ -293,7 +287,7 @@ impl Node {
             self.peers.values().filter(|other| !other.active && !peer.noted.contains(&other.member.id));
         let members: Vec<Member> = missing.map(|other| other.member).take(MAX_MISSING).collect();
         if !members.is_empty() {
-            self.send(to, Message::Missing { members });
+            self.send(to, Message::Missing { members, removed: Vec::new() });
         }
     }
 
@@ -360,8 +354,8 @@ impl Node {
     }
 
     /// Handles a message, unless it is from or for another incarnation.
-    pub(super) fn on_envelope(&mut self, envelope: Envelope, extension: Extension) {
-        let Envelope { v, from, generation, to, life, floor, settled, trace: _, message } = envelope;
+    pub(super) fn on_envelope(&mut self, envelope: Envelope) {
+        let Envelope { v, from, generation, to, life, floor, settled, message, .. } = envelope;
         // The notice is itself a `Noted`, so two removed nodes do not keep notifying each other.
         if self.removal.removed.contains(&from) && !matches!(message, Message::Noted { .. }) {
             return self.reject_removed_sender(from, generation);
@@ -383,20 +377,18 @@ impl Node {
             peer.cached_responses.extract_if(..settled, |_, _| true).for_each(drop);
         }
         match message {
-            Message::Ask { ticket, request, time_ms } => {
-                self.on_peer_request(from, ticket, Extended::new(*request, extension), time_ms)
+            Message::Ask { ticket, request, authority, time_ms } => {
+                self.on_peer_request(from, ticket, Call { authority, request: *request }, time_ms)
             }
-            Message::Answer { ticket, response } => {
-                self.on_peer_response(from, ticket, Extended::new(response, extension))
-            }
+            Message::Answer { ticket, response } => self.on_peer_response(from, ticket, response),
             Message::Withdraw { ticket } => self.on_request_withdrawn(from, ticket),
-            Message::Offer(offer) => self.on_offer(from, offer, extension),
-            Message::Row { version, since, changes, full } => {
+            Message::Offer { classes, backup_speed } => self.on_offer(from, classes, backup_speed),
+            Message::Row { version, since, changes, names, removable, status } => {
                 if Some(version) >= self.routing.version(from) {
-                    peer.removable = extension.removable;
-                    self.on_peer_disk(from, full, extension.is_slow);
+                    peer.removable = removable;
+                    self.on_peer_status(from, status);
                 }
-                self.apply_peer_row(from, version, since, &changes, extension.names);
+                self.apply_peer_row(from, version, since, &changes, names);
                 // A row that starts over means that the peer has only just learned of this node, and has
                 // dropped any earlier message.
                 if since.is_none() {
@@ -419,18 +411,18 @@ impl Node {
             }
             Message::Copy { .. } => {}
             Message::Copied { batch, refused } => self.on_batch_ack(from, batch, &refused),
-            Message::Missing { mut members } => {
-                self.on_removals(from, &extension.removed);
+            Message::Missing { mut members, removed } => {
+                self.on_removals(from, &removed);
                 if self.removal.removed.contains(&from) {
                     return self.reject_removed_sender(from, generation);
                 }
                 members.truncate(MAX_PEERS.saturating_sub(self.peers.len()).min(MAX_MISSING));
                 let noted = members.iter().map(|member| member.id).collect();
                 self.add_members(members);
-                self.send_extended(from, Message::Noted { members: noted }, self.removals());
+                self.send(from, Message::Noted { members: noted, removed: self.removals() });
             }
-            Message::Noted { members } => {
-                self.on_removals(from, &extension.removed);
+            Message::Noted { members, removed } => {
+                self.on_removals(from, &removed);
                 let known: Vec<NodeId> =
                     members.into_iter().filter(|id| self.peers.contains_key(id)).collect();
                 if let Some(peer) = self.peers.get_mut(&from) {
@@ -515,14 +507,9 @@ impl Node {
         since: Option<RowVersion>,
         changes: Vec<RowChange>,
     ) {
-        let extension = Extension {
-            names: self.names_of(&changes),
-            removable: self.removable_members(),
-            is_slow: self.disk.is_slow,
-            ..Extension::default()
-        };
-        let full = self.advertises_full_disk();
-        self.send_extended(to, Message::Row { version, since, changes, full }, extension);
+        let names = self.names_of(&changes);
+        let removable = self.removable_members();
+        self.send(to, Message::Row { version, since, changes, names, removable, status: self.status() });
     }
 
     /// Requests the missing changes to a peer's row. Many messages can reveal the same gap, so this is rate-limited.

@@ -5,7 +5,7 @@ use alloc::{boxed::Box, string::String, vec::Vec};
 
 use serde::{Deserialize, Serialize};
 
-use super::{LeaseInfo, Request, Response, Ticket};
+use super::{Authority, JobClass, LeaseInfo, NameDigests, Request, Response, Ticket};
 use crate::{
     digest_summary::DigestSummary,
     id::{self, Digest},
@@ -43,6 +43,9 @@ pub struct Envelope {
     /// affect the state machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trace: Option<String>,
+    /// Set if the sender is behind with its workers' requests. Only the runtime sets and reads it.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub is_congested: bool,
     /// The payload.
     pub message: Message,
 }
@@ -58,7 +61,7 @@ impl Envelope {
         match &self.message {
             Message::Ask { request, .. } => request.blobs(),
             Message::Copy { families, .. } => id::distinct(families.iter().flat_map(ResourceRecords::blobs)),
-            Message::Answer { .. } | Message::Withdraw { .. } | Message::Offer(_) => Vec::new(),
+            Message::Answer { .. } | Message::Withdraw { .. } | Message::Offer { .. } => Vec::new(),
             Message::Row { .. } | Message::RowWanted { .. } | Message::Copied { .. } => Vec::new(),
             Message::Handover { .. } | Message::Missing { .. } | Message::Noted { .. } => Vec::new(),
             Message::Compare { .. } | Message::Differ { .. } | Message::Want { .. } => Vec::new(),
@@ -77,6 +80,8 @@ pub enum Message {
         ticket: Ticket,
         /// The request.
         request: Box<Request>,
+        /// Whose rights apply.
+        authority: Authority,
         /// The wall-clock time of the original request, used for user-visible timestamps.
         time_ms: u64,
     },
@@ -92,8 +97,13 @@ pub enum Message {
         /// The request's ticket.
         ticket: Ticket,
     },
-    /// The amount of work that the sender has available.
-    Offer(Offer),
+    /// The work that the sender has available.
+    Offer {
+        /// The work in each scheduling class.
+        classes: Vec<ClassOffer>,
+        /// The lowest speed of a worker for which the sender has a backup.
+        backup_speed: Option<u32>,
+    },
     /// Changes to the sender's row of the routing table.
     Row {
         /// The version of the row after these changes.
@@ -102,9 +112,12 @@ pub enum Message {
         since: Option<RowVersion>,
         /// The changes.
         changes: Vec<RowChange>,
-        /// Set if the sender's disk is full, or the sender is draining.
-        #[serde(default, skip_serializing_if = "core::ops::Not::not")]
-        full: bool,
+        /// The names of the changed resources.
+        names: Vec<NameDigests>,
+        /// The members that the sender presumes lost, and would remove.
+        removable: Vec<NodeId>,
+        /// The sender's status.
+        status: NodeStatus,
     },
     /// A request for changes to the receiver's routing row.
     RowWanted {
@@ -139,11 +152,15 @@ pub enum Message {
     Missing {
         /// The inactive members.
         members: Vec<Member>,
+        /// All nodes that have been removed from the cluster, unless the message is not about them.
+        removed: Vec<NodeId>,
     },
     /// The acknowledgement of a [`Message::Missing`].
     Noted {
         /// The members that the receiver need not announce again.
         members: Vec<NodeId>,
+        /// All nodes that have been removed from the cluster.
+        removed: Vec<NodeId>,
     },
     /// An anti-entropy request: the owner's summary of the resources that it believes both nodes hold.
     Compare {
@@ -203,11 +220,24 @@ impl ResourceRecords {
     }
 }
 
-/// The amount of work that a node has available.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Offer {
+/// The work that a node has available in one scheduling class.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClassOffer {
+    /// The class, with the highest priority among its jobs.
+    pub class: JobClass,
     /// The number of jobs with available work units.
     pub jobs: u32,
-    /// The highest priority among those jobs.
-    pub priority: i32,
+    /// Set if the class is not minimal and its next job has no worker at all.
+    pub unserved: bool,
+}
+
+/// The conditions under which a node wants no new replicas and no ownership.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeStatus {
+    /// Set while its disk is full or hung.
+    pub is_full: bool,
+    /// Set while writes to its disk take too long.
+    pub is_slow: bool,
+    /// Set while it gives up its replicas, in order to leave.
+    pub is_draining: bool,
 }

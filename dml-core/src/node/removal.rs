@@ -8,7 +8,7 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Effect, Envelope, Extended, Extension, Message, Node, protocol::VERSION};
+use super::{Effect, Envelope, Message, Node, protocol::VERSION};
 use crate::{id::Digest, ledger, member::NodeId, record::Body, replication, routing::ReplicaState};
 
 /// The maximum number of removed nodes.
@@ -58,7 +58,7 @@ pub enum RemovalError {
 }
 
 impl Node {
-    /// Restores the removals that an earlier incarnation persisted from [`Extension::removed`]. Call it before
+    /// Restores the removals that an earlier incarnation persisted from [`Remembered::removed`](super::Remembered::removed). Call it before
     /// [`Self::restore_members`].
     pub fn restore_removed(&mut self, removed: impl IntoIterator<Item = NodeId>) {
         self.removal.removed.extend(removed);
@@ -214,13 +214,12 @@ impl Node {
     /// Announces the removed nodes to a peer, unless it has acknowledged all of them.
     pub(super) fn send_removals(&mut self, to: NodeId) {
         if self.peers.get(&to).is_some_and(|peer| peer.noted_removals < self.removal.removed.len()) {
-            self.send_extended(to, Message::Missing { members: Vec::new() }, self.removals());
+            self.send(to, Message::Missing { members: Vec::new(), removed: self.removals() });
         }
     }
 
-    /// Returns an extension that lists the removed nodes.
-    pub(super) fn removals(&self) -> Extension {
-        Extension { removed: self.removal.removed.iter().copied().collect(), ..Extension::default() }
+    pub(super) fn removals(&self) -> Vec<NodeId> {
+        self.removal.removed.iter().copied().collect()
     }
 
     /// Merges the removed nodes that a peer has listed. The list also shows which of them the peer knows.
@@ -244,9 +243,10 @@ impl Node {
             floor: 0,
             settled: 0,
             trace: None,
-            message: Message::Noted { members: Vec::new() },
+            is_congested: false,
+            message: Message::Noted { members: Vec::new(), removed: self.removals() },
         };
-        self.effects.push(Extended::new(Effect::Send { to, letter }, self.removals()));
+        self.effects.push(Effect::Send { to, letter });
     }
 
     /// Queues a handoff for each replica of a draining node. Abandoned handoffs are retried by a later scan.

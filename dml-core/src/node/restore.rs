@@ -1,8 +1,8 @@
 //! Restoring a resource from a snapshot, with its names, its times and the results of its jobs.
 
-use alloc::{collections::BTreeSet, string::ToString, vec::Vec};
+use alloc::{collections::BTreeSet, string::ToString};
 
-use super::{Node, Refusal, Response, Ticket};
+use super::{Create, Node, Refusal, Response, Ticket, bucket::adopt_prefix};
 use crate::{
     merge::Merge,
     record::{self, Body, Record},
@@ -10,10 +10,11 @@ use crate::{
 };
 
 impl Node {
-    /// Merges the `records` of the resource `body` into its current generation, or into a new one if it does not exist.
+    /// Merges the restored records of a resource into its current generation, or into a new one if it does not exist.
     /// Unlike a creation, this needs no dataset, because a finished resource can outlive its own.
-    pub(super) fn restore(&mut self, ticket: Ticket, body: &Body, mut records: Vec<Record>, time_ms: u64) {
-        let root = self.created_id(ticket, body);
+    pub(super) fn restore(&mut self, ticket: Ticket, create: Create, time_ms: u64) {
+        let root = create.id();
+        let Create { ref body, prefix, restored: mut records, .. } = create;
         let mut saved = records.remove(0);
         let is_child = |record: &Record| {
             let is_valid = |child: &Body| child.parent_id() == Some(root) && child.is_within_limits();
@@ -54,7 +55,7 @@ impl Node {
             None => Record { life: 1, ..saved },
         };
         let is_new_generation = old.is_some_and(|old| old.life < merged.life);
-        self.adopt_prefix(ticket, &mut merged.names, time_ms);
+        adopt_prefix(prefix, &mut merged.names, time_ms);
         self.count_creation(&root, &mut merged);
         merged.names.renew_deleted_names();
         if merged.names.horizon().is_some() {

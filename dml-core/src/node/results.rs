@@ -8,7 +8,7 @@ use alloc::{
 };
 use core::time::Duration;
 
-use super::{Assignment, Extension, Node, Refusal, Response, WorkOutcome, replication::MergeOutcome};
+use super::{Assignment, Node, Refusal, Report, Response, WorkOutcome, replication::MergeOutcome};
 use crate::{
     id::Digest,
     job::{Job, Progress},
@@ -19,7 +19,8 @@ use crate::{
 impl Node {
     /// Handles a worker's report. Results are deterministic, so one is accepted with or without the lease
     /// unless it is obsolete.
-    pub(super) fn on_report(&mut self, lease: Lease, outcome: WorkOutcome, extension: Extension) -> Response {
+    pub(super) fn on_report(&mut self, report: Report) -> Response {
+        let Report { lease, outcome, parts, variant, continuation, .. } = report;
         let backup_worker = self.leases.end_backup(&lease);
         let unit = self.leases.held_unit(&lease).map(|(unit, _)| unit);
         if let WorkOutcome::Released { pause_ms } = outcome {
@@ -47,10 +48,10 @@ impl Node {
         }
         let since =
             holder.as_ref().and_then(|(slot, _)| self.leases.pace(slot)).map_or(self.now, |pace| pace.since);
-        let is_replaced = |job: &Job| extension.variant.is_some() && job.spec.variant() != extension.variant;
+        let is_replaced = |job: &Job| variant.is_some() && job.spec.variant() != variant;
         let response = match self.catalog.job(&slot.job).is_some_and(is_replaced) {
             true => Response::Refused(Refusal::StaleLease { slot }),
-            false => self.apply_result(slot, outcome, extension.parts, is_shared),
+            false => self.apply_result(slot, outcome, parts, is_shared),
         };
         if backup_worker.is_some()
             && slot.piece == WorkUnit::Fold
@@ -59,7 +60,7 @@ impl Node {
         {
             self.leases.record_lost_round(slot.job);
         }
-        if let Some(continuation) = extension.continuation.filter(|_| response == Response::Done)
+        if let Some(continuation) = continuation.filter(|_| response == Response::Done)
             && let Some(worker) = holder.map(|(_, worker)| worker).or(backup_worker)
             && let Some(next) = self.grant_next_round(&lease, &worker)
         {

@@ -4,7 +4,7 @@ use alloc::{string::ToString, vec::Vec};
 
 use serde::Deserialize;
 
-use super::{Extended, Extension, Node, Refusal, Request, Response, Ticket};
+use super::{Node, Refusal, Request, Response, Ticket};
 use crate::{
     id::Digest,
     injected_bugs::MachineBug,
@@ -19,16 +19,6 @@ use crate::{
 #[derive(Default, Deserialize)]
 struct PredictionInputs {
     model_id: Option<Digest>,
-}
-
-impl RecordChange {
-    /// Returns the request that applies the change to the resource of the record `id`. Its response is
-    /// [`Response::Done`], or [`Refusal::InUse`] if the condition does not hold.
-    ///
-    /// The change accompanies a read, so that a node which drops extensions changes nothing.
-    pub fn request(self, id: Digest) -> Extended<Request> {
-        Extended::new(Request::Leases { id }, Extension { retention: Some(self), ..Extension::default() })
-    }
 }
 
 impl Node {
@@ -89,14 +79,14 @@ impl Node {
     /// earliest time at which that may be assigned.
     pub(super) fn mark_creation(
         &self,
-        ticket: Ticket,
+        marks: Option<Marks>,
         id: Digest,
         names: &mut Names,
         name: Option<&str>,
         time_ms: u64,
     ) -> u64 {
         let is_new = self.catalog.body(&id).is_none();
-        let marks = if let Some(RecordChange::Mark(marks)) = self.request_extension(ticket).retention {
+        let marks = if let Some(marks) = marks {
             marks
         } else if is_marked(names) && !name.is_some_and(Metadata::is_annotation) {
             Mark::Creator(None).into()
@@ -126,7 +116,7 @@ impl Node {
         }
         self.record_change(root, None);
         for id in self.dependencies(root) {
-            self.route_notice(RecordChange::Mark(Marks::default()).request(id), time_ms);
+            self.route_notice(Request::Retain { id, change: RecordChange::Mark(Marks::default()) }, time_ms);
         }
     }
 
@@ -143,7 +133,7 @@ impl Node {
         needed
     }
 
-    /// Handles a [request](RecordChange::request).
+    /// Handles a [`Request::Retain`].
     pub(super) fn apply_retention(&mut self, ticket: Ticket, id: Digest, change: RecordChange, time_ms: u64) {
         let root = self.catalog.root(id);
         let Some(own) = self.removable(&root).map(|record| Marks::of(&record.names)) else {

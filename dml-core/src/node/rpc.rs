@@ -17,17 +17,11 @@ use alloc::{
 use core::time::Duration;
 
 use super::{
-    Assignment, Claim, Message, Node, Refusal, Request, Response, Ticket, WorkOutcome,
+    Assignment, Call, Claim, Create, Message, Node, Refusal, Request, Response, Ticket, WorkOutcome,
     dispatch::ForwardedClaim,
-    extension::{Extended, Extension},
 };
 use crate::{
-    deadline_map::DeadlineMap,
-    id::Digest,
-    ledger::Actor,
-    member::NodeId,
-    record::{Metadata, RecordKind},
-    routing::ReplicaState,
+    deadline_map::DeadlineMap, id::Digest, member::NodeId, record::RecordKind, routing::ReplicaState,
 };
 use scatter_gather::{Continuation, ScatterGather};
 
@@ -41,8 +35,6 @@ pub(super) struct RpcState {
     writes: BTreeSet<Ticket>,
     /// The reverse index of `inbound`.
     inbound_by_sender: BTreeMap<(NodeId, Ticket), Ticket>,
-    /// The extensions of the unanswered requests from workers and peers, by local ticket.
-    extensions: BTreeMap<Ticket, Extension>,
     /// The outbound requests that await a response, with the time of their next retry or their timeout.
     sent: DeadlineMap<Ticket, PendingRpc>,
     gathers: BTreeMap<Ticket, ScatterGather>,
@@ -60,7 +52,6 @@ impl Default for RpcState {
             inbound: BTreeMap::new(),
             writes: BTreeSet::new(),
             inbound_by_sender: BTreeMap::new(),
-            extensions: BTreeMap::new(),
             sent: DeadlineMap::default(),
             gathers: BTreeMap::new(),
             roots: BTreeMap::new(),
@@ -83,22 +74,26 @@ impl RpcState {
 
     /// Returns `true` if an outbound request references this blob.
     pub(super) fn references_blob(&self, blob: &Digest) -> bool {
-        self.sent.range(..).any(|(_, rpc, _)| {
-            rpc.request.blobs().contains(blob) || rpc.extension.blobs().any(|other| other == *blob)
-        })
+        self.sent.range(..).any(|(_, rpc, _)| rpc.call.request.blobs().contains(blob))
     }
 }
 
 /// An outbound request that awaits a response.
 struct PendingRpc {
     to: NodeId,
-    request: Request,
-    extension: Extension,
+    call: Call,
     time_ms: u64,
     /// The current retry interval, which doubles with each retry.
     backoff: Duration,
     deadline: Duration,
     purpose: RpcPurpose,
+}
+
+impl PendingRpc {
+    fn message(&self, ticket: Ticket) -> Message {
+        let Call { authority, request } = self.call.clone();
+        Message::Ask { ticket, request: request.into(), authority, time_ms: self.time_ms }
+    }
 }
 
 /// The reason for an outbound request, which determines how its response is handled.
@@ -141,18 +136,20 @@ enum Destination {
     OwnerOfRoot(Digest),
 }
 
-fn destination(request: &Request, owner: Option<&str>) -> Destination {
+fn destination(request: &Request) -> Destination {
     match request {
-        Request::Create { body, name: Some(name) } if Metadata::is_amendment(name) => {
-            Destination::OwnerOfRoot(body.parent_id().unwrap_or_else(|| body.id_for(owner)))
+        Request::Create(create) if create.is_amendment() => {
+            Destination::OwnerOfRoot(create.body.parent_id().unwrap_or_else(|| create.id()))
         }
-        Request::Create { body, .. } => Destination::OwnerOfRoot(body.id_for(owner)),
+        Request::Create(create) => Destination::OwnerOfRoot(create.id()),
+        Request::Retain { id, .. } => Destination::OwnerOfRecord(*id),
         Request::Watch { id, .. } | Request::Cancel { id } => Destination::OwnerOfRecord(*id),
         Request::Delete { id, .. } | Request::Redeem { id } => Destination::OwnerOfRecord(*id),
         Request::Route { id } | Request::Leases { id } => Destination::OwnerOfRecord(*id),
-        Request::Report { lease, .. } => Destination::OwnerOfRoot(lease.root),
+        Request::Report(report) => Destination::OwnerOfRoot(report.lease.root),
         Request::Find { .. } | Request::List { .. } | Request::Workers => Destination::Everyone,
         Request::Locate { .. } | Request::Users { .. } => Destination::Everyone,
+        Request::Bearers { .. } | Request::ListSegments { .. } => Destination::Everyone,
         Request::Claim(_) | Request::Renew { .. } | Request::Leave { .. } => Destination::Here,
     }
 }
@@ -163,7 +160,7 @@ pub(super) fn resource_type(request: &Request) -> &'static str {
         RecordKind::Training.name()
     } else if let Request::Redeem { .. } = request {
         RecordKind::Token.name()
-    } else if let Request::Report { .. } = request {
+    } else if let Request::Report(_) = request {
         RecordKind::Job.name()
     } else {
         "record"
@@ -171,69 +168,40 @@ pub(super) fn resource_type(request: &Request) -> &'static str {
 }
 
 impl Node {
-    /// Keeps a request's extension until the request is answered or cancelled.
-    pub(super) fn set_request_extension(&mut self, ticket: Ticket, extension: Extension) {
-        if !extension.is_empty() {
-            self.rpc.extensions.insert(ticket, extension);
-        }
-    }
-
-    pub(super) fn request_extension(&self, ticket: Ticket) -> Extension {
-        self.rpc.extensions.get(&ticket).cloned().unwrap_or_default()
-    }
-
-    pub(super) fn request_user(&self, ticket: Ticket) -> Option<&Actor> {
-        self.rpc.extensions.get(&ticket)?.user.as_ref()
-    }
-
-    pub(super) fn request_owner(&self, ticket: Ticket) -> Option<&str> {
-        self.rpc.extensions.get(&ticket)?.owner.as_deref()
-    }
-
     /// Routes a request from a client or worker.
-    pub(super) fn route_request(&mut self, ticket: Ticket, request: Request, time_ms: u64) {
-        match destination(&request, self.request_owner(ticket)) {
+    pub(super) fn route_request(&mut self, ticket: Ticket, call: Call, time_ms: u64) {
+        match destination(&call.request) {
             Destination::Here => {
-                if let Request::Renew { worker, leases } = request {
-                    if let Some(resources) = self.request_extension(ticket).resources {
+                if let Request::Renew { worker, leases, resources } = call.request {
+                    if let Some(resources) = resources {
                         self.on_worker_heartbeat(&worker, resources);
                     }
                     self.renew(ticket, &worker, leases);
-                } else if let Request::Leave { worker, dead } = request {
-                    self.on_worker_left(&worker, dead);
+                } else if let Request::Leave { worker, dead } = &call.request {
+                    self.on_worker_left(worker, *dead);
                     for id in self.active_peers() {
-                        self.send_request(
-                            id,
-                            Request::Leave { worker: worker.clone(), dead }.into(),
-                            time_ms,
-                            RpcPurpose::Notice,
-                        );
+                        self.send_request(id, call.clone(), time_ms, RpcPurpose::Notice);
                     }
                     self.respond(ticket, Response::Done);
                 } else {
-                    self.serve_locally(ticket, request, time_ms);
+                    self.serve_locally(ticket, call, time_ms);
                 }
             }
-            Destination::Everyone => {
-                let then = Continuation::Respond(ticket, request.clone());
-                self.gather(request, self.request_user(ticket).cloned(), then);
-            }
+            Destination::Everyone => self.gather(call.clone(), Continuation::Respond(ticket, call)),
             Destination::OwnerOfRoot(root) => {
-                self.route_to_holder(ticket, root, request, time_ms, HolderSearch::default())
+                self.route_to_holder(ticket, root, call, time_ms, HolderSearch::default())
             }
             Destination::OwnerOfRecord(id) => match self.root_of(&id) {
-                Some(root) => self.route_to_holder(ticket, root, request, time_ms, HolderSearch::default()),
-                None => self.locate(ticket, id, request, time_ms),
+                Some(root) => self.route_to_holder(ticket, root, call, time_ms, HolderSearch::default()),
+                None => self.locate(ticket, id, call, time_ms),
             },
         }
     }
 
     /// Routes a request of this node's own, whose response is ignored.
-    pub(super) fn route_notice(&mut self, request: Extended<Request>, time_ms: u64) {
+    pub(super) fn route_notice(&mut self, request: Request, time_ms: u64) {
         self.rpc.last_ticket += 1;
-        let ticket = self.rpc.last_ticket;
-        self.set_request_extension(ticket, request.extension);
-        self.route_request(ticket, request.value, time_ms);
+        self.route_request(self.rpc.last_ticket, Call::of_cluster(request), time_ms);
     }
 
     /// Returns the ID of the resource that a record belongs to, if this node knows it.
@@ -250,25 +218,25 @@ impl Node {
         &mut self,
         ticket: Ticket,
         root: Digest,
-        request: Request,
+        call: Call,
         time_ms: u64,
         search: HolderSearch,
     ) {
-        if let Request::Route { id } = request {
+        if let Request::Route { id } = call.request {
             return match (self.routing.holders(&root), search.located.as_slice()) {
-                ([], []) => self.locate(ticket, id, request, time_ms),
+                ([], []) => self.locate(ticket, id, call, time_ms),
                 // The missing rows have been requested.
                 ([], _) => self.respond(ticket, Response::Refused(Refusal::NoAnswer)),
                 _ => self.respond(ticket, self.route(id, root)),
             };
         }
-        let creates = matches!(&request, Request::Create { name, .. } if !name.as_deref().is_some_and(Metadata::is_amendment));
+        let creates = matches!(&call.request, Request::Create(create) if !create.is_amendment());
         let mut holders = self.active_holders(&root);
         if !search.located.is_empty() {
             holders.retain(|id| search.located.contains(id));
             holders.extend(search.located.iter().filter(|id| self.is_active(**id)));
         }
-        if holders.is_empty() && matches!(request, Request::Report { .. }) {
+        if holders.is_empty() && matches!(call.request, Request::Report(_)) {
             // The resource may be so new that no routing row lists it here yet, so try every peer.
             holders = self.active_peers();
         }
@@ -278,16 +246,15 @@ impl Node {
         let holder = holders.into_iter().find(|id| !search.tried.contains(id));
         let is_first_attempt = search.tried.is_empty() && search.located.is_empty();
         match holder {
-            Some(id) if id == self.me.id => self.serve_locally(ticket, request, time_ms),
+            Some(id) if id == self.me.id => self.serve_locally(ticket, call, time_ms),
             Some(id) => {
-                let request = Extended::new(request, self.request_extension(ticket));
-                self.send_request(id, request, time_ms, RpcPurpose::Relay { ticket, root, search });
+                self.send_request(id, call, time_ms, RpcPurpose::Relay { ticket, root, search });
             }
             // Create the resource locally if it has no active holder. Any unreachable replicas are merged
             // with it when their nodes return.
-            None if is_first_attempt && creates => self.serve_locally(ticket, request, time_ms),
+            None if is_first_attempt && creates => self.serve_locally(ticket, call, time_ms),
             // The routing table may have missed changes.
-            None if is_first_attempt => self.locate(ticket, root, request, time_ms),
+            None if is_first_attempt => self.locate(ticket, root, call, time_ms),
             None => self.respond(ticket, Response::Refused(Refusal::NoAnswer)),
         }
     }
@@ -310,21 +277,15 @@ impl Node {
     }
 
     /// Sends a request to a peer and returns its ticket.
-    fn send_request(
-        &mut self,
-        to: NodeId,
-        request: Extended<Request>,
-        time_ms: u64,
-        purpose: RpcPurpose,
-    ) -> Ticket {
-        let Extended { value: request, extension } = request;
+    fn send_request(&mut self, to: NodeId, call: Call, time_ms: u64, purpose: RpcPurpose) -> Ticket {
+        let request = &call.request;
         self.rpc.last_ticket += 1;
         let ticket = self.rpc.last_ticket;
-        let wait = if let Request::Watch { wait_ms, .. } = &request {
+        let wait = if let Request::Watch { wait_ms, .. } = request {
             Duration::from_millis(*wait_ms).min(self.settings.max_wait)
-        } else if let Request::Create { body, .. } = &request {
+        } else if let Request::Create(Create { body, .. }) = request {
             self.replication_timeout(body.bytes())
-        } else if let Request::Cancel { .. } | Request::Delete { .. } | Request::Redeem { .. } = &request {
+        } else if let Request::Cancel { .. } | Request::Delete { .. } | Request::Redeem { .. } = request {
             self.replication_timeout(0)
         } else {
             Duration::ZERO
@@ -337,29 +298,21 @@ impl Node {
                 (self.now + RETRY_DELAY, self.now + self.settings.patience + wait)
             }
         };
-        let message = Message::Ask { ticket, request: request.clone().into(), time_ms };
-        let rpc = PendingRpc {
-            to,
-            request,
-            extension: extension.clone(),
-            time_ms,
-            backoff: RETRY_DELAY,
-            deadline,
-            purpose,
-        };
+        let rpc = PendingRpc { to, call, time_ms, backoff: RETRY_DELAY, deadline, purpose };
+        let message = rpc.message(ticket);
         self.rpc.sent.insert(ticket, rpc, deadline.min(retry_at));
-        self.send_extended(to, message, extension);
+        self.send(to, message);
         ticket
     }
 
     /// Forwards a claim to a peer that has offered `jobs` suitable jobs.
-    pub(super) fn forward_claim(&mut self, to: NodeId, claim: Extended<Claim>, ticket: Ticket, jobs: u32) {
+    pub(super) fn forward_claim(&mut self, to: NodeId, claim: Claim, ticket: Ticket, jobs: u32) {
         let offers_received = self.peers.get(&to).map_or(0, |peer| peer.offers_received);
-        let is_preempting = claim.extension.preemption.is_some();
-        let request = Extended::new(Request::Claim(Claim { wait_ms: 0, ..claim.value }), claim.extension);
+        let is_preempting = claim.preemption.is_some();
+        let call = Call::of_cluster(Request::Claim(Claim { wait_ms: 0, ..claim }));
         self.send_request(
             to,
-            request,
+            call,
             0,
             RpcPurpose::Claim(ForwardedClaim { ticket, offers_received, jobs, is_preempting }),
         );
@@ -380,14 +333,7 @@ impl Node {
     }
 
     /// Handles a request from a peer.
-    pub(super) fn on_peer_request(
-        &mut self,
-        from: NodeId,
-        peer_ticket: Ticket,
-        request: Extended<Request>,
-        time_ms: u64,
-    ) {
-        let Extended { value: request, extension } = request;
+    pub(super) fn on_peer_request(&mut self, from: NodeId, peer_ticket: Ticket, call: Call, time_ms: u64) {
         if self.is_duplicate_request(from, peer_ticket) {
             if let Some(response) =
                 self.peers.get(&from).and_then(|peer| peer.cached_responses.get(&peer_ticket)).cloned()
@@ -399,40 +345,38 @@ impl Node {
         self.rpc.last_ticket += 1;
         let ticket = self.rpc.last_ticket;
         self.rpc.inbound.insert(ticket, (from, peer_ticket));
-        self.set_request_extension(ticket, extension);
-        if request.is_write() {
+        if call.request.is_write() {
             self.rpc.writes.insert(ticket);
         }
         self.rpc.inbound_by_sender.insert((from, peer_ticket), ticket);
-        let user = self.request_user(ticket).cloned();
-        if let Some(part) = self.local_part(&request, user.as_ref()) {
-            return self.respond_extended(ticket, part);
+        if let Some(part) = self.local_part(&call) {
+            return self.respond(ticket, part);
         }
-        if let Request::Locate { id } = request {
+        if let Request::Locate { id } = call.request {
             let refusal = Refusal::NotFound { what: "record".into(), text: id.to_string() };
             return self.respond(ticket, Response::Refused(refusal));
         }
-        if let Request::Leave { worker, dead } = request {
+        if let Request::Leave { worker, dead } = call.request {
             self.on_worker_left(&worker, dead);
             return self.respond(ticket, Response::Done);
         }
-        if let Request::Renew { worker, leases } = request {
+        if let Request::Renew { worker, leases, .. } = call.request {
             let lost = self.renew_locally(&worker, leases);
             return self.respond(ticket, Response::Lost(lost));
         }
-        let root = match destination(&request, self.request_owner(ticket)) {
+        let root = match destination(&call.request) {
             Destination::OwnerOfRoot(root) => Some(root),
             Destination::OwnerOfRecord(id) => Some(self.catalog.root(id)),
             Destination::Here | Destination::Everyone => None,
         };
-        let is_create = matches!(request, Request::Create { .. });
+        let is_create = matches!(call.request, Request::Create(_));
         // The sender's routing table is stale. This refusal makes it try the next holder.
         if root.is_some_and(|root| {
             self.catalog.get(&root).is_none() && !is_create || self.rejects_replica(&root)
         }) {
             return self.respond(ticket, Response::Refused(Refusal::NoAnswer));
         }
-        self.serve_locally(ticket, request, time_ms);
+        self.serve_locally(ticket, call, time_ms);
     }
 
     /// Returns `true` if a peer's request is in progress, was already answered or was abandoned.
@@ -463,10 +407,8 @@ impl Node {
 
     /// Cancels the claim, watch or relayed request of a requester that no longer waits.
     pub(super) fn on_requester_gone(&mut self, ticket: Ticket) {
-        self.rpc.extensions.remove(&ticket);
         self.claims.remove(&ticket);
         self.watches.remove(&ticket);
-        // These would go on without their extensions.
         self.rpc.gathers.retain(|_, gather| {
             !matches!(gather.then, Continuation::Resume(t, ..) | Continuation::Create(t, ..) if t == ticket)
         });
@@ -486,31 +428,22 @@ impl Node {
 
     /// Sends a response to the client, worker or peer that made the request.
     pub(super) fn respond(&mut self, ticket: Ticket, response: Response) {
-        let extension =
-            if let Response::Work(work) = &response { self.classes_of(work) } else { Extension::default() };
-        self.respond_extended(ticket, Extended::new(response, extension));
-    }
-
-    /// Like [`Self::respond`], with an extension.
-    pub(super) fn respond_extended(&mut self, ticket: Ticket, response: Extended<Response>) {
-        let Extended { value: response, extension } = response;
-        self.rpc.extensions.remove(&ticket);
         let is_write = self.rpc.writes.contains(&ticket);
         match self.remove_inbound(ticket) {
             Some((node, peer_ticket)) => {
                 if let Some(peer) = self.peers.get_mut(&node).filter(|_| is_write) {
                     peer.cache_response(peer_ticket, response.clone());
                 }
-                self.send_extended(node, Message::Answer { ticket: peer_ticket, response }, extension);
+                self.send(node, Message::Answer { ticket: peer_ticket, response });
             }
             // An internal ticket with no requester belongs to a notice, or to a peer that withdrew or was lost.
             None if ticket >= FIRST_INTERNAL_TICKET => {}
-            None => self.effects.push(Extended::new(super::Effect::Reply(ticket, response), extension)),
+            None => self.effects.push(super::Effect::Reply(ticket, response)),
         }
     }
 
     /// Handles a response from a peer.
-    pub(super) fn on_peer_response(&mut self, from: NodeId, ticket: Ticket, response: Extended<Response>) {
+    pub(super) fn on_peer_response(&mut self, from: NodeId, ticket: Ticket, response: Response) {
         if self.rpc.sent.get(&ticket).is_some_and(|rpc| rpc.to != from) {
             return;
         }
@@ -518,7 +451,7 @@ impl Node {
             Some(rpc) => self.complete_rpc(rpc, Some(response)),
             // The response is too late. Release any work in it for other workers.
             None => {
-                if let Response::Work(work) = response.value {
+                if let Response::Work(work) = response {
                     self.release_work(from, work);
                 }
             }
@@ -527,33 +460,31 @@ impl Node {
 
     fn release_work(&mut self, to: NodeId, work: Vec<Assignment>) {
         for Assignment { lease, .. } in work {
-            let request = Request::Report { lease, outcome: WorkOutcome::Released { pause_ms: 0 } };
-            self.send_request(to, request.into(), 0, RpcPurpose::Notice);
+            let request = Request::report(lease, WorkOutcome::Released { pause_ms: 0 });
+            self.send_request(to, Call::of_cluster(request), 0, RpcPurpose::Notice);
         }
     }
 
     /// Completes an outbound request. `response` is `None` if it timed out or the peer was lost.
-    fn complete_rpc(&mut self, rpc: PendingRpc, response: Option<Extended<Response>>) {
-        let PendingRpc { to, request, time_ms, purpose, .. } = rpc;
-        let (response, extension) =
-            response.map(|response| (Some(response.value), response.extension)).unwrap_or_default();
+    fn complete_rpc(&mut self, rpc: PendingRpc, response: Option<Response>) {
+        let PendingRpc { to, call, time_ms, purpose, .. } = rpc;
         match purpose {
             RpcPurpose::Relay { ticket, root, mut search } => match response {
                 None | Some(Response::Refused(Refusal::NoAnswer)) => {
                     search.tried.push(to);
-                    self.route_to_holder(ticket, root, request, time_ms, search);
+                    self.route_to_holder(ticket, root, call, time_ms, search);
                 }
-                Some(response) => self.respond_extended(ticket, Extended::new(response, extension)),
+                Some(response) => self.respond(ticket, response),
             },
             RpcPurpose::Part(gather) => {
                 if let Some(gathered) = self.rpc.gathers.get_mut(&gather) {
-                    gathered.add(to, response, extension);
+                    gathered.add(to, response);
                 }
                 self.finish_gather(gather);
             }
             RpcPurpose::Claim(forwarded) => {
                 let work = if let Some(Response::Work(work)) = response { work } else { Vec::new() };
-                let unwanted = self.on_claim_response(to, forwarded, Extended::new(work, extension));
+                let unwanted = self.on_claim_response(to, forwarded, work);
                 self.release_work(to, unwanted);
             }
             RpcPurpose::Notice => {}
@@ -583,10 +514,9 @@ impl Node {
             rpc.backoff *= 2;
             let next = rpc.deadline.min(self.now + rpc.backoff);
             let to = rpc.to;
-            let message = Message::Ask { ticket, request: rpc.request.clone().into(), time_ms: rpc.time_ms };
-            let extension = rpc.extension.clone();
+            let message = rpc.message(ticket);
             self.rpc.sent.set_deadline(&ticket, next);
-            self.send_extended(to, message, extension);
+            self.send(to, message);
         }
         for (ticket, rpc) in late {
             self.send(rpc.to, Message::Withdraw { ticket });

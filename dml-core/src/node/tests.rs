@@ -70,7 +70,7 @@ impl TestNode {
     fn send(&mut self, request: Request) -> (Ticket, Vec<Effect>) {
         self.tickets += 1;
         let time_ms = self.now.as_millis() as u64;
-        let event = Event::Request { ticket: self.tickets, request, time_ms };
+        let event = Event::Request { ticket: self.tickets, request, authority: Authority::Cluster, time_ms };
         (self.tickets, self.handle(event))
     }
 
@@ -110,7 +110,7 @@ impl TestNode {
     }
 
     fn create(&mut self, body: Body, name: &str) -> Digest {
-        match self.request(Request::Create { body, name: Some(name.into()) }) {
+        match self.request(Request::create(body, Some(name.into()))) {
             Some(Response::Created { id, .. }) => id,
             other => panic!("not created: {other:?}"),
         }
@@ -162,14 +162,7 @@ fn check_invariants(node: &Node) {
 }
 
 fn claim(worker: &str, slots: u32, wait_ms: u64) -> Request {
-    Request::Claim(Claim {
-        worker: worker.into(),
-        slots,
-        capacity: 4,
-        have: Vec::new(),
-        wait_ms,
-        address: None,
-    })
+    Request::Claim(Claim { slots, wait_ms, ..Claim::new(worker, 4) })
 }
 
 fn watch(id: Digest, seen: u64) -> Request {
@@ -177,7 +170,7 @@ fn watch(id: Digest, seen: u64) -> Request {
 }
 
 fn report(lease: Lease, outcome: WorkOutcome) -> Request {
-    Request::Report { lease, outcome }
+    Request::report(lease, outcome)
 }
 
 /// Returns a deterministic result for a work unit.

@@ -3,17 +3,17 @@
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::{net::SocketAddr, time::Duration};
 
-use super::{Claim, Node, WorkerInfo, extension::Extension};
+use super::{Claim, Node, WorkerInfo};
 use crate::{lease::Lease, resources::WorkerResources, swim::Health};
 
 /// The last known state of a worker.
 pub(super) struct KnownWorker {
     pub(super) last_seen: Duration,
-    capacity: u32,
     address: Option<SocketAddr>,
     health: Health,
     /// The resources that it last reported, and when.
-    resources: Option<(WorkerResources, Duration)>,
+    resources: WorkerResources,
+    reported_at: Duration,
     /// Its current process, if it identifies that.
     incarnation: Option<Incarnation>,
 }
@@ -30,24 +30,23 @@ struct Incarnation {
 
 impl Node {
     /// Records a worker's claim.
-    pub(super) fn on_worker_claim(&mut self, claim: &Claim, extension: Extension) {
-        let is_idle = extension.resources.as_ref().is_some_and(|resources| resources.busy == 0);
+    pub(super) fn on_worker_claim(&mut self, claim: &Claim) {
         let previous = self.workers.get(&claim.worker).and_then(|seen| seen.incarnation);
-        let incarnation = extension.incarnation.map(|id| {
+        let incarnation = claim.incarnation.map(|id| {
             let new =
                 Incarnation { id, restarted_at: previous.map(|_| self.now), accounted_at: Duration::ZERO };
             previous.filter(|previous| previous.id == id).unwrap_or(new)
         });
         let seen = KnownWorker {
             last_seen: self.now,
-            capacity: claim.capacity,
             address: claim.address,
             health: Health::Active,
-            resources: extension.resources.map(|resources| (resources, self.now)),
+            resources: claim.resources.clone(),
+            reported_at: self.now,
             incarnation,
         };
         self.workers.insert(claim.worker.clone(), seen);
-        if is_idle {
+        if claim.resources.busy == 0 {
             self.on_leases_accounted(&claim.worker);
         }
     }
@@ -82,17 +81,18 @@ impl Node {
     pub(super) fn on_worker_heartbeat(&mut self, worker: &str, resources: WorkerResources) {
         let seen = self.workers.entry(worker.into()).or_insert(KnownWorker {
             last_seen: self.now,
-            capacity: resources.slots,
             address: None,
             health: Health::Active,
-            resources: None,
+            resources: WorkerResources::default(),
+            reported_at: self.now,
             incarnation: None,
         });
         // A worker that has left goes on renewing until its last work unit has stopped.
         if seen.health == Health::Active {
             seen.last_seen = self.now;
         }
-        seen.resources = Some((resources, self.now));
+        seen.resources = resources;
+        seen.reported_at = self.now;
     }
 
     /// Records that the holder of `lease` is alive.
@@ -120,7 +120,7 @@ impl Node {
     /// Returns the highest speed that an active worker has stated.
     pub(super) fn fastest_worker(&self) -> u32 {
         let active = self.workers.values().filter(|seen| seen.health == Health::Active);
-        active.filter_map(|seen| seen.resources.as_ref()?.0.speed).max().unwrap_or(0)
+        active.filter_map(|seen| seen.resources.speed).max().unwrap_or(0)
     }
 
     /// Forgets the workers that have been silent for too long.
@@ -138,15 +138,17 @@ impl Node {
         let leases = self.leases.workers();
         let mut all: BTreeMap<&str, WorkerInfo> = BTreeMap::new();
         for (worker, seen) in &self.workers {
+            let report_age_ms = self.now.saturating_sub(seen.reported_at).as_millis() as u64;
             all.insert(
                 worker,
                 WorkerInfo {
                     worker: worker.clone(),
-                    capacity: seen.capacity,
+                    capacity: seen.resources.slots,
                     leases: 0,
                     age_ms: self.now.saturating_sub(seen.last_seen).as_millis() as u64,
                     address: seen.address,
                     health: seen.health,
+                    resources: Some((seen.resources.clone(), report_age_ms)),
                 },
             );
         }
@@ -161,18 +163,10 @@ impl Node {
                 age_ms: self.now.saturating_sub(renewed).as_millis() as u64,
                 address: None,
                 health: Health::Active,
+                resources: None,
             };
             all.entry(worker).or_insert_with(unseen).leases = count;
         }
         all.into_values().collect()
-    }
-
-    /// Returns the extension that accompanies [`Self::workers`].
-    pub(super) fn worker_resources(&self) -> Extension {
-        let workers = self.workers.iter().filter_map(|(worker, seen)| {
-            let (resources, at) = seen.resources.clone()?;
-            Some((worker.clone(), (resources, self.now.saturating_sub(at).as_millis() as u64)))
-        });
-        Extension { workers: workers.collect(), ..Extension::default() }
     }
 }

@@ -3,7 +3,7 @@
 use alloc::{collections::BTreeSet, string::ToString};
 use core::time::Duration;
 
-use super::{Extended, Extension, Node, Refusal, Response, Ticket, outbox::ReplicationBatch};
+use super::{Node, Refusal, Response, Ticket, outbox::ReplicationBatch};
 use crate::{
     id::Digest,
     injected_bugs::{self, AckBug, Bug},
@@ -182,9 +182,8 @@ impl Node {
             } else if pending.deadline <= self.now {
                 let lagging =
                     unconfirmed().filter(|id| self.peers[id].outbox.is_queued_or_in_flight(&root)).collect();
-                let refusal = Refusal::TooFewCopies { copies: copies as u32, wanted: wanted as u32 };
-                let extension = Extension { lagging, ..Extension::default() };
-                self.respond_extended(pending.ticket, Extended::new(Response::Refused(refusal), extension));
+                let refusal = Refusal::TooFewCopies { copies: copies as u32, wanted: wanted as u32, lagging };
+                self.respond(pending.ticket, Response::Refused(refusal));
             } else {
                 self.pending_writes.push(pending);
             }

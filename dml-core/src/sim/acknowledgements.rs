@@ -9,7 +9,7 @@ use super::{
 use crate::{
     id::Digest,
     member::NodeId,
-    node::{Event, Message, Request, Response, Ticket},
+    node::{Create, Event, Message, Request, Response, Ticket},
     record::{Body, Names, Record},
 };
 
@@ -76,7 +76,7 @@ impl World<'_> {
             return None;
         };
         let key = (host, self.hosts[host].incarnation, from, ticket);
-        if let Request::Create { body, name } = request {
+        if let Request::Create(Create { body, name, .. }) = request {
             Some((key, body.id(), name.clone()))
         } else if let Request::Cancel { id } | Request::Delete { id, .. } = request {
             Some((key, *id, None))

@@ -151,18 +151,17 @@ impl World<'_> {
         }
         let wait = match &request {
             Request::Watch { wait_ms, .. } => Duration::from_millis(*wait_ms),
-            Request::Create { .. } | Request::Delete { .. } | Request::Cancel { .. } => {
-                Duration::from_secs(20)
-            }
+            Request::Create(_) | Request::Delete { .. } | Request::Cancel { .. } => Duration::from_secs(20),
             Request::Find { .. } | Request::List { .. } | Request::Claim(_) | Request::Renew { .. } => {
                 Duration::ZERO
             }
-            Request::Report { .. }
+            Request::Report(_)
             | Request::Leave { .. }
             | Request::Redeem { .. }
             | Request::Locate { .. }
             | Request::Route { .. } => Duration::ZERO,
             Request::Users { .. } | Request::Leases { .. } | Request::Workers => Duration::ZERO,
+            Request::Bearers { .. } | Request::ListSegments { .. } | Request::Retain { .. } => Duration::ZERO,
         };
         let ticket = self.send_request(
             Requester::Client(client_index),
@@ -203,6 +202,7 @@ impl World<'_> {
                 Refusal::Unreachable { .. } | Refusal::NoAnswer | Refusal::TooFewCopies { .. } => true,
                 Refusal::NotFound { .. } | Refusal::Ambiguous { .. } | Refusal::InUse { .. } => false,
                 Refusal::NotCancellable
+                | Refusal::Denied { .. }
                 | Refusal::StaleLease { .. }
                 | Refusal::TooManyNames
                 | Refusal::TooManyUnits => false,
@@ -234,7 +234,7 @@ impl World<'_> {
     }
 
     fn create(&self, resource: &SimResource, name: Option<String>) -> ClientOperation {
-        let request = Request::Create { body: resource.body.clone(), name };
+        let request = Request::create(resource.body.clone(), name);
         ClientOperation { request, uploads: self.chunks(&resource.id), attempts: 0 }
     }
 
@@ -295,7 +295,7 @@ impl World<'_> {
         let job = self.rng.choose(&jobs).filter(|_| self.rng.one_in(2));
         let job = job.and_then(|id| self.hosts.iter().find_map(|host| host.disk.latest(&id)?.body.clone()));
         let name = Metadata::edit_name(&format!("{}", self.next_id()));
-        Request::Create { body: job.unwrap_or_else(|| self.resources[index].body.clone()), name: Some(name) }
+        Request::create(job.unwrap_or_else(|| self.resources[index].body.clone()), Some(name))
     }
 
     /// Returns a new upload under [`REUSED_NAME`], a deletion of one, or a lookup. The uploads start at index `first`.

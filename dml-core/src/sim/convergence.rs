@@ -18,7 +18,7 @@ use super::{
 use crate::{
     id::Digest,
     member::NodeId,
-    node::{Effect, Event, Request, Response},
+    node::{Authority, Effect, Event, Request, Response},
     parent::Parent,
     record::{Body, Record},
     routing::ReplicaState,
@@ -204,13 +204,13 @@ impl World<'_> {
     fn query(&mut self, host: usize, request: Request) -> Option<Response> {
         let ticket = self.next_id();
         let now = self.hosts[host].now(self.now);
-        let event = Event::Request { ticket, request, time_ms: 0 };
+        let event = Event::Request { ticket, request, authority: Authority::Cluster, time_ms: 0 };
         let node = self.hosts[host].node.as_mut()?;
         node.ingest(now, event);
-        let effects = node.act_extended();
+        let effects = node.act();
         let mut reply = None;
         for effect in effects {
-            if let Effect::Reply(replied_to, response) = &effect.value
+            if let Effect::Reply(replied_to, response) = &effect
                 && *replied_to == ticket
             {
                 reply = Some(response.clone());

@@ -7,7 +7,7 @@ use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
 use super::{Invariant, world::World};
 use crate::{
     id::Digest,
-    node::{Request, Response},
+    node::{Create, Request, Response},
     record::Body,
 };
 
@@ -44,11 +44,13 @@ impl Copies {
         if !is_permanent {
             self.deletable.push(name.clone());
         }
-        Request::Create { body: self.table.clone(), name: Some(name) }
+        Request::create(self.table.clone(), Some(name))
     }
 
     pub(super) fn on_response(&mut self, request: &Request, response: &Response) {
-        if let (Request::Create { name: Some(name), .. }, Response::Created { .. }) = (request, response) {
+        if let (Request::Create(Create { name: Some(name), .. }), Response::Created { .. }) =
+            (request, response)
+        {
             self.kept.entry(name.clone()).and_modify(|is_acknowledged| *is_acknowledged = true);
         }
     }

@@ -6,7 +6,7 @@ use core::{net::SocketAddr, time::Duration};
 use super::disk::SimulatedDisk;
 use crate::{
     member::{KnownMember, Member, NodeId},
-    node::{Event, Extended, NameDigests, Node},
+    node::{Event, NameDigests, Node},
     seeded_rng::SeededRng,
 };
 
@@ -46,7 +46,7 @@ impl Clock {
 
 /// An event that is queued until a paused node resumes.
 pub(super) struct DeferredEvent {
-    pub(super) event: Box<Extended<Event>>,
+    pub(super) event: Box<Event>,
     pub(super) from: Option<usize>,
     pub(super) fetched: bool,
 }

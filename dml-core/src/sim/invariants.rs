@@ -22,7 +22,7 @@ use crate::{
     id::Digest,
     lease::Slot,
     member::NodeId,
-    node::{Event, Message, Request, Response, Ticket, WorkOutcome},
+    node::{Create, Event, Message, Report, Request, Response, Ticket, WorkOutcome},
     record::{Body, Metadata, Record},
 };
 
@@ -163,11 +163,11 @@ impl World<'_> {
                 return;
             }
         };
-        self.history.reporting = matches!(request, Request::Report { .. });
+        self.history.reporting = matches!(request, Request::Report(_));
         let history = &mut self.history;
         match request {
-            Request::Create { name: Some(name), .. } if Metadata::is_edit(name) => {}
-            Request::Create { body, .. } => {
+            Request::Create(Create { name: Some(name), .. }) if Metadata::is_edit(name) => {}
+            Request::Create(Create { body, .. }) => {
                 let id = body.id();
                 if history.acked.get(&id).is_some_and(|acked| !acked.alive) {
                     history.acked.remove(&id);
@@ -183,7 +183,7 @@ impl World<'_> {
                 history.all_leases.retain(|_, (root, _)| root != id);
             }
             Request::Cancel { .. } => history.stable_leases.clear(),
-            Request::Report { lease, outcome } => {
+            Request::Report(Report { lease, outcome, .. }) => {
                 let released = matches!(outcome, WorkOutcome::Released { .. });
                 if !released
                     || history
@@ -205,6 +205,7 @@ impl World<'_> {
             | Request::Route { .. }
             | Request::Users { .. } => {}
             Request::Leases { .. } | Request::Workers => {}
+            Request::Bearers { .. } | Request::ListSegments { .. } | Request::Retain { .. } => {}
         }
     }
 
@@ -408,7 +409,8 @@ impl World<'_> {
                 self.cover(CoveragePoint::NameTaken);
             }
             Response::Found(_)
-            | Response::Matches(_)
+            | Response::Bearers(_)
+            | Response::Matches { .. }
             | Response::Page { .. }
             | Response::Family { .. }
             | Response::Workers(_) => {}

@@ -15,7 +15,7 @@ use super::{
 use crate::{
     injected_bugs::MachineBug,
     member::{Member, NodeId},
-    node::{Effect, Event, Extended, Node},
+    node::{Effect, Event, Node},
 };
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -243,9 +243,9 @@ impl World<'_> {
                 self.notify(host, self.hosts[host].incarnation, Event::Active(me));
             }
         }
-        for Extended { value: effect, extension } in clone.node.act_extended() {
+        for effect in clone.node.act() {
             if let Effect::Send { to, letter } = effect {
-                self.send(clone.original, to, Extended::new(letter, extension));
+                self.send(clone.original, to, letter);
             }
         }
         self.machines.counts.clones += 1;

@@ -15,7 +15,7 @@ use crate::{
     dataset::Dataset,
     id::Digest,
     merge::Merge,
-    node::{Event, Extended, Request, Response, Ticket},
+    node::{Authority, Event, Request, Response, Ticket},
     record::{Body, Metadata, Names, Record},
     retention::{Mark, Marks, RecordChange},
 };
@@ -118,10 +118,10 @@ impl World<'_> {
         let choice = self.rng.below(8);
         if count < OPEN_TABLES || choice == 0 {
             let table = PrunableTable::new(count);
-            let upload = Request::Create { body: table.body.clone(), name: Some(table.name.clone()) };
+            let upload = Request::create(table.body.clone(), Some(table.name.clone()));
             self.machines.tables.push(table);
             let ticket = self.next_id();
-            return self.submit(host, ticket, upload.into());
+            return self.submit(host, ticket, upload);
         }
         let index = count - 1 - self.rng.below(OPEN_TABLES);
         if choice < 3 {
@@ -137,7 +137,7 @@ impl World<'_> {
         let Some(summary) = node.summarize(table.id) else { return };
         table.planned = node.record(&table.id).map(|record| record.names.clone());
         let ticket = self.next_id();
-        self.submit(host, ticket, summary.removal().request(summary.id));
+        self.submit(host, ticket, Request::Retain { id: summary.id, change: summary.removal() });
         if self.rng.one_in(2) {
             let other = self.rng.below(self.hosts.len());
             self.use_table(other, index);
@@ -149,22 +149,22 @@ impl World<'_> {
         let table = &mut self.machines.tables[index];
         let request = if table.planned.is_some() && self.rng.one_in(2) {
             table.is_marked = true;
-            RecordChange::Mark(Mark::Used.into()).request(table.id)
+            Request::Retain { id: table.id, change: RecordChange::Mark(Mark::Used.into()) }
         } else {
             table.edits.push(ticket);
-            Request::Create { body: table.body.clone(), name: Some(edit_name(ticket)) }.into()
+            Request::create(table.body.clone(), Some(edit_name(ticket)))
         };
         self.submit(host, ticket, request);
     }
 
     /// Passes a request to a node, as the worker on its machine does.
-    fn submit(&mut self, host: usize, ticket: Ticket, request: Extended<Request>) {
+    fn submit(&mut self, host: usize, ticket: Ticket, request: Request) {
         if !self.hosts[host].is_up() || self.is_shut_out(host) {
             return;
         }
         let time_ms = self.hosts[host].clock.wall(self.now);
-        let event = Event::Request { ticket, request: request.value, time_ms };
-        let event = Box::new(Extended::new(event, request.extension));
+        let event = Event::Request { ticket, request, authority: Authority::Cluster, time_ms };
+        let event = Box::new(event);
         let incarnation = self.hosts[host].incarnation;
         self.schedule_in(Duration::ZERO, SimEvent::Read { host, incarnation, event });
     }

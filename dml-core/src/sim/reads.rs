@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     id::Digest,
-    node::{Event, Refusal, Request, Response, Ticket},
+    node::{Authority, Event, Refusal, Request, Response, Ticket},
     record::RecordKind,
 };
 
@@ -80,7 +80,7 @@ impl World<'_> {
     fn schedule_read(&mut self, host: usize, request: Request) -> Ticket {
         let ticket = self.next_id();
         let time_ms = self.hosts[host].clock.wall(self.now);
-        let event = Box::new(Event::Request { ticket, request, time_ms }.into());
+        let event = Box::new(Event::Request { ticket, request, authority: Authority::Cluster, time_ms });
         self.schedule_in(
             Duration::ZERO,
             SimEvent::Read { host, incarnation: self.hosts[host].incarnation, event },

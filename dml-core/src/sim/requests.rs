@@ -12,7 +12,7 @@ use super::{
 use crate::{
     id::Digest,
     lease::Lease,
-    node::{Event, Extended, Refusal, Request, Response, Ticket},
+    node::{Authority, Create, Event, Refusal, Request, Response, Ticket},
 };
 
 /// The sender and purpose of a request.
@@ -79,7 +79,7 @@ impl World<'_> {
             renews: Vec::new(),
             claims: None,
         };
-        if let Request::Create { body, .. } = &request {
+        if let Request::Create(Create { body, .. }) = &request {
             pending.creates = Some(body.id());
         }
         if let Request::Delete { id, .. } = &request {
@@ -134,17 +134,16 @@ impl World<'_> {
             }
             return;
         }
-        let Some(request) = pending.request.take() else { return };
+        let Some(mut request) = pending.request.take() else { return };
         pending.incarnation = Some(self.hosts[host].incarnation);
         pending.received_at = self.now;
         let time_ms = self.hosts[host].clock.wall(self.now);
         let incarnation = self.hosts[host].incarnation;
         let requester = pending.requester;
-        let Extended { value: request, mut extension } = Extended::from_this_version(request);
         if let Requester::Claim(_, worker) | Requester::Report(_, worker, _) = requester {
-            state_pace(worker, &request, &mut extension);
+            state_pace(worker, &mut request);
         }
-        let event = Extended::new(Event::Request { ticket, request, time_ms }, extension);
+        let event = Event::Request { ticket, request, authority: Authority::Cluster, time_ms };
         self.deliver(host, incarnation, Box::new(event), None, false);
     }
 

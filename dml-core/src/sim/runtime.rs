@@ -18,7 +18,7 @@ use crate::{
     id::Digest,
     injected_bugs::{self, Bug},
     member::NodeId,
-    node::{Effect, Envelope, Event, Extended, Message, Response},
+    node::{Authority, Effect, Envelope, Event, Message, Remembered, Response},
 };
 
 /// Number of consecutive ticks, each requesting another immediately, beyond which a node counts as livelocked.
@@ -63,7 +63,7 @@ impl World<'_> {
         self.note_delayed_responses(since);
         let incarnation = self.hosts[host].incarnation;
         let inbox = core::mem::take(&mut self.hosts[host].inbox);
-        if inbox.iter().any(|deferred| matches!(deferred.event.value, Event::Letter(_))) {
+        if inbox.iter().any(|deferred| matches!(*deferred.event, Event::Letter(_))) {
             self.cover(CoveragePoint::LettersAfterSleep);
         }
         for DeferredEvent { event, from, fetched } in inbox {
@@ -81,7 +81,7 @@ impl World<'_> {
         &mut self,
         host: usize,
         incarnation: u64,
-        event: Box<Extended<Event>>,
+        event: Box<Event>,
         from: Option<usize>,
         fetched: bool,
     ) {
@@ -94,7 +94,7 @@ impl World<'_> {
             return;
         }
         let now = host_state.now(self.now);
-        let mut blobs = match &event.value {
+        let mut blobs = match &*event {
             Event::Request { request, .. } => request.blobs(),
             Event::Letter(envelope) => envelope.blobs(),
             Event::Gone(_) | Event::Persisted(_) | Event::Active(_) | Event::Inactive(_) => Vec::new(),
@@ -102,14 +102,14 @@ impl World<'_> {
         };
         blobs.retain(|blob| !host_state.disk.touch(now, blob));
         let unguarded =
-            injected_bugs::is_injected(Bug::CopyWithoutBlobs) && matches!(event.value, Event::Letter(_));
+            injected_bugs::is_injected(Bug::CopyWithoutBlobs) && matches!(*event, Event::Letter(_));
         if blobs.is_empty() || unguarded {
             return self.ingest_event(host, *event);
         }
         if fetched {
-            return self.blobs_missing(host, event.value);
+            return self.blobs_missing(host, *event);
         }
-        if matches!(event.value, Event::Letter(_)) {
+        if matches!(*event, Event::Letter(_)) {
             self.cover(CoveragePoint::LetterWaitedForBlobs);
         }
         let time = self.rng.millis_between(3, 30) * blobs.len() as u32;
@@ -132,12 +132,12 @@ impl World<'_> {
         incarnation: u64,
         blobs: &[Digest],
         from: Option<usize>,
-        event: Box<Extended<Event>>,
+        event: Box<Event>,
     ) {
         if self.hosts[host].node.is_none() || self.hosts[host].incarnation != incarnation {
             return;
         }
-        let sender = match &event.value {
+        let sender = match &*event {
             Event::Letter(envelope) => Some(envelope.from),
             Event::Request { .. } | Event::Gone(_) | Event::Persisted(_) => None,
             Event::Active(_) | Event::Inactive(_) | Event::Full(_) | Event::Tick => None,
@@ -252,8 +252,7 @@ impl World<'_> {
     }
 
     /// Passes an event to a node, which acts on it immediately or after batching further events.
-    fn ingest_event(&mut self, host: usize, event: Extended<Event>) {
-        let Extended { value: event, extension } = event;
+    fn ingest_event(&mut self, host: usize, event: Event) {
         self.events += 1;
         self.trace(|| alloc::format!("host {host} receives {event:?}"));
         self.observe_event(host, &event);
@@ -270,7 +269,7 @@ impl World<'_> {
         host_state.ingested += 1;
         host_state.is_relaying |=
             matches!(&event, Event::Letter(envelope) if matches!(envelope.message, Message::Answer { .. }));
-        node.ingest_extended(host_state.clock.read(self.now), Extended::new(event, extension));
+        node.ingest(host_state.clock.read(self.now), event);
         let incarnation = host_state.incarnation;
         if let Some((key, id, name)) = write {
             self.observe_assignment(host, id);
@@ -290,14 +289,14 @@ impl World<'_> {
         let Some(node) = host_state.node.as_mut().filter(|_| host_state.paused_since.is_none()) else {
             return;
         };
-        let effects = node.act_extended();
+        let effects = node.act();
         let incarnation = host_state.incarnation;
         let ingested = core::mem::take(&mut host_state.ingested);
         if ingested > 1 {
             self.cover(CoveragePoint::ActedOnMany);
         }
         for effect in effects {
-            self.trace(|| alloc::format!("host {host} performs {:?}", effect.value));
+            self.trace(|| alloc::format!("host {host} performs {effect:?}"));
             // An earlier effect may have crashed the node, which discards the remaining ones.
             if self.hosts[host].incarnation != incarnation {
                 break;
@@ -308,8 +307,7 @@ impl World<'_> {
         self.schedule_tick(host);
     }
 
-    pub(super) fn perform(&mut self, host: usize, effect: Extended<Effect>) {
-        let Extended { value: effect, extension } = effect;
+    pub(super) fn perform(&mut self, host: usize, effect: Effect) {
         match effect {
             Effect::Persist { write, records } => {
                 self.check_persist(host, &records);
@@ -334,8 +332,9 @@ impl World<'_> {
                 self.schedule_in(time, SimEvent::Durable { host, incarnation, write });
             }
             Effect::Reply(ticket, response) => {
-                if let (Response::Work(work), Some(_)) = (&response, extension.backup_speed) {
-                    self.history.backups.extend(work.iter().map(|assignment| assignment.lease));
+                if let Response::Work(work) = &response {
+                    let backups = work.iter().filter(|assignment| assignment.backup_speed.is_some());
+                    self.history.backups.extend(backups.map(|assignment| assignment.lease));
                 }
                 self.reply(host, ticket, RequestResult::Response(response));
             }
@@ -364,12 +363,12 @@ impl World<'_> {
                         response,
                     );
                 }
-                self.send(host, to, Extended::new(envelope, extension));
+                self.send(host, to, envelope);
             }
-            Effect::Remember(members) => {
+            Effect::Remember(Remembered { removed, members, names }) => {
                 self.hosts[host].known_members = members;
-                self.hosts[host].removed = extension.removed;
-                self.hosts[host].names = extension.names;
+                self.hosts[host].removed = removed;
+                self.hosts[host].names = names;
             }
         }
     }
@@ -411,23 +410,23 @@ impl World<'_> {
 
     /// Delivers an event of the node's own runtime.
     pub(super) fn notify(&mut self, host: usize, incarnation: u64, event: Event) {
-        self.deliver(host, incarnation, Box::new(event.into()), None, true);
+        self.deliver(host, incarnation, Box::new(event), None, true);
     }
 
-    pub(super) fn send(&mut self, host: usize, to: NodeId, envelope: Extended<Envelope>) {
+    pub(super) fn send(&mut self, host: usize, to: NodeId, envelope: Envelope) {
         let Some(at) = self.ids.get(&to).copied() else {
             return self.violate(Invariant::Watchdog, || {
                 alloc::format!("host {host} sends to the unknown node {to}")
             });
         };
-        self.observe_send(host, at, &envelope.value);
+        self.observe_send(host, at, &envelope);
         let delivery = self.network.send(&mut self.rng, Endpoint::Host(host), Endpoint::Host(at));
         if let Some(fault) = delivery.fault {
             self.record_fault(fault);
         }
         let envelope = Box::new(envelope);
         // A request uses a single connection, so a duplicate cannot arrive long after it has closed.
-        let is_request = matches!(envelope.value.message, Message::Ask { .. });
+        let is_request = matches!(envelope.message, Message::Ask { .. });
         if let Some(after) =
             delivery.duplicate_delay.filter(|after| !is_request || *after < Duration::from_secs(2))
         {
@@ -446,7 +445,7 @@ impl World<'_> {
         &mut self,
         from: usize,
         to: NodeId,
-        envelope: Box<Extended<Envelope>>,
+        envelope: Box<Envelope>,
         is_duplicate: bool,
     ) {
         let Some(host) = self.ids.get(&to).copied().filter(|host| self.hosts[*host].me.id == to) else {
@@ -455,9 +454,9 @@ impl World<'_> {
         if self.hosts[host].node.is_none() || self.hosts[host].loses_messages_until > self.now {
             return;
         }
-        self.observe_receive(host, &envelope.value, is_duplicate);
+        self.observe_receive(host, &envelope, is_duplicate);
         let incarnation = self.hosts[host].incarnation;
-        let event = Extended::new(Event::Letter(envelope.value), envelope.extension);
+        let event = Event::Letter(*envelope);
         self.deliver(host, incarnation, Box::new(event), Some(from), false);
     }
 
@@ -472,8 +471,12 @@ impl World<'_> {
             let ticket = self.next_id();
             let time_ms = self.hosts[host].clock.wall(self.now);
             let outcome = crate::node::WorkOutcome::Released { pause_ms: 0 };
-            let request = crate::node::Request::Report { lease: assignment.lease, outcome };
-            self.notify(host, incarnation, Event::Request { ticket, request, time_ms });
+            let request = crate::node::Request::report(assignment.lease, outcome);
+            self.notify(
+                host,
+                incarnation,
+                Event::Request { ticket, request, authority: Authority::Cluster, time_ms },
+            );
         }
     }
 }

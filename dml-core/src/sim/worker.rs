@@ -15,9 +15,7 @@ use super::{
 use crate::{
     id::Digest,
     lease::{Lease, WorkUnit::Fold},
-    level::FeatureLevel,
-    node::{Assignment, Claim, Continuation, Extension, Refusal, Request, Response, WorkOutcome},
-    resources::WorkerResources,
+    node::{Assignment, Claim, Continuation, Refusal, Request, Response, WorkOutcome},
 };
 
 /// A worker's next action. The number is the ID of an [`AssignedUnit`].
@@ -67,20 +65,17 @@ const MAX_ATTEMPTS: u32 = 60;
 /// Response timeout, in addition to the time for which the request itself may wait.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// Lets two thirds of the workers state a speed, take backups and keep sequential jobs. The others are of an earlier release.
-pub(super) fn state_pace(incarnation: u64, request: &Request, extension: &mut Extension) {
+/// Lets two thirds of the workers state a speed, take backups and keep sequential jobs.
+pub(super) fn state_pace(incarnation: u64, request: &mut Request) {
     let speed = [None, Some(100), Some(300)][(incarnation % 3) as usize];
     if speed.is_none() {
         return;
     }
     if let Request::Claim(claim) = request {
-        let level = Some(FeatureLevel::CURRENT);
-        let unlimited =
-            WorkerResources { memory: u64::MAX, free_memory: u64::MAX, ..WorkerResources::default() };
-        extension.resources = Some(WorkerResources { slots: claim.capacity, level, speed, ..unlimited });
-        extension.takes_backups = claim.slots == claim.capacity;
-    } else {
-        extension.continuation = Some(Continuation { speed });
+        claim.resources.speed = speed;
+        claim.takes_backups = claim.slots == claim.resources.slots;
+    } else if let Request::Report(report) = request {
+        report.continuation = Some(Continuation { speed });
     }
 }
 
@@ -187,14 +182,7 @@ impl World<'_> {
         let incarnation = worker.incarnation;
         let host = worker.host;
         let name = worker.name.clone();
-        let claim = Claim {
-            worker: name,
-            slots: free,
-            capacity: worker.slots,
-            have: Vec::new(),
-            wait_ms,
-            address: None,
-        };
+        let claim = Claim { slots: free, wait_ms, ..Claim::new(name, worker.slots) };
         let timeout = Duration::from_millis(wait_ms) + RESPONSE_TIMEOUT;
         self.send_request(
             Requester::Claim(w, incarnation),
@@ -264,11 +252,7 @@ impl World<'_> {
             let delay = self.rng.millis_between(500, 2_500);
             return self.schedule_in(delay, SimEvent::Worker(w, incarnation, WorkerStep::Fetch(id)));
         }
-        self.send_report(
-            w,
-            id,
-            Request::Report { lease, outcome: WorkOutcome::Released { pause_ms: 1_000 } },
-        );
+        self.send_report(w, id, Request::report(lease, WorkOutcome::Released { pause_ms: 1_000 }));
     }
 
     fn put_result(&mut self, w: usize, id: u64) {
@@ -307,7 +291,7 @@ impl World<'_> {
         if slot.round > lease.slot.round {
             self.cover(CoveragePoint::RoundsAtOnce);
         }
-        self.send_report(w, id, Request::Report { lease: Lease { slot, ..lease }, outcome });
+        self.send_report(w, id, Request::report(Lease { slot, ..lease }, outcome));
     }
 
     /// Uploads a blob to a db node. Returns `true` on success.
@@ -394,7 +378,7 @@ impl World<'_> {
         let host = worker.host;
         let leases: Vec<_> = worker.units.iter().map(|unit| unit.assignment.lease).collect();
         if !leases.is_empty() {
-            let request = Request::Renew { worker: worker.name.clone(), leases };
+            let request = Request::Renew { worker: worker.name.clone(), leases, resources: None };
             self.send_request(
                 Requester::Renew(w, incarnation),
                 Endpoint::Worker(w),

@@ -28,7 +28,7 @@ use super::{
 use crate::{
     id::Digest,
     member::NodeId,
-    node::{Envelope, Event, Extended, Settings, Ticket},
+    node::{Envelope, Event, Settings, Ticket},
     seeded_rng::SeededRng,
 };
 
@@ -39,19 +39,13 @@ pub(super) enum SimEvent {
     /// A node acts on its ingested events.
     Act { host: usize, incarnation: u64 },
     /// A message from another node arrives.
-    Envelope { from: usize, to: NodeId, envelope: Box<Extended<Envelope>>, is_duplicate: bool },
+    Envelope { from: usize, to: NodeId, envelope: Box<Envelope>, is_duplicate: bool },
     /// The attempt to fetch an event's blobs ends.
-    Fetched {
-        host: usize,
-        incarnation: u64,
-        blobs: Vec<Digest>,
-        from: Option<usize>,
-        event: Box<Extended<Event>>,
-    },
+    Fetched { host: usize, incarnation: u64, blobs: Vec<Digest>, from: Option<usize>, event: Box<Event> },
     /// A request arrives.
     Request(Ticket),
     /// A request arrives without crossing the network, such as the read of an acknowledged change.
-    Read { host: usize, incarnation: u64, event: Box<Extended<Event>> },
+    Read { host: usize, incarnation: u64, event: Box<Event> },
     /// A runtime measures whether its disk is slow.
     MeasureDisk(usize),
     /// A response arrives.

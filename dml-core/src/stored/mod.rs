@@ -4,7 +4,6 @@
 
 mod edit;
 mod job;
-mod levels;
 mod metadata;
 mod params;
 mod provenance;

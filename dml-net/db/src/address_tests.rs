@@ -74,7 +74,7 @@ impl Office {
 
 async fn upload(db: &Db, rows: u64) -> Digest {
     let body = Body::Dataset(Dataset { rows, columns: Vec::new(), chunks: Vec::new() });
-    let response = db.ask(Request::Create { body, name: None }).await.unwrap();
+    let response = db.ask(Request::create(body, None)).await.unwrap();
     let Response::Created { id, .. } = response else { panic!("{response:?}") };
     id
 }

@@ -153,8 +153,7 @@ mod tests {
         let slow = (0..requests).map(|_| admission.monitor(sleep(Duration::from_millis(delay_ms))));
         let claims = waits_ms.iter().map(async |&wait_ms| {
             sleep(Duration::from_secs(1)).await;
-            let mut claim =
-                Claim { worker: "w".into(), slots: 1, capacity: 1, have: Vec::new(), wait_ms, address: None };
+            let mut claim = Claim { wait_ms, ..Claim::new("w", 1) };
             admission.admit(&mut claim).await;
             (claim.slots, claim.wait_ms)
         });

@@ -271,7 +271,8 @@ mod tests {
             router.clone().oneshot(Request::get(path).body(Body::empty()).unwrap()).await.unwrap();
         }
         let worker = Principal::worker();
-        let redeem = serde_json::json!(dml_core::node::Request::Redeem { id: dml_core::Token::id_of("a") });
+        let redeem = dml_core::node::Request::Redeem { id: dml_core::Token::id_of("a") };
+        let redeem = serde_json::json!(dml_core::node::Call::of_cluster(redeem));
         for (path, body) in [("/v1/ask", redeem.to_string()), (BATCH, format!("[{redeem}]"))] {
             let request = Request::post(path).header("content-type", "application/json");
             let request = request.header(CLUSTER, Origin::header(None));

@@ -7,7 +7,7 @@
 use axum::http::{HeaderMap, header};
 use dml_core::{
     Body, Digest, ErrorCode, RecordKind, Scope, Token,
-    node::{Claim, Extended, Request},
+    node::{Claim, Create, Request},
 };
 use dml_net_protocol::{
     backup::RECORDS,
@@ -33,12 +33,12 @@ pub(super) async fn authorize(
     db: &Db,
     caller: Option<Caller>,
     headers: &HeaderMap,
-    request: &Extended<Request>,
+    request: &Request,
 ) -> Result<(), Problem> {
     let Some(caller @ Caller(Some(Principal::Worker(_)))) = caller else { return Ok(()) };
     let (Request::Claim(Claim { worker, .. })
     | Request::Renew { worker, .. }
-    | Request::Leave { worker, .. }) = &request.value
+    | Request::Leave { worker, .. }) = request
     else {
         return authorize_access_change(db, headers, request).await;
     };
@@ -46,13 +46,8 @@ pub(super) async fn authorize(
 }
 
 /// Requires an administrator's credential if the request changes access rights.
-async fn authorize_access_change(
-    db: &Db,
-    headers: &HeaderMap,
-    request: &Extended<Request>,
-) -> Result<(), Problem> {
-    let Extended { value: request, extension, .. } = request;
-    let kind = if let Request::Create { body, .. } = request {
+async fn authorize_access_change(db: &Db, headers: &HeaderMap, request: &Request) -> Result<(), Problem> {
+    let kind = if let Request::Create(Create { body, .. }) = request {
         body.kind()
     } else if let Request::Redeem { .. } = request {
         RecordKind::Token
@@ -62,18 +57,24 @@ async fn authorize_access_change(
     if !matches!(kind, RecordKind::Token | RecordKind::Revocation) {
         return Ok(());
     }
-    let path = if !extension.restored.is_empty() {
+    let is_restore = matches!(request, Request::Create(create) if !create.restored.is_empty());
+    let path = if is_restore {
         RECORDS.into()
-    } else if matches!(request, Request::Create { body: Body::Revocation(of), .. } if of.is_isolation()) {
+    } else if matches!(request, Request::Create(Create { body: Body::Revocation(of), .. }) if of.is_isolation())
+    {
         ISOLATION.into()
     } else {
         admin_proof::creation_path(kind)
     };
     if let Some(Administrator { name: who, machine }) = administrator(db, headers, &path).await? {
-        let what = if let Request::Create { body, .. } = request { body.id().short() } else { String::new() };
+        let what = if let Request::Create(Create { body, .. }) = request {
+            body.id().short()
+        } else {
+            String::new()
+        };
         tracing::info!(who, kind = kind.name(), what, "administrator is changing access rights");
-        if let Request::Create { body: Body::Token(token), name } = request
-            && let Some(machine) = machine.filter(|_| extension.restored.is_empty())
+        if let Request::Create(Create { body: Body::Token(token), name, .. }) = request
+            && let Some(machine) = machine.filter(|_| !is_restore)
         {
             attribute_token(db, machine, token, name.as_deref()).await;
         }

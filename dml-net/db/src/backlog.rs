@@ -63,7 +63,7 @@ async fn remote_share(db: &Db, node: &Neighbor) -> Option<NodeBacklog> {
 }
 
 async fn active_workers(db: &Db) -> Result<Vec<WorkerCapacity>, Problem> {
-    let response = timeout(COLLECTION_TIMEOUT, db.state.inbox.ask_extended(Request::Workers.into())).await;
+    let response = timeout(COLLECTION_TIMEOUT, db.state.inbox.ask(Request::Workers)).await;
     let workers = response.ok().flatten().and_then(NodeView::workers);
     let workers =
         workers.ok_or_else(|| Problem::unavailable("the db nodes did not list the workers in time"))?;

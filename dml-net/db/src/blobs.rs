@@ -293,7 +293,7 @@ impl BlobService {
             return None;
         };
         let message_key = (envelope.from, envelope.generation, number);
-        let is_report = matches!(&envelope.message, Message::Ask { request, .. } if matches!(**request, Request::Report { .. }));
+        let is_report = matches!(&envelope.message, Message::Ask { request, .. } if matches!(**request, Request::Report(_)));
         let (waiting, limit) = if is_report {
             (&self.waiting_reports, MAX_WAITING_REPORTS)
         } else {
@@ -509,13 +509,19 @@ mod tests {
                 floor: 0,
                 settled: 0,
                 trace: None,
+                is_congested: false,
                 message,
             })
         };
         let slot = Slot { job: Digest::MIN, round: 0, piece: WorkUnit::Unit(0) };
         let lease = Lease { slot, root: slot.job, epoch: 1 };
-        let request = Box::new(Request::Report { lease, outcome: WorkOutcome::Partial(Digest::MIN) });
-        let reports = (1..5000).map(|ticket| Message::Ask { ticket, request: request.clone(), time_ms: 0 });
+        let request = Box::new(Request::report(lease, WorkOutcome::Partial(Digest::MIN)));
+        let reports = (1..5000).map(|ticket| Message::Ask {
+            ticket,
+            request: request.clone(),
+            authority: dml_core::node::Authority::Cluster,
+            time_ms: 0,
+        });
         let waiting: Vec<_> = reports.filter_map(permit).collect();
         assert!(permit(Message::Copy { batch: 0, families: Vec::new() }).is_some());
         assert_eq!(waiting.len(), MAX_WAITING_REPORTS);

@@ -4,25 +4,27 @@ use std::pin::pin;
 
 use dml_core::{
     ErrorCode,
-    node::{Extended, Refusal, Request, Response},
+    node::{Call, Create, Refusal, Report, Request, Response},
 };
 use dml_net_protocol::problem::Problem;
 use dml_store::StoreError;
 
 use crate::{Db, DbError};
 
+/// Dispatches a request of this node's own.
 pub(super) async fn dispatch(db: &Db, request: Request) -> Result<Response, Problem> {
-    dispatch_extended(db, request.into()).await.map(|response| response.value)
+    dispatch_call(db, Call::of_cluster(request)).await
 }
 
-pub(super) async fn dispatch_extended(
-    db: &Db,
-    extended: Extended<Request>,
-) -> Result<Extended<Response>, Problem> {
+pub(super) async fn dispatch_call(db: &Db, call: Call) -> Result<Response, Problem> {
     db.state.startup.wait().await;
-    let request = &extended.value;
-    db.check_new_prefix(extended.extension.prefix.as_ref()).await?;
-    let blobs = extended.required_blobs();
+    let request = &call.request;
+    if let Request::Create(Create { prefix: Some(prefix), .. })
+    | Request::Report(Report { prefix: Some(prefix), .. }) = request
+    {
+        db.check_new_prefix(prefix).await?;
+    }
+    let blobs = request.blobs();
     if !blobs.is_empty() {
         refuse_if_slow(db)?;
     }
@@ -35,19 +37,21 @@ pub(super) async fn dispatch_extended(
     // The replicas on a node that has left do not count, so abort replicated writes and let the caller retry
     // elsewhere. These requests are idempotent, unlike redeeming a token.
     let is_replicated =
-        matches!(request, Request::Create { .. } | Request::Cancel { .. } | Request::Delete { .. });
+        matches!(request, Request::Create(_) | Request::Cancel { .. } | Request::Delete { .. });
     let waits = is_replicated || request.wait_ms() > 0;
     let response = tokio::select! {
-        response = ask(db, extended) => {
+        response = ask(db, call) => {
             response.ok_or_else(|| Problem::unavailable(DbError::Stopped.to_string()))?
         }
         _ = left.wait_for(|left| *left), if waits => return Err(leaving()),
     };
     if let Response::Refused(
         refusal @ (Refusal::NoAnswer | Refusal::Unreachable { .. } | Refusal::TooFewCopies { .. }),
-    ) = &response.value
+    ) = &response
     {
-        let lagging = response.extension.lagging.iter().map(|node| format!("{node} did not acknowledge it"));
+        let lagging =
+            if let Refusal::TooFewCopies { lagging, .. } = refusal { lagging.as_slice() } else { &[] };
+        let lagging = lagging.iter().map(|node| format!("{node} did not acknowledge it"));
         let detail: Vec<String> = std::iter::once(refusal.to_string()).chain(lagging).collect();
         // Another node may be able to serve the request, or this one shortly.
         return Err(Problem::unavailable(detail.join("; ")));
@@ -56,12 +60,12 @@ pub(super) async fn dispatch_extended(
 }
 
 /// Sends a request to the state machine, under admission control.
-async fn ask(db: &Db, mut request: Extended<Request>) -> Option<Extended<Response>> {
-    if let Request::Claim(claim) = &mut request.value {
+async fn ask(db: &Db, mut call: Call) -> Option<Response> {
+    if let Request::Claim(claim) = &mut call.request {
         db.state.admission.admit(claim).await;
     }
-    let is_monitored = matches!(request.value, Request::Report { .. } | Request::Renew { .. });
-    let response = pin!(db.state.inbox.ask_extended(request));
+    let is_monitored = matches!(call.request, Request::Report(_) | Request::Renew { .. });
+    let response = pin!(db.state.inbox.call(call));
     if is_monitored { db.state.admission.monitor(response).await } else { response.await }
 }
 

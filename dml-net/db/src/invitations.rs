@@ -76,7 +76,7 @@ async fn check(db: &Db, id: Digest, application: &Application) -> Result<Admissi
 
     let others = db.neighbors().into_iter().filter(|node| node.health.is_active());
     let dbs = [db.address()].into_iter().chain(others.map(|node| node.member.address));
-    let workers = db.state.inbox.ask_extended(Request::Workers.into()).await.and_then(NodeView::workers);
+    let workers = db.state.inbox.ask(Request::Workers).await.and_then(NodeView::workers);
     let workers = workers.iter().flatten().filter(|worker| worker.active);
     let workers = workers.filter_map(|worker| worker.address.as_deref()?.parse().ok());
     Ok(Admission {
@@ -208,7 +208,7 @@ async fn create_token(db: &Db, label: &str) -> Result<Secret, Problem> {
     let secret = Secret::random()
         .map_err(|_| Problem::internal("the system's random number generator is unavailable"))?;
     let body = Body::Token(Token::new(secret.reveal(), Scope::Write, None));
-    if let Response::Refused(_) = dispatch(db, Request::Create { body, name: Some(label.into()) }).await? {
+    if let Response::Refused(_) = dispatch(db, Request::create(body, Some(label.into()))).await? {
         return Err(Problem::unavailable("the cluster cannot store a token now: get another invitation"));
     }
     Ok(secret)

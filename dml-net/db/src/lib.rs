@@ -69,7 +69,7 @@ use std::{
 
 use dml_core::{
     Digest, KnownMember, Member, Node, NodeId, Record,
-    node::{Extended, Request, Response, StoredRecords},
+    node::{Request, Response, StoredRecords},
     record::DecodeRecordError,
     swim,
 };
@@ -426,10 +426,9 @@ impl Db {
         self.state.me.address
     }
 
-    /// Sends a request to the state machine and returns its response.
+    /// Sends a request to the state machine with all rights, and returns its response.
     pub async fn ask(&self, request: Request) -> Result<Response, DbError> {
-        let response = self.state.inbox.ask_extended(Extended::from_this_version(request)).await;
-        response.map(|response| response.value).ok_or(DbError::Stopped)
+        self.state.inbox.ask(request).await.ok_or(DbError::Stopped)
     }
 
     /// Returns all other db nodes that this one has ever seen, except those that have been removed.

@@ -19,7 +19,7 @@ use bytes::{Buf, BytesMut};
 use dml_core::{
     ErrorCode,
     member::{Member, NodeId},
-    node::{Envelope, Extended, Extension},
+    node::Envelope,
 };
 use dml_net_protocol::{problem::Problem, routes::MESSAGES};
 use dml_net_transport::{
@@ -81,7 +81,7 @@ pub(super) struct MessageSender {
 /// The queue to one incarnation of a peer.
 struct PeerQueue {
     member: Member,
-    batches: mpsc::Sender<Vec<Extended<Envelope>>>,
+    batches: mpsc::Sender<Vec<Envelope>>,
 }
 
 impl MessageSender {
@@ -119,7 +119,7 @@ impl MessageSender {
     }
 
     /// Queues a batch of messages, or drops it if the queue is full or does not exist.
-    pub(super) fn send(&self, to: NodeId, envelopes: Vec<Extended<Envelope>>) {
+    pub(super) fn send(&self, to: NodeId, envelopes: Vec<Envelope>) {
         let queues = self.queues.lock().expect("lock poisoned");
         let count = envelopes.len();
         if let Some(peer_queue) = queues.get(&to)
@@ -151,7 +151,7 @@ impl MessageSender {
 
 /// Sends queued messages until the queue is closed.
 async fn send_loop(
-    queue: Arc<tokio::sync::Mutex<mpsc::Receiver<Vec<Extended<Envelope>>>>>,
+    queue: Arc<tokio::sync::Mutex<mpsc::Receiver<Vec<Envelope>>>>,
     peer: Peer,
     to: NodeId,
     membership: Membership,
@@ -200,8 +200,8 @@ async fn send_loop(
 /// The message stream of one request. It holds the queue's lock, so no other request takes messages until it
 /// ends.
 struct MessageStream {
-    queue: OwnedMutexGuard<mpsc::Receiver<Vec<Extended<Envelope>>>>,
-    first: Option<Vec<Extended<Envelope>>>,
+    queue: OwnedMutexGuard<mpsc::Receiver<Vec<Envelope>>>,
+    first: Option<Vec<Envelope>>,
     /// Unsent bytes of the most recently encoded messages.
     rest: Bytes,
     end: Instant,
@@ -240,21 +240,15 @@ impl MessageStream {
 }
 
 /// Encodes messages for the wire. Each is a four-byte little-endian length followed by MessagePack, with
-/// named fields so that versions can differ, and with digests as bytes instead of text. An extension follows its
-/// envelope as a second value within the same length, where a version that predates extensions ignores it.
-/// [`attachments`] follow the extension in the same way.
-pub(crate) fn encode_messages(envelopes: &[Extended<Envelope>], attachments: &AttachmentCache) -> Bytes {
+/// named fields so that empty ones can be omitted, and with digests as bytes instead of text. [`attachments`] follow
+/// their envelope within the same length.
+pub(crate) fn encode_messages(envelopes: &[Envelope], attachments: &AttachmentCache) -> Bytes {
     let mut bytes = Vec::new();
     for envelope in envelopes {
         let start = bytes.len() + LENGTH_PREFIX_BYTES;
         bytes.extend([0; LENGTH_PREFIX_BYTES]);
-        rmp_serde::encode::write_named(&mut bytes, &envelope.value).expect("writing to memory cannot fail");
-        let attached = attachments.encode_for(envelope.value.to, &envelope.required_blobs());
-        if !envelope.extension.is_empty() || !attached.is_empty() {
-            rmp_serde::encode::write_named(&mut bytes, &envelope.extension)
-                .expect("writing to memory cannot fail");
-        }
-        bytes.extend(attached);
+        rmp_serde::encode::write_named(&mut bytes, envelope).expect("writing to memory cannot fail");
+        bytes.extend(attachments.encode_for(envelope.to, &envelope.blobs()));
         let length = u32::try_from(bytes.len() - start).expect("record sizes are limited");
         bytes[start - LENGTH_PREFIX_BYTES..start].copy_from_slice(&length.to_le_bytes());
     }
@@ -271,9 +265,9 @@ pub(super) struct MessageDecoder {
 /// A received message.
 #[derive(Debug, PartialEq)]
 pub(super) enum DecodedMessage {
-    /// A message that this version understands, with its attachments.
-    Known(Box<Extended<Envelope>>, Vec<Bytes>),
-    /// A message from this sender that only a newer version understands. It is dropped, and a request that
+    /// A message with its attachments.
+    Known(Box<Envelope>, Vec<Bytes>),
+    /// A message from this sender whose content cannot be decoded. It is dropped, and a request that
     /// needs a response goes to another node.
     Unknown(NodeId),
 }
@@ -317,7 +311,7 @@ impl MessageDecoder {
 /// Decodes one message. A valid envelope with unknown content is not an error, so that the other messages in
 /// the same request are still delivered.
 fn decode_message(encoded: &[u8]) -> Result<DecodedMessage, Problem> {
-    /// The fields that every version of the envelope has.
+    /// The fields that identify an envelope and its sender.
     #[derive(Deserialize)]
     struct EnvelopeHeader {
         from: NodeId,
@@ -328,8 +322,7 @@ fn decode_message(encoded: &[u8]) -> Result<DecodedMessage, Problem> {
     }
     let decode = |mut rest: &[u8]| -> Result<_, rmp_serde::decode::Error> {
         let envelope = rmp_serde::from_read(&mut rest)?;
-        let extension = if rest.is_empty() { Extension::default() } else { rmp_serde::from_read(&mut rest)? };
-        Ok(DecodedMessage::Known(Box::new(Extended::new(envelope, extension)), attachments::decode(rest)))
+        Ok(DecodedMessage::Known(Box::new(envelope), attachments::decode(rest)))
     };
     match decode(encoded) {
         Ok(known) => Ok(known),
@@ -347,13 +340,16 @@ fn invalid_messages(detail: String) -> Problem {
 #[cfg(test)]
 mod tests {
     use axum::http::StatusCode;
-    use dml_core::{node::Message, swim::Settings};
+    use dml_core::{
+        node::{Authority, Message},
+        swim::Settings,
+    };
     use dml_net_transport::{discovery::Discovery, peer::InProcess};
     use serde_json::json;
 
     use super::*;
 
-    fn envelopes(batches: core::ops::Range<u64>) -> Vec<Extended<Envelope>> {
+    fn envelopes(batches: core::ops::Range<u64>) -> Vec<Envelope> {
         let envelope = |batch| Envelope {
             v: 1,
             from: NodeId::new(1),
@@ -363,16 +359,17 @@ mod tests {
             floor: 0,
             settled: 0,
             trace: None,
+            is_congested: false,
             message: Message::Copied { batch, refused: Vec::new() },
         };
-        batches.map(envelope).map(Extended::from).collect()
+        batches.map(envelope).collect()
     }
 
-    fn encode_messages(envelopes: &[Extended<Envelope>]) -> Bytes {
+    fn encode_messages(envelopes: &[Envelope]) -> Bytes {
         super::encode_messages(envelopes, &AttachmentCache::default())
     }
 
-    fn without_attachments(envelope: Extended<Envelope>) -> DecodedMessage {
+    fn without_attachments(envelope: Envelope) -> DecodedMessage {
         DecodedMessage::Known(Box::new(envelope), Vec::new())
     }
 
@@ -388,7 +385,7 @@ mod tests {
         Ok(all)
     }
 
-    /// Nodes of this version depend on this encoding, so it must never change.
+    /// A change of this encoding needs a new version of the protocol.
     #[test]
     fn the_wire_format_is_golden() {
         let hex: String =
@@ -426,8 +423,7 @@ mod tests {
         let queue = Arc::new(tokio::sync::Mutex::new(queue)).lock_owned().await;
         let refused = (0..20_000u32).map(|n| dml_core::Digest::of(&n.to_le_bytes())).collect();
         let mut large = envelopes(0..1).remove(0);
-        large.value.message = Message::Copied { batch: 1, refused };
-        large.extension.parts.push(dml_core::Digest::of(b"part"));
+        large.message = Message::Copied { batch: 1, refused };
         let first = Some(vec![large.clone()]);
         let end = Instant::now();
         let messages = MessageStream {
@@ -451,30 +447,19 @@ mod tests {
     }
 
     #[test]
-    fn a_decoder_without_extensions_reads_an_extended_message() {
-        let mut extended = envelopes(0..1);
-        extended[0].extension.parts.push(dml_core::Digest::of(b"part"));
-        let bytes = encode_messages(&extended);
-        let decoded = rmp_serde::from_slice::<Envelope>(&bytes[LENGTH_PREFIX_BYTES..]);
-        assert_eq!(decoded.expect("trailing bytes are ignored"), extended[0].value);
-    }
-
-    #[test]
-    fn attachments_round_trip_and_earlier_decoders_ignore_them() {
+    fn attachments_round_trip() {
         let digest = dml_core::Digest::of(b"blob");
         let cache = AttachmentCache::default();
         cache.insert(digest, b"blob", None);
         let chunks = vec![dml_core::dataset::Chunk { digest, rows: 1, bytes: 4 }];
         let body = dml_core::Body::Dataset(dml_core::Dataset { rows: 1, columns: Vec::new(), chunks });
-        let request = dml_core::node::Request::Create { body, name: None }.into();
+        let request = dml_core::node::Request::create(body, None).into();
         let mut sent = envelopes(0..1);
-        sent[0].value.message = Message::Ask { ticket: 1, request, time_ms: 0 };
+        sent[0].message = Message::Ask { ticket: 1, request, authority: Authority::Cluster, time_ms: 0 };
         let bytes = super::encode_messages(&sent, &cache);
-        let mut rest = &bytes[LENGTH_PREFIX_BYTES..];
+        let rest = &bytes[LENGTH_PREFIX_BYTES..];
         let expected = DecodedMessage::Known(Box::new(sent[0].clone()), vec!["blob".into()]);
         assert_eq!(decode_message(rest).unwrap(), expected);
-        assert_eq!(rmp_serde::from_read::<_, Envelope>(&mut rest).unwrap(), sent[0].value);
-        assert!(rmp_serde::from_slice::<Extension>(rest).unwrap().is_empty());
     }
 
     #[tokio::test]

@@ -94,8 +94,18 @@ mod tests {
         let from = member(from).id;
         let to = member(9).id;
         let trace = None;
-        let envelope =
-            Envelope { v: 1, from, generation: 1, to, life: 1, floor: 0, settled: 0, trace, message };
+        let envelope = Envelope {
+            v: 1,
+            from,
+            generation: 1,
+            to,
+            life: 1,
+            floor: 0,
+            settled: 0,
+            trace,
+            is_congested: false,
+            message,
+        };
         crate::messaging::encode_messages(&[envelope.into()], &Default::default()).to_vec()
     }
 

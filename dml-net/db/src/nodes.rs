@@ -75,7 +75,7 @@ pub(super) async fn list(
         items.iter_mut().for_each(|item| item.slow_disk = slow.iter().any(|id| id.to_string() == item.id));
     }
     if !query.here && !query.dbs {
-        let workers = db.state.inbox.ask_extended(Request::Workers.into()).await;
+        let workers = db.state.inbox.ask(Request::Workers).await;
         items.extend(workers.and_then(NodeView::workers).ok_or_else(stopped)?);
     }
     let has_removals = db.state.membership.as_ref().is_some_and(Membership::has_removals);

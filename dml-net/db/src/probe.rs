@@ -220,6 +220,7 @@ mod tests {
                     age_ms: age * 1000 + 500,
                     address: Some(address),
                     health,
+                    resources: None,
                 }
             };
             let targets = choose_targets(probed.keys().map(info).collect(), &mut probed, &mut probed_at);

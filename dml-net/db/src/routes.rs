@@ -10,7 +10,7 @@ use axum::{
 };
 use dml_core::{
     ErrorCode,
-    node::{Assignment, Envelope, Extended, Message, Request, Response, WorkOutcome},
+    node::{Assignment, Call, Envelope, Message, Request, Response, WorkOutcome},
 };
 use dml_net_protocol::{
     allgather::{MAX_BYTES as MAX_GATHER_BYTES, PATH as ALLGATHER},
@@ -43,7 +43,7 @@ use crate::{
     Db, activity, allgather,
     audit::{self, BatchProblems},
     authorization,
-    dispatch::{dispatch_extended, leaving, refuse_if_slow, store_problem},
+    dispatch::{dispatch_call, leaving, refuse_if_slow, store_problem},
     invitations, isolation, join, log_search,
     messaging::{DecodedMessage, MESSAGES_MEDIA_TYPE, MessageDecoder},
     metrics_endpoint,
@@ -146,10 +146,10 @@ async fn handle_request(
     State(db): State<Db>,
     caller: Option<Extension<Caller>>,
     headers: HeaderMap,
-    Json(request): Json<Extended<Request>>,
-) -> Result<Json<Extended<Response>>, Problem> {
-    authorization::authorize(&db, caller.map(|Extension(caller)| caller), &headers, &request).await?;
-    dispatch_extended(&db, request).await.map(Json)
+    Json(call): Json<Call>,
+) -> Result<Json<Response>, Problem> {
+    authorization::authorize(&db, caller.map(|Extension(caller)| caller), &headers, &call.request).await?;
+    dispatch_call(&db, call).await.map(Json)
 }
 
 /// Handles a batch of requests, each as if it had been sent individually.
@@ -157,19 +157,18 @@ async fn handle_batch(
     State(db): State<Db>,
     caller: Option<Extension<Caller>>,
     headers: HeaderMap,
-    Json(requests): Json<Vec<Extended<Request>>>,
+    Json(calls): Json<Vec<Call>>,
 ) -> Result<(Extension<BatchProblems>, Json<BatchResponses>), Problem> {
-    if requests.len() > MAX_BATCH {
-        let detail = format!("a batch may contain at most {MAX_BATCH} requests, not {}", requests.len());
+    if calls.len() > MAX_BATCH {
+        let detail = format!("a batch may contain at most {MAX_BATCH} requests, not {}", calls.len());
         return Err(Problem::of(ErrorCode::TooManyRequests, detail));
     }
     let caller = caller.map(|Extension(caller)| caller);
-    let handle = async |request: Extended<Request>| {
-        authorization::authorize(&db, caller, &headers, &request).await?;
-        dispatch_extended(&db, request).await
+    let handle = async |call: Call| {
+        authorization::authorize(&db, caller, &headers, &call.request).await?;
+        dispatch_call(&db, call).await
     };
-    let responses =
-        requests.into_iter().map(async |request| PendingResponse(&db, Some(handle(request).await)));
+    let responses = calls.into_iter().map(async |call| PendingResponse(&db, Some(handle(call).await)));
     let responses: BatchResponses =
         join_all(responses).await.into_iter().filter_map(PendingResponse::send).collect();
     let problems = responses.iter().filter_map(|response| response.as_ref().err()).cloned().collect();
@@ -178,21 +177,21 @@ async fn handle_batch(
 
 /// A response that is waiting for the rest of its batch. If the caller disconnects first, dropping it
 /// releases the work that it grants.
-struct PendingResponse<'a>(&'a Db, Option<Result<Extended<Response>, Problem>>);
+struct PendingResponse<'a>(&'a Db, Option<Result<Response, Problem>>);
 
 impl PendingResponse<'_> {
-    fn send(mut self) -> Option<Result<Extended<Response>, Problem>> {
+    fn send(mut self) -> Option<Result<Response, Problem>> {
         self.1.take()
     }
 }
 
 impl Drop for PendingResponse<'_> {
     fn drop(&mut self) {
-        let Some(Ok(Extended { value: Response::Work(work), .. })) = self.1.take() else { return };
+        let Some(Ok(Response::Work(work))) = self.1.take() else { return };
         for Assignment { lease, .. } in work {
             let db = self.0.clone();
             let outcome = WorkOutcome::Released { pause_ms: 0 };
-            tokio::spawn(async move { db.ask(Request::Report { lease, outcome }).await });
+            tokio::spawn(async move { db.ask(Request::report(lease, outcome)).await });
         }
     }
 }
@@ -213,7 +212,7 @@ async fn receive_messages(
     let mut body = MessageDecoder::new(body);
     while let Some(received) = body.next().await? {
         let from = match &received {
-            DecodedMessage::Known(envelope, _) => envelope.value.from,
+            DecodedMessage::Known(envelope, _) => envelope.from,
             DecodedMessage::Unknown(from) => *from,
         };
         if let Some(Extension(caller)) = &caller {
@@ -238,11 +237,11 @@ async fn receive_messages(
 }
 
 /// Delivers a message within the trace of the request that it forwards.
-async fn deliver_traced(db: &Db, envelope: Extended<Envelope>, attached: Vec<Bytes>) {
-    let Some(trace) = envelope.value.trace.as_deref().and_then(Trace::parse) else {
+async fn deliver_traced(db: &Db, envelope: Envelope, attached: Vec<Bytes>) {
+    let Some(trace) = envelope.trace.as_deref().and_then(Trace::parse) else {
         return deliver(db, envelope, attached).await;
     };
-    let from = envelope.value.from;
+    let from = envelope.from;
     let delivery = async {
         tracing::debug!("received a forwarded request");
         deliver(db, envelope, attached).await;
@@ -251,13 +250,13 @@ async fn deliver_traced(db: &Db, envelope: Extended<Envelope>, attached: Vec<Byt
 }
 
 /// Passes a message to the state machine once the blobs that it references are stored locally.
-async fn deliver(db: &Db, envelope: Extended<Envelope>, attached: Vec<Bytes>) {
-    let from = envelope.value.from;
-    let blobs = envelope.required_blobs();
+async fn deliver(db: &Db, envelope: Envelope, attached: Vec<Bytes>) {
+    let from = envelope.from;
+    let blobs = envelope.blobs();
     if blobs.is_empty() {
         return db.state.inbox.deliver(envelope).await;
     }
-    let Some(permit) = db.state.blobs.try_wait_permit(&envelope.value) else {
+    let Some(permit) = db.state.blobs.try_wait_permit(&envelope) else {
         tracing::debug!(
             %from,
             "message is already waiting for its blobs, or too many are; it will be resent"
@@ -268,7 +267,7 @@ async fn deliver(db: &Db, envelope: Extended<Envelope>, attached: Vec<Bytes>) {
     tokio::spawn(propagate_async(async move {
         let _permit = permit;
         let stored = match db.state.blobs.put_attachments(attached, from).await {
-            Ok(()) => db.state.blobs.ensure(blobs, blob_bytes(&envelope.value), Some(from)).await,
+            Ok(()) => db.state.blobs.ensure(blobs, blob_bytes(&envelope), Some(from)).await,
             Err(error) => Err(error),
         };
         match stored {
@@ -404,15 +403,11 @@ mod tests {
         };
         let training = Training { spec, priority: 0, stops: 0 };
         for body in [Body::Dataset(table), Body::Training(training)] {
-            db.ask(Request::Create { body, name: None }).await.unwrap();
+            db.ask(Request::create(body, None)).await.unwrap();
         }
-        let claim = |worker: &str, wait_ms| {
-            let worker = worker.into();
-            let have = Vec::new();
-            Request::Claim(Claim { worker, slots: 1, capacity: 1, have, wait_ms, address: None })
-        };
+        let claim = |worker: &str, wait_ms| Request::Claim(Claim { wait_ms, ..Claim::new(worker, 1) });
         // The first claim is granted immediately, but its response waits for the second.
-        let requests = Json(vec![claim("a", 0).into(), claim("b", 30_000).into()]);
+        let requests = Json([claim("a", 0), claim("b", 30_000)].map(Call::of_cluster).into());
         let both = handle_batch(State(db.clone()), None, HeaderMap::new(), requests);
         assert!(tokio::time::timeout(Duration::from_millis(200), both).await.is_err());
         let Response::Work(work) = db.ask(claim("c", 5_000)).await.unwrap() else { panic!() };

@@ -15,9 +15,9 @@ use std::{
 };
 
 use dml_core::{
-    Digest, KnownMember, Node, NodeId, Record,
+    Digest, Node, NodeId, Record,
     node::{
-        Assignment, Effect, Envelope, Event, Extended, Extension, Message, Request, Response, Ticket,
+        Assignment, Authority, Call, Effect, Envelope, Event, Message, Remembered, Request, Response, Ticket,
         WorkOutcome,
     },
 };
@@ -65,10 +65,10 @@ const BLOB_GRACE: Duration = Duration::from_secs(60);
 
 /// An input to the event loop.
 enum InboxMessage {
-    Request(Ticket, Box<Extended<Request>>, PendingRequest),
+    Request(Ticket, Box<Call>, PendingRequest),
     /// A request whose caller has stopped waiting, with any work that it was granted.
     Canceled(Ticket, Vec<Assignment>),
-    PeerMessage(Box<Extended<Envelope>>),
+    PeerMessage(Box<Envelope>),
     Membership(Change),
     DiskFull(bool),
     Inspect(Box<dyn FnOnce(&Node) + Send>),
@@ -77,7 +77,7 @@ enum InboxMessage {
 
 /// The reply channel of a request, and the trace that it belongs to.
 struct PendingRequest {
-    reply: oneshot::Sender<Extended<Response>>,
+    reply: oneshot::Sender<Response>,
     trace: Option<Trace>,
 }
 
@@ -88,18 +88,18 @@ pub(super) struct Inbox {
 }
 
 impl Inbox {
-    /// Sends a request to the state machine. Returns `None` if the node has stopped. Dropping the future
-    /// cancels the request if it is still pending.
+    /// Like [`Self::call`], for a request of this node's own.
     pub(super) async fn ask(&self, request: Request) -> Option<Response> {
-        self.ask_extended(request.into()).await.map(|response| response.value)
+        self.call(Call::of_cluster(request)).await
     }
 
-    /// Like [`Self::ask`], with extensions.
-    pub(super) async fn ask_extended(&self, request: Extended<Request>) -> Option<Extended<Response>> {
+    /// Sends a request to the state machine. Returns `None` if the node has stopped. Dropping the future
+    /// cancels the request if it is still pending.
+    pub(super) async fn call(&self, call: Call) -> Option<Response> {
         let ticket = self.tickets.fetch_add(1, Ordering::Relaxed);
         let (reply, response) = oneshot::channel();
         let requester = PendingRequest { reply, trace: Trace::current() };
-        self.sender.send(InboxMessage::Request(ticket, Box::new(request), requester)).await.ok()?;
+        self.sender.send(InboxMessage::Request(ticket, Box::new(call), requester)).await.ok()?;
         let mut guard = CancelOnDrop { ticket: Some(ticket), response, sender: self.sender.clone() };
         let response = (&mut guard.response).await.ok();
         guard.ticket = None;
@@ -107,7 +107,7 @@ impl Inbox {
     }
 
     /// Delivers a peer's message. The blobs that it references must already be stored locally.
-    pub(super) async fn deliver(&self, envelope: Extended<Envelope>) {
+    pub(super) async fn deliver(&self, envelope: Envelope) {
         // One task delivers the requests of all of a peer's workers, so it needs more than one task's share of the runtime.
         // The send fails only if the loop has ended.
         let _ = unconstrained(self.sender.send(InboxMessage::PeerMessage(Box::new(envelope)))).await;
@@ -170,7 +170,7 @@ impl Inbox {
 /// A guard that cancels a pending request when it is dropped.
 struct CancelOnDrop {
     ticket: Option<Ticket>,
-    response: oneshot::Receiver<Extended<Response>>,
+    response: oneshot::Receiver<Response>,
     sender: mpsc::Sender<InboxMessage>,
 }
 
@@ -195,8 +195,8 @@ fn send_soon(sender: &mpsc::Sender<InboxMessage>, message: InboxMessage) {
 }
 
 /// Returns the work that a response grants.
-fn assignments(response: Option<Extended<Response>>) -> Vec<Assignment> {
-    if let Some(Response::Work(work)) = response.map(|response| response.value) { work } else { Vec::new() }
+fn assignments(response: Option<Response>) -> Vec<Assignment> {
+    if let Some(Response::Work(work)) = response { work } else { Vec::new() }
 }
 
 /// Starts the event loop. If the loop fails, the watch channel receives the error.
@@ -269,7 +269,7 @@ struct EventLoop {
     /// full.
     queued_writes: (Vec<u64>, BTreeMap<Digest, Option<Record>>),
     /// The latest members to persist, with the removed nodes and the names.
-    members: Arc<Mutex<(Vec<KnownMember>, Extension)>>,
+    members: Arc<Mutex<Remembered>>,
     /// Lock held while the member list is written, so that an older list never overwrites a newer one.
     members_write_lock: Arc<Mutex<()>>,
     /// The latest write of the member list.
@@ -346,22 +346,22 @@ impl EventLoop {
 
     fn handle_message(&mut self, message: InboxMessage) -> Result<(), DbError> {
         match message {
-            InboxMessage::Request(ticket, request, requester) => {
+            InboxMessage::Request(ticket, call, requester) => {
                 self.pending_requests.insert(ticket, requester);
                 let time_ms = dml_net_protocol::clock::cluster_time().as_millis() as u64;
-                let event = Event::Request { ticket, request: request.value, time_ms };
-                self.ingest(Extended::new(event, request.extension));
+                let Call { authority, request } = *call;
+                self.ingest(Event::Request { ticket, request, authority, time_ms });
             }
             InboxMessage::Canceled(ticket, work) => {
                 self.pending_requests.remove(&ticket);
                 self.ingest(Event::Gone(ticket));
                 self.release(work);
             }
-            InboxMessage::PeerMessage(mut envelope) => {
-                if std::mem::take(&mut envelope.extension.is_congested) {
+            InboxMessage::PeerMessage(envelope) => {
+                if envelope.is_congested {
                     self.admission.on_peer_congested();
                 }
-                self.ingest(Extended::new(Event::Letter(envelope.value), envelope.extension));
+                self.ingest(Event::Letter(*envelope));
             }
             InboxMessage::Membership(Change::Active(member)) => {
                 if let Some(message_sender) = &self.message_sender {
@@ -389,7 +389,7 @@ impl EventLoop {
         Ok(())
     }
 
-    fn ingest(&mut self, event: impl Into<Extended<Event>>) {
+    fn ingest(&mut self, event: Event) {
         let now = self.start.elapsed();
         let delay = now.saturating_sub(self.last_event + LEASE_TICK);
         if delay >= MIN_STALL {
@@ -402,28 +402,26 @@ impl EventLoop {
             self.node.on_congestion(now, std::mem::take(&mut self.congested));
         }
         self.last_event = now;
-        self.node.ingest_extended(now, event.into());
+        self.node.ingest(now, event);
     }
 
     /// Performs the effects of all events ingested so far.
     fn act(&mut self) {
-        let mut outgoing: BTreeMap<NodeId, Vec<Extended<Envelope>>> = BTreeMap::new();
-        let mut effects = self.node.act_extended();
+        let mut outgoing: BTreeMap<NodeId, Vec<Envelope>> = BTreeMap::new();
+        let mut effects = self.node.act();
         while !effects.is_empty() {
             let mut undelivered = Vec::new();
-            for Extended { value: effect, mut extension, .. } in effects {
+            for effect in effects {
                 match effect {
                     Effect::Persist { write, records } => {
                         self.queued_writes.0.push(write);
                         self.queued_writes.1.extend(records);
                     }
-                    Effect::Reply(ticket, response) => {
-                        undelivered.extend(self.reply(ticket, Extended::new(response, extension)))
-                    }
+                    Effect::Reply(ticket, response) => undelivered.extend(self.reply(ticket, response)),
                     Effect::Discard(blobs) => self.discard(blobs),
-                    Effect::Remember(members) => self.persist_members(members, extension),
+                    Effect::Remember(remembered) => self.persist_members(remembered),
                     Effect::Send { to, letter: mut envelope } => {
-                        extension.is_congested =
+                        envelope.is_congested =
                             matches!(envelope.message, Message::Ask { .. } | Message::Answer { .. })
                                 && self.admission.sees_delays();
                         // Under congestion, the first copy is probably still queued. If not, the worker retries.
@@ -433,7 +431,7 @@ impl EventLoop {
                             continue;
                         }
                         envelope.trace = self.trace(&envelope).map(|trace| trace.traceparent());
-                        outgoing.entry(to).or_default().push(Extended::new(envelope, extension));
+                        outgoing.entry(to).or_default().push(envelope);
                     }
                 }
             }
@@ -442,7 +440,7 @@ impl EventLoop {
             }
             // Releasing undelivered work can produce further effects, hence the loop.
             self.release(undelivered);
-            effects = self.node.act_extended();
+            effects = self.node.act();
         }
         if let Some(message_sender) = &self.message_sender {
             outgoing.into_iter().for_each(|(to, outgoing)| message_sender.send(to, outgoing));
@@ -463,7 +461,7 @@ impl EventLoop {
     }
 
     /// Sends a response. Returns the assignments in it if the caller is no longer waiting.
-    fn reply(&mut self, ticket: Ticket, response: Extended<Response>) -> Vec<Assignment> {
+    fn reply(&mut self, ticket: Ticket, response: Response) -> Vec<Assignment> {
         let undelivered = match self.pending_requests.remove(&ticket) {
             Some(requester) => requester.reply.send(response).err(),
             None => Some(response),
@@ -475,8 +473,8 @@ impl EventLoop {
     fn release(&mut self, work: Vec<Assignment>) {
         for assignment in work {
             let outcome = WorkOutcome::Released { pause_ms: 0 };
-            let request = Request::Report { lease: assignment.lease, outcome };
-            self.ingest(Event::Request { ticket: 0, request, time_ms: 0 });
+            let request = Request::report(assignment.lease, outcome);
+            self.ingest(Event::Request { ticket: 0, request, authority: Authority::Cluster, time_ms: 0 });
         }
     }
 
@@ -494,26 +492,26 @@ impl EventLoop {
     }
 
     /// Persists the members, the removed nodes and the names. After a failure, other nodes supply them at the next start.
-    fn persist_members(&mut self, members: Vec<KnownMember>, extension: Extension) {
+    fn persist_members(&mut self, remembered: Remembered) {
         if let Some(membership) = &self.membership {
-            for id in extension.removed.iter().filter(|id| !membership.is_removed(**id)) {
+            for id in remembered.removed.iter().filter(|id| !membership.is_removed(**id)) {
                 tracing::info!(%id, "a db node is no longer a member");
             }
-            membership.add_removed(extension.removed.iter().copied());
+            membership.add_removed(remembered.removed.iter().copied());
         }
         let store = self.store.clone();
         let latest = self.members.clone();
         let write_lock = self.members_write_lock.clone();
-        *latest.lock().expect("lock poisoned") = (members, extension);
+        *latest.lock().expect("lock poisoned") = remembered;
         self.members_write = Some(tokio::task::spawn_blocking(move || {
             // A later writer reads the same list or a newer one. The lock is separate from `latest`, so that
             // the event loop never waits for the disk.
             let _guard = write_lock.lock().expect("lock poisoned");
-            let (members, extension) = latest.lock().expect("lock poisoned").clone();
+            let Remembered { removed, members, names } = latest.lock().expect("lock poisoned").clone();
             // The removals go first, so that a node is never in neither list.
-            let written = save_list(&*store, REMOVED_KEY, &extension.removed)
+            let written = save_list(&*store, REMOVED_KEY, &removed)
                 .and_then(|()| save_list(&*store, MEMBERS_KEY, &members))
-                .and_then(|()| save_list(&*store, NAMES_KEY, &extension.names));
+                .and_then(|()| save_list(&*store, NAMES_KEY, &names));
             if let Err(error) = written {
                 tracing::warn!(%error, "failed to persist the member list");
             }
@@ -540,7 +538,7 @@ fn repeats_worker_request(message: &Message, last_ticket: &mut Ticket) -> bool {
     let Message::Ask { ticket, request, .. } = message else { return false };
     let is_repeated = *ticket <= *last_ticket;
     *last_ticket = (*ticket).max(*last_ticket);
-    is_repeated && matches!(**request, Request::Report { .. } | Request::Renew { .. })
+    is_repeated && matches!(**request, Request::Report(_) | Request::Renew { .. })
 }
 
 /// Stores a list as a setting, unless it is unchanged.

@@ -105,7 +105,7 @@ mod tests {
         dbs[0].state.blobs.put(digest, bytes.clone()).await.unwrap();
         let chunks = vec![Chunk { digest, rows: 1, bytes: bytes.len() as u64 }];
         let body = Body::Dataset(Dataset { rows: 1, columns: Vec::new(), chunks });
-        dbs[0].ask(Request::Create { body, name: None }).await.unwrap();
+        dbs[0].ask(Request::create(body, None)).await.unwrap();
         let name = digest.to_string();
         let files: [PathBuf; 2] =
             directories.map(|directory| directory.join("blobs").join(&name[..2]).join(&name));

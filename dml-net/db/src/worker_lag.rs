@@ -77,6 +77,7 @@ mod tests {
                 age_ms,
                 address: None,
                 health: Health::Active,
+                resources: None,
             };
             if lag.update(&Vec::from_iter((0..workers).map(info)), |_| missed_probe == Some(second)) {
                 seconds.push(second);

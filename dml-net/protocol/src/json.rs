@@ -6,10 +6,7 @@ use axum::{
     http::header,
     response::{IntoResponse, Response},
 };
-use dml_core::{
-    ErrorCode,
-    node::{self, Extended},
-};
+use dml_core::{ErrorCode, node};
 use hyper::StatusCode;
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -52,7 +49,7 @@ pub fn decode<T: DeserializeOwned>(json: &[u8]) -> Result<T, Problem> {
 ///
 /// It is not generic, so that the parser of records is compiled in this crate. The db node and the client then share it.
 #[inline(never)]
-pub fn decode_response(json: &[u8]) -> Option<Extended<node::Response>> {
+pub fn decode_response(json: &[u8]) -> Option<node::Response> {
     serde_json::from_slice(json).ok()
 }
 

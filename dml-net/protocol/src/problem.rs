@@ -144,7 +144,7 @@ impl From<Refusal> for Problem {
     fn from(refusal: Refusal) -> Self {
         let detail = refusal.to_string();
         match refusal {
-            Refusal::NotFound { .. } => Self::not_found(detail),
+            Refusal::NotFound { .. } | Refusal::Denied { .. } => Self::not_found(detail),
             Refusal::Ambiguous { .. } => Self::of(ErrorCode::AmbiguousId, detail),
             Refusal::InUse { .. } => Self::of(ErrorCode::InUse, detail),
             Refusal::NotCancellable => Self::of(ErrorCode::NotCancellable, detail),

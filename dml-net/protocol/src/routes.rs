@@ -1,10 +1,7 @@
 //! Paths and size limits of the routes between nodes, and helpers for path segments.
 
 use axum::http::HeaderValue;
-use dml_core::{
-    Digest, ErrorCode,
-    node::{Extended, Response},
-};
+use dml_core::{Digest, ErrorCode, node::Response};
 
 use crate::problem::Problem;
 
@@ -139,7 +136,7 @@ pub const DB_ONLY: [&str; 6] =
 pub const ENROLLMENT: [&str; 5] = [JOIN, ADMIT, RENEW, MACHINE_REPORT, INTRODUCTION];
 
 /// The response to each request of a batch.
-pub type BatchResponses = Vec<Result<Extended<Response>, Problem>>;
+pub type BatchResponses = Vec<Result<Response, Problem>>;
 
 /// Maximum number of requests in a batch.
 pub const MAX_BATCH: usize = 256;

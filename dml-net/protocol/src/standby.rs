@@ -2,10 +2,7 @@
 
 use std::time::Duration;
 
-use dml_core::{
-    lease::Lease,
-    node::{Claim, Extended},
-};
+use dml_core::{lease::Lease, node::Claim};
 use serde::{Deserialize, Serialize};
 
 /// Takes a [`StandbyRequest`] and returns a [`StandbyResponse`].
@@ -21,7 +18,7 @@ pub const MAX_WAIT: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct StandbyRequest {
     /// The claim that the worker would make, and the time to wait. It has no slots if the worker can take no work.
-    pub claim: Extended<Claim>,
+    pub claim: Claim,
     pub leases: Vec<Lease>,
 }
 

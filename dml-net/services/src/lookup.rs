@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dml_core::{
     Digest, ErrorCode, Record,
-    node::{Denial, Extended, Extension, RecordEntry, Request, Response},
+    node::{Authority, Denial, RecordEntry, Refusal, Request, Response},
     record::RecordKind,
     retention::{Marks, RecordChange},
 };
@@ -27,28 +27,32 @@ pub(super) async fn db_request(cx: &Context, request: Request) -> Result<Respons
         check_requested(cx, id).await?;
     }
     let requested = if let Request::Find { text, .. } = &request { Some(text.clone()) } else { None };
-    Ok(extended_request(cx, request, requested).await?.value)
+    audited_request(cx, request, requested).await
 }
 
 /// `requested` is the resource as the user named it, for the audit trail. A reference that a service follows has none.
-pub(super) async fn extended_request(
+async fn audited_request(
     cx: &Context,
     request: Request,
     requested: Option<String>,
-) -> Result<Extended<Response>, Problem> {
-    let mut extension = Extension::default();
-    extension.user = Some(cx.user.actor.clone());
-    let request = Extended::new(request, extension);
-    let response = cx.worker.link.ask_extended(&request).await;
+) -> Result<Response, Problem> {
+    let is_write = matches!(request, Request::Create(_) | Request::Delete { .. } | Request::Cancel { .. });
+    let response = cx.worker.link.ask_for(authority(cx), request).await;
     // Invalidate even on failure, because the write may still have taken effect.
-    if let Request::Create { .. } | Request::Delete { .. } | Request::Cancel { .. } = request.value {
+    if is_write {
         cx.cache.invalidate();
     }
     let response = response?;
-    if let (Some(Denial::Hidden), Some(text)) = (response.extension.denial, requested) {
+    if let (Response::Refused(Refusal::Denied { denial: Denial::Hidden, .. }), Some(text)) =
+        (&response, requested)
+    {
         dml_net_worker::audit::conceal(text);
     }
     accepted(response)
+}
+
+fn authority(cx: &Context) -> Authority {
+    Authority::User(cx.user.actor.clone())
 }
 
 /// Changes a token or a revocation, for which the db node verifies the credential that the user presented.
@@ -57,19 +61,23 @@ pub(super) async fn db_request_as(
     request: Request,
     credential: Option<Credential>,
 ) -> Result<Response, Problem> {
-    Ok(accepted(cx.worker.link.ask_as(&request, credential).await?.into())?.value)
+    accepted(cx.worker.link.ask_as(&request, credential).await?)
 }
 
 /// Adds metadata or an edit to an existing record.
 pub(super) async fn annotate(cx: &Context, id: Digest, name: String) -> Result<(), Problem> {
-    let response = cx.worker.link.annotate(id, name, Some(cx.user.actor.clone())).await;
+    let response = cx.worker.link.annotate(id, name, authority(cx)).await;
     cx.cache.invalidate();
     accepted(response?).map(drop)
 }
 
-fn accepted(response: Extended<Response>) -> Result<Extended<Response>, Problem> {
-    let Response::Refused(refusal) = response.value else { return Ok(response) };
-    Err(if response.extension.denial == Some(Denial::ReadOnly) { read_only() } else { refusal.into() })
+fn accepted(response: Response) -> Result<Response, Problem> {
+    let Response::Refused(refusal) = response else { return Ok(response) };
+    Err(if let Refusal::Denied { denial: Denial::ReadOnly, .. } = refusal {
+        read_only()
+    } else {
+        refusal.into()
+    })
 }
 
 /// Returns `None` for what an operation can do without. An outage is still an error, because a retry would get it.
@@ -111,7 +119,7 @@ async fn probe(cx: &Context, id: Digest, requested: Option<String>) -> Result<()
         return Ok(());
     }
     // Of the requests that a holder serves, this has the smallest response.
-    extended_request(cx, Request::Leases { id }, requested).await.map(drop)
+    audited_request(cx, Request::Leases { id }, requested).await.map(drop)
 }
 
 /// Returns a record without its jobs.
@@ -146,8 +154,7 @@ pub(super) async fn fetch_family(cx: &Context, id: Digest) -> Result<Vec<RecordE
     if let Response::Family { entries, .. } = response { Ok(entries) } else { Err(unexpected_response()) }
 }
 
-/// Returns the error for a response that does not match its request, which indicates a db node of another
-/// version.
+/// Returns the error for a response that does not match its request.
 pub(super) fn unexpected_response() -> Problem {
     LinkError::Garbled("a response that does not match the request").into()
 }
@@ -158,8 +165,8 @@ pub(super) fn internal_error(error: impl std::fmt::Display) -> Problem {
 
 /// Keeps a concurrent cleanup or prune from removing a record's resource. Call it before anything comes to depend on that.
 pub(super) async fn mark_used(cx: &Context, id: Digest) -> Result<(), Problem> {
-    let request = RecordChange::Mark(Marks::used_by(&cx.user.actor)).request(id);
-    accepted(cx.worker.link.ask_extended(&request).await?).map(drop)
+    let request = Request::Retain { id, change: RecordChange::Mark(Marks::used_by(&cx.user.actor)) };
+    accepted(cx.worker.link.ask(&request).await?).map(drop)
 }
 
 /// Resolves a name, ID or ID prefix to an ID. A run keeps whatever its steps resolve.

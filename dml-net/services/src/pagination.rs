@@ -12,7 +12,7 @@ use dml_net_protocol::{
 
 use crate::{
     Context,
-    lookup::{extended_request, unexpected_response},
+    lookup::{db_request, unexpected_response},
 };
 
 /// A page of records, with a warning if the list may be incomplete.
@@ -44,9 +44,10 @@ pub(super) async fn fetch_page(
     let limit = check_limit(paging.limit)?;
     let list =
         Request::List { kind, after: record_cursor(paging)?, limit, search: paging.search().map(Into::into) };
-    let response = extended_request(cx, list, None).await?;
-    let Response::Page { entries, next } = response.value else { return Err(unexpected_response()) };
-    let warning = response.extension.is_incomplete.then(|| {
+    let Response::Page { entries, next, is_incomplete } = db_request(cx, list).await? else {
+        return Err(unexpected_response());
+    };
+    let warning = is_incomplete.then(|| {
         let message = format!("this list may lack {} that are only on unreachable db nodes", kind.plural());
         Note::warning("incomplete-list", message)
     });

@@ -41,7 +41,7 @@ impl Capacity {
 impl WorkerState {
     /// Returns the cluster's active workers.
     pub async fn active_workers(&self) -> Result<Vec<NodeView>, LinkError> {
-        let response = self.link.ask_extended(&Request::Workers.into()).await?;
+        let response = self.link.ask(&Request::Workers).await?;
         let workers =
             NodeView::workers(response).ok_or(LinkError::Garbled("a response that lists no workers"))?;
         Ok(workers.into_iter().filter(|worker| worker.active).collect())

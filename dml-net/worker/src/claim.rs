@@ -1,10 +1,10 @@
-//! A worker's claims for work, and the grants that it gets in response.
+//! A worker's claims for work, and the assignments that it gets in response.
 
 use std::{sync::Arc, time::Duration};
 
 use dml_core::{
     lease::{Lease, Slot},
-    node::{Assignment, Claim, Extended, Extension, JobClass, Preemption, Request, Response},
+    node::{Assignment, Claim, JobClass, Preemption, Request, Response},
 };
 
 use crate::{
@@ -20,28 +20,22 @@ const ANNOUNCEMENT_INTERVAL: Duration = Duration::from_secs(2);
 ///
 /// A claim that follows the work unit in `finishing` asks only for that unit's slot, because the main loop is
 /// already offering the others.
-pub(super) fn claim_request(
-    shared: &WorkerState,
-    finishing: Option<Slot>,
-    wait: Duration,
-) -> Option<Extended<Request>> {
+pub(super) fn free_claim(shared: &WorkerState, finishing: Option<Slot>, wait: Duration) -> Option<Claim> {
     if !shared.takes_work() {
         return None;
     }
-    let (free_slots, mut extension) = shared.slots.claim_terms(finishing)?;
-    extension.incarnation = Some(shared.incarnation);
-    extension.takes_backups &= !shared.assistance.is_assisting();
+    let claim = shared.slots.claim(&shared.options.name, finishing)?;
     // A preempting claim does not wait, so that new work goes to the waiting claim of an idle worker instead.
-    let wait = if extension.preemption.is_some() { Duration::ZERO } else { wait };
-    let claim = Claim {
-        worker: shared.options.name.clone(),
-        slots: if finishing.is_some() { 1 } else { free_slots },
-        capacity: extension.resources.as_ref()?.slots,
-        have: shared.cache.datasets(),
+    let wait = if claim.preemption.is_some() { Duration::ZERO } else { wait };
+    Some(Claim {
+        incarnation: Some(shared.incarnation),
         address: shared.options.address,
+        slots: if finishing.is_some() { 1 } else { claim.slots },
+        have: shared.cache.datasets(),
         wait_ms: wait.as_millis() as u64,
-    };
-    Some(Extended::new(Request::Claim(claim), extension))
+        takes_backups: claim.takes_backups && !shared.assistance.is_assisting(),
+        ..claim
+    })
 }
 
 /// Returns a claim for the work that should get the slot of a sequential job between two of its rounds: that of other
@@ -51,16 +45,16 @@ pub(super) fn yielding_claim(
     lease: Lease,
     class: &JobClass,
     keeps_turn: bool,
-) -> Option<Extended<Request>> {
+) -> Option<Claim> {
     let resources = shared.slots.resources();
     // A job that waits for memory needs this one's, whatever slots are free.
     if resources.busy < resources.slots && class.requirements.memory == 0 {
         return None;
     }
-    let mut request = claim_request(shared, Some(lease.slot), Duration::ZERO)?;
-    request.extension.preemption.get_or_insert_with(|| yielding_terms(lease, class, keeps_turn));
-    request.extension.takes_backups = false;
-    Some(request)
+    let mut claim = free_claim(shared, Some(lease.slot), Duration::ZERO)?;
+    claim.preemption.get_or_insert_with(|| yielding_terms(lease, class, keeps_turn));
+    claim.takes_backups = false;
+    Some(claim)
 }
 
 fn yielding_terms(lease: Lease, class: &JobClass, keeps_turn: bool) -> Preemption {
@@ -74,25 +68,22 @@ fn yielding_terms(lease: Lease, class: &JobClass, keeps_turn: bool) -> Preemptio
 }
 
 /// Returns the claim that describes the worker in a long poll. It has no slots if the worker can take no work.
-pub(super) fn standby_claim(shared: &WorkerState, wait: Duration) -> Extended<Claim> {
-    let terms = shared.slots.claim_terms(None).filter(|_| shared.takes_work());
-    let (slots, mut extension): (u32, Extension) = terms.unwrap_or_default();
-    extension.incarnation = Some(shared.incarnation);
-    let resources = extension.resources.get_or_insert_with(|| shared.slots.resources());
+pub(super) fn standby_claim(shared: &WorkerState, wait: Duration) -> Claim {
+    let name = &shared.options.name;
+    let free = shared.slots.claim(name, None).filter(|_| shared.takes_work());
+    let mut claim =
+        free.unwrap_or_else(|| Claim { resources: shared.slots.resources(), ..Claim::new(name, 0) });
     if *shared.paused.borrow() {
         // With no slot free, no db node holds work back for this worker.
-        resources.busy = resources.slots;
-        resources.labels.insert(PAUSED_LABEL.into());
+        claim.resources.busy = claim.resources.slots;
+        claim.resources.labels.insert(PAUSED_LABEL.into());
     }
-    let claim = Claim {
-        worker: shared.options.name.clone(),
-        slots,
-        capacity: resources.slots,
-        have: Vec::new(),
+    Claim {
+        incarnation: Some(shared.incarnation),
         address: shared.options.address,
         wait_ms: wait.as_millis() as u64,
-    };
-    Extended::new(claim, extension)
+        ..claim
+    }
 }
 
 /// Makes a worker known to its db node while it is paused, or measures the speed that its first claim for work must state.
@@ -100,11 +91,9 @@ pub(super) async fn announce(shared: &WorkerState) {
     if shared.options.address.is_none() {
         return;
     }
-    let Extended { value: claim, mut extension, .. } = standby_claim(shared, Duration::ZERO);
-    extension.takes_backups = false;
-    let request = Extended::new(Request::Claim(Claim { slots: 0, ..claim }), extension);
+    let claim = Claim { slots: 0, takes_backups: false, ..standby_claim(shared, Duration::ZERO) };
     // The first claim for work has the same effect.
-    drop(shared.work_link.ask_extended(&request).await);
+    drop(shared.work_link.ask(&Request::Claim(claim)).await);
 }
 
 /// Announces the worker for as long as it is paused. Never completes.
@@ -119,32 +108,17 @@ pub(super) async fn stay_known(shared: &WorkerState) {
     }
 }
 
-/// An assignment with the class of its job.
-pub(super) struct Grant {
-    pub(super) assignment: Assignment,
-    class: JobClass,
-    /// Set for a backup, to the speed that it needs.
-    pub(super) backup_speed: Option<u32>,
+/// Returns the assignment in a response that grants at most one.
+pub(super) fn granted(response: Response) -> Option<Assignment> {
+    let Response::Work(mut work) = response else { return None };
+    work.pop()
 }
 
-impl Grant {
-    /// Returns the grants in a response.
-    pub(super) fn all(response: Extended<Response>) -> Vec<Self> {
-        let Response::Work(work) = response.value else { return Vec::new() };
-        let grant = |assignment: Assignment| {
-            let class =
-                response.extension.classes.get(&assignment.lease.slot.job).cloned().unwrap_or_default();
-            Self { assignment, class, backup_speed: response.extension.backup_speed }
-        };
-        work.into_iter().map(grant).collect()
-    }
-
-    /// Reserves the work unit's slots and memory.
-    pub(super) fn admit(&self, slots: &Arc<SlotTable>) -> Result<UnitPermit, NotAdmitted> {
-        let ttl = Duration::from_millis(self.assignment.lease_ms.max(3));
-        let admit = if self.backup_speed.is_some() { SlotTable::admit_backup } else { SlotTable::admit };
-        admit(slots, self.assignment.lease, ttl, self.class.clone())
-    }
+/// Reserves a work unit's slots and memory.
+pub(super) fn admit(slots: &Arc<SlotTable>, assignment: &Assignment) -> Result<UnitPermit, NotAdmitted> {
+    let ttl = Duration::from_millis(assignment.lease_ms.max(3));
+    let admit = if assignment.backup_speed.is_some() { SlotTable::admit_backup } else { SlotTable::admit };
+    admit(slots, assignment.lease, ttl, assignment.class.clone())
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use dml_compute::Model;
 use dml_core::{
     Body, Effort, JobRequirements, JobSpec, Parent, Requirements, Work,
-    node::Response,
+    node::{Authority, Response},
     record::Metadata,
     resources::{ALGORITHM_LABEL, algorithm_label},
     retention::Marks,
@@ -169,7 +169,9 @@ impl WorkerState {
             let marks = Marks::created_by_study(parent_id, &record.names);
             accepted(self.create(child, record.owner(), marks, name, &requirements).await?)?;
             for reader in record.names.metadata().readers().map(String::from).collect::<Vec<_>>() {
-                accepted(self.link.annotate(id, Metadata::share_name(&reader, true), None).await?.value)?;
+                accepted(
+                    self.link.annotate(id, Metadata::share_name(&reader, true), Authority::Cluster).await?,
+                )?;
             }
         }
         Ok(())

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use dml_core::{
     Digest,
     lease::Slot,
-    node::{Extended, Request, Response, WorkOutcome},
+    node::{Assignment, Request, Response, WorkOutcome},
     routing,
 };
 use dml_net_protocol::{random::jitter, view::UnitOutcome};
@@ -16,7 +16,7 @@ use crate::{
     WorkerState,
     activity::ActivityReporter,
     assistance::Host,
-    claim::{Grant, announce, claim_request, stay_known},
+    claim::{admit, announce, free_claim, stay_known},
     compute::{UnitError, compute},
     full_disk,
     heartbeat::{self, CHECK_INTERVAL},
@@ -69,20 +69,20 @@ async fn claim_work(shared: &Arc<WorkerState>, should_claim: &Notify) {
     loop {
         while work.try_join_next().is_some() {}
         let wait = if work.is_empty() { CLAIM_WAIT } else { BUSY_CLAIM_WAIT };
-        let request = claim_request(shared, None, wait);
+        let request = free_claim(shared, None, wait).map(Request::Claim);
         let sent_at = Instant::now();
         // A pending claim is canceled only on shutdown, because any work just granted to it would be stuck
         // until its lease expires. Slots that become free in the meantime are offered by the next claim.
         let response = match &request {
             Some(request) => tokio::select! {
-                response = shared.work_link.ask_extended(request) => Some(response),
+                response = shared.work_link.ask(request) => Some(response),
                 _ = stop.wait_for(|stop| *stop) => break,
             },
             None => None,
         };
         let grants = match response {
             None => Vec::new(),
-            Some(Ok(response @ Extended { value: Response::Work(_), .. })) => Grant::all(response),
+            Some(Ok(Response::Work(grants))) => grants,
             Some(response) => {
                 tracing::debug!(error = response.err().map(tracing::field::display), "failed to claim work");
                 tokio::time::sleep(jitter(backoff)).await;
@@ -94,7 +94,7 @@ async fn claim_work(shared: &Arc<WorkerState>, should_claim: &Notify) {
         if grants.is_empty() && work.is_empty() {
             shared.engine.trim_cache();
         }
-        let waited = Duration::from_millis(request.map_or(0, |request| request.value.wait_ms()));
+        let waited = Duration::from_millis(request.map_or(0, |request| request.wait_ms()));
         let is_idle = work.is_empty();
         if grants.is_empty() && (waited.is_zero() || !is_idle) {
             // A slow response indicates overload, which further polls for urgent work would add to.
@@ -114,7 +114,7 @@ async fn claim_work(shared: &Arc<WorkerState>, should_claim: &Notify) {
         }
         for grant in grants {
             // Admit the unit before the next claim, which must not offer its resources again.
-            let permit = grant.admit(&shared.slots);
+            let permit = admit(&shared.slots, &grant);
             work.spawn(run_grants(shared.clone(), grant, permit));
         }
     }
@@ -122,10 +122,14 @@ async fn claim_work(shared: &Arc<WorkerState>, should_claim: &Notify) {
 }
 
 /// Runs a granted work unit, then each follow-up that arrives with the response to a report.
-async fn run_grants(shared: Arc<WorkerState>, mut grant: Grant, mut permit: Result<UnitPermit, NotAdmitted>) {
+async fn run_grants(
+    shared: Arc<WorkerState>,
+    mut grant: Assignment,
+    mut permit: Result<UnitPermit, NotAdmitted>,
+) {
     let mut host = None;
     loop {
-        let lease = grant.assignment.lease;
+        let lease = grant.lease;
         let admitted = match permit {
             Err(NotAdmitted::AlreadyRunning) => return,
             // A stopping or paused worker starts no new work.
@@ -135,19 +139,19 @@ async fn run_grants(shared: Arc<WorkerState>, mut grant: Grant, mut permit: Resu
         let Slot { job, round, .. } = lease.slot;
         let trace = Trace::new();
         let span = move || tracing::info_span!("piece", %trace, %job, round);
-        let spec = grant.assignment.spec.clone();
+        let spec = grant.spec.clone();
         let Some(next) = trace.scope(span, run_unit(&shared, grant, admitted, &mut host)).await else {
             return;
         };
         // The rows, the memory and the assistants of a fit stay only for its next round.
-        host = host.filter(|_| next.assignment.spec == spec);
-        permit = next.admit(&shared.slots);
+        host = host.filter(|_| next.spec == spec);
+        permit = admit(&shared.slots, &next);
         grant = next;
     }
 }
 
 /// Returns false for a backup that was granted on the basis of a claim that no longer holds.
-async fn is_worthwhile(shared: &Arc<WorkerState>, grant: &Grant) -> bool {
+async fn is_worthwhile(shared: &Arc<WorkerState>, grant: &Assignment) -> bool {
     let Some(needed) = grant.backup_speed else { return true };
     !shared.assistance.is_assisting() && shared.measure_speed().await >= needed
 }
@@ -155,17 +159,17 @@ async fn is_worthwhile(shared: &Arc<WorkerState>, grant: &Grant) -> bool {
 /// Computes one work unit and reports the outcome. Returns the next grant, if any.
 async fn run_unit(
     shared: &Arc<WorkerState>,
-    grant: Grant,
+    grant: Assignment,
     permit: UnitPermit,
     host: &mut Option<Arc<Host>>,
-) -> Option<Grant> {
-    let slot = grant.assignment.lease.slot;
+) -> Option<Assignment> {
+    let slot = grant.lease.slot;
     let metrics = &shared.metrics;
     let start = Instant::now();
-    let dataset = grant.assignment.spec.work.dataset();
-    let span = metrics.spans.start(grant.assignment.lease, grant.assignment.spec.role.clone());
+    let dataset = grant.spec.work.dataset();
+    let span = metrics.spans.start(grant.lease, grant.spec.role.clone());
     metrics.backups.inc_by(grant.backup_speed.is_some().into());
-    let mut computed = compute(shared, grant.assignment, &permit, host).await;
+    let mut computed = compute(shared, grant, &permit, host).await;
     if let Err(UnitError::Transient(why)) = &computed
         && host.as_deref().is_some_and(Host::has_failed_to_spill)
     {

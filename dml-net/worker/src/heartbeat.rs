@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dml_core::{
     lease::Lease,
-    node::{Extended, Extension, Request, Response},
+    node::{Request, Response},
 };
 use dml_net_protocol::standby::{MAX_WAIT, StandbyRequest};
 use futures_util::{StreamExt, stream::FuturesUnordered};
@@ -73,11 +73,11 @@ async fn renew_while_busy(shared: &WorkerState, should_claim: &Notify) {
 /// Returns `true` if the db node would end the long poll `sent` for all news that concern the worker's `current` state.
 fn covers(sent: &StandbyRequest, current: &StandbyRequest) -> bool {
     let is_watched = |lease: &Lease| sent.leases.iter().any(|known| known.slot.job == lease.slot.job);
-    let has_same_terms = sent.claim.value.slots == current.claim.value.slots
-        && sent.claim.extension.preemption == current.claim.extension.preemption;
+    let has_same_terms =
+        sent.claim.slots == current.claim.slots && sent.claim.preemption == current.claim.preemption;
     // A worker takes no work just after a unit has started. That must not cost a request per unit.
-    (has_same_terms || current.claim.value.slots == 0)
-        && sent.claim.extension.resources == current.claim.extension.resources
+    (has_same_terms || current.claim.slots == 0)
+        && sent.claim.resources == current.claim.resources
         && current.leases.iter().all(is_watched)
 }
 
@@ -96,11 +96,11 @@ async fn renew(shared: &WorkerState, long_poll: Option<StandbyRequest>) -> bool 
 
 /// Renews all leases at any db node, without waiting for news.
 async fn renew_now(shared: &WorkerState) {
-    let renew = Request::Renew { worker: shared.options.name.clone(), leases: shared.slots.leases() };
-    let mut extension = Extension::default();
-    extension.resources = Some(shared.slots.resources());
-    match shared.work_link.ask_extended(&Extended::new(renew, extension)).await {
-        Ok(Extended { value: Response::Lost(lost), .. }) => shared.slots.cancel(&lost),
+    let resources = Some(shared.slots.resources());
+    let renew =
+        Request::Renew { worker: shared.options.name.clone(), leases: shared.slots.leases(), resources };
+    match shared.work_link.ask(&renew).await {
+        Ok(Response::Lost(lost)) => shared.slots.cancel(&lost),
         Ok(_) => {}
         // The work goes on. Its results are accepted without a lease if nobody else has finished it.
         Err(error) => tracing::warn!(%error, "failed to renew leases"),

@@ -6,14 +6,14 @@ use axum::body::Bytes;
 use dml_core::{
     Digest, ErrorCode,
     lease::{Lease, Slot},
-    node::{Continuation, Extended, Extension, PrefixRef, Request, Response, WorkOutcome},
+    node::{Assignment, Claim, Continuation, PrefixRef, Report, Request, Response, WorkOutcome},
 };
 use dml_net_client::link::{LinkError, StoredResult};
 use dml_net_protocol::random::jitter;
 
 use crate::{
     WorkerState,
-    claim::{Grant, claim_request, yielding_claim},
+    claim::{free_claim, granted, yielding_claim},
     slots::UnitPermit,
 };
 
@@ -70,7 +70,7 @@ pub(super) struct UnitResult {
 
 /// Gives a work unit back. If the request fails, the lease expires instead.
 pub(super) async fn release(shared: &WorkerState, lease: Lease) {
-    if let Err(error) = shared.work_link.ask(&Request::Report { lease, outcome: RELEASED }).await {
+    if let Err(error) = shared.work_link.ask(&Request::report(lease, RELEASED)).await {
         tracing::warn!(%error, "failed to release a work unit; its lease will expire");
     }
 }
@@ -81,7 +81,7 @@ pub(super) async fn submit(
     shared: &WorkerState,
     permit: &UnitPermit,
     done: UnitReport,
-) -> (Lease, Option<Grant>) {
+) -> (Lease, Option<Assignment>) {
     let mut next = None;
     let mut lease = permit.lease();
     // No claim is needed after an all-gather: the response tells the worker to continue, unless another job is
@@ -91,7 +91,7 @@ pub(super) async fn submit(
     let keeps_turn = done.keeps_turn;
     let claim = || match &continued {
         Some(class) => yielding_claim(shared, lease, class, keeps_turn),
-        None => may_claim.then(|| claim_request(shared, Some(lease.slot), Duration::ZERO)).flatten(),
+        None => may_claim.then(|| free_claim(shared, Some(lease.slot), Duration::ZERO)).flatten(),
     };
     if let Err(refused) = report(shared, lease, done, claim, &mut next).await {
         tracing::warn!(%refused, "result was rejected; releasing the work unit");
@@ -107,31 +107,34 @@ async fn report(
     shared: &WorkerState,
     lease: Lease,
     done: UnitReport,
-    claim: impl Fn() -> Option<Extended<Request>>,
-    next: &mut Option<Grant>,
+    claim: impl Fn() -> Option<Claim>,
+    next: &mut Option<Assignment>,
 ) -> Result<(), LinkError> {
     let UnitReport { slot, outcome, parts, prefix, variant, continuation, result, .. } = done;
-    let mut extension = Extension::default();
-    extension.parts = parts;
-    extension.prefix = prefix;
-    extension.variant = variant;
-    extension.continuation = continuation;
-    let request = Extended::new(Request::Report { lease: Lease { slot, ..lease }, outcome }, extension);
+    let request = Request::Report(Report {
+        lease: Lease { slot, ..lease },
+        outcome,
+        parts,
+        prefix,
+        variant,
+        continuation,
+    });
     let mut backoff = INITIAL_BACKOFF;
     let mut reuploads = 0;
     let mut may_claim = true;
     while !shared.is_stopping() || backoff < MAX_BACKOFF {
         let should_claim = may_claim && next.is_none() && !shared.is_stopping();
-        let (response, work) = shared.work_link.report(&request, should_claim.then(&claim).flatten()).await;
-        *next = next.take().or_else(|| Grant::all(work?).pop());
+        let claim = should_claim.then(&claim).flatten().map(Request::Claim);
+        let (response, work) = shared.work_link.report(&request, claim).await;
+        *next = next.take().or_else(|| granted(work?));
         match response {
-            Ok(Extended { value: Response::Refused(refusal), .. }) => {
+            Ok(Response::Refused(refusal)) => {
                 tracing::debug!(%refusal, "result was not needed");
                 return Ok(());
             }
             Ok(response) => {
-                match (Grant::all(response).pop(), &next) {
-                    (Some(continued), Some(_)) => release(shared, continued.assignment.lease).await,
+                match (granted(response), &next) {
+                    (Some(continued), Some(_)) => release(shared, continued.lease).await,
                     (continued, None) => *next = continued,
                     (None, Some(_)) => {}
                 }
@@ -218,7 +221,7 @@ mod tests {
     use dml_core::{
         ErrorCode,
         lease::WorkUnit,
-        node::{JobClass, Refusal},
+        node::{Call, JobClass, Refusal},
     };
     use dml_net_client::link::Link;
     use dml_net_protocol::problem::Problem;
@@ -227,7 +230,7 @@ mod tests {
     use super::*;
     use crate::{Options, Resources};
 
-    /// A stub db node without extensions, which loses the first `loses` blobs and records every report.
+    /// A stub db node, which loses the first `loses` blobs and records every report.
     #[derive(Default)]
     struct Stub {
         /// Number of initial uploads that fail with a full disk.
@@ -258,7 +261,7 @@ mod tests {
 
     fn handle_request(node: &Node, request: &Request) -> Result<Json<Response>, Problem> {
         let mut node = node.lock().unwrap();
-        let Request::Report { outcome, .. } = request else {
+        let Request::Report(Report { outcome, .. }) = request else {
             assert!(matches!(request, Request::Route { .. }) && node.is_new, "{request:?}");
             let refusal = Refusal::NotFound { what: "record".into(), text: String::new() };
             return Ok(Json(Response::Refused(refusal)));
@@ -290,7 +293,7 @@ mod tests {
         let router = Router::new()
             .route(
                 "/v1/ask",
-                post(async move |Json(request): Json<Request>| handle_request(&for_requests, &request)),
+                post(async move |Json(call): Json<Call>| handle_request(&for_requests, &call.request)),
             )
             .route(
                 "/v1/blobs/{digest}",

@@ -80,8 +80,6 @@ impl Resources {
             limit.saturating_sub(BASE_MEMORY + limit / HEADROOM_DIVISOR + cache_bytes + small_units);
         idle.free_memory = idle.memory;
         idle.threads = rayon::current_num_threads() as u32;
-        idle.recipe = dml_core::recipe::VERSION;
-        idle.level = Some(dml_core::FeatureLevel::CURRENT);
         (cache_bytes as usize, idle)
     }
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use dml_core::{
     Digest,
     ledger::{Actor, Command, ContentRef, Expiry, Namespace, Operation, Rejection},
-    node::{Refusal, Response},
+    node::{Refusal, Request, Response},
     retention::{Plan, Policy, RecordChange, Removal, Target},
 };
 use dml_net_protocol::{
@@ -189,7 +189,7 @@ impl WorkerState {
         let pending = PendingEvent { trail: &self.audit, event: Some(describe(removal, &actor, via)) };
         let outcome = match &removal.target {
             Target::Record(_, id, change) => {
-                let response = self.link.ask_extended(&change.clone().request(*id)).await?.value;
+                let response = self.link.ask(&Request::Retain { id: *id, change: change.clone() }).await?;
                 if response == Response::Done {
                     RemovalOutcome::Removed
                 } else if matches!(response, Response::Refused(Refusal::NotFound { .. })) {

@@ -20,7 +20,7 @@ use std::{
 use dml_core::{
     Digest, WorkerResources,
     lease::{Lease, Slot},
-    node::{Extension, JobClass, Preemption},
+    node::{Claim, JobClass, Preemption},
     resources::OwnerLoad,
 };
 use dml_net_transport::memory::{MemoryBudget, MemoryUse, Reservation};
@@ -169,9 +169,9 @@ impl SlotTable {
         resources
     }
 
-    /// Returns the number of slots to claim and the claim's extension, or `None` if the worker can take no work.
+    /// Returns the claim of `worker` for its free resources, or `None` if it can take no work.
     /// The unit in `finishing` is about to be reported, so it counts as gone.
-    pub(super) fn claim_terms(&self, finishing: Option<Slot>) -> Option<(u32, Extension)> {
+    pub(super) fn claim(&self, worker: &str, finishing: Option<Slot>) -> Option<Claim> {
         let mut state = self.lock();
         state.charge();
         let units = state.units.iter().filter(|(slot, _)| Some(**slot) != finishing);
@@ -179,14 +179,15 @@ impl SlotTable {
         let units: Vec<&ActiveUnit> = units.map(|(_, unit)| unit).filter(|unit| !unit.is_backup).collect();
         let resources = self.resources_with(units.iter().copied());
         let free_slots = resources.slots - resources.busy;
-        let mut extension = Extension::default();
-        extension.takes_backups = is_idle;
-        extension.resources = Some(resources);
-        extension.loads = state.loads(&units);
-        if free_slots == 0 {
-            extension.preemption = Some(preemption(units, self.idle.slots)?);
-        }
-        Some((free_slots.max(1), extension))
+        let loads = state.loads(&units);
+        let preemption = if free_slots == 0 { Some(preemption(units, self.idle.slots)?) } else { None };
+        Some(Claim {
+            resources,
+            preemption,
+            takes_backups: is_idle,
+            loads,
+            ..Claim::new(worker, free_slots.max(1))
+        })
     }
 
     /// Like [`Self::admit`], for a backup.

@@ -171,7 +171,7 @@ async fn principals_cannot_be_impersonated() {
     let gone = Revocation { holder: Principal::worker().name() };
     admin.revoke(&gone.holder).await.unwrap();
     let new = |secret: &str, scope| Record::Token(Token::new(secret, scope, None));
-    let create = |body| node::Request::Create { body, name: None };
+    let create = |body| node::Request::create(body, None);
     let peer = worker.dial(Role::Db).unwrap().peer(db);
     for (credential, wanted, allowed) in [
         ("", create(new("a", Scope::Admin)), false),
@@ -184,7 +184,11 @@ async fn principals_cannot_be_impersonated() {
         ("", node::Request::Delete { id: gone.id(), name: None }, true),
         ("", node::Request::Leave { worker: worker.principal().name(), dead: false }, true),
         ("", node::Request::Leave { worker: Principal::worker().name(), dead: true }, false),
-        (&*whole, node::Request::Renew { worker: Principal::worker().name(), leases: Vec::new() }, false),
+        (
+            &*whole,
+            node::Request::Renew { worker: Principal::worker().name(), leases: Vec::new(), resources: None },
+            false,
+        ),
     ] {
         let ask = async |path: &str, body: String| {
             let request = Request::post(path).header("authorization", format!("Bearer {credential}"));
@@ -192,20 +196,19 @@ async fn principals_cannot_be_impersonated() {
             let reply = peer.call(request.unwrap()).await.unwrap().into_body().collect().await.unwrap();
             String::from_utf8(reply.to_bytes().into()).unwrap()
         };
-        let wanted = serde_json::to_string(&wanted).unwrap();
+        let wanted = serde_json::to_string(&node::Call::of_cluster(wanted)).unwrap();
         for reply in [ask("/v1/asks", format!("[{wanted}]")).await, ask("/v1/ask", wanted.clone()).await] {
             let is_refused = reply.contains("no-administrator") || reply.contains("not-the-sender");
             assert_eq!(!is_refused, allowed, "{wanted}: {reply}");
         }
     }
     for (name, status) in [(worker.principal().name(), 200), (Principal::worker().name(), 403)] {
-        let claim =
-            node::Claim { worker: name, slots: 0, capacity: 1, have: Vec::new(), wait_ms: 0, address: None };
-        let body = serde_json::json!({ "claim": { "value": claim }, "leases": [] }).to_string();
+        let claim = node::Claim { slots: 0, ..node::Claim::new(name, 1) };
+        let body = serde_json::json!({ "claim": claim, "leases": [] }).to_string();
         let request = Request::post("/v1/standby").header("content-type", "application/json");
         assert_eq!(peer.call(request.body(Body::from(body)).unwrap()).await.unwrap().status(), status);
     }
-    let many = format!("[{}]", vec!["\"workers\""; 300].join(","));
+    let many = format!("[{}]", vec![r#"{"authority":"cluster","request":"workers"}"#; 300].join(","));
     let request = Request::post("/v1/asks").header("content-type", "application/json");
     let reply = peer.call(request.body(Body::from(many)).unwrap()).await.unwrap();
     assert_eq!(reply.status(), 422, "the batch is too large");

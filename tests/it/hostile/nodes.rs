@@ -8,7 +8,7 @@ use dml::{
     compute::Engine,
     core::{
         Member, NodeId,
-        node::{Envelope, Request, Settings},
+        node::{Envelope, NodeStatus, Request, Settings},
         swim::{self, Swim},
     },
     net::{
@@ -242,7 +242,8 @@ fn pointers(value: &Value) -> Vec<String> {
 /// Returns absurd worker requests. Each must succeed or report that it refers to something unavailable.
 fn requests() -> Vec<Case> {
     let all = wire("request").iter().flat_map(|good| absurd::<Request>(good, at(1))).collect::<Vec<_>>();
-    let cases = all.iter().map(|ask| Case::json("POST /v1/ask", ask.to_string(), &[200, 409, 503]).at_db());
+    let calls = all.iter().map(|request| json!({ "authority": "cluster", "request": request }));
+    let cases = calls.map(|call| Case::json("POST /v1/ask", call.to_string(), &[200, 409, 503]).at_db());
     cases.collect()
 }
 
@@ -286,7 +287,9 @@ fn peer_messages(me: Member, them: Member, table: Digest) -> Vec<Case> {
         let version = json!({ "generation": u32::MAX, "change": change });
         let changes: Vec<Value> =
             everything.iter().map(|datum| json!({ "datum": datum, "held": held })).collect();
-        messages.push(json!({ "row": { "version": version, "since": null, "changes": changes } }));
+        let row = json!({ "version": version, "since": null, "changes": changes, "names": [], "removable": [],
+                          "status": NodeStatus::default() });
+        messages.push(json!({ "row": row }));
     }
     let envelope = |message: Value| {
         json!({ "v": 1, "from": them.id, "generation": them.generation, "to": me.id, "life": me.generation,

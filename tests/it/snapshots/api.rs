@@ -87,7 +87,7 @@ impl Api {
         let cluster = Cluster::builder().options(options).resources(resources).start().unwrap();
         let body = core::Body::Token(Token::new(ADMIN, Scope::Admin, None));
         for db in cluster.dbs() {
-            db.ask(node::Request::Create { body: body.clone(), name: None }).await.unwrap();
+            db.ask(node::Request::create(body.clone(), None)).await.unwrap();
         }
         Self::new(cluster.workers()[0].router(), cluster)
     }

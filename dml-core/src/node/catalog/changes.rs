@@ -12,7 +12,7 @@ use crate::{
     job::Job,
     ledger::Actor,
     merge::Merge,
-    node::{Node, Refusal, Request, Response, Ticket, isolation::owner_of},
+    node::{Authority, Create, Node, Refusal, Response, Ticket, bucket::adopt_prefix, isolation::owner_of},
     parent::{self, Parent},
     record::{Body, Metadata, Record, RecordKind},
     routing::ReplicaState,
@@ -34,49 +34,44 @@ fn reset_state(body: Body) -> Body {
 }
 
 impl Node {
-    pub(in crate::node) fn create(&mut self, ticket: Ticket, body: Body, name: Option<String>, time_ms: u64) {
+    pub(in crate::node) fn create(&mut self, ticket: Ticket, create: Create, time_ms: u64) {
+        let Create { body, name, .. } = &create;
         if name.as_ref().is_some_and(|name| name.len() > MAX_NAME_BYTES) {
             return self.respond(ticket, Response::Refused(Refusal::TooManyNames));
         }
         if let Some(edit) = name.as_deref().filter(|name| Metadata::is_edit(name)) {
-            return self.add_edit(ticket, &body, edit, time_ms);
+            return self.add_edit(ticket, &create, edit, time_ms);
         }
         if let Some((reader, is_granted)) = name.as_deref().and_then(Metadata::parse_share) {
-            return self.share(ticket, &body, reader, is_granted, time_ms);
+            return self.share(ticket, create.id(), reader, is_granted, time_ms);
         }
         if !body.is_within_limits() {
             return self.respond(ticket, Response::Refused(Refusal::TooManyUnits));
         }
-        let restored = self.request_extension(ticket).restored;
-        if !restored.is_empty() {
-            return self.restore(ticket, &body, restored, time_ms);
+        if !create.restored.is_empty() {
+            return self.restore(ticket, create, time_ms);
         }
-        if let Some(refusal) = self.missing_input(&body) {
+        if let Some(refusal) = self.missing_input(body) {
             return self.respond(ticket, Response::Refused(refusal));
         }
         let dataset =
-            Parent::of(&body).map(Parent::dataset).or(body.as_job().map(|job| job.spec.work.dataset()));
+            Parent::of(body).map(Parent::dataset).or(body.as_job().map(|job| job.spec.work.dataset()));
         match dataset.filter(|dataset| !self.knows_dataset(dataset)) {
             // The routing table may have missed the upload.
-            Some(dataset) => self.create_if_found(ticket, dataset, Request::Create { body, name }, time_ms),
-            None => self.create_now(ticket, body, name, time_ms),
+            Some(dataset) => self.create_if_found(ticket, dataset, create, time_ms),
+            None => self.create_now(ticket, create, time_ms),
         }
     }
 
     /// Creates a resource without checking its dependencies.
-    pub(in crate::node) fn create_now(
-        &mut self,
-        ticket: Ticket,
-        body: Body,
-        name: Option<String>,
-        time_ms: u64,
-    ) {
+    pub(in crate::node) fn create_now(&mut self, ticket: Ticket, create: Create, time_ms: u64) {
+        let id = create.id();
+        let Create { body, name, owner, prefix, marks, .. } = create;
         let body = reset_state(body);
-        let id = self.created_id(ticket, &body);
         let kind = body.kind();
         let old = self.catalog.get(&id);
         let new = old.is_none_or(|old| old.body.is_none());
-        let mut record = Record::owned_by(body, self.request_owner(ticket));
+        let mut record = Record::owned_by(body, owner.as_deref());
         // The empty name stores the creation time, so that unnamed resources have one too.
         record.names.0.extend(new.then(|| (String::new(), time_ms)));
         let mut merged = match old {
@@ -88,8 +83,8 @@ impl Node {
             }
             None => record,
         };
-        self.adopt_prefix(ticket, &mut merged.names, time_ms);
-        let named_ms = self.mark_creation(ticket, id, &mut merged.names, name.as_deref(), time_ms);
+        adopt_prefix(prefix, &mut merged.names, time_ms);
+        let named_ms = self.mark_creation(marks, id, &mut merged.names, name.as_deref(), time_ms);
         if new || !name.as_deref().is_some_and(Metadata::is_annotation) {
             self.count_creation(&id, &mut merged);
         }
@@ -115,8 +110,9 @@ impl Node {
     }
 
     /// Adds an edit to the names of an existing record, and changes nothing else.
-    fn add_edit(&mut self, ticket: Ticket, body: &Body, edit: &str, time_ms: u64) {
-        let id = self.created_id(ticket, body);
+    fn add_edit(&mut self, ticket: Ticket, create: &Create, edit: &str, time_ms: u64) {
+        let id = create.id();
+        let body = &create.body;
         let root = body.parent_id().unwrap_or(id);
         if self.catalog.get(&root).is_none() {
             // The request was routed with a stale table, and is retried on another holder.
@@ -179,7 +175,13 @@ impl Node {
         }
     }
 
-    pub(in crate::node) fn delete(&mut self, ticket: Ticket, id: Digest, name: Option<String>) {
+    pub(in crate::node) fn delete(
+        &mut self,
+        ticket: Ticket,
+        id: Digest,
+        name: Option<String>,
+        authority: Authority,
+    ) {
         if self.catalog.segments.contains(&id) {
             return self.delete_segment(ticket, id);
         }
@@ -198,7 +200,7 @@ impl Node {
         };
         let root = self.catalog.root(id);
         if root != id && self.catalog.parent(&root).is_some() {
-            let by = self.describe(root, self.request_user(ticket));
+            let by = self.describe(root, authority.user());
             return self.respond(ticket, Response::Refused(Refusal::InUse { by }));
         }
         let needs: Vec<Digest> = match body {
@@ -215,7 +217,7 @@ impl Node {
             }
             Body::Study(_) | Body::Job(_) | Body::Token(_) => Vec::new(),
         };
-        self.delete_unless_used(ticket, id, name, needs);
+        self.delete_unless_used(ticket, id, name, needs, authority);
     }
 
     /// Removes a name from a resource that has other names. Returns `false` if it has none.

@@ -25,18 +25,34 @@ impl Node {
         search: Option<&str>,
         user: Option<&Actor>,
     ) -> Response {
+        let search = search.map(str::to_lowercase);
+        self.page(limit, |count| self.catalog.newest(kind, after, count, search.as_deref(), user))
+    }
+
+    /// Lists the segments of one stream, or of all. They have no readers, so a user gets none.
+    pub(in crate::node) fn list_segments(
+        &self,
+        stream: Option<&str>,
+        after: Option<Cursor>,
+        limit: usize,
+        user: Option<&Actor>,
+    ) -> Response {
+        self.page(limit, |count| match user {
+            Some(_) => Vec::new(),
+            None => self.catalog.newest_segments(&stream::marker_prefix(stream), after, count),
+        })
+    }
+
+    /// Builds a page from a function that returns the first so many entries.
+    fn page(&self, limit: usize, first: impl FnOnce(usize) -> Vec<Cursor>) -> Response {
         let limit = limit.max(1);
         // Fetch one extra entry to detect whether there is a next page.
-        let count = limit.saturating_add(1);
-        let mut page = match search.filter(|text| user.is_none() && stream::is_list_request(kind, text)) {
-            Some(prefix) => self.catalog.newest_segments(prefix, after, count),
-            None => self.catalog.newest(kind, after, count, search.map(str::to_lowercase).as_deref(), user),
-        };
+        let mut page = first(limit.saturating_add(1));
         let more = page.len() > limit;
         page.truncate(limit);
         let next = page.last().copied().filter(|_| more);
         let entry = |at: Cursor| Some(RecordEntry { created_ms: at.created_ms, ..self.entry(at.id)? });
-        Response::Page { entries: page.into_iter().filter_map(entry).collect(), next }
+        Response::Page { entries: page.into_iter().filter_map(entry).collect(), next, is_incomplete: false }
     }
 }
 

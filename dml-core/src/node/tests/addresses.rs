@@ -88,7 +88,7 @@ fn an_outdated_copy_of_a_member_is_ignored_after_a_restart() {
     let mut node = Node::new(Settings::default(), member(1, 1), []);
     let mut saved: Vec<KnownMember> = Vec::new();
     for effect in (1..=3).flat_map(|generation| node.handle(SECOND, Event::Active(member(2, generation)))) {
-        if let Effect::Remember(members) = effect {
+        if let Effect::Remember(Remembered { members, .. }) = effect {
             saved = members;
         }
     }

@@ -1,18 +1,17 @@
 //! Tests of the placement of work units: backups, sequential jobs and the chunks that workers have read.
 
 use super::{classes::from_both_nodes, net::TestCluster, *};
-use crate::{Recipe, level::FeatureLevel, resources::WorkerResources};
+use crate::{Recipe, resources::WorkerResources};
 
-/// Returns the claim extension of an idle worker.
-fn idle(speed: u32) -> Extension {
-    let level = Some(FeatureLevel::CURRENT);
-    let resources = WorkerResources { slots: 1, speed: Some(speed), level, ..Default::default() };
-    Extension { resources: Some(resources), takes_backups: true, ..Extension::default() }
+/// Returns the claim of an idle worker.
+fn idle(name: &str, slots: u32, wait_ms: u64, speed: u32) -> Request {
+    let resources = WorkerResources { slots: 1, speed: Some(speed), ..Default::default() };
+    Request::Claim(Claim { resources, wait_ms, takes_backups: true, ..Claim::new(name, slots) })
 }
 
 /// Sends a claim that waits, and returns its ticket.
 fn wait_for_work(net: &mut TestCluster, node: u8, name: &str, speed: u32) -> Ticket {
-    net.send_extended(node, claim(name, 1, 20_000), idle(speed))
+    net.send(node, idle(name, 1, 20_000, speed))
 }
 
 fn granted(net: &mut TestCluster, ticket: Ticket) -> Option<Lease> {
@@ -27,13 +26,14 @@ fn take(net: &mut TestCluster, node: u8, name: &str, speed: u32) -> Lease {
 
 /// Reports a result and asks for the job's next round, which it returns.
 fn finish(net: &mut TestCluster, node: u8, lease: Lease, speed: Option<u32>) -> Option<Lease> {
-    let extension = Extension { continuation: Some(Continuation { speed }), ..Extension::default() };
-    let ticket = net.send_extended(node, success_report(lease), extension);
+    let Request::Report(report) = success_report(lease) else { panic!("not a report") };
+    let ticket =
+        net.send(node, Request::Report(Report { continuation: Some(Continuation { speed }), ..report }));
     granted(net, ticket)
 }
 
 fn is_lost(net: &mut TestCluster, node: u8, name: &str, lease: Lease) -> bool {
-    net.request(node, Request::Renew { worker: name.into(), leases: vec![lease] })
+    net.request(node, Request::Renew { worker: name.into(), leases: vec![lease], resources: None })
         == Response::Lost(vec![lease])
 }
 
@@ -90,7 +90,7 @@ fn a_backup_takes_over_the_lease_of_a_dead_worker() {
         submit(net, Plan::sequential(1));
         take(net, node, "slow", 100);
         // The owner learns a worker's speed from its claims.
-        net.send_extended(1, claim("fast", 1, 0), idle(300));
+        net.send(1, idle("fast", 1, 0, 300));
         let fast = wait_for_work(net, node, "fast", 300);
         net.advance(1);
         let backup = granted(net, fast).unwrap();
@@ -119,7 +119,7 @@ fn a_sequential_job_moves_to_a_faster_worker_once_that_wins_a_round() {
     from_both_nodes(|net, node| {
         submit(net, Plan::sequential(9));
         let slow = take(net, node, "slow", 100);
-        net.send_extended(1, claim("fast", 1, 0), idle(300));
+        net.send(1, idle("fast", 1, 0, 300));
         let waiting = wait_for_work(net, node, "fast", 300);
         net.advance(1);
         let late = granted(net, waiting).unwrap();
@@ -142,7 +142,7 @@ fn a_fit_with_assistants_gets_no_backup() {
         submit(net, Plan::sequential(9));
         let first = take(net, node, "slow", 100);
         finish(net, node, first, None).unwrap();
-        net.send_extended(1, claim("fast", 1, 0), idle(300));
+        net.send(1, idle("fast", 1, 0, 300));
         let waiting = wait_for_work(net, node, "fast", 300);
         net.advance(5);
         assert_eq!(granted(net, waiting), None);
@@ -217,7 +217,7 @@ fn a_lease_that_a_renewal_has_brought_gets_a_backup_if_other_units_are_finished(
     submit(&mut net, Plan { rounds: 1, units: 2, fold: true });
     let [quick, stalled] = ["a", "b"].map(|name| take(&mut net, 1, name, 100));
     finish(&mut net, 1, quick, None);
-    net.send_extended(2, claim("a", 0, 0), idle(100));
+    net.send(2, idle("a", 0, 0, 100));
     net.kill(1);
     assert!(!is_lost(&mut net, 2, "b", stalled));
     let waiting = wait_for_work(&mut net, 2, "a", 100);

@@ -2,13 +2,21 @@
 
 use super::{net::TestCluster, *};
 
+fn with_prefix(mut request: Request, prefix: PrefixRef) -> Request {
+    if let Request::Create(Create { prefix: field, .. }) | Request::Report(Report { prefix: field, .. }) =
+        &mut request
+    {
+        *field = Some(prefix);
+    }
+    request
+}
+
 fn send(net: &mut TestCluster, n: u8, request: Request, prefix: PrefixRef) -> Response {
-    let ticket = net.send_extended(n, request, Extension { prefix: Some(prefix), ..Extension::default() });
-    net.replies.remove(&ticket).expect("the response is immediate")
+    net.request(n, with_prefix(request, prefix))
 }
 
 fn create_table() -> Request {
-    Request::Create { body: Body::Dataset(sample_dataset(0)), name: Some("table".into()) }
+    Request::create(Body::Dataset(sample_dataset(0)), Some("table".into()))
 }
 
 fn assert_prefixes(net: &TestCluster, expected: &[&str]) {
@@ -37,8 +45,7 @@ fn both_sides_of_a_partition_keep_their_prefixes() {
     let mut net = TestCluster::new(3);
     net.partition(&[1]);
     for (n, prefix) in [(1, "a"), (2, "b")] {
-        let extension = Extension { prefix: Some(PrefixRef::New(prefix.into())), ..Extension::default() };
-        net.send_extended(n, create_table(), extension);
+        net.send(n, with_prefix(create_table(), PrefixRef::New(prefix.into())));
     }
     net.partition(&[]);
     net.advance(120);
@@ -51,7 +58,7 @@ fn a_result_under_the_prefix_of_an_earlier_generation_is_refused() {
     net.create(1, Body::Dataset(sample_dataset(0)));
     let body = prediction(Digest::of(b"model"), 2);
     let id = body.id();
-    send(&mut net, 1, Request::Create { body, name: None }, PrefixRef::New("current".into()));
+    send(&mut net, 1, Request::create(body, None), PrefixRef::New("current".into()));
     let slot = Slot { job: id, round: 0, piece: WorkUnit::Unit(0) };
     let result = success_report(Lease { slot, root: id, epoch: 1 });
     let stale = send(&mut net, 2, result.clone(), PrefixRef::Existing("earlier".into()));

@@ -73,7 +73,7 @@ fn a_drained_node_leaves_and_running_work_continues() {
     net.call(1, Node::leave);
     net.deliver_all();
     assert!(net.nodes[&1].is_removed());
-    let create = Request::Create { body: Body::Dataset(sample_dataset(99)), name: None };
+    let create = Request::create(Body::Dataset(sample_dataset(99)), None);
     assert_eq!(net.request(1, create), Response::Refused(Refusal::NoAnswer));
     net.kill(1);
     for root in datasets.into_iter().chain([content, training]) {
@@ -272,7 +272,7 @@ fn the_report_counts_missing_and_stale_replicas() {
 
     // Node 2 returns with all its replicas, but has missed a change to one of them.
     net.partition(&[2]);
-    net.request(1, Request::Create { body: Body::Dataset(sample_dataset(0)), name: Some("renamed".into()) });
+    net.request(1, Request::create(Body::Dataset(sample_dataset(0)), Some("renamed".into())));
     net.partition(&[]);
     assert!(!is_replicated(&net));
     net.advance(30);
@@ -288,7 +288,7 @@ fn a_pending_write_does_not_hide_an_existing_resource_from_the_report() {
     // Node 4 never responds, so both writes stay pending.
     net.handle(1, Event::Active(member(4, 1)));
     for n in [0, 1] {
-        net.send(1, Request::Create { body: Body::Dataset(sample_dataset(n)), name: Some("y".into()) });
+        net.send(1, Request::create(Body::Dataset(sample_dataset(n)), Some("y".into())));
     }
     assert_eq!(net.nodes[&1].pending_writes.len(), 2);
     assert_eq!(net.nodes[&1].replica_report().under_replicated, 1);

@@ -33,33 +33,27 @@ fn submit(net: &mut TestCluster, units: u32, priority: i32, declared: Requiremen
     let mut training = Training { priority, ..training(&[SINGLE_UNIT], net.tickets) };
     training.spec.prepare.units = units;
     let name = Some(Metadata::requirements_name(&JobRequirements::new(declared)));
-    let response = net.request(1, Request::Create { body: Body::Training(training), name });
+    let response = net.request(1, Request::create(Body::Training(training), name));
     let Response::Created { id, .. } = response else { panic!("{response:?}") };
     id
 }
 
-/// Returns the claim extension of a four-slot worker with 8 GiB.
-fn worker(labels: &[&str], free_memory: u64) -> Extension {
+/// Returns the terms of a four-slot worker with 8 GiB.
+fn worker(labels: &[&str], free_memory: u64) -> Claim {
     let labels = needs(labels, 1, 0).labels;
     let resources = WorkerResources { labels, slots: 4, memory: 8 * GIB, free_memory, ..Default::default() };
-    Extension { resources: Some(resources), ..Extension::default() }
+    Claim { resources, ..Claim::new("w", 1) }
 }
 
-fn claim_work(
-    net: &mut TestCluster,
-    node: u8,
-    name: &str,
-    slots: u32,
-    extension: Extension,
-) -> Vec<Assignment> {
-    let ticket = net.send_extended(node, claim(name, slots, 0), extension);
+fn claim_work(net: &mut TestCluster, node: u8, name: &str, slots: u32, terms: Claim) -> Vec<Assignment> {
+    let ticket = net.send(node, Request::Claim(Claim { worker: name.into(), slots, ..terms }));
     let Some(Response::Work(work)) = net.replies.remove(&ticket) else { panic!("no response") };
     work
 }
 
 /// Claims work and returns the trainings that it belongs to.
-fn claim_roots(net: &mut TestCluster, node: u8, name: &str, slots: u32, extension: Extension) -> Vec<Digest> {
-    claim_work(net, node, name, slots, extension).iter().map(|assignment| assignment.lease.root).collect()
+fn claim_roots(net: &mut TestCluster, node: u8, name: &str, slots: u32, terms: Claim) -> Vec<Digest> {
+    claim_work(net, node, name, slots, terms).iter().map(|assignment| assignment.lease.root).collect()
 }
 
 #[test]
@@ -67,25 +61,15 @@ fn a_job_goes_only_to_a_worker_with_its_labels() {
     from_both_nodes(|net, node| {
         let labeled = submit(net, 9, 5, needs(&["gpu"], 1, 0));
         let plain = submit(net, 2, 0, Requirements::default());
-        assert_eq!(claim_roots(net, node, "old", 1, Extension::default()), [plain]);
+        assert_eq!(claim_roots(net, node, "plain", 1, worker(&[], GIB)), [plain]);
         assert_eq!(claim_roots(net, node, "cpu", 4, worker(&["ssd"], GIB)), [plain]);
         assert_eq!(claim_roots(net, node, "cpu", 4, worker(&["ssd"], GIB)), []);
-        assert_eq!(claim_roots(net, node, "gpu", 1, worker(&["gpu", "ssd"], GIB)), [labeled]);
-        let classes: Vec<&JobClass> = net.extensions[&net.tickets].classes.values().collect();
+        let work = claim_work(net, node, "gpu", 1, worker(&["gpu", "ssd"], GIB));
+        let class = JobClass { requirements: needs(&["gpu"], 1, 0), priority: 5, ..JobClass::default() };
         assert_eq!(
-            classes,
-            [&JobClass { requirements: needs(&["gpu"], 1, 0), priority: 5, ..JobClass::default() }]
+            Vec::from_iter(work.iter().map(|unit| (unit.lease.root, &unit.class))),
+            [(labeled, &class)]
         );
-    });
-}
-
-#[test]
-fn a_large_job_is_kept_from_workers_of_an_earlier_version() {
-    from_both_nodes(|net, node| {
-        let large = submit(net, 9, 0, needs(&[], 1, GIB));
-        assert_eq!(claim_roots(net, node, "old", 1, Extension::default()), []);
-        let current = Extended::from_this_version(claim("custom", 1, 0)).extension;
-        assert_eq!(claim_roots(net, node, "custom", 1, current), [large]);
     });
 }
 
@@ -93,7 +77,7 @@ fn a_large_job_is_kept_from_workers_of_an_earlier_version() {
 fn a_waiting_claim_gets_the_first_job_that_it_can_run() {
     from_both_nodes(|net, node| {
         submit(net, 9, 0, needs(&["gpu"], 1, 0));
-        let ticket = net.send_extended(node, claim("w", 1, 30_000), worker(&[], GIB));
+        let ticket = net.send(node, Request::Claim(Claim { wait_ms: 30_000, ..worker(&[], GIB) }));
         assert!(!net.replies.contains_key(&ticket));
         let small = submit(net, 1, 0, needs(&[], 1, GIB));
         assert!(matches!(&net.replies[&ticket], Response::Work(work) if work[0].lease.root == small));
@@ -154,7 +138,7 @@ fn a_preempting_claim_gets_only_other_resources_of_sufficient_priority() {
         submit(net, 99, -1, Requirements::default());
         let preempt = |net: &mut _| {
             let preemption = Some(Preemption::new(0, vec![running]));
-            claim_roots(net, node, "a", 1, Extension { preemption, ..worker(&[], GIB) })
+            claim_roots(net, node, "a", 1, Claim { preemption, ..worker(&[], GIB) })
         };
         assert_eq!(preempt(net), []);
         let other = submit(net, 1, 0, Requirements::default());
@@ -169,9 +153,10 @@ fn every_node_lists_the_latest_resources_of_a_worker() {
     from_both_nodes(|net, node| {
         claim_work(net, 1, "a", 1, worker(&[], 8 * GIB));
         net.advance(1);
-        net.send_extended(2, Request::Renew { worker: "a".into(), leases: Vec::new() }, worker(&[], GIB));
-        net.request(node, Request::Workers);
-        assert_eq!(net.extensions[&net.tickets].workers["a"].0.free_memory, GIB);
+        let resources = Some(worker(&[], GIB).resources);
+        net.send(2, Request::Renew { worker: "a".into(), leases: Vec::new(), resources });
+        let Response::Workers(workers) = net.request(node, Request::Workers) else { panic!("no workers") };
+        assert_eq!(workers[0].resources.as_ref().unwrap().0.free_memory, GIB);
     });
 }
 
@@ -181,7 +166,7 @@ fn cancelling_or_deleting_loses_the_lease() {
         from_both_nodes(|net, node| {
             let id = submit(net, 1, 0, Requirements::default());
             let lease = claim_work(net, node, "a", 1, worker(&[], GIB))[0].lease;
-            let renew = || Request::Renew { worker: "a".into(), leases: vec![lease] };
+            let renew = || Request::Renew { worker: "a".into(), leases: vec![lease], resources: None };
             assert_eq!(net.request(node, renew()), Response::Lost(vec![]));
             net.request(node, stop(id));
             assert_eq!(net.request(node, renew()), Response::Lost(vec![lease]));
@@ -198,7 +183,7 @@ fn a_lease_is_not_lost_while_the_new_owner_waits_for_a_handover() {
     let owner = net.nodes.get_mut(&1).expect("it is alive");
     owner.close_job(lease.slot.job);
     owner.defer_ownership(id);
-    let renew = Request::Renew { worker: "a".into(), leases: vec![lease] };
+    let renew = Request::Renew { worker: "a".into(), leases: vec![lease], resources: None };
     assert_eq!(net.request(2, renew), Response::Lost(vec![]));
 }
 
@@ -211,7 +196,8 @@ fn a_running_unit_keeps_its_worker_when_the_owner_crashes() {
     net.kill(1);
     let repeated = claim_work(&mut net, 2, "b", 1, worker(&[], GIB))[0].lease;
     assert_eq!(repeated.slot, running.slot);
-    let renew = |worker: &str, lease| Request::Renew { worker: worker.into(), leases: vec![lease] };
+    let renew =
+        |worker: &str, lease| Request::Renew { worker: worker.into(), leases: vec![lease], resources: None };
     assert_eq!(net.request(2, renew("a", running)), Response::Lost(vec![]));
     assert_eq!(net.request(2, renew("b", repeated)), Response::Lost(vec![repeated]));
 }
@@ -223,11 +209,7 @@ fn every_replica_references_the_parts_of_a_large_result() {
         let lease = claim_work(net, node, "a", 1, worker(&[], GIB))[0].lease;
         let parts = vec![Digest::of(b"first"), Digest::of(b"second")];
         let outcome = WorkOutcome::State { state: Digest::of(b"list"), finished: true };
-        net.send_extended(
-            node,
-            report(lease, outcome),
-            Extension { parts: parts.clone(), ..Extension::default() },
-        );
+        net.send(node, Request::Report(Report { parts: parts.clone(), ..Report::new(lease, outcome) }));
         let references = |net: &TestCluster| {
             net.nodes.values().flat_map(|node| parts.iter().filter(|part| node.refers_to(part))).count()
         };
@@ -277,27 +259,19 @@ proptest! {
 
 /// Like [`submit`], for a training of `owner` with many work units.
 fn submit_as(net: &mut TestCluster, owner: &str, priority: i32, declared: Requirements) -> Digest {
-    let extension = Extension { owner: Some(owner.into()), ..Extension::default() };
     let mut training = Training { priority, ..training(&[SINGLE_UNIT], net.tickets) };
     training.spec.prepare.units = 99;
     let name = Some(Metadata::requirements_name(&JobRequirements::new(declared)));
-    let ticket = net.send_extended(1, Request::Create { body: Body::Training(training), name }, extension);
-    let response = net.replies.remove(&ticket);
-    let Some(Response::Created { id, .. }) = response else { panic!("{response:?}") };
+    let create = Create { owner: Some(owner.into()), ..Create::new(Body::Training(training), name) };
+    let response = net.request(1, Request::Create(create));
+    let Response::Created { id, .. } = response else { panic!("{response:?}") };
     id
 }
 
-/// Returns the claim extension of a worker that may run private jobs.
-fn isolating_worker() -> Extension {
-    let mut extension = worker(&[], GIB);
-    extension.resources.as_mut().unwrap().level = Some(crate::Feature::Isolation.level());
-    extension
-}
-
-/// Returns the claim extension of a worker on which `owner` is a second ahead.
-fn used_by(owner: &str) -> Extension {
+/// Returns the terms of a worker on which `owner` is a second ahead.
+fn used_by(owner: &str) -> Claim {
     let load = OwnerLoad { slots: 0, service: core::time::Duration::from_secs(1) };
-    Extension { loads: [(owner.into(), load)].into(), ..isolating_worker() }
+    Claim { loads: [(owner.into(), load)].into(), ..worker(&[], GIB) }
 }
 
 #[test]
@@ -306,14 +280,14 @@ fn more_jobs_and_a_higher_priority_give_an_owner_no_more_slots() {
         let many = [5, 5, 5, 9].map(|priority| submit_as(net, "a", priority, Requirements::default()));
         let single = submit_as(net, "b", 0, Requirements::default());
         for expected in [many[3], single, many[3], single] {
-            assert_eq!(claim_roots(net, node, "idle", 4, isolating_worker()), [expected]);
+            assert_eq!(claim_roots(net, node, "idle", 4, worker(&[], GIB)), [expected]);
         }
         for _ in 0..2 {
             assert_eq!(claim_roots(net, node, "used", 4, used_by("a")), [single]);
         }
         let mut terms = Preemption::new(i32::MIN, Vec::new());
         terms.served_owners.insert("a".into(), Some(10));
-        let busy = Extension { preemption: Some(terms), ..used_by("b") };
+        let busy = Claim { preemption: Some(terms), ..used_by("b") };
         assert_eq!(claim_roots(net, node, "busy", 1, busy), [single]);
         net.request(1, Request::Cancel { id: single });
         assert_eq!(claim_roots(net, node, "used", 4, used_by("a")), [many[3]; 4], "no slot stays idle");
@@ -321,13 +295,13 @@ fn more_jobs_and_a_higher_priority_give_an_owner_no_more_slots() {
 }
 
 #[test]
-fn a_small_job_with_a_feature_level_passes_a_reservation_of_memory() {
+fn a_small_private_job_passes_a_reservation_of_memory() {
     from_both_nodes(|net, node| {
         submit_as(net, "a", 0, needs(&[], 1, 8 * GIB));
         let small = submit_as(net, "a", 0, Requirements::default());
-        assert_eq!(claim_roots(net, node, "w", 1, isolating_worker()), [small]);
+        assert_eq!(claim_roots(net, node, "w", 1, worker(&[], GIB)), [small]);
         net.advance(2);
-        assert_eq!(claim_roots(net, node, "w", 1, isolating_worker()), [small]);
+        assert_eq!(claim_roots(net, node, "w", 1, worker(&[], GIB)), [small]);
     });
 }
 

@@ -24,7 +24,7 @@ fn blobs_are_kept_while_a_forwarded_write_references_them() {
     // The owner is unreachable, but its failure has not been detected yet.
     net.partitioned = [1].into();
     net.now += grace - SECOND;
-    let ticket = net.send(2, Request::Create { body: dataset, name: None });
+    let ticket = net.send(2, Request::create(dataset, None));
     net.now += SECOND + SECOND / 2;
     assert!(!discards(&mut net), "the write may fall back to this node");
     assert!(net.nodes[&2].refers_to(&Digest::of(&[0])), "a corrupt blob must be fetched again");
@@ -59,15 +59,15 @@ fn resource_recreated_during_tombstone_gc_has_one_owner() {
     let (id, _) = net.create(1, dataset_and_training().1);
     assert_eq!(net.request(1, Request::Delete { id, name: None }), Response::Done);
     while !net.holders(id).is_empty() {
-        if let Some((to, envelope, _)) = net.in_flight.pop_front() {
+        if let Some((to, envelope)) = net.in_flight.pop_front() {
             net.handle(to.number() as u8, Event::Letter(envelope));
         } else {
             net.now += SECOND / 4;
             (1..=3).for_each(|n| net.handle(n, Event::Tick));
         }
     }
-    let request = Request::Create { body: dataset_and_training().1, name: None };
-    net.handle(1, Event::Request { ticket: 99, request, time_ms: 0 });
+    let request = Request::create(dataset_and_training().1, None);
+    net.handle(1, Event::Request { ticket: 99, request, authority: Authority::Cluster, time_ms: 0 });
     // Node 1 holds the resource again before the others learn that it collected the tombstone.
     for (n, is_expected) in [
         (2, (|message| matches!(message, Message::Ask { .. })) as fn(&Message) -> bool),
@@ -76,12 +76,12 @@ fn resource_recreated_during_tombstone_gc_has_one_owner() {
         let at = net
             .in_flight
             .iter()
-            .position(|(to, envelope, _)| to.number() == n && is_expected(&envelope.message));
-        let (_, envelope, _) =
+            .position(|(to, envelope)| to.number() == n && is_expected(&envelope.message));
+        let (_, envelope) =
             at.and_then(|at| net.in_flight.remove(at)).expect("each node lists the other as a holder");
         net.handle(n as u8, Event::Letter(envelope));
     }
-    while let Some((to, envelope, _)) = net.in_flight.pop_front() {
+    while let Some((to, envelope)) = net.in_flight.pop_front() {
         net.handle(to.number() as u8, Event::Letter(envelope));
         assert!(net.owners(id).len() <= 1, "{:?} all act as the owner", net.owners(id));
     }
@@ -97,10 +97,14 @@ fn delayed_batch_does_not_restore_a_collected_resource() {
     let name = None;
     net.handle(
         1,
-        Event::Request { ticket: 99, request: Request::Create { body: dataset, name }, time_ms: 0 },
+        Event::Request {
+            ticket: 99,
+            request: Request::create(dataset, name),
+            authority: Authority::Cluster,
+            time_ms: 0,
+        },
     );
-    let is_copy =
-        |(_, envelope, _): &&(NodeId, Envelope, _)| matches!(envelope.message, Message::Copy { .. });
+    let is_copy = |(_, envelope): &&(NodeId, Envelope)| matches!(envelope.message, Message::Copy { .. });
     let copy = net.in_flight.iter().find(is_copy).cloned().expect("the peers receive replicas");
     net.deliver_all();
     let Some(Response::Created { id, .. }) = net.replies.remove(&99) else { panic!("it is not created") };
@@ -127,9 +131,8 @@ fn duplicate_delete_does_not_undo_a_recreation() {
     let dataset = dataset_and_training().0;
     let (id, _) = net.create(1, dataset.clone());
     let request = Request::Delete { id, name: None };
-    net.handle(2, Event::Request { ticket: 98, request, time_ms: 0 });
-    let is_request =
-        |(_, envelope, _): &&(NodeId, Envelope, _)| matches!(envelope.message, Message::Ask { .. });
+    net.handle(2, Event::Request { ticket: 98, request, authority: Authority::Cluster, time_ms: 0 });
+    let is_request = |(_, envelope): &&(NodeId, Envelope)| matches!(envelope.message, Message::Ask { .. });
     let requested = net.in_flight.iter().find(is_request).cloned().expect("the request goes to the owner");
     for _ in 0..2 {
         net.in_flight.push_back(requested.clone());
@@ -196,7 +199,7 @@ fn any_node_serves_any_request() {
         let find = Request::Find { kind: RecordKind::Dataset, text: "x".into() };
         assert_eq!(net.request(n, find), Response::Found(table));
         let list = Request::List { kind: RecordKind::Training, after: None, limit: 9, search: None };
-        let Response::Page { entries, next: None } = net.request(n, list) else { panic!("a page") };
+        let Response::Page { entries, next: None, .. } = net.request(n, list) else { panic!("a page") };
         assert_eq!(entries.iter().map(|entry| entry.id).collect::<Vec<_>>(), [id]);
         let unknown = Digest::of(b"nothing");
         assert_eq!(net.request(n, watch(unknown, 0)), Response::Refused(not_found("record", unknown)));
@@ -393,7 +396,7 @@ fn new_node_learns_of_inactive_members_despite_message_loss() {
         net.now += SECOND;
         [1, 2].into_iter().for_each(|n| net.handle(n, Event::Tick));
         let missing =
-            |(_, envelope, _): &(NodeId, Envelope, _)| matches!(envelope.message, Message::Missing { .. });
+            |(_, envelope): &(NodeId, Envelope)| matches!(envelope.message, Message::Missing { .. });
         assert!(!net.in_flight.iter().any(missing), "{:?}", net.in_flight);
         net.deliver_all();
     }
@@ -435,7 +438,7 @@ fn leases_move_with_the_ownership() {
     assert_eq!(net.owners(id), [2]);
     assert_eq!(net.request(1, claim("b", 1, 0)), Response::Work(vec![]), "the only work unit is leased");
     let lease = work[0].lease;
-    let renew = Request::Renew { worker: "a".into(), leases: vec![lease] };
+    let renew = Request::Renew { worker: "a".into(), leases: vec![lease], resources: None };
     assert_eq!(net.request(1, renew), Response::Lost(vec![]));
     assert_eq!(net.request(1, success_report(lease)), Response::Done);
     net.assert_converged(2);

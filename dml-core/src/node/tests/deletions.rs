@@ -10,7 +10,7 @@ fn table() -> Body {
 }
 
 fn upload(net: &mut TestCluster, at: u8, name: &str) {
-    let response = net.request(at, Request::Create { body: table(), name: Some(name.into()) });
+    let response = net.request(at, Request::create(table(), Some(name.into())));
     assert!(matches!(response, Response::Created { .. }), "{response:?}");
 }
 
@@ -125,7 +125,8 @@ fn a_list_says_when_it_may_be_incomplete() {
         (holder, RecordKind::Dataset, false),
     ] {
         let ticket = net.send(at, Request::List { kind, after: None, limit: 9, search: None });
-        assert_eq!(net.extensions[&ticket].is_incomplete, expected, "{kind:?} at {at}");
+        let Response::Page { is_incomplete, .. } = net.replies[&ticket] else { panic!("not a page") };
+        assert_eq!(is_incomplete, expected, "{kind:?} at {at}");
     }
     // An unreachable dataset does not stop the streams.
     assert!(net.nodes[&small].may_lack_resources() && !net.nodes[&small].may_lack_segments());

@@ -22,8 +22,7 @@ fn claim_waits_for_work_until_its_timeout() {
     assert_eq!((effects, fixture.node.deadline(fixture.now)), (vec![], Some(fixture.now + 5 * SECOND)));
     let (gone, _) = fixture.send(claim("b", 2, 5000));
     fixture.handle(Event::Gone(gone));
-    let responses =
-        fixture.responses(Request::Create { body: Body::Training(training(&[SINGLE_UNIT], 0)), name: None });
+    let responses = fixture.responses(Request::create(Body::Training(training(&[SINGLE_UNIT], 0)), None));
     let [(to, Response::Work(work)), (_, Response::Created { new: true, .. })] = responses.as_slice() else {
         panic!("{responses:?}")
     };
@@ -31,9 +30,9 @@ fn claim_waits_for_work_until_its_timeout() {
     assert_eq!(work[0].lease_ms, 20_000);
     let (second, _) = fixture.send(claim("a", 1, u64::MAX));
     assert_eq!(fixture.node.deadline(fixture.now), Some(fixture.now + 20 * SECOND), "the lease of the first");
-    fixture.request(Request::Renew { worker: "w".into(), leases: vec![work[0].lease] });
+    fixture.request(Request::Renew { worker: "w".into(), leases: vec![work[0].lease], resources: None });
     fixture.now += 15 * SECOND;
-    fixture.request(Request::Renew { worker: "w".into(), leases: vec![work[0].lease] });
+    fixture.request(Request::Renew { worker: "w".into(), leases: vec![work[0].lease], resources: None });
     fixture.now += 15 * SECOND;
     let none = Effect::Reply(second, Response::Work(Vec::new()));
     assert_eq!(fixture.handle(Event::Tick), [none], "no claim waits longer than the settings allow");
@@ -143,7 +142,7 @@ fn only_stale_or_invalid_reports_are_refused() {
     assert_eq!(fixture.job(spec.model_id(id, 0)).progress.round, 1);
     assert_eq!(fixture.refusal(success_report(leases[1])), stale(leases[1].slot), "a round that is over");
     assert_eq!(
-        fixture.request(Request::Renew { worker: "w".into(), leases: leases.clone() }),
+        fixture.request(Request::Renew { worker: "w".into(), leases: leases.clone(), resources: None }),
         Some(Response::Lost(leases))
     );
 }
@@ -155,7 +154,7 @@ fn expired_lease_goes_to_a_waiting_claim() {
     let (ticket, _) = fixture.send(claim("b", 1, 30_000));
     fixture.now += 10 * SECOND;
     assert_eq!(
-        fixture.request(Request::Renew { worker: "w".into(), leases: vec![lease] }),
+        fixture.request(Request::Renew { worker: "w".into(), leases: vec![lease], resources: None }),
         Some(Response::Lost(vec![]))
     );
     fixture.now += 20 * SECOND;
@@ -165,13 +164,13 @@ fn expired_lease_goes_to_a_waiting_claim() {
     assert_eq!((*to, work[0].lease.slot), (ticket, lease.slot));
     assert!(work[0].lease.epoch > lease.epoch);
     assert_eq!(
-        fixture.request(Request::Renew { worker: "w".into(), leases: vec![lease] }),
+        fixture.request(Request::Renew { worker: "w".into(), leases: vec![lease], resources: None }),
         Some(Response::Lost(vec![lease]))
     );
     // The first worker's result is still accepted, and finishes the job.
     assert_eq!(fixture.request(success_report(lease)), Some(Response::Done));
     assert_eq!(
-        fixture.request(Request::Renew { worker: "w".into(), leases: vec![work[0].lease] }),
+        fixture.request(Request::Renew { worker: "w".into(), leases: vec![work[0].lease], resources: None }),
         Some(Response::Lost(vec![work[0].lease]))
     );
 }
@@ -218,7 +217,7 @@ fn released_unit_is_paused_for_at_most_one_lease() {
     for (pause_ms, rest) in [(0, 0), (3000, 3), (u64::MAX, 20)] {
         let lease = fixture.claim(1)[0].lease;
         let (ticket, _) = fixture.send(claim("b", 1, 25_000));
-        let back = Request::Report { lease, outcome: WorkOutcome::Released { pause_ms } };
+        let back = Request::report(lease, WorkOutcome::Released { pause_ms });
         let (_, mut effects) = fixture.send(back);
         if rest > 0 {
             assert_eq!(fixture.node.deadline(fixture.now), Some(fixture.now + rest * SECOND));
@@ -258,6 +257,7 @@ fn leaving_worker_releases_its_leases_and_claims() {
         age_ms: 0,
         address: None,
         health,
+        resources: Some((Claim::new(name, 4).resources, 0)),
     };
     assert_eq!(workers, [seen("b", 1, Health::Active), seen("w", 0, Health::Left)]);
 }
@@ -272,7 +272,7 @@ fn renewal_keeps_a_worker_listed() {
     };
     fixture.now += 15 * SECOND;
     assert_eq!(seen(&mut fixture), [(1, 15_000)]);
-    fixture.request(Request::Renew { worker: "w".into(), leases: vec![lease] });
+    fixture.request(Request::Renew { worker: "w".into(), leases: vec![lease], resources: None });
     fixture.now += SECOND;
     assert_eq!(seen(&mut fixture), [(1, 1000)]);
     fixture.now += Settings::default().forget_worker;
@@ -312,7 +312,7 @@ fn a_failed_preparation_leaves_nothing_to_do() {
     assert_eq!(fixture.claim(9), []);
     let rest = vec![work[0].lease, work[2].lease, work[3].lease];
     assert_eq!(
-        fixture.request(Request::Renew { worker: "w".into(), leases: rest.clone() }),
+        fixture.request(Request::Renew { worker: "w".into(), leases: rest.clone(), resources: None }),
         Some(Response::Lost(rest))
     );
     // Nothing depends on the dataset any more.
@@ -339,7 +339,7 @@ fn jobs_alternate_by_priority_then_locality() {
     let [near, far] = [1, 0].map(|dataset| make(&mut fixture, dataset, 0));
     let next = |fixture: &mut TestNode| {
         let have = vec![Digest::MIN, sample_dataset(1).id()];
-        let claim = Claim { worker: "w".into(), slots: 4, capacity: 4, have, wait_ms: 0, address: None };
+        let claim = Claim { have, ..Claim::new("w", 4) };
         match fixture.request(Request::Claim(claim)) {
             Some(Response::Work(work)) => work.iter().map(|w| w.lease.slot.job).collect::<Vec<_>>(),
             other => panic!("{other:?}"),
@@ -358,15 +358,22 @@ fn thousands_of_jobs_go_to_as_many_claims() {
     let jobs = 2000;
     for seed in 0..jobs {
         let body = Body::Training(training(&[SINGLE_UNIT], seed));
-        let event =
-            Event::Request { ticket: 0, request: Request::Create { body, name: None }, time_ms: seed };
+        let event = Event::Request {
+            ticket: 0,
+            request: Request::create(body, None),
+            authority: Authority::Cluster,
+            time_ms: seed,
+        };
         fixture.node.handle(fixture.now, event);
     }
     fixture.node.handle(fixture.now, Event::Persisted(u64::MAX - 1));
     let mut given = 0;
     for ticket in 1..=jobs + 200 {
         let request = claim("w", 1, 30_000);
-        let effects = fixture.node.handle(fixture.now, Event::Request { ticket, request, time_ms: 0 });
+        let effects = fixture.node.handle(
+            fixture.now,
+            Event::Request { ticket, request, authority: Authority::Cluster, time_ms: 0 },
+        );
         given += effects
             .iter()
             .filter(|e| matches!(e, Effect::Reply(_, Response::Work(w)) if w.len() == 1))
@@ -394,18 +401,18 @@ proptest! {
             let spec = training(&plans[..1 + which % 2], 0).spec;
             let lease = leases.get(which % leases.len().max(1)).copied();
             let request = match (what, lease) {
-                (0, _) => Request::Create { body: Body::Dataset(sample_dataset(0)), name: Some(format!("{which}")) },
-                (1, _) => Request::Create { body: Body::Training(training(&plans[..1 + which % 2], 0)), name: None },
+                (0, _) => Request::create(Body::Dataset(sample_dataset(0)), Some(format!("{which}"))),
+                (1, _) => Request::create(Body::Training(training(&plans[..1 + which % 2], 0)), None),
                 (2, _) => {
                     let model = fixture.node.catalog.job(&spec.model_id(spec.id(), 0)).and_then(Job::result);
-                    Request::Create { body: prediction(model.unwrap_or(Digest::MIN), 2), name: None }
+                    Request::create(prediction(model.unwrap_or(Digest::MIN), 2), None)
                 }
                 (3, _) if which < 3 => Request::Cancel { id: spec.id() },
                 (4, _) if which < 3 => Request::Delete {
                     id: if which == 2 { sample_dataset(0).id() } else { spec.id() },
                     name: None,
                 },
-                (5, Some(lease)) => Request::Renew { worker: "w".into(), leases: vec![lease] },
+                (5, Some(lease)) => Request::Renew { worker: "w".into(), leases: vec![lease], resources: None },
                 (6, Some(lease)) => report(lease, WorkOutcome::Released { pause_ms: 1000 * which as u64 }),
                 (7, Some(lease)) if which == 0 => report(lease, WorkOutcome::Failed("no".into())),
                 (8, _) if which == 0 => Request::Leave { worker: "w".into(), dead: false },

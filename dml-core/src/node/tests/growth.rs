@@ -2,13 +2,13 @@
 
 use super::{net::*, *};
 use crate::{
-    Effort, FeatureLevel, Recipe,
+    Effort, Recipe,
     digest_summary::resource_digest,
     record::{Metadata, Names},
 };
 
 fn named(table: u8, name: &str) -> Request {
-    Request::Create { body: Body::Dataset(sample_dataset(table)), name: Some(name.into()) }
+    Request::create(Body::Dataset(sample_dataset(table)), Some(name.into()))
 }
 
 fn find(net: &mut TestCluster, kind: RecordKind, text: &str) -> Option<Digest> {
@@ -26,7 +26,8 @@ fn uncompressed(net: &TestCluster) -> Vec<usize> {
 
 /// Sends a request, applies its writes to `disk`, and returns the work that it assigns.
 fn write(node: &mut Node, disk: &mut BTreeMap<Digest, Record>, request: Request) -> Option<Assignment> {
-    let mut effects = node.handle(SECOND, Event::Request { ticket: 1, request, time_ms: 1 });
+    let mut effects =
+        node.handle(SECOND, Event::Request { ticket: 1, request, authority: Authority::Cluster, time_ms: 1 });
     effects.extend(node.handle(SECOND, Event::Persisted(node.write_seq)));
     let mut assigned = None;
     for effect in effects {
@@ -68,7 +69,7 @@ fn archived_jobs_equal_those_on_disk_also_after_a_restart() {
         let mut node = TestNode::new().node;
         let mut disk = BTreeMap::new();
         write(&mut node, &mut disk, named(0, "table"));
-        write(&mut node, &mut disk, Request::Create { body, name: None });
+        write(&mut node, &mut disk, Request::create(body, None));
         while let Some(unit) = write(&mut node, &mut disk, claim("w", 1, 0)) {
             let failure = report(unit.lease, WorkOutcome::Failed("bad input".into()));
             let outcome = if unit.spec.role == failing { failure } else { success_report(unit.lease) };
@@ -105,7 +106,7 @@ fn scans_and_lookups_decode_no_archive() {
         net.advance(15);
     }
     assert_eq!(find(&mut net, RecordKind::Training, "x"), Some(ids[0]));
-    assert_eq!(net.extensions[&net.tickets].bearers, ids[..16]);
+    assert_eq!(net.request(2, Request::Bearers { name: "x".into() }), Response::Bearers(ids[..16].into()));
     assert_eq!(net.nodes[&1].catalog.find(RecordKind::Training, "x", None).len(), 16);
     let model = ids[0].child("fit/0/0");
     assert_eq!(find(&mut net, RecordKind::Model, "x/tree"), Some(model));
@@ -134,17 +135,13 @@ fn a_name_stays_with_its_resource_however_many_follow() {
 }
 
 #[test]
-fn edits_and_metadata_are_compacted_once_all_nodes_can() {
+fn edits_and_metadata_are_compacted() {
     let mut net = TestCluster::new(2);
     net.request(1, named(0, "table"));
     for day in 0..=40_usize {
         net.now += Duration::from_millis(1);
         let edit = format!(r#"{{"sequence":{day},"change":{{"tags":{{"day":"{day}"}}}}}}"#);
-        let marks = if day == 0 { 0 } else { 3 };
-        assert_eq!(names(&net, 2).0.len(), 3 + marks + 2 * day);
         for name in [Metadata::edit_name(&edit), Metadata::notes_name(&[day])] {
-            let peer = net.nodes.get_mut(&1).unwrap().peers.get_mut(&NodeId::new(2)).unwrap();
-            peer.level = Some(if day < 40 { FeatureLevel::UNSTATED } else { FeatureLevel::CURRENT });
             net.request(1, named(0, &name));
         }
     }
@@ -164,7 +161,7 @@ fn removed_names_are_forgotten_only_when_no_write_can_be_missing() {
     let id = body.id();
     let restore = |net: &mut TestCluster, names: Names| {
         let restored = vec![Record { names, ..Record::new(body.clone()) }];
-        net.send_extended(1, named(0, ""), Extension { restored, ..Extension::default() });
+        net.send(1, Request::Create(Create { restored, ..Create::new(body.clone(), Some(String::new())) }));
     };
     let mut history = Names([(String::new(), 1), ("always".into(), 1)].into());
     for day in 2000..4100 {

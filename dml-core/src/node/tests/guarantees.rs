@@ -1,7 +1,7 @@
-//! Tests of acknowledgements and names under lost messages, slow disks and nodes of earlier versions.
+//! Tests of acknowledgements and names under lost messages and slow disks.
 
 use super::{net::*, *};
-use crate::{FeatureLevel, JobRequirements, Requirements, Value, WorkerResources, record::Metadata};
+use crate::{Value, record::Metadata};
 
 fn table(n: u8) -> Body {
     Body::Dataset(sample_dataset(n))
@@ -16,7 +16,7 @@ fn find(kind: RecordKind, text: &str) -> Request {
 }
 
 fn edit(body: Body) -> Request {
-    Request::Create { body, name: Some(Metadata::edit_name("approved")) }
+    Request::create(body, Some(Metadata::edit_name("approved")))
 }
 
 fn is_unreachable(response: &Response, expected: Digest) -> bool {
@@ -32,7 +32,7 @@ fn later_progress_does_not_acknowledge_a_lost_change() {
         net.create(1, body.clone());
         let Response::Work(work) = net.request(1, claim("w", 1, 0)) else { panic!("no work") };
         let request = match change {
-            "name" => Request::Create { body, name: Some("second".into()) },
+            "name" => Request::create(body, Some("second".into())),
             "edit" => edit(body),
             _ => edit(Body::Job(Job::new(work[0].spec.clone()))),
         };
@@ -77,8 +77,8 @@ fn a_write_that_times_out_names_the_silent_node() {
     net.loses = |letter| letter.to.number() == 3;
     let ticket = net.send(1, edit(table(0)));
     net.advance(60);
-    assert_eq!(net.replies[&ticket], Response::Refused(Refusal::TooFewCopies { copies: 2, wanted: 3 }));
-    assert_eq!(net.extensions[&ticket].lagging, [NodeId::new(3)]);
+    let refusal = Refusal::TooFewCopies { copies: 2, wanted: 3, lagging: vec![NodeId::new(3)] };
+    assert_eq!(net.replies[&ticket], Response::Refused(refusal));
 }
 
 #[test]
@@ -152,7 +152,7 @@ fn a_deleted_or_renamed_resource_does_not_block_its_former_name() {
         let (mut net, _, other) = reused_name();
         let (kept, _) = net.create(other, table(6));
         let (id, _) = net.create(5, table(5));
-        net.request(5, Request::Create { body: table(5), name: Some("y".into()) });
+        net.request(5, Request::create(table(5), Some("y".into())));
         net.request(5, Request::Delete { id, name });
         net.partition(&net.holders(id));
         assert_eq!(net.request(other, find(RecordKind::Dataset, "x")), Response::Found(kept));
@@ -182,29 +182,6 @@ fn slow_disks_are_excused_only_while_they_are_a_minority() {
         assert_eq!(net.create(1, table(n)).1, replicas, "step {n}");
     }
     net.assert_converged(3);
-}
-
-#[test]
-fn a_job_and_its_replicas_go_only_to_nodes_with_its_level() {
-    let mut net = TestCluster::new(3);
-    net.create(1, table(0));
-    for n in [1, 2] {
-        net.nodes.get_mut(&n).unwrap().peers.get_mut(&NodeId::new(3)).unwrap().level =
-            Some(FeatureLevel::UNSTATED);
-    }
-    let requirements =
-        JobRequirements::new(Requirements { level: Some(FeatureLevel::CURRENT), ..Requirements::default() });
-    let body = Body::Training(training(&[SINGLE_UNIT], 0));
-    net.request(
-        1,
-        Request::Create { body: body.clone(), name: Some(Metadata::requirements_name(&requirements)) },
-    );
-    assert_eq!(net.holders(body.id()), [1, 2]);
-    for (level, units) in [(None, 0), (Some(FeatureLevel::CURRENT), 1)] {
-        let resources = Some(WorkerResources { slots: 1, level, ..WorkerResources::default() });
-        let ticket = net.send_extended(1, claim("w", 1, 0), Extension { resources, ..Extension::default() });
-        assert!(matches!(&net.replies[&ticket], Response::Work(work) if work.len() == units), "{level:?}");
-    }
 }
 
 #[test]

@@ -1,20 +1,23 @@
 //! Tests of private resources across nodes, partitions and restarts.
 
 use super::{net::*, *};
-use crate::{FeatureLevel, Revocation, WorkerResources, ledger::Actor, record::Metadata};
+use crate::{
+    Revocation,
+    ledger::Actor,
+    record::Metadata,
+    retention::{Marks, RecordChange},
+};
 
-fn ask(net: &mut TestCluster, n: u8, owner: &str, request: Request) -> Response {
-    let extension = Extension {
-        owner: matches!(request, Request::Create { .. }).then(|| owner.into()),
-        user: Some(Actor::new(owner, "", false)),
-        ..Extension::default()
-    };
-    let ticket = net.send_extended(n, request, extension);
+fn ask(net: &mut TestCluster, n: u8, owner: &str, mut request: Request) -> Response {
+    if let Request::Create(create) = &mut request {
+        create.owner.get_or_insert_with(|| owner.into());
+    }
+    let ticket = net.send_as(n, Authority::User(Actor::new(owner, "", false)), request);
     net.replies.remove(&ticket).expect("the response is immediate")
 }
 
 fn create(net: &mut TestCluster, n: u8, owner: &str, body: Body) -> Digest {
-    let response = ask(net, n, owner, Request::Create { body, name: Some("x".into()) });
+    let response = ask(net, n, owner, Request::create(body, Some("x".into())));
     let Response::Created { id, new: true, .. } = response else { panic!("not created: {response:?}") };
     id
 }
@@ -27,13 +30,16 @@ fn find(text: &str) -> Request {
     Request::Find { kind: RecordKind::Dataset, text: text.into() }
 }
 
+fn denied(denial: Denial, what: &str, text: impl ToString) -> Response {
+    Response::Refused(Refusal::Denied { denial, what: what.into(), text: text.to_string() })
+}
+
+fn retain(id: Digest) -> Request {
+    Request::Retain { id, change: RecordChange::Mark(Marks::default()) }
+}
+
 fn share(net: &mut TestCluster, n: u8, reader: &str, is_granted: bool) -> Response {
-    ask(
-        net,
-        n,
-        "hr",
-        Request::Create { body: table(0), name: Some(Metadata::share_name(reader, is_granted)) },
-    )
+    ask(net, n, "hr", Request::create(table(0), Some(Metadata::share_name(reader, is_granted))))
 }
 
 #[test]
@@ -48,13 +54,15 @@ fn every_node_separates_owners_and_one_holder_suffices() {
             assert_eq!(ask(&mut net, n, owner, find("x")), Response::Found(id));
         }
         for text in ["hr:x".into(), hr.to_string(), hr.short()] {
-            assert_eq!(ask(&mut net, n, "sales", find(&text)), Response::Refused(not_found("dataset", text)));
+            assert_eq!(ask(&mut net, n, "sales", find(&text)), denied(Denial::Hidden, "dataset", text));
         }
-        for request in [watch(hr, 0), Request::Delete { id: hr, name: None }, Request::Leases { id: hr }] {
-            assert_eq!(ask(&mut net, n, "sales", request), Response::Refused(not_found("record", hr)));
+        for request in
+            [watch(hr, 0), Request::Delete { id: hr, name: None }, Request::Leases { id: hr }, retain(hr)]
+        {
+            assert_eq!(ask(&mut net, n, "sales", request), denied(Denial::Hidden, "record", hr));
         }
         let list = Request::List { kind: RecordKind::Dataset, after: None, limit: 2, search: None };
-        let Response::Page { entries, next: None } = ask(&mut net, n, "sales", list) else {
+        let Response::Page { entries, next: None, .. } = ask(&mut net, n, "sales", list) else {
             panic!("not one page")
         };
         assert_eq!(Vec::from_iter(entries.iter().map(|entry| entry.id)), [common, sales]);
@@ -84,7 +92,7 @@ fn readers_merge_and_never_get_an_outdated_name() {
     net.partition(&[]);
     net.advance(120);
     net.assert_converged(3);
-    let hidden = Response::Refused(not_found("dataset", "hr:x"));
+    let hidden = denied(Denial::Hidden, "dataset", "hr:x");
     assert_eq!(ask(&mut net, 2, "sales", find("hr:x")), hidden);
     assert_eq!(ask(&mut net, 2, "ops", find("hr:x")), Response::Found(id));
     create(&mut net, 1, "hr", table(1));
@@ -97,19 +105,51 @@ fn readers_merge_and_never_get_an_outdated_name() {
 }
 
 #[test]
-fn a_private_prediction_needs_a_current_worker_and_keeps_its_results() {
+fn a_reader_changes_nothing() {
+    let mut net = TestCluster::new(3);
+    let id = create(&mut net, 1, "hr", table(0));
+    share(&mut net, 1, "sales", true);
+    let rename = Create { owner: Some("hr".into()), ..Create::new(table(0), Some("y".into())) };
+    for n in 1..=3 {
+        for request in [Request::Create(rename.clone()), Request::Delete { id, name: None }, retain(id)] {
+            assert_eq!(ask(&mut net, n, "sales", request), denied(Denial::ReadOnly, "record", id));
+        }
+    }
+}
+
+#[test]
+fn the_bearers_of_a_private_name_are_hidden_from_others() {
+    let mut net = TestCluster::new(2);
+    net.create(1, table(0));
+    let [first, second] = [0, 1].map(|seed| {
+        net.advance(1);
+        create(&mut net, 1, "hr", Body::Training(training(&[SINGLE_UNIT], seed)))
+    });
+    for (owner, expected) in [("hr", vec![second, first]), ("sales", Vec::new())] {
+        assert_eq!(
+            ask(&mut net, 2, owner, Request::Bearers { name: "hr:x".into() }),
+            Response::Bearers(expected)
+        );
+    }
+}
+
+#[test]
+fn a_request_without_an_authority_is_unreadable() {
+    let call = serde_json::from_str::<Call>(r#"{"authority":"cluster","request":"workers"}"#);
+    assert_eq!(call.unwrap(), Call::of_cluster(Request::Workers));
+    assert!(serde_json::from_str::<Call>(r#"{"request":"workers"}"#).is_err());
+    assert!(
+        serde_json::from_str::<Message>(r#"{"ask":{"ticket":1,"request":"workers","time_ms":0}}"#).is_err()
+    );
+}
+
+#[test]
+fn a_private_prediction_keeps_its_results() {
     let mut net = TestCluster::new(3);
     net.create(1, table(0));
     let id = create(&mut net, 1, "hr", prediction(Digest::of(b"model"), 20));
-    for (level, units) in [(None, 0), (Some(FeatureLevel::CURRENT), 1)] {
-        let resources = Some(WorkerResources { slots: 1, level, ..WorkerResources::default() });
-        let ticket = net.send_extended(1, claim("w", 1, 0), Extension { resources, ..Extension::default() });
-        let Some(Response::Work(work)) = net.replies.remove(&ticket) else { panic!("no work") };
-        assert_eq!(work.len(), units);
-        for assignment in work {
-            assert_eq!(net.request(1, success_report(assignment.lease)), Response::Done);
-        }
-    }
+    let Response::Work(work) = net.request(1, claim("w", 1, 0)) else { panic!("no work") };
+    assert_eq!(net.request(1, success_report(work[0].lease)), Response::Done);
     net.assert_converged(3);
     let record = net.nodes[&3].record(&id).unwrap();
     assert_eq!(record.job().unwrap().progress.units.len(), 1);

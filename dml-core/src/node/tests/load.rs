@@ -14,14 +14,22 @@ fn lease_of(response: Response) -> Lease {
 fn finish_unit(net: &mut TestCluster) -> Lease {
     let lease = lease_of(net.request(1, claim("w", 1, 0)));
     net.tickets += 1;
-    net.handle(1, Event::Request { ticket: net.tickets, request: success_report(lease), time_ms: 0 });
+    net.handle(
+        1,
+        Event::Request {
+            ticket: net.tickets,
+            request: success_report(lease),
+            authority: Authority::Cluster,
+            time_ms: 0,
+        },
+    );
     lease
 }
 
 /// Returns the finished units of a job in each replication batch that is in flight.
 fn units_in_flight(net: &TestCluster, job: Digest) -> Vec<Vec<u32>> {
     let mut batches = Vec::new();
-    for (_, envelope, _) in &net.in_flight {
+    for (_, envelope) in &net.in_flight {
         let Message::Copy { families, .. } = &envelope.message else { continue };
         let records = families.iter().flat_map(|resource| &resource.records).filter(|(id, _)| *id == job);
         batches.extend(
@@ -72,7 +80,7 @@ fn a_named_prediction_takes_replicated_units_as_a_patch() {
     let (job, _) = net.create(1, prediction(Digest::MIN, LARGE.units));
     net.advance(3);
     finish_unit(&mut net);
-    let (_, batch, _) = net.in_flight.pop_back().unwrap();
+    let (_, batch) = net.in_flight.pop_back().unwrap();
     let effects = net.nodes.get_mut(&2).unwrap().handle(net.now, Event::Letter(batch));
     let [Effect::Persist { records, .. }] = &effects[..] else { panic!("not one write: {effects:?}") };
     assert!(matches!(records[..], [(key, Some(_))] if key != job), "{records:?}");
@@ -106,7 +114,7 @@ fn a_stalling_node_keeps_a_live_lease_and_reassigns_a_dead_one() {
         fixture.now += 60 * SECOND;
         fixture.node.on_stall(fixture.now, 54 * SECOND);
         reassigned.push(fixture.claim(2).iter().map(|work| work.lease.slot).collect::<Vec<_>>());
-        let renewal = Request::Renew { worker: "live".into(), leases: vec![live] };
+        let renewal = Request::Renew { worker: "live".into(), leases: vec![live], resources: None };
         assert_eq!(fixture.request(renewal), Some(Response::Lost(Vec::new())));
     }
     assert_eq!(reassigned, [vec![], vec![], vec![], vec![dead.slot]]);
@@ -122,7 +130,7 @@ fn a_result_survives_an_owner_that_drops_all_requests() {
     net.advance(3);
     let lease = lease_of(net.request(2, claim("w", 1, 0)));
     net.loses = |envelope| matches!(envelope.message, Message::Ask { .. });
-    let renewal = net.send(2, Request::Renew { worker: "w".into(), leases: vec![lease] });
+    let renewal = net.send(2, Request::Renew { worker: "w".into(), leases: vec![lease], resources: None });
     let report = net.send(2, success_report(lease));
     net.advance(25);
     assert_eq!(net.replies[&renewal], Response::Lost(Vec::new()));
@@ -147,12 +155,7 @@ fn dropped_grants_fail_no_job_unless_the_worker_may_have_crashed() {
         net.advance(3);
         for _ in 0..MAX_LOST_LEASES {
             for (incarnation, seconds) in incarnations.into_iter().zip([delay, 20 - delay]) {
-                let resources = Some(crate::WorkerResources { slots: 1, ..Default::default() });
-                net.send_extended(
-                    1,
-                    claim("w", 1, 0),
-                    Extension { incarnation, resources, ..Extension::default() },
-                );
+                net.send(1, Request::Claim(Claim { incarnation, ..Claim::new("w", 1) }));
                 net.advance(seconds);
             }
         }
@@ -171,7 +174,7 @@ fn shortly_after_congestion_only_a_renewed_lease_can_be_lost() {
         fixture.now += seconds * SECOND;
         let lease = fixture.claim(1)[0].lease;
         if is_renewed {
-            fixture.request(Request::Renew { worker: "w".into(), leases: vec![lease] });
+            fixture.request(Request::Renew { worker: "w".into(), leases: vec![lease], resources: None });
         }
         fixture.now += 21 * SECOND;
         let next = fixture.claim(1).remove(0);
@@ -190,7 +193,7 @@ fn lasting_congestion_keeps_a_rarely_renewed_lease_and_reassigns_a_dead_one() {
         fixture.now += 50 * SECOND;
         fixture.node.on_congestion(fixture.now, 50 * SECOND);
         reassigned.push(fixture.claim(2).iter().map(|work| work.lease.slot).collect::<Vec<_>>());
-        fixture.request(Request::Renew { worker: "live".into(), leases: vec![live] });
+        fixture.request(Request::Renew { worker: "live".into(), leases: vec![live], resources: None });
     }
     assert_eq!(reassigned, [vec![], vec![], vec![dead.slot], vec![]]);
 }
@@ -203,12 +206,7 @@ fn a_stall_does_not_hide_whether_a_worker_has_restarted() {
         net.create(1, prediction(Digest::MIN, 1));
         net.advance(3);
         for incarnation in incarnations.map(Some) {
-            let resources = Some(crate::WorkerResources { slots: 1, ..Default::default() });
-            net.send_extended(
-                1,
-                claim("w", 1, 0),
-                Extension { incarnation, resources, ..Extension::default() },
-            );
+            net.send(1, Request::Claim(Claim { incarnation, ..Claim::new("w", 1) }));
             net.advance(6);
         }
         net.now += 30 * SECOND;

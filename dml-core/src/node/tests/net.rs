@@ -8,10 +8,8 @@ use super::*;
 pub(super) struct TestCluster {
     pub(super) nodes: BTreeMap<u8, Node>,
     pub(super) now: Duration,
-    pub(super) in_flight: VecDeque<(NodeId, Envelope, Extension)>,
+    pub(super) in_flight: VecDeque<(NodeId, Envelope)>,
     pub(super) replies: BTreeMap<Ticket, Response>,
-    /// The extensions of the replies.
-    pub(super) extensions: BTreeMap<Ticket, Extension>,
     pub(super) tickets: Ticket,
     /// The nodes on the other side of the partition.
     pub(super) partitioned: BTreeSet<u8>,
@@ -39,7 +37,6 @@ impl TestCluster {
             now: SECOND,
             in_flight: VecDeque::new(),
             replies: BTreeMap::new(),
-            extensions: BTreeMap::new(),
             tickets: 0,
             partitioned: BTreeSet::new(),
             loses: |_| false,
@@ -75,20 +72,17 @@ impl TestCluster {
         self.deliver_all();
     }
 
-    pub(super) fn handle(&mut self, n: u8, event: impl Into<Extended<Event>>) {
-        let mut events = VecDeque::from([event.into()]);
+    pub(super) fn handle(&mut self, n: u8, event: Event) {
+        let mut events = VecDeque::from([event]);
         while let Some(event) = events.pop_front() {
             let node = self.nodes.get_mut(&n).expect("the entry exists");
-            node.ingest_extended(self.now, event);
-            for Extended { value: effect, extension } in node.act_extended() {
+            node.ingest(self.now, event);
+            for effect in node.act() {
                 match effect {
-                    Effect::Persist { write, .. } => events.push_back(Event::Persisted(write).into()),
-                    Effect::Reply(ticket, response) => {
-                        self.replies.insert(ticket, response);
-                        self.extensions.insert(ticket, extension);
-                    }
-                    Effect::Send { to, letter } => self.in_flight.push_back((to, letter, extension)),
-                    Effect::Remember(_) => drop(self.saved_names.insert(n, extension.names)),
+                    Effect::Persist { write, .. } => events.push_back(Event::Persisted(write)),
+                    Effect::Reply(ticket, response) => drop(self.replies.insert(ticket, response)),
+                    Effect::Send { to, letter } => self.in_flight.push_back((to, letter)),
+                    Effect::Remember(remembered) => drop(self.saved_names.insert(n, remembered.names)),
                     Effect::Discard(_) => {}
                 }
             }
@@ -98,14 +92,14 @@ impl TestCluster {
     /// Delivers messages until none are left.
     pub(super) fn deliver_all(&mut self) {
         for _ in 0..100_000 {
-            let Some((to, letter, extension)) = self.in_flight.pop_front() else { return };
+            let Some((to, letter)) = self.in_flight.pop_front() else { return };
             let from = letter.from.number() as u8;
             let to = to.number() as u8;
             if self.nodes.contains_key(&to)
                 && !(self.loses)(&letter)
                 && self.partitioned.contains(&from) == self.partitioned.contains(&to)
             {
-                self.handle(to, Extended::new(Event::Letter(letter), extension));
+                self.handle(to, Event::Letter(letter));
             }
         }
         panic!("message delivery does not terminate");
@@ -122,14 +116,14 @@ impl TestCluster {
     }
 
     pub(super) fn send(&mut self, n: u8, request: Request) -> Ticket {
-        self.send_extended(n, request, Extension::default())
+        self.send_as(n, Authority::Cluster, request)
     }
 
-    pub(super) fn send_extended(&mut self, n: u8, request: Request, extension: Extension) -> Ticket {
+    pub(super) fn send_as(&mut self, n: u8, authority: Authority, request: Request) -> Ticket {
         self.tickets += 1;
         let ticket = self.tickets;
-        let event = Event::Request { ticket, request, time_ms: self.now.as_millis() as u64 };
-        self.handle(n, Extended::new(event, extension));
+        let event = Event::Request { ticket, request, authority, time_ms: self.now.as_millis() as u64 };
+        self.handle(n, event);
         self.deliver_all();
         ticket
     }
@@ -140,7 +134,7 @@ impl TestCluster {
     }
 
     pub(super) fn create(&mut self, n: u8, body: Body) -> (Digest, u32) {
-        let response = self.request(n, Request::Create { body, name: Some("x".into()) });
+        let response = self.request(n, Request::create(body, Some("x".into())));
         let Response::Created { id, replicas, .. } = response else { panic!("not created: {response:?}") };
         (id, replicas)
     }

@@ -8,7 +8,7 @@ fn responses_wait_for_durability() {
     let id = sample_dataset(0).id();
     // Repeating a plain name would count as another creation.
     let notes = crate::record::Metadata::notes_name(&[1]);
-    let create = || Request::Create { body: body.clone(), name: Some(notes.clone()) };
+    let create = || Request::create(body.clone(), Some(notes.clone()));
     let creation = ("!@created=db-000000000001.100000001".into(), 0x1_0000_0001);
     let names = crate::record::Names([(notes.clone(), 1000), ("".into(), 1000), creation].into());
     let record = Record { names, ..Record::new(body.clone()) };
@@ -28,7 +28,7 @@ fn a_training_and_its_first_jobs_are_one_write() {
     let mut fixture = TestNode::new();
     let training = training(&[SINGLE_UNIT], 0);
     let requested = Training { stops: 3, ..training.clone() };
-    let create = || Request::Create { body: Body::Training(requested.clone()), name: None };
+    let create = || Request::create(Body::Training(requested.clone()), None);
     assert_eq!(fixture.refusal(create()), not_found("dataset", sample_dataset(0).id()));
     fixture.create(Body::Dataset(sample_dataset(0)), "t");
     let (_, effects) = fixture.send(create());
@@ -54,17 +54,17 @@ fn create_ignores_progress_and_checks_dependencies() {
     let predict = fixture.create(Body::Job(job.clone()), "p");
     assert_eq!(fixture.job(predict), &Job::new(job.spec));
     let Body::Job(job) = prediction(Digest::of(b"nothing"), 1) else { panic!("it is a job") };
-    let create = Request::Create { body: Body::Job(job.clone()), name: None };
+    let create = Request::create(Body::Job(job.clone()), None);
     assert_eq!(fixture.refusal(create), not_found("model", Digest::of(b"nothing")));
     let orphan = Job::new(JobSpec { parent: Some(Digest::MIN), ..job.spec });
-    let create = Request::Create { body: Body::Job(orphan), name: None };
+    let create = Request::create(Body::Job(orphan), None);
     assert_eq!(fixture.refusal(create), not_found("training", Digest::MIN));
 }
 
 #[test]
 fn names_are_optional_and_limited_in_size() {
     let mut fixture = TestNode::new();
-    let create = |name: Option<String>| Request::Create { body: Body::Dataset(sample_dataset(0)), name };
+    let create = |name: Option<String>| Request::create(Body::Dataset(sample_dataset(0)), name);
     fixture.request(create(None));
     assert_eq!(
         fixture.node.record(&sample_dataset(0).id()).expect("the entry exists").names.created_ms(),
@@ -130,7 +130,7 @@ fn pagination_lists_each_entry_once_despite_equal_timestamps() {
     let mut after = None;
     loop {
         let list = Request::List { kind: RecordKind::Dataset, after, limit: 3, search: None };
-        let Some(Response::Page { entries, next }) = fixture.request(list) else { panic!("a page") };
+        let Some(Response::Page { entries, next, .. }) = fixture.request(list) else { panic!("a page") };
         seen.extend(entries.iter().map(|entry| entry.id));
         after = next;
         // Deleting the cursor's entry between pages does not break pagination.
@@ -162,7 +162,7 @@ fn lists_are_searched_by_name() {
     let mut list = |kind, text: &str, after, limit| {
         let search = Some(text.into());
         match fixture.request(Request::List { kind, after, limit, search }) {
-            Some(Response::Page { entries, next }) => {
+            Some(Response::Page { entries, next, .. }) => {
                 (entries.iter().map(|entry| entry.id).collect::<Vec<_>>(), next)
             }
             other => panic!("no page: {other:?}"),
@@ -197,7 +197,7 @@ fn models_are_paginated_across_trainings() {
         let mut after = None;
         loop {
             let list = Request::List { kind: RecordKind::Model, after, limit, search: None };
-            let Some(Response::Page { entries, next }) = fixture.request(list) else { panic!("a page") };
+            let Some(Response::Page { entries, next, .. }) = fixture.request(list) else { panic!("a page") };
             assert!(entries.len() <= limit);
             seen.extend(entries.iter().map(|entry| entry.id));
             after = next;
@@ -304,7 +304,7 @@ fn deleted_training_loses_its_jobs_and_can_be_recreated() {
         not_found("record", Digest::MIN)
     );
     assert_eq!(
-        fixture.request(Request::Renew { worker: "w".into(), leases: vec![lease] }),
+        fixture.request(Request::Renew { worker: "w".into(), leases: vec![lease], resources: None }),
         Some(Response::Lost(vec![lease]))
     );
     assert_eq!(fixture.refusal(success_report(lease)), not_found("job", lease.slot.job));
@@ -384,7 +384,7 @@ fn cancelled_training_resumes_when_resubmitted() {
     assert_eq!(fixture.request(Request::Cancel { id }), Some(Response::Done));
     assert_eq!(fixture.claim(1), []);
     assert_eq!(
-        fixture.request(Request::Renew { worker: "w".into(), leases: vec![lease] }),
+        fixture.request(Request::Renew { worker: "w".into(), leases: vec![lease], resources: None }),
         Some(Response::Lost(vec![lease]))
     );
     // A late result is accepted, but schedules no further work.

@@ -37,8 +37,18 @@ fn batch_is_not_acknowledged_to_a_restarted_sender() {
         let message = Message::Copy { batch: 1, families };
         let from = NodeId::new(1);
         let to = NodeId::new(2);
-        let letter =
-            Envelope { v: 1, from, generation: 1, to, life: 1, floor: 0, settled: 0, trace: None, message };
+        let letter = Envelope {
+            v: 1,
+            from,
+            generation: 1,
+            to,
+            life: 1,
+            floor: 0,
+            settled: 0,
+            trace: None,
+            is_congested: false,
+            message,
+        };
         let effects = node.handle(SECOND, Event::Letter(letter));
         let write = effects.iter().find_map(|effect| match effect {
             Effect::Persist { write, .. } => Some(*write),
@@ -66,13 +76,31 @@ fn receiver_of_a_new_training_waits_for_the_handover() {
     let message = Message::Copy { batch: 1, families: bodies.map(family).into() };
     let from = NodeId::new(1);
     let to = NodeId::new(2);
-    let letter =
-        Envelope { v: 1, from, generation: 1, to, life: 1, floor: 0, settled: 0, trace: None, message };
+    let letter = Envelope {
+        v: 1,
+        from,
+        generation: 1,
+        to,
+        life: 1,
+        floor: 0,
+        settled: 0,
+        trace: None,
+        is_congested: false,
+        message,
+    };
     node.handle(SECOND, Event::Letter(letter));
     let mut work_at = |now| {
         node.handle(now, Event::Tick);
         node.handle(now, Event::Persisted(node.write_seq));
-        let effects = node.handle(now, Event::Request { ticket: 1, request: claim("w", 1, 0), time_ms: 0 });
+        let effects = node.handle(
+            now,
+            Event::Request {
+                ticket: 1,
+                request: claim("w", 1, 0),
+                authority: Authority::Cluster,
+                time_ms: 0,
+            },
+        );
         effects
             .iter()
             .any(|effect| matches!(effect, Effect::Reply(_, Response::Work(work)) if !work.is_empty()))
@@ -94,8 +122,18 @@ fn unreadable_and_oversized_records_are_rejected() {
         let from = NodeId::new(1);
         let to = NodeId::new(2);
         let message = Message::Copy { batch: 1, families };
-        let letter =
-            Envelope { v: 1, from, generation: 1, to, life: 1, floor: 0, settled: 0, trace: None, message };
+        let letter = Envelope {
+            v: 1,
+            from,
+            generation: 1,
+            to,
+            life: 1,
+            floor: 0,
+            settled: 0,
+            trace: None,
+            is_congested: false,
+            message,
+        };
         let effects = node.handle(SECOND, Event::Letter(letter));
         let refused = Message::Copied { batch: 1, refused: alloc::vec![root] };
         assert!(
@@ -103,8 +141,9 @@ fn unreadable_and_oversized_records_are_rejected() {
         );
         assert_eq!(node.record(&root), None);
     }
-    let request = Request::Create { body: endless, name: None };
-    let effects = node.handle(SECOND, Event::Request { ticket: 1, request, time_ms: 0 });
+    let request = Request::create(endless, None);
+    let effects =
+        node.handle(SECOND, Event::Request { ticket: 1, request, authority: Authority::Cluster, time_ms: 0 });
     assert!(effects.contains(&Effect::Reply(1, Response::Refused(Refusal::TooManyUnits))));
 }
 
@@ -115,7 +154,7 @@ fn write_counts_a_replica_placed_by_another_node() {
         let mut net = TestCluster::new(4);
         // The node is dead, but its failure has not been detected yet.
         net.nodes.remove(&victim);
-        let create = Request::Create { body: dataset_and_training().0, name: Some("x".into()) };
+        let create = Request::create(dataset_and_training().0, Some("x".into()));
         let ticket = net.send(4, create);
         waited += u32::from(!net.replies.contains_key(&ticket));
         // The owner is not the node with the pending write, and places the missing replica elsewhere.
@@ -145,7 +184,7 @@ fn write_does_not_wait_for_a_holder_with_a_full_disk() {
         let full = *net.holders(id).last().expect("there are three");
         net.handle(full, Event::Full(true));
         net.deliver_all();
-        let named = net.request(1, Request::Create { body, name: Some("other".into()) });
+        let named = net.request(1, Request::create(body, Some("other".into())));
         assert!(matches!(named, Response::Created { replicas, .. } if replicas == copies), "{named:?}");
         assert_eq!(net.holders(id).len(), usize::from(count), "another node takes it, if there is one");
         assert_eq!(net.request(1, Request::Delete { id, name: None }), Response::Done);
@@ -155,9 +194,9 @@ fn write_does_not_wait_for_a_holder_with_a_full_disk() {
 #[test]
 fn lost_large_batch_is_resent_well_before_its_deadline() {
     let mut net = TestCluster::new(2);
-    let request = Request::Create { body: dataset_of_size(64 << 20), name: None };
-    net.handle(1, Event::Request { ticket: 99, request, time_ms: 0 });
-    net.in_flight.retain(|(_, letter, _)| !matches!(letter.message, Message::Copy { .. }));
+    let request = Request::create(dataset_of_size(64 << 20), None);
+    net.handle(1, Event::Request { ticket: 99, request, authority: Authority::Cluster, time_ms: 0 });
+    net.in_flight.retain(|(_, letter)| !matches!(letter.message, Message::Copy { .. }));
     net.deliver_all();
     assert_eq!(net.replies.get(&99), None);
     net.advance(5);
@@ -170,11 +209,12 @@ fn write_below_quorum_fails_but_is_kept() {
     // Node 2 is considered active but receives no messages.
     net.partitioned = [2].into();
     let (dataset, _) = dataset_and_training();
-    let ticket = net.send(1, Request::Create { body: dataset.clone(), name: None });
+    let ticket = net.send(1, Request::create(dataset.clone(), None));
     net.advance(29);
     assert_eq!(net.replies.get(&ticket), None, "other nodes are tried for a while");
     net.advance(2);
-    let refused = Response::Refused(Refusal::TooFewCopies { copies: 1, wanted: 2 });
+    let refused =
+        Response::Refused(Refusal::TooFewCopies { copies: 1, wanted: 2, lagging: vec![NodeId::new(2)] });
     assert_eq!(net.replies.remove(&ticket), Some(refused));
     net.partitioned = BTreeSet::new();
     net.advance(11);
@@ -186,7 +226,7 @@ fn write_below_quorum_fails_but_is_kept() {
 fn avoided_node_is_used_if_there_is_no_other() {
     let mut net = TestCluster::new(2);
     net.partitioned = [2].into();
-    net.send(1, Request::Create { body: dataset_and_training().0, name: None });
+    net.send(1, Request::create(dataset_and_training().0, None));
     net.advance(11);
     net.partitioned = BTreeSet::new();
     assert_eq!(
@@ -215,7 +255,7 @@ fn jobs_are_replicated_with_their_training() {
 fn replication_continues_after_a_smaller_write_quorum() {
     let mut net = TestCluster::with(Settings { write_copies: Some(1), ..Settings::default() }, 3);
     net.partitioned = [2, 3].into();
-    let ticket = net.send(1, Request::Create { body: dataset_and_training().0, name: None });
+    let ticket = net.send(1, Request::create(dataset_and_training().0, None));
     let Some(Response::Created { replicas: 1, .. }) = net.replies.remove(&ticket) else {
         panic!("one replica is enough: {:?}", net.replies)
     };
@@ -227,7 +267,7 @@ fn replication_continues_after_a_smaller_write_quorum() {
 #[test]
 fn replication_timeout_grows_with_dataset_size() {
     let mut net = TestCluster::new(2);
-    let request = Request::Create { body: dataset_of_size(1 << 30), name: None };
+    let request = Request::create(dataset_of_size(1 << 30), None);
     assert_eq!(request.wait_ms(), 3 * 256_000, "three attempts at 4 MiB/s");
     // The blobs are still in transit to the other node.
     net.partitioned = [2].into();
@@ -261,7 +301,12 @@ fn write_does_not_wait_for_a_replication_backlog() {
     let mut sent: Vec<Vec<Digest>> = Vec::new();
     for event in [
         Event::Tick,
-        Event::Request { ticket: 99, request: Request::Create { body: small, name: None }, time_ms: 0 },
+        Event::Request {
+            ticket: 99,
+            request: Request::create(small, None),
+            authority: Authority::Cluster,
+            time_ms: 0,
+        },
     ] {
         for effect in node.handle(now + SECOND, event) {
             if let Effect::Send { to, letter: Envelope { message: Message::Copy { families, .. }, .. } } =
@@ -314,16 +359,15 @@ fn full_node_is_skipped_and_catches_up_when_space_is_freed() {
 #[test]
 fn pending_write_is_redirected_when_the_disk_fills() {
     let mut net = TestCluster::new(2);
-    let request = Request::Create { body: dataset_and_training().0, name: None };
+    let request = Request::create(dataset_and_training().0, None);
     // The local write never completes.
-    let effects = net
-        .nodes
-        .get_mut(&1)
-        .expect("the entry exists")
-        .handle(net.now, Event::Request { ticket: 99, request: request.clone(), time_ms: 0 });
+    let effects = net.nodes.get_mut(&1).expect("the entry exists").handle(
+        net.now,
+        Event::Request { ticket: 99, request: request.clone(), authority: Authority::Cluster, time_ms: 0 },
+    );
     for effect in effects {
         if let Effect::Send { to, letter } = effect {
-            net.in_flight.push_back((to, letter, Extension::default()));
+            net.in_flight.push_back((to, letter));
         }
     }
     net.deliver_all();
@@ -366,12 +410,20 @@ fn large_transfer_does_not_block_other_replication() {
     net.partitioned = [2].into();
     // A client that gets no prompt response retries.
     for _ in 0..2 {
-        net.send(1, Request::Create { body: Body::Dataset(large.clone()), name: None });
+        net.send(1, Request::create(Body::Dataset(large.clone()), None));
     }
     let Response::Work(work) = net.request(1, claim("w", 1, 0)) else { panic!("work") };
-    net.handle(1, Event::Request { ticket: 99, request: success_report(work[0].lease), time_ms: 0 });
+    net.handle(
+        1,
+        Event::Request {
+            ticket: 99,
+            request: success_report(work[0].lease),
+            authority: Authority::Cluster,
+            time_ms: 0,
+        },
+    );
     let replicates = |letter: &Envelope| matches!(&letter.message, Message::Copy { families, .. } if families.iter().any(|family| family.root == id));
-    assert!(net.in_flight.iter().any(|(_, letter, _)| replicates(letter)), "{:?}", net.in_flight);
+    assert!(net.in_flight.iter().any(|(_, letter)| replicates(letter)), "{:?}", net.in_flight);
 }
 
 /// Runs a training to its end on node 1, and reads it there while its last result is in flight to the other nodes.
@@ -384,8 +436,19 @@ fn read_unreplicated_outcome(net: &mut TestCluster) -> (Digest, Ticket) {
     while net.nodes[&1].is_unfinished(id) {
         net.deliver_all();
         let Response::Work(work) = net.request(1, claim("w", 1, 0)) else { panic!("there is work") };
-        net.handle(1, Event::Request { ticket: 999, request: success_report(work[0].lease), time_ms: 0 });
-        net.handle(1, Event::Request { ticket, request: watch(id, 0), time_ms: 0 });
+        net.handle(
+            1,
+            Event::Request {
+                ticket: 999,
+                request: success_report(work[0].lease),
+                authority: Authority::Cluster,
+                time_ms: 0,
+            },
+        );
+        net.handle(
+            1,
+            Event::Request { ticket, request: watch(id, 0), authority: Authority::Cluster, time_ms: 0 },
+        );
         let is_answered = net.replies.remove(&ticket).is_some();
         assert_eq!(is_answered, net.nodes[&1].is_unfinished(id), "only the outcome waits for replication");
     }
@@ -397,7 +460,7 @@ fn outcome_is_shown_once_every_holder_has_it() {
     let mut net = TestCluster::new(3);
     let (id, ticket) = read_unreplicated_outcome(&mut net);
     while !net.replies.contains_key(&ticket) {
-        let (to, envelope, _) = net.in_flight.pop_front().expect("the acknowledgements release the response");
+        let (to, envelope) = net.in_flight.pop_front().expect("the acknowledgements release the response");
         net.handle(to.number() as u8, Event::Letter(envelope));
     }
     assert!(net.nodes.values().all(|node| !node.is_unfinished(id)));

@@ -26,20 +26,17 @@ fn table(n: u8) -> Body {
     Body::Dataset(sample_dataset(n))
 }
 
-/// Creates a resource through a node, as an earlier version does if there is no actor.
+/// Creates a resource through a node. Without an actor, it has no marks.
 fn create(net: &mut TestCluster, at: u8, body: Body, name: &str, actor: Option<&Actor>) -> Digest {
     let id = body.id();
-    let retention = actor.map(|actor| RecordChange::Mark(Marks::created_by(actor)));
-    let request = Request::Create { body, name: Some(name.into()) };
-    let ticket = net.send_extended(at, request, Extension { retention, ..Extension::default() });
+    let marks = actor.map(Marks::created_by);
+    let ticket = net.send(at, Request::Create(Create { marks, ..Create::new(body, Some(name.into())) }));
     assert!(matches!(net.replies[&ticket], Response::Created { .. }));
     id
 }
 
 fn apply(net: &mut TestCluster, (id, change): (Digest, RecordChange)) -> bool {
-    let request = change.request(id);
-    let ticket = net.send_extended(1, request.value, request.extension);
-    net.replies[&ticket] == Response::Done
+    net.request(1, Request::Retain { id, change }) == Response::Done
 }
 
 /// Plans on the first node. The runs of `w` that started before 5,000 have expired.
@@ -80,13 +77,9 @@ fn a_use_an_edit_or_a_restore_stops_a_planned_removal() {
     let outdated = plan(&net, &Policy::Cleanup);
     assert_eq!(outdated.len(), 3);
     assert!(apply(&mut net, (ids[0], RecordChange::Mark(Marks::used_by(&user("hr"))))));
-    net.request(2, Request::Create { body: table(1), name: Some(Metadata::edit_name("tag")) });
+    net.request(2, Request::create(table(1), Some(Metadata::edit_name("tag"))));
     let restored = vec![net.nodes[&1].record(&ids[2]).unwrap().clone()];
-    net.send_extended(
-        1,
-        Request::Create { body: table(2), name: None },
-        Extension { restored, ..Extension::default() },
-    );
+    net.send(1, Request::Create(Create { restored, ..Create::new(table(2), None) }));
     assert!(!outdated.into_iter().any(|removal| apply(&mut net, removal)));
     assert!(plan(&net, &Policy::Cleanup).is_empty());
 }
@@ -166,8 +159,6 @@ fn marks_are_golden_and_their_tombstones_last_only_a_minute() {
         net.request(1, Request::Delete { id: deleted, name: None });
         let id = create(&mut net, 1, table(0), "a", Some(&run("w", 7)));
         let removal = plan(&net, &Policy::Cleanup).remove(0);
-        // A node that drops the extension removes nothing.
-        net.request(1, removal.1.clone().request(id).value);
         let live = net.nodes[&1].record(&id).unwrap().names.clone();
         assert!(apply(&mut net, removal));
         let dead = &net.nodes[&1].record(&id).unwrap().names;
@@ -202,14 +193,13 @@ fn resolves(net: &mut TestCluster, name: &str, body: &Body) -> bool {
 
 /// Marks a resource, as a training, a study, a prediction, a task or a registration does with its inputs.
 fn mark_used(net: &mut TestCluster, at: u8, body: Body) {
-    let request = RecordChange::Mark(Marks::used_by(&user("hr"))).request(body.id());
-    let ticket = net.send_extended(at, request.value, request.extension);
-    assert_eq!(net.replies[&ticket], Response::Done);
+    let change = RecordChange::Mark(Marks::used_by(&user("hr")));
+    assert_eq!(net.request(at, Request::Retain { id: body.id(), change }), Response::Done);
 }
 
 fn edit(net: &mut TestCluster, at: u8, body: Body) {
     let name = Some(Metadata::edit_name(&format!("tag {at}")));
-    assert_eq!(net.request(at, Request::Create { body, name }), Response::Done);
+    assert_eq!(net.request(at, Request::create(body, name)), Response::Done);
 }
 
 fn add_name(net: &mut TestCluster, at: u8, body: Body) {
@@ -270,9 +260,9 @@ fn a_use_that_the_plan_has_observed_does_not_undo_the_removal() {
 #[test]
 fn a_use_is_durable_before_it_is_acknowledged_in_a_partition() {
     let mut node = partitioned_table().nodes.remove(&3).unwrap();
-    let request = RecordChange::Mark(Marks::used_by(&user("hr"))).request(table(0).id());
-    let event = Event::Request { ticket: 9, request: request.value, time_ms: 0 };
-    node.ingest_extended(node.now, Extended::new(event, request.extension));
+    let request =
+        Request::Retain { id: table(0).id(), change: RecordChange::Mark(Marks::used_by(&user("hr"))) };
+    node.ingest(node.now, Event::Request { ticket: 9, request, authority: Authority::Cluster, time_ms: 0 });
     let done = Effect::Reply(9, Response::Done);
     assert!(!node.act().contains(&done));
     assert!(node.handle(node.now, Event::Persisted(node.write_seq)).contains(&done));
@@ -422,9 +412,8 @@ fn two_prunes_that_meet_yield_to_a_use_that_neither_has_observed() {
         net.partition(&[2]);
         net.advance(20);
         assert!(net.nodes[&1].catalog.body(&id).is_some());
-        let request = net.nodes[&2].summarize(id).unwrap().removal().request(id);
-        let ticket = net.send_extended(2, request.value, request.extension);
-        assert_eq!(net.replies[&ticket], Response::Done);
+        let change = net.nodes[&2].summarize(id).unwrap().removal();
+        assert_eq!(net.request(2, Request::Retain { id, change }), Response::Done);
 
         net.partition(&[3]);
         if is_used {

@@ -21,9 +21,7 @@ fn start_recipe(seed: u64, recipe: &Recipe) -> (TestCluster, Digest) {
 }
 
 fn next_unit(net: &mut TestCluster, node: u8) -> Option<Assignment> {
-    let claim = Extended::from_this_version(claim("w", 1, 0));
-    let ticket = net.send_extended(node, claim.value, claim.extension);
-    let Some(Response::Work(mut work)) = net.replies.remove(&ticket) else { panic!("no work") };
+    let Response::Work(mut work) = net.request(node, claim("w", 1, 0)) else { panic!("no work") };
     work.pop()
 }
 
@@ -35,9 +33,10 @@ fn finish(net: &mut TestCluster, node: u8, unit: &Assignment, failing: &str) -> 
         WorkUnit::Unit(_) => WorkOutcome::Partial(digest),
         WorkUnit::Fold => WorkOutcome::State { state: digest, finished: true },
     };
-    let extension = Extension { variant: unit.spec.variant(), ..Extension::default() };
-    let ticket = net.send_extended(node, report(unit.lease, outcome), extension);
-    net.replies.remove(&ticket).unwrap()
+    net.request(
+        node,
+        Request::Report(Report { variant: unit.spec.variant(), ..Report::new(unit.lease, outcome) }),
+    )
 }
 
 fn run(net: &mut TestCluster, node: u8, failing: &str) -> usize {

@@ -4,14 +4,15 @@ use super::{
     net::{TestCluster, member},
     *,
 };
-use crate::stream::{Segment, list_request};
+use crate::stream::Segment;
 
 fn segment(retention_ms: i64) -> Body {
     Body::Dataset(Segment::new("hr:log".into(), retention_ms, Vec::new()).record())
 }
 
 fn count(net: &mut TestCluster, at: u8, stream: Option<&str>) -> usize {
-    let Response::Page { entries, .. } = net.request(at, list_request(stream, None)) else { panic!() };
+    let list = Request::ListSegments { stream: stream.map(Into::into), after: None, limit: 9 };
+    let Response::Page { entries, .. } = net.request(at, list) else { panic!() };
     entries.len()
 }
 
@@ -40,6 +41,16 @@ fn a_segment_is_listed_only_by_its_stream_and_leaves_no_tombstone_while_a_member
         net.advance(40);
         assert!(net.holders(id).is_empty(), "{nodes} nodes");
     }
+}
+
+#[test]
+fn no_user_lists_segments() {
+    let mut net = TestCluster::new(2);
+    net.create(1, segment(1));
+    assert_eq!(count(&mut net, 2, None), 1);
+    let list = Request::ListSegments { stream: None, after: None, limit: 9 };
+    let ticket = net.send_as(2, Authority::User(crate::ledger::Actor::new("hr", "", false)), list);
+    assert!(matches!(&net.replies[&ticket], Response::Page { entries, .. } if entries.is_empty()));
 }
 
 #[test]

@@ -20,9 +20,7 @@ fn tpe_study(trials: u32, window: u32) -> Body {
 
 /// Sends the claim of a large worker, which waits for up to `wait_ms`.
 fn send_claim(net: &mut TestCluster, node: u8, wait_ms: u64) -> Ticket {
-    let level = Some(crate::level::FeatureLevel::CURRENT);
-    let resources = Some(WorkerResources { slots: 64, level, ..WorkerResources::default() });
-    net.send_extended(node, claim("w", 64, wait_ms), Extension { resources, ..Extension::default() })
+    net.send(node, Request::Claim(Claim { wait_ms, ..Claim::new("w", 64) }))
 }
 
 fn granted(net: &mut TestCluster, ticket: Ticket) -> Vec<Assignment> {
@@ -103,14 +101,16 @@ fn an_adopted_trial_gets_no_backup_before_the_trials_that_it_needs() {
     let (mut net, first) = start(1, tpe_study(13, 12));
     finish(&mut net, &first[1..]);
     let resources = WorkerResources { slots: 1, speed: Some(100), ..WorkerResources::default() };
-    let resources = WorkerResources { level: Some(crate::level::FeatureLevel::CURRENT), ..resources };
-    let idle = Extension { resources: Some(resources), takes_backups: true, ..Extension::default() };
-    let ticket = net.send_extended(1, claim("idle", 1, 20_000), idle);
+    let idle = Claim { resources, wait_ms: 20_000, takes_backups: true, ..Claim::new("idle", 1) };
+    let ticket = net.send(1, Request::Claim(idle));
 
     // Another owner had the result of trial 0, and granted trial 12.
     let slot = crate::lease::Slot { piece: WorkUnit::Unit(12), ..first[0].lease.slot };
     let leases = vec![Lease { slot, epoch: u64::MAX, ..first[0].lease }];
-    assert_eq!(net.request(1, Request::Renew { worker: "other".into(), leases }), Response::Lost(vec![]));
+    assert_eq!(
+        net.request(1, Request::Renew { worker: "other".into(), leases, resources: None }),
+        Response::Lost(vec![])
+    );
     net.advance(4);
     assert!(!net.replies.contains_key(&ticket));
 

@@ -1,7 +1,6 @@
-//! Compatibility of messages and records across versions. `wire.ndjson` has a sample of each variant.
+//! The encodings of messages and records. `wire.ndjson` has a sample of each variant.
 //!
-//! Lines may be added but never changed. A new field must have a default, and must be omitted while it has
-//! that value.
+//! Records are stored, so their lines never change. A change of another line needs a new version of the protocol.
 
 use super::*;
 

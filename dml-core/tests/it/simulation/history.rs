@@ -11,7 +11,7 @@ use std::{
 use dml_core::{
     Body, Digest, Merge, Node, Record,
     lease::{Lease, Slot, WorkUnit},
-    node::{Assignment, Effect, Event, Refusal, Request, Response, Ticket, WorkOutcome},
+    node::{Assignment, Effect, Event, Refusal, Report, Request, Response, Ticket, WorkOutcome},
 };
 
 /// A lease whose grant was observed.
@@ -78,10 +78,10 @@ impl NodeHistory {
             Request::Claim(claim) => {
                 self.claims.insert(*ticket, claim.worker.clone());
             }
-            Request::Report { lease, outcome: WorkOutcome::Released { .. } } => {
+            Request::Report(Report { lease, outcome: WorkOutcome::Released { .. }, .. }) => {
                 self.held.retain(|slot, held| (*slot, held.epoch) != (lease.slot, lease.epoch));
             }
-            Request::Report { lease, .. } => {
+            Request::Report(Report { lease, .. }) => {
                 if self.held.get(&lease.slot).is_some_and(|held| held.until > now)
                     || is_current(node, &lease.slot)
                 {
@@ -112,7 +112,7 @@ impl NodeHistory {
                 work.iter().for_each(|assignment| self.check_grant(node, now, &worker, assignment));
             }
             (
-                Event::Request { request: Request::Renew { worker, leases }, .. },
+                Event::Request { request: Request::Renew { worker, leases, .. }, .. },
                 Effect::Reply(_, Response::Lost(lost)),
             ) => {
                 for lease in leases {

@@ -54,7 +54,7 @@ impl Client {
         let body = self.resources[resource].body.clone();
         let name = world.rng.one_in(2).then(|| format!("resource-{resource}"));
         self.resources[resource].pending =
-            Some(world.deliver_request(Requester::Client(resource), Request::Create { body, name }));
+            Some(world.deliver_request(Requester::Client(resource), Request::create(body, name)));
     }
 
     /// Creates missing resources and watches existing ones.

@@ -9,7 +9,9 @@ use std::{
 use dml_core::{
     Digest, Member, Node, NodeId, Record,
     lease::WorkUnit,
-    node::{Assignment, Claim, Effect, Event, Request, Response, Settings, Ticket, WorkOutcome},
+    node::{
+        Assignment, Authority, Claim, Effect, Event, Report, Request, Response, Settings, Ticket, WorkOutcome,
+    },
     rng,
 };
 
@@ -264,7 +266,12 @@ impl World {
         self.tickets += 1;
         let ticket = self.tickets;
         self.outstanding.insert(ticket, (requester, self.now));
-        self.handle(Event::Request { ticket, request, time_ms: self.now.as_millis() as u64 });
+        self.handle(Event::Request {
+            ticket,
+            request,
+            authority: Authority::Cluster,
+            time_ms: self.now.as_millis() as u64,
+        });
         ticket
     }
 
@@ -275,10 +282,10 @@ impl World {
         let at = self.rng.below(self.in_flight.len());
         match self.in_flight.swap_remove(at) {
             InFlightMessage::Request(ticket, request) => {
-                if let Request::Report {
+                if let Request::Report(Report {
                     outcome: WorkOutcome::Partial(blob) | WorkOutcome::State { state: blob, .. },
                     ..
-                } = &*request
+                }) = &*request
                     && !self.blobs.contains_key(blob)
                 {
                     // The runtime would reject the report until the blob is uploaded.
@@ -287,6 +294,7 @@ impl World {
                 self.handle(Event::Request {
                     ticket,
                     request: *request,
+                    authority: Authority::Cluster,
                     time_ms: self.now.as_millis() as u64,
                 });
             }
@@ -303,8 +311,8 @@ impl World {
             && self.rng.one_in(2)
         {
             for Assignment { lease, .. } in work {
-                let request = Request::Report { lease, outcome: WorkOutcome::Released { pause_ms: 0 } };
-                self.handle(Event::Request { ticket: 0, request, time_ms: 0 });
+                let request = Request::report(lease, WorkOutcome::Released { pause_ms: 0 });
+                self.handle(Event::Request { ticket: 0, request, authority: Authority::Cluster, time_ms: 0 });
             }
         }
     }
@@ -385,7 +393,7 @@ impl World {
             let wait_ms = 1000 * self.rng.below(25) as u64;
             let worker = self.workers[w].name.to_string();
             let capacity = self.workers[w].slots;
-            let claim = Claim { worker, slots: free, capacity, have: Vec::new(), wait_ms, address: None };
+            let claim = Claim { slots: free, wait_ms, ..Claim::new(worker, capacity) };
             self.send_request(Requester::Claim(name), Request::Claim(claim));
         } else if let Some(unit) = worker.work.iter_mut().find(|unit| !unit.reported) {
             unit.reported = true;
@@ -400,7 +408,7 @@ impl World {
                 self.blobs.insert(*blob, self.now);
                 self.all_blobs.insert(*blob);
             }
-            self.send_request(requester, Request::Report { lease, outcome });
+            self.send_request(requester, Request::report(lease, outcome));
         }
     }
 
@@ -426,7 +434,7 @@ impl World {
                 worker.renewed = self.now;
                 let leases = worker.work.iter().map(|unit| unit.assignment.lease).collect();
                 let worker = worker.name.to_string();
-                self.send_request(Requester::Renewal, Request::Renew { worker, leases });
+                self.send_request(Requester::Renewal, Request::Renew { worker, leases, resources: None });
             }
         }
         if self.node.deadline(self.now).is_some_and(|at| at <= self.now) {

@@ -8,7 +8,7 @@ use std::sync::{Mutex, MutexGuard};
 use axum::body::Bytes;
 use dml_core::{
     ErrorCode,
-    node::{Extended, Request, Response},
+    node::{Call, Request, Response},
 };
 use dml_net_protocol::{
     problem::Problem,
@@ -23,12 +23,12 @@ use super::{Link, RETRY_TIMEOUT};
 /// reports.
 const MAX_IN_FLIGHT: usize = 2;
 
-type BatchedResponse = Result<Extended<Response>, Problem>;
+type BatchedResponse = Result<Response, Problem>;
 
 /// Requests waiting for the next batch.
 #[derive(Default)]
 pub(super) struct BatchQueue {
-    waiting: Vec<(Extended<Request>, oneshot::Sender<BatchedResponse>)>,
+    waiting: Vec<(Call, oneshot::Sender<BatchedResponse>)>,
     in_flight: usize,
 }
 
@@ -39,15 +39,15 @@ impl Link {
     /// the node could not process it.
     pub(super) async fn report_batched(
         &self,
-        report: &Extended<Request>,
-        claim: Option<Extended<Request>>,
-    ) -> (Option<BatchedResponse>, Option<Extended<Response>>) {
+        report: &Request,
+        claim: Option<Request>,
+    ) -> (Option<BatchedResponse>, Option<Response>) {
         let (reply, report_response) = oneshot::channel();
         let (claim_reply, claim_response) = oneshot::channel();
         let starts_sender = {
             let mut queue = lock(&self.shared.queue);
-            queue.waiting.push((report.clone(), reply));
-            queue.waiting.extend(claim.map(|claim| (claim, claim_reply)));
+            queue.waiting.push((Call::of_cluster(report.clone()), reply));
+            queue.waiting.extend(claim.map(|claim| (Call::of_cluster(claim), claim_reply)));
             let starts_sender = queue.in_flight < MAX_IN_FLIGHT;
             queue.in_flight += usize::from(starts_sender);
             starts_sender

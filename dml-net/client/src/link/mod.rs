@@ -44,7 +44,7 @@ use std::{
 use axum::body::Bytes;
 use dml_core::{
     Digest, ErrorCode,
-    node::{Extended, Request, Response},
+    node::{Authority, Call, Request, Response},
 };
 use futures_util::future::BoxFuture;
 use hyper::{Method, StatusCode, header::HeaderValue};
@@ -201,9 +201,9 @@ impl Link {
         self.lock().all(Instant::now())
     }
 
-    /// Sends a request to a db node's state machine and returns the response.
+    /// Sends a request to a db node's state machine with all rights, and returns the response.
     pub async fn ask(&self, request: &Request) -> Result<Response, LinkError> {
-        Ok(self.ask_extended(&Extended::from_this_version(request.clone())).await?.value)
+        self.ask_as(request, None).await
     }
 
     /// Like [`Self::ask`], but forwards a user's credential.
@@ -213,23 +213,19 @@ impl Link {
         request: &Request,
         credential: Option<HeaderValue>,
     ) -> Result<Response, LinkError> {
-        Ok(self.post(&request.clone().into(), credential).await?.value)
+        self.post(Call::of_cluster(request.clone()), credential).await
     }
 
-    /// Like [`Self::ask`], with extensions.
+    /// Like [`Self::ask`], with the rights of `authority`.
     #[doc(hidden)]
-    pub async fn ask_extended(&self, request: &Extended<Request>) -> Result<Extended<Response>, LinkError> {
-        self.post(request, None).await
+    pub async fn ask_for(&self, authority: Authority, request: Request) -> Result<Response, LinkError> {
+        self.post(Call { authority, request }, None).await
     }
 
-    async fn post(
-        &self,
-        body: &Extended<Request>,
-        credential: Option<HeaderValue>,
-    ) -> Result<Extended<Response>, LinkError> {
-        let request = &body.value;
+    async fn post(&self, call: Call, credential: Option<HeaderValue>) -> Result<Response, LinkError> {
+        let request = &call.request;
         let fails_fast = matches!(request, Request::Workers | Request::Leave { .. });
-        let body = Bytes::from(serde_json::to_vec(body).expect("requests have string keys"));
+        let body = Bytes::from(serde_json::to_vec(&call).expect("requests have string keys"));
         let wait = Duration::from_millis(request.wait_ms());
         let rpc = RpcRequest { wait, credential, ..RpcRequest::post(ASK, JSON, body) };
         let bytes = self.call(&rpc, if fails_fast { FAST_RETRY_TIMEOUT } else { RETRY_TIMEOUT }).await?;
@@ -241,13 +237,13 @@ impl Link {
     #[doc(hidden)]
     pub async fn report(
         &self,
-        report: &Extended<Request>,
-        claim: Option<Extended<Request>>,
-    ) -> (Result<Extended<Response>, LinkError>, Option<Extended<Response>>) {
+        report: &Request,
+        claim: Option<Request>,
+    ) -> (Result<Response, LinkError>, Option<Response>) {
         let (response, work) = self.report_batched(report, claim).await;
         let response = match response {
             Some(response) => response.map_err(LinkError::from),
-            None => self.ask_extended(report).await,
+            None => self.ask(report).await,
         };
         (response, work)
     }

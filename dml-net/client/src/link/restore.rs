@@ -3,7 +3,7 @@
 use axum::body::Bytes;
 use dml_core::{
     Body,
-    node::{Extended, Extension, Request, Response},
+    node::{Call, Create, Request, Response},
     replication::write_transfer_time,
 };
 use dml_net_protocol::{backup::SavedResource, compile_once, json::decode_response, routes::ASK};
@@ -33,16 +33,19 @@ impl Link {
         let body = resource.root.body.clone().ok_or(LinkError::Garbled("a deleted record"))?;
         let is_dataset = body.as_dataset().is_some();
         let create = |prefix| async move {
-            let mut extension = Extension::default();
-            extension.prefix = prefix;
-            extension.owner = resource.root.owner().map(Into::into);
-            extension.restored = std::iter::once(resource.root).chain(resource.jobs).collect();
-            let request = Extended::new(Request::Create { body, name: None }, extension);
-            let json = Bytes::from(serde_json::to_vec(&request).expect("requests have string keys"));
+            let owner = resource.root.owner().map(Into::into);
+            let restored = std::iter::once(resource.root).chain(resource.jobs).collect();
+            let call = Call::of_cluster(Request::Create(Create {
+                owner,
+                prefix,
+                restored,
+                ..Create::new(body, None)
+            }));
+            let json = Bytes::from(serde_json::to_vec(&call).expect("requests have string keys"));
             let wait = write_transfer_time(bytes);
             let rpc = RpcRequest { wait, credential, ..RpcRequest::post(ASK, JSON, json) };
             let response = decode_response(&self.call(&rpc, RETRY_TIMEOUT).await?);
-            response.map(|response| response.value).ok_or(LinkError::Garbled("a malformed message"))
+            response.ok_or(LinkError::Garbled("a malformed message"))
         };
         upload.submit(chunks, is_dataset, create).await
     }

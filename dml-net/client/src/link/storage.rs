@@ -10,8 +10,7 @@ use axum::body::Bytes;
 use dml_core::{
     Body, Digest, Record,
     job::Progress,
-    ledger::Actor,
-    node::{Extended, Extension, PrefixRef, Request, Response},
+    node::{Authority, Create, PrefixRef, Request, Response},
 };
 use dml_net_protocol::{
     compile_once,
@@ -145,26 +144,28 @@ impl Link {
         }
     }
 
-    /// Adds an annotation to an existing record, with the rights of `user`.
+    /// Adds an annotation to an existing record, with the rights of `authority`.
     #[doc(hidden)]
     pub async fn annotate(
         &self,
         id: Digest,
         annotation: String,
-        user: Option<Actor>,
-    ) -> Result<Extended<Response>, LinkError> {
+        authority: Authority,
+    ) -> Result<Response, LinkError> {
         let deleted = || Problem::not_found(format!("{} has just been deleted", id.short()));
         let record = self.record(id).await?.ok_or_else(deleted)?;
-        let mut extension = Extension::default();
-        extension.prefix = prefixes_of(&record).pop().map(PrefixRef::Existing);
-        extension.owner = record.owner().map(Into::into);
-        extension.user = user;
+        let prefix = prefixes_of(&record).pop().map(PrefixRef::Existing);
+        let owner = record.owner().map(Into::into);
         let mut body = record.body.ok_or_else(deleted)?;
         if let Body::Job(job) = &mut body {
             // Otherwise the db node would first fetch all results.
             job.progress = Progress::default();
         }
-        self.ask_extended(&Extended::new(Request::Create { body, name: Some(annotation) }, extension)).await
+        self.ask_for(
+            authority,
+            Request::Create(Create { owner, prefix, ..Create::new(body, Some(annotation)) }),
+        )
+        .await
     }
 
     /// Writes a work unit's predictions under the prefix of the batch prediction `id`, if it has one. Returns the blob

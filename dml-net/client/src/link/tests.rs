@@ -12,7 +12,7 @@ use dml_core::{
     ErrorCode,
     lease::{Lease, Slot, WorkUnit},
     member::{Member, NodeId},
-    node::WorkOutcome,
+    node::{Report, WorkOutcome},
     swim::Health,
 };
 use dml_net_protocol::{
@@ -60,7 +60,7 @@ impl Stub {
         let for_hello = self.clone();
         let for_health = self.clone();
         Router::new()
-            .route("/v1/ask", post(async move |Json(request): Json<Request>| for_ask.respond(&request).await))
+            .route("/v1/ask", post(async move |Json(call): Json<Call>| for_ask.respond(&call.request).await))
             .route("/v1/nodes", get(async move || for_list.list().await))
             .route(handshake::PATH, get(async move || for_hello.hello().await))
             .route("/healthz", get(async move || for_health.hang().await))
@@ -532,30 +532,30 @@ async fn reports_are_batched_and_failed_ones_are_retried_individually() {
     let singles = Arc::new(AtomicUsize::new(0));
     let all = groups.clone();
     let each = singles.clone();
-    let is_odd = |request: &Extended<Request>| {
-        let Request::Report { lease, .. } = request.value else { panic!("only reports are batched") };
+    let is_odd = |call: &Call| {
+        let Request::Report(Report { lease, .. }) = call.request else { panic!("only reports are batched") };
         lease.epoch % 2 == 1
     };
-    let batched = async move |Json(requests): Json<Vec<Extended<Request>>>| {
+    let batched = async move |Json(requests): Json<Vec<Call>>| {
         all.fetch_add(1, Relaxed);
         let response = |request| {
-            if is_odd(request) { Err(Problem::unavailable("busy")) } else { Ok(response_of(0).into()) }
+            if is_odd(request) { Err(Problem::unavailable("busy")) } else { Ok(response_of(0)) }
         };
         Json::<BatchResponses>(requests.iter().map(response).collect())
     };
-    let alone = async move |Json(request): Json<Extended<Request>>| {
+    let alone = async move |Json(request): Json<Call>| {
         each.fetch_add(1, Relaxed);
         assert!(is_odd(&request), "a successful report was resent");
-        Json(Extended::from(response_of(1)))
+        Json(response_of(1))
     };
     let router = Router::new().route("/v1/asks", post(batched)).route("/v1/ask", post(alone));
     let link = Link::new([Peer::router(router)]);
     let report = |epoch: u64| {
         let slot = Slot { job: Digest::of(b"job"), round: 0, piece: WorkUnit::Unit(0) };
         let lease = Lease { slot, root: slot.job, epoch };
-        Request::Report { lease, outcome: WorkOutcome::Released { pause_ms: 0 } }
+        Request::report(lease, WorkOutcome::Released { pause_ms: 0 })
     };
-    let reports = (0..100).map(async |epoch| link.report(&report(epoch).into(), None).await.0.unwrap().value);
+    let reports = (0..100).map(async |epoch| link.report(&report(epoch), None).await.0.unwrap());
     let responses = join_all(reports).await;
     assert!(responses.iter().enumerate().all(|(i, response)| *response == response_of((i % 2) as u8)));
     assert_eq!(singles.load(Relaxed), 50);

@@ -9,8 +9,8 @@ use std::{
 use axum::body::Bytes;
 use dml_core::{
     Body, Chunk, Digest,
-    node::{Extended, Extension, PrefixRef, Request, Response},
-    retention::{Marks, RecordChange},
+    node::{Authority, Create, PrefixRef, Request, Response},
+    retention::Marks,
 };
 use dml_net_protocol::{clock::now, compile_once, format::span, problem::Problem, random::random};
 use dml_net_transport::storage::{SEALED, Storage};
@@ -121,14 +121,10 @@ impl Upload {
     pub async fn create(&self, body: Body, name: Option<String>) -> Result<Response, LinkError> {
         let chunks = body.blobs();
         let is_dataset = body.as_dataset().is_some();
-        let request = Request::Create { body, name };
-        let create = |prefix| async move {
-            let mut extension = Extension::default();
-            extension.prefix = prefix;
-            extension.owner.clone_from(&self.owner);
-            extension.retention = self.marks.clone().map(RecordChange::Mark);
-            self.link.ask_extended(&Extended::new(request, extension)).await.map(|response| response.value)
-        };
+        let create =
+            Create { owner: self.owner.clone(), marks: self.marks.clone(), ..Create::new(body, name) };
+        let create =
+            |prefix| self.link.ask_for(Authority::Cluster, Request::Create(Create { prefix, ..create }));
         self.submit(chunks, is_dataset, create).await
     }
 

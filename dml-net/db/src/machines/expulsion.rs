@@ -138,7 +138,7 @@ async fn revoke_records(db: &Db, inventory: &Inventory, machine: &MachineRecord)
     let names = names.filter(|name| Principal::from_name(name).is_ok() && !db.is_revoked(name));
     let mut requests = Vec::from_iter(names.map(|name| {
         let body = Body::Revocation(Revocation { holder: name.clone() });
-        Request::Create { body, name: Some(name.clone()) }
+        Request::create(body, Some(name.clone()))
     }));
     let ended = inventory.tokens.iter().flatten().filter(|entry| inventory.list.has_token_ended(&entry.id));
     // Release 0.4.0 did not record who created these.

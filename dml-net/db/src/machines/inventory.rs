@@ -55,7 +55,7 @@ impl Inventory {
             let id = other.member.id.to_string();
             nodes.push(NodeView::db(&id, Some(other.member.address), other.health, 0, other.age));
         }
-        let workers = db.state.inbox.ask_extended(Request::Workers.into());
+        let workers = db.state.inbox.ask(Request::Workers);
         let (workers, tokens) = tokio::join!(workers, timeout(TOKENS_TIMEOUT, list_tokens(db)));
         let workers = workers.and_then(NodeView::workers);
         let workers = workers.ok_or_else(|| Problem::unavailable(DbError::Stopped.to_string()))?;
@@ -156,7 +156,7 @@ async fn list_tokens(db: &Db) -> Option<Vec<TokenEntry>> {
     let mut after = None;
     loop {
         let request = Request::List { kind: RecordKind::Token, after, limit: 1000, search: None };
-        let Ok(Response::Page { entries, next }) = dispatch(db, request).await else { return None };
+        let Ok(Response::Page { entries, next, .. }) = dispatch(db, request).await else { return None };
         tokens.extend(entries.into_iter().filter_map(|entry| {
             let label = entry.record.names.latest().unwrap_or_default().into();
             Some(TokenEntry { id: entry.id, label, token: entry.record.body?.into_token()? })

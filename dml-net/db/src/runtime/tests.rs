@@ -4,7 +4,7 @@ use dml_core::{
     Body, Dataset, Plan,
     dataset::Chunk,
     job::{Job, JobSpec, Work},
-    node::Claim,
+    node::{Authority, Claim},
 };
 use dml_net_transport::{discovery::StaticAddresses, peer::InProcess};
 use futures_util::FutureExt;
@@ -29,7 +29,7 @@ async fn requests_wait_while_the_queue_is_full() {
         let Some(InboxMessage::Request(_, _, requester)) = messages.recv().await else {
             panic!("expected a request")
         };
-        requester.reply.send(Response::Done.into()).expect("the caller is waiting");
+        requester.reply.send(Response::Done).expect("the caller is waiting");
     }
     for tasks in tasks {
         assert_eq!(tasks.await.expect("no panic"), Some(Response::Done));
@@ -50,7 +50,7 @@ async fn with_job(db: Db, units: u32) -> Db {
     let plan = Plan { rounds: 1, units, fold: false };
     let job = Job::new(JobSpec { parent: None, role: "predict".into(), work, plan });
     for body in [Body::Dataset(table), Body::Job(job)] {
-        db.ask(Request::Create { body, name: None }).await.unwrap();
+        db.ask(Request::create(body, None)).await.unwrap();
     }
     db
 }
@@ -61,9 +61,8 @@ async fn congest(db: &Db, seconds: u64) {
 }
 
 async fn claim(db: &Db, worker: &str, slots: u32, wait_ms: u64) -> Vec<Assignment> {
-    let claim =
-        Claim { worker: worker.into(), slots, capacity: slots, have: Vec::new(), wait_ms, address: None };
-    assignments(db.state.inbox.ask_extended(Request::Claim(claim).into()).await)
+    let claim = Claim { wait_ms, ..Claim::new(worker, slots) };
+    assignments(db.state.inbox.ask(Request::Claim(claim)).await)
 }
 
 #[tokio::test(start_paused = true)]
@@ -73,7 +72,7 @@ async fn a_stall_does_not_count_against_leases() {
     let dead = claim(&db, "dead", 1, 0).await[0].lease;
     tokio::time::advance(Duration::from_secs(300)).await;
     assert_eq!(claim(&db, "idle", 2, 15_000).await, []);
-    let renewal = Request::Renew { worker: "live".into(), leases: vec![live] };
+    let renewal = Request::Renew { worker: "live".into(), leases: vec![live], resources: None };
     assert_eq!(db.ask(renewal).await.unwrap(), Response::Lost(Vec::new()));
     let reassigned: Vec<_> = claim(&db, "idle", 2, 6_000).await.iter().map(|work| work.lease.slot).collect();
     assert_eq!(reassigned, [dead.slot]);
@@ -95,10 +94,8 @@ async fn a_congested_node_registers_a_worker_but_grants_it_work_only_later() {
     let claims = async {
         sleep(Duration::from_secs(1)).await;
         for (wait_ms, units) in [(1000, 0), (20_000, 1)] {
-            let claim =
-                Claim { worker: "w".into(), slots: 1, capacity: 1, have: Vec::new(), wait_ms, address: None };
-            let response =
-                crate::dispatch::dispatch_extended(&db, Request::Claim(claim).into()).await.unwrap();
+            let claim = Claim { wait_ms, ..Claim::new("w", 1) };
+            let response = crate::dispatch::dispatch(&db, Request::Claim(claim)).await.unwrap();
             assert_eq!(assignments(Some(response)).len(), units);
             assert_eq!(db.state.inbox.inspect(|node| node.workers().len()).await, Some(1));
         }
@@ -143,7 +140,10 @@ async fn an_owner_keeps_its_leases_while_a_relaying_peer_is_congested() {
         assert_eq!(owner.state.inbox.inspect(Node::has_leases).await, Some(true));
         let renewals = async {
             for _ in 0..20 {
-                relay.ask(Request::Renew { worker: "heard".into(), leases: vec![lease] }).await.unwrap();
+                relay
+                    .ask(Request::Renew { worker: "heard".into(), leases: vec![lease], resources: None })
+                    .await
+                    .unwrap();
                 sleep(Duration::from_secs(2)).await;
             }
         };
@@ -161,14 +161,7 @@ async fn a_worker_that_misses_probes_keeps_its_leases_until_congestion_ends() {
     let routers = InProcess::default();
     routers.insert(address, axum::Router::new().fallback(async || ()));
     tokio::spawn(crate::probe::run(Arc::downgrade(&db.state), routers.dial()));
-    let slow = Claim {
-        worker: "slow".into(),
-        slots: 2,
-        capacity: 2,
-        have: Vec::new(),
-        wait_ms: 0,
-        address: Some(address),
-    };
+    let slow = Claim { address: Some(address), ..Claim::new("slow", 2) };
     db.ask(Request::Claim(slow)).await.unwrap();
     sleep(Duration::from_secs(2)).await;
     routers.insert(address, axum::Router::new().fallback(std::future::pending::<()>));
@@ -184,7 +177,7 @@ async fn workers_that_all_fall_behind_keep_their_leases() {
     let mut renewals = Vec::new();
     for worker in (0..10).map(|n| format!("w{n}")) {
         let leases = vec![claim(&db, &worker, 1, 0).await[0].lease];
-        renewals.push(Request::Renew { worker, leases });
+        renewals.push(Request::Renew { worker, leases, resources: None });
     }
     for seconds in [15, 25, 40] {
         sleep(Duration::from_secs(seconds)).await;
@@ -199,12 +192,17 @@ async fn workers_that_all_fall_behind_keep_their_leases() {
 
 #[test]
 fn only_further_copies_of_a_workers_request_can_be_shed() {
-    let renewal = Request::Renew { worker: "w".into(), leases: Vec::new() };
+    let renewal = Request::Renew { worker: "w".into(), leases: Vec::new(), resources: None };
     let cancel = Request::Cancel { id: Digest::MIN };
     let mut last_ticket = 0;
     let repeats =
         [(1, &renewal), (2, &cancel), (1, &renewal), (2, &cancel), (3, &renewal)].map(|(ticket, request)| {
-            let message = Message::Ask { ticket, request: Box::new(request.clone()), time_ms: 0 };
+            let message = Message::Ask {
+                ticket,
+                request: Box::new(request.clone()),
+                authority: Authority::Cluster,
+                time_ms: 0,
+            };
             repeats_worker_request(&message, &mut last_ticket)
         });
     assert_eq!(repeats, [false, false, true, false, false]);

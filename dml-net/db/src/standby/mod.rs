@@ -16,7 +16,7 @@ use axum::{Extension, Router, extract::State};
 use dml_core::{
     Digest,
     lease::Lease,
-    node::{Bulletin, Claim, Extended, Request, Response},
+    node::{Bulletin, Claim, Request, Response},
 };
 use dml_net_protocol::{
     handlers::post,
@@ -34,7 +34,7 @@ pub(super) use self::monitor::run;
 use self::waiters::Waiters;
 use crate::{
     Db,
-    dispatch::{dispatch_extended, leaving},
+    dispatch::{dispatch, leaving},
 };
 
 /// The workers and the db nodes that wait for news.
@@ -63,9 +63,9 @@ async fn stand_by(
     Json(request): Json<StandbyRequest>,
 ) -> Result<Json<StandbyResponse>, Problem> {
     if let Some(Extension(caller)) = caller {
-        caller.check_worker_name(&request.claim.value.worker)?;
+        caller.check_worker_name(&request.claim.worker)?;
     }
-    let deadline = Instant::now() + Duration::from_millis(request.claim.value.wait_ms).min(MAX_WAIT);
+    let deadline = Instant::now() + Duration::from_millis(request.claim.wait_ms).min(MAX_WAIT);
     // Waiters are added in the order of arrival, so that a slow renewal cannot replace a later request.
     let outcome = db.state.standby.waiters().add(request.clone(), deadline);
     db.state.standby.demand.notify_one();
@@ -83,14 +83,11 @@ async fn stand_by(
 /// Renews a worker's leases, and returns those that are lost.
 async fn renew(db: &Db, request: StandbyRequest) -> Result<Vec<Lease>, Problem> {
     let StandbyRequest { claim, leases } = request;
-    let renewal = Request::Renew { worker: claim.value.worker.clone(), leases };
+    let renewal = Request::Renew { worker: claim.worker.clone(), leases, resources: None };
     // A claim for no slots registers the worker's address and resources. This node may not have seen it before.
-    let registration = Request::Claim(Claim { slots: 0, wait_ms: 0, ..claim.value });
-    let (renewed, _) = tokio::try_join!(
-        dispatch_extended(db, renewal.into()),
-        dispatch_extended(db, Extended::new(registration, claim.extension)),
-    )?;
-    Ok(if let Response::Lost(lost) = renewed.value { lost } else { Vec::new() })
+    let registration = Request::Claim(Claim { slots: 0, wait_ms: 0, ..claim });
+    let (renewed, _) = tokio::try_join!(dispatch(db, renewal), dispatch(db, registration))?;
+    Ok(if let Response::Lost(lost) = renewed { lost } else { Vec::new() })
 }
 
 async fn next_bulletin(

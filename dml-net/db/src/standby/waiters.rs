@@ -24,7 +24,7 @@ struct Waiter {
 
 impl Waiter {
     fn is_preempting(&self) -> bool {
-        self.request.claim.extension.preemption.is_some()
+        self.request.claim.preemption.is_some()
     }
 
     fn has_news(&self, now: Instant, bulletin: &Bulletin, is_complete: bool) -> bool {
@@ -40,7 +40,7 @@ impl Waiters {
     /// Replaces a worker's request. The receiver gets a value after a quiet wait, and is closed after any other.
     pub(super) fn add(&mut self, request: StandbyRequest, deadline: Instant) -> oneshot::Receiver<()> {
         let (quiet, outcome) = oneshot::channel();
-        let worker = request.claim.value.worker.clone();
+        let worker = request.claim.worker.clone();
         self.0.insert(worker, Waiter { request, since: Instant::now(), deadline, matches: 0, quiet });
         outcome
     }

@@ -79,8 +79,8 @@ impl Db {
 
     /// Refuses a new prefix in the directory of a node that has not joined this one. That node would find no record of
     /// the prefix, and remove it.
-    pub(super) async fn check_new_prefix(&self, prefix: Option<&PrefixRef>) -> Result<(), Problem> {
-        let Some(PrefixRef::New(prefix)) = prefix else { return Ok(()) };
+    pub(super) async fn check_new_prefix(&self, prefix: &PrefixRef) -> Result<(), Problem> {
+        let PrefixRef::New(prefix) = prefix else { return Ok(()) };
         let directory = prefix.split('/').next().unwrap_or_default();
         if let Some(directories) = self.state.storage.get() {
             if !directories.known().contains(directory) {

@@ -63,7 +63,7 @@ use std::{net::SocketAddr, time::Duration};
 use dml_core::{
     Digest, Requirements, WorkerResources,
     lease::WorkUnit,
-    node::{Extended, Holder, LeaseInfo, Response, WorkerInfo},
+    node::{Holder, LeaseInfo, Response, WorkerInfo},
     routing::ReplicaState,
     swim::Health,
 };
@@ -308,6 +308,11 @@ impl NodeView {
     pub fn worker(info: WorkerInfo) -> Self {
         let timed_out = info.age_ms >= WORKER_TIMEOUT_MS && info.health.is_active();
         let health = if timed_out { Health::Failed } else { info.health };
+        let resources = info.resources.filter(|_| health.is_active()).map(|(resources, _)| resources);
+        // The leases include work granted since the report. The report includes cancelled work that has
+        // no lease but is still computing.
+        let busy =
+            resources.as_ref().map_or(info.leases, |stated| info.leases.max(stated.busy).min(stated.slots));
         Self {
             id: info.worker,
             role: Role::Worker,
@@ -315,14 +320,14 @@ impl NodeView {
             active: health.is_active(),
             state: state_name(health).into(),
             slots: info.capacity,
-            busy: info.leases,
+            busy,
             data: 0,
             age_ms: info.age_ms,
             under_replicated: None,
             pieces: None,
             repeated: None,
             disk: None,
-            resources: None,
+            resources,
             slow_disk: false,
             lacks_resources: false,
             has_all_logs: false,
@@ -331,19 +336,9 @@ impl NodeView {
 
     /// Returns the workers in a db node's response, or `None` if it is not a list of workers.
     #[doc(hidden)]
-    pub fn workers(response: Extended<Response>) -> Option<Vec<Self>> {
-        let Response::Workers(workers) = response.value else { return None };
-        let mut reports = response.extension.workers;
-        let details = workers.into_iter().map(Self::worker).map(|mut node| {
-            let resources = reports.remove(&node.id).filter(|_| node.active).map(|(resources, _)| resources);
-            if let Some(resources) = &resources {
-                // The leases include work granted since the report. The report includes cancelled work that has
-                // no lease but is still computing.
-                node.busy = node.busy.max(resources.busy).min(resources.slots);
-            }
-            Self { resources, ..node }
-        });
-        Some(details.collect())
+    pub fn workers(response: Response) -> Option<Vec<Self>> {
+        let Response::Workers(workers) = response else { return None };
+        Some(workers.into_iter().map(Self::worker).collect())
     }
 }
 

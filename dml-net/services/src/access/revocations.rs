@@ -46,7 +46,7 @@ impl Credentials<'_> {
         }
         let name = Some(principal.name());
         let revocation = Revocation { holder: principal.name() };
-        let create = Request::Create { body: Body::Revocation(revocation), name };
+        let create = Request::create(Body::Revocation(revocation), name);
         db_request_as(&cx, create, credential).await?;
         Ok(new)
     }

@@ -90,7 +90,7 @@ impl Credentials<'_> {
         let annotation = owner.map(Metadata::owner_name);
         let limit = is_limited.then(|| Metadata::deployments_name(&deployments));
         for name in annotation.iter().chain(&limit).chain(&key).chain([&label]) {
-            let create = Request::Create { body: Body::Token(token.clone()), name: Some(name.clone()) };
+            let create = Request::create(Body::Token(token.clone()), Some(name.clone()));
             db_request_as(&cx, create, credential.clone()).await?;
         }
         // A concurrent request may have used the same key. Both may then delete their tokens, which is better
@@ -130,7 +130,7 @@ async fn find_by_key(cx: &Context, key: &str, own: Option<Digest>) -> Result<Opt
     let mut after = None;
     loop {
         let request = Request::List { kind: RecordKind::Token, after, limit: 1000, search: None };
-        let Response::Page { entries, next } = db_request(cx, request).await? else {
+        let Response::Page { entries, next, .. } = db_request(cx, request).await? else {
             return Err(unexpected_response());
         };
         let found =

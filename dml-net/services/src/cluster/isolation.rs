@@ -43,7 +43,7 @@ impl Cluster<'_> {
             )));
         }
         if !view.is_isolated {
-            let create = Request::Create { body: Body::Revocation(Revocation::isolation()), name: None };
+            let create = Request::create(Body::Revocation(Revocation::isolation()), None);
             db_request_as(&cx, create, credential).await?;
         }
         let deadline = Instant::now() + REPLICATION_TIMEOUT;

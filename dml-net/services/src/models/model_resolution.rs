@@ -4,7 +4,7 @@ use std::{cmp::Reverse, sync::Arc};
 
 use dml_core::{
     Digest, ErrorCode,
-    node::{Extended, Request, Response},
+    node::{Request, Response},
     record::RecordKind,
     training::State,
 };
@@ -173,11 +173,10 @@ async fn last_success(cx: &Context, name: &str, latest: Digest) -> Result<Option
     Ok(None)
 }
 
-/// Returns the last few trainings that received this name, latest first, or none if the db node does not report them.
+/// Returns the last few trainings that received this name, latest first, or none if it has not been reused.
 async fn latest_named(cx: &Context, text: &str) -> Result<Vec<Digest>, Problem> {
-    let mut find: Extended<Request> = Request::Find { kind: RecordKind::Training, text: text.into() }.into();
-    find.extension.user = Some(cx.user.actor.clone());
-    Ok(cx.worker.link.ask_extended(&find).await?.extension.bearers)
+    let response = db_request(cx, Request::Bearers { name: text.into() }).await?;
+    if let Response::Bearers(ids) = response { Ok(ids) } else { Err(unexpected_response()) }
 }
 
 /// Returns the trainings that have this name, starting with the one that received it last.
@@ -188,7 +187,7 @@ async fn trainings_named(cx: &Context, text: &str) -> Result<Vec<Digest>, Proble
     loop {
         let list =
             Request::List { kind: RecordKind::Training, after, limit: 1000, search: Some(name.into()) };
-        let Response::Page { entries, next } = db_request(cx, list).await? else {
+        let Response::Page { entries, next, .. } = db_request(cx, list).await? else {
             return Err(unexpected_response());
         };
         named.extend(

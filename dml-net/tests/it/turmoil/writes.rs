@@ -30,7 +30,7 @@ pub(crate) async fn write(link: &Link, text: String) -> Result<AckedWrite, LinkE
         let digest = link.put_blob(chunk.clone()).await?;
         dataset.chunks.push(Chunk { digest, rows: 1, bytes: chunk.len() as u64 });
     }
-    let request = Request::Create { body: Body::Dataset(dataset.clone()), name: Some(text) };
+    let request = Request::create(Body::Dataset(dataset.clone()), Some(text));
     let Response::Created { replicas, .. } = link.ask(&request).await? else {
         return Err(LinkError::Garbled("expected a Created response"));
     };

@@ -33,7 +33,7 @@ use tokio::time::timeout;
 use super::*;
 use crate::{
     Options, Resources,
-    claim::{Grant, claim_request},
+    claim::{admit, free_claim, granted},
     slots::UnitPermit,
 };
 
@@ -112,7 +112,7 @@ impl Cluster {
         };
         let id = spec.id();
         for body in [Body::Dataset(table), Body::Training(Training { spec, priority: 0, stops: 0 })] {
-            self.dbs[OWNER].ask(Request::Create { body, name: None }).await.unwrap();
+            self.dbs[OWNER].ask(Request::create(body, None)).await.unwrap();
         }
         id
     }
@@ -129,7 +129,7 @@ impl Cluster {
         let engine = Arc::new(Engine::new(Registry::default()));
         let shared =
             WorkerState::new(link, engine, Options { slots: 1, ..Options::default() }, Resources::default());
-        let unit = claim(&shared).await.unwrap().admit(&shared.slots).unwrap();
+        let unit = admit(&shared.slots, &claim(&shared).await.unwrap()).unwrap();
         let should_claim = Arc::new(Notify::new());
         let worker =
             BusyWorker { shared: shared.clone(), unit, should_claim: should_claim.clone(), requests };
@@ -140,9 +140,9 @@ impl Cluster {
     }
 }
 
-async fn claim(shared: &WorkerState) -> Option<Grant> {
-    let request = claim_request(shared, None, 10 * SECOND)?;
-    Grant::all(shared.link.ask_extended(&request).await.unwrap()).pop()
+async fn claim(shared: &WorkerState) -> Option<dml_core::node::Assignment> {
+    let request = Request::Claim(free_claim(shared, None, 10 * SECOND)?);
+    granted(shared.link.ask(&request).await.unwrap())
 }
 
 impl BusyWorker {
@@ -187,7 +187,7 @@ async fn new_jobs_and_cancellations_reach_a_worker_through_any_node() {
             loop {
                 worker.should_claim.notified().await;
                 if let Some(grant) = claim(&worker.shared).await {
-                    return grant.assignment.lease.root;
+                    return grant.lease.root;
                 }
             }
         };

@@ -38,7 +38,7 @@ fn start(table: &Arc<SlotTable>, root: &str, unit: u32, priority: i32) -> UnitPe
 }
 
 fn preemption_terms(table: &SlotTable) -> Option<Preemption> {
-    table.claim_terms(None)?.1.preemption
+    table.claim("w", None)?.preemption
 }
 
 /// Returns the number of the next 100 time slices in which each unit runs.
@@ -57,7 +57,7 @@ async fn shares<const N: usize>(units: [&UnitPermit; N]) -> [u32; N] {
 async fn a_new_job_runs_first_and_then_shares_equally() {
     let table = table(1);
     let old = start(&table, "old", 0, 0);
-    assert!(table.claim_terms(None).is_none(), "a short unit is not suspended");
+    assert!(table.claim("w", None).is_none(), "a short unit is not suspended");
     sleep(Duration::from_secs(600)).await;
     assert_eq!(preemption_terms(&table), Some(Preemption::new(0, vec![lease("old", 0).root])));
     let new = start(&table, "new", 0, 0);
@@ -112,7 +112,7 @@ async fn an_owner_can_take_busy_slots_up_to_its_share() {
     let two = start_as(&table, "b", "6", 0);
     assert!(is_served());
     assert_eq!(shares([&one, &two]).await, [100, 100]);
-    let loads = table.claim_terms(None).unwrap().1.loads;
+    let loads = table.claim("w", None).unwrap().loads;
     assert!(loads["b"].slots == 2 && loads["b"].service < loads["a"].service);
 }
 
@@ -147,7 +147,7 @@ async fn the_number_of_suspended_units_is_limited() {
     sleep(LONG_UNIT).await;
     assert_eq!(preemption_terms(&table).map(|terms| terms.min_priority), Some(1));
     let _urgent = start(&table, "e", 0, 1);
-    assert!(table.claim_terms(None).is_none());
+    assert!(table.claim("w", None).is_none());
 }
 
 #[tokio::test]
@@ -155,7 +155,7 @@ async fn memory_is_reserved_until_the_unit_ends() {
     let table = table(4);
     let first = admit(&table, lease("a", 0), 0, 60).unwrap();
     assert_eq!(admit(&table, lease("a", 1), 0, 60).err(), Some(NotAdmitted::Busy));
-    let free_memory = |finishing| table.claim_terms(finishing).unwrap().1.resources.unwrap().free_memory;
+    let free_memory = |finishing| table.claim("w", finishing).unwrap().resources.free_memory;
     assert_eq!((free_memory(None), free_memory(Some(lease("a", 0).slot))), (40, 100));
     drop(first);
     assert!(admit(&table, lease("a", 1), 0, 100).is_ok());
@@ -195,8 +195,8 @@ async fn a_backup_needs_an_idle_worker_and_gives_way_to_any_work() {
         |unit| table.admit_backup(lease("a", unit), Duration::from_secs(20), JobClass::default());
     let backup = admit_backup(0).unwrap();
     assert_eq!(admit_backup(1).err(), Some(NotAdmitted::Busy));
-    let (free_slots, extension) = table.claim_terms(None).unwrap();
-    assert_eq!((free_slots, extension.takes_backups), (2, false));
+    let claim = table.claim("w", None).unwrap();
+    assert_eq!((claim.slots, claim.takes_backups), (2, false));
     let _unit = start(&table, "b", 0, 0);
     assert!(backup.interrupt.check_cancelled().is_err());
 }
@@ -206,7 +206,7 @@ async fn memory_that_a_fit_takes_beyond_its_class_is_not_offered() {
     let table = table(2);
     let fit = admit(&table, lease("fit", 0), 0, 55).unwrap();
     fit.track_memory(Arc::new(90.into()));
-    let free_memory = |finishing| table.claim_terms(finishing).unwrap().1.resources.unwrap().free_memory;
+    let free_memory = |finishing| table.claim("w", finishing).unwrap().resources.free_memory;
     assert_eq!((free_memory(None), free_memory(Some(lease("fit", 0).slot))), (10, 100));
     assert_eq!(admit(&table, lease("other", 0), 0, 40).err(), Some(NotAdmitted::Busy));
 }

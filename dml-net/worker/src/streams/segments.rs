@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dml_core::{
     Body, Chunk, Digest,
     node::{Refusal, Request, Response},
-    stream::{MIN_BUCKET_BYTES, Segment, list_request},
+    stream::{MIN_BUCKET_BYTES, Segment},
 };
 use dml_net_client::link::{Link, LinkError, Upload};
 use dml_net_protocol::problem::Problem;
@@ -59,8 +59,9 @@ pub(super) async fn list(link: &Link, stream: Option<&str>) -> Result<Segments, 
     let mut segments = Segments::new();
     let mut after = None;
     loop {
-        let response = link.ask(&list_request(stream, after)).await?;
-        let Response::Page { entries, next } = response else { return Err(unexpected(response)) };
+        let response =
+            link.ask(&Request::ListSegments { stream: stream.map(Into::into), after, limit: 1000 }).await?;
+        let Response::Page { entries, next, .. } = response else { return Err(unexpected(response)) };
         for entry in entries {
             let segment = entry.record.dataset().and_then(Segment::of);
             let segment =

@@ -97,7 +97,7 @@ async fn overlapping_and_interrupted_compactions_neither_lose_nor_repeat_a_row()
     let datasets = node::Request::List { kind: RecordKind::Dataset, after: None, limit: 9, search: None };
     assert_eq!(
         a.link.ask(&datasets).await.unwrap(),
-        node::Response::Page { entries: Vec::new(), next: None }
+        node::Response::Page { entries: Vec::new(), next: None, is_incomplete: false }
     );
 }
 
@@ -111,13 +111,13 @@ async fn a_write_succeeds_if_its_segment_is_merged_before_it_is_acknowledged() {
         async move {
             let (head, body) = next.run(request).await.into_parts();
             let body = axum::body::to_bytes(body, usize::MAX).await.unwrap();
-            let response = serde_json::from_slice::<node::Extended<node::Response>>(&body);
-            if !response.is_ok_and(|response| matches!(response.value, node::Response::Created { .. })) {
+            let response = serde_json::from_slice::<node::Response>(&body);
+            if !response.is_ok_and(|response| matches!(response, node::Response::Created { .. })) {
                 return (head, body).into_response();
             }
             flag.store(true, SeqCst);
             let refusal = node::Refusal::NotFound { what: "record".into(), text: String::new() };
-            Json(node::Extended::from(node::Response::Refused(refusal))).into_response()
+            Json(node::Response::Refused(refusal)).into_response()
         }
     });
     let streams = Streams::new(Link::new([Peer::router(db.router().layer(layer))]));
