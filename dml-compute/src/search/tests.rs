@@ -119,8 +119,7 @@ fn each_order_of_magnitude_is_as_likely_as_any_other() {
         // Only 31 such values exist, and none is sampled twice.
         let wanted = if strategy == Strategy::Tpe { 4..=6 } else { 25..=31 };
         assert!(wanted.contains(&small), "{strategy:?}: {small} of {}", tried.len());
-        let later = suggest(&spec, &[], 150, 50);
-        assert!(strategy == Strategy::Tpe || later == tried[150..], "{strategy:?}");
+        assert!(strategy == Strategy::Tpe || suggest(&spec, &[], 150, 50) == tried[150..], "{strategy:?}");
     }
 }
 

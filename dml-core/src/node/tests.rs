@@ -233,14 +233,20 @@ fn dataset_and_training() -> (Body, Body) {
     )
 }
 
-/// Returns a node that holds a dataset and a training with these models, whose survey has finished.
-fn node_with_training(models: &[Plan]) -> (TestNode, Digest, TrainingSpec) {
+/// Returns a node that holds a dataset and a training with these models, which has not started.
+fn node_with_new_training(models: &[Plan]) -> (TestNode, Digest, TrainingSpec) {
     let mut fixture = TestNode::new();
     fixture.create(Body::Dataset(sample_dataset(0)), "table");
     let training = training(models, 0);
     let id = fixture.create(Body::Training(training.clone()), "first");
-    fixture.step().expect("the survey");
     (fixture, id, training.spec)
+}
+
+/// Like [`node_with_new_training`], after the survey.
+fn node_with_training(models: &[Plan]) -> (TestNode, Digest, TrainingSpec) {
+    let (mut fixture, id, spec) = node_with_new_training(models);
+    fixture.step().expect("the survey");
+    (fixture, id, spec)
 }
 
 fn prediction(model: Digest, units: u32) -> Body {

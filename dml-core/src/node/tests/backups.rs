@@ -37,11 +37,21 @@ fn is_lost(net: &mut TestCluster, node: u8, name: &str, lease: Lease) -> bool {
         == Response::Lost(vec![lease])
 }
 
-/// Creates a training whose first job has this plan.
-fn submit(net: &mut TestCluster, prepare: Plan) {
-    let mut training = training(&[SINGLE_UNIT], 0);
-    training.spec.prepare = prepare;
-    net.create(1, Body::Training(training));
+/// Creates a training whose only open job is a fit with this plan.
+fn submit(net: &mut TestCluster, fit: Plan) {
+    submit_at(net, 1, fit);
+}
+
+/// Like [`submit`], at any node. Returns the training's ID.
+fn submit_at(net: &mut TestCluster, node: u8, fit: Plan) -> Digest {
+    let (id, _) = net.create(node, Body::Training(training(&[fit], 0)));
+    for role in ["survey", "prepare/0"] {
+        let Response::Work(work) = net.request(node, claim("scanner", 1, 0)) else { panic!("no work") };
+        assert_eq!(work[0].spec.role, role);
+        assert_eq!(net.request(node, success_report(work[0].lease)), Response::Done);
+    }
+    net.request(node, Request::Leave { worker: "scanner".into(), dead: false });
+    id
 }
 
 #[test]
@@ -196,9 +206,7 @@ fn an_overdue_unit_gets_a_backup_after_a_handover() {
     let mut net = TestCluster::new(2);
     net.create(1, Body::Dataset(sample_dataset(0)));
     net.partition(&[1]);
-    let mut training = training(&[SINGLE_UNIT], 0);
-    training.spec.prepare = Plan { rounds: 1, units: 2, fold: true };
-    let (id, _) = net.create(2, Body::Training(training));
+    let id = submit_at(&mut net, 2, Plan { rounds: 1, units: 2, fold: true });
     let [quick, stalled] = ["a", "b"].map(|name| take(&mut net, 2, name, 100));
     let waiting = wait_for_work(&mut net, 1, "c", 100);
     net.partition(&[]);

@@ -184,13 +184,13 @@ fn any_node_serves_any_request() {
     let (dataset, training) = dataset_and_training();
     let (table, _) = net.create(4, dataset);
     let (id, _) = net.create(5, training);
-    assert_eq!(net.run_workers(&[1, 2, 3, 4, 5]), 1 + 8 + 1);
+    assert_eq!(net.run_workers(&[1, 2, 3, 4, 5]), 2 + 8 + 1);
     net.assert_converged(3);
     for n in 1..=5 {
         let Response::Family { entries, .. } = net.request(n, watch(id, 0)) else {
             panic!("it is known to {n}")
         };
-        assert_eq!(entries.len(), 4);
+        assert_eq!(entries.len(), 5);
         let child = entries[1].id;
         let Response::Family { entries, .. } = net.request(n, watch(child, 0)) else {
             panic!("a child, at {n}")
@@ -215,15 +215,22 @@ fn waiting_claims_get_work_from_other_nodes() {
     let (dataset, training) = dataset_and_training();
     net.create(1, dataset);
     let waiting: Vec<Ticket> =
-        (1..=5).map(|n| net.send(n, claim(&alloc::format!("w{n}"), 1, 30_000))).collect();
+        (0..6).map(|n| net.send(1 + n % 5, claim(&alloc::format!("w{n}"), 1, 30_000))).collect();
     net.create(5, training);
     let served = |net: &TestCluster| waiting.iter().filter(|ticket| net.replies.contains_key(ticket)).count();
-    assert_eq!(served(&net), 1, "the only work unit is leased once");
-    let Some(Response::Work(work)) = waiting.iter().find_map(|t| net.replies.get(t)).cloned() else {
-        panic!("work")
-    };
-    assert_eq!(net.request(3, success_report(work[0].lease)), Response::Done, "any node relays the result");
-    assert_eq!(served(&net), 4, "the next round has three units");
+    for (count, role) in [(1, "survey"), (2, "prepare/0")] {
+        assert_eq!(served(&net), count, "the only work unit is leased once");
+        let lease = waiting.iter().find_map(|ticket| {
+            let Response::Work(work) = net.replies.get(ticket)? else { return None };
+            work.first().filter(|unit| unit.spec.role == role).map(|unit| unit.lease)
+        });
+        assert_eq!(
+            net.request(3, success_report(lease.expect("work"))),
+            Response::Done,
+            "any node relays the result"
+        );
+    }
+    assert_eq!(served(&net), 5, "the next round has three units");
 }
 
 #[test]
@@ -271,7 +278,7 @@ fn two_of_three_holders_may_die() {
     net.assert_converged(3);
     assert!(net.holders(table).len() == 3 && net.holders(id).len() == 3);
     let left: Vec<u8> = net.nodes.keys().copied().collect();
-    assert_eq!(net.run_workers(&left), 10 - done_before, "finished work is not repeated");
+    assert_eq!(net.run_workers(&left), 11 - done_before, "finished work is not repeated");
     net.assert_converged(3);
 }
 
@@ -309,8 +316,8 @@ fn both_sides_of_a_partition_may_do_the_same_work() {
     net.partition(&holders[..1]);
     let other: Vec<u8> = net.nodes.keys().copied().filter(|n| *n != holders[0]).collect();
     assert_eq!(net.owners(id).len(), 2, "one on each side");
-    assert_eq!(net.run_workers(&[holders[0]]), 10);
-    assert_eq!(net.run_workers(&other), 10);
+    assert_eq!(net.run_workers(&[holders[0]]), 11);
+    assert_eq!(net.run_workers(&other), 11);
     net.partition(&[]);
     net.advance(8);
     assert_eq!(net.owners(id).len(), 1);

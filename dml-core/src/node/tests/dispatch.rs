@@ -306,6 +306,7 @@ fn a_failed_preparation_leaves_nothing_to_do() {
     let mut folds = training(&[SINGLE_UNIT, SINGLE_UNIT], 0);
     folds.spec.validation = Validation::Folds(3);
     fixture.create(Body::Training(folds), "f");
+    fixture.step().expect("the survey");
     let work = fixture.claim(9);
     assert_eq!(work.len(), 4);
     fixture.request(report(work[1].lease, WorkOutcome::Failed("a missing target value".into())));

@@ -116,7 +116,7 @@ fn scans_and_lookups_decode_no_archive() {
         Request::List { kind: RecordKind::Model, after: None, limit: 9, search: Some("y".into()) },
     );
     assert!(
-        matches!(net.request(1, watch(ids[0], 0)), Response::Family { entries, .. } if entries.len() == 4)
+        matches!(net.request(1, watch(ids[0], 0)), Response::Family { entries, .. } if entries.len() == 5)
     );
     assert_eq!(net.request(1, Request::Leases { id: ids[0] }), Response::Leases(Vec::new()));
     assert_eq!(uncompressed(&net), [21; 3]);

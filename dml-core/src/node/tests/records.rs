@@ -216,7 +216,7 @@ fn models_are_paginated_across_trainings() {
 
 #[test]
 fn watch_reports_each_change() {
-    let (mut fixture, id, _) = node_with_training(&[SINGLE_UNIT]);
+    let (mut fixture, id, _) = node_with_new_training(&[SINGLE_UNIT]);
     let Some(Response::Family { version, entries }) = fixture.request(watch(id, 0)) else {
         panic!("expected a watch response")
     };
@@ -338,7 +338,7 @@ fn resource_in_use_cannot_be_deleted() {
 
 #[test]
 fn blobs_are_discarded_after_durable_removal_and_grace_period() {
-    let (mut fixture, id, _) = node_with_training(&[SINGLE_UNIT]);
+    let (mut fixture, id, _) = node_with_new_training(&[SINGLE_UNIT]);
     let lease = fixture.step().expect("there is work");
     fixture.send(Request::Delete { id, name: None });
     fixture.now += 100 * SECOND;
@@ -355,7 +355,7 @@ fn blobs_are_discarded_after_durable_removal_and_grace_period() {
 
 #[test]
 fn blob_that_is_referenced_again_is_kept() {
-    let (mut fixture, id, _) = node_with_training(&[SINGLE_UNIT]);
+    let (mut fixture, id, _) = node_with_new_training(&[SINGLE_UNIT]);
     let first = fixture.step().expect("there is work");
     fixture.request(Request::Delete { id, name: None });
     fixture.now += 59 * SECOND;

@@ -487,7 +487,7 @@ fn restart_owner_after_outcome() -> (TestCluster, Digest) {
     let mut restarted = Node::new(Settings::default(), member(1, 2), records);
     restarted.restore_members([KnownMember { member: member(2, 1), moved: false }]);
     net.kill(1);
-    assert_eq!(net.run_workers(&[2]), 10);
+    assert_eq!(net.run_workers(&[2]), 11);
     net.nodes.insert(1, restarted);
     (net, id)
 }
