@@ -2,6 +2,9 @@
 
 mod compaction;
 mod creations;
+mod edit;
+mod max_map;
+mod metadata;
 mod names;
 mod owner;
 mod prefix;
@@ -11,20 +14,22 @@ use core::cmp::Ordering;
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::stored::Metadata;
 use crate::{
     dataset::Dataset,
     id::Digest,
     injected_bugs::{self, Bug},
     job::{Job, Work},
-    level::FeatureLevel,
     merge::Merge,
     revocation::Revocation,
+    stored::record_v1,
     study::Study,
     token::Token,
     training::Training,
 };
-pub(crate) use creations::USED;
+pub(crate) use creations::{Counter, Counters, Deletions};
+pub(crate) use max_map::{MaxMap, Presence, is_default};
+pub(crate) use metadata::Register;
+pub use metadata::{Annotation, Metadata};
 pub use names::Names;
 
 /// The type of a record, as presented to users.
@@ -157,18 +162,6 @@ impl Body {
         }
     }
 
-    /// Returns the feature level that is needed to run the record's recipe. See [`crate::Params::feature_level`].
-    pub fn feature_level(&self) -> FeatureLevel {
-        match self {
-            Self::Training(training) => {
-                training.spec.models.first().map_or(FeatureLevel::FIRST, |model| model.params.feature_level())
-            }
-            Self::Study(study) => study.spec.feature_level(),
-            Self::Job(job) => job.spec.work.feature_level(),
-            Self::Dataset(_) | Self::Token(_) | Self::Revocation(_) => FeatureLevel::FIRST,
-        }
-    }
-
     /// Estimates the size of a replica in bytes: the chunks of a dataset, or the job records of a training. Returns 0
     /// for other types.
     pub fn bytes(&self) -> u64 {
@@ -258,14 +251,14 @@ pub struct Record {
     pub v: u8,
     /// The generation: the number of creations and deletions so far.
     pub life: u64,
-    /// The user-assigned names.
+    /// The user-assigned names and the metadata.
     pub names: Names,
     /// The content, or `None` for a tombstone.
     pub body: Option<Body>,
 }
 
 /// The version of the record format that this code writes.
-pub const VERSION: u8 = 1;
+pub const VERSION: u8 = 2;
 
 impl Record {
     /// Creates a record in its first generation.
@@ -306,7 +299,7 @@ impl Record {
         serde_json::to_vec(self).expect("records have string keys and finite numbers")
     }
 
-    /// Decodes the output of [`Record::to_bytes`].
+    /// Decodes the output of [`Record::to_bytes`], and converts a record of an earlier version.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeRecordError> {
         // Check the version first, because other versions may have a different structure.
         #[derive(Deserialize)]
@@ -316,6 +309,7 @@ impl Record {
         let unreadable = |_| DecodeRecordError::Unreadable;
         match serde_json::from_slice::<Versioned>(bytes).map_err(unreadable)?.v {
             VERSION => serde_json::from_slice(bytes).map_err(unreadable),
+            1 => record_v1::decode(bytes).map_err(unreadable),
             other => Err(DecodeRecordError::Version(other)),
         }
     }
@@ -328,7 +322,9 @@ pub enum DecodeRecordError {
     #[error("these bytes are not a record")]
     Unreadable,
     /// The record has an unsupported format version.
-    #[error("this record has version {0}, and this program reads version {VERSION}: use a newer program")]
+    #[error(
+        "this record has version {0}, and this program reads up to version {VERSION}: use a newer program"
+    )]
     Version(u8),
 }
 
@@ -392,7 +388,8 @@ mod tests {
             let mut job = job();
             job.spec.plan.rounds = rounds;
             let body = Body::Job(Job { progress, failure, ..job });
-            let mut record = Record { life: life / 2 * 2 + 1, names: Names(names), ..Record::new(body) };
+            let mut record = Record { life: life / 2 * 2 + 1, ..Record::new(body) };
+            names.into_iter().for_each(|(name, at)| record.names.assign(name, at));
             if life.is_multiple_of(2) {
                 record.delete();
             }
@@ -433,7 +430,7 @@ mod tests {
     fn a_newer_format_is_rejected_with_its_version() {
         let bytes = Record { v: 9, ..Record::new(Body::Job(job())) }.to_bytes();
         assert_eq!(Record::from_bytes(&bytes), Err(DecodeRecordError::Version(9)));
-        assert_eq!(Record::from_bytes(br#"{"v":2,"shape":"other"}"#), Err(DecodeRecordError::Version(2)));
+        assert_eq!(Record::from_bytes(br#"{"v":3,"shape":"other"}"#), Err(DecodeRecordError::Version(3)));
         assert_eq!(Record::from_bytes(b"{"), Err(DecodeRecordError::Unreadable));
     }
 
@@ -442,7 +439,7 @@ mod tests {
         let token = Token::new("a secret", crate::token::Scope::Write, Some(7));
         let bytes = Record::new(Body::Token(token)).to_bytes();
         let golden = concat!(
-            r#"{"v":1,"life":1,"names":{},"body":{"token":{"secret":"0cb1be9166b83c4640d80ce36de982d86eabcf9c143d87"#,
+            r#"{"v":2,"life":1,"names":{},"body":{"token":{"secret":"0cb1be9166b83c4640d80ce36de982d86eabcf9c143d87"#,
             r#"cec60282cf09de7a99","scope":"write","expires_ms":7}}}"#
         );
         assert_eq!(core::str::from_utf8(&bytes), Ok(golden));
@@ -451,7 +448,7 @@ mod tests {
     #[test]
     fn the_format_of_revocations_is_golden() {
         let body = Body::Revocation(Revocation { holder: "worker-0000000000ff".into() });
-        let golden = r#"{"v":1,"life":1,"names":{},"body":{"revocation":{"holder":"worker-0000000000ff"}}}"#;
+        let golden = r#"{"v":2,"life":1,"names":{},"body":{"revocation":{"holder":"worker-0000000000ff"}}}"#;
         assert_eq!(core::str::from_utf8(&Record::new(body).to_bytes()), Ok(golden));
     }
 
@@ -474,7 +471,7 @@ mod tests {
     }
 
     const GOLDEN: &str = concat!(
-        r#"{"v":1,"life":1,"names":{},"body":{"job":{"spec":{"parent":null,"role":"predict","work":{""#,
+        r#"{"v":2,"life":1,"names":{},"body":{"job":{"spec":{"parent":null,"role":"predict","work":{""#,
         r#"evaluate":{"problem":{"task":"regression","dataset":"d5ede538f628f687e5e0422c7755b503653de"#,
         r#"2dcd7053ca8791afa5d4787d843","target":"y","features":["x"]},"models":[["83d9dab06011479163"#,
         r#"c7c4d5fa735f911bac86729f56aaa115b7eed2eb66e022",{"holdout":{"seed":3,"fraction":0.25}}]]}}"#,

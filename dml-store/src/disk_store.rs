@@ -1,7 +1,7 @@
 //! The on-disk store: the layout, format marker and lock of a data directory.
 //!
 //! ```text
-//! FORMAT          "dml-data 3": identifies a DML data directory and its format version
+//! FORMAT          "dml-data 4": identifies a DML data directory and its format version
 //! .gitignore      hides these entries from Git
 //! lock            held by the process that uses the directory
 //! records.redb    records and settings
@@ -28,7 +28,11 @@ use crate::{
 };
 
 /// The data directory format version that this crate writes, and the newest that it can read.
-pub const FORMAT: u32 = 3;
+pub const FORMAT: u32 = 4;
+
+/// The format of releases up to 0.5.0. It has the same files, but only records of version 1, which
+/// [`Record::from_bytes`](dml_core::Record::from_bytes) converts. An upgrade therefore changes only the marker.
+const OLDEST_FORMAT: u32 = 3;
 
 const MARKER: &str = "FORMAT";
 const NEW_MARKER: &str = "FORMAT.new";
@@ -74,8 +78,8 @@ impl DiskStore {
             .ok_or_else(|| StoreError::InUse { path: path.clone() })?;
         if found != Some(FORMAT) {
             // The marker must be durable before any data is written. Otherwise a crash could leave files without a
-            // marker, which the next startup would reject, or upgraded files that an older version would try to read.
-            // The steps below create or migrate whatever is missing, so an interrupted upgrade resumes.
+            // marker, which the next startup would reject, or records that an older version would try to read.
+            // The steps below create whatever is missing, so an interrupted first startup resumes.
             write_marker(&*disk, &health)?;
         }
         let blobs = BlobStore::open(disk.clone(), health.clone())?;
@@ -178,8 +182,8 @@ fn detect_format(disk: &dyn Disk) -> Result<Option<u32>, StoreError> {
     match disk.read(MARKER) {
         Ok(marker) => match parse_marker(&marker) {
             Some(found) if found > FORMAT => Err(StoreError::Newer { path, found, known: FORMAT }),
-            found @ Some(_) => Ok(found),
-            None => Err(StoreError::NotOurs { path }),
+            found @ Some(OLDEST_FORMAT..) => Ok(found),
+            Some(_) | None => Err(StoreError::NotOurs { path }),
         },
         Err(error) if error.kind() == ErrorKind::NotFound => {
             let entries = disk.list("").map_err(|error| StoreError::io(path.clone(), error))?;

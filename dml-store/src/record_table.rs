@@ -34,8 +34,6 @@ const NEW_FILE: &str = "records.redb.new";
 const CACHE_BYTES: usize = 2 << 20;
 /// Map from row number to the concatenation of ID, checksum and value.
 const RECORDS: TableDefinition<'static, u64, &[u8]> = TableDefinition::new("records by number");
-/// Map from ID to checksum and value: the layout of formats 1 and 2.
-const RECORDS_BY_ID: TableDefinition<'static, &[u8; 32], &[u8]> = TableDefinition::new("records");
 /// Map from name to checksum and value.
 const SETTINGS: TableDefinition<'static, &str, &[u8]> = TableDefinition::new("settings");
 /// The first log epoch whose changes have not been checkpointed.
@@ -66,14 +64,13 @@ impl RowIndex {
 }
 
 impl RecordTable {
-    /// Opens the database, creating it or migrating it from an earlier format if necessary.
+    /// Opens the database, creating it if necessary.
     pub(crate) fn open(disk: Arc<dyn Disk>, health: Arc<SyncHealth>) -> Result<Self, StoreError> {
         let table = Self { disk, health, database: RwLock::new(None), index: Mutex::new(None) };
         if table.disk.entry(FILE).map_err(|error| table.io_error(error))?.is_none() {
             table.create()?;
         }
         table.ensure_open()?;
-        table.with_database(migrate_to_row_numbers)?;
         Ok(table)
     }
 
@@ -330,27 +327,6 @@ fn commit_changes(
     }
     transaction.commit()?;
     Ok(index_updates)
-}
-
-/// Moves the records of a format 1 or 2 database to numbered rows. Does nothing if the old table does not exist.
-fn migrate_to_row_numbers(database: &Database) -> Result<(), redb::Error> {
-    match database.begin_read()?.open_table(RECORDS_BY_ID) {
-        Ok(_) => {}
-        Err(redb::TableError::TableDoesNotExist(_)) => return Ok(()),
-        Err(error) => return Err(error.into()),
-    }
-    // One transaction copies the rows and deletes the old table, so an interrupted migration restarts from scratch.
-    let transaction = begin_durable_write(database)?;
-    {
-        let old_records = transaction.open_table(RECORDS_BY_ID)?;
-        let mut records = transaction.open_table(RECORDS)?;
-        for (row, entry) in (0..).zip(old_records.iter()?) {
-            let (id, stored) = entry?;
-            records.insert(row, [id.value().as_slice(), stored.value()].concat().as_slice())?;
-        }
-    }
-    transaction.delete_table(RECORDS_BY_ID)?;
-    Ok(transaction.commit()?)
 }
 
 fn begin_durable_write(database: &Database) -> Result<WriteTransaction, redb::Error> {

@@ -66,7 +66,7 @@ impl RecordStore {
         let table = RecordTable::open(disk.clone(), health.clone())?;
         let log = match table.replay_epoch()? {
             None => {
-                // The directory is new, or in format 1, which has no log. Create the log before the table refers to
+                // The directory is new. Create the log before the table refers to
                 // it. A crash in between leaves an empty log, which the next startup replaces.
                 let log = WriteAheadLog::create(disk, health, 0)?;
                 table.checkpoint(&ChangeSet::new(), log.epoch())?;

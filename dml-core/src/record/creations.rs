@@ -3,110 +3,126 @@
 //! Equal content has one ID, so the two sides of a partition can create and delete one resource independently, and its
 //! generations then say nothing about order. Each creation therefore raises a counter of the node that serves it, and a
 //! deletion records the counters that it has seen. This is an observed-remove set with one element (Bieniusa et al. 2012,
-//! "An optimized conflict-free replicated set"). All entries are hidden names, which earlier nodes replicate unchanged.
+//! "An optimized conflict-free replicated set").
 
 use alloc::{
-    format,
     string::{String, ToString},
     vec::Vec,
 };
 
-use super::{Names, Record};
-use crate::{id::Digest, ledger::Stamp, member::NodeId, retention::Uses};
+use serde::{Deserialize, Serialize};
 
-/// The start of the names that hold the counters of the creations.
-const CREATED: &str = "!@created=";
-
-/// The start of the names that hold the counters of the uses, to which only a removal by retention yields.
-pub(crate) const USED: &str = "!@used=";
-
-/// The start of the names that hold the counters that deletions have observed.
-const DELETED: &str = "!@deleted=";
-
-/// Among those, the latest generation that was deleted without any record of what that observed.
-const DELETED_BLINDLY: &str = "!@deleted=generation";
-
-/// The start of the names that list the [digests](assignment_digest) of the assignments that a deletion has observed.
-const DELETED_NAMES: &str = "!@deleted-names=";
-
-/// The name that holds the generation in which a replica has outlived a deletion.
-const REVIVED: &str = "!@revived=";
+use super::{MaxMap, Names, Record, is_default};
+use crate::{
+    id::Digest,
+    ledger::Stamp,
+    member::NodeId,
+    merge::{self, Merge},
+    retention::Uses,
+};
 
 /// The number of names that a deletion records. Others stay with a resource that outlives it.
 const MAX_DELETED_NAMES: usize = 256;
 
-fn assignment_digest(name: &str, at: u64) -> String {
+/// The identity of a counter of creations or uses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Counter {
+    /// The counter that a node began with this count.
+    Node(NodeId, u64),
+    /// The creation at this time of a record that has no other counter.
+    Uncounted(u64),
+}
+
+/// A version vector: the latest count of each counter.
+pub(crate) type Counters = MaxMap<Counter>;
+
+impl Counters {
+    /// Raises the counter of `node`, which may be among those that deletions have `observed`, to `count`.
+    pub(crate) fn count(&mut self, observed: &Self, node: NodeId, count: u64) {
+        let is_own = |counter: &Counter| matches!(counter, Counter::Node(id, _) if *id == node);
+        let own = self.iter().chain(observed.iter()).map(|(counter, _)| *counter).find(is_own);
+        // A node that has given up its replica has not seen its own earlier counts, so it starts another counter.
+        self.raise(own.unwrap_or(Counter::Node(node, count)), count);
+    }
+}
+
+/// What the deletions of a resource have observed. It passes from each generation to the next.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Deletions {
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) creations: Counters,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) uses: Uses,
+    /// The latest generation that was deleted without any record of what that observed, or 0.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) blind_life: u64,
+    /// The latest generation in which retention left a tombstone with its `uses`, or 0.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) removed_life: u64,
+}
+
+impl Merge for Deletions {
+    fn merge(&mut self, other: Self) -> bool {
+        self.creations.merge(other.creations)
+            | self.uses.merge(other.uses)
+            | merge::greatest(&mut self.blind_life, other.blind_life)
+            | merge::greatest(&mut self.removed_life, other.removed_life)
+    }
+}
+
+/// Returns the short digest by which a tombstone recognizes an assignment without keeping its name.
+pub(super) fn assignment_digest(name: &str, at: u64) -> String {
     Digest::of_value(&(name, at)).to_string()[..16].into()
 }
 
 impl Names {
-    /// Returns the counters of the creations. A record from before they existed is identified by its creation time.
-    fn creations(&self) -> Vec<(String, u64)> {
-        let counters = self.metadata().with_prefix(CREATED).map(|(key, count)| (key.into(), count));
-        let counters: Vec<(String, u64)> = counters.collect();
-        if counters.is_empty() { [(self.created_ms().to_string(), 1)].into() } else { counters }
+    /// Returns the counters of the creations, of which there is at least one.
+    fn creations(&self) -> Counters {
+        let mut counters = self.creations.clone();
+        if counters.is_empty() {
+            counters.raise(Counter::Uncounted(self.created_ms()), 1);
+        }
+        counters
     }
 
     fn has_deletions(&self) -> bool {
-        self.metadata().with_prefix(DELETED).next().is_some()
+        !is_default(&self.deletions)
     }
 
-    fn has_deleted(&self, (key, count): &(String, u64)) -> bool {
-        self.0.get(&format!("{DELETED}{key}")) >= Some(count)
+    fn has_deleted(&self, (counter, count): &(Counter, u64)) -> bool {
+        self.deletions.creations.get(counter) >= Some(count)
     }
 
     /// Records a creation at `node`. `count` must exceed that of all its earlier ones.
     pub(crate) fn add_creation(&mut self, node: NodeId, count: u64, is_new: bool) {
-        self.pin_creation_time();
         if !is_new {
-            for (key, count) in self.creations() {
-                self.assign(format!("{CREATED}{key}"), count);
-            }
+            self.creations = self.creations();
         }
-        self.raise_counter([CREATED, DELETED], node, count);
-    }
-
-    /// Gives the creation time its own entry, without which it would be derived from the counters.
-    fn pin_creation_time(&mut self) {
-        self.0.insert(String::new(), self.created_ms());
-    }
-
-    /// Sets a node's counter among the names that start with `live`. Deletions keep those counters under `deleted`.
-    pub(crate) fn raise_counter(&mut self, [live, deleted]: [&'static str; 2], node: NodeId, count: u64) {
-        self.pin_creation_time();
-        // A node that has given up its replica has not seen its own earlier counts, so it starts another counter.
-        let own = format!("{node}.");
-        let find_own = |prefix| self.metadata().with_prefix(prefix).find(|(key, _)| key.starts_with(&own));
-        let name = match find_own(live).or_else(|| find_own(deleted)) {
-            Some((key, _)) => format!("{live}{key}"),
-            None => format!("{live}{own}{count:x}"),
-        };
-        self.assign(name, count);
+        self.creations.count(&self.deletions.creations, node, count);
     }
 
     /// Adds what the deletions of another replica or generation have observed.
     pub(crate) fn add_deletions(&mut self, other: &Self) {
-        for prefix in [DELETED, DELETED_NAMES] {
-            for (key, count) in other.metadata().with_prefix(prefix) {
-                self.assign(format!("{prefix}{key}"), count);
-            }
-        }
+        self.deletions.merge(other.deletions.clone());
+        self.deleted_names.merge(other.deleted_names.clone());
     }
 
     /// Removes the record of creations, uses and deletions, which has a meaning in only one cluster.
     #[doc(hidden)]
     pub fn clear_creations(&mut self) {
-        let prefixes = [CREATED, USED, DELETED, DELETED_NAMES, REVIVED];
-        self.0.retain(|name, _| !prefixes.iter().any(|prefix| name.starts_with(prefix)));
+        self.creations = Counters::default();
+        self.uses = Counters::default();
+        self.deletions = Deletions::default();
+        self.deleted_names.clear();
+        self.revived_life = 0;
     }
 
     /// Returns the names whose current assignments a deletion has observed.
     fn deleted_names(&self) -> Vec<String> {
-        let lists = Vec::from_iter(self.metadata().with_prefix(DELETED_NAMES).map(|(list, _)| list));
         let is_deleted = |name: &&str| {
-            lists
-                .iter()
-                .any(|list| list.contains(&assignment_digest(name, self.assigned_at(name).unwrap_or(0))))
+            self.deleted_names.contains(&assignment_digest(name, self.assigned_at(name).unwrap_or(0)))
         };
         self.all().filter(is_deleted).map(String::from).collect()
     }
@@ -119,7 +135,8 @@ impl Names {
     pub(crate) fn renew_deleted_names(&mut self) {
         while let Some(name) = self.deleted_names().pop() {
             let at = self.assigned_at(&name).unwrap_or(0);
-            self.0.insert(name, at.wrapping_add(1));
+            self.forget(&name);
+            self.assign(name, at.wrapping_add(1));
         }
     }
 }
@@ -136,37 +153,27 @@ impl Record {
         self.observe_creations();
         let before = core::mem::take(&mut self.names);
         self.delete();
-        for (key, count) in before.metadata().with_prefix(DELETED) {
-            self.names.assign(format!("{DELETED}{key}"), count);
-        }
         let assignments = before.history().take(MAX_DELETED_NAMES);
-        let digests: Vec<String> = assignments.map(|(name, at)| assignment_digest(name, at)).collect();
-        if !digests.is_empty() {
-            self.names.assign(format!("{DELETED_NAMES}{}", digests.join(",")), 0);
-        }
+        self.names.deleted_names = assignments.map(|(name, at)| assignment_digest(name, at)).collect();
+        self.names.deletions = before.deletions;
     }
 
     /// Like [`Self::delete_observed`], but a replica that outlives the deletion keeps the current names.
     pub(crate) fn delete_sparing_names(&mut self) {
-        self.names.pin_creation_time();
-        for name in Vec::from_iter(self.names.all().map(String::from)) {
-            self.names.0.remove(&name);
-        }
+        self.names.assignments.retain(|_, assignment| assignment.is_removed);
         self.delete_observed();
     }
 
     /// Ends the creations so far, so that the next generation replaces the replicas that have no other.
     pub(crate) fn observe_creations(&mut self) {
         self.note_blind_deletions();
-        for (key, count) in self.names.creations() {
-            self.names.assign(format!("{DELETED}{key}"), count);
-        }
+        self.names.deletions.creations.merge(self.names.creations());
     }
 
     /// Keeps the earlier generations deleted, if their deletions have recorded nothing.
     fn note_blind_deletions(&mut self) {
         if self.life > 1 && !self.names.has_deletions() {
-            self.names.assign(DELETED_BLINDLY.into(), self.life - 1);
+            self.names.deletions.blind_life = self.life - 1;
         }
     }
 
@@ -175,20 +182,17 @@ impl Record {
         let is_deleted = |creation| self.names.has_deleted(creation) || later.names.has_deleted(creation);
         self.body.is_some()
             && later.names.has_deletions()
-            && later.names.0.get(DELETED_BLINDLY) < Some(&self.life)
+            && later.names.deletions.blind_life < self.life
             && !self.names.creations().iter().all(is_deleted)
     }
 
     /// Moves this replica to the first live generation from `later` on.
     pub(crate) fn outlive(&mut self, later: &Self) {
         self.life = later.life | 1;
-        self.names.pin_creation_time();
-        for (key, count) in self.names.creations() {
-            self.names.assign(format!("{CREATED}{key}"), count);
-        }
+        self.names.creations = self.names.creations();
         self.names.add_deletions(&later.names);
         if later.body.is_none() {
-            self.names.assign(REVIVED.into(), self.life);
+            self.names.revived_life = self.life;
         }
     }
 
@@ -202,10 +206,8 @@ impl Record {
         let mut record = self.clone();
         if let Some(earlier) = earlier {
             record.note_blind_deletions();
-            for (key, count) in earlier.metadata().with_prefix(DELETED) {
-                record.names.assign(format!("{DELETED}{key}"), count);
-            }
-            // A later deletion has a list of its own, and the lists must not pile up.
+            record.names.deletions.merge(earlier.deletions.clone());
+            // A later deletion records the names itself, and they must not pile up.
             if record.body.is_some() {
                 record.names.add_deletions(earlier);
             }
@@ -213,9 +215,8 @@ impl Record {
         record.names.remove_deleted_names();
         // The replica that outlived one deletion may not have known of another.
         let names = &record.names;
-        let is_revived = names.0.get(REVIVED) == Some(&record.life);
-        if is_revived
-            && names.creations().iter().all(|creation| names.has_deleted(creation))
+        if names.revived_life == record.life
+            && names.deletions.creations.includes(&names.creations())
             && !Uses::outlast_deletions(names)
         {
             // If retention took part, the tombstone yields to a use that arrives later, as this replica just would have.
@@ -237,18 +238,17 @@ mod tests {
     use crate::{dataset::Dataset, record::Body};
 
     #[test]
-    fn the_format_is_golden() {
+    fn a_tombstone_keeps_what_its_deletion_has_observed() {
         let table = Dataset { rows: 0, columns: Vec::new(), chunks: Vec::new() };
-        let names = Names([(String::new(), 5), ("a".into(), 6)].into());
-        let mut record = Record { life: 3, names, ..Record::new(Body::Dataset(table)) };
+        let mut record = Record { life: 3, ..Record::new(Body::Dataset(table)) };
+        record.names.set_created_ms(5);
+        record.names.assign("a".into(), 6);
         record.names.add_creation(NodeId::new(1), 26, false);
-        let json = |record: &Record| serde_json::to_string(&record.names).unwrap();
-        assert_eq!(json(&record), r#"{"":5,"!@created=5":1,"!@created=db-000000000001.1a":26,"a":6}"#);
         record.delete_observed();
         let expected = concat!(
-            r#"{"!@deleted-names=4440d4bebd90d6db":0,"!@deleted=5":1,"!@deleted=db-000000000001.1a":26,"#,
-            r#""!@deleted=generation":2}"#
+            r#"{"deletions":{"creations":[[{"node":["db-000000000001",26]},26],[{"uncounted":5},1]],"#,
+            r#""blind_life":2},"deleted_names":["4440d4bebd90d6db"]}"#
         );
-        assert_eq!(json(&record), expected);
+        assert_eq!(serde_json::to_string(&record.names).unwrap(), expected);
     }
 }

@@ -1,30 +1,59 @@
-//! The names and annotations of a resource, as a CRDT.
+//! The names of a resource, and the rest of its state that is not part of its ID, as a CRDT.
 
-use alloc::{collections::BTreeMap, format, string::String};
+use alloc::{collections::BTreeSet, string::String};
 
 use serde::{Deserialize, Serialize};
 
-use crate::merge::{self, Merge};
+use super::{Counters, Deletions, MaxMap, Metadata, Presence, is_default};
+use crate::{
+    merge::{self, Merge},
+    retention::Marks,
+};
 
-/// The user-assigned names of a resource, each with the time of its latest assignment in milliseconds since the Unix
-/// epoch.
+/// The user-assigned names of a resource, with its metadata and the record of who has created and used it.
 ///
-/// The times are informational, except that they decide which resource a reused name refers to. Some keys are special:
-///
-/// - The empty key holds the creation time and is not a name.
-/// - A name that starts with `!` can be looked up, but is hidden.
-/// - `!-NAME` marks `NAME` as removed, and holds the time of the assignment that was removed. `NAME` itself stays in
-///   the map until a db node compacts it, because a merge with a stale replica would restore it.
-/// - Other hidden names hold the [metadata](Self::metadata). Nodes that predate it replicate them like any name.
+/// Times are in milliseconds since the Unix epoch. Those of names are informational, except that they decide which
+/// resource a reused name refers to. A name that starts with `!` can be looked up, but is hidden.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct Names(pub BTreeMap<String, u64>);
+#[serde(default, deny_unknown_fields)]
+pub struct Names {
+    /// The earliest creation time. The jobs of a training have none.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) created_ms: Option<u64>,
+    /// The latest assignment of each name. A removed one stays until the horizon passes it, because a merge with a stale
+    /// replica would restore it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) assignments: MaxMap<String, Presence>,
+    /// The time before which an assignment that this replica lacks has been removed.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) horizon: u64,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) metadata: Metadata,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) creations: Counters,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) uses: Counters,
+    /// What the deletions of this and of earlier generations have observed.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) deletions: Deletions,
+    /// The [digests](super::creations::assignment_digest) of the assignments that deletions have observed.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) deleted_names: BTreeSet<String>,
+    /// The generation in which a replica has outlived a deletion.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) revived_life: u64,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) marks: Marks,
+    /// The marks with which retention removed the previous generation.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) removed_marks: Marks,
+}
 
 impl Names {
     /// Returns all visible names.
     pub fn all(&self) -> impl Iterator<Item = &str> {
-        let visible = self.0.keys().map(String::as_str).filter(|name| !name.starts_with('!'));
-        visible.filter(|name| self.assigned_at(name).is_some())
+        let assigned = self.assignments.iter().filter(|(name, it)| is_visible(name) && !it.is_removed);
+        assigned.map(|(name, _)| name.as_str())
     }
 
     /// Returns the most recently assigned visible name.
@@ -34,125 +63,92 @@ impl Names {
 
     /// Returns the creation time in milliseconds since the Unix epoch.
     pub fn created_ms(&self) -> u64 {
-        self.0.get("").or_else(|| self.0.values().min()).copied().unwrap_or(0)
+        self.created_ms.unwrap_or(0)
+    }
+
+    /// Records a creation at `time_ms`. The earliest one counts.
+    pub fn set_created_ms(&mut self, time_ms: u64) {
+        self.created_ms = Some(self.created_ms.map_or(time_ms, |own| own.min(time_ms)));
+    }
+
+    /// Returns the data about the resource that is not part of its ID.
+    pub fn metadata(&self) -> &Metadata {
+        &self.metadata
     }
 
     /// Returns the time at which `name` was assigned, or `None` if it is not currently assigned.
     pub fn assigned_at(&self, name: &str) -> Option<u64> {
-        let assigned = self.0.get(name).copied().filter(|_| !name.is_empty())?;
-        self.removed_assignment(name).is_none_or(|removed| removed < assigned).then_some(assigned)
+        self.assignments.get(name).filter(|assignment| !assignment.is_removed).map(|assignment| assignment.at)
+    }
+
+    /// Returns each name that the resource has or had, including the hidden ones.
+    pub fn known(&self) -> impl Iterator<Item = &str> {
+        self.assignments.iter().map(|(name, _)| name.as_str())
     }
 
     /// Returns each visible name that the resource has or had, with the time of its latest assignment.
     pub(crate) fn history(&self) -> impl Iterator<Item = (&str, u64)> {
-        let entries = self.0.iter().map(|(name, at)| (name.as_str(), *at));
+        let entries = self.assignments.iter().map(|(name, assignment)| (name.as_str(), assignment.at));
         entries.filter(|(name, _)| is_visible(name))
-    }
-
-    /// Returns the time of the latest assignment of `name` that was removed.
-    fn removed_assignment(&self, name: &str) -> Option<u64> {
-        self.0.get(&removal_key(name)).copied()
     }
 
     /// Assigns a name at time `at`. This overrides an earlier removal even if the clock is behind.
     pub fn assign(&mut self, name: String, at: u64) {
-        let at = self.removed_assignment(&name).map_or(at, |removed| at.max(removed + 1));
-        let assigned = self.0.entry(name).or_insert(at);
-        *assigned = at.max(*assigned);
-    }
-
-    /// Removes `name` and returns `true`, or returns `false` if the resource has no other visible name.
-    pub fn unassign(&mut self, name: &str) -> bool {
-        let has_other = self.all().any(|other| other != name);
-        if has_other {
-            self.remove(name);
-        }
-        has_other
+        let removed = self.assignments.get(&name).filter(|assignment| assignment.is_removed);
+        let at = removed.map_or(at, |removed| at.max(removed.at.saturating_add(1)));
+        self.assignments.raise(name, Presence { at, is_removed: false });
     }
 
     /// Removes `name`, even if it is the last.
     pub(crate) fn remove(&mut self, name: &str) {
-        if let Some(assigned) = self.assigned_at(name) {
-            self.0.insert(removal_key(name), assigned);
+        if let Some(at) = self.assigned_at(name) {
+            self.assignments.raise(name.into(), Presence { at, is_removed: true });
         }
     }
 
-    /// Adds the entries of `other`, keeping the latest assignment time of each name and the earliest creation time.
-    pub(super) fn union(&mut self, other: Self) -> bool {
-        let mut changed = false;
-        for (name, at) in other.0 {
-            changed |= match self.0.get_mut(&name) {
-                Some(mine) if name.is_empty() => merge::least(mine, at),
-                Some(mine) => merge::greatest(mine, at),
-                None => self.0.insert(name, at).is_none(),
-            };
-        }
-        changed
+    /// Drops `name` without recording its removal, so a merge with another replica brings it back.
+    pub fn forget(&mut self, name: &str) {
+        self.assignments.retain(|other, _| other != name);
+    }
+
+    /// Returns only the creation time, the names and the owner.
+    pub(crate) fn for_lookup(&self) -> Self {
+        Self { created_ms: self.created_ms, assignments: self.assignments.clone(), ..self.owner_only() }
     }
 }
 
 pub(super) fn is_visible(name: &str) -> bool {
-    !name.is_empty() && !name.starts_with('!')
-}
-
-/// Returns the key that marks `name` as removed.
-fn removal_key(name: &str) -> String {
-    format!("!-{name}")
-}
-
-/// The inverse of [`removal_key`].
-pub(super) fn removed_name(key: &str) -> Option<&str> {
-    key.strip_prefix("!-")
+    !name.starts_with('!')
 }
 
 impl Merge for Names {
-    /// Takes the union of the names, without the entries that compaction has dropped.
     fn merge(&mut self, other: Self) -> bool {
-        match self.horizon().or(other.horizon()) {
-            Some(_) if !other.0.is_empty() => self.merge_compacted(&other),
-            Some(_) | None => self.union(other),
-        }
+        let created_ms = self.created_ms;
+        other.created_ms.into_iter().for_each(|time_ms| self.set_created_ms(time_ms));
+        (created_ms != self.created_ms)
+            | self.merge_assignments(other.assignments, other.horizon)
+            | self.metadata.merge(other.metadata)
+            | self.creations.merge(other.creations)
+            | self.uses.merge(other.uses)
+            | self.deletions.merge(other.deletions)
+            | self.deleted_names.merge(other.deleted_names)
+            | merge::greatest(&mut self.revived_life, other.revived_life)
+            | self.marks.merge(other.marks)
+            | self.removed_marks.merge(other.removed_marks)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
-
     use super::*;
-    use crate::record::Metadata;
-
-    fn names() -> impl Strategy<Value = Names> {
-        proptest::collection::btree_map("[ab]?", 0u64..4, 0..4).prop_map(Names)
-    }
-
-    proptest! {
-        #[test]
-        fn names_are_a_join(a in names(), b in names(), c in names()) {
-            let merged = |mut a: Names, b: &Names| {
-                let before = a.clone();
-                let changed = a.merge(b.clone());
-                assert_eq!(changed, a != before, "merge must report whether it changed the value");
-                a
-            };
-            prop_assert_eq!(merged(a.clone(), &b), merged(b.clone(), &a));
-            prop_assert_eq!(merged(merged(a.clone(), &b), &c), merged(a.clone(), &merged(b.clone(), &c)));
-            prop_assert_eq!(merged(a.clone(), &a), a.clone());
-            // The creation time never increases, and the empty key is not a name.
-            prop_assert!(a.0.get("").is_none_or(|created| merged(a.clone(), &b).created_ms() <= *created));
-            prop_assert_ne!(a.latest(), Some(""));
-            prop_assert_eq!(a.assigned_at(""), None);
-        }
-    }
 
     #[test]
     fn a_removed_name_stays_removed_until_reassigned() {
         let mut names = Names::default();
         names.assign("a".into(), 5);
-        assert!(!names.unassign("a"), "a resource keeps its last name");
         names.assign("b".into(), 6);
         let before = names.clone();
-        assert!(names.unassign("b") && names.unassign("b"));
+        names.remove("b");
         assert_eq!((names.latest(), names.assigned_at("b")), (Some("a"), None));
         names.merge(before);
         assert_eq!(names.latest(), Some("a"), "a stale replica must not restore the name");
@@ -161,21 +157,10 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_annotation_wins_in_any_merge_order() {
-        let annotated = |value: &str, at| {
-            let mut names = Names::default();
-            names.assign(Metadata::name("notes", value), at);
-            names
-        };
-        for (mut names, other) in
-            [(annotated("z", 1), annotated("a=b", 2)), (annotated("a=b", 2), annotated("z", 1))]
-        {
-            names.merge(other);
-            assert_eq!(
-                (names.metadata().latest("notes"), names.metadata().latest("note")),
-                (Some("a=b"), None)
-            );
-            assert_eq!(names.latest(), None, "an annotation is not a name");
-        }
+    fn the_earliest_creation_counts() {
+        let created = |created_ms| Names { created_ms, ..Names::default() };
+        let mut names = created(None);
+        let changes = [Some(5), Some(6), None, Some(4)].map(|other| names.merge(created(other)));
+        assert_eq!((changes, names.created_ms()), ([true, false, false, true], 4));
     }
 }

@@ -5,7 +5,7 @@
 
 use alloc::{format, string::String};
 
-use super::{Body, Metadata, Names, Record, RecordKind};
+use super::{Body, Metadata, Names, Record, RecordKind, Register};
 use crate::{
     id::Digest,
     ledger::{Actor, EVERYONE},
@@ -69,7 +69,8 @@ impl Record {
 
 impl Names {
     fn of_owner(owner: Option<&str>) -> Self {
-        Self(owner.map(|owner| (Metadata::owner_name(owner), 0)).into_iter().collect())
+        let owner = owner.map_or_else(Register::default, |owner| Register::new(owner, 0));
+        Self { metadata: Metadata { owner, ..Metadata::default() }, ..Self::default() }
     }
 
     /// Returns only the owner, without which a root record would have another ID.

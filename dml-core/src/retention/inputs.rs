@@ -25,7 +25,6 @@ pub struct Summary {
     /// The names, with no other metadata than the owner.
     pub(crate) names: Names,
     pub(crate) marks: Marks,
-    #[serde(default)]
     pub(crate) uses: Uses,
     /// The size of a dataset.
     pub(crate) bytes: Option<u64>,
@@ -42,8 +41,8 @@ impl Summary {
     /// Adds what another replica knows.
     pub fn combine(&mut self, other: Self) {
         self.names.merge(other.names);
-        self.marks.extend(other.marks);
-        self.uses.extend(other.uses);
+        self.marks.merge(other.marks);
+        self.uses.merge(other.uses);
         self.inputs.extend(other.inputs);
         self.models.extend(other.models);
         self.is_shared |= other.is_shared;
@@ -52,7 +51,7 @@ impl Summary {
 
     /// Returns the change that removes the resource, unless it has been marked or used since.
     pub(crate) fn removal(&self) -> RecordChange {
-        RecordChange::Remove(self.uses.add_to_condition(self.marks.clone()))
+        RecordChange::Remove(self.marks.clone(), self.uses.clone())
     }
 
     pub(super) fn owner(&self) -> Option<&str> {

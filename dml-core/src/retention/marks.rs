@@ -1,20 +1,16 @@
-//! The record of who has created and used a resource, as a CRDT that is stored among its names.
+//! The record of who has created and used a resource, as a CRDT.
 
-use alloc::{collections::BTreeMap, format, string::String};
+use alloc::string::String;
 
 use serde::{Deserialize, Serialize};
 
+use super::Uses;
 use crate::{
     id::Digest,
     ledger::{Actor, Key},
-    record::Names,
+    merge::Merge,
+    record::{MaxMap, Names},
 };
-
-/// The start of the names that hold a resource's marks.
-const MARKS: &str = "!@mark=";
-
-/// The start of the names that hold the marks with which retention removed the previous generation.
-const REMOVED_MARKS: &str = "!@seen=";
 
 /// The number of workflows in a resource's marks. Further ones count as users.
 const MAX_WORKFLOWS: usize = 256;
@@ -36,7 +32,7 @@ pub struct RunStamp {
 }
 
 /// A fact about a resource. Each has a time, which is that of the latest request unless stated otherwise.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Mark {
     /// A replica has this creation time. It is derived, and has no time of its own.
@@ -47,12 +43,12 @@ pub(crate) enum Mark {
     Changed,
     /// This owner, or someone unknown, created it to last.
     Creator(Option<String>),
+    /// A run of this workflow without `cleanup` was the first to create it. Only reports read this.
+    Source(Key),
     /// Runs of this workflow with `cleanup` created it. The time is the latest of their starts.
     Temporary(Key),
     /// Runs of this workflow used it. The time is the latest of their starts.
     Run(Key),
-    /// A run of this workflow without `cleanup` was the first to create it. Only reports read this.
-    Source(Key),
     /// This study created it.
     Study(Digest),
     /// A user is about to make something depend on it.
@@ -66,15 +62,6 @@ pub(crate) enum Mark {
 }
 
 impl Mark {
-    fn key(&self) -> String {
-        serde_json::to_string(self).expect("a mark is plain data")
-    }
-
-    /// Returns the hidden name that stores the mark.
-    pub(crate) fn name(&self) -> String {
-        format!("{MARKS}{}", self.key())
-    }
-
     pub(crate) fn workflow(&self) -> Option<&Key> {
         if let Self::Temporary(key) | Self::Run(key) = self { Some(key) } else { None }
     }
@@ -83,7 +70,7 @@ impl Mark {
 /// A grow-only set of marks, each with its latest time.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Marks(pub(super) BTreeMap<String, u64>);
+pub struct Marks(pub(crate) MaxMap<Mark>);
 
 impl Marks {
     /// Returns the marks for a resource that `actor` creates.
@@ -91,9 +78,9 @@ impl Marks {
         let creator = Mark::Creator(Some(actor.owner.clone()));
         match &actor.run {
             Some(run) if run.is_temporary => {
-                Self::default().with(&Mark::Temporary(run.workflow.clone()), run.started_ms)
+                Self::default().with(Mark::Temporary(run.workflow.clone()), run.started_ms)
             }
-            Some(_) => Self::used_by(actor).with(&creator, 0),
+            Some(_) => Self::used_by(actor).with(creator, 0),
             None => creator.into(),
         }
     }
@@ -101,7 +88,7 @@ impl Marks {
     /// Returns the marks for a resource that `actor` is about to depend on.
     pub fn used_by(actor: &Actor) -> Self {
         match &actor.run {
-            Some(run) => Self::default().with(&Mark::Run(run.workflow.clone()), run.started_ms),
+            Some(run) => Self::default().with(Mark::Run(run.workflow.clone()), run.started_ms),
             None => Mark::Used.into(),
         }
     }
@@ -112,57 +99,44 @@ impl Marks {
         let mut marks = Self::from(Mark::Study(id));
         for (mark, at) in study.iter() {
             if matches!(mark, Mark::Creator(_) | Mark::Temporary(_) | Mark::Source(_)) {
-                marks = marks.with(&mark, at);
+                marks = marks.with(mark, at);
             }
         }
-        if study.has_origin() { marks } else { marks.with(&Mark::Creator(None), 0) }
+        if study.has_origin() { marks } else { marks.with(Mark::Creator(None), 0) }
     }
 
     /// Returns the marks of a resource.
     pub fn of(names: &Names) -> Self {
-        Self::load(names, MARKS).with(&Mark::Created(names.created_ms()), 0)
+        names.marks.clone().with(Mark::Created(names.created_ms()), 0)
     }
 
     /// Returns the marks with which retention removed the previous generation, if it did.
     pub(crate) fn removed(names: &Names) -> Option<Self> {
-        Some(Self::load(names, REMOVED_MARKS)).filter(|marks| !marks.0.is_empty())
+        Some(names.removed_marks.clone()).filter(|marks| !marks.0.is_empty())
     }
 
     /// Stores these as the [removed](Self::removed) marks.
     pub(crate) fn store_as_removed(&self, names: &mut Names) {
-        for (key, at) in &self.0 {
-            names.assign(format!("{REMOVED_MARKS}{key}"), *at);
-        }
+        names.removed_marks.merge(self.clone());
     }
 
-    fn load(names: &Names, prefix: &'static str) -> Self {
-        Self(names.metadata().with_prefix(prefix).map(|(key, at)| (key.into(), at)).collect())
-    }
-
-    fn with(mut self, mark: &Mark, at: u64) -> Self {
-        self.0.insert(mark.key(), at);
+    fn with(mut self, mark: Mark, at: u64) -> Self {
+        self.0.raise(mark, at);
         self
     }
 
-    /// Returns the marks with their times. One from a later version reads as an unknown creator.
+    /// Returns the marks with their times.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Mark, u64)> {
-        self.0.iter().map(|(key, at)| (serde_json::from_str(key).unwrap_or(Mark::Creator(None)), *at))
+        self.0.iter().cloned()
     }
 
     pub(crate) fn time(&self, mark: &Mark) -> Option<u64> {
-        self.0.get(&mark.key()).copied()
-    }
-
-    pub(super) fn extend(&mut self, other: Self) {
-        for (key, at) in other.0 {
-            let own = self.0.entry(key).or_default();
-            *own = at.max(*own);
-        }
+        self.0.get(mark).copied()
     }
 
     /// Returns `true` if `other` has nothing new.
     pub(crate) fn includes(&self, other: &Self) -> bool {
-        other.0.iter().all(|(key, at)| self.0.get(key) >= Some(at))
+        self.0.includes(&other.0)
     }
 
     /// Returns `true` if the marks go back to the creation of the resource.
@@ -195,7 +169,7 @@ impl Marks {
     /// Holds off the cleanup of a resource whose runs may not have been restored yet.
     pub(crate) fn add_restoration(names: &mut Names, time_ms: u64) {
         if Self::of(names).temporary_creators().next().is_some() {
-            store(names, &Mark::Restored, time_ms);
+            store(names, Mark::Restored, time_ms);
         }
     }
 
@@ -203,19 +177,17 @@ impl Marks {
     pub(crate) fn add_to(&self, names: &mut Names, time_ms: u64) {
         let own = Self::of(names);
         let is_full = own.iter().filter(|(mark, _)| mark.workflow().is_some()).count() >= MAX_WORKFLOWS;
-        // Without its own entry, the creation time would be derived from those of the marks.
-        names.0.insert(String::new(), names.created_ms());
         for (mark, at) in self.iter() {
             match mark.workflow() {
                 Some(key) if is_full && own.time(&mark).is_none() => {
-                    store(names, &Mark::Creator(Some(key.owner().into())), time_ms);
+                    store(names, Mark::Creator(Some(key.owner().into())), time_ms);
                 }
-                Some(_) => store(names, &mark, at),
-                None => store(names, &mark, time_ms),
+                Some(_) => store(names, mark, at),
+                None => store(names, mark, time_ms),
             }
         }
         let next = own.time(&Mark::Changed).map_or(0, |at| at.saturating_add(1));
-        store(names, &Mark::Changed, time_ms.max(next));
+        store(names, Mark::Changed, time_ms.max(next));
     }
 
     /// Adds the marks of a creation, before that assigns `name`. Returns the earliest time for the assignment: a name
@@ -231,10 +203,10 @@ impl Marks {
         self.add_to(names, time_ms);
         if is_new {
             let origin = Mark::Origin(names.created_ms());
-            store(names, &origin, time_ms);
+            store(names, origin, time_ms);
             for (mark, _) in self.iter() {
                 if let Mark::Run(workflow) = mark {
-                    store(names, &Mark::Source(workflow), time_ms);
+                    store(names, Mark::Source(workflow), time_ms);
                 }
             }
         }
@@ -242,7 +214,7 @@ impl Marks {
         let has_temporary = after.temporary_creators().next().is_some();
         if has_temporary && before.temporary_creators().next().is_none() {
             for earlier in names.clone().all() {
-                store(names, &Mark::PermanentName(earlier.into()), time_ms);
+                store(names, Mark::PermanentName(earlier.into()), time_ms);
             }
         }
         let is_permanent =
@@ -250,20 +222,26 @@ impl Marks {
         if let Some(name) =
             name.filter(|_| is_permanent && (has_temporary || after.0.len() < MAX_EARLY_MARKS))
         {
-            store(names, &Mark::PermanentName(name.into()), time_ms);
+            store(names, Mark::PermanentName(name.into()), time_ms);
         }
         self.temporary_creators().map(|(_, started_ms)| started_ms).fold(time_ms, Ord::max)
     }
 }
 
-impl From<Mark> for Marks {
-    fn from(mark: Mark) -> Self {
-        Self::default().with(&mark, 0)
+impl Merge for Marks {
+    fn merge(&mut self, other: Self) -> bool {
+        self.0.merge(other.0)
     }
 }
 
-fn store(names: &mut Names, mark: &Mark, at: u64) {
-    names.assign(mark.name(), at);
+impl From<Mark> for Marks {
+    fn from(mark: Mark) -> Self {
+        Self::default().with(mark, 0)
+    }
+}
+
+fn store(names: &mut Names, mark: Mark, at: u64) {
+    names.marks.0.raise(mark, at);
 }
 
 /// A change that retention makes to a resource.
@@ -274,7 +252,7 @@ pub enum RecordChange {
     /// Add these marks. Without any, count a use that leaves the resource's age as it is.
     Mark(Marks),
     /// Delete the resource, unless it has other marks or uses than these.
-    Remove(Marks),
+    Remove(Marks, Uses),
     /// Remove a temporary name, unless it has been assigned again since this time.
     RemoveName(String, u64),
 }

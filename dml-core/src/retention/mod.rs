@@ -17,11 +17,11 @@ pub(crate) use self::{
     inputs::{LedgerItem, RunHistory},
     marks::Mark,
     references::References,
-    uses::Uses,
 };
 pub use self::{
     inputs::{LedgerState, Summary},
     marks::{Marks, RecordChange, RunStamp},
     plan::{Plan, Policy, Removal, Target},
     protection::Protection,
+    uses::Uses,
 };

@@ -1,10 +1,9 @@
-//! Tests of the data directory: layout, format detection, migration, locking and permissions.
+//! Tests of the data directory: layout, format detection, locking and permissions.
 
 use std::{fs, path::Path};
 
 use dml_core::Digest;
 use dml_store::{DiskStore, FORMAT, Store, StoreError};
-use redb::{ReadableTable, TableDefinition};
 
 fn open_error(path: &Path) -> StoreError {
     DiskStore::open(path).map(drop).expect_err("opening should fail")
@@ -21,8 +20,8 @@ fn layout_is_stable() {
     store.commit(&[(digest, Some(vec![1]))]).unwrap();
     assert_eq!(store.path(), path);
 
-    assert_eq!(FORMAT, 3);
-    assert_eq!(fs::read_to_string(path.join("FORMAT")).unwrap(), "dml-data 3\n");
+    assert_eq!(FORMAT, 4);
+    assert_eq!(fs::read_to_string(path.join("FORMAT")).unwrap(), "dml-data 4\n");
     let hex = "af1349b9f5f9a1a6a0404dea36dcc9499bcb25c9adc112b7cc9a93cae41f3262";
     assert!(path.join("blobs/af").join(hex).is_file());
     assert_eq!(
@@ -137,66 +136,18 @@ fn a_directory_that_a_file_manager_has_shown_is_accepted() {
 fn a_newer_format_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     DiskStore::open(dir.path()).unwrap();
-    fs::write(dir.path().join("FORMAT"), "dml-data 4\n").unwrap();
+    fs::write(dir.path().join("FORMAT"), "dml-data 5\n").unwrap();
     let error = open_error(dir.path());
-    assert!(matches!(error, StoreError::Newer { found: 4, known: 3, .. }), "{error}");
+    assert!(matches!(error, StoreError::Newer { found: 5, known: 4, .. }), "{error}");
     assert!(error.to_string().contains("upgrade this program"), "{error}");
 }
 
-/// Converts a data directory to an earlier format.
-fn downgrade(path: &Path, format: u32) -> Result<(), Box<dyn std::error::Error>> {
-    // Opening the store replays the log into the table.
-    drop(DiskStore::open(path)?);
-    let database = redb::Database::open(path.join("records.redb"))?;
-    let transaction = database.begin_write()?;
-    // Formats 1 and 2 key records by ID.
-    let by_number = TableDefinition::<u64, &[u8]>::new("records by number");
-    let by_id = TableDefinition::<&[u8; 32], &[u8]>::new("records");
-    {
-        let source = transaction.open_table(by_number)?;
-        let mut target = transaction.open_table(by_id)?;
-        for row in source.iter()? {
-            let (_, row) = row?;
-            let (id, stored) = row.value().split_first_chunk::<32>().ok_or("the row has no ID")?;
-            target.insert(id, stored)?;
-        }
-    }
-    transaction.delete_table(by_number)?;
-    if format == 1 {
-        // Format 1 has no write-ahead log.
-        transaction.delete_table(TableDefinition::<(), u64>::new("log"))?;
-        fs::remove_file(path.join("records.log"))?;
-    }
-    transaction.commit()?;
-    fs::write(path.join("FORMAT"), format!("dml-data {format}\n"))?;
-    Ok(())
-}
-
 #[test]
-fn earlier_formats_are_migrated() {
-    for format in [1, 2] {
-        let dir = tempfile::tempdir().unwrap();
-        let record = |n: u8| (Digest::of(&[n]), vec![n; 100]);
-        let batch: Vec<_> = (0..50).map(record).map(|(id, value)| (id, Some(value))).collect();
-        DiskStore::open(dir.path()).unwrap().commit(&batch).unwrap();
-        downgrade(dir.path(), format).unwrap();
-        for _ in 0..2 {
-            let store = DiskStore::open(dir.path()).unwrap();
-            let mut expected: Vec<_> = (0..50).map(record).collect();
-            expected.sort();
-            assert_eq!(store.records().unwrap(), expected, "format {format}");
-        }
-        assert_eq!(fs::read_to_string(dir.path().join("FORMAT")).unwrap(), "dml-data 3\n");
-        // Migrated records are updated and deleted in place, not duplicated.
-        let one = record(1).0;
-        let two = record(2).0;
-        DiskStore::open(dir.path()).unwrap().commit(&[(one, Some(vec![7])), (two, None)]).unwrap();
-        for _ in 0..2 {
-            let records = DiskStore::open(dir.path()).unwrap().records().unwrap();
-            assert_eq!(records.len(), 49);
-            assert!(records.contains(&(one, vec![7])) && records.iter().all(|(id, _)| *id != two));
-        }
-    }
+fn a_format_that_no_release_wrote_is_left_alone() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("FORMAT"), "dml-data 2\n").unwrap();
+    assert!(matches!(open_error(dir.path()), StoreError::NotOurs { .. }));
+    assert_eq!(file_names(dir.path()), ["FORMAT"]);
 }
 
 #[test]

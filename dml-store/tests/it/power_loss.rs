@@ -5,8 +5,8 @@
 
 use std::{collections::BTreeMap, thread, time::Duration};
 
-use dml_core::{Digest, rng};
-use dml_store::{DiskStore, Store, StoreError, WriteBatch, sim::SimDisk};
+use dml_core::{Digest, Record, rng};
+use dml_store::{Disk, DiskStore, Store, StoreError, WriteBatch, sim::SimDisk};
 
 type Records = BTreeMap<Digest, Vec<u8>>;
 
@@ -298,4 +298,64 @@ fn a_group_of_blobs_is_durable_once_acknowledged_and_never_torn() {
         }
     }
     assert!((1..30).contains(&acknowledged), "{acknowledged}");
+}
+
+/// Returns a directory of format 3 and its records, of which half are only in the log.
+fn format_3_directory(seed: u64) -> Result<(SimDisk, Records), Box<dyn std::error::Error>> {
+    let disk = SimDisk::new(seed);
+    let mut records = Records::new();
+    for n in [0, 2] {
+        let named = format!(r#"{{"v":1,"life":1,"names":{{"":5,"table-{n}":5}},"body":null}}"#);
+        let of_ledger = format!(r#"{{"v":255,"ledger_format":5,"value":{n}}}"#);
+        let batch = [(key(n), Some(named.into_bytes())), (key(n + 1), Some(of_ledger.into_bytes()))];
+        // Opening moves the earlier batch from the log to the table.
+        DiskStore::open_on(disk.clone())?.commit(&batch)?;
+        apply(&mut records, &batch);
+    }
+    let marker = disk.create("FORMAT")?;
+    marker.write_at(0, b"dml-data 3\n")?;
+    marker.sync()?;
+    disk.sync_dir("")?;
+    Ok((disk, records))
+}
+
+/// Interrupts the first open of a directory of format 3, and its first write, at every mutation.
+#[test]
+fn an_upgrade_survives_a_kill_or_power_loss_at_any_point() {
+    for is_kill in [false, true] {
+        for point in 1.. {
+            let (disk, before) = format_3_directory(point).unwrap();
+            let converted = Record::from_bytes(&before[&key(0)]).unwrap();
+            let batch = [(key(0), Some(converted.to_bytes()))];
+            let mut after = before.clone();
+            apply(&mut after, &batch);
+            let write = || DiskStore::open_on(disk.clone()).and_then(|store| store.commit(&batch)).is_ok();
+
+            disk.cut_power_after(point);
+            let mut is_acknowledged = write();
+            let was_interrupted = disk.is_off();
+            if is_kill {
+                // The next process may find a marker that is not durable yet.
+                disk.kill();
+                is_acknowledged = write();
+                assert!(is_acknowledged, "killed at mutation {point}");
+            }
+            disk.restart();
+
+            let marker = disk.read("FORMAT").unwrap();
+            let store = DiskStore::open_on(disk.clone()).unwrap();
+            let records: Records = store.records().unwrap().into_iter().collect();
+            assert!(records == after || records == before && !is_acknowledged, "mutation {point}");
+            assert!(
+                records == before || marker == b"dml-data 4\n",
+                "mutation {point}: format 3 has version 2"
+            );
+            assert_eq!(Record::from_bytes(&records[&key(0)]), Ok(converted));
+            assert_eq!(disk.read("FORMAT").unwrap(), b"dml-data 4\n");
+            if !was_interrupted {
+                assert!(point > 10, "{point}");
+                break;
+            }
+        }
+    }
 }
