@@ -38,7 +38,6 @@ use dml::{
         job::{JobSpec, Plan, Work},
         lease::Lease,
         node::{Call, Claim, Request, WorkOutcome},
-        record::Names,
     },
     net::{db, transport::server::serve},
     store::{DiskStore, MemoryStore, Store},
@@ -351,7 +350,8 @@ async fn restart() -> Result<(), BoxError> {
             let dataset = Dataset { rows: 1000, columns: wide, chunks: vec![chunk] };
             let id = dataset.id();
             let mut record = Record::new(Body::Dataset(dataset));
-            record.names = Names([(format!("dataset-{number}"), number)].into());
+            record.names.set_created_ms(number);
+            record.names.assign(format!("dataset-{number}"), number);
             (id, Some(record.to_bytes()))
         };
         store.commit(&(0..RECORDS).map(record).collect::<Vec<_>>())?;

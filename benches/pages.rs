@@ -154,8 +154,10 @@ fn clone_trainings(source: &MemoryStore, target: &MemoryStore, models: u64) -> R
         let mut variant = training.clone();
         variant.spec.seed = seed;
         let id = variant.spec.id();
-        let mut record = Record { body: Some(Body::Training(variant)), ..root.clone() };
-        record.names.0.values_mut().for_each(|at| *at += seed * 1000);
+        let mut record = Record::new(Body::Training(variant));
+        let created_ms = root.names.created_ms() + seed * 1000;
+        record.names.set_created_ms(created_ms);
+        root.names.all().for_each(|name| record.names.assign(name.into(), created_ms));
         all.push((id, Some(record.to_bytes())));
         for child in &records {
             let Some(job) = child.job() else { continue };

@@ -239,7 +239,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::record::{Metadata, Names};
+    use crate::record::{Annotation, Names};
 
     const MIB: u64 = 1 << 20;
 
@@ -266,7 +266,7 @@ mod tests {
             disk: None,
         });
         for (at, requirements) in (1..).zip([&labeled, &JobRequirements::default(), &labeled]) {
-            names.assign(Metadata::requirements_name(requirements), at);
+            names.annotate(&Annotation::requirements(requirements), at);
             assert_eq!(names.metadata().requirements(), *requirements);
         }
         assert_eq!(names.latest(), None);

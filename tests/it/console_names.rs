@@ -6,7 +6,7 @@ use axum::{Router, body::Body, http::HeaderValue, middleware::Next};
 use dml::{
     Client, Db, Peer, Registry, Worker,
     compute::Engine,
-    core::{Body as Record, RecordKind, Scope, Token, node::Request as DbRequest, record::Metadata},
+    core::{Body as Record, RecordKind, Scope, Token, node::Request as DbRequest, record::Annotation},
     net::{
         cluster::{Cluster, Options},
         link::Link,
@@ -257,10 +257,9 @@ async fn an_ensemble_is_registered_from_its_training() {
 /// Stores a token directly in the db node, and returns a peer that presents it.
 pub(crate) async fn user(link: &Link, api: &Peer, owner: &str, scope: Scope) -> Peer {
     let secret = format!("dml_{}", dml::Digest::of_value(&(owner, scope.name())));
-    for name in [Metadata::owner_name(owner), owner.into()] {
-        let body = Record::Token(Token::new(&secret, scope, None));
-        link.ask(&DbRequest::create(body, Some(name))).await.unwrap();
-    }
+    let body = Record::Token(Token::new(&secret, scope, None));
+    link.ask(&DbRequest::annotate(body.clone(), Annotation::Owner(owner.into()))).await.unwrap();
+    link.ask(&DbRequest::create(body, Some(owner.into()))).await.unwrap();
     api.clone().with_header(header::AUTHORIZATION, HeaderValue::try_from(format!("Bearer {secret}")).unwrap())
 }
 

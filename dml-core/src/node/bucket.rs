@@ -1,4 +1,4 @@
-//! Resources whose data is in an object store, under the prefixes that their [metadata](Metadata::prefixes) lists.
+//! Resources whose data is in an object store, under the [prefixes](crate::record::Metadata::prefixes) that they list.
 //!
 //! A worker writes the objects under a new random prefix, and then sends a request with a [`PrefixRef`]. A prefix
 //! therefore belongs to one generation of one resource, and is garbage once no replica lists it.
@@ -8,10 +8,7 @@ use alloc::string::{String, ToString};
 use serde::{Deserialize, Serialize};
 
 use super::{Create, Node, Refusal, Request};
-use crate::{
-    id::Digest,
-    record::{Metadata, Names},
-};
+use crate::{id::Digest, record::Names};
 
 /// The prefix in the object store that holds the data of a request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,10 +68,10 @@ impl Node {
 }
 
 /// Adds a creation's new prefix to the names of its resource, unless they already list one.
-pub(super) fn adopt_prefix(prefix: Option<PrefixRef>, names: &mut Names, time_ms: u64) {
+pub(super) fn adopt_prefix(prefix: Option<PrefixRef>, names: &mut Names) {
     if let Some(PrefixRef::New(prefix)) = prefix
         && names.metadata().prefixes().next().is_none()
     {
-        names.assign(Metadata::prefix_name(&prefix), time_ms);
+        names.metadata.prefixes.insert(prefix);
     }
 }

@@ -7,7 +7,6 @@ mod query;
 use alloc::{
     boxed::Box,
     collections::{BTreeMap, BTreeSet},
-    string::String,
     vec::Vec,
 };
 use core::cmp::Reverse;
@@ -19,7 +18,7 @@ use crate::{
     job::Job,
     ledger::Stamp,
     parent::Parent,
-    record::{Body, Metadata, Record, RecordKind},
+    record::{Body, Record, RecordKind},
     schedule::SchedulingParams,
     stream,
     training::Training,
@@ -199,7 +198,7 @@ impl Catalog {
             *self.refs.entry(blob).or_default() += 1;
         }
         self.dependents.extend(dependencies(body).into_iter().map(|needed| (needed, id)));
-        self.by_name.extend(names(record).map(|name| (name.into(), id)));
+        self.by_name.extend(record.names.known().map(|name| (name.into(), id)));
         if let Some(parent) = body.parent_id() {
             self.children.entry(parent).or_default().insert(id);
         }
@@ -228,7 +227,7 @@ impl Catalog {
         for needed in dependencies(body) {
             self.dependents.remove(&(needed, id));
         }
-        for name in names(record) {
+        for name in record.names.known() {
             self.by_name.remove(&(name.into(), id));
         }
         if let Some(parent) = body.parent_id()
@@ -356,10 +355,4 @@ fn dependencies(body: &Body) -> Vec<Digest> {
         }
         Body::Dataset(_) | Body::Job(_) | Body::Token(_) | Body::Revocation(_) => Vec::new(),
     }
-}
-
-/// Returns the names to index for a record, including removed ones.
-fn names(record: &Record) -> impl Iterator<Item = &str> {
-    let is_name = |name: &&str| !name.is_empty() && !name.starts_with("!-") && !Metadata::is_annotation(name);
-    record.names.0.keys().map(String::as_str).filter(is_name)
 }

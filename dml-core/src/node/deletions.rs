@@ -65,7 +65,7 @@ impl Node {
         record.outlive(later);
         if let Some(removed) = removed {
             removed.store_as_removed(&mut record.names);
-            // An earlier node's removal lists the current names as deleted.
+            // A removal without counted uses lists the current names as deleted.
             if observed.is_none() {
                 record.names.renew_deleted_names();
             }

@@ -12,6 +12,7 @@ use crate::{
     id::Digest,
     ledger::{Actor, DEFAULT_OWNER},
     member::NodeId,
+    record::Annotation,
     revocation::Revocation,
 };
 
@@ -127,7 +128,7 @@ impl Node {
     }
 
     /// Adds or removes a reader of an existing resource.
-    pub(super) fn share(&mut self, ticket: Ticket, id: Digest, reader: &str, is_granted: bool, time_ms: u64) {
+    pub(super) fn share(&mut self, ticket: Ticket, id: Digest, change: &Annotation, time_ms: u64) {
         let Some(record) = self.catalog.get(&id) else {
             // The request was routed with a stale table, and is retried on another holder.
             return self.respond(ticket, Response::Refused(Refusal::NoAnswer));
@@ -137,7 +138,7 @@ impl Node {
             return self.respond(ticket, Response::Refused(refusal));
         }
         let mut is_within_limits = false;
-        self.catalog.update(id, |record| is_within_limits = record.names.share(reader, is_granted, time_ms));
+        self.catalog.update(id, |record| is_within_limits = record.names.annotate(change, time_ms));
         if !is_within_limits {
             return self.respond(ticket, Response::Refused(Refusal::TooManyNames));
         }

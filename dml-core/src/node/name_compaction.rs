@@ -6,11 +6,8 @@ use crate::{id::Digest, record::Names};
 impl Node {
     /// Compacts the changed `names` of a record of the resource `root`, as far as that is safe now.
     pub(super) fn compact_names(&self, root: &Digest, names: &mut Names) {
-        if names.horizon().is_some() || names.is_worth_compacting() {
-            names.compact();
-            if self.has_earlier_writes(root) {
-                names.forget_removed();
-            }
+        if self.has_earlier_writes(root) {
+            names.forget_removed();
         }
     }
 

@@ -9,7 +9,7 @@ use crate::{
     id::Digest,
     lease::Lease,
     ledger::Actor,
-    record::{Body, Metadata, Record, RecordKind},
+    record::{Annotation, Body, Record, RecordKind},
     replication::write_transfer_time,
     resources::WorkerResources,
     retention::{Marks, RecordChange},
@@ -181,6 +181,11 @@ impl Request {
         Self::Create(Create::new(body, name))
     }
 
+    /// Returns the request for [`Create::annotated`].
+    pub fn annotate(body: Body, annotation: Annotation) -> Self {
+        Self::Create(Create::annotated(body, annotation))
+    }
+
     /// Returns the request that reports only an outcome.
     pub fn report(lease: Lease, outcome: WorkOutcome) -> Self {
         Self::Report(Report::new(lease, outcome))
@@ -233,6 +238,9 @@ pub struct Create {
     pub body: Body,
     /// A name to assign to it.
     pub name: Option<String>,
+    /// A change to its metadata.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub annotation: Option<Annotation>,
     /// Its owner, if it is private.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
@@ -250,7 +258,12 @@ pub struct Create {
 impl Create {
     /// Creates a request for a resource that is common to all owners, and has its data on the db nodes.
     pub fn new(body: Body, name: Option<String>) -> Self {
-        Self { body, name, owner: None, prefix: None, marks: None, restored: Vec::new() }
+        Self { body, name, annotation: None, owner: None, prefix: None, marks: None, restored: Vec::new() }
+    }
+
+    /// Like [`Self::new`], with an annotation in place of a name.
+    pub fn annotated(body: Body, annotation: Annotation) -> Self {
+        Self { annotation: Some(annotation), ..Self::new(body, None) }
     }
 
     /// Returns the ID of the record that the request refers to.
@@ -260,7 +273,7 @@ impl Create {
 
     /// Returns `true` if the request only changes the metadata of an existing record.
     pub(super) fn is_amendment(&self) -> bool {
-        self.name.as_deref().is_some_and(Metadata::is_amendment)
+        self.annotation.as_ref().is_some_and(Annotation::is_amendment)
     }
 
     fn blobs(&self) -> Vec<Digest> {

@@ -37,7 +37,7 @@ impl Node {
             Some(old) if !new => {
                 let mut merged = old.clone();
                 // Saved names may lie before the horizon, so only a new generation can give them their own times.
-                if old.names.horizon().is_some_and(|horizon| horizon > 0) {
+                if old.names.horizon().is_some() {
                     merged.observe_creations();
                     merged.life += 2;
                     merged.names.clear_horizon();
@@ -55,12 +55,9 @@ impl Node {
             None => Record { life: 1, ..saved },
         };
         let is_new_generation = old.is_some_and(|old| old.life < merged.life);
-        adopt_prefix(prefix, &mut merged.names, time_ms);
+        adopt_prefix(prefix, &mut merged.names);
         self.count_creation(&root, &mut merged);
         merged.names.renew_deleted_names();
-        if merged.names.horizon().is_some() {
-            merged.names.compact();
-        }
         Marks::add_restoration(&mut merged.names, time_ms);
         let life = merged.life;
         self.catalog.put(root, merged);

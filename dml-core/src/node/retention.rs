@@ -10,12 +10,12 @@ use crate::{
     injected_bugs::MachineBug,
     member::NodeId,
     parent::Parent,
-    record::{Metadata, Names, Record, RecordKind},
+    record::{Names, Record, RecordKind},
     retention::{Mark, Marks, RecordChange, Summary, Uses},
     routing::ReplicaState,
 };
 
-/// The part of a prediction's [inputs](Metadata::inputs) that leads to a training.
+/// The part of a prediction's [inputs](crate::record::Metadata::inputs) that leads to a training.
 #[derive(Default, Deserialize)]
 struct PredictionInputs {
     model_id: Option<Digest>,
@@ -55,22 +55,18 @@ impl Node {
     pub(crate) fn summarize(&self, id: Digest) -> Option<Summary> {
         let record = self.removable(&id)?;
         let body = record.body.as_ref()?;
-        let metadata = record.names.metadata();
-        let mut names = record.names.owner_only();
-        let plain = record.names.0.iter().filter(|(name, _)| !Metadata::is_annotation(name));
-        names.0.extend(plain.map(|(name, at)| (name.clone(), *at)));
         let has_tombstone =
             |(holder, held): &(NodeId, ReplicaState)| *held == ReplicaState::Dead && self.is_active(*holder);
         Some(Summary {
             id,
             kind: body.kind(),
-            names,
+            names: record.names.for_lookup(),
             marks: Marks::of(&record.names),
             uses: Uses::of(&record.names),
             bytes: body.as_dataset().map(|dataset| dataset.bytes()),
             inputs: inputs_of(record).collect(),
             models: self.catalog.finished_models(id).into_iter().collect(),
-            is_shared: metadata.readers().next().is_some(),
+            is_shared: record.names.metadata().readers().next().is_some(),
             is_unsettled: self.is_unfinished(id) || self.routing.holders(&id).iter().any(has_tombstone),
         })
     }
@@ -83,12 +79,13 @@ impl Node {
         id: Digest,
         names: &mut Names,
         name: Option<&str>,
+        is_annotation: bool,
         time_ms: u64,
     ) -> u64 {
         let is_new = self.catalog.body(&id).is_none();
         let marks = if let Some(marks) = marks {
             marks
-        } else if is_marked(names) && !name.is_some_and(Metadata::is_annotation) {
+        } else if is_marked(names) && !is_annotation {
             Mark::Creator(None).into()
         } else {
             return time_ms;
@@ -125,9 +122,9 @@ impl Node {
         let Some(record) = self.catalog.get(&root) else { return Vec::new() };
         let mut needed: Vec<Digest> = inputs_of(record).collect();
         if record.body.as_ref().is_some_and(|body| body.kind() == RecordKind::Study) {
-            let mark = Mark::Study(root).name();
+            let mark = Mark::Study(root);
             let is_result =
-                |id: &Digest| self.catalog.get(id).is_some_and(|it| it.names.0.contains_key(&mark));
+                |id: &Digest| self.catalog.get(id).is_some_and(|it| it.names.marks.time(&mark).is_some());
             needed.extend(self.catalog.listed(RecordKind::Training).filter(is_result));
         }
         needed
@@ -162,7 +159,9 @@ impl Node {
                 }
                 return self.respond_when_stored(ticket, Response::Done, root);
             }
-            RecordChange::Remove(observed) => observed.includes(&own) && self.remove_unused(root, observed),
+            RecordChange::Remove(marks, uses) => {
+                marks.includes(&own) && self.remove_unused(root, &marks, &uses)
+            }
             RecordChange::RemoveName(name, at) => {
                 let names = self.catalog.get(&root).map(|record| &record.names);
                 names.and_then(|names| names.assigned_at(&name)) == Some(at)
@@ -177,10 +176,9 @@ impl Node {
         }
     }
 
-    fn remove_unused(&mut self, root: Digest, mut observed: Marks) -> bool {
+    fn remove_unused(&mut self, root: Digest, observed: &Marks, uses: &Uses) -> bool {
         let own = self.catalog.get(&root).map(|record| Uses::of(&record.names)).unwrap_or_default();
         // The plan may have observed uses that have not reached this replica yet.
-        let uses = Uses::take_from_condition(&mut observed).unwrap_or_else(|| own.clone());
         if !uses.includes(&own)
             || self.is_unfinished(root)
             || self.find_dependent(root, &[root], None).is_some()
@@ -214,5 +212,5 @@ fn inputs_of(record: &Record) -> impl Iterator<Item = Digest> + use<> {
 }
 
 fn is_marked(names: &Names) -> bool {
-    Marks::of(names).time(&Mark::Changed).is_some()
+    names.marks.time(&Mark::Changed).is_some()
 }

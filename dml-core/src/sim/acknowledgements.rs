@@ -10,7 +10,7 @@ use crate::{
     id::Digest,
     member::NodeId,
     node::{Create, Event, Message, Request, Response, Ticket},
-    record::{Body, Names, Record},
+    record::{Annotation, Body, Names, Record},
 };
 
 /// A request at one process: its host and incarnation, the forwarding node and its incarnation if any, and the ticket.
@@ -39,13 +39,9 @@ fn stops(record: &Record) -> u64 {
 impl ExpectedChange {
     /// Returns `true` if a replica of the changed record has the change.
     pub(super) fn is_in(&self, record: &Record) -> bool {
-        let mut names = self.names.0.iter().filter(|(name, _)| !name.is_empty());
-        // Compaction drops the removal of a name that has been assigned again.
-        let is_reassigned = |key: &str, at: &u64| {
-            key.strip_prefix("!-").is_some_and(|name| record.names.0.get(name) > Some(at))
-        };
-        names.all(|(name, at)| record.names.0.get(name) >= Some(at) || is_reassigned(name, at))
-            && self.name.iter().all(|name| record.names.0.contains_key(name))
+        let mut assigned = record.names.known().chain(record.names.metadata().edits());
+        super::invariants::has_entries(&record.names, &self.names)
+            && self.name.as_deref().is_none_or(|name| assigned.any(|other| other == name))
             && stops(record) >= self.stops
     }
 
@@ -76,7 +72,9 @@ impl World<'_> {
             return None;
         };
         let key = (host, self.hosts[host].incarnation, from, ticket);
-        if let Request::Create(Create { body, name, .. }) = request {
+        if let Request::Create(Create { body, annotation: Some(Annotation::Edit(edit)), .. }) = request {
+            Some((key, body.id(), Some(edit.clone())))
+        } else if let Request::Create(Create { body, name, .. }) = request {
             Some((key, body.id(), name.clone()))
         } else if let Request::Cancel { id } | Request::Delete { id, .. } = request {
             Some((key, *id, None))

@@ -22,7 +22,7 @@ use crate::{
     param::Params,
     parent::Parent,
     recipe::{ENSEMBLE, Effort, Race, Recipe},
-    record::{Body, Metadata, RecordKind},
+    record::{Annotation, Body, RecordKind},
     seeded_rng::SeededRng,
     study::{Space, Strategy, Study, StudySpec},
     training::{ModelSpec, Training, TrainingSpec, Validation},
@@ -294,8 +294,8 @@ impl World<'_> {
         let jobs = self.jobs_of(&self.resources[index].id);
         let job = self.rng.choose(&jobs).filter(|_| self.rng.one_in(2));
         let job = job.and_then(|id| self.hosts.iter().find_map(|host| host.disk.latest(&id)?.body.clone()));
-        let name = Metadata::edit_name(&format!("{}", self.next_id()));
-        Request::create(job.unwrap_or_else(|| self.resources[index].body.clone()), Some(name))
+        let edit = Annotation::Edit(format!("{}", self.next_id()));
+        Request::annotate(job.unwrap_or_else(|| self.resources[index].body.clone()), edit)
     }
 
     /// Returns a new upload under [`REUSED_NAME`], a deletion of one, or a lookup. The uploads start at index `first`.

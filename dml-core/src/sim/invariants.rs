@@ -23,7 +23,7 @@ use crate::{
     lease::Slot,
     member::NodeId,
     node::{Create, Event, Message, Report, Request, Response, Ticket, WorkOutcome},
-    record::{Body, Metadata, Record},
+    record::{Annotation, Body, Names, Record},
 };
 
 /// A violated invariant and the evidence for it.
@@ -166,7 +166,7 @@ impl World<'_> {
         self.history.reporting = matches!(request, Request::Report(_));
         let history = &mut self.history;
         match request {
-            Request::Create(Create { name: Some(name), .. }) if Metadata::is_edit(name) => {}
+            Request::Create(Create { annotation: Some(Annotation::Edit(_)), .. }) => {}
             Request::Create(Create { body, .. }) => {
                 let id = body.id();
                 if history.acked.get(&id).is_some_and(|acked| !acked.alive) {
@@ -419,19 +419,30 @@ impl World<'_> {
     }
 }
 
+/// Returns `true` if `now` has all that the simulated requests have stored in `before`, other than the creation time.
+pub(super) fn has_entries(now: &Names, before: &Names) -> bool {
+    let deletions = &now.deletions;
+    now.assignments.includes(&before.assignments)
+        && now.metadata.edits.is_superset(&before.metadata.edits)
+        && now.creations.includes(&before.creations)
+        && now.uses.includes(&before.uses)
+        && deletions.creations.includes(&before.deletions.creations)
+        && deletions.uses.includes(&before.deletions.uses)
+        && deletions.blind_life >= before.deletions.blind_life
+        && deletions.removed_life >= before.deletions.removed_life
+        && now.deleted_names.is_superset(&before.deleted_names)
+        && now.revived_life >= before.revived_life
+        && now.marks.includes(&before.marks)
+        && now.removed_marks.includes(&before.removed_marks)
+}
+
 /// Returns `true` if `now` contains all the state of `before`. Avoids `merge`, which may itself be buggy.
 pub(super) fn has_grown(before: &Record, now: &Record) -> bool {
     if before.life != now.life {
         return before.life < now.life;
     }
-    let names = before.names.0.iter().all(|(name, at)| match now.names.0.get(name) {
-        Some(now) if name.is_empty() => now <= at,
-        Some(now) => now >= at,
-        // Compaction drops the removal of a name that has been assigned again.
-        None => {
-            name.strip_prefix("!-").and_then(|name| now.names.0.get(name)).is_some_and(|again| again > at)
-        }
-    });
+    let names = has_entries(&now.names, &before.names)
+        && before.names.created_ms.is_none_or(|at| now.names.created_ms.is_some_and(|now| now <= at));
     let content = match (&before.body, &now.body) {
         (None, None) => true,
         (Some(Body::Dataset(before)), Some(Body::Dataset(now))) => before == now,

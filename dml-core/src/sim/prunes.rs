@@ -16,7 +16,7 @@ use crate::{
     id::Digest,
     merge::Merge,
     node::{Authority, Event, Request, Response, Ticket},
-    record::{Body, Metadata, Names, Record},
+    record::{Annotation, Body, Names, Record},
     retention::{Mark, Marks, RecordChange},
 };
 
@@ -43,8 +43,8 @@ pub(super) struct PrunableTable {
     is_pruned: bool,
 }
 
-fn edit_name(ticket: Ticket) -> String {
-    Metadata::edit_name(&format!("{ticket}"))
+fn has_edit(names: &Names, ticket: Ticket) -> bool {
+    names.metadata.edits.contains(&format!("{ticket}"))
 }
 
 impl PrunableTable {
@@ -65,18 +65,16 @@ impl PrunableTable {
     }
 
     fn unplanned_edits(&self) -> impl Iterator<Item = &Ticket> {
-        self.edits.iter().filter(|edit| {
-            self.planned.as_ref().is_some_and(|names| !names.0.contains_key(&edit_name(**edit)))
-        })
+        self.edits.iter().filter(|edit| self.planned.as_ref().is_some_and(|names| !has_edit(names, **edit)))
     }
 
     fn observe(&mut self, disk: &SimulatedDisk) {
         let Some(record) = disk.durable().get(&self.id) else { return };
         self.is_pruned |= record.body.is_none();
         self.is_needed = self.is_needed
-            || self.unplanned_edits().any(|edit| {
-                self.acknowledged.contains(edit) && record.names.0.contains_key(&edit_name(*edit))
-            })
+            || self
+                .unplanned_edits()
+                .any(|edit| self.acknowledged.contains(edit) && has_edit(&record.names, *edit))
             || self.is_marked && Marks::of(&record.names).time(&Mark::Used).is_some();
     }
 
@@ -152,7 +150,7 @@ impl World<'_> {
             Request::Retain { id: table.id, change: RecordChange::Mark(Mark::Used.into()) }
         } else {
             table.edits.push(ticket);
-            Request::create(table.body.clone(), Some(edit_name(ticket)))
+            Request::annotate(table.body.clone(), Annotation::Edit(format!("{ticket}")))
         };
         self.submit(host, ticket, request);
     }

@@ -1,11 +1,11 @@
 //! Tests of the codecs against literal stored strings.
 
-use alloc::{collections::BTreeMap, string::String, vec, vec::Vec};
+use alloc::{vec, vec::Vec};
 
 use super::*;
 use crate::{
-    Digest, Effort, Job, JobRequirements, JobSpec, Params, Plan, Progress, Recipe, Split, Task, Threshold,
-    Work, job::LearningProblem, recipe::Stage, record::Names,
+    Digest, Effort, Job, JobSpec, Params, Plan, Progress, Recipe, Split, Task, Threshold, Work,
+    job::LearningProblem, recipe::Stage,
 };
 
 fn params(json: &str) -> Params {
@@ -30,10 +30,6 @@ fn fit(json: &str) -> Work {
         seed: 0,
         bag: None,
     }
-}
-
-fn names(stored: &[&str]) -> Names {
-    Names(stored.iter().map(|name| String::from(*name)).zip(1..).collect())
 }
 
 #[test]
@@ -98,52 +94,6 @@ fn a_test_period_keeps_its_encoding() {
         assert_eq!(serde_json::to_string(&written).unwrap(), stored);
         assert_eq!(params(stored).test_period(), Some((1.5, until)));
     }
-}
-
-#[test]
-fn metadata_keeps_its_encoding() {
-    let stored = [
-        r#"!@notes=["a=b"]"#,
-        r#"!@inputs={"model_name":"m"}"#,
-        r#"!@requires={"declared":{"labels":["gpu"],"slots":1,"memory":0},"estimates":{}}"#,
-        "!@owner=ada",
-        "!@edit={}",
-        "!@prefix=data/1",
-    ];
-    let inputs = BTreeMap::from([(String::from("model_name"), String::from("m"))]);
-    let mut requirements = JobRequirements::default();
-    requirements.declared.labels.insert("gpu".into());
-    let written = [
-        Metadata::notes_name(&["a=b"]),
-        Metadata::inputs_name(&inputs),
-        Metadata::requirements_name(&requirements),
-        Metadata::owner_name("ada"),
-        Metadata::edit_name("{}"),
-        Metadata::prefix_name("data/1"),
-    ];
-    assert_eq!(written, stored);
-
-    let names = names(&stored);
-    let metadata = names.metadata();
-    assert_eq!(metadata.notes::<Vec<String>>(), ["a=b"]);
-    assert_eq!(metadata.inputs::<BTreeMap<String, String>>(), inputs);
-    assert_eq!(metadata.requirements(), requirements);
-    assert_eq!(metadata.owner(), Some("ada"));
-    assert_eq!(metadata.bytes(), stored.concat().len());
-}
-
-#[test]
-fn edits_and_prefixes_accumulate() {
-    let mut stored = names(&["!@edit=b", "!@edit=a", "!@editor=c", "prefix=x", "!@prefix=p", "!@prefix=q"]);
-    assert_eq!(Vec::from_iter(stored.metadata().edits()), ["a", "b"]);
-    assert_eq!(Vec::from_iter(stored.metadata().prefixes()), ["p", "q"]);
-    stored.clear_prefixes();
-    assert_eq!(stored, names(&["!@edit=b", "!@edit=a", "!@editor=c", "prefix=x"]));
-}
-
-#[test]
-fn unreadable_metadata_is_the_default() {
-    assert_eq!(names(&["!@requires={"]).metadata().requirements(), JobRequirements::default());
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::time::Duration;
 use dml_core::{
     Digest, ErrorCode, Record,
     node::{Authority, Denial, RecordEntry, Refusal, Request, Response},
-    record::RecordKind,
+    record::{Annotation, RecordKind},
     retention::{Marks, RecordChange},
 };
 use dml_net_client::link::LinkError;
@@ -65,8 +65,8 @@ pub(super) async fn db_request_as(
 }
 
 /// Adds metadata or an edit to an existing record.
-pub(super) async fn annotate(cx: &Context, id: Digest, name: String) -> Result<(), Problem> {
-    let response = cx.worker.link.annotate(id, name, authority(cx)).await;
+pub(super) async fn annotate(cx: &Context, id: Digest, annotation: Annotation) -> Result<(), Problem> {
+    let response = cx.worker.link.annotate(id, annotation, authority(cx)).await;
     cx.cache.invalidate();
     accepted(response?).map(drop)
 }

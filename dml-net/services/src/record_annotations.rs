@@ -1,15 +1,15 @@
 //! The description and tags of datasets, trainings, studies, models and predictions.
 //!
-//! A record holds them as a set of [edits](Metadata::edits). Each has a Lamport timestamp, so an edit overrides
-//! those that its author had seen, whatever the clocks say. Concurrent edits of different tags both take effect. Db nodes
-//! drop the edits that later ones override.
+//! A record holds them as a set of [edits](dml_core::record::Metadata::edits). Each has a Lamport timestamp, so an edit
+//! overrides those that its author had seen, whatever the clocks say. Concurrent edits of different tags both take effect.
+//! Db nodes drop the edits that later ones override.
 
 use std::collections::BTreeMap;
 
 use dml_core::{
     Digest, ErrorCode,
     node::RecordEntry,
-    record::{Metadata, Names},
+    record::{Annotation, Names},
 };
 use dml_net_protocol::{
     literal,
@@ -33,7 +33,7 @@ fn edits(names: &Names) -> Vec<Edit> {
     edits
 }
 
-/// Returns the description and tags that are stored among a record's names.
+/// Returns the description and tags of a record.
 pub fn current(names: &Names) -> Annotations {
     let mut annotations = Annotations::default();
     for Edit { change, .. } in edits(names) {
@@ -42,8 +42,8 @@ pub fn current(names: &Names) -> Annotations {
     annotations
 }
 
-/// Returns the name that records `change` after the edits in `names`, or `None` if it would change nothing.
-pub(super) fn next_edit(names: &Names, mut change: AnnotationChange) -> Result<Option<String>, Problem> {
+/// Returns the edit that records `change` after the edits in `names`, or `None` if it would change nothing.
+pub(super) fn next_edit(names: &Names, mut change: AnnotationChange) -> Result<Option<Annotation>, Problem> {
     let mut annotations = current(names);
     // Store only what differs, so that a repeated request adds nothing.
     change.description.take_if(|description| *description == annotations.description);
@@ -56,7 +56,7 @@ pub(super) fn next_edit(names: &Names, mut change: AnnotationChange) -> Result<O
 
     let sequence = edits(names).last().map_or(0, |last| last.sequence.saturating_add(1));
     let edit = serde_json::to_string(&Edit { sequence, change }).expect("tags have string keys");
-    Ok(Some(Metadata::edit_name(&edit)))
+    Ok(Some(Annotation::Edit(edit)))
 }
 
 /// The annotations of the records on a page.

@@ -5,7 +5,7 @@ use dml_core::{
     job::LearningProblem,
     ledger::{DEFAULT_OWNER, EVERYONE, check_owner},
     node::RecordEntry,
-    record::Metadata,
+    record::{Annotation, Metadata},
     training::State,
 };
 use dml_net_protocol::{
@@ -96,7 +96,7 @@ impl Services {
             );
             return Err(Problem::of(ErrorCode::BadField, detail));
         }
-        let change = Metadata::share_name(reader, is_granted);
+        let change = Annotation::share(reader, is_granted);
         annotate(&cx, id, change.clone()).await.map_err(explain_limit)?;
         let Some(Body::Study(study)) = &record.body else { return Ok(()) };
         let view = StudySnapshot::fetch(&cx, id, 0, 0).await?.view(&cx).await?;
@@ -120,7 +120,7 @@ async fn namesakes(cx: &Context, study: &Record, problem: &LearningProblem) -> R
         let (entries, end) = fetch_page(cx, RecordKind::Training, &paging).await?;
         for RecordEntry { id, record, .. } in entries {
             let has_problem = record.training().is_some_and(|training| training.spec.problem == *problem);
-            let has_name = record.names.all().any(|name| study.names.0.contains_key(name));
+            let has_name = record.names.all().any(|name| study.names.known().any(|other| other == name));
             found.extend((has_problem && has_name && record.owner() == study.owner()).then_some(id));
         }
         paging.cursor = end.next_cursor;

@@ -4,13 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::body::Body;
 use dml_core::{
-    Digest,
+    Digest, Record,
     ledger::{Key, Stamp},
     stream::Segment,
 };
 use dml_net_client::{Client, client::UploadChunk};
 use dml_net_protocol::backup::{RestoredRecord, SavedResource, frame};
 use futures_util::stream;
+use serde::Deserialize;
+use serde_json::value::RawValue;
 use tokio::sync::mpsc;
 
 use super::{report::SnapshotError, store::Store};
@@ -34,10 +36,26 @@ pub(super) fn records_path(digest: Digest) -> String {
     format!("records/{digest}.json")
 }
 
+/// A [`SavedResource`] whose records may have any version.
+#[derive(Deserialize)]
+struct RecordsFile<'a> {
+    #[serde(borrow)]
+    root: &'a RawValue,
+    #[serde(borrow)]
+    jobs: Vec<&'a RawValue>,
+}
+
 pub(super) async fn read_records(store: &Store, digest: Digest) -> Result<SavedResource, SnapshotError> {
     let path = records_path(digest);
-    serde_json::from_slice(&store.read_checked(&path, digest).await?)
-        .map_err(|error| SnapshotError::damaged(store.locate(&path), format_args!("is invalid: {error}")))
+    let bytes = store.read_checked(&path, digest).await?;
+    let invalid =
+        |error: String| SnapshotError::damaged(store.locate(&path), format_args!("is invalid: {error}"));
+    let RecordsFile { root, jobs } =
+        serde_json::from_slice(&bytes).map_err(|error| invalid(error.to_string()))?;
+    let decode = |json: &RawValue| {
+        Record::from_bytes(json.get().as_bytes()).map_err(|error| invalid(error.to_string()))
+    };
+    Ok(SavedResource { root: decode(root)?, jobs: jobs.into_iter().map(decode).collect::<Result<_, _>>()? })
 }
 
 /// Returns the distinct blobs of a resource. Rows and whole models get names under which other programs can use them.

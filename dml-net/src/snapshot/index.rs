@@ -24,6 +24,9 @@ pub(super) const INDEX: &str = "snapshot.json";
 /// The version of the layout.
 const FORMAT: u32 = 2;
 
+/// The first level whose index has the names of version 2 records. Releases up to 0.5.0 wrote lower ones.
+const RECORD_2_LEVEL: u32 = 6;
+
 /// The types of resource, each after those that it may depend on. Revocations precede the tokens that open the cluster.
 pub(super) const KINDS: [RecordKind; 6] = [
     RecordKind::Revocation,
@@ -77,11 +80,11 @@ pub(super) struct Index {
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct IndexedResource {
+pub(super) struct IndexedResource<N = Names> {
     pub(super) id: Digest,
     pub(super) kind: RecordKind,
     /// The root record's names. They change more often than the rest, so only the owner is in its file.
-    pub(super) names: Names,
+    pub(super) names: N,
     /// The digest of its records.
     pub(super) records: Digest,
 }
@@ -112,7 +115,10 @@ impl Index {
         if Digest::of(index.get().as_bytes()) != digest {
             return Err(SnapshotError::damaged(path, "does not match its recorded digest"));
         }
-        let mut index: Self = serde_json::from_str(index.get()).map_err(invalid)?;
+        let converted =
+            (level < RECORD_2_LEVEL).then(|| convert_names(index.get())).transpose().map_err(invalid)?;
+        let mut index: Self =
+            serde_json::from_str(converted.as_deref().unwrap_or(index.get())).map_err(invalid)?;
         index.ledger.iter_mut().for_each(|item| saved_by_0_3::complete(&mut item.state));
         Ok(index)
     }
@@ -131,6 +137,19 @@ impl Index {
         let file = IndexFile { format: FORMAT, level: LEVEL, digest, index: &index };
         serde_json::to_vec(&file).expect("the index has string keys").into()
     }
+}
+
+/// Converts the text of an index that has the names of version 1 records.
+fn convert_names(index: &str) -> serde_json::Result<String> {
+    let mut fields: BTreeMap<String, Box<RawValue>> = serde_json::from_str(index)?;
+    if let Some(resources) = fields.get_mut("resources") {
+        let stored: Vec<IndexedResource<BTreeMap<String, u64>>> = serde_json::from_str(resources.get())?;
+        let converted = stored.into_iter().map(|IndexedResource { id, kind, names, records }| {
+            IndexedResource { id, kind, names: Names::from_version_1(names), records }
+        });
+        *resources = serde_json::value::to_raw_value(&Vec::from_iter(converted))?;
+    }
+    serde_json::to_string(&fields)
 }
 
 /// Returns a resource's name or short ID, for messages.
@@ -183,7 +202,8 @@ pub(super) fn substitute(name: &str) -> String {
 pub(super) fn give_up_names(names: &mut Names, is_taken: impl Fn(&Names, &str) -> bool) -> Vec<String> {
     let taken: Vec<String> = names.all().filter(|name| is_taken(names, name)).map(String::from).collect();
     for name in &taken {
-        let at = names.0.remove(name).unwrap_or(0);
+        let at = names.assigned_at(name).unwrap_or(0);
+        names.forget(name);
         names.assign(substitute(name), at);
     }
     taken

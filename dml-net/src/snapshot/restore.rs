@@ -133,7 +133,7 @@ fn yield_names(
     for resource in saved {
         for name in &taken {
             if latest.get(kind, &resource.names, name).is_some_and(|(_, id)| id == resource.id) {
-                resource.names.0.remove(&substitute(name));
+                resource.names.forget(&substitute(name));
             }
         }
     }

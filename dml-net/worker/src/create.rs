@@ -4,7 +4,7 @@ use dml_compute::Model;
 use dml_core::{
     Body, Effort, JobRequirements, JobSpec, Parent, Requirements, Work,
     node::{Authority, Response},
-    record::Metadata,
+    record::Annotation,
     resources::{ALGORITHM_LABEL, algorithm_label},
     retention::Marks,
 };
@@ -120,7 +120,7 @@ impl WorkerState {
         let upload =
             if body.as_job().is_some() { self.link.begin_upload().await? } else { self.link.local_upload() };
         let upload = upload.owned_by(owner).marked(marks);
-        let annotate = || upload.create(body.clone(), Some(Metadata::requirements_name(requirements)));
+        let annotate = || upload.annotate(body.clone(), Annotation::requirements(requirements));
         let is_default = *requirements == JobRequirements::default();
         // The requirements go first, because the jobs start as soon as the resource exists.
         if !is_default && let refused @ Response::Refused(_) = annotate().await? {
@@ -170,7 +170,7 @@ impl WorkerState {
             accepted(self.create(child, record.owner(), marks, name, &requirements).await?)?;
             for reader in record.names.metadata().readers().map(String::from).collect::<Vec<_>>() {
                 accepted(
-                    self.link.annotate(id, Metadata::share_name(&reader, true), Authority::Cluster).await?,
+                    self.link.annotate(id, Annotation::share(&reader, true), Authority::Cluster).await?,
                 )?;
             }
         }

@@ -14,14 +14,14 @@ use crate::{
     merge::Merge,
     node::{Authority, Create, Node, Refusal, Response, Ticket, bucket::adopt_prefix, isolation::owner_of},
     parent::{self, Parent},
-    record::{Body, Metadata, Record, RecordKind},
+    record::{Annotation, Body, Record, RecordKind},
     routing::ReplicaState,
     study::Study,
     training::Training,
 };
 
-/// The maximum size of one name, which may hold metadata or an edit.
-const MAX_NAME_BYTES: usize = 256 << 10;
+/// The maximum size of a name or an annotation.
+const MAX_ENTRY_BYTES: usize = 256 << 10;
 
 /// Clears the progress and the cancellation count of a submitted body, which a creation must not set.
 fn reset_state(body: Body) -> Body {
@@ -35,15 +35,16 @@ fn reset_state(body: Body) -> Body {
 
 impl Node {
     pub(in crate::node) fn create(&mut self, ticket: Ticket, create: Create, time_ms: u64) {
-        let Create { body, name, .. } = &create;
-        if name.as_ref().is_some_and(|name| name.len() > MAX_NAME_BYTES) {
+        let Create { body, name, annotation, .. } = &create;
+        let bytes = name.as_ref().map(String::len).max(annotation.as_ref().map(Annotation::bytes));
+        if bytes > Some(MAX_ENTRY_BYTES) {
             return self.respond(ticket, Response::Refused(Refusal::TooManyNames));
         }
-        if let Some(edit) = name.as_deref().filter(|name| Metadata::is_edit(name)) {
+        if let Some(edit @ Annotation::Edit(_)) = annotation {
             return self.add_edit(ticket, &create, edit, time_ms);
         }
-        if let Some((reader, is_granted)) = name.as_deref().and_then(Metadata::parse_share) {
-            return self.share(ticket, create.id(), reader, is_granted, time_ms);
+        if let Some(change @ Annotation::Share { .. }) = annotation {
+            return self.share(ticket, create.id(), change, time_ms);
         }
         if !body.is_within_limits() {
             return self.respond(ticket, Response::Refused(Refusal::TooManyUnits));
@@ -66,14 +67,13 @@ impl Node {
     /// Creates a resource without checking its dependencies.
     pub(in crate::node) fn create_now(&mut self, ticket: Ticket, create: Create, time_ms: u64) {
         let id = create.id();
-        let Create { body, name, owner, prefix, marks, .. } = create;
+        let Create { body, name, annotation, owner, prefix, marks, .. } = create;
         let body = reset_state(body);
         let kind = body.kind();
         let old = self.catalog.get(&id);
         let new = old.is_none_or(|old| old.body.is_none());
         let mut record = Record::owned_by(body, owner.as_deref());
-        // The empty name stores the creation time, so that unnamed resources have one too.
-        record.names.0.extend(new.then(|| (String::new(), time_ms)));
+        record.names.created_ms = new.then_some(time_ms);
         let mut merged = match old {
             Some(old) if new => Record { life: old.life + 1, ..record },
             Some(old) => {
@@ -83,9 +83,10 @@ impl Node {
             }
             None => record,
         };
-        adopt_prefix(prefix, &mut merged.names, time_ms);
-        let named_ms = self.mark_creation(marks, id, &mut merged.names, name.as_deref(), time_ms);
-        if new || !name.as_deref().is_some_and(Metadata::is_annotation) {
+        adopt_prefix(prefix, &mut merged.names);
+        let named_ms =
+            self.mark_creation(marks, id, &mut merged.names, name.as_deref(), annotation.is_some(), time_ms);
+        if new || annotation.is_none() {
             self.count_creation(&id, &mut merged);
         }
         if let Some(name) = name.filter(|name| !name.is_empty()) {
@@ -95,6 +96,9 @@ impl Node {
             let named_ms = named_ms.max(merged.names.earliest_assignment());
             let at = self.assignment_time(id, kind, merged.owner(), &name, named_ms);
             merged.names.assign(name, at);
+        }
+        if let Some(annotation) = &annotation {
+            merged.names.annotate(annotation, time_ms);
         }
         self.compact_names(&id, &mut merged.names);
         if let Some(body) = &mut merged.body
@@ -109,8 +113,8 @@ impl Node {
         self.respond_when_replicated(ticket, Response::Created { id, new, replicas: 1 }, id);
     }
 
-    /// Adds an edit to the names of an existing record, and changes nothing else.
-    fn add_edit(&mut self, ticket: Ticket, create: &Create, edit: &str, time_ms: u64) {
+    /// Adds an edit to an existing record, and changes nothing else.
+    fn add_edit(&mut self, ticket: Ticket, create: &Create, edit: &Annotation, time_ms: u64) {
         let id = create.id();
         let body = &create.body;
         let root = body.parent_id().unwrap_or(id);
@@ -118,16 +122,11 @@ impl Node {
             // The request was routed with a stale table, and is retried on another holder.
             return self.respond(ticket, Response::Refused(Refusal::NoAnswer));
         }
-        let Some(record) = self.catalog.get(&id).filter(|record| record.body.is_some()) else {
+        if self.catalog.body(&id).is_none() {
             let refusal = Refusal::NotFound { what: body.kind().name().into(), text: id.to_string() };
             return self.respond(ticket, Response::Refused(refusal));
-        };
-        let mut names = record.names.clone();
-        // Without its own entry, the creation time would be that of the first edit.
-        names.0.insert(String::new(), names.created_ms());
-        names.assign(edit.into(), time_ms);
-        self.compact_names(&root, &mut names);
-        self.catalog.update(id, |record| record.names = names);
+        }
+        self.catalog.update(id, |record| _ = record.names.annotate(edit, time_ms));
         self.mark_edit(root, time_ms);
         self.on_record_changed(id);
         self.respond_when_replicated(ticket, Response::Done, id);

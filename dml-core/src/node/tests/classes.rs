@@ -4,7 +4,7 @@
 
 use super::{net::TestCluster, *};
 use crate::{
-    record::Metadata,
+    record::Annotation,
     resources::{JobRequirements, OwnerLoad, Requirements, WorkerResources},
 };
 
@@ -32,8 +32,8 @@ fn needs(labels: &[&str], slots: u32, memory: u64) -> Requirements {
 fn submit(net: &mut TestCluster, units: u32, priority: i32, declared: Requirements) -> Digest {
     let mut training = Training { priority, ..training(&[SINGLE_UNIT], net.tickets) };
     training.spec.prepare.units = units;
-    let name = Some(Metadata::requirements_name(&JobRequirements::new(declared)));
-    let response = net.request(1, Request::create(Body::Training(training), name));
+    let annotation = Annotation::requirements(&JobRequirements::new(declared));
+    let response = net.request(1, Request::annotate(Body::Training(training), annotation));
     let Response::Created { id, .. } = response else { panic!("{response:?}") };
     id
 }
@@ -261,8 +261,9 @@ proptest! {
 fn submit_as(net: &mut TestCluster, owner: &str, priority: i32, declared: Requirements) -> Digest {
     let mut training = Training { priority, ..training(&[SINGLE_UNIT], net.tickets) };
     training.spec.prepare.units = 99;
-    let name = Some(Metadata::requirements_name(&JobRequirements::new(declared)));
-    let create = Create { owner: Some(owner.into()), ..Create::new(Body::Training(training), name) };
+    let annotation = Annotation::requirements(&JobRequirements::new(declared));
+    let create =
+        Create { owner: Some(owner.into()), ..Create::annotated(Body::Training(training), annotation) };
     let response = net.request(1, Request::Create(create));
     let Response::Created { id, .. } = response else { panic!("{response:?}") };
     id

@@ -4,7 +4,7 @@ use super::{net::*, *};
 use crate::{
     Effort, Recipe,
     digest_summary::resource_digest,
-    record::{Metadata, Names},
+    record::{Annotation, Names},
 };
 
 fn named(table: u8, name: &str) -> Request {
@@ -135,23 +135,19 @@ fn a_name_stays_with_its_resource_however_many_follow() {
 }
 
 #[test]
-fn edits_and_metadata_are_compacted() {
+fn overridden_edits_and_replaced_metadata_are_dropped() {
     let mut net = TestCluster::new(2);
     net.request(1, named(0, "table"));
     for day in 0..=40_usize {
         net.now += Duration::from_millis(1);
         let edit = format!(r#"{{"sequence":{day},"change":{{"tags":{{"day":"{day}"}}}}}}"#);
-        for name in [Metadata::edit_name(&edit), Metadata::notes_name(&[day])] {
-            net.request(1, named(0, &name));
+        for annotation in [Annotation::Edit(edit.clone()), Annotation::notes(&[day])] {
+            net.request(1, Request::annotate(Body::Dataset(sample_dataset(0)), annotation));
         }
+        let names = names(&net, 2);
+        assert_eq!(Vec::from_iter(names.metadata().edits()), [edit]);
+        assert_eq!(names.metadata().notes::<Vec<usize>>(), [day]);
     }
-    let names = names(&net, 2);
-    assert_eq!(
-        names.0.len(),
-        9,
-        "the creation with its time, the name, an edit with its two marks and its counter, the notes and the marker"
-    );
-    assert_eq!(names.metadata().notes::<Vec<u32>>(), [40]);
     net.assert_converged(2);
 }
 
@@ -163,26 +159,33 @@ fn removed_names_are_forgotten_only_when_no_write_can_be_missing() {
         let restored = vec![Record { names, ..Record::new(body.clone()) }];
         net.send(1, Request::Create(Create { restored, ..Create::new(body.clone(), Some(String::new())) }));
     };
-    let mut history = Names([(String::new(), 1), ("always".into(), 1)].into());
+    let with_name = |name: &str, at| {
+        let mut names = Names { created_ms: Some(1), ..Names::default() };
+        names.assign(name.into(), at);
+        names
+    };
+    let mut history = with_name("always", 1);
     for day in 2000..4100 {
-        history.0.extend([(format!("day {day}"), day), (format!("!-day {day}"), day)]);
+        let name = format!("day {day}");
+        history.assign(name.clone(), day);
+        history.remove(&name);
     }
     let mut net = TestCluster::new(2);
     restore(&mut net, history);
     net.partition(&[2]);
     net.send(2, named(0, "right"));
     net.send(1, named(0, "left"));
-    assert!(names(&net, 1).0.len() > 4200);
+    assert!(names(&net, 1).known().count() > 2100);
 
     net.partition(&[]);
     net.advance(90);
     net.request(1, named(0, "healed"));
     net.assert_converged(2);
-    assert!(names(&net, 2).0.len() < 1100);
+    assert!(names(&net, 2).known().count() < 550);
     assert_eq!(Vec::from_iter(names(&net, 2).all()), ["always", "healed", "left", "right"]);
 
     // A snapshot brings a forgotten name back with its own time, so that it overtakes no later bearer.
-    restore(&mut net, Names([(String::new(), 1), ("day 2000".into(), 2000)].into()));
+    restore(&mut net, with_name("day 2000", 2000));
     net.assert_converged(2);
     assert_eq!(names(&net, 2).assigned_at("day 2000"), Some(2000));
     assert_eq!(find(&mut net, RecordKind::Dataset, "right"), Some(id));

@@ -1,7 +1,7 @@
 //! Tests of acknowledgements and names under lost messages and slow disks.
 
 use super::{net::*, *};
-use crate::{Value, record::Metadata};
+use crate::{Value, record::Annotation};
 
 fn table(n: u8) -> Body {
     Body::Dataset(sample_dataset(n))
@@ -16,7 +16,7 @@ fn find(kind: RecordKind, text: &str) -> Request {
 }
 
 fn edit(body: Body) -> Request {
-    Request::create(body, Some(Metadata::edit_name("approved")))
+    Request::annotate(body, Annotation::Edit("approved".into()))
 }
 
 fn is_unreachable(response: &Response, expected: Digest) -> bool {

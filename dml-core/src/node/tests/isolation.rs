@@ -4,7 +4,7 @@ use super::{net::*, *};
 use crate::{
     Revocation,
     ledger::Actor,
-    record::Metadata,
+    record::{Annotation, Metadata},
     retention::{Marks, RecordChange},
 };
 
@@ -39,7 +39,7 @@ fn retain(id: Digest) -> Request {
 }
 
 fn share(net: &mut TestCluster, n: u8, reader: &str, is_granted: bool) -> Response {
-    ask(net, n, "hr", Request::create(table(0), Some(Metadata::share_name(reader, is_granted))))
+    ask(net, n, "hr", Request::annotate(table(0), Annotation::share(reader, is_granted)))
 }
 
 #[test]
@@ -176,7 +176,8 @@ fn every_member_stores_the_isolation() {
 
 #[test]
 fn the_stored_form_is_stable() {
-    let stored = br#"{"v":1,"life":1,"names":{"":5,"!@owner=hr":0,"!@share=+ops":6,"!@share=+sales":6,"!@share=-sales":7,"pay":5},
+    let stored = br#"{"v":2,"life":1,"names":{"metadata":{"owner":[0,"hr"],
+        "readers":[["ops",{"at":6}],["sales",{"at":7,"is_removed":true}]]}},
         "body":{"dataset":{"rows":0,"columns":[],"chunks":[]}}}"#;
     let record = Record::from_bytes(stored).unwrap();
     let content = blake3::hash(br#"{"rows":0,"columns":[],"chunks":[]}"#);

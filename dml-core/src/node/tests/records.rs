@@ -7,10 +7,12 @@ fn responses_wait_for_durability() {
     let body = Body::Dataset(sample_dataset(0));
     let id = sample_dataset(0).id();
     // Repeating a plain name would count as another creation.
-    let notes = crate::record::Metadata::notes_name(&[1]);
-    let create = || Request::create(body.clone(), Some(notes.clone()));
-    let creation = ("!@created=db-000000000001.100000001".into(), 0x1_0000_0001);
-    let names = crate::record::Names([(notes.clone(), 1000), ("".into(), 1000), creation].into());
+    let notes = crate::record::Annotation::notes(&[1]);
+    let create = || Request::annotate(body.clone(), notes.clone());
+    let mut names = crate::record::Names::default();
+    names.set_created_ms(1000);
+    names.annotate(&notes, 1000);
+    names.add_creation(NodeId::new(1), 0x1_0000_0001, true);
     let record = Record { names, ..Record::new(body.clone()) };
     let persist = Effect::Persist { write: 1, records: vec![(id, Some(record))] };
     assert_eq!(fixture.send(create()), (1, vec![persist]));
@@ -73,6 +75,9 @@ fn names_are_optional_and_limited_in_size() {
     fixture.request(create(Some(String::new())));
     assert_eq!(fixture.node.record(&sample_dataset(0).id()).unwrap().names.latest(), None);
     assert_eq!(fixture.refusal(create(Some("x".repeat(257 << 10)))), Refusal::TooManyNames);
+    let notes = crate::record::Annotation::Notes("x".repeat(257 << 10));
+    let annotate = Request::annotate(Body::Dataset(sample_dataset(0)), notes);
+    assert_eq!(fixture.refusal(annotate), Refusal::TooManyNames);
 }
 
 #[test]

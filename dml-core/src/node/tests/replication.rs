@@ -116,7 +116,7 @@ fn unreadable_and_oversized_records_are_rejected() {
     let mut endless = training(&[SINGLE_UNIT], 0);
     endless.spec.validation = Validation::Folds(u32::MAX);
     let endless = Body::Training(endless);
-    let newer = Record { v: 2, ..Record::new(Body::Dataset(sample_dataset(0))) };
+    let newer = Record { v: 3, ..Record::new(Body::Dataset(sample_dataset(0))) };
     for (root, record) in [(sample_dataset(0).id(), newer), (endless.id(), Record::new(endless.clone()))] {
         let families = alloc::vec![ResourceRecords { root, life: 1, records: alloc::vec![(root, record)] }];
         let from = NodeId::new(1);

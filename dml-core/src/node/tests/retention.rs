@@ -5,7 +5,7 @@ use alloc::collections::BTreeMap;
 use super::{net::TestCluster, *};
 use crate::{
     ledger::{Actor, Key, Namespace},
-    record::Metadata,
+    record::Annotation,
     retention::{self, LedgerState, Marks, Policy, RecordChange, RunHistory, RunStamp, Target},
 };
 
@@ -77,7 +77,7 @@ fn a_use_an_edit_or_a_restore_stops_a_planned_removal() {
     let outdated = plan(&net, &Policy::Cleanup);
     assert_eq!(outdated.len(), 3);
     assert!(apply(&mut net, (ids[0], RecordChange::Mark(Marks::used_by(&user("hr"))))));
-    net.request(2, Request::create(table(1), Some(Metadata::edit_name("tag"))));
+    net.request(2, Request::annotate(table(1), Annotation::Edit("tag".into())));
     let restored = vec![net.nodes[&1].record(&ids[2]).unwrap().clone()];
     net.send(1, Request::Create(Create { restored, ..Create::new(table(2), None) }));
     assert!(!outdated.into_iter().any(|removal| apply(&mut net, removal)));
@@ -152,7 +152,7 @@ fn a_prune_spares_other_owners_recent_uses_and_the_meaning_of_names() {
 }
 
 #[test]
-fn marks_are_golden_and_their_tombstones_last_only_a_minute() {
+fn a_tombstone_keeps_the_marks_and_lasts_only_a_minute() {
     for nodes in [1, 3] {
         let mut net = TestCluster::with(Settings::default(), nodes);
         let deleted = create(&mut net, 1, table(1), "b", None);
@@ -162,11 +162,11 @@ fn marks_are_golden_and_their_tombstones_last_only_a_minute() {
         let live = net.nodes[&1].record(&id).unwrap().names.clone();
         assert!(apply(&mut net, removal));
         let dead = &net.nodes[&1].record(&id).unwrap().names;
-        for (mark, at) in
-            [(r#"{"temporary":"workflow:hr:w"}"#, 7), (r#"{"origin":1000}"#, 1000), (r#""changed""#, 1000)]
-        {
-            assert_eq!([live.0[&format!("!@mark={mark}")], dead.0[&format!("!@seen={mark}")]], [at, at]);
+        assert_eq!(live.marks.temporary_creators().map(|(_, at)| at).collect::<Vec<_>>(), [7]);
+        for mark in [retention::Mark::Origin(1000), retention::Mark::Changed] {
+            assert_eq!(live.marks.time(&mark), Some(1000));
         }
+        assert_eq!(dead.removed_marks, Marks::of(&live));
         net.advance(45);
         assert_eq!((net.holders(id).len(), net.holders(deleted).len()), (0, usize::from(nodes)));
     }
@@ -198,8 +198,8 @@ fn mark_used(net: &mut TestCluster, at: u8, body: Body) {
 }
 
 fn edit(net: &mut TestCluster, at: u8, body: Body) {
-    let name = Some(Metadata::edit_name(&format!("tag {at}")));
-    assert_eq!(net.request(at, Request::create(body, name)), Response::Done);
+    let edit = Annotation::Edit(format!("tag {at}"));
+    assert_eq!(net.request(at, Request::annotate(body, edit)), Response::Done);
 }
 
 fn add_name(net: &mut TestCluster, at: u8, body: Body) {
@@ -291,8 +291,9 @@ fn a_resource_that_outlives_a_prune_keeps_what_it_depends_on() {
         net.run_workers(&[1]);
         assert!(apply(&mut net, (ids[1], RecordChange::Mark(retention::Mark::Study(ids[2]).into()))));
         let model = net.nodes[&1].catalog.finished_models(ids[1])[0];
-        let inputs = Metadata::inputs_name(&BTreeMap::from([("model_id", model)]));
-        create(&mut net, 1, bodies[3].clone(), &inputs, None);
+        let inputs = Annotation::inputs(&BTreeMap::from([("model_id", model)]));
+        let response = net.request(1, Request::annotate(bodies[3].clone(), inputs));
+        assert!(matches!(response, Response::Created { .. }));
 
         net.partition(&[3]);
         edit(&mut net, 3, bodies[edited].clone());
@@ -365,16 +366,18 @@ fn a_prune_yields_to_a_use_at_an_earlier_node() {
 }
 
 #[test]
-fn the_counters_of_uses_are_golden() {
+fn a_removal_records_the_counters_of_uses() {
     let mut net = TestCluster::new(1);
     let id = create(&mut net, 1, table(0), "sales", None);
-    let entry = |net: &TestCluster, name: &str| net.nodes[&1].record(&id).unwrap().names.0[name];
     edit(&mut net, 1, table(0));
     edit(&mut net, 1, table(0));
-    assert_eq!(entry(&net, "!@used=db-000000000001.100000002"), 0x1_0000_0003);
+    let counter = crate::record::Counter::Node(NodeId::new(1), 0x1_0000_0002);
+    let counters = crate::record::Counters::from(vec![(counter, 0x1_0000_0003)]);
+    assert_eq!(net.nodes[&1].record(&id).unwrap().names.uses, counters);
     prune(&mut net);
-    let names = ["!@deleted=use.db-000000000001.100000002", "!@deleted=use.changed", "!@deleted=uses"];
-    assert_eq!(names.map(|name| entry(&net, name)), [0x1_0000_0003, 1001, 2]);
+    let deletions = &net.nodes[&1].record(&id).unwrap().names.deletions;
+    assert_eq!(deletions.uses, retention::Uses { counters, changed_ms: 1001 });
+    assert_eq!(deletions.removed_life, 2);
 }
 
 #[test]

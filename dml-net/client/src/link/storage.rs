@@ -11,6 +11,7 @@ use dml_core::{
     Body, Digest, Record,
     job::Progress,
     node::{Authority, Create, PrefixRef, Request, Response},
+    record::Annotation,
 };
 use dml_net_protocol::{
     compile_once,
@@ -149,7 +150,7 @@ impl Link {
     pub async fn annotate(
         &self,
         id: Digest,
-        annotation: String,
+        annotation: Annotation,
         authority: Authority,
     ) -> Result<Response, LinkError> {
         let deleted = || Problem::not_found(format!("{} has just been deleted", id.short()));
@@ -163,7 +164,7 @@ impl Link {
         }
         self.ask_for(
             authority,
-            Request::Create(Create { owner, prefix, ..Create::new(body, Some(annotation)) }),
+            Request::Create(Create { owner, prefix, ..Create::annotated(body, annotation) }),
         )
         .await
     }

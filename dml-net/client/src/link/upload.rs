@@ -10,6 +10,7 @@ use axum::body::Bytes;
 use dml_core::{
     Body, Chunk, Digest,
     node::{Authority, Create, PrefixRef, Request, Response},
+    record::Annotation,
     retention::Marks,
 };
 use dml_net_protocol::{clock::now, compile_once, format::span, problem::Problem, random::random};
@@ -119,10 +120,18 @@ impl Upload {
 
     /// Creates the record that owns the chunks, or adds the name to an existing one. No write may be in progress.
     pub async fn create(&self, body: Body, name: Option<String>) -> Result<Response, LinkError> {
-        let chunks = body.blobs();
-        let is_dataset = body.as_dataset().is_some();
-        let create =
-            Create { owner: self.owner.clone(), marks: self.marks.clone(), ..Create::new(body, name) };
+        self.send(Create::new(body, name)).await
+    }
+
+    /// Like [`Self::create`], with an annotation in place of a name.
+    pub async fn annotate(&self, body: Body, annotation: Annotation) -> Result<Response, LinkError> {
+        self.send(Create::annotated(body, annotation)).await
+    }
+
+    async fn send(&self, create: Create) -> Result<Response, LinkError> {
+        let chunks = create.body.blobs();
+        let is_dataset = create.body.as_dataset().is_some();
+        let create = Create { owner: self.owner.clone(), marks: self.marks.clone(), ..create };
         let create =
             |prefix| self.link.ask_for(Authority::Cluster, Request::Create(Create { prefix, ..create }));
         self.submit(chunks, is_dataset, create).await

@@ -9,7 +9,7 @@ use dml_core::{
     Body, Digest, ErrorCode, RecordKind, Scope, Token,
     ledger::{DEFAULT_OWNER, Key, Namespace, check_owner},
     node::{RecordEntry, Request, Response},
-    record::Metadata,
+    record::Annotation,
 };
 use dml_net_protocol::{
     clock::now,
@@ -87,10 +87,13 @@ impl Credentials<'_> {
         };
         // Assign the owner first, so that no replica ever has the token without it. Assign the label last, because the
         // latest name is the one that is displayed.
-        let annotation = owner.map(Metadata::owner_name);
-        let limit = is_limited.then(|| Metadata::deployments_name(&deployments));
-        for name in annotation.iter().chain(&limit).chain(&key).chain([&label]) {
-            let create = Request::create(Body::Token(token.clone()), Some(name.clone()));
+        let body = || Body::Token(token.clone());
+        let of_owner = owner.map(|owner| Annotation::Owner(owner.into()));
+        let limit = is_limited.then(|| Annotation::Deployments(deployments.clone()));
+        let mut creates =
+            Vec::from_iter(of_owner.into_iter().chain(limit).map(|it| Request::annotate(body(), it)));
+        creates.extend(key.iter().chain([&label]).map(|name| Request::create(body(), Some(name.clone()))));
+        for create in creates {
             db_request_as(&cx, create, credential.clone()).await?;
         }
         // A concurrent request may have used the same key. Both may then delete their tokens, which is better
@@ -133,8 +136,9 @@ async fn find_by_key(cx: &Context, key: &str, own: Option<Digest>) -> Result<Opt
         let Response::Page { entries, next, .. } = db_request(cx, request).await? else {
             return Err(unexpected_response());
         };
-        let found =
-            entries.iter().find(|entry| Some(entry.id) != own && entry.record.names.0.contains_key(key));
+        let found = entries
+            .iter()
+            .find(|entry| Some(entry.id) != own && entry.record.names.assigned_at(key).is_some());
         if found.is_some() || next.is_none() {
             return Ok(found.map(|entry| entry.id));
         }

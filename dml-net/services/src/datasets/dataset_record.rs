@@ -4,7 +4,7 @@ use dml_compute::table::{InputFormats, Note, TimeSpellings};
 use dml_core::{
     Digest,
     node::{RecordEntry, Response},
-    record::Metadata,
+    record::Annotation,
 };
 use dml_net_client::link::LinkError;
 use dml_net_protocol::{problem::Problem, view::DatasetView};
@@ -43,13 +43,11 @@ pub(super) fn notes_json(notes: &[Note]) -> String {
 }
 
 pub(crate) async fn record_notes(cx: &Context, id: Digest, notes: &[Note]) -> Result<(), Problem> {
-    let annotation = Metadata::notes_name(notes);
-    annotate(cx, id, annotation).await
+    annotate(cx, id, Annotation::notes(notes)).await
 }
 
 pub(crate) async fn record_formats(cx: &Context, id: Digest, formats: &InputFormats) -> Result<(), Problem> {
-    let annotation = Metadata::formats_name(formats);
-    annotate(cx, id, annotation).await
+    annotate(cx, id, Annotation::formats(formats)).await
 }
 
 pub(super) async fn record_time_spellings(
@@ -57,7 +55,7 @@ pub(super) async fn record_time_spellings(
     id: Digest,
     spellings: &TimeSpellings,
 ) -> Result<(), Problem> {
-    annotate(cx, id, Metadata::time_spellings_name(spellings)).await
+    annotate(cx, id, Annotation::time_spellings(spellings)).await
 }
 
 /// Invalidates the cached responses after a write, and converts a refusal into a [`Problem`].

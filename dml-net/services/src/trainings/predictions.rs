@@ -5,7 +5,7 @@ use std::time::Duration;
 use dml_compute::{engine::UnitRows, table::OutputFormat};
 use dml_core::{
     Body, Digest, ErrorCode, Job, JobSpec, Scope, Work,
-    record::{Metadata, RecordKind},
+    record::{Annotation, RecordKind},
     training::State,
 };
 use dml_net_protocol::{
@@ -103,7 +103,7 @@ impl Predictions<'_> {
         }
         let (id, replicas) = long_running::create(&cx, body, name, &requirements).await?;
         // The prediction is running already, and is useful without the names of its inputs.
-        if let Err(error) = annotate(&cx, id, Metadata::inputs_name(&inputs)).await {
+        if let Err(error) = annotate(&cx, id, Annotation::inputs(&inputs)).await {
             tracing::warn!(%error, "failed to record the names of a prediction's inputs");
         }
         let view = PredictionSnapshot::fetch(&cx, id, 0, 0).await?.view;

@@ -7,7 +7,7 @@ use std::{
 };
 
 use axum::body::{Body, Bytes};
-use dml_core::{Digest, Record, RecordKind, record::Metadata};
+use dml_core::{Digest, Record, RecordKind, record::Annotation};
 use dml_net_client::Client;
 use dml_net_protocol::{
     backup::{SavedResource, frame},
@@ -176,9 +176,9 @@ impl Replay<'_> {
         let Converted { body, jobs, mut blobs, .. } = converted;
         let name = saved.name.clone().map(|name| self.available_name(body.kind(), name));
         let mut root = Record::new(body);
-        root.names.0.insert(String::new(), saved.created_ms);
+        root.names.set_created_ms(saved.created_ms);
         if let Some(owner) = self.owner {
-            root.names.assign(Metadata::owner_name(owner), 0);
+            root.names.annotate(&Annotation::Owner(owner.into()), 0);
         }
         if let Some(name) = name {
             self.named_ms += 1;
