@@ -279,7 +279,7 @@ With --json, the rows are printed under the `results` key, unless -o writes them
     },
     /// List, remove and rebalance the cluster's nodes, and recover its ledger
     ///
-    /// Without a command, lists the nodes and shows slow disks, the state of the ledger and the feature level.
+    /// Without a command, lists the nodes and shows slow disks and the state of the ledger.
     #[command(after_help = "Example:\n  dml --cluster http://127.0.0.1:7300 cluster", grouped = groups::CLUSTER)]
     Cluster {
         #[command(subcommand)]

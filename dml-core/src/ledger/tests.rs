@@ -288,7 +288,7 @@ fn aliases_are_unlimited_after_the_barrier_and_survive_a_restore() {
         let alias = || Operation::SetAlias { alias: format!("day-{day}"), version: Some(day), expect: None };
         assert_eq!(original.put("f", None), Ok(day));
         if day == 65 {
-            assert_eq!(original.run("f", alias()), Err(Rejection::TooMany), "as an earlier replica decides");
+            assert_eq!(original.run("f", alias()), Err(Rejection::TooMany), "as in a log without a barrier");
             original.ledger.apply(&barrier);
         }
         assert_eq!(original.run("f", alias()), Ok(day));

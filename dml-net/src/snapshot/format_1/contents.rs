@@ -26,7 +26,7 @@ use axum::body::Bytes;
 use dml_compute::table::{STREAM_END, stream_part};
 use dml_core::{Digest, RecordKind, id::Digester};
 use dml_net_client::client::UploadChunk;
-use dml_net_protocol::view::{Annotations, BackupItem, Collection, DatasetDetails};
+use dml_net_protocol::view::{Annotations, BackupItem, Collection, DatasetView};
 use futures_util::{
     StreamExt,
     stream::{self, BoxStream},
@@ -52,7 +52,7 @@ pub(super) struct Contents {
     pub(super) elsewhere: BTreeMap<Digest, DataFile>,
     /// True if the user may not restore versions as they were, so that they are written as new ones.
     pub(super) rewrites_versions: bool,
-    pub(super) datasets: Vec<DatasetDetails>,
+    pub(super) datasets: Vec<DatasetView>,
     pub(super) trainings: Vec<SavedTraining>,
     pub(super) studies: Vec<SavedStudy>,
     /// The trainings and studies that the user may not restore.

@@ -10,7 +10,8 @@ use dml_core::{
 };
 use dml_net_protocol::{
     backup::SavedResource,
-    view::{Annotations, Collection, DatasetDetails, DatasetView},
+    literal,
+    view::{Annotations, Collection, DatasetView},
 };
 use dml_net_services::record_annotations;
 use serde_json::{from_value, json};
@@ -46,19 +47,14 @@ pub(super) async fn contents(
         let read = read_records(store, entry.records).await;
         let Some(saved) = report.tolerate(entry.kind.name(), label(id, names), read)? else { continue };
         let collection = if let Some(dataset) = saved.root.dataset() {
-            let view = DatasetView {
-                id,
+            contents.datasets.push(literal!(DatasetView {
                 name: name_of(names),
-                rows: dataset.rows,
-                bytes: dataset.bytes(),
-                columns: dataset.columns.clone(),
                 created_ms: names.created_ms(),
-                replicas: None,
-            };
-            let mut details = DatasetDetails::new(view, names.metadata().notes());
-            details.formats = names.metadata().formats();
-            details.time_spellings = names.metadata().time_spellings();
-            contents.datasets.push(details);
+                notes: names.metadata().notes(),
+                formats: names.metadata().formats(),
+                time_spellings: names.metadata().time_spellings(),
+                ..DatasetView::new(id, dataset.clone())
+            }));
             contents
                 .elsewhere
                 .insert(id, chunks(store, &saved, dataset.chunks.iter().map(|chunk| chunk.digest), true));

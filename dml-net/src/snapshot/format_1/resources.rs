@@ -13,7 +13,7 @@ use dml_net_protocol::{
     backup::{SavedResource, frame},
     clock::now,
     literal,
-    view::{AnnotationChange, DatasetDetails, NewModelVersion},
+    view::{AnnotationChange, DatasetView, NewModelVersion},
 };
 use dml_net_transport::rpc::OCTET_STREAM;
 use futures_util::stream;
@@ -132,7 +132,7 @@ impl Replay<'_> {
         if self.taken.contains(&(kind, name.clone())) { substitute(&name) } else { name }
     }
 
-    async fn upload(&mut self, saved: &DatasetDetails, name: &str) -> Result<(), SnapshotError> {
+    async fn upload(&mut self, saved: &DatasetView, name: &str) -> Result<(), SnapshotError> {
         let id =
             self.client.upload(name, OCTET_STREAM, self.contents.table(saved.id).open().await?).await?.id;
         if !saved.notes.is_empty() {
