@@ -18,7 +18,7 @@ use alloc::{
 };
 use core::time::Duration;
 
-use super::{Node, Refusal, Request, Response, outbox::ReplicationBatch};
+use super::{Call, Node, Refusal, Request, Response, outbox::ReplicationBatch};
 use crate::{
     id::Digest,
     injected_bugs::{self, HandoffBug},
@@ -246,7 +246,8 @@ impl Node {
             if self.requesting_peer(ticket).is_some() {
                 self.respond(ticket, Response::Refused(Refusal::NoAnswer));
             } else {
-                self.route_request(ticket, Request::Watch { id: watch.id, seen: watch.seen, wait_ms: 0 }, 0);
+                let request = Request::Watch { id: watch.id, seen: watch.seen, wait_ms: 0 };
+                self.route_request(ticket, Call { authority: watch.authority, request }, 0);
             }
         }
     }

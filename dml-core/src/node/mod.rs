@@ -448,7 +448,9 @@ impl Node {
             Request::Delete { id, name } => return self.delete(ticket, id, name, authority),
             Request::Retain { id, change } => return self.apply_retention(ticket, id, change, time_ms),
             Request::Redeem { id } => return self.redeem(ticket, id),
-            Request::Watch { id, seen, wait_ms } => return self.watch(ticket, id, seen, wait(wait_ms)),
+            Request::Watch { id, seen, wait_ms } => {
+                return self.watch(ticket, id, authority, seen, wait(wait_ms));
+            }
             Request::Claim(claim) => {
                 let until = wait(claim.wait_ms);
                 self.on_worker_claim(&claim);

@@ -10,12 +10,14 @@
 use alloc::{collections::BTreeSet, string::ToString, vec::Vec};
 use core::time::Duration;
 
-use super::{Node, RecordEntry, Refusal, Response, Ticket};
+use super::{Authority, Node, RecordEntry, Refusal, Response, Ticket};
 use crate::{id::Digest, record::Record};
 
 /// An unanswered [`Request::Watch`](super::Request::Watch).
 pub(super) struct PendingWatch {
     pub(super) id: Digest,
+    /// Whose rights the next holder checks, if this node drops its replica meanwhile.
+    pub(super) authority: Authority,
     /// The version that the requester has.
     pub(super) seen: u64,
     /// The time at which it is answered even without a change.
@@ -41,8 +43,15 @@ pub(super) struct Recovery {
 
 impl Node {
     /// Responds with a record and its children once their version differs from `seen`, or at `deadline`.
-    pub(super) fn watch(&mut self, ticket: Ticket, id: Digest, seen: u64, deadline: Duration) {
-        self.advance_watch(ticket, PendingWatch { id, seen, deadline, held_until: None });
+    pub(super) fn watch(
+        &mut self,
+        ticket: Ticket,
+        id: Digest,
+        authority: Authority,
+        seen: u64,
+        deadline: Duration,
+    ) {
+        self.advance_watch(ticket, PendingWatch { id, authority, seen, deadline, held_until: None });
     }
 
     /// Responds to the watches that need not wait any longer. `changed` is set if any record has changed.
