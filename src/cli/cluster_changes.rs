@@ -8,7 +8,6 @@ use std::{
 use dml_core::ErrorCode;
 use dml_net::{
     ClientError,
-    protocol::literal,
     view::{ChangeState, ChangeView, NewRebalance, NewRemoval, ReplicationView},
 };
 use indicatif::ProgressBar;
@@ -69,7 +68,7 @@ pub(crate) async fn remove_node(session: &Session<'_>, request: NewRemoval) -> R
             Ok(next) => view = next,
             // A member that removes itself loses its credentials at the end.
             Err(ClientError::Problem(problem)) if has_drained_itself && problem.is(ErrorCode::Revoked) => {
-                view = literal!(ChangeView { state: ChangeState::Done, waiting_for: None, ..view });
+                view = ChangeView { state: ChangeState::Done, waiting_for: None, ..view };
             }
             Err(error) => return Err(error),
         }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use comfy_table::Cell;
 use dml_net::{
     ClientError,
-    protocol::{clock::now, literal},
+    protocol::clock::now,
     transport::identity::Credentials,
     view::{Alert, DeploymentView, HealthView, NameQuery, QualityQuery},
 };
@@ -51,7 +51,7 @@ pub(crate) fn describe(alert: &Alert) -> String {
 }
 
 async fn read(session: &Session<'_>, timeout: Duration) -> Result<HealthView, ClientError> {
-    let query = literal!(NameQuery { limit: Some(1000), all_owners: true, ..NameQuery::default() });
+    let query = NameQuery { limit: Some(1000), all_owners: true, ..NameQuery::default() };
     // This also waits for the ledger of a cluster that has only just started to elect its leader.
     if session.connection.is_embedded()
         && let Ok(page) = session.client.deployments(&query).await

@@ -1,10 +1,7 @@
 //! `dml ls`: the newest datasets and trainings, and the deployments, in one table.
 
 use dml_core::training::State;
-use dml_net::{
-    protocol::literal,
-    view::{NameQuery, Paging},
-};
+use dml_net::view::{NameQuery, Paging};
 use serde_json::json;
 
 use crate::cli::{
@@ -21,7 +18,7 @@ pub(crate) async fn run(session: &Session<'_>) -> Result<(), CliError> {
     let Session { client, console, .. } = session;
     let newest = Paging::newest(LIMIT);
     // A stale read needs no quorum.
-    let first = literal!(NameQuery { stale: true, limit: Some(LIMIT), ..NameQuery::default() });
+    let first = NameQuery { stale: true, limit: Some(LIMIT), ..NameQuery::default() };
     let (datasets, trainings, deployments) =
         tokio::try_join!(client.datasets(&newest), client.trainings(&newest), client.deployments(&first))?;
 

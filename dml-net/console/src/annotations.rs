@@ -9,7 +9,6 @@ use axum::{
 use dml_core::ErrorCode;
 use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{
-    literal,
     problem::Problem,
     view::{AnnotationChange, Annotations, Collection},
 };
@@ -62,7 +61,7 @@ impl AnnotationForm {
         let description = self.description.replace("\r\n", "\n");
         let is_changed =
             self.shown_description.is_none_or(|shown| shown.replace("\r\n", "\n") != description);
-        Ok(literal!(AnnotationChange { description: is_changed.then_some(description), tags }))
+        Ok(AnnotationChange { description: is_changed.then_some(description), tags })
     }
 }
 

@@ -4,7 +4,6 @@ use axum::{extract::Extension, http::StatusCode, response::IntoResponse};
 use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{
     format::utc_time,
-    literal,
     view::{AuditEvent, AuditOutcome, AuditQuery, Page},
 };
 use maud::{Markup, html};
@@ -33,7 +32,7 @@ pub(super) struct SearchForm {
 impl SearchForm {
     fn to_query(&self) -> AuditQuery {
         let optional = |text: &str| Some(text.trim().to_string()).filter(|text| !text.is_empty());
-        literal!(AuditQuery {
+        AuditQuery {
             since: optional(&self.since),
             until: optional(&self.until),
             owner: optional(&self.owner),
@@ -43,7 +42,7 @@ impl SearchForm {
             outcome: AuditOutcome::from_name(&self.outcome),
             cursor: optional(&self.cursor),
             ..AuditQuery::default()
-        })
+        }
     }
 }
 

@@ -9,7 +9,6 @@ use axum::{
 use dml_core::{ErrorCode, RecordKind};
 use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{
-    literal,
     problem::Problem,
     routes::query,
     view::{AnnotationChange, Collection},
@@ -98,11 +97,9 @@ pub(super) async fn submit(
         return Err(reject(&format!("go back and select from 1 to {MAX_SELECTED} rows")));
     }
     let (key, value) = field("tag").split_once('=').unwrap_or((field("tag"), ""));
-    let tag_change = |value: Option<&str>| {
-        literal!(AnnotationChange {
-            description: None,
-            tags: [(key.trim().into(), value.map(Into::into))].into(),
-        })
+    let tag_change = |value: Option<&str>| AnnotationChange {
+        description: None,
+        tags: [(key.trim().into(), value.map(Into::into))].into(),
     };
     let change = match field("action") {
         "compare" => {

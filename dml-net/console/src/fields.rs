@@ -2,12 +2,12 @@
 
 use dml_core::{ErrorCode, IntervalCoverage};
 use dml_net_client::Client;
-use dml_net_protocol::{literal, problem::Problem, view::NameQuery};
+use dml_net_protocol::{problem::Problem, view::NameQuery};
 use maud::{Markup, html};
 
 /// Returns the aliases and the newest version of each registered model, for completion in a form.
 pub(super) async fn model_suggestions(client: &Client) -> Vec<String> {
-    let query = literal!(NameQuery { stale: true, limit: Some(100), ..NameQuery::default() });
+    let query = NameQuery { stale: true, limit: Some(100), ..NameQuery::default() };
     let mut suggestions = Vec::new();
     for model in client.registered_models(&query).await.map(|page| page.items).unwrap_or_default() {
         suggestions.push(format!("{}@{}", model.name, model.latest.version));

@@ -7,7 +7,6 @@ use axum::{
 use dml_net_client::Client;
 use dml_net_protocol::{
     handlers::{get, post},
-    literal,
     routes::escape,
     view::{Collection, FileQuery, FileReplicas, FileView, NameQuery, UploadOptions},
 };
@@ -77,7 +76,7 @@ async fn page(
     LenientQuery(PageQuery { cursor, version }): LenientQuery<PageQuery>,
 ) -> PageResult {
     let read = |stale| {
-        let query = literal!(NameQuery { stale, cursor: cursor.clone(), ..NameQuery::default() });
+        let query = NameQuery { stale, cursor: cursor.clone(), ..NameQuery::default() };
         let client = &client;
         let name = &name;
         async move { client.file_versions(name, &query).await }
@@ -85,7 +84,7 @@ async fn page(
     let (page, stale) = names::read_or_stale(read).await.map_err(layout.error_page())?;
     let version = version.or_else(|| page.items.iter().find(|file| !file.deleted).map(|file| file.version));
     let replicas = match version {
-        Some(_) => Some(client.file_replicas(&name, &literal!(FileQuery { version, stale })).await),
+        Some(_) => Some(client.file_replicas(&name, &FileQuery { version, stale }).await),
         None => None,
     };
     let name = page.items.first().map_or(&name, |file| &file.name);
@@ -149,7 +148,7 @@ fn versions(files: &[FileView], cursor: Option<&str>, stale: bool) -> Markup {
                         td { (format::ago(file.created_ms)) }
                         td { div.inline {
                             @if !file.deleted {
-                                a.button.secondary href={ "v1/" (path) (literal!(FileQuery { version: Some(version), stale })) } download { "Download" }
+                                a.button.secondary href={ "v1/" (path) (FileQuery { version: Some(version), stale }) } download { "Download" }
                                 form method="post" action={ (path) "/versions/" (version) "/dataset" } { button.secondary { "Create dataset" } }
                                 a.button.secondary href={ (path) "?version=" (version) (cursor) "#replicas" } { "Replicas" }
                             }

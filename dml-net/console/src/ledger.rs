@@ -112,19 +112,15 @@ fn members(ledger: &LedgerView) -> Markup {
 
 #[cfg(test)]
 mod tests {
-    use dml_net_protocol::{literal, view::LedgerSummary};
+    use dml_net_protocol::view::LedgerSummary;
 
     use super::*;
 
     #[test]
     fn a_conflict_shows_the_other_ledger_and_the_remedy() {
-        let other =
-            literal!(LedgerSummary { id: "00ff".into(), index: 9, names: 4, nodes: vec!["db-b".into()] });
-        let ledger = literal!(LedgerView {
-            state: LedgerState::Conflict,
-            conflicts: vec![other],
-            ..LedgerView::new(1)
-        });
+        let other = LedgerSummary { id: "00ff".into(), index: 9, names: 4, nodes: vec!["db-b".into()] };
+        let ledger =
+            LedgerView { state: LedgerState::Conflict, conflicts: vec![other], ..LedgerView::new(1) };
         let warning = alert(&ledger).into_string();
         assert!(warning.contains("2 different ledgers") && warning.contains("recover --keep"), "{warning}");
         let section = section(&Ok(ledger)).into_string();

@@ -6,7 +6,7 @@ use axum::{
     response::IntoResponse,
 };
 use dml_net_client::{Client, ClientError};
-use dml_net_protocol::{literal, routes::escape};
+use dml_net_protocol::routes::escape;
 use dml_net_transport::telemetry::{
     log_search::{LogQuery, LogResults},
     logs::{Level, LogLine},
@@ -43,14 +43,14 @@ impl SearchForm {
 
     fn to_query(&self) -> LogQuery {
         let optional = |text: &str| Some(text.trim().to_string()).filter(|text| !text.is_empty());
-        literal!(LogQuery {
+        LogQuery {
             level: Some(self.level()),
             since: optional(&self.since),
             nodes: optional(&self.node).into_iter().collect(),
             trace: optional(&self.trace),
             limit: Some(MAX_LINES),
             ..LogQuery::new(&self.pattern)
-        })
+        }
     }
 }
 

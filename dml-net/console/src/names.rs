@@ -3,7 +3,6 @@
 use dml_core::{ErrorCode, ledger::EVERYONE};
 use dml_net_client::ClientError;
 use dml_net_protocol::{
-    literal,
     routes::escape,
     view::{Collection, NameQuery},
 };
@@ -79,7 +78,7 @@ pub(super) fn stale_notice(is_stale: bool) -> Markup {
 pub(super) fn next_page_link(path: &str, query: NameQuery, cursor: Option<String>) -> Markup {
     html! {
         @if cursor.is_some() {
-            p { a.button.secondary href={ (path) (literal!(NameQuery { cursor, ..query })) } { "Next page" } }
+            p { a.button.secondary href={ (path) (NameQuery { cursor, ..query }) } { "Next page" } }
         }
     }
 }

@@ -2,10 +2,7 @@
 
 use axum::extract::Extension;
 use dml_net_client::Client;
-use dml_net_protocol::{
-    literal,
-    view::{NameQuery, NodeView, Paging, Role},
-};
+use dml_net_protocol::view::{NameQuery, NodeView, Paging, Role};
 use maud::{Markup, html};
 
 use crate::{
@@ -25,7 +22,7 @@ pub(super) async fn page(
     throttle: Throttle,
 ) -> PageResult {
     // A stale read needs no quorum.
-    let query = literal!(NameQuery { stale: true, limit: Some(RECENT_ITEMS), ..NameQuery::default() });
+    let query = NameQuery { stale: true, limit: Some(RECENT_ITEMS), ..NameQuery::default() };
     let (nodes, health, deployments) =
         tokio::join!(client.nodes(), health::read(&client, &throttle), client.deployments(&query));
     let nodes = nodes.map_err(layout.error_page())?;

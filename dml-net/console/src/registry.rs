@@ -8,7 +8,6 @@ use axum::{
 use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{
     handlers::{get, post},
-    literal,
     routes::escape,
     view::{
         AliasView, Collection, Lineage, ModelVersionView, NameQuery, NamedVersion, Page, RegisteredModelView,
@@ -96,12 +95,8 @@ async fn page(
     let ((model, aliases), is_stale) = names::read_or_stale(read).await.map_err(layout.error_page())?;
     let path = model_path(&model.name);
     let read_versions = |limit, cursor, stale| {
-        let query = literal!(NameQuery {
-            limit: Some(limit),
-            cursor,
-            stale: stale || is_stale,
-            ..NameQuery::default()
-        });
+        let query =
+            NameQuery { limit: Some(limit), cursor, stale: stale || is_stale, ..NameQuery::default() };
         let client = &client;
         let name = &name;
         async move { client.model_versions(name, &query).await }

@@ -8,7 +8,6 @@ use dml_net_protocol::{
     backlog::{CLUSTER_BACKLOG, NODE_BACKLOG, NodeBacklog, WorkerCapacity, summarize},
     handlers::{get, post},
     json::Json,
-    literal,
     problem::Problem,
     view::{BacklogQuery, BacklogView, NodeView, SchedulingClass, WorkKind},
 };
@@ -53,7 +52,7 @@ async fn local_share(db: &Db) -> Result<NodeBacklog, Problem> {
 }
 
 fn job_class(requires: Requirements) -> SchedulingClass {
-    literal!(SchedulingClass { kind: WorkKind::Job, requires, capabilities: BTreeSet::new() })
+    SchedulingClass { kind: WorkKind::Job, requires, capabilities: BTreeSet::new() }
 }
 
 async fn remote_share(db: &Db, node: &Neighbor) -> Option<NodeBacklog> {

@@ -2,7 +2,7 @@
 
 use axum::extract::State;
 use dml_core::node::Node;
-use dml_net_protocol::{json::Json, literal, problem::Problem, view::IsolationView};
+use dml_net_protocol::{json::Json, problem::Problem, view::IsolationView};
 
 use crate::{Db, dispatch::leaving};
 
@@ -19,10 +19,10 @@ pub(super) async fn show(State(db): State<Db>) -> Result<Json<IsolationView>, Pr
         )));
     }
     let unreachable = members.iter().filter(|(_, is_active)| !is_active);
-    Ok(Json(literal!(IsolationView {
+    Ok(Json(IsolationView {
         is_isolated,
         pending_nodes: members.iter().map(|(node, _)| node.to_string()).collect(),
         unreachable_nodes: unreachable.map(|(node, _)| node.to_string()).collect(),
         notes: Vec::new(),
-    })))
+    }))
 }

@@ -7,7 +7,7 @@ use dml_core::{
     routing::ReplicaState,
 };
 use dml_net_protocol::{
-    compile_once, literal,
+    compile_once,
     problem::Problem,
     view::{FileQuery, FileReplicas, FileView, HolderView, NameQuery, NamedVersion, Page, StoredFile},
 };
@@ -76,7 +76,7 @@ impl Files<'_> {
             expect,
         };
         let NamedVersion { name, version, .. } = ledger.write(idempotency, &key, append).await?;
-        Ok(literal!(StoredFile { name, version, bytes: content.bytes, digest: content.digest, replicas }))
+        Ok(StoredFile { name, version, bytes: content.bytes, digest: content.digest, replicas })
     }
 
     /// Prepares the download of a version.
@@ -144,12 +144,12 @@ impl Files<'_> {
         let (factor, holders) =
             route.map_or((dml_core::ledger::REPLICAS, Vec::new()), |route| (route.factor, route.holders));
         let NamedVersion { name, version, .. } = ledger.named(&item.key, item.version.number);
-        Ok(literal!(FileReplicas {
+        Ok(FileReplicas {
             name,
             version,
             factor,
             holders: holders.into_iter().map(HolderView::new).collect(),
-        }))
+        })
     }
 
     /// Grants or revokes another owner's read access.

@@ -10,7 +10,6 @@ use dml_core::{
 use dml_net_protocol::{
     format::size,
     ledger::{Consistency, ReadRequest, ReadResponse},
-    literal,
     problem::Problem,
     view::{NameQuery, NamedVersion, Page, Paging},
 };
@@ -78,7 +77,7 @@ impl UserLedger {
     }
 
     pub(crate) fn named(&self, key: &Key, version: u64) -> NamedVersion {
-        literal!(NamedVersion { name: key.relative_to(self.own()), version, notes: Vec::new() })
+        NamedVersion { name: key.relative_to(self.own()), version, notes: Vec::new() }
     }
 
     /// Returns the version that `[OWNER:]NAME[@VERSION]` refers to.
@@ -365,7 +364,7 @@ async fn all_pages<F: Future<Output = Result<Page<Item>, Problem>>>(
     prefix: Option<String>,
     read: impl Fn(NameQuery) -> F,
 ) -> Result<Vec<Item>, Problem> {
-    let mut query = literal!(NameQuery { prefix, limit: Some(1000), ..NameQuery::default() });
+    let mut query = NameQuery { prefix, limit: Some(1000), ..NameQuery::default() };
     let mut items = Vec::new();
     loop {
         let page = read(query.clone()).await?;

@@ -8,7 +8,7 @@ use dml_core::{
     retention::{Policy, Removal, Target},
 };
 use dml_net_protocol::{
-    compile_once, literal,
+    compile_once,
     problem::Problem,
     retention::parse_age,
     view::{KeptItems, PruneRequest, PruneView, PrunedItem},
@@ -39,7 +39,7 @@ impl Services {
         let now = Duration::from_millis(cx.worker.link.clocks().await?.prune_ms.max(0) as u64);
         let until_ms = now.saturating_sub(age).as_millis() as u64;
         let policy = Policy::Prune { until_ms, owner: owner.clone() };
-        let mut view = literal!(PruneView { dry_run: request.dry_run, ..PruneView::default() });
+        let mut view = PruneView { dry_run: request.dry_run, ..PruneView::default() };
         let deadline = Instant::now() + TIME_LIMIT;
         let result = loop {
             match advance(&cx, &policy, &mut view).await {
@@ -65,7 +65,7 @@ impl Services {
 /// Makes one plan, follows it unless this is a dry run, and adds the result to `view`.
 async fn advance(cx: &Context, policy: &Policy, view: &mut PruneView) -> Result<(), Problem> {
     let plan = cx.worker.plan_removals(policy.clone()).await?;
-    view.kept = plan.kept.iter().map(|(&reason, &count)| literal!(KeptItems { reason, count })).collect();
+    view.kept = plan.kept.iter().map(|(&reason, &count)| KeptItems { reason, count }).collect();
     if view.dry_run {
         view.count = plan.count;
         view.bytes = plan.bytes;
@@ -87,5 +87,5 @@ fn item(removal: Removal) -> PrunedItem {
         Target::Ledger(key, _) if key.namespace() == Namespace::Task => ("task", key.name().to_owned()),
         Target::Ledger(key, number) => ("file", format!("{}@{number}", key.name())),
     };
-    literal!(PrunedItem { kind: kind.into(), id, name, owner, bytes, used_ms })
+    PrunedItem { kind: kind.into(), id, name, owner, bytes, used_ms }
 }

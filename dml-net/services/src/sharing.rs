@@ -9,7 +9,7 @@ use dml_core::{
     training::State,
 };
 use dml_net_protocol::{
-    compile_once, literal,
+    compile_once,
     problem::Problem,
     view::{Collection, Paging, SharingView},
 };
@@ -34,12 +34,12 @@ impl Services {
         let cx = self.authorize(user, Scope::Read)?;
         let root = fetch_root(&cx, resolve_id(&cx, record_kind(collection)?, id).await?).await?;
         let is_own = root.is_writable_by(&user.actor);
-        Ok(literal!(SharingView {
+        Ok(SharingView {
             owner: root.owner().map(String::from),
             // A reader does not learn who the other readers are.
             readers: root.names.metadata().readers().filter(|_| is_own).map(String::from).collect(),
             is_writable: is_own && user.scope >= Scope::Write,
-        }))
+        })
     }
 
     /// Returns a warning if no one can act as `reader`. A grant is valid all the same, because it may precede the first token.

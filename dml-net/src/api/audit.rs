@@ -20,7 +20,6 @@ use dml_core::Digest;
 use dml_net_protocol::{
     audit::is_icon,
     format::plain_value,
-    literal,
     problem::{Problem, ProblemCode},
     routes::INTERFACE_HEADER,
     view::{AuditEvent, AuditOutcome},
@@ -158,7 +157,7 @@ fn note_fields(json: &[u8]) {
 /// Returns the event for a request that the HTTP server refused before routing it.
 pub(crate) fn unrouted_refusal(request: &Parts, problem: &Problem) -> AuditEvent {
     let Origin { via, address } = Origin::of(&request.extensions);
-    literal!(AuditEvent {
+    AuditEvent {
         address: address.map(|address| address.to_string()),
         via: via.into(),
         action: request.method.to_string(),
@@ -167,7 +166,7 @@ pub(crate) fn unrouted_refusal(request: &Parts, problem: &Problem) -> AuditEvent
         status: Some(problem.status),
         code: Some(problem.code.clone()),
         ..AuditEvent::default()
-    })
+    }
 }
 
 fn set_user(event: &mut AuditEvent, user: &Requester) {

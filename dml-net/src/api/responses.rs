@@ -6,7 +6,6 @@ use axum::{
 };
 use dml_net_protocol::{
     json::Json,
-    literal,
     problem::Problem,
     view::{NameQuery, Note, Page, Paging},
 };
@@ -48,7 +47,7 @@ impl<T> PageResponse<T> {
 
     /// Creates a page of names or versions.
     pub(crate) fn of_names(page: Page<T>, query: NameQuery) -> Self {
-        Self::linked(page, |cursor| literal!(NameQuery { cursor: Some(cursor), ..query }))
+        Self::linked(page, |cursor| NameQuery { cursor: Some(cursor), ..query })
     }
 
     /// Creates a page whose successor has the query that `next` returns for its cursor.

@@ -101,6 +101,6 @@ impl TableQuery {
                 keep.push(name.into());
             }
         }
-        Ok(literal!(DownloadOptions { keep, escape_formulas }))
+        Ok(DownloadOptions { keep, escape_formulas })
     }
 }

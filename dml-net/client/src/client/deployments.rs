@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::body::Bytes;
 use dml_net_protocol::{
-    compile_once, literal,
+    compile_once,
     routes::escape,
     view::{
         DeploymentView, DriftPoint, DriftView, NameQuery, NewDeployment, NewTask, NewWithdrawal,
@@ -55,7 +55,7 @@ impl Client {
 
     /// Removes the canary or the shadow `model`, given as `NAME@NUMBER`. Unlike a rollback, it never changes the serving version.
     pub async fn withdraw_version(&self, name: &str, model: &str) -> Result<DeploymentView, ClientError> {
-        let withdrawal = literal!(NewWithdrawal { model: model.into() });
+        let withdrawal = NewWithdrawal { model: model.into() };
         self.post(&format!("{}/withdraw", deployment_path(name)), &withdrawal).await
     }
 

@@ -10,7 +10,7 @@ use dml_core::{
     ledger::{Key, Namespace, Reference, Selector},
 };
 use dml_net_protocol::{
-    compile_once, literal,
+    compile_once,
     problem::Problem,
     view::{DatasetView, FileQuery, NameQuery},
 };
@@ -107,9 +107,7 @@ impl Client {
             download.body.collect().await.map_err(|error| ClientError::Garbled(error.to_string()))?;
         let set = FeatureSet::from_bytes(&content.to_bytes())?;
         // Only a listing names the owner.
-        let newest = self
-            .file_versions(&file, &literal!(NameQuery { limit: Some(1), ..NameQuery::default() }))
-            .await?;
+        let newest = self.file_versions(&file, &NameQuery { limit: Some(1), ..NameQuery::default() }).await?;
         let owner = &newest.items.first().ok_or_else(invalid)?.owner;
         let key = Key::parse(Namespace::File, &file, owner).map_err(|_| invalid())?;
         Ok((FeatureSetVersion::new(key, download.version, download.digest), set))

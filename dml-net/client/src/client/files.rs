@@ -3,7 +3,7 @@
 use axum::body::{Body, Bytes};
 use dml_core::Digest;
 use dml_net_protocol::{
-    compile_once, literal,
+    compile_once,
     routes::{VERSION_HEADER, escape},
     view::{
         DatasetView, FileQuery, FileReplicas, FileView, NameQuery, NamedVersion, Page, StoredFile,
@@ -120,7 +120,7 @@ impl Client {
 
     /// Creates a dataset from a versioned file, given as `NAME` or `NAME@VERSION`, without downloading it.
     pub async fn import_file(&self, file: &str, options: &UploadOptions) -> Result<DatasetView, ClientError> {
-        let options = literal!(UploadOptions { file: Some(file.into()), ..options.clone() });
+        let options = UploadOptions { file: Some(file.into()), ..options.clone() };
         let mut retries = super::busy::BusyRetries::default();
         loop {
             let imported = self.send_stream(Method::POST, &options.path(), OCTET_STREAM, Body::empty()).await;

@@ -3,7 +3,7 @@
 use axum::body::Body;
 use dml_core::ledger::{ContentRef, Key, Namespace};
 use dml_net_protocol::{
-    compile_once, literal,
+    compile_once,
     routes::escape,
     view::{BackupItem, FileQuery, LedgerView, NameQuery, NamedVersion, NewRecovery, Page},
 };
@@ -24,7 +24,7 @@ impl Client {
     /// Restarts the ledger on the active db nodes after a majority was lost for good. If they have several ledgers,
     /// `keep` is the ID of the one to keep.
     pub async fn recover_ledger(&self, keep: Option<&str>) -> Result<LedgerView, ClientError> {
-        self.post("/v1/ledger/recover", &literal!(NewRecovery { keep: keep.map(Into::into) })).await
+        self.post("/v1/ledger/recover", &NewRecovery { keep: keep.map(Into::into) }).await
     }
 
     /// Returns a page of all versions of the user's names, or of every name for an administrator.
@@ -37,7 +37,7 @@ impl Client {
         let name = item.key.relative_to("");
         if item.key.namespace() == Namespace::File {
             return Ok(self
-                .get_file(&name, &literal!(FileQuery { version: Some(item.version.number), stale }))
+                .get_file(&name, &FileQuery { version: Some(item.version.number), stale })
                 .await?
                 .body);
         }

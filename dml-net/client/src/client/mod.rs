@@ -45,7 +45,7 @@ use std::{sync::Arc, time::Duration};
 use axum::body::Bytes;
 use dml_core::{Digest, Note, RecordKind};
 use dml_net_protocol::{
-    compile_once, literal,
+    compile_once,
     problem::Problem,
     routes::INTERFACE_HEADER,
     secret::Secret,
@@ -185,10 +185,8 @@ impl Client {
         content_type: &str,
         chunks: impl Stream<Item = UploadChunk> + Send + 'static,
     ) -> Result<DatasetView, ClientError> {
-        let options = literal!(UploadOptions {
-            name: (!name.is_empty()).then(|| name.into()),
-            ..UploadOptions::default()
-        });
+        let options =
+            UploadOptions { name: (!name.is_empty()).then(|| name.into()), ..UploadOptions::default() };
         self.create_dataset(&options, content_type, chunks).await
     }
 

@@ -2,7 +2,7 @@
 
 use axum::body::Body;
 use dml_net_protocol::{
-    compile_once, literal,
+    compile_once,
     routes::{escape, query},
     view::{
         AliasView, AnnotationChange, ModelVersionView, NameQuery, NamedVersion, NewAlias, NewModelVersion,
@@ -123,11 +123,8 @@ impl Client {
         version: u64,
         expect: Option<u64>,
     ) -> Result<NamedVersion, ClientError> {
-        json(
-            self.send_json(Method::PUT, &alias_path(name, alias), &literal!(NewAlias { version, expect }))
-                .await?,
-        )
-        .await
+        json(self.send_json(Method::PUT, &alias_path(name, alias), &NewAlias { version, expect }).await?)
+            .await
     }
 
     /// Removes an alias. Its history remains.

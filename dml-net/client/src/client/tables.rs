@@ -3,7 +3,7 @@
 use axum::body::{Body, Bytes};
 use dml_compute::metrics::Report;
 use dml_net_protocol::{
-    compile_once, literal,
+    compile_once,
     routes::{escape, query},
     view::{
         DatasetView, DownloadOptions, EvaluationView, InputFormats, MaxFailed, NewEvaluation, Note, NoteList,
@@ -51,18 +51,18 @@ impl Client {
         dataset: &str,
         max_failed: Option<MaxFailed>,
     ) -> Result<DatasetView, ClientError> {
-        let options = literal!(UploadOptions {
+        let options = UploadOptions {
             model: Some(model.into()),
             dataset: Some(dataset.into()),
             max_failed,
             ..UploadOptions::default()
-        });
+        };
         self.post(&options.path(), &[(); 0]).await
     }
 
     /// Replaces the notes of a dataset.
     pub async fn set_dataset_notes(&self, id: &str, notes: &[Note]) -> Result<(), ClientError> {
-        self.put_metadata(id, "notes", &literal!(NoteList { notes: notes.to_vec() })).await
+        self.put_metadata(id, "notes", &NoteList { notes: notes.to_vec() }).await
     }
 
     /// Replaces the formats of a dataset, which later trainings on it pass to their models.

@@ -183,8 +183,7 @@ async fn read(client: &Client, name: &str, stale: bool) -> Result<DeploymentView
     if !stale {
         return client.deployment(name, Duration::ZERO).await;
     }
-    let query =
-        literal!(NameQuery { prefix: Some(name.into()), limit: Some(1), stale, ..NameQuery::default() });
+    let query = NameQuery { prefix: Some(name.into()), limit: Some(1), stale, ..NameQuery::default() };
     let found = client.deployments(&query).await?.items.pop().filter(|first| first.name == name);
     found.ok_or_else(|| Problem::not_found(format!("there is no deployment '{name}'")).into())
 }

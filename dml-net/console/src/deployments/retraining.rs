@@ -8,7 +8,6 @@ use axum::{
 };
 use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{
-    literal,
     routes::escape,
     view::{NameQuery, NewRetraining, WorkflowView},
 };
@@ -27,8 +26,7 @@ async fn workflows(client: &Client, name: &str) -> Result<Vec<WorkflowView>, Cli
     for suffix in ["retrain", "review"] {
         let wanted = format!("{name}-{suffix}");
         // Unlike a read of the workflow, a list does not evaluate its triggers.
-        let query =
-            literal!(NameQuery { prefix: Some(wanted.clone()), limit: Some(1), ..NameQuery::default() });
+        let query = NameQuery { prefix: Some(wanted.clone()), limit: Some(1), ..NameQuery::default() };
         let first = client.workflows(&query).await?.items.pop();
         found.extend(first.filter(|first| first.name == wanted && first.version.is_some()));
     }
@@ -99,7 +97,7 @@ pub(super) async fn start(
         }
         return Ok(redirect(&layout, &path));
     }
-    let new = literal!(NewRetraining { code: None, every, history, dry_run: false });
+    let new = NewRetraining { code: None, every, history, dry_run: false };
     let view = client.retrain(&name, &new).await.map_err(layout.error_page())?;
     if view.notes.is_empty() {
         return Ok(redirect(&layout, &path));

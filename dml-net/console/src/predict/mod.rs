@@ -41,7 +41,7 @@ pub(super) fn router() -> Router {
 
 async fn page(Extension(client): Extension<Client>, layout: Layout) -> PageResult {
     let newest = Paging::newest(MAX_CHOICES);
-    let names = literal!(NameQuery { stale: true, limit: Some(MAX_CHOICES), ..NameQuery::default() });
+    let names = NameQuery { stale: true, limit: Some(MAX_CHOICES), ..NameQuery::default() };
     let limit = RECENT_ITEMS.to_string();
     let recent = [("limit", limit.as_str())];
     let recent_tasks = literal!(TaskQuery { limit: Some(RECENT_ITEMS), ..TaskQuery::default() });

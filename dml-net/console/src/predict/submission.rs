@@ -214,14 +214,14 @@ async fn dataset_of(
     for option in ["keep", "keep_typed"] {
         read.set(option, "*").expect("the option takes any name");
     }
-    let options = literal!(UploadOptions {
+    let options = UploadOptions {
         // Without the suffix, it would replace the training data of the same file name.
         name: stem(file_name).map(|stem| format!("{stem}.input")),
         model: Some(model.into()),
         read,
         max_failed: Some(MaxFailed::ANY),
         ..UploadOptions::default()
-    });
+    };
     Ok(forward(file, |chunks| client.create_dataset(&options, content_type, chunks)).await?)
 }
 

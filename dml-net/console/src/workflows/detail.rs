@@ -3,7 +3,6 @@
 use axum::extract::{Extension, Path};
 use dml_net_client::Client;
 use dml_net_protocol::{
-    literal,
     routes::query,
     view::{Collection, RunQuery, StepNode, TriggerPhase, WorkflowVersionView, WorkflowView},
 };
@@ -42,12 +41,12 @@ pub(super) async fn page(
 ) -> PageResult {
     let workflow = client.workflow(&name).await.map_err(layout.error_page())?;
     let number = selection.version.or(workflow.version).unwrap_or(workflow.latest_version);
-    let run_query = literal!(RunQuery {
+    let run_query = RunQuery {
         workflow: Some(name.clone()),
         limit: Some(RUNS_PER_PAGE),
         cursor: selection.cursor,
         ..RunQuery::default()
-    });
+    };
     let (version, runs) = tokio::try_join!(client.workflow_version(&name, number), client.runs(&run_query))
         .map_err(layout.error_page())?;
     let definition = &version.definition;

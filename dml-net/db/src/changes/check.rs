@@ -10,7 +10,6 @@ use dml_core::{
 use dml_net_protocol::{
     VERSION,
     json::Json,
-    literal,
     problem::Problem,
     view::{LedgerState, LedgerView, ReplicationView},
 };
@@ -60,13 +59,13 @@ pub(super) async fn probe(
 
 pub(super) async fn show(State(db): State<Db>) -> Result<Json<ReplicationView>, Problem> {
     let (survey, verdict) = evaluate(&db).await?;
-    Ok(Json(literal!(ReplicationView {
+    Ok(Json(ReplicationView {
         is_replicated: verdict.is_ok(),
         waiting_for: verdict.err(),
         active_nodes: survey.own.active.len(),
         under_replicated: survey.total(|report| report.under_replicated),
         replicas_left: survey.total(|report| report.handoffs),
-    })))
+    }))
 }
 
 /// Surveys the cluster, and returns the first reason to hold a rollout as an error.
@@ -169,7 +168,7 @@ async fn settled_ledger(db: &Db) -> LedgerView {
         return first;
     }
     sleep(CATCH_UP_DELAY).await;
-    literal!(LedgerView { index: first.index, ..db.state.ledger.view().await })
+    LedgerView { index: first.index, ..db.state.ledger.view().await }
 }
 
 /// Fails unless the ledger, if there is one, has a leader and a majority.

@@ -9,7 +9,6 @@ use axum::{
 use dml_core::{ErrorCode, Node, NodeId, node::RemovalError};
 use dml_net_protocol::{
     json::Json,
-    literal,
     problem::Problem,
     routes::REMOVE_NODE,
     view::{ChangeState, ChangeView, LedgerState, NewRemoval},
@@ -43,7 +42,7 @@ pub(super) async fn remove(
         }
     };
     let machine = expulsion.map(|expulsion| expulsion.machine.name().to_string());
-    Ok(Json(literal!(ChangeView { node: Some(node), machine, ..view })))
+    Ok(Json(ChangeView { node: Some(node), machine, ..view }))
 }
 
 /// Removes a worker or a client, which takes one step.
@@ -53,7 +52,7 @@ async fn remove_without_data(expulsion: &Expulsion, request: &NewRemoval) -> Res
         (true, false) => Ok(ChangeView::new(ChangeState::Cancelled)),
         (false, _) => {
             let warnings = expulsion.run(request.force).await?;
-            Ok(literal!(ChangeView { warnings, ..ChangeView::new(ChangeState::Done) }))
+            Ok(ChangeView { warnings, ..ChangeView::new(ChangeState::Done) })
         }
     }
 }
@@ -129,7 +128,7 @@ async fn remove_db_node(
                        members or, if there are none, run `dml cluster recover`";
         warnings.push(warning.into());
     }
-    Ok(literal!(ChangeView { warnings, ..view }))
+    Ok(ChangeView { warnings, ..view })
 }
 
 /// Adds to a refusal that the member keeps its access, and names the others that are away.
@@ -206,7 +205,7 @@ async fn drain(db: &Db, id: NodeId) -> Result<ChangeView, Problem> {
     match report.objection {
         Some(objection) if replicas.is_draining => {
             let reason = format!("{objection}: add a db node, or cancel the removal");
-            Ok(literal!(ChangeView { replicas_left: replicas.handoffs, ..ChangeView::waiting(reason) }))
+            Ok(ChangeView { replicas_left: replicas.handoffs, ..ChangeView::waiting(reason) })
         }
         Some(objection) => Err(refused(format!(
             "cannot remove {id}: {objection}; add a db node first, or restart or remove those that are down"

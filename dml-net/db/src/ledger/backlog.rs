@@ -6,7 +6,6 @@ use dml_core::Requirements;
 use dml_net_protocol::{
     backlog::{NodeBacklog, WorkerCapacity},
     clock::cluster_time,
-    literal,
     view::{SchedulingClass, WorkKind},
 };
 
@@ -21,8 +20,7 @@ impl LedgerService {
             for ((requires, capabilities), counts) in
                 scheduler.backlog(cluster_time().as_millis() as u64, ledger)
             {
-                backlog
-                    .add(literal!(SchedulingClass { kind: WorkKind::Step, requires, capabilities }), counts);
+                backlog.add(SchedulingClass { kind: WorkKind::Step, requires, capabilities }, counts);
             }
             for (resources, capabilities) in scheduler.workers() {
                 let worker =
@@ -42,7 +40,7 @@ impl LedgerService {
         if tasks.waiting + tasks.running > 0 {
             let requires = Requirements::default();
             backlog.add(
-                literal!(SchedulingClass { kind: WorkKind::Task, requires, capabilities: BTreeSet::new() }),
+                SchedulingClass { kind: WorkKind::Task, requires, capabilities: BTreeSet::new() },
                 tasks,
             );
         }

@@ -1,9 +1,6 @@
 //! The ledger's state for `dml cluster`, the console and the metrics.
 
-use dml_net_protocol::{
-    literal,
-    view::{LedgerMember, LedgerState, LedgerSummary, LedgerView},
-};
+use dml_net_protocol::view::{LedgerMember, LedgerState, LedgerSummary, LedgerView};
 use dml_net_transport::telemetry::metrics::MetricsPage;
 
 use super::context::Context;
@@ -42,23 +39,23 @@ impl Context {
         view.level = Some(current.level);
         for (id, host, status) in hosts() {
             let index = status.map(|status| status.applied);
-            view.members.push(literal!(LedgerMember {
+            view.members.push(LedgerMember {
                 node: host.to_string(),
                 is_voter: replica.members.is_voter(id),
                 index,
-            }));
+            });
         }
         view.members.sort_by(|a, b| a.node.cmp(&b.node));
         for other in ledgers.into_iter().filter(|other| *other != ledger) {
             let Some((_, status)) = survey.most_recent(Some(other)) else { continue };
             let nodes = survey.replicas().filter(|(_, replica)| replica.lineage.id == other);
             let nodes = nodes.map(|(node, _)| node.to_string()).collect();
-            view.conflicts.push(literal!(LedgerSummary {
+            view.conflicts.push(LedgerSummary {
                 id: other.to_string(),
                 index: status.applied,
                 names: status.names,
                 nodes,
-            }));
+            });
         }
         view
     }

@@ -13,7 +13,6 @@ use dml_core::{
 use dml_net_protocol::{
     calendar::{CronCalendar, format_time},
     clock::cluster_time,
-    literal,
     view::{
         AttemptLog, ItemView, RunSummary, RunView, StepStatus, StepView, WorkflowVersionView, WorkflowView,
     },
@@ -106,14 +105,12 @@ impl Reader<'_> {
                 let versions = workflow.versions.iter().rev().filter(|version| version.number < *before);
                 let (versions, next) = page(versions, *limit, |version| version.number.to_string());
                 response.workflows.push(self.workflow(key, workflow, 0));
-                response.versions.extend(versions.into_iter().map(|version| {
-                    literal!(WorkflowVersionView {
-                        version: version.number,
-                        source: version.definition.source.clone(),
-                        author: version.author.clone(),
-                        created_ms: version.created_ms,
-                        definition: definition_view(key.name(), &version.definition),
-                    })
+                response.versions.extend(versions.into_iter().map(|version| WorkflowVersionView {
+                    version: version.number,
+                    source: version.definition.source.clone(),
+                    author: version.author.clone(),
+                    created_ms: version.created_ms,
+                    definition: definition_view(key.name(), &version.definition),
                 }));
                 response.next_cursor = next;
             }
@@ -161,7 +158,7 @@ impl Reader<'_> {
             times.take(next_times).map(|time| format_time(schedule.zone(), time))
         });
         let (running, queued) = self.ledger.active_runs(key);
-        literal!(WorkflowView {
+        WorkflowView {
             trigger_states: Vec::new(),
             name: key.relative_to(self.own),
             owner: key.owner().into(),
@@ -181,12 +178,12 @@ impl Reader<'_> {
                 .take(RECENT_RUNS)
                 .map(|run| self.summary(run))
                 .collect(),
-        })
+        }
     }
 
     fn summary(&self, run: &Run) -> RunSummary {
         let is_scheduled = matches!(run.request.cause, Cause::Schedule | Cause::Backfill);
-        literal!(RunSummary {
+        RunSummary {
             id: run.key.relative_to(self.own),
             workflow: run.key.sibling(Namespace::Workflow, &run.workflow).relative_to(self.own),
             version: run.request.version,
@@ -197,24 +194,24 @@ impl Reader<'_> {
             started_ms: run.started_ms,
             finished_ms: run.finished_ms,
             error: run.error(self.ledger.definition_of(run)),
-        })
+        }
     }
 
     fn run(&self, run: &Run, has_details: bool) -> RunView {
         let definition = self.ledger.definition_of(run);
         let steps = definition.steps.iter().enumerate().map(|(index, step)| {
             let (status, items) = self.step(run, index, step, has_details);
-            let view = literal!(StepView {
+            let view = StepView {
                 position: index,
                 kind: step.kind.clone(),
                 needs: needs(definition, index),
                 status,
                 items,
-            });
+            };
             (step.name.clone(), view)
         });
         let [interval_start, interval_end] = run.request.interval.to_rfc3339();
-        literal!(RunView {
+        RunView {
             summary: self.summary(run),
             author: run.author.clone(),
             params: run.request.params.clone(),
@@ -222,7 +219,7 @@ impl Reader<'_> {
             interval_start,
             interval_end,
             steps: steps.collect(),
-        })
+        }
     }
 
     fn step(
@@ -250,7 +247,7 @@ impl Reader<'_> {
             obstacle.map_or_else(|| format!("{done} of {} items", items.len()), |found| found.to_string())
         });
         let names: BTreeSet<&String> = statuses().flat_map(|status| status.outputs.keys()).collect();
-        let status = literal!(StepStatus {
+        let status = StepStatus {
             state: live.unwrap_or(stored.state),
             attempts: statuses().map(|status| status.attempts).max().unwrap_or(0),
             outputs: names
@@ -264,7 +261,7 @@ impl Reader<'_> {
             worker: None,
             started_ms: statuses().filter_map(|status| status.started_ms).min(),
             finished_ms: statuses().filter_map(|status| status.finished_ms).max().filter(|_| live.is_none()),
-        });
+        };
         (status, if has_details { items } else { Vec::new() })
     }
 
@@ -288,7 +285,7 @@ impl Reader<'_> {
             None if is_delayed => Some(format!("next attempt in {delay_s} s")),
             None => obstacle.map(|found| found.to_string()),
         };
-        let status = literal!(StepStatus {
+        let status = StepStatus {
             state: if report.is_some_and(|report| report.is_waiting) {
                 StepState::Waiting
             } else {
@@ -303,8 +300,8 @@ impl Reader<'_> {
             worker: last.map(|attempt| attempt.worker.clone()),
             started_ms: item.attempts.first().map(|attempt| attempt.started_ms),
             finished_ms: last.and_then(|attempt| attempt.finished_ms).filter(|_| item.state.is_final()),
-        });
-        literal!(ItemView { item: item.value.clone(), status })
+        };
+        ItemView { item: item.value.clone(), status }
     }
 
     fn logs(
@@ -330,7 +327,7 @@ impl Reader<'_> {
                         Some(workflow::AttemptLog::Content(content)) => (String::new(), Some(content.id)),
                         _ => (live.map(|report| report.log.clone()).unwrap_or_default(), None),
                     };
-                    let log = literal!(AttemptLog {
+                    let log = AttemptLog {
                         step: step.name.clone(),
                         item: step.for_each.as_ref().map(|_| position),
                         attempt: attempt.number,
@@ -339,7 +336,7 @@ impl Reader<'_> {
                         finished_ms: attempt.finished_ms,
                         error: attempt.error.clone(),
                         text,
-                    });
+                    };
                     logs.push((log, content));
                 }
             }

@@ -11,7 +11,6 @@ use dml_core::{
 use dml_net_protocol::{
     clock::cluster_time,
     json::Json,
-    literal,
     problem::Problem,
     view::{MachineRole, MachineView, MachinesView, NodeView, Role},
 };
@@ -121,7 +120,7 @@ impl Inventory {
             addresses.extend(node.and_then(|node| node.address.clone()));
         }
         let inviter = machine.invitation.and_then(|invitation| self.list.machine_of_token(&invitation));
-        literal!(MachineView {
+        MachineView {
             id: machine.node.clone(),
             name: machine.name().into(),
             role: machine.role,
@@ -134,7 +133,7 @@ impl Inventory {
             active,
             last_seen_ms: if active { Some(now_ms) } else { observed.max(reported) },
             invited_by: inviter.map(|(_, inviter)| inviter.name().into()),
-        })
+        }
     }
 }
 

@@ -7,11 +7,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::CertificateValidity;
-use crate::Literal;
 
 /// The recent resource usage of a node's process.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeUsage {
     /// The node's unique name.
     pub node: String,
@@ -27,8 +25,7 @@ pub struct NodeUsage {
 }
 
 /// The resource usage of a node's process at one time.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct UsageSample {
     /// The time since the sample was taken, in milliseconds.
     pub age_ms: u64,
@@ -45,8 +42,7 @@ pub struct UsageSample {
 }
 
 /// The usage of a file system, by all programs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DiskUsage {
     /// The used space, in bytes.
     pub used: u64,
@@ -55,8 +51,7 @@ pub struct DiskUsage {
 }
 
 /// When a training, study or batch prediction ran, and how much work it took.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct JobTiming {
     /// The ID of the training, study or prediction.
     pub id: Digest,
@@ -89,8 +84,7 @@ impl JobTiming {
 }
 
 /// The work units of a training, study or batch prediction.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Timeline {
     /// The totals. Null if no work unit is on record.
     pub timing: Option<JobTiming>,
@@ -99,8 +93,7 @@ pub struct Timeline {
 }
 
 /// One execution of a work unit.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct UnitSpan {
     /// The worker that ran it.
     pub worker: String,

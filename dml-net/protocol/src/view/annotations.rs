@@ -2,8 +2,6 @@
 
 use std::{fmt, ops::Deref};
 
-use crate::Literal;
-
 pub use dml_core::ledger::Annotations;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -45,9 +43,8 @@ impl fmt::Display for Collection {
 }
 
 /// An item of a list, with its description and tags.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Annotated{T}")]
-#[non_exhaustive]
 pub struct Annotated<T> {
     /// The resource.
     #[serde(flatten)]

@@ -5,11 +5,10 @@ use std::{collections::BTreeMap, fmt};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Literal, format::counted};
+use crate::format::counted;
 
 /// A change, an attempt at one, or a refusal of access.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditEvent {
     /// The end of the request in the cluster's time, in milliseconds since the Unix epoch.
     pub time_ms: u64,
@@ -105,7 +104,6 @@ impl AuditOutcome {
 /// A search of the audit trail. An event must match all fields that are set.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct AuditQuery {
     /// The earliest time: an age such as `7d`, a date in UTC, or an RFC 3339 time.
     pub since: Option<String>,

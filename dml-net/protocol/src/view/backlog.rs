@@ -6,7 +6,7 @@ use dml_core::Requirements;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Literal, routes::query};
+use crate::routes::query;
 
 /// The source of a unit of work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
@@ -33,8 +33,7 @@ impl WorkKind {
 }
 
 /// Work whose units have the same needs.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct SchedulingClass {
     /// The source of the work.
     pub kind: WorkKind,
@@ -81,8 +80,7 @@ pub struct BacklogView {
 }
 
 /// Describes a pool of identical workers. The default is a pool without labels.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BacklogQuery {
     /// The labels of the pool's workers.
     pub labels: BTreeSet<String>,

@@ -4,11 +4,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Page;
-use crate::Literal;
 
 /// The state of replication in the whole cluster.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ReplicationView {
     /// True if nothing is under-replicated, including the ledger, so that the next db node may be stopped.
     pub is_replicated: bool,
@@ -57,7 +55,6 @@ pub struct NewRebalance {
 
 /// The progress of a removal or a rebalance.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct ChangeView {
     /// The overall state.
     pub state: ChangeState,

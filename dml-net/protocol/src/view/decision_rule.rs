@@ -5,11 +5,8 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::Literal;
-
 /// The choices, apart from its fitted parameters, by which a version turns a query into a prediction.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct DecisionRuleView {
     /// The class that thresholds, precision and recall refer to. Null unless there are two classes.
     pub positive: Option<String>,

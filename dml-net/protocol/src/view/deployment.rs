@@ -163,8 +163,7 @@ impl DeploymentView {
 }
 
 /// A version that serves a percentage of a deployment's online requests.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CanaryView {
     /// The version.
     pub model: String,
@@ -173,8 +172,7 @@ pub struct CanaryView {
 }
 
 /// A version that could not be loaded or that strict inputs held back, and that never served.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RolloutFailure {
     /// The version.
     pub model: String,
@@ -183,8 +181,7 @@ pub struct RolloutFailure {
 }
 
 /// A worker that is assigned to a deployment.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct AssignmentView {
     /// The worker's name.
     pub worker: String,
@@ -195,8 +192,7 @@ pub struct AssignmentView {
 }
 
 /// The statistics of one version in a deployment, over the last 10 s.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct VersionStats {
     /// The version.
     pub model: String,
@@ -211,8 +207,7 @@ pub struct VersionStats {
 }
 
 /// Percentiles of a distribution, accurate to 10%.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Copy, Serialize, Deserialize, JsonSchema)]
 pub struct Percentiles {
     /// The median.
     pub p50: f64,

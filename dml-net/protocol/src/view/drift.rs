@@ -5,11 +5,10 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Literal, format::drift_level};
+use crate::format::drift_level;
 
 /// The drift of one version's recent queries from its training data.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct DriftView {
     /// The version, as `NAME@NUMBER`.
     pub model: String,
@@ -42,8 +41,7 @@ impl DriftView {
 }
 
 /// The drift of one feature, or of the predictions.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct ColumnDrift {
     /// The feature's name, or `prediction`.
     pub name: String,
@@ -74,8 +72,7 @@ impl ColumnDrift {
 }
 
 /// A range of values or a category, with its share of the rows.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct DriftBin {
     /// The range or the category.
     pub label: String,
@@ -86,8 +83,7 @@ pub struct DriftBin {
 }
 
 /// The drift of one version during one hour, or during several that had few queries.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct DriftPoint {
     /// The version, as `NAME@NUMBER`.
     pub model: String,

@@ -8,7 +8,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::HolderView;
-use crate::Literal;
 
 /// A version of a file.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
@@ -58,8 +57,7 @@ impl FileView {
 }
 
 /// The response to storing a file.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct StoredFile {
     /// The name.
     pub name: String,
@@ -74,8 +72,7 @@ pub struct StoredFile {
 }
 
 /// The replicas of one version of a file.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct FileReplicas {
     /// The name.
     pub name: String,
@@ -88,9 +85,8 @@ pub struct FileReplicas {
 }
 
 /// The parameters that select a version of a file.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, Literal)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct FileQuery {
     /// The version number. Defaults to the newest.
     pub version: Option<u64>,

@@ -3,16 +3,12 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    Literal,
-    format::{ago, until, utc_time},
-};
+use crate::format::{ago, until, utc_time};
 
 const DAY_MS: u64 = 24 * 3_600_000;
 
 /// The health of a cluster, as far as the user may see it.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct HealthView {
     /// What needs attention, the most severe first.
     pub alerts: Vec<Alert>,
@@ -138,8 +134,7 @@ impl Alert {
 }
 
 /// The period in which a certificate is valid. The earlier expiry sorts first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct CertificateValidity {
     /// The expiry, in milliseconds since the Unix epoch.
     pub expires_ms: u64,

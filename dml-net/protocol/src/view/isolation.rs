@@ -4,11 +4,8 @@ use dml_core::Note;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::Literal;
-
 /// Whether a cluster's owners are isolated.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct IsolationView {
     /// Set if new datasets, trainings, studies and batch predictions are private to their owners.
     pub is_isolated: bool,
@@ -22,8 +19,7 @@ pub struct IsolationView {
 }
 
 /// The owners that have access to a resource.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SharingView {
     /// The owner. A resource that was created without isolation has none, and all owners may read and change it.
     pub owner: Option<String>,

@@ -4,11 +4,8 @@ use dml_core::ledger::Item;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::Literal;
-
 /// The state of the ledger, which orders the changes to files and registered models.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct LedgerView {
     /// The overall state.
     pub state: LedgerState,
@@ -83,8 +80,7 @@ impl LedgerState {
 }
 
 /// A replica of the ledger.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct LedgerMember {
     /// The db node on which it runs.
     pub node: String,
@@ -95,8 +91,7 @@ pub struct LedgerMember {
 }
 
 /// Another ledger in the same cluster.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct LedgerSummary {
     /// Its ID.
     pub id: String,
@@ -109,9 +104,8 @@ pub struct LedgerSummary {
 }
 
 /// A request to recover the ledger on the active db nodes.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema, Literal)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct NewRecovery {
     /// The ID of the ledger to keep if there are several. The others are discarded with their names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -119,8 +113,7 @@ pub struct NewRecovery {
 }
 
 /// The version that a write created or selected.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NamedVersion {
     /// The name, preceded by `OWNER:` if it belongs to another owner.
     pub name: String,
@@ -141,7 +134,6 @@ impl std::fmt::Display for NamedVersion {
 /// The selection and paging of a list of names or versions.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct NameQuery {
     /// The start of the names. `OWNER:` or `OWNER:PREFIX` selects one owner's names.
     pub prefix: Option<String>,

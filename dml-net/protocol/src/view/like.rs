@@ -8,7 +8,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{NewEnsemble, NewModel, NewRequirements, NewValidation, TimeLimit, TrainingRequest};
-use crate::Literal;
 
 dml_compute::with_recipe_fields! {
     /// The fields of a training that replace those of a model's request. The others keep that request's values.
@@ -94,8 +93,7 @@ impl From<TrainingOverrides> for TrainingRequest {
 }
 
 /// A request that trains like an existing model.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct RepeatedRequest {
     /// The model or training that is repeated, as an ID or as `NAME@NUMBER`.
     pub model: String,

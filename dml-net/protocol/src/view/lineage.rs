@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::ModelVersionView;
-use crate::Literal;
 
 /// The version whose lineage to return. Give either `model` or `deployment`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -33,8 +32,7 @@ impl LineageQuery {
 }
 
 /// The origin of a registered version.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct LineageView {
     /// The version, with its training and dataset.
     pub model: ModelVersionView,
@@ -44,8 +42,7 @@ pub struct LineageView {
 }
 
 /// The part of a run that led to a registered version. It outlasts the run and its workflow.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct RunLineage {
     /// The version that the run registered, as `NAME@NUMBER`.
     pub model: String,
@@ -80,8 +77,7 @@ impl RunLineage {
 }
 
 /// A step upstream of a registered version, or one item of such a step.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct StepLineage {
     /// The name.
     pub name: String,

@@ -4,11 +4,10 @@ use dml_core::Scope;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Literal, secret::Secret};
+use crate::secret::Secret;
 
 /// A user as the cluster sees them.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct UserView {
     /// The name at the identity provider, the label of the token or the name of the certificate.
     pub name: String,
@@ -21,8 +20,7 @@ pub struct UserView {
 }
 
 /// A sign-in that waits for the user.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct LoginView {
     /// The page to open in a browser. It shows a code once the user has signed in.
     pub url: String,
@@ -52,8 +50,7 @@ impl NewSession {
 }
 
 /// The result of a sign-in.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct SessionView {
     /// The bearer token for further requests.
     pub token: Secret,

@@ -4,7 +4,7 @@ use dml_core::{Digest, Scope, Token};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Literal, format::ago, secret::Secret};
+use crate::{format::ago, secret::Secret};
 
 /// The machines that have shared or joined a cluster.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -19,8 +19,7 @@ pub struct MachinesView {
 }
 
 /// A machine of a cluster.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct MachineView {
     /// The ID of a member's db node, or else the label of the machine's token.
     pub id: String,

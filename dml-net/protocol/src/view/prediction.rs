@@ -6,7 +6,6 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value as Json;
 
 use super::{MaxFailed, NewRequirements, Note};
-use crate::Literal;
 
 /// A request to evaluate a model on a dataset.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
@@ -91,8 +90,7 @@ pub struct PredictionView {
 }
 
 /// The model and the dataset of a batch prediction, as they were named when it was last requested.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct PredictionInputs {
     /// The model, as `TRAINING/ALGORITHM` or `NAME@VERSION`. Absent if release 0.1.0 created the prediction.
     #[serde(skip_serializing_if = "Option::is_none", default)]
@@ -120,9 +118,8 @@ pub struct RowsToPredict {
 }
 
 /// The predictions for some rows, with the registered version that made them.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "PredictedRowsWithModelVersion")]
-#[non_exhaustive]
 pub struct OnlinePredictions {
     /// One object per row, with `prediction` and, for classifiers, `probability_CLASS` for each class. With
     /// `explain=true`, also `explained_class`, `explanation_scale`, `base_value`, `contribution_COLUMN` and, for each

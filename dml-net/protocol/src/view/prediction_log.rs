@@ -9,8 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::Literal;
 
 /// The settings of a prediction log.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct LogSettingsView {
     /// True while queries are logged.
     pub enabled: bool,
@@ -50,9 +49,8 @@ impl PredictionLogView {
 }
 
 /// The part of a prediction log to read.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct PredictionLogQuery {
     /// The earliest time of a prediction: an age such as `7d`, a date, or a time such as `2026-01-02T03:04:05Z`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -108,8 +106,7 @@ pub struct OutcomesQuery {
 }
 
 /// Outcomes that were added.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct OutcomesView {
     /// The number of rows that were stored. Each replaces any earlier outcome of its query. For a forecaster's actual values, the
     /// number of scored values by series and time.
@@ -136,8 +133,7 @@ pub struct QualityQuery {
 }
 
 /// The metrics of a deployment's logged predictions on their outcomes.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct QualityView {
     /// The versions, in the order of their first logged predictions. Shadows come last.
     pub versions: Vec<VersionQuality>,
@@ -164,8 +160,7 @@ pub struct QualityView {
 }
 
 /// The quality of one version.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct VersionQuality {
     /// The version, as `NAME@NUMBER`.
     pub model: String,
@@ -214,8 +209,7 @@ impl VersionQuality {
 }
 
 /// The quality of one version's forecasts for one time, over all series.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct StepQuality {
     /// The step after the end of the version's history, from 1.
     pub step: u32,
@@ -228,8 +222,7 @@ pub struct StepQuality {
 }
 
 /// A loss that is significantly more than a tenth above the expected one.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Decay {
     /// The metric: the loss that the model was trained on or, where that has no interval, `accuracy`.
     pub metric: String,
@@ -242,8 +235,7 @@ pub struct Decay {
 }
 
 /// The quality of the predictions that one version made in one period.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct PeriodQuality {
     /// The start of the period, in milliseconds since the Unix epoch.
     pub start_ms: u64,

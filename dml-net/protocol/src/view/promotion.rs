@@ -33,8 +33,7 @@ impl VersionComparisonQuery {
 }
 
 /// Two versions of a deployment, on the logged queries that both have predicted.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct VersionComparison {
     /// The established version, as `NAME@NUMBER`.
     pub champion: String,
@@ -65,8 +64,7 @@ impl VersionComparison {
 }
 
 /// A paired test of one metric.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct MetricComparison {
     /// The champion's value.
     pub champion: f64,
@@ -117,9 +115,8 @@ impl ComparisonVerdict {
 }
 
 /// A request to remove a canary or a shadow.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Literal)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct NewWithdrawal {
     /// The version, as `NAME@NUMBER`.
     pub model: String,

@@ -5,8 +5,6 @@ pub use dml_core::retention::Protection;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::Literal;
-
 /// A request to remove what is old and unused.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -30,8 +28,7 @@ impl PruneRequest {
 }
 
 /// What a prune has removed, or would remove.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct PruneView {
     /// Set if nothing was removed.
     pub dry_run: bool,
@@ -48,8 +45,7 @@ pub struct PruneView {
 }
 
 /// One item of a prune.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PrunedItem {
     /// `dataset`, `training`, `study`, `prediction`, `task`, `file`, `experiment`, `tracked run`, `logged model` or `artifact`.
     pub kind: String,
@@ -66,8 +62,7 @@ pub struct PrunedItem {
 }
 
 /// The items that a prune keeps for one reason.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct KeptItems {
     /// The reason.
     pub reason: Protection,

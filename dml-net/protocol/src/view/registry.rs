@@ -63,8 +63,7 @@ impl NewModelVersion {
 }
 
 /// The origin of a registered model. It stays when the training and the dataset are deleted.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Lineage {
     /// The algorithm, `ensemble`, or for an imported model `lightgbm`, `xgboost`, `catboost` or `onnx`.
     pub kind: String,
@@ -120,8 +119,7 @@ impl Lineage {
 }
 
 /// A version of a registered model.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct ModelVersionView {
     /// The name, preceded by `OWNER:` if it belongs to another owner.
     pub name: String,
@@ -150,8 +148,7 @@ pub struct ModelVersionView {
 }
 
 /// A name in the model registry.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct RegisteredModelView {
     /// The name, preceded by `OWNER:` if it belongs to another owner.
     pub name: String,
@@ -170,9 +167,8 @@ pub struct RegisteredModelView {
 }
 
 /// A request to point an alias to a version.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct NewAlias {
     /// The version number.
     pub version: u64,
@@ -182,8 +178,7 @@ pub struct NewAlias {
 }
 
 /// An alias and its history.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct AliasView {
     /// The registered model's name.
     pub name: String,
@@ -196,9 +191,8 @@ pub struct AliasView {
 }
 
 /// A change to a description and tags. Whatever it omits stays as it is.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema, Literal)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct AnnotationChange {
     /// The new description.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -6,12 +6,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{Alert, Decay};
-use crate::Literal;
 
 /// A request for the workflows that retrain a deployment.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Literal)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct NewRetraining {
     /// Also retrain at this interval, such as `7d`. By default, only drift and decay start a retraining.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -29,8 +27,7 @@ pub struct NewRetraining {
 }
 
 /// The workflows that retrain a deployment, as they were applied or paused.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct RetrainingView {
     /// The workflows.
     pub workflows: Vec<RetrainingWorkflow>,
@@ -43,8 +40,7 @@ pub struct RetrainingView {
 }
 
 /// One of the workflows that retrain a deployment.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RetrainingWorkflow {
     /// The name.
     pub name: String,
@@ -55,8 +51,7 @@ pub struct RetrainingWorkflow {
 }
 
 /// The state of a deployment's models.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct DeploymentHealth {
     /// The active alerts. The subject of each is the deployment.
     pub alerts: Vec<Alert>,
@@ -69,8 +64,7 @@ pub struct DeploymentHealth {
 }
 
 /// The trial of a canary or a shadow.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TrialView {
     /// The version, as `NAME@NUMBER`.
     pub challenger: String,
@@ -85,8 +79,7 @@ pub struct TrialView {
 }
 
 /// The state of a trigger on a condition.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct TriggerState {
     /// The trigger: `decay`, `quality`, `drift` or `trial`.
     pub trigger: String,

@@ -2,8 +2,6 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use crate::Literal;
-
 use dml_core::Note;
 pub use dml_core::workflow::{RunState, StepState};
 use schemars::JsonSchema;
@@ -40,8 +38,7 @@ impl NewRun {
 }
 
 /// A run without its steps.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct RunSummary {
     /// The ID, preceded by `OWNER:` if the run belongs to another owner.
     pub id: String,
@@ -73,8 +70,7 @@ impl RunSummary {
 }
 
 /// A run.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct RunView {
     /// The ID, the state and the times.
     #[serde(flatten)]
@@ -103,8 +99,7 @@ impl RunView {
 }
 
 /// A step in a run.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct StepView {
     /// The position in the definition, which is after all steps that it depends on.
     pub position: usize,
@@ -129,8 +124,7 @@ impl StepView {
 }
 
 /// One item of a step with `for_each`.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct ItemView {
     /// The value of `${item}`.
     pub item: Value,
@@ -140,8 +134,7 @@ pub struct ItemView {
 }
 
 /// The state of a step or of one of its items.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct StepStatus {
     /// The state.
     pub state: StepState,
@@ -189,8 +182,7 @@ impl StepStatus {
 }
 
 /// The log of one attempt.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct AttemptLog {
     /// The step's name.
     pub step: String,
@@ -213,7 +205,6 @@ pub struct AttemptLog {
 /// Pagination and filter parameters for the list of one's own runs, which is ordered newest first.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct RunQuery {
     /// The maximum number of items, from 1 to 1000. Defaults to 50.
     pub limit: Option<usize>,

@@ -1,7 +1,5 @@
 //! Types for uploading and downloading tables.
 
-use crate::Literal;
-
 use dml_compute::table::ERROR_COLUMN;
 pub use dml_compute::table::{InputFormats, InputSignature, Note, ReadOptions, TablePreview, TimeSpellings};
 use dml_core::{Column, Dataset, Digest};
@@ -18,8 +16,7 @@ pub fn failed_rows(dataset: &DatasetView) -> u64 {
 }
 
 /// A dataset.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct DatasetView {
     /// The ID, which is the digest of the content.
     pub id: Digest,
@@ -79,9 +76,8 @@ impl DatasetView {
 }
 
 /// A list of notes.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct NoteList {
     /// The notes, with warnings first.
     pub notes: Vec<Note>,
@@ -100,7 +96,6 @@ pub struct EvaluationView {
 
 /// The parameters of an upload.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct UploadOptions {
     /// The dataset's name, if any.
     pub name: Option<String>,
@@ -159,8 +154,7 @@ impl UploadOptions {
 }
 
 /// The parameters of a download of rows.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct DownloadOptions {
     /// The input columns to copy in front of predictions, such as an ID, or only `*` for all of a stored table.
     pub keep: Vec<String>,

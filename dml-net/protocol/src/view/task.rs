@@ -91,8 +91,7 @@ impl TaskState {
 }
 
 /// A batch of queries for a deployment.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct TaskView {
     /// The ID, preceded by `OWNER:` if the task belongs to another owner.
     pub id: String,

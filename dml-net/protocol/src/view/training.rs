@@ -11,11 +11,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
 use super::{NewEnsemble, NewModel, NewValidation, Note, TrainingRequest};
-use crate::Literal;
 
 /// A training.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct TrainingView {
     /// The ID, which is the digest of the request.
     pub id: Digest,
@@ -182,8 +180,7 @@ pub fn report(metrics: Option<&Json>) -> Option<Report> {
 }
 
 /// The outcome of model selection.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct SelectionView {
     /// The name of the winner, which is the first of the training's models.
     pub model: String,
@@ -197,8 +194,7 @@ pub struct SelectionView {
 }
 
 /// The winner's result in one validation period.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct PeriodView {
     /// The time at which the period starts.
     pub from: String,

@@ -11,12 +11,10 @@ use super::{
     TriggerState,
     run::{RunState, RunSummary},
 };
-use crate::Literal;
 
 /// A definition to check or to store.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct NewWorkflow {
     /// The definition as TOML, or as JSON if it starts with `{`.
     pub source: String,
@@ -50,7 +48,6 @@ impl NewWorkflow {
     Literal,
 )]
 #[error("line {line}, column {column}: {message}")]
-#[non_exhaustive]
 pub struct DefinitionError {
     /// The line, from 1.
     pub line: usize,
@@ -61,8 +58,7 @@ pub struct DefinitionError {
 }
 
 /// The result of checking a definition.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct WorkflowCheck {
     /// The errors in source order. The definition is valid if there are none.
     pub errors: Vec<DefinitionError>,
@@ -108,8 +104,7 @@ pub struct StepNode {
 }
 
 /// One version of a workflow.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct WorkflowVersionView {
     /// The number, from 1.
     pub version: u64,
@@ -124,8 +119,7 @@ pub struct WorkflowVersionView {
 }
 
 /// A workflow.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct WorkflowView {
     /// The name, preceded by `OWNER:` if it belongs to another owner.
     pub name: String,
@@ -193,8 +187,7 @@ pub struct NewBackfill {
 }
 
 /// The outcome of a backfill.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct BackfillView {
     /// The run for each scheduled time, oldest first.
     pub runs: Vec<BackfillRun>,
@@ -204,8 +197,7 @@ pub struct BackfillView {
 }
 
 /// The run for one scheduled time.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct BackfillRun {
     /// The run's ID.
     pub id: String,

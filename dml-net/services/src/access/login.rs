@@ -2,7 +2,7 @@
 
 use dml_core::Scope;
 use dml_net_protocol::{
-    compile_once, literal,
+    compile_once,
     problem::Problem,
     secret::Secret,
     view::{LoginView, NewSession, SessionView},
@@ -22,7 +22,7 @@ impl Credentials<'_> {
         let verifier = Secret::random().map_err(|_| no_randomness())?;
         let state = if is_console { login_state(&verifier) } else { TERMINAL_STATE.into() };
         let url = self.provider()?.authorization_url(&verifier, &state).await?;
-        Ok(literal!(LoginView { url, verifier }))
+        Ok(LoginView { url, verifier })
     }
 
     /// Exchanges the provider's code for a session.
@@ -40,9 +40,8 @@ impl Credentials<'_> {
         let account = self.provider()?.verify(&token).await?;
         let expires_ms = account.expires_ms;
         let user = Requester::for_account(account);
-        let session = user
-            .require(Scope::Read)
-            .map(|()| literal!(SessionView { token, expires_ms, user: user.view() }));
+        let session =
+            user.require(Scope::Read).map(|()| SessionView { token, expires_ms, user: user.view() });
         Ok((user, session))
     }
 

@@ -6,7 +6,7 @@ use dml_core::{
     ErrorCode, Scope,
     ledger::{Actor, DEFAULT_OWNER, Key, Namespace},
 };
-use dml_net_protocol::{literal, problem::Problem, view::UserView};
+use dml_net_protocol::{problem::Problem, view::UserView};
 use dml_net_transport::oidc::Account;
 
 /// A user and what they may do.
@@ -116,12 +116,12 @@ impl Requester {
             Rights::Groups { other_owners } => other_owners.clone(),
             Rights::Scope | Rights::Deployments(_) | Rights::Denied(_) => Vec::new(),
         };
-        literal!(UserView {
+        UserView {
             name: self.actor.name.clone(),
             owner: self.actor.owner.clone(),
             scope: self.scope,
-            other_owners
-        })
+            other_owners,
+        }
     }
 }
 

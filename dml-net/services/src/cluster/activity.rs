@@ -6,7 +6,7 @@ use dml_core::{
     resources::{MAX_LABEL_BYTES, MAX_LABELS, is_valid_label},
 };
 use dml_net_protocol::{
-    compile_once, literal,
+    compile_once,
     problem::Problem,
     view::{BacklogQuery, BacklogView, JobTiming, NodeUsage, Page, Timeline},
 };
@@ -83,7 +83,7 @@ impl Cluster<'_> {
             return Err(unexpected_response());
         };
         let mut result = cx.worker.link.activity(&ActivityQuery::Timeline(route.root)).await?;
-        Ok(literal!(Timeline { timing: result.timings.pop(), spans: result.spans }))
+        Ok(Timeline { timing: result.timings.pop(), spans: result.spans })
     }
 
     /// Returns the work that waits for a pool of workers, for autoscalers.

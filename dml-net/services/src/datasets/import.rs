@@ -20,7 +20,7 @@ use dml_core::{
 };
 use dml_net_client::link::Upload;
 use dml_net_protocol::{
-    format::counted, ledger::Consistency, literal, problem::Problem, routes::FILE_PREFIX, view::DatasetView,
+    format::counted, ledger::Consistency, problem::Problem, routes::FILE_PREFIX, view::DatasetView,
 };
 use dml_net_transport::telemetry::trace::{propagate, propagate_async};
 use futures_util::future::{BoxFuture, FutureExt, Shared, join_all};
@@ -248,7 +248,7 @@ impl TableImport {
                 recorded => recorded?,
             }
         }
-        Ok(literal!(DatasetView { replicas: Some(replicas), notes, formats, time_spellings, ..stored }))
+        Ok(DatasetView { replicas: Some(replicas), notes, formats, time_spellings, ..stored })
     }
 }
 

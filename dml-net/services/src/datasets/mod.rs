@@ -19,7 +19,6 @@ use dml_core::{ErrorCode, Scope, record::RecordKind};
 use dml_net_protocol::{
     compile_once,
     json::CachedJson,
-    literal,
     problem::Problem,
     view::{
         Annotated, DatasetView, DownloadOptions, InputFormats, NoteList, Paging, PredictOptions,
@@ -283,7 +282,7 @@ impl Datasets<'_> {
         options: DownloadOptions,
     ) -> Result<TableDownload, Problem> {
         let cx = self.0.authorize(user, Scope::Read)?;
-        let options = literal!(DownloadOptions { keep: Vec::new(), ..options });
+        let options = DownloadOptions { keep: Vec::new(), ..options };
         let id = resolve_id(&cx, RecordKind::Dataset, id).await?;
         let table = StoredTable::of_dataset(&cx, id, format, options).await?.spelled(&cx).await?;
         TableDownload::new(cx, id.to_string(), table).await

@@ -9,7 +9,6 @@ use arrow_array::{ArrayRef, RecordBatch, StringArray};
 use dml_compute::model::actuals::{ErrorSums, StepErrors};
 use dml_core::{Digest, ledger::Key};
 use dml_net_protocol::{
-    literal,
     problem::Problem,
     view::{QualityView, StepQuality, VersionQuality},
 };
@@ -154,10 +153,13 @@ fn view(mut version: VersionErrors, range: Selection) -> VersionQuality {
     version.steps.retain(|step| step.local_ms.is_none_or(|time_ms| times.contains(&time_ms)));
     let mut total = ErrorSums::default();
     version.steps.iter().for_each(|step| total.merge(&step.sums));
-    let step = |StepErrors { step, time, sums, .. }| {
-        literal!(StepQuality { step, time, outcomes: sums.count, metrics: sums.metrics() })
+    let step = |StepErrors { step, time, sums, .. }| StepQuality {
+        step,
+        time,
+        outcomes: sums.count,
+        metrics: sums.metrics(),
     };
-    literal!(VersionQuality {
+    VersionQuality {
         model: version.model,
         predictions: version.forecasts,
         outcomes: total.count,
@@ -165,7 +167,7 @@ fn view(mut version: VersionErrors, range: Selection) -> VersionQuality {
         expected: version.expected,
         steps: Some(version.steps.into_iter().map(step).collect()),
         ..VersionQuality::default()
-    })
+    }
 }
 
 /// Deletes the scores under a name, unless a deployment has that name.

@@ -21,7 +21,6 @@ use dml_core::{
 };
 use dml_net_protocol::{
     format::counted,
-    literal,
     problem::Problem,
     view::{OutcomesQuery, OutcomesView},
 };
@@ -189,7 +188,7 @@ impl ActualsTable {
         }
         notes.extend(kept);
         runtime.block_on(stored.store(&self.cx, &self.key, scored))?;
-        Ok(literal!(OutcomesView { outcomes, notes }))
+        Ok(OutcomesView { outcomes, notes })
     }
 
     fn read(

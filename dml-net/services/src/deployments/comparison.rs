@@ -13,7 +13,6 @@ use dml_core::{
 use dml_net_protocol::{
     compile_once,
     format::counted,
-    literal,
     problem::Problem,
     view::{ComparisonVerdict, MetricComparison, VersionComparison, VersionComparisonQuery},
 };
@@ -438,13 +437,7 @@ impl PairTally {
             let verdict = ComparisonVerdict::of(&name, interval, 0.0);
             metrics.insert(
                 name,
-                literal!(MetricComparison {
-                    champion,
-                    challenger,
-                    difference: paired.difference,
-                    interval,
-                    verdict
-                }),
+                MetricComparison { champion, challenger, difference: paired.difference, interval, verdict },
             );
         }
         let mut notes = self.notes();
@@ -453,7 +446,7 @@ impl PairTally {
         let mean = |sum: f64| (pairs > 0).then_some(sum / pairs as f64);
         let disagreement = mean(self.disagreements as f64);
         let mean_absolute_difference = mean(self.absolute_differences).filter(|_| !is_classifier);
-        literal!(VersionComparison {
+        VersionComparison {
             champion,
             challenger,
             pairs,
@@ -462,7 +455,7 @@ impl PairTally {
             disagreement,
             mean_absolute_difference,
             metrics,
-            notes
-        })
+            notes,
+        }
     }
 }

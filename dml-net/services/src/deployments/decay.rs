@@ -9,10 +9,7 @@
 use std::collections::BTreeMap;
 
 use dml_core::Metric;
-use dml_net_protocol::{
-    literal,
-    view::{Decay, PeriodQuality},
-};
+use dml_net_protocol::view::{Decay, PeriodQuality};
 
 /// The fewest outcomes on which a version is evaluated.
 pub(crate) const MIN_OUTCOMES: u64 = 100;
@@ -86,12 +83,12 @@ pub(super) fn detect(
             best = (excess, period.start_ms);
         }
     }
-    Some(literal!(Decay {
+    Some(Decay {
         metric: name.into(),
         value: recent.metrics[name],
         expected: expected.values[name],
-        since_ms: best.1
-    }))
+        since_ms: best.1,
+    })
 }
 
 #[cfg(test)]
@@ -99,13 +96,13 @@ mod tests {
     use super::*;
 
     fn period(start_ms: u64, rmse: f64) -> PeriodQuality {
-        literal!(PeriodQuality {
+        PeriodQuality {
             start_ms,
             predictions: 100,
             outcomes: 100,
             metrics: [("rmse".into(), rmse)].into(),
             intervals: [("rmse".into(), [rmse - 0.2, rmse + 0.2])].into(),
-        })
+        }
     }
 
     #[test]

@@ -9,7 +9,7 @@ use dml_core::{
     serving::ModelFile,
 };
 use dml_net_protocol::{
-    compile_once, literal,
+    compile_once,
     problem::Problem,
     serving::StatusQuery,
     view::{ColumnDrift, DriftBin, DriftPoint, DriftView, Page},
@@ -115,7 +115,7 @@ fn points(model: &str, baseline: &Baseline, hours: Vec<DriftRecord>) -> Vec<Drif
         let alarms = comparison.features.iter().chain(&comparison.outputs).filter(|test| test.is_alarm());
         let drifted: Vec<String> = alarms.map(|test| test.column.name().into()).collect();
         let alarm = !drifted.is_empty();
-        points.push(literal!(DriftPoint {
+        points.push(DriftPoint {
             model: model.into(),
             since_ms: since_ms as u64,
             until_ms: hour.time_ms as u64,
@@ -124,7 +124,7 @@ fn points(model: &str, baseline: &Baseline, hours: Vec<DriftRecord>) -> Vec<Drif
             prediction_psi: comparison.outputs.iter().map(|test| test.psi).fold(0.0, f64::max),
             features: comparison.features.iter().map(|test| (test.column.name().into(), test.psi)).collect(),
             drifted,
-        }));
+        });
     }
     points
 }
@@ -133,7 +133,7 @@ fn points(model: &str, baseline: &Baseline, hours: Vec<DriftRecord>) -> Vec<Drif
 pub(crate) async fn measure(ledger: &UserLedger, key: &Key, file: &ModelFile) -> Result<DriftView, Problem> {
     let worker = &ledger.cx.worker;
     let version = worker.serving.routes().version(key, file);
-    let mut view = literal!(DriftView {
+    let mut view = DriftView {
         model: version_name(key, &file.version, ledger.own()),
         queries: 0,
         note: None,
@@ -143,7 +143,7 @@ pub(crate) async fn measure(ledger: &UserLedger, key: &Key, file: &ModelFile) ->
         alarm: false,
         provisional: false,
         until_ms: None,
-    });
+    };
     let Some(baseline) = &version.slot.details().await?.baseline else {
         let note = "the training data is unknown: drift needs a version that was registered with a reference \
                     dataset, or from a training while its dataset existed and was readable";
@@ -196,8 +196,8 @@ fn compare_recent(
 fn describe(test: &ColumnTest) -> ColumnDrift {
     let bins =
         bin_labels::shorten(test.column.labels()).into_iter().zip(test.expected.iter().zip(&test.observed));
-    let bins = bins.map(|(label, (&training, &recent))| literal!(DriftBin { label, training, recent }));
-    literal!(ColumnDrift {
+    let bins = bins.map(|(label, (&training, &recent))| DriftBin { label, training, recent });
+    ColumnDrift {
         name: test.column.name().into(),
         psi: test.psi,
         bins: bins.filter(|bin| bin.training > 0.0 || bin.recent > 0.0).collect(),
@@ -205,5 +205,5 @@ fn describe(test: &ColumnTest) -> ColumnDrift {
         importance: test.column.importance(),
         note: test.exemption.map(Into::into),
         alarm: test.is_alarm(),
-    })
+    }
 }

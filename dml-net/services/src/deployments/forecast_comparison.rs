@@ -16,7 +16,6 @@ use dml_compute::{
 };
 use dml_core::{Digest, Note, ledger::Key, rng};
 use dml_net_protocol::{
-    literal,
     problem::Problem,
     view::{MetricComparison, ModelComparison, PredictOptions, VersionComparison},
 };
@@ -120,7 +119,7 @@ impl Forecasters {
             notes: vec![Note::warning("not-compared", message)],
         });
         let owner = if key.owner() == ledger.own() { String::new() } else { format!("{}:", key.owner()) };
-        Ok(literal!(VersionComparison {
+        Ok(VersionComparison {
             champion: format!("{owner}{}", champion.name),
             challenger: format!("{owner}{}", challenger.name),
             pairs: values,
@@ -130,7 +129,7 @@ impl Forecasters {
             mean_absolute_difference: None,
             metrics,
             notes,
-        }))
+        })
     }
 
     pub(super) async fn logged_panel(&self, ledger: &UserLedger) -> Result<LoggedPanel, Problem> {

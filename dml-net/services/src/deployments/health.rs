@@ -47,14 +47,14 @@ impl Deployments<'_> {
         let observation = self.observe(user, name).await?;
         let drift = self.drift(user, name).await?.items.into_iter().next();
         let decay = observation.serving().and_then(|version| version.decay.clone());
-        Ok(literal!(DeploymentHealth {
+        Ok(DeploymentHealth {
             alerts: observation.alerts(drift.as_ref(), now_ms() as u64),
             trial: observation.trial(),
             decay,
             changed_ms: observation
                 .latest_decay()
                 .map(|decay| observation.pure_since_ms(decay).unwrap_or(decay.since_ms)),
-        }))
+        })
     }
 
     pub(crate) async fn observe(&self, user: &Requester, name: &str) -> Result<Observation, Problem> {
@@ -159,7 +159,7 @@ impl Observation {
                 counted(outcomes, "outcome")
             )
         };
-        Some(literal!(TrialView { challenger, since_ms: *updated_ms, predictions, outcomes, message }))
+        Some(TrialView { challenger, since_ms: *updated_ms, predictions, outcomes, message })
     }
 
     fn alerts(&self, drift: Option<&DriftView>, now_ms: u64) -> Vec<Alert> {

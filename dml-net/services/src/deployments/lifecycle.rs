@@ -314,12 +314,10 @@ fn view(status: DeploymentStatus, own: &str) -> DeploymentView {
     let active = versions.iter().filter(|(_, rates, _)| *rates != Rates::default());
     stats.extend(active.map(|(model, rates, latency)| version_stats(name(model), *rates, latency)));
     let owner_prefix = if key.owner() == own { String::new() } else { format!("{}:", key.owner()) };
-    let assignments = workers.iter().map(|share| {
-        literal!(AssignmentView {
-            worker: share.worker.clone(),
-            slots: rounded(share.slots),
-            loaded: share.is_loaded,
-        })
+    let assignments = workers.iter().map(|share| AssignmentView {
+        worker: share.worker.clone(),
+        slots: rounded(share.slots),
+        loaded: share.is_loaded,
     });
     literal!(DeploymentView {
         name: key.relative_to(own),
@@ -332,16 +330,12 @@ fn view(status: DeploymentStatus, own: &str) -> DeploymentView {
         serving: deployment.serving.as_ref().map(name),
         signature: None,
         rule: None,
-        canary: deployment
-            .canary
-            .map(|(model, percent)| literal!(CanaryView { model: name(&model), percent })),
+        canary: deployment.canary.map(|(model, percent)| CanaryView { model: name(&model), percent }),
         shadow: deployment.shadow.as_ref().map(name),
         sticky: deployment.sticky,
         log: deployment.log.as_deref().map(log_settings::view),
         loading: deployment.rollout.map(|rollout| name(&rollout.model)),
-        failure: deployment
-            .failure
-            .map(|(model, reason)| literal!(RolloutFailure { model: name(&model), reason })),
+        failure: deployment.failure.map(|(model, reason)| RolloutFailure { model: name(&model), reason }),
         follows: deployment.follows.map(|(model, alias)| format!("{owner_prefix}{model}@{alias}")),
         previous: deployment.history.last().map(name),
         strict_inputs: deployment.strict_inputs,
@@ -364,15 +358,14 @@ fn view(status: DeploymentStatus, own: &str) -> DeploymentView {
 
 fn version_stats(model: String, rates: Rates, latency: &LatencyHistogram) -> VersionStats {
     let millis = |q| latency.quantile(q).map(|latency| latency.as_micros() as f64 / 1e3);
-    let percentiles =
-        || Some(literal!(Percentiles { p50: millis(0.5)?, p90: millis(0.9)?, p99: millis(0.99)? }));
-    literal!(VersionStats {
+    let percentiles = || Some(Percentiles { p50: millis(0.5)?, p90: millis(0.9)?, p99: millis(0.99)? });
+    VersionStats {
         model,
         queries_per_second: rounded(rates.queries),
         requests_per_second: rounded(rates.requests),
         errors_per_second: rounded(rates.errors),
         latency_ms: percentiles(),
-    })
+    }
 }
 
 /// Drops the digits that are only noise.

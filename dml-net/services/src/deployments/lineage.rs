@@ -5,7 +5,7 @@ use dml_core::{
     ledger::{Item, Namespace},
 };
 use dml_net_protocol::{
-    compile_once, literal,
+    compile_once,
     problem::Problem,
     routes::FILE_PREFIX,
     view::{LineageQuery, LineageView, RunLineage},
@@ -51,7 +51,7 @@ impl Deployments<'_> {
                 Some(_) | None => break,
             }
         }
-        Ok(literal!(LineageView { model, runs }))
+        Ok(LineageView { model, runs })
     }
 }
 

@@ -7,7 +7,6 @@ use dml_core::{
 };
 use dml_net_protocol::{
     format::{abbreviate, parse_duration},
-    literal,
     problem::Problem,
     view::{LogSettingsView, NewDeployment},
 };
@@ -105,13 +104,13 @@ pub(super) const TURN_ON: &str =
     "turn it on with `dml deploy MODEL --log-predictions`, or the field log_predictions";
 
 pub(super) fn view(settings: &LogSettings) -> LogSettingsView {
-    literal!(LogSettingsView {
+    LogSettingsView {
         enabled: settings.enabled,
         id_column: settings.id_column.clone(),
         sample: f64::from(settings.sample_ppm) / f64::from(LogSettings::FULL_SAMPLE),
         retention_seconds: settings.retention_seconds,
         exclude: settings.exclude.clone(),
-    })
+    }
 }
 
 /// Deletes the log of a removed deployment.

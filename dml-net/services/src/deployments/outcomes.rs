@@ -21,7 +21,6 @@ use dml_compute::{
 use dml_core::{ColumnType, ErrorCode, Note, Scope, ledger::Namespace};
 use dml_net_protocol::{
     format::{abbreviate, counted, span},
-    literal,
     problem::Problem,
     routes::FILE_PREFIX,
     view::{DownloadOptions, OutcomesQuery, OutcomesView},
@@ -241,7 +240,7 @@ impl OutcomeTable {
         if outcomes > 0 {
             self.store(log, &mut spool, outcomes)?;
         }
-        Ok(literal!(OutcomesView { outcomes, notes }))
+        Ok(OutcomesView { outcomes, notes })
     }
 
     fn store(&mut self, log: &DeploymentLog, spool: &mut ChunkSpool, outcomes: u64) -> Result<(), Problem> {

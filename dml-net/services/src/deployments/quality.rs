@@ -7,7 +7,6 @@ use dml_core::{Digest, Note, Scope, ledger::Namespace};
 use dml_net_protocol::{
     compile_once,
     format::{counted, span},
-    literal,
     problem::Problem,
     view::{QualityQuery, QualityView},
 };
@@ -80,7 +79,7 @@ impl Deployments<'_> {
         };
         let mut report = match deployment.log {
             Some(_) => self.logged_quality(user, name, query).await?,
-            None => literal!(QualityView { computed_ms: now_ms() as u64, ..QualityView::default() }),
+            None => QualityView { computed_ms: now_ms() as u64, ..QualityView::default() },
         };
         let range = time_range(query.since.as_deref(), query.until.as_deref())?;
         let owner = if key.owner() == ledger.own() { String::new() } else { format!("{}:", key.owner()) };

@@ -7,7 +7,6 @@ use dml_compute::metrics::{LiveTally, Metrics, ModelObjective, Report};
 use dml_core::{Metric, Note, Recipe, recipe::Gaps};
 use dml_net_protocol::{
     format::counted,
-    literal,
     view::{Lineage, PeriodQuality, QualityView, VersionQuality},
 };
 use dml_net_worker::streams::DROPPED_COLUMN;
@@ -258,7 +257,7 @@ impl VersionTally {
             )
         });
         let Metrics { rows: outcomes, values: metrics, interval: intervals, .. } = self.total.into_metrics();
-        literal!(VersionQuality {
+        VersionQuality {
             model,
             shadow,
             predictions: periods.iter().map(|period| period.predictions).sum(),
@@ -272,13 +271,13 @@ impl VersionTally {
             recent,
             decay,
             steps: None,
-        })
+        }
     }
 }
 
 fn period_view((start_ms, (predictions, tally)): (i64, (u64, LiveTally))) -> PeriodQuality {
     let Metrics { rows: outcomes, values: metrics, interval: intervals, .. } = tally.into_metrics();
-    literal!(PeriodQuality { start_ms: start_ms as u64, predictions, outcomes, metrics, intervals })
+    PeriodQuality { start_ms: start_ms as u64, predictions, outcomes, metrics, intervals }
 }
 
 #[cfg(test)]

@@ -8,7 +8,6 @@ use dml_core::{
 use dml_net_protocol::{
     compile_once,
     format::{abbreviate, parse_duration},
-    literal,
     problem::Problem,
     routes::FILE_PREFIX,
     view::{
@@ -192,7 +191,7 @@ impl Deployments<'_> {
                 .unwrap_or_default(),
             false => self.apply(user, deployment, &name, &source, &mut view.notes).await?,
         };
-        view.workflows.push(literal!(RetrainingWorkflow { name, description, source }));
+        view.workflows.push(RetrainingWorkflow { name, description, source });
         Ok(())
     }
 
@@ -206,11 +205,7 @@ impl Deployments<'_> {
             let Some(applied) = self.applied(user, &name).await? else { continue };
             self.0.workflows().set_paused(user, &name, true, &IdempotencyKey::default()).await?;
             let WorkflowVersionView { definition, source, .. } = applied;
-            view.workflows.push(literal!(RetrainingWorkflow {
-                name,
-                description: definition.description,
-                source
-            }));
+            view.workflows.push(RetrainingWorkflow { name, description: definition.description, source });
         }
         if view.workflows.is_empty() {
             return Err(Problem::not_found(format!("no workflows retrain '{name}': see `dml workflow ls`")));

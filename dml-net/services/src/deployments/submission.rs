@@ -10,7 +10,6 @@ use dml_core::{
 };
 use dml_net_client::link::Upload;
 use dml_net_protocol::{
-    literal,
     problem::Problem,
     routes::FILE_PREFIX,
     serving::StatusQuery,
@@ -222,11 +221,11 @@ async fn find_file(ledger: &UserLedger, name: &str, limit: usize) -> Result<Vec<
         return Ok(vec![ledger.resolve(Namespace::File, name).await?]);
     };
     let key = ledger.key(Namespace::File, directory)?;
-    let mut query = literal!(NameQuery {
+    let mut query = NameQuery {
         prefix: Some(format!("{}:{}/", key.owner(), key.name())),
         limit: Some(1000),
         ..NameQuery::default()
-    });
+    };
     let mut items = Vec::new();
     loop {
         let page = ledger.list(ListFilter::new(Namespace::File), &query).await?;

@@ -9,7 +9,7 @@ use dml_core::{
     serving::TaskStatus,
 };
 use dml_net_protocol::{
-    compile_once, literal,
+    compile_once,
     problem::Problem,
     serving::StatusQuery,
     view::{NewTask, Page, Paging, TaskQuery, TaskState, TaskView},
@@ -128,7 +128,7 @@ fn view(status: TaskStatus, own: &str) -> TaskView {
         Some(TaskEnd::Failed(reason)) => (TaskState::Failed, Vec::new(), Some(reason)),
         Some(TaskEnd::Cancelled | _) => (TaskState::Cancelled, Vec::new(), None),
     };
-    literal!(TaskView {
+    TaskView {
         id: key.relative_to(own),
         deployment: relative(&task.deployment),
         model: version_name(&key, &task.model, own),
@@ -144,5 +144,5 @@ fn view(status: TaskStatus, own: &str) -> TaskView {
         created_ms: task.created_ms,
         finished_ms,
         annotations: task.annotations,
-    })
+    }
 }

@@ -5,7 +5,7 @@ use std::{io, sync::Arc};
 use bytes::Bytes;
 use dml_compute::table::{OutputFormat, TimeSpellings};
 use dml_core::Digest;
-use dml_net_protocol::{literal, problem::Problem, view::DownloadOptions};
+use dml_net_protocol::{problem::Problem, view::DownloadOptions};
 use dml_net_transport::memory::Reservation;
 use dml_net_worker::{ChunkOwner, ChunkTask, WorkerState};
 use futures_util::{
@@ -47,7 +47,7 @@ impl EncodeTask {
             dataset: self.dataset,
             chunks: Vec::new(),
             format: format.ok_or_else(|| Problem::not_found("there is no such text format"))?,
-            options: literal!(DownloadOptions { keep: self.keep, escape_formulas: self.escape_formulas }),
+            options: DownloadOptions { keep: self.keep, escape_formulas: self.escape_formulas },
             text_columns: self.text_columns,
         };
         Reservation::of_request().grow_toward(table.working_bytes(&cx.worker).await).await?;

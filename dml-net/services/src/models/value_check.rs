@@ -9,7 +9,7 @@ use dml_compute::{
     table::RowErrors,
 };
 use dml_core::{Chunk, Digest, Note};
-use dml_net_protocol::{literal, problem::Problem, view::NoteList};
+use dml_net_protocol::{problem::Problem, view::NoteList};
 use dml_net_transport::{
     memory::{MemoryUse, Reservation},
     telemetry::trace::propagate,
@@ -35,7 +35,7 @@ pub(crate) async fn check_values(
 ) -> Result<NoteList, Problem> {
     check_columns(predictor.model(), &input)?;
     if input.is_decoded() && predictor.has_only_familiar_values(&input.dataset.columns) {
-        return Ok(literal!(NoteList { notes: input.notes }));
+        return Ok(NoteList { notes: input.notes });
     }
     let mut values = CategoryReport::default();
     if let Some(checks) = SharedChecks::start(cx, model, &predictor, &input, false).await? {
@@ -43,7 +43,7 @@ pub(crate) async fn check_values(
             for check in checks {
                 predictor.model().merge_check(&check, &mut values)?;
             }
-            Ok(literal!(NoteList { notes: [input.notes, values.notes()].concat() }))
+            Ok(NoteList { notes: [input.notes, values.notes()].concat() })
         };
         return checks.consume(merge).await;
     }
@@ -51,7 +51,7 @@ pub(crate) async fn check_values(
         for batch in batches {
             predictor.check_categories(&input.valid_rows(&batch?)?.0, &mut values)?;
         }
-        Ok(literal!(NoteList { notes: [input.notes, values.notes()].concat() }))
+        Ok(NoteList { notes: [input.notes, values.notes()].concat() })
     })
     .await
 }

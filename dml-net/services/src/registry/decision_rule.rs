@@ -2,7 +2,7 @@
 
 use dml_compute::{Model, metrics::matching_class};
 use dml_core::{Digest, Note, Recipe, Threshold, Truncated, ledger::Item};
-use dml_net_protocol::{literal, problem::Problem, view::DecisionRuleView};
+use dml_net_protocol::{problem::Problem, view::DecisionRuleView};
 use dml_net_sql::FeatureSetVersion;
 use dml_net_worker::serving::onnx::OnnxModel;
 use serde::{Deserialize, Serialize};
@@ -91,7 +91,7 @@ impl DecisionRule {
     /// Returns `None` if the rule is empty, as for a regression without a feature set.
     pub(crate) fn into_view(self) -> Option<DecisionRuleView> {
         let Self { positive, threshold, tuned_for, feature_set } = self;
-        let view = literal!(DecisionRuleView { positive, threshold, tuned_for, feature_set });
+        let view = DecisionRuleView { positive, threshold, tuned_for, feature_set };
         (view != DecisionRuleView::default()).then_some(view)
     }
 }

@@ -14,7 +14,7 @@ use dml_core::{
     ledger::{Alias, Item, Key, ListFilter, Namespace::Model, Operation},
 };
 use dml_net_protocol::{
-    compile_once, literal,
+    compile_once,
     problem::Problem,
     view::{
         AliasView, AnnotationChange, ModelVersionView, NameQuery, NamedVersion, NewAlias, Page,
@@ -219,11 +219,11 @@ async fn move_alias(
 
 fn alias_view(ledger: &UserLedger, key: &Key, alias: String, state: Alias) -> AliasView {
     let history = state.history.into_iter().rev().collect();
-    literal!(AliasView { name: key.relative_to(ledger.own()), alias, version: state.version, history })
+    AliasView { name: key.relative_to(ledger.own()), alias, version: state.version, history }
 }
 
 pub(crate) fn model_view(item: Item, own: &str) -> Result<RegisteredModelView, Problem> {
-    Ok(literal!(RegisteredModelView {
+    Ok(RegisteredModelView {
         latest: version_view(&item, own)?,
         name: item.key.relative_to(own),
         owner: item.key.owner().into(),
@@ -231,5 +231,5 @@ pub(crate) fn model_view(item: Item, own: &str) -> Result<RegisteredModelView, P
         description: item.header.annotations.description,
         tags: item.header.annotations.tags,
         readers: item.header.readers.into_iter().collect(),
-    }))
+    })
 }

@@ -10,7 +10,6 @@ use dml_core::{
 use dml_net_protocol::{
     compile_once,
     ledger::Consistency,
-    literal,
     problem::Problem,
     routes::FILE_PREFIX,
     tensor::TensorSpec,
@@ -326,7 +325,7 @@ async fn describe(cx: &Context, uploaded: &UploadedChunks, origin: Origin) -> Re
     let Model { kind, task, target, params, .. } = loaded.model();
     let (training, training_name) = origin.training.unzip();
     let (dataset, dataset_name) = origin.dataset.unzip();
-    let lineage = literal!(Lineage {
+    let lineage = Lineage {
         kind: kind.clone(),
         task: *task,
         target: target.clone(),
@@ -340,7 +339,7 @@ async fn describe(cx: &Context, uploaded: &UploadedChunks, origin: Origin) -> Re
         source: origin.source,
         inputs: Vec::new(),
         outputs: Vec::new(),
-    });
+    };
     Ok(Description {
         lineage,
         // The feature set may be restored later.
@@ -388,7 +387,7 @@ fn imported_lineage(model: &OnnxModel, source: Option<String>) -> Lineage {
 
 /// Returns the lineage of a model that was trained outside DML.
 fn external_lineage(kind: &str, task: Task, target: &str, source: Option<String>) -> Lineage {
-    literal!(Lineage {
+    Lineage {
         kind: kind.into(),
         task,
         target: target.into(),
@@ -402,7 +401,7 @@ fn external_lineage(kind: &str, task: Task, target: &str, source: Option<String>
         source,
         inputs: Vec::new(),
         outputs: Vec::new(),
-    })
+    }
 }
 
 /// Drops the tables of a large report, such as the confusion matrix of many classes.

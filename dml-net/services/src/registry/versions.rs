@@ -6,7 +6,6 @@ use dml_core::{
 };
 use dml_net_protocol::{
     ledger::Consistency,
-    literal,
     problem::Problem,
     view::{Lineage, ModelVersionView},
 };
@@ -22,7 +21,7 @@ pub(crate) fn version_view(item: &Item, own: &str) -> Result<ModelVersionView, P
     let mut lineage: Lineage = serde_json::from_str(&version.details).map_err(|_| unexpected_response())?;
     // The source is a name that its owner may not have shared.
     lineage.source = lineage.source.filter(|_| item.key.owner() == own);
-    Ok(literal!(ModelVersionView {
+    Ok(ModelVersionView {
         name: item.key.relative_to(own),
         version: version.number,
         aliases: aliases.map(|(alias, _)| alias.into()).collect(),
@@ -34,7 +33,7 @@ pub(crate) fn version_view(item: &Item, own: &str) -> Result<ModelVersionView, P
         digest: content.digest,
         lineage,
         rule: DecisionRule::stored(item).and_then(DecisionRule::into_view),
-    }))
+    })
 }
 
 /// Returns the version that `NAME@VERSION-or-ALIAS` refers to, and the blob that stands for its model.

@@ -188,7 +188,7 @@ impl Tracking<'_> {
         }
         for (version, stage) in moves {
             let tags = BTreeMap::from([(STAGE_TAG.into(), Some(stage.into()))]);
-            let change = literal!(AnnotationChange { description: None, tags });
+            let change = AnnotationChange { description: None, tags };
             self.0.registry().annotate(user, name, Some(version), &IdempotencyKey::default(), change).await?;
         }
         Ok(())
@@ -212,10 +212,7 @@ impl Tracking<'_> {
                 result => result,
             };
         };
-        registry
-            .set_alias(user, name, alias, &key, literal!(NewAlias { version, expect: None }))
-            .await
-            .map(drop)
+        registry.set_alias(user, name, alias, &key, NewAlias { version, expect: None }).await.map(drop)
     }
 
     /// Permanently removes one version or all, with their aliases. Those return if the removal is refused.
@@ -243,7 +240,7 @@ impl Tracking<'_> {
         if let Err(refusal) = purge.await {
             for (alias, version) in aliases {
                 // This fails for an alias that was not removed, or that someone has set since.
-                let unless_set = literal!(NewAlias { version, expect: Some(0) });
+                let unless_set = NewAlias { version, expect: Some(0) };
                 match self
                     .0
                     .registry()

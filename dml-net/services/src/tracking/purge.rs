@@ -6,7 +6,6 @@ use arrow_array::{BooleanArray, RecordBatch};
 use dml_core::{Digest, ledger::Namespace, stream::Segment};
 use dml_net_protocol::{
     ledger::Consistency,
-    literal,
     problem::Problem,
     view::{PruneView, PrunedItem},
 };
@@ -137,14 +136,14 @@ fn expired(
 }
 
 fn item(kind: Kind, id: &str, entity: &Entity, owner: &str, time: i64) -> PrunedItem {
-    literal!(PrunedItem {
+    PrunedItem {
         kind: if kind == Kind::Version { "artifact" } else { kind.noun() }.into(),
         id: id.into(),
         name: Some(entity.name.value.clone()),
         owner: owner.into(),
         bytes: Some(entity.files_in("").map(|(_, file)| file.bytes).sum()),
         used_ms: time as u64,
-    })
+    }
 }
 
 /// Returns the attachments to delete. Each has a description, unless that of a subject in `purged` covers it.
@@ -166,14 +165,14 @@ fn garbage(
             return Some((*id, None));
         }
         let ([time, ..], _) = *segment.bounds.first()?;
-        let item = literal!(PrunedItem {
+        let item = PrunedItem {
             kind: "artifact".into(),
             id: id.to_string(),
             name: None,
             owner: owner.into(),
             bytes: Some(segment.chunks.iter().map(|chunk| chunk.bytes).sum()),
             used_ms: time as u64,
-        });
+        };
         (!referenced.contains(id) && time <= cutoff.unreferenced_ms).then_some((*id, Some(item)))
     };
     segments.iter().filter_map(describe).collect()

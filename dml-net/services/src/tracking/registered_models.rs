@@ -9,7 +9,7 @@ use dml_core::{
     ledger::{Annotations, Namespace},
 };
 use dml_net_protocol::{
-    compile_once, literal,
+    compile_once,
     problem::Problem,
     tracking::{ModelAlias, ModelVersion, Pair, RegisteredModel, Registration, Search},
     view::{AnnotationChange, Page, RegisteredModelView},
@@ -85,7 +85,7 @@ impl Tracking<'_> {
     ) -> Result<(), Problem> {
         if !annotations.is_empty() {
             let tags = annotations.tags.into_iter().map(|(key, value)| (key, Some(value))).collect();
-            let change = literal!(AnnotationChange { description: Some(annotations.description), tags });
+            let change = AnnotationChange { description: Some(annotations.description), tags };
             self.0
                 .registry()
                 .annotate(&session.cx.user, name, None, &IdempotencyKey::default(), change)

@@ -11,7 +11,6 @@ use dml_core::{
 use dml_net_protocol::{
     compile_once,
     json::CachedJson,
-    literal,
     problem::Problem,
     view::{
         Annotated, Created, DownloadOptions, NoteList, Paging, PredictOptions, PredictionInputs,
@@ -91,13 +90,13 @@ impl Predictions<'_> {
         let body = Body::Job(job);
         let requirements = admission::admit(&cx, &body, &request.requires).await?;
         let dataset = dataset_record::fetch(&cx, dataset_id).await?;
-        let inputs = literal!(PredictionInputs {
+        let inputs = PredictionInputs {
             model_name: Some(resolved.name()),
             model_id: resolved.version().is_none().then_some(resolved.id),
             rows_failed: failed_rows(&dataset),
             dataset_name: dataset.name,
             notes: input.notes,
-        });
+        };
         if let Some(model) = inputs.model_id {
             mark_used(&cx, model).await?;
         }
@@ -207,7 +206,7 @@ impl Predictions<'_> {
         let mut input = match ModelInput::of_job(&cx, view.dataset).await {
             // The other notes would quote values of a dataset that the user may not read.
             Err(problem) if problem.status == 404 => {
-                return Ok(literal!(NoteList { notes: view.inputs.notes }));
+                return Ok(NoteList { notes: view.inputs.notes });
             }
             input => input?,
         };

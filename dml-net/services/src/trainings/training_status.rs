@@ -17,7 +17,6 @@ use dml_core::{
 };
 use dml_net_protocol::{
     leaderboard::metric_notes,
-    literal,
     problem::Problem,
     view::{NewEnsemble, Note, PeriodView, SelectionView, TrainedView, TrainingView},
 };
@@ -194,7 +193,7 @@ impl TrainingSnapshot {
         let state = state_of(statuses);
         let state = if state == State::Queued && leased { State::Running } else { state };
         let recipe = spec.recipe();
-        Ok(literal!(TrainingView {
+        Ok(TrainingView {
             id: self.id,
             name: self.name.clone(),
             state,
@@ -231,7 +230,7 @@ impl TrainingSnapshot {
             periods: self.periods(cx, leaderboard, survey).await?,
             forecast: leaderboard.assessment(0).and_then(|assessment| assessment.forecast.clone()),
             notes: Vec::new(),
-        }))
+        })
     }
 
     /// Returns the ranking metric, unless it is the task's primary one and `to_request` can do without it.
@@ -263,12 +262,12 @@ impl TrainingSnapshot {
         let Some(assessment) = leaderboard.assessment(winner) else { return Ok(None) };
         let names = spec.model_names();
         let has_folds = matches!(spec.validation, Validation::Folds(_));
-        let mut view = literal!(SelectionView {
+        let mut view = SelectionView {
             model: names[winner].clone(),
             validation: assessment.report().clone(),
             weights: BTreeMap::new(),
             refitted: has_folds,
-        });
+        };
         if let Some(id) = spec.selection_id(self.id) {
             let Some(result) = self.job(&id).and_then(Job::result) else { return Ok(None) };
             let selection = Selection::from_json(&cx.worker.blob(result).await?).map_err(internal_error)?;
@@ -306,7 +305,7 @@ impl TrainingSnapshot {
         let survey = cx.reports.survey(&cx.worker, survey).await?;
         let view = |period: ValidationPeriod| {
             let ValidationPeriod { from, to, rows, score, bias, .. } = period;
-            literal!(PeriodView { from, to, rows, score, bias })
+            PeriodView { from, to, rows, score, bias }
         };
         Ok(validation_periods(spec, &dataset, &survey, leaderboard).into_iter().map(view).collect())
     }

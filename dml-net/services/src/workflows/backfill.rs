@@ -10,7 +10,6 @@ use dml_net_protocol::{
     clock::cluster_time,
     compile_once,
     format::counted,
-    literal,
     problem::Problem,
     view::{BackfillRun, BackfillView, NewBackfill, StepNode},
     workflows::WorkflowQuery,
@@ -51,12 +50,12 @@ impl Workflows<'_> {
         for (key, interval) in keys.iter().zip(&intervals) {
             let is_kept = !new.rerun && existing.contains(key);
             let is_expired = !new.rerun && !is_kept && coverage.overlaps(*interval);
-            let run = literal!(BackfillRun {
+            let run = BackfillRun {
                 id: key.relative_to(ledger.own()),
                 time: format_time(schedule.zone(), interval.end_ms),
                 existed: is_kept || is_expired,
                 expired_state: coverage.state(*interval).filter(|_| is_expired),
-            });
+            };
             if is_expired {
                 expired.push(run.clone());
             }
@@ -75,7 +74,7 @@ impl Workflows<'_> {
             };
             ledger.write_for(idempotency, Digest::of_value(&new), &key, Operation::Workflow(change)).await?;
         }
-        Ok(literal!(BackfillView { runs, notes }))
+        Ok(BackfillView { runs, notes })
     }
 }
 

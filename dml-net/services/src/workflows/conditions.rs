@@ -116,7 +116,7 @@ pub(super) async fn evaluate(
             let version =
                 report.versions.into_iter().find(|version| version.model == model && !version.shadow);
             let VersionQuality { outcomes, metrics, intervals, .. } = version.unwrap_or_default();
-            let found = literal!(PeriodQuality { outcomes, metrics, intervals, ..PeriodQuality::default() });
+            let found = PeriodQuality { outcomes, metrics, intervals, ..PeriodQuality::default() };
             on_quality(trigger, &model, &found, &seen.delay_remark())
         }
         (Cause::Trial, ..) => on_trial(seen),

@@ -14,7 +14,6 @@ use dml_core::{
 use dml_net_protocol::{
     compile_once,
     format::utc_time,
-    literal,
     problem::Problem,
     view::{Alert, RunView, TriggerPhase, TriggerState},
     workflows::WorkflowQuery,
@@ -157,14 +156,14 @@ pub(super) async fn states(
             },
         };
         let last_run = runs.first().map(|run| run.summary.id.clone());
-        states.push(literal!(TriggerState {
+        states.push(TriggerState {
             trigger: cause.name().into(),
             deployment,
             phase,
             message,
             event,
-            last_run
-        }));
+            last_run,
+        });
     }
     Ok(states)
 }

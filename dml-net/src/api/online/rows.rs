@@ -12,7 +12,6 @@ use dml_compute::table::{
 };
 use dml_net_protocol::{
     json::Json,
-    literal,
     problem::Problem,
     view::{DownloadOptions, OnlinePredictions, PredictOptions, RowsToPredict},
 };
@@ -240,7 +239,7 @@ impl RequestRows {
         model_version: Option<&str>,
     ) -> Result<HttpResponse, Problem> {
         let model_version = model_version.map(Into::into);
-        let document = |predictions, notes| literal!(OnlinePredictions { predictions, model_version, notes });
+        let document = |predictions, notes| OnlinePredictions { predictions, model_version, notes };
         self.respond(predicted, format, document)
     }
 

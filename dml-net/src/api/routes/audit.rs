@@ -1,7 +1,6 @@
 //! The operation that searches the audit trail.
 
 use dml_net_protocol::{
-    literal,
     permission::Permission::Admin,
     problem::Problem,
     view::{AuditEvent, AuditOutcome, AuditQuery},
@@ -33,5 +32,5 @@ async fn search(
     QueryParams(query): QueryParams<AuditQuery>,
 ) -> Result<PageResponse<AuditEvent>, Problem> {
     let page = services.audit(&user, &query).await?;
-    Ok(PageResponse::linked(page, |cursor| literal!(AuditQuery { cursor: Some(cursor), ..query })))
+    Ok(PageResponse::linked(page, |cursor| AuditQuery { cursor: Some(cursor), ..query }))
 }

@@ -3,7 +3,6 @@
 use axum::{extract::Path, http::HeaderMap};
 use dml_net_protocol::{
     json::Json,
-    literal,
     permission::Permission::{Admin, DbNode, Public, Read},
     problem::Problem,
     routes::{LOG_SEARCH, MACHINES, METRICS, NODE_LOG_SEARCH},
@@ -164,7 +163,7 @@ async fn backlog(
     QueryParams(query): QueryParams<PoolParams>,
 ) -> JsonResult<BacklogView> {
     let labels = query.labels.split_terminator(',').map(Into::into).collect();
-    let pool = literal!(BacklogQuery { labels, only_labeled: query.only_labeled });
+    let pool = BacklogQuery { labels, only_labeled: query.only_labeled };
     services.cluster().backlog(&user, pool).await.map(Json)
 }
 

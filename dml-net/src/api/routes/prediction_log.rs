@@ -128,7 +128,7 @@ async fn download(
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let format = download_format(&headers, format.as_deref())?;
-    let query = literal!(PredictionLogQuery { since, until, view });
+    let query = PredictionLogQuery { since, until, view };
     let (bytes, notes) = services.deployments().prediction_log(&user, &name, &query, format).await?;
     computed_table(format, bytes, &notes).await
 }

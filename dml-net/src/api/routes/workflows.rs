@@ -8,7 +8,6 @@ use axum::{
 };
 use dml_net_protocol::{
     json::Json,
-    literal,
     permission::Permission::{Read, Write},
     problem::Problem,
     routes::escape,
@@ -234,7 +233,7 @@ async fn runs(
     QueryParams(query): QueryParams<RunQuery>,
 ) -> Result<PageResponse<RunView>, Problem> {
     let page = services.workflows().runs(&user, &query).await?;
-    Ok(PageResponse::linked(page, |cursor| literal!(RunQuery { cursor: Some(cursor), ..query })))
+    Ok(PageResponse::linked(page, |cursor| RunQuery { cursor: Some(cursor), ..query }))
 }
 
 async fn run(

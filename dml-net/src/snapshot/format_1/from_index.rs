@@ -10,7 +10,6 @@ use dml_core::{
 };
 use dml_net_protocol::{
     backup::SavedResource,
-    literal,
     view::{Annotations, Collection, DatasetView},
 };
 use dml_net_services::record_annotations;
@@ -47,14 +46,14 @@ pub(super) async fn contents(
         let read = read_records(store, entry.records).await;
         let Some(saved) = report.tolerate(entry.kind.name(), label(id, names), read)? else { continue };
         let collection = if let Some(dataset) = saved.root.dataset() {
-            contents.datasets.push(literal!(DatasetView {
+            contents.datasets.push(DatasetView {
                 name: name_of(names),
                 created_ms: names.created_ms(),
                 notes: names.metadata().notes(),
                 formats: names.metadata().formats(),
                 time_spellings: names.metadata().time_spellings(),
                 ..DatasetView::new(id, dataset.clone())
-            }));
+            });
             contents
                 .elsewhere
                 .insert(id, chunks(store, &saved, dataset.chunks.iter().map(|chunk| chunk.digest), true));

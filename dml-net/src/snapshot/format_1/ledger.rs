@@ -69,7 +69,7 @@ fn has_other_content(own: &Version, saved: &Version) -> bool {
 }
 
 async fn existing_versions(client: &Client) -> Result<BTreeMap<Key, Vec<Version>>, SnapshotError> {
-    let mut query = literal!(NameQuery { limit: Some(1000), ..NameQuery::default() });
+    let mut query = NameQuery { limit: Some(1000), ..NameQuery::default() };
     let mut versions: BTreeMap<Key, Vec<Version>> = BTreeMap::new();
     loop {
         let page = client.backup_items(&query).await?;
@@ -214,11 +214,11 @@ async fn restore_workflow(
     for source in sources {
         // The pause keeps the triggers of earlier versions from firing.
         client
-            .apply_workflow(&literal!(NewWorkflow {
+            .apply_workflow(&NewWorkflow {
                 owner: Some(owner.into()),
                 paused: true,
                 ..NewWorkflow::new(source)
-            }))
+            })
             .await?;
     }
     if !saved.paused && !paused {

@@ -33,7 +33,6 @@ use std::{
 
 use dml_core::{ErrorCode, NodeId};
 use dml_net_protocol::{
-    literal,
     problem::Problem,
     view::{CertificateValidity, Role},
 };
@@ -232,7 +231,7 @@ impl Identity {
         let expires = self.expires().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let expires_ms = expires.as_millis() as u64;
         let lifetime_ms = self.lifetime().as_millis() as u64;
-        let in_use = literal!(CertificateValidity { expires_ms, lifetime_ms });
+        let in_use = CertificateValidity { expires_ms, lifetime_ms };
         self.0.outdated_file.lock().unwrap_or_else(PoisonError::into_inner).unwrap_or(in_use)
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use dml_core::{ErrorCode, Scope, ledger::check_owner};
-use dml_net_protocol::{clock::now, compile_once, literal, problem::Problem, secret::Secret, view::UserView};
+use dml_net_protocol::{clock::now, compile_once, problem::Problem, secret::Secret, view::UserView};
 use jsonwebtoken::{
     AlgorithmFamily, Header, Validation, decode, decode_header,
     errors::{self, ErrorKind},
@@ -203,12 +203,12 @@ impl IdentityProvider {
         }
         // A scope for one owner says nothing about another, except that administrators have all owners' rights.
         let applicable = rules.iter().filter(|rule| rule.owner == owner || rule.scope == Scope::Admin);
-        Ok(literal!(UserView {
+        Ok(UserView {
             name: name.into(),
             owner: owner.into(),
             scope: applicable.map(|rule| rule.scope).fold(Scope::Read, Ord::max),
             other_owners: owners.into_iter().map(String::from).collect(),
-        }))
+        })
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::{fmt, str::FromStr};
 
-use dml_net_protocol::Literal;
 use object_store::path::Path;
 
 use super::error::S3ConfigError;
@@ -19,8 +18,7 @@ pub fn is_bucket_name(name: &str) -> bool {
 }
 
 /// A bucket and a key or key prefix.
-#[derive(Debug, Clone, PartialEq, Eq, Literal)]
-#[non_exhaustive]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct S3Url {
     /// The bucket's name.
     pub bucket: String,

@@ -2,10 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use dml_net_protocol::{
-    literal,
-    view::{AuditEvent, AuditOutcome},
-};
+use dml_net_protocol::view::{AuditEvent, AuditOutcome};
 use tokio::time::Instant;
 
 const WINDOW: Duration = Duration::from_secs(3600);
@@ -49,17 +46,15 @@ impl Limiter {
         if self.summaries.len() >= MAX_ADDRESSES && !self.summaries.contains_key(&key) {
             key.1 = None;
         }
-        let summary = self.summaries.entry(key).or_insert_with_key(|(_, address)| {
-            literal!(AuditEvent {
-                owner: event.owner.clone(),
-                user: event.user.clone(),
-                credential: event.credential.clone(),
-                address: address.clone(),
-                via: event.via.clone(),
-                action: "*".into(),
-                outcome: event.outcome,
-                ..AuditEvent::default()
-            })
+        let summary = self.summaries.entry(key).or_insert_with_key(|(_, address)| AuditEvent {
+            owner: event.owner.clone(),
+            user: event.user.clone(),
+            credential: event.credential.clone(),
+            address: address.clone(),
+            via: event.via.clone(),
+            action: "*".into(),
+            outcome: event.outcome,
+            ..AuditEvent::default()
         });
         summary.count += 1;
         false
@@ -80,12 +75,10 @@ mod tests {
 
     #[test]
     fn a_flood_from_many_addresses_is_counted_in_few_events() {
-        let refusal = |n: u32| {
-            literal!(AuditEvent {
-                address: Some(n.to_string()),
-                outcome: AuditOutcome::Refused,
-                ..AuditEvent::default()
-            })
+        let refusal = |n: u32| AuditEvent {
+            address: Some(n.to_string()),
+            outcome: AuditOutcome::Refused,
+            ..AuditEvent::default()
         };
         let mut limiter = Limiter::default();
         let now = Instant::now();

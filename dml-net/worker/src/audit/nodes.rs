@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use dml_net_protocol::{
     audit::NodeEvent,
-    literal,
     view::{AuditEvent, AuditOutcome},
 };
 use tokio::time::sleep;
@@ -44,7 +43,7 @@ impl AuditTrail {
 }
 
 fn describe(event: NodeEvent) -> AuditEvent {
-    literal!(AuditEvent {
+    AuditEvent {
         user: event.node.clone(),
         credential: event.credential,
         address: event.address.map(|address| address.to_string()),
@@ -56,5 +55,5 @@ fn describe(event: NodeEvent) -> AuditEvent {
         code: event.code,
         count: event.count,
         ..AuditEvent::default()
-    })
+    }
 }

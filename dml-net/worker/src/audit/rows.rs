@@ -9,7 +9,6 @@ use arrow_array::{
 };
 use dml_net_protocol::{
     format::abbreviate,
-    literal,
     view::{AuditEvent, AuditOutcome},
 };
 
@@ -88,7 +87,7 @@ impl EventRows<'_> {
             let values = self.0.column_by_name(name)?.as_primitive_opt::<Int64Type>()?;
             values.is_valid(row).then(|| values.value(row) as u64)
         };
-        literal!(AuditEvent {
+        AuditEvent {
             time_ms: self.0[TIME_COLUMN].as_primitive::<TimestampMillisecondType>().value(row) as u64,
             owner: text("owner"),
             user: text("user"),
@@ -103,7 +102,7 @@ impl EventRows<'_> {
             code: text("code"),
             count: integer("count").unwrap_or(1),
             dropped: integer(DROPPED_COLUMN).unwrap_or(0),
-        })
+        }
     }
 }
 

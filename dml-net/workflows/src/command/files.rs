@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use dml_compute::import::{ImportError, code};
 use dml_core::Digest;
-use dml_net_protocol::{format::size, literal, routes::FILE_PREFIX, view::FileQuery};
+use dml_net_protocol::{format::size, routes::FILE_PREFIX, view::FileQuery};
 use futures_util::StreamExt;
 use tokio::{fs, io::AsyncWriteExt, task::spawn_blocking};
 
@@ -88,7 +88,7 @@ async fn download(
     path: &Path,
 ) -> Result<Digest, StepError> {
     context.progress(format!("reading {name}"));
-    let query = literal!(FileQuery { version, ..FileQuery::default() });
+    let query = FileQuery { version, ..FileQuery::default() };
     let download = context.client().get_file(name, &query).await?;
     let mut chunks = download.body.into_data_stream();
     let mut file = fs::File::create_new(path).await?;

@@ -8,7 +8,6 @@ use dml_core::{ColumnType, ErrorCode};
 use dml_net_client::ClientError;
 use dml_net_protocol::{
     format::{counted, size},
-    literal,
     routes::FILE_PREFIX,
     view::{DatasetView, UploadOptions},
 };
@@ -135,7 +134,7 @@ impl Scratch {
         context.progress(format!("storing the output {name}"));
         let chunks = chunks_of(file);
         let dataset_name = format!("{}.{name}", context.default_name());
-        let options = literal!(UploadOptions { name: Some(dataset_name), ..UploadOptions::default() });
+        let options = UploadOptions { name: Some(dataset_name), ..UploadOptions::default() };
         let mut uploaded = context.client().create_dataset(&options, self.format.media_type(), chunks).await;
         if matches!(&uploaded, Err(ClientError::Problem(problem)) if problem.is(ErrorCode::HeaderOnly))
             && let Some(table) = self.header_as_arrow(context, name).await?

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt::Display, ops::Range};
 
 use dml_core::workflow::{MAX_NESTING, MAX_SOURCE_BYTES};
-use dml_net_protocol::{literal, view::DefinitionError};
+use dml_net_protocol::view::DefinitionError;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, value::RawValue};
 use toml::{Spanned, de::DeValue};
@@ -159,7 +159,7 @@ impl<'a> Document<'a> {
         let line = before.matches('\n').count() + 1;
         let column = before.rsplit('\n').next().unwrap_or_default().chars().count() + 1;
         if self.errors.len() < MAX_ERRORS {
-            self.errors.push(literal!(DefinitionError { line, column, message: message.to_string() }));
+            self.errors.push(DefinitionError { line, column, message: message.to_string() });
         }
     }
 

@@ -14,7 +14,6 @@ use dml_core::{
     ledger::{Annotations, DEFAULT_OWNER, Key, Namespace},
     workflow::{Definition, MAX_INPUT_BYTES, MAX_SOURCE_BYTES, MAX_STEPS, Parameter, RunState},
 };
-use dml_net_protocol::literal;
 
 pub(super) use self::syntax::CUSTOM;
 pub use self::syntax::schema;
@@ -59,14 +58,12 @@ pub fn check(source: &str) -> WorkflowCheck {
 #[doc(hidden)]
 pub fn check_with(source: &str, custom: &StepKinds) -> WorkflowCheck {
     match compile(source, custom) {
-        Ok((name, definition)) => {
-            literal!(WorkflowCheck {
-                errors: Vec::new(),
-                notes: trigger_warnings(&definition.triggers),
-                definition: Some(definition_view(&name, &definition))
-            })
-        }
-        Err(errors) => literal!(WorkflowCheck { errors, definition: None, notes: Vec::new() }),
+        Ok((name, definition)) => WorkflowCheck {
+            errors: Vec::new(),
+            notes: trigger_warnings(&definition.triggers),
+            definition: Some(definition_view(&name, &definition)),
+        },
+        Err(errors) => WorkflowCheck { errors, definition: None, notes: Vec::new() },
     }
 }
 

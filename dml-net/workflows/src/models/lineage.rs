@@ -4,9 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dml_net_protocol::{
-    literal,
-    view::{ModelVersionView, RunLineage, RunView, StepLineage, StepNode, StepState, StepStatus},
+use dml_net_protocol::view::{
+    ModelVersionView, RunLineage, RunView, StepLineage, StepNode, StepState, StepStatus,
 };
 use dml_net_sql::placeholders;
 use serde_json::{Value, json};
@@ -49,7 +48,7 @@ pub(super) async fn store(
             step.query = if_found(client.feature_set(feature_set).await)?.map(|(_, set)| set.query);
         }
     }
-    let mut record = literal!(RunLineage {
+    let mut record = RunLineage {
         model: format!("{}@{}", version.name, version.version),
         workflow: context.workflow().into(),
         workflow_version: context.workflow_version(),
@@ -59,7 +58,7 @@ pub(super) async fn store(
         interval_start: run.interval_start.clone(),
         interval_end: run.interval_end.clone(),
         steps,
-    });
+    };
     let encode = |record: &RunLineage| serde_json::to_vec(record).expect("the record has string keys");
     let mut json = encode(&record);
     if json.len() > RunLineage::MAX_BYTES {
@@ -162,7 +161,7 @@ fn describe(node: &StepNode, item: Option<usize>, status: &StepStatus, scope: &S
         .into_iter()
         .flat_map(|named| named.values());
     let datasets = status.outputs.get("dataset").into_iter().chain(named).filter_map(Value::as_str);
-    literal!(StepLineage {
+    StepLineage {
         name: node.name.clone(),
         item,
         kind: node.kind.clone(),
@@ -172,5 +171,5 @@ fn describe(node: &StepNode, item: Option<usize>, status: &StepStatus, scope: &S
         datasets: datasets.map(String::from).collect(),
         arguments,
         outputs: status.outputs.clone(),
-    })
+    }
 }

@@ -123,7 +123,7 @@ impl Step for Predict {
             ));
         }
         let name = arguments.name.unwrap_or_else(|| context.default_name());
-        let mut upload = literal!(UploadOptions { name: Some(name), ..UploadOptions::default() });
+        let mut upload = UploadOptions { name: Some(name), ..UploadOptions::default() };
         for column in &arguments.keep {
             upload.read.set("keep", column).map_err(StepError::permanent)?;
         }
@@ -162,7 +162,7 @@ async fn forecast(arguments: PredictArguments, context: &StepContext) -> Result<
     let (rows, notes) = client.forecast(&model, &query, arrow).await?;
     context.add_notes(&notes);
     let name = arguments.name.unwrap_or_else(|| context.default_name());
-    let upload = literal!(UploadOptions { name: Some(name), ..UploadOptions::default() });
+    let upload = UploadOptions { name: Some(name), ..UploadOptions::default() };
     let stored =
         client.create_dataset(&upload, arrow, rows.into_data_stream().map_err(io::Error::other)).await?;
     context.log(format!("{model} forecast {}", counted(stored.rows, "row")));
@@ -204,7 +204,7 @@ impl Batch<'_> {
     async fn with_model(&self, model: &str, requires: NewRequirements) -> Result<PredictOutputs, StepError> {
         let client = self.context.client();
         let arrow = OutputFormat::Arrow.media_type();
-        let options = literal!(DownloadOptions { keep: self.keep.clone(), ..DownloadOptions::default() });
+        let options = DownloadOptions { keep: self.keep.clone(), ..DownloadOptions::default() };
         let (model, input, rows, failed) = match resolve_model(client, model).await? {
             ResolvedModel::Single(model) => {
                 let (id, failed) = self.run_prediction(&model, requires).await?;
@@ -270,12 +270,12 @@ impl Batch<'_> {
         let Some(file) = self.dataset.strip_prefix(FILE_PREFIX).filter(|_| !self.read.is_empty()) else {
             return Ok(self.dataset.clone());
         };
-        let options = literal!(UploadOptions {
+        let options = UploadOptions {
             read: read_options(&self.read).map_err(StepError::permanent)?,
             // With a limit, the dataset does not take the name of the file.
             max_failed: Some(self.options.max_failed.unwrap_or(MaxFailed::NONE)),
             ..self.options.to_upload(model.into())
-        });
+        };
         let stored = self.context.client().import_file(file, &options).await?;
         self.context.add_notes(&stored.notes);
         Ok(stored.id.to_string())

@@ -106,7 +106,7 @@ impl Step for OutcomesStep {
         if let Some(file) =
             dataset.strip_prefix(FILE_PREFIX).filter(|file| require_history && !file.contains('@'))
         {
-            let newest = literal!(NameQuery { limit: Some(1), ..NameQuery::default() });
+            let newest = NameQuery { limit: Some(1), ..NameQuery::default() };
             let versions = context.client().file_versions(file, &newest).await?;
             dataset.extend(versions.items.first().map(|newest| format!("@{}", newest.version)));
         }

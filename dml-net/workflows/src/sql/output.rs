@@ -8,7 +8,6 @@ use dml_compute::table::{InputFormats, OutputFormat, TimeSpellings, data_type, t
 use dml_core::{ColumnType, Note};
 use dml_net_client::client::upload_batches;
 use dml_net_protocol::{
-    literal,
     problem::Problem,
     view::{DatasetView, UploadOptions},
 };
@@ -66,7 +65,7 @@ impl ResultRows {
         let formats = summary.formats.clone();
         let spellings = summary.time_spellings.clone();
         let name = (!name.is_empty()).then(|| name.to_owned());
-        let options = literal!(UploadOptions { name, ..UploadOptions::default() });
+        let options = UploadOptions { name, ..UploadOptions::default() };
         let dataset = match self {
             Self::DuckDb(file) if file.is_final && summary.rows > 0 => {
                 client.create_dataset(&options, OutputFormat::Parquet.media_type(), file.bytes()?).await?

@@ -4,10 +4,7 @@ use std::time::Duration;
 
 use dml_core::{ErrorCode, ledger::Workflow};
 use dml_net_client::ClientError;
-use dml_net_protocol::{
-    literal,
-    view::{FileView, NameQuery},
-};
+use dml_net_protocol::view::{FileView, NameQuery};
 
 use super::download::{EncodedTable, read_chunks};
 use crate::{context::StepContext, step::StepError};
@@ -21,17 +18,14 @@ const PAGE_SIZE: usize = 1000;
 /// the most recently written file below it.
 pub(super) async fn newest(name: &str, context: &StepContext) -> Result<Option<FileView>, StepError> {
     if !name.ends_with('/') {
-        let versions = context
-            .client()
-            .file_versions(name, &literal!(NameQuery { limit: Some(1), ..NameQuery::default() }))
-            .await;
+        let versions =
+            context.client().file_versions(name, &NameQuery { limit: Some(1), ..NameQuery::default() }).await;
         return match versions {
             Err(error) if has_status(&error, 404) => Ok(None),
             versions => Ok(versions?.items.into_iter().next().filter(|version| !version.deleted)),
         };
     }
-    let mut query =
-        literal!(NameQuery { prefix: Some(name.into()), limit: Some(PAGE_SIZE), ..NameQuery::default() });
+    let mut query = NameQuery { prefix: Some(name.into()), limit: Some(PAGE_SIZE), ..NameQuery::default() };
     let mut newest = None;
     loop {
         let page = context.client().files(&query).await?;

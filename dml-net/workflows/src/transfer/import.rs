@@ -7,7 +7,6 @@ use dml_compute::table::OutputFormat;
 use dml_net_client::source::table_log::suspected_member;
 use dml_net_protocol::{
     format::counted,
-    literal,
     view::{DatasetView, FileQuery, MaxFailed, UploadOptions, read_options},
 };
 use dml_net_transport::{
@@ -163,7 +162,7 @@ impl Step for ImportStep {
         arguments: ImportArguments,
         context: &StepContext,
     ) -> Result<ImportOutputs, StepError> {
-        let options = literal!(UploadOptions {
+        let options = UploadOptions {
             name: Some(arguments.name.clone().unwrap_or_else(|| context.default_name())),
             read: read_options(&arguments.read).map_err(StepError::permanent)?,
             model: arguments.model.clone(),
@@ -172,7 +171,7 @@ impl Step for ImportStep {
             strict: arguments.strict,
             report_losses: !arguments.is_from_database(),
             ..UploadOptions::default()
-        });
+        };
         let mut version = None;
         let dataset = if let Some(dataset) = &arguments.dataset {
             // The notes are about the upload, which is not this step.

@@ -9,7 +9,7 @@ use axum::body::Bytes;
 use dml_compute::table::ReadOptions;
 use dml_core::Note;
 use dml_net_client::source::{SourceError, TableSource};
-use dml_net_protocol::{format::size, literal};
+use dml_net_protocol::format::size;
 use dml_net_transport::s3::{self, ListedObject, PART_BYTES, S3Failure, S3Url};
 use futures_util::{StreamExt, TryStreamExt, stream::BoxStream};
 use hyper::{
@@ -55,7 +55,7 @@ impl Location<'_, Bucket> {
         options: &ReadOptions,
         context: &StepContext,
     ) -> Result<BoxStream<'static, io::Result<Bytes>>, StepError> {
-        let url = literal!(S3Url { bucket: self.target.name.clone(), path: self.key()? });
+        let url = S3Url { bucket: self.target.name.clone(), path: self.key()? };
         match TableSource::open_in_bucket(&url, self.is_prefix(), &self.target.settings, options).await {
             Ok(source) => {
                 context.add_notes(source.notes());
@@ -80,7 +80,7 @@ impl Location<'_, Bucket> {
         if !self.is_prefix() {
             return Ok(self.head().await?.map(|object| object.meta));
         }
-        let url = literal!(S3Url { bucket: self.target.name.clone(), path: self.key()? });
+        let url = S3Url { bucket: self.target.name.clone(), path: self.key()? };
         let mut objects = self.target.settings.list(&url).map_err(|failure| self.explain(&failure))?;
         let mut skipped = None;
         let mut newest: Option<ObjectMeta> = None;

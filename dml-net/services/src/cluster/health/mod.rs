@@ -9,7 +9,6 @@ use dml_net_protocol::{
     clock::cluster_time,
     compile_once,
     health::fraction,
-    literal,
     problem::Problem,
     view::{Alert, HealthView},
 };
@@ -78,14 +77,14 @@ impl Cluster<'_> {
         alerts.extend(ModelAlerts::read(self.0, &ledger, &report, deadline).await.into_alerts());
         alerts.sort_by_key(|alert| alert.severity);
         let share = report.shares.iter().find(|share| share.owner == own);
-        Ok(literal!(HealthView {
+        Ok(HealthView {
             alerts,
             ledger_use: fraction(report.ledger.bytes, report.ledger.quota),
             share_use: share.map(|share| fraction(share.bytes, share.limit)),
             disk_use: disks.into_iter().reduce(f64::max),
             last_snapshot_ms: report.last_snapshot_ms,
             certificate_expires_ms: expiries.into_iter().min(),
-        }))
+        })
     }
 
     /// Records that a complete snapshot has just ended.

@@ -10,7 +10,7 @@ use dml_compute::{
 };
 use dml_core::{Effort, ErrorCode, ForecastOptions, Note, Params, Recipe, Scope, recipe::ForecastFields};
 use dml_net_protocol::{
-    compile_once, literal,
+    compile_once,
     problem::Problem,
     view::{NewValidation, RepeatedRequest, TrainingRequest},
 };
@@ -38,12 +38,12 @@ impl Trainings<'_> {
                 || resolve_dataset(&cx, &given.dataset, None).await?.id.to_string() == own.dataset)
         {
             let request = repeat(own, &given, &mut retired_notes);
-            return Ok(literal!(RepeatedRequest {
+            return Ok(RepeatedRequest {
                 model: id.to_string(),
                 request,
                 feature_set: None,
-                notes: retired_notes
-            }));
+                notes: retired_notes,
+            });
         }
         let champion = Champion::find(&cx, model, &mut notes).await?;
         let mut request = merge(champion.request.clone(), &given, &mut notes);
@@ -55,12 +55,7 @@ impl Trainings<'_> {
             true => None,
             false => table::adapt(&cx, &champion, &given.options, &mut request, &mut notes).await?,
         };
-        Ok(literal!(RepeatedRequest {
-            model: champion.reference,
-            request,
-            feature_set,
-            notes: condense(notes)
-        }))
+        Ok(RepeatedRequest { model: champion.reference, request, feature_set, notes: condense(notes) })
     }
 }
 

@@ -2,7 +2,6 @@
 
 use dml_core::ErrorCode;
 use dml_net_protocol::{
-    literal,
     permission::Permission::{Read, Write},
     problem::Problem,
     tracking::{ModelVersion, Pair, RegisteredModel},
@@ -114,18 +113,17 @@ async fn describe_version(call: Call, fields: Fields) -> ReplyResult<ModelVersio
 }
 
 fn description(fields: &Fields) -> Result<AnnotationChange, Problem> {
-    Ok(literal!(AnnotationChange { description: fields.get("description")?, ..AnnotationChange::default() }))
+    Ok(AnnotationChange { description: fields.get("description")?, ..AnnotationChange::default() })
 }
 
 async fn set_tag<const IS_VERSION: bool>(call: Call, fields: Fields) -> EmptyResult {
     let Pair { key, value } = fields.decode()?;
-    let change = literal!(AnnotationChange { description: None, tags: [(key, Some(value))].into() });
+    let change = AnnotationChange { description: None, tags: [(key, Some(value))].into() };
     annotate(&call, &fields, IS_VERSION, change).await.map(empty)
 }
 
 async fn delete_tag<const IS_VERSION: bool>(call: Call, fields: Fields) -> EmptyResult {
-    let change =
-        literal!(AnnotationChange { description: None, tags: [(fields.text("key")?.into(), None)].into() });
+    let change = AnnotationChange { description: None, tags: [(fields.text("key")?.into(), None)].into() };
     annotate(&call, &fields, IS_VERSION, change).await.map(empty)
 }
 

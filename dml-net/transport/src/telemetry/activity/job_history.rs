@@ -3,10 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use dml_core::Digest;
-use dml_net_protocol::{
-    literal,
-    view::{JobTiming, UnitOutcome, UnitSpan},
-};
+use dml_net_protocol::view::{JobTiming, UnitOutcome, UnitSpan};
 use tokio::time::Instant;
 
 /// Maximum number of jobs whose totals are kept.
@@ -45,7 +42,7 @@ impl JobSpans {
             let silence_ms = elapsed_ms(*received);
             let is_lost = span.outcome == UnitOutcome::Running && silence_ms > LOST_AFTER_MS;
             let outcome = if is_lost { UnitOutcome::Lost } else { span.outcome };
-            literal!(UnitSpan { age_ms: span.age_ms.saturating_add(silence_ms), outcome, ..span.clone() })
+            UnitSpan { age_ms: span.age_ms.saturating_add(silence_ms), outcome, ..span.clone() }
         })
     }
 
@@ -53,7 +50,7 @@ impl JobSpans {
     fn timing(&self, id: Digest, count: usize) -> Option<JobTiming> {
         let of_span = |(received, span): &(Instant, UnitSpan)| {
             let UnitSpan { age_ms, duration_ms, .. } = *span;
-            (*received, literal!(JobTiming { id, age_ms, duration_ms, compute_ms: duration_ms, units: 1 }))
+            (*received, JobTiming { id, age_ms, duration_ms, compute_ms: duration_ms, units: 1 })
         };
         let mut total: Option<JobTiming> = None;
         for (then, mut part) in self.dropped.into_iter().chain(self.spans.iter().take(count).map(of_span)) {

@@ -10,7 +10,6 @@ use dml_core::{
     lease::{Lease, WorkUnit},
 };
 use dml_net_protocol::{
-    literal,
     random::random,
     view::{Bottleneck, UnitOutcome, UnitSpan},
 };
@@ -86,7 +85,7 @@ impl SpanRecorder {
         let now = Instant::now();
         let view = |(number, span): (&u64, &RecordedSpan)| {
             let (end, outcome) = span.end.unwrap_or((now, UnitOutcome::Running));
-            let view = literal!(UnitSpan {
+            let view = UnitSpan {
                 worker: worker.into(),
                 number: *number,
                 lane: span.lane,
@@ -100,7 +99,7 @@ impl SpanRecorder {
                 duration_ms: (end - span.start).as_millis() as u64,
                 outcome,
                 bottleneck: span.bottleneck,
-            });
+            };
             (span.lease.root, view)
         };
         spans.finished.iter().chain(&spans.running).map(view).collect()

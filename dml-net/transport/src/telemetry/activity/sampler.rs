@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use dml_net_protocol::{
-    compile_once, literal,
+    compile_once,
     view::{DiskUsage, NodeUsage, UsageSample},
 };
 use dml_store::{Disk, DiskSpace, LocalDisk};
@@ -74,19 +74,19 @@ impl Sampler {
         let (cpu_ms, memory) = read_process(self.system.as_mut()?)?;
         let (then, earlier_cpu_ms) = std::mem::replace(&mut self.previous, (now, cpu_ms));
         let cores = cpu_ms.saturating_sub(earlier_cpu_ms) as f64 / (now - then).as_millis().max(1) as f64;
-        Some(literal!(NodeUsage {
+        Some(NodeUsage {
             node: self.node.clone(),
             cpus: std::thread::available_parallelism().map_or(1, |cpus| cpus.get() as u32),
             memory_limit: dml_memory_limit::process_limit(),
             certificate: self.identity.as_ref().map(Identity::validity),
-            samples: vec![literal!(UsageSample {
+            samples: vec![UsageSample {
                 age_ms: 0,
                 cpu: (cores * 1000.0).round() / 1000.0,
                 memory,
                 disk,
                 clock_skew_ms: dml_net_protocol::clock::skew_ms(),
-            })],
-        }))
+            }],
+        })
     }
 
     async fn disk(&mut self) -> Option<DiskUsage> {
@@ -96,7 +96,7 @@ impl Sampler {
         let joined = timeout(DISK_TIMEOUT, reading).await.ok()?;
         self.disk_reading = None;
         let DiskSpace { free, total } = joined.ok()??;
-        Some(literal!(DiskUsage { used: total.saturating_sub(free), total }))
+        Some(DiskUsage { used: total.saturating_sub(free), total })
     }
 }
 

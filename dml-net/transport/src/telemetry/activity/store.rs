@@ -8,7 +8,6 @@ use std::{
 
 use dml_net_protocol::{
     format::abbreviate,
-    literal,
     view::{CertificateValidity, NodeUsage, UsageSample},
 };
 use dml_store::Store;
@@ -133,24 +132,23 @@ impl History {
 
     /// Returns up to `count` of the latest samples of each selected node that has any.
     fn usage(&self, count: usize, is_selected: impl Fn(&String) -> bool) -> Vec<NodeUsage> {
-        let aged = |(received, sample): &(Instant, UsageSample)| {
-            literal!(UsageSample { age_ms: sample.age_ms.saturating_add(elapsed_ms(*received)), ..*sample })
+        let aged = |(received, sample): &(Instant, UsageSample)| UsageSample {
+            age_ms: sample.age_ms.saturating_add(elapsed_ms(*received)),
+            ..*sample
         };
-        let view = |(node, known): (&String, &NodeSamples)| {
-            literal!(NodeUsage {
-                node: node.clone(),
-                cpus: known.cpus,
-                memory_limit: known.memory_limit,
-                certificate: known.certificate,
-                samples: known
-                    .samples
-                    .iter()
-                    .rev()
-                    .take(count)
-                    .filter(|sample| is_recent(sample))
-                    .map(aged)
-                    .collect(),
-            })
+        let view = |(node, known): (&String, &NodeSamples)| NodeUsage {
+            node: node.clone(),
+            cpus: known.cpus,
+            memory_limit: known.memory_limit,
+            certificate: known.certificate,
+            samples: known
+                .samples
+                .iter()
+                .rev()
+                .take(count)
+                .filter(|sample| is_recent(sample))
+                .map(aged)
+                .collect(),
         };
         let selected = self.nodes.iter().filter(|(node, _)| is_selected(node));
         selected.map(view).filter(|usage| !usage.samples.is_empty()).collect()

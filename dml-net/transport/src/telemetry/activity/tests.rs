@@ -6,10 +6,7 @@ use dml_core::{
     Digest,
     lease::{Lease, Slot, WorkUnit},
 };
-use dml_net_protocol::{
-    literal,
-    view::{NodeUsage, UnitOutcome, UsageSample},
-};
+use dml_net_protocol::view::{NodeUsage, UnitOutcome, UsageSample};
 use tokio::time::advance;
 
 use super::{
@@ -106,11 +103,9 @@ async fn samples_are_bounded_and_expire() {
     let store = ActivityStore::default();
     for memory in 0..1_000 {
         advance(SECOND).await;
-        let samples =
-            vec![literal!(UsageSample { age_ms: 0, cpu: 0.5, memory, disk: None, clock_skew_ms: 0 })];
+        let samples = vec![UsageSample { age_ms: 0, cpu: 0.5, memory, disk: None, clock_skew_ms: 0 }];
         let node = "another".into();
-        let usage =
-            Some(literal!(NodeUsage { node, cpus: 2, memory_limit: None, certificate: None, samples }));
+        let usage = Some(NodeUsage { node, cpus: 2, memory_limit: None, certificate: None, samples });
         store.record(ActivityReport { worker: "w".into(), usage, spans: Vec::new() });
     }
     let history = ActivityQuery::UsageHistory(vec!["w".into()]);

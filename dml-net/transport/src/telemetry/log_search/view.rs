@@ -11,7 +11,6 @@ use crate::telemetry::logs::Level;
 /// A search of the logs of all nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct LogQuery {
     /// A regular expression of at most 1,024 bytes, matched against each line's JSON text. If empty, every line matches.
     pub pattern: String,
