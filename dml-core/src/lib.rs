@@ -59,7 +59,6 @@ pub mod digest_summary;
 pub mod ensemble;
 #[doc(hidden)]
 pub mod error_code;
-mod fields;
 pub mod id;
 #[doc(hidden)]
 pub mod injected_bugs;

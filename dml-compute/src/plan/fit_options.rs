@@ -1,7 +1,6 @@
 //! The options that trainings and studies share.
 //!
-//! Code that must handle every option names all fields, without `..`, so that it fails to compile when one is added. Other
-//! crates do so through `FitFields`.
+//! Code that must handle every option names all fields, without `..`, so that it fails to compile when one is added.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,94 +10,90 @@ use serde::Serialize;
 use super::{NewRequirements, NewValidation};
 use crate::table::{InputFormats, NameIndex};
 
-dml_core::with_exhaustive_fields! {
-    FitFields;
-    /// The options of a training or study that apply to all its models.
-    #[derive(Debug, Clone, Default, PartialEq, Serialize)]
-    #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-    #[non_exhaustive]
-    pub struct FitOptions {
-        /// Regression or classification. By default, a target of text, booleans or two distinct numbers is classified.
-        #[serde(skip_serializing_if = "Option::is_none", default)]
-        pub task: Option<Task>,
-        /// The feature columns. Defaults to all columns except the target, `group` and `weight`.
-        #[serde(skip_serializing_if = "Option::is_none", default)]
-        pub features: Option<Vec<String>>,
-        /// The group column. Rows with the same value in it (such as a patient ID) stay on one side of the train/test
-        /// split.
-        #[serde(skip_serializing_if = "Option::is_none", default)]
-        pub group: Option<String>,
-        /// The validation method. Defaults to a 20% holdout or to cross-validation, depending on the effort and the size
-        /// of the table.
-        #[serde(skip_serializing_if = "Option::is_none", default)]
-        pub validation: Option<NewValidation>,
-        /// The metric that ranks the models or trials, such as `macro_f1`. Defaults to RMSE for regression, and to log loss for
-        /// classification, or to accuracy for named models with effort `fast`.
-        #[serde(skip_serializing_if = "Option::is_none", default)]
-        pub metric: Option<String>,
-        /// The random seed. Defaults to 0.
-        #[serde(skip_serializing_if = "Option::is_none", default)]
-        pub seed: Option<u64>,
-        /// The scheduling priority. Higher values run first. Defaults to 0.
-        #[serde(skip_serializing_if = "Option::is_none", default)]
-        pub priority: Option<i32>,
-        /// The amount of model selection in a training. Defaults to `default`, or to `fast` if the request has `models`
-        /// or `ensemble`.
-        #[serde(skip_serializing_if = "Option::is_none", default)]
-        pub effort: Option<Effort>,
-        /// The factor on the work of the portfolio of effort `default` or `best`, from 0.01 to 100. Defaults to 1.
-        #[serde(skip_serializing_if = "Option::is_none", default)]
-        #[cfg_attr(feature = "schema", schemars(range(min = 0.01, max = 100)))]
-        pub budget: Option<f64>,
-        /// The column of sample weights, which must be non-negative numbers. It is not a feature.
-        #[serde(skip_serializing_if = "Option::is_none", default)]
-        pub weight: Option<String>,
-        /// The date or numeric column that orders the rows. Models are validated on rows later than their training rows.
-        #[serde(skip_serializing_if = "Option::is_none", default)]
-        pub time: Option<String>,
-        /// The time until a row's label is known: a duration such as `56d`, or a number for a numeric `time` column. The rows
-        /// of that time before each validation period are not trained on.
-        #[serde(skip_serializing_if = "Option::is_none", default)]
-        pub gap: Option<Gap>,
-        /// The IANA time zone, such as `Europe/Oslo`, whose days and hours the datetime features or a forecast follow. Times
-        /// without an offset count as UTC. By default, a feature has the zone that its file names.
-        #[serde(skip_serializing_if = "Option::is_none", default)]
-        pub timezone: Option<String>,
-        /// The features that are free text, however often their values repeat. Such a column stays a feature if it is
-        /// also the `group`.
-        #[serde(skip_serializing_if = "BTreeSet::is_empty", default)]
-        pub text: BTreeSet<String>,
-        /// The column whose values are the validation folds, at most 64. A row without a value is always a training row, so a
-        /// single value makes a holdout. The column is not a feature.
-        #[serde(skip_serializing_if = "Option::is_none", default)]
-        pub fold_column: Option<String>,
-        /// The table to validate on, which needs all columns of the training table: a dataset ID or name, or
-        /// `file:NAME[@VERSION]`. Unless the effort is `fast`, the best model is then refitted on both tables.
-        #[serde(skip_serializing_if = "Option::is_none", default)]
-        pub validate_on: Option<String>,
-        /// The decision threshold of a binary classifier: a probability, a metric to tune it for, such as `f1`, or one of the
-        /// requirements `precision=0.9`, `recall=0.8` and `cost=FP:FN`. By default, the most probable class is predicted.
-        #[serde(skip_serializing_if = "Option::is_none", default)]
-        pub threshold: Option<Threshold>,
-        /// The positive class of a binary target. Defaults to `1`, `true` or `yes`, or else to the rarer class.
-        #[serde(skip_serializing_if = "Option::is_none", default)]
-        pub positive: Option<String>,
-        /// The numeric features with which the prediction must never fall (`up`) or never rise (`down`). For two classes, this
-        /// applies to the probability of the positive one. Only gradient boosting is then trained.
-        #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
-        pub monotone: BTreeMap<String, Monotone>,
-        /// The formats of the training file, as its upload reports them. The models read their input in these formats.
-        /// Defaults to those of the dataset's latest upload.
-        #[serde(skip_serializing_if = "Option::is_none", default)]
-        pub formats: Option<InputFormats>,
-        /// The formats that apply unless `formats` or a recipe among the hyperparameters decides.
-        #[serde(skip)]
-        #[doc(hidden)]
-        pub default_formats: InputFormats,
-        /// The resources that each work unit needs.
-        #[serde(skip_serializing_if = "NewRequirements::is_empty", default)]
-        pub requires: NewRequirements,
-    }
+/// The options of a training or study that apply to all its models.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct FitOptions {
+    /// Regression or classification. By default, a target of text, booleans or two distinct numbers is classified.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub task: Option<Task>,
+    /// The feature columns. Defaults to all columns except the target, `group` and `weight`.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub features: Option<Vec<String>>,
+    /// The group column. Rows with the same value in it (such as a patient ID) stay on one side of the train/test
+    /// split.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub group: Option<String>,
+    /// The validation method. Defaults to a 20% holdout or to cross-validation, depending on the effort and the size
+    /// of the table.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub validation: Option<NewValidation>,
+    /// The metric that ranks the models or trials, such as `macro_f1`. Defaults to RMSE for regression, and to log loss for
+    /// classification, or to accuracy for named models with effort `fast`.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub metric: Option<String>,
+    /// The random seed. Defaults to 0.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub seed: Option<u64>,
+    /// The scheduling priority. Higher values run first. Defaults to 0.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub priority: Option<i32>,
+    /// The amount of model selection in a training. Defaults to `default`, or to `fast` if the request has `models`
+    /// or `ensemble`.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub effort: Option<Effort>,
+    /// The factor on the work of the portfolio of effort `default` or `best`, from 0.01 to 100. Defaults to 1.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    #[cfg_attr(feature = "schema", schemars(range(min = 0.01, max = 100)))]
+    pub budget: Option<f64>,
+    /// The column of sample weights, which must be non-negative numbers. It is not a feature.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub weight: Option<String>,
+    /// The date or numeric column that orders the rows. Models are validated on rows later than their training rows.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub time: Option<String>,
+    /// The time until a row's label is known: a duration such as `56d`, or a number for a numeric `time` column. The rows
+    /// of that time before each validation period are not trained on.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub gap: Option<Gap>,
+    /// The IANA time zone, such as `Europe/Oslo`, whose days and hours the datetime features or a forecast follow. Times
+    /// without an offset count as UTC. By default, a feature has the zone that its file names.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub timezone: Option<String>,
+    /// The features that are free text, however often their values repeat. Such a column stays a feature if it is
+    /// also the `group`.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty", default)]
+    pub text: BTreeSet<String>,
+    /// The column whose values are the validation folds, at most 64. A row without a value is always a training row, so a
+    /// single value makes a holdout. The column is not a feature.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub fold_column: Option<String>,
+    /// The table to validate on, which needs all columns of the training table: a dataset ID or name, or
+    /// `file:NAME[@VERSION]`. Unless the effort is `fast`, the best model is then refitted on both tables.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub validate_on: Option<String>,
+    /// The decision threshold of a binary classifier: a probability, a metric to tune it for, such as `f1`, or one of the
+    /// requirements `precision=0.9`, `recall=0.8` and `cost=FP:FN`. By default, the most probable class is predicted.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub threshold: Option<Threshold>,
+    /// The positive class of a binary target. Defaults to `1`, `true` or `yes`, or else to the rarer class.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub positive: Option<String>,
+    /// The numeric features with which the prediction must never fall (`up`) or never rise (`down`). For two classes, this
+    /// applies to the probability of the positive one. Only gradient boosting is then trained.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
+    pub monotone: BTreeMap<String, Monotone>,
+    /// The formats of the training file, as its upload reports them. The models read their input in these formats.
+    /// Defaults to those of the dataset's latest upload.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub formats: Option<InputFormats>,
+    /// The formats that apply unless `formats` or a recipe among the hyperparameters decides.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub default_formats: InputFormats,
+    /// The resources that each work unit needs.
+    #[serde(skip_serializing_if = "NewRequirements::is_empty", default)]
+    pub requires: NewRequirements,
 }
 
 /// A column that an option names, other than the features.
@@ -300,7 +295,7 @@ macro_rules! with_recipe_fields {
         impl $name {
             /// Returns the options. Those whose types differ between requests have their defaults.
             fn fit_options(&self) -> $crate::plan::FitOptions {
-                $crate::plan::FitOptions::from_fields($crate::plan::FitFields {
+                $crate::plan::FitOptions {
                     task: self.task,
                     group: self.group.clone(),
                     validation: self.validation,
@@ -323,7 +318,7 @@ macro_rules! with_recipe_fields {
                     features: None,
                     requires: Default::default(),
                     default_formats: Default::default(),
-                })
+                }
             }
         }
     };

@@ -36,9 +36,9 @@ mod wide_table;
 
 pub use dml_compute_learners::{Range, SearchDomain};
 pub use error::PlanError;
-pub use fit_options::FitOptions;
 #[doc(hidden)]
-pub use fit_options::{ColumnRole, FitFields};
+pub use fit_options::ColumnRole;
+pub use fit_options::FitOptions;
 pub(crate) use local::LocalTable;
 pub use local::{LocalTraining, train};
 pub(crate) use runner::{NEVER_CANCELLED, Runner};

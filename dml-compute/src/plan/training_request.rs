@@ -255,7 +255,7 @@ crate::with_recipe_fields! {
 #[macro_export]
 macro_rules! forecast_options {
     ($fields:expr, $fit_options:expr) => {{
-        let mut options = dml_core::ForecastOptions::from_fields(dml_core::recipe::ForecastFields {
+        let mut options = dml_core::ForecastOptions {
             horizon: 0,
             series: $fields.series.clone().unwrap_or_default(),
             known: $fields.known.clone().unwrap_or_default(),
@@ -266,7 +266,7 @@ macro_rules! forecast_options {
             aggregate: $fields.aggregate,
             until: $fields.until.clone(),
             time_of_day: $fields.time_of_day.clone(),
-        });
+        };
         let is_set = $fields.horizon.is_some() || options != dml_core::ForecastOptions::default();
         options.horizon = $fields.horizon.unwrap_or(0);
         options.timezone = $fit_options.timezone.take_if(|_| is_set);

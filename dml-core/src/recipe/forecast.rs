@@ -7,44 +7,40 @@ use serde::{Deserialize, Serialize};
 /// The algorithm name of the only model of a forecast.
 pub const FORECASTER: &str = "forecaster";
 
-crate::with_exhaustive_fields! {
-    ForecastFields;
-    /// The options of a forecast. The training's `time` column orders the values of each series.
-    #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-    #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-    #[non_exhaustive]
-    pub struct ForecastOptions {
-        /// The number of time steps to forecast, from 1 to 1,000. It makes the training a forecast, and needs `time`.
-        pub horizon: u32,
-        /// The columns whose values together identify a series. By default, the table is one series.
-        #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        pub series: Vec<String>,
-        /// The covariates whose future values are known, such as prices. A prediction needs them.
-        #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        pub known: Vec<String>,
-        /// The time step of a forecast. By default, it is inferred.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub frequency: Option<Frequency>,
-        /// The number of time steps in a seasonal cycle. By default, it follows from the frequency.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub season: Option<u32>,
-        /// The meaning of a time step for which a series has no row. Defaults to `missing`.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub gaps: Option<Gaps>,
-        /// The IANA time zone, such as `Europe/Oslo`, whose days and hours a forecast follows. Times without an offset are
-        /// local, or with recipe 4 in UTC.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub timezone: Option<String>,
-        /// Combines the rows of each series and period, and leaves out an incomplete first or last period.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub aggregate: Option<Aggregate>,
-        /// The last time that counts as history, such as `2026-11-30`. It turns off the checks of the table's end.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub until: Option<String>,
-        /// The column with the time of day or the hour, if `time` has only the date. `time` may also name both, as `DATE,TIME`.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub time_of_day: Option<String>,
-    }
+/// The options of a forecast. The training's `time` column orders the values of each series.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ForecastOptions {
+    /// The number of time steps to forecast, from 1 to 1,000. It makes the training a forecast, and needs `time`.
+    pub horizon: u32,
+    /// The columns whose values together identify a series. By default, the table is one series.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub series: Vec<String>,
+    /// The covariates whose future values are known, such as prices. A prediction needs them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub known: Vec<String>,
+    /// The time step of a forecast. By default, it is inferred.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub frequency: Option<Frequency>,
+    /// The number of time steps in a seasonal cycle. By default, it follows from the frequency.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub season: Option<u32>,
+    /// The meaning of a time step for which a series has no row. Defaults to `missing`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gaps: Option<Gaps>,
+    /// The IANA time zone, such as `Europe/Oslo`, whose days and hours a forecast follows. Times without an offset are
+    /// local, or with recipe 4 in UTC.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timezone: Option<String>,
+    /// Combines the rows of each series and period, and leaves out an incomplete first or last period.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub aggregate: Option<Aggregate>,
+    /// The last time that counts as history, such as `2026-11-30`. It turns off the checks of the table's end.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub until: Option<String>,
+    /// The column with the time of day or the hour, if `time` has only the date. `time` may also name both, as `DATE,TIME`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time_of_day: Option<String>,
 }
 
 impl ForecastOptions {

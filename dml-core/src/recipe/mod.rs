@@ -22,8 +22,6 @@ use alloc::{
 
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)]
-pub use forecast::ForecastFields;
 pub use forecast::{Aggregate, FORECASTER, ForecastOptions, Frequency, Gaps};
 pub use gap::{Gap, InvalidGap};
 pub use monotone::Monotone;

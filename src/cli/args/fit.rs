@@ -1,7 +1,7 @@
 //! Options shared by `dml train` and `dml tune`.
 
 use clap::ValueEnum;
-use dml_compute::plan::{FitFields, internal::CurrentRecipe};
+use dml_compute::plan::internal::CurrentRecipe;
 use dml_core::{Gap, Monotone, Task, Threshold};
 use dml_net::{
     protocol::format::{parse_constraint, parse_threshold},
@@ -133,7 +133,7 @@ impl FitArgs {
 
     /// Returns those of [`Self::fit_options`] that do not depend on the table.
     pub(crate) fn stated_options(&self) -> FitOptions {
-        FitOptions::from_fields(FitFields {
+        FitOptions {
             task: self.task.map(Into::into),
             group: self.columns.group.clone(),
             validation: self.folds.map(NewValidation::Folds).or(self.holdout.map(NewValidation::Holdout)),
@@ -158,7 +158,7 @@ impl FitArgs {
             features: None,
             formats: None,
             default_formats: Default::default(),
-        })
+        }
     }
 
     /// Returns the options for reading the table, if it is a file.

@@ -3,7 +3,6 @@
 use std::{str::FromStr, time::Duration};
 
 use bytesize::ByteSize;
-use dml_compute::plan::FitFields;
 use dml_compute::table::DATE_INDEX;
 use dml_core::{Effort, ErrorCode, ForecastOptions, Params, Task, Value};
 use dml_net_protocol::{
@@ -111,7 +110,7 @@ impl<'a> FormFields<'a> {
             return Err(Self::invalid("budget", "a number"));
         }
         let constraints = self.lines("monotone").map(parse_constraint).collect::<Result<_, _>>();
-        let mut options = FitOptions::from_fields(FitFields {
+        let mut options = FitOptions {
             // The form leaves the default effort unset, unless it is asked for along with selected algorithms.
             effort: self.get("effort").or(self.get("algorithm_effort")).map(effort).transpose()?,
             budget,
@@ -136,7 +135,7 @@ impl<'a> FormFields<'a> {
             validation: self.validation()?,
             seed: self.read("seed", "a non-negative integer")?,
             priority: self.read("priority", "an integer")?,
-        });
+        };
         options.features = self.features(columns, &options)?;
         Ok(options)
     }

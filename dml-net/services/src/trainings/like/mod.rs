@@ -5,10 +5,10 @@ mod portfolio;
 mod table;
 
 use dml_compute::{
-    plan::{FitFields, FitOptions, internal::VALIDATION_COLUMN},
+    plan::{FitOptions, internal::VALIDATION_COLUMN},
     table::condense,
 };
-use dml_core::{Effort, ErrorCode, ForecastOptions, Note, Params, Recipe, Scope, recipe::ForecastFields};
+use dml_core::{Effort, ErrorCode, ForecastOptions, Note, Params, Recipe, Scope};
 use dml_net_protocol::{
     compile_once,
     problem::Problem,
@@ -156,7 +156,7 @@ fn remove_contradictions(own: &mut TrainingRequest, given: &TrainingRequest) {
 
 /// Fills in the options that the request does not set.
 fn merge_options(given: FitOptions, own: FitOptions) -> FitOptions {
-    FitOptions::from_fields(FitFields {
+    FitOptions {
         task: given.task.or(own.task),
         features: given.features.or(own.features),
         group: given.group.or(own.group),
@@ -180,12 +180,12 @@ fn merge_options(given: FitOptions, own: FitOptions) -> FitOptions {
         validate_on: given.validate_on,
         default_formats: given.default_formats,
         requires: given.requires,
-    })
+    }
 }
 
 /// Fills in the options of a forecast that the request does not set.
 fn merge_forecast(given: ForecastOptions, own: ForecastOptions) -> ForecastOptions {
-    ForecastOptions::from_fields(ForecastFields {
+    ForecastOptions {
         horizon: if given.horizon == 0 { own.horizon } else { given.horizon },
         series: if given.series.is_empty() { own.series } else { given.series },
         known: if given.known.is_empty() { own.known } else { given.known },
@@ -196,7 +196,7 @@ fn merge_forecast(given: ForecastOptions, own: ForecastOptions) -> ForecastOptio
         aggregate: given.aggregate.or(own.aggregate),
         until: given.until.or(own.until),
         time_of_day: given.time_of_day.or(own.time_of_day),
-    })
+    }
 }
 
 /// Returns the hyperparameters that a request states, without those that planning adds.
