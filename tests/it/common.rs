@@ -144,9 +144,8 @@ pub(crate) fn training_of_all_algorithms(dataset: &str, target: &str, task: Task
         "neural_network" => Params([("max_iter".into(), dml::core::Value::Int(2))].into()),
         _ => Params::default(),
     };
-    let models = algorithms
-        .map(|algorithm| NewModel { kind: algorithm.name.into(), params: params(algorithm.name) })
-        .collect();
+    let models =
+        algorithms.map(|algorithm| NewModel { kind: algorithm.name.into(), params: params(algorithm.name) });
     training(dataset, target).models(models)
 }
 

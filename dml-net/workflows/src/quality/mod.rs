@@ -47,7 +47,7 @@ impl Step for CheckStep {
             Some(file) => {
                 let imported = context.client().import_file(file, &UploadOptions::default()).await?;
                 context.add_notes(&imported.notes);
-                imported.view
+                imported
             }
             None => context.client().dataset(&arguments.dataset).await?,
         };
