@@ -69,7 +69,7 @@ error_codes! {
         IdempotencyKeyReused "idempotency-key-reused" [422] "The key was used with a different request. Use a new key."
         AmbiguousId "ambiguous-id" [409]
             "The ID prefix matches several resources, or the address several db nodes. Give more digits, or the ID."
-        TooManyNames "too-many-names" [409] "A db node that is not upgraded limits the resource's names, or one entry of its metadata exceeds 256 KiB."
+        TooManyNames "too-many-names" [409] "A name or one entry of the resource's metadata exceeds 256 KiB."
         BodyTooLarge "body-too-large" [413]
             "The body exceeds the route's limit, or expands beyond [its format's limit](../guides/data.md#limits)."
         ExplanationTooLarge "explanation-too-large" [413]

@@ -239,14 +239,7 @@ impl TableImport {
             kept.push(note);
         }
         if stored.notes != kept {
-            match record_notes(cx, id, &kept).await {
-                Err(problem) if problem.is(ErrorCode::TooManyNames) => {
-                    let message = "these notes were not stored, because this dataset has been uploaded \
-                                   with too many others";
-                    notes.push(Note::info("notes-not-stored", message));
-                }
-                recorded => recorded?,
-            }
+            record_notes(cx, id, &kept).await?;
         }
         Ok(DatasetView { replicas: Some(replicas), notes, formats, time_spellings, ..stored })
     }
