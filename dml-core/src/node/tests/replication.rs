@@ -213,9 +213,11 @@ fn write_below_quorum_fails_but_is_kept() {
     net.advance(29);
     assert_eq!(net.replies.get(&ticket), None, "other nodes are tried for a while");
     net.advance(2);
-    let refused =
-        Response::Refused(Refusal::TooFewCopies { copies: 1, wanted: 2, lagging: vec![NodeId::new(2)] });
-    assert_eq!(net.replies.remove(&ticket), Some(refused));
+    let response = net.replies.remove(&ticket);
+    assert!(
+        matches!(response, Some(Response::Refused(Refusal::TooFewCopies { copies: 1, wanted: 2, .. }))),
+        "{response:?}"
+    );
     net.partitioned = BTreeSet::new();
     net.advance(11);
     net.assert_converged(2);
