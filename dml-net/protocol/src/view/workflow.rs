@@ -35,17 +35,7 @@ impl NewWorkflow {
 
 /// An error in a definition.
 #[derive(
-    Debug,
-    Clone,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Serialize,
-    Deserialize,
-    JsonSchema,
-    thiserror::Error,
-    Literal,
+    Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema, thiserror::Error,
 )]
 #[error("line {line}, column {column}: {message}")]
 pub struct DefinitionError {
