@@ -151,7 +151,8 @@ fn each_tree_uses_its_own_sample_of_features() {
 fn max_delta_step_caps_the_leaves_of_a_rare_class() {
     let table = block(2000, |row| (vec![noise(row, 0)], f64::from(noise(row, 0) > 0.97)));
     let largest = |given| max_leaf_magnitude(fit(&table, 2, given).trees());
-    assert!(largest("n_estimators=3") > 1.0);
+    assert!(largest("n_estimators=3,max_delta_step=1000") > 1.0);
+    assert_eq!(largest("n_estimators=3"), 0.5);
     assert_eq!(largest("n_estimators=3,max_delta_step=2"), 0.2);
 }
 
