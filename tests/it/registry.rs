@@ -18,8 +18,7 @@ use crate::{
 };
 
 fn request(name: &str, algorithms: &[&str]) -> TrainingRequest {
-    let models =
-        algorithms.iter().map(|kind| NewModel { kind: kind.to_string(), ..NewModel::default() }).collect();
+    let models = algorithms.iter().map(|kind| NewModel { kind: kind.to_string(), ..NewModel::default() });
     edited!(training("houses", "price").models(models), name = Some(name.into()))
 }
 

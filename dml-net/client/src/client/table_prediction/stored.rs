@@ -38,7 +38,7 @@ pub(super) async fn start<'a>(
     job.name.clone_from(&request.name);
     job.requires.clone_from(&request.requires);
     let created = client.create_prediction(&job).await?;
-    let prediction = succeeded(monitor.watch(created).await?)?;
+    let prediction = succeeded(monitor.watch(created.clone()).await?)?;
     let cluster = InCluster { client, monitor, model, dataset: prediction.dataset };
     Ok(Started {
         method: Box::new(Stored {
