@@ -120,7 +120,7 @@ impl Link {
                         return serde_json::from_slice(&bytes)
                             .map_err(|_| LinkError::Garbled("a malformed message").into());
                     }
-                    Ok((status, bytes)) => match serde_json::from_slice::<Problem>(&bytes) {
+                    Ok((_, bytes)) => match serde_json::from_slice::<Problem>(&bytes) {
                         Ok(problem) if problem.is(ErrorCode::OtherCluster) => silence = problem.detail,
                         Ok(problem) if problem.status != 503 => return Err(problem),
                         Ok(problem) => {

@@ -14,7 +14,7 @@ use dml_net_transport::{
     proxy::Proxies,
     s3::{S3Settings, S3Url},
 };
-use futures_util::{Stream, StreamExt, TryStreamExt};
+use futures_util::{Stream, StreamExt};
 
 use super::{
     bucket,
