@@ -175,9 +175,9 @@ mod tests {
     /// Sends a request with exactly this origin, and returns the problem if it is refused.
     async fn refusal(db: &Db, method: Method, path: &str, origin: Option<&str>) -> Option<Problem> {
         let mut request = Request::builder().method(method).uri(path).body(Body::empty()).unwrap();
-        request
-            .headers_mut()
-            .extend(origin.map(|origin| (CLUSTER.parse().unwrap(), origin.parse().unwrap())));
+        if let Some(origin) = origin {
+            request.headers_mut().insert(CLUSTER, origin.parse().unwrap());
+        }
         let response = db.router().oneshot(request).await.unwrap();
         let body = axum::body::to_bytes(response.into_body(), 1 << 20).await.unwrap();
         serde_json::from_slice::<Problem>(&body).ok().filter(|problem| problem.is(ErrorCode::OtherCluster))

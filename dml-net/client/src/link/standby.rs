@@ -39,7 +39,7 @@ impl Link {
     /// a retry.
     #[doc(hidden)]
     pub async fn stand_by(&self, request: &StandbyRequest) -> Option<StandbyResponse> {
-        let wait = Duration::from_millis(request.claim.value.wait_ms);
+        let wait = Duration::from_millis(request.claim.wait_ms);
         let response: StandbyResponse = self.poll(&RpcRequest { wait, ..post(STANDBY, request) }).await?;
         self.lock().confirm(response.db_nodes, Instant::now());
         Some(response)
