@@ -29,7 +29,7 @@ pub(crate) async fn run(session: &Session<'_>, mut options: TrainArgs) -> Result
             (dataset, request)
         }
     };
-    // Only the response to the submission has these notes, and a time limit  gives none.
+    // Only the response to the submission has these notes, and a time limit gives none.
     let mut on_types = data_notes(&dataset, &request);
     notes.print(&on_types);
     let name = request.name.clone().unwrap_or_else(|| default_name(&dataset, &request.target));

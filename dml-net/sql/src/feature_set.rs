@@ -1,6 +1,6 @@
 //! The definition of a feature set: its file format, its checks, and running its query on one row at a time.
 //!
-//! The file is JSON with `format`, `query`, `inputs` and `outputs`.  The format decides the dialect of the query.
+//! The file is JSON with `format`, `query`, `inputs` and `outputs`. The format decides the dialect of the query.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -17,7 +17,7 @@ const MAX_HEADER_BYTES: usize = 1_500;
 #[derive(Clone)]
 pub(super) struct PredictionNotes(pub(super) Vec<Note>);
 
-/// Marks a response as having these notes. A JSON body must also contain them, unless it is streamed .
+/// Marks a response as having these notes. A JSON body must also contain them, unless it is streamed.
 pub(super) fn attach(mut response: Response, notes: &[Note]) -> Response {
     if !notes.is_empty() {
         response.extensions_mut().insert(PredictionNotes(notes.to_vec()));

@@ -93,7 +93,7 @@ impl Client {
     }
 
     /// Evaluates a model on a dataset that contains its target column. Also returns the notes on the rows, such as the
-    /// warning that the model was trained on them. They come from a header, which has a size limit.
+    /// warning that the model was trained on them.
     pub async fn evaluate(&self, model: &str, dataset: &str) -> Result<(Report, Vec<Note>), ClientError> {
         let path = format!("/v1/models/{}/evaluate", escape(model));
         let view: EvaluationView = self.post(&path, &NewEvaluation { dataset: dataset.into() }).await?;

@@ -100,12 +100,12 @@ pub struct JoinRequest {
     pub key: String,
     /// IP addresses to include in the certificate, for clients that verify them.
     pub addresses: Vec<IpAddr>,
-    /// DNS names to include. Release 0.1.0 rejects this field, before it consumes the token.
+    /// DNS names to include.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub names: Vec<SubjectName>,
 }
 
-/// The query of a [`JoinRequest`], for the options that release 0.1.0 may ignore.
+/// The query of a [`JoinRequest`].
 #[derive(Deserialize)]
 pub struct JoinQuery {
     /// The lifetime of the certificate, in seconds. A client that omits it does not renew its certificate.

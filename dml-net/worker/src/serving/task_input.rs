@@ -47,7 +47,7 @@ pub struct TaskInput {
     /// The kept months and times of day, which keep their spelling in an output without types.
     #[serde(default, skip_serializing_if = "TimeSpellings::is_empty")]
     pub kept_spellings: TimeSpellings,
-    /// The canary and the shadow at the submission of a logged task.  They do not affect its output.
+    /// The canary and the shadow at the submission of a logged task. They do not affect its output.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub trials: Vec<TaskTrial>,
 }

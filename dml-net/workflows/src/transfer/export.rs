@@ -65,7 +65,7 @@ pub(crate) struct ExportArguments {
     /// Let the database round numbers and times to the precision of the table's columns, without a warning or an error.
     #[serde(default)]
     allow_rounding: bool,
-    /// Fail and write nothing, instead of warning that the table rounds values .
+    /// Fail and write nothing, instead of warning that the table rounds values.
     #[serde(default)]
     strict: bool,
     /// Let `replace` delete all rows of a table that the run of a later interval has written, instead of failing.
