@@ -158,7 +158,7 @@ async fn report(
                 // as long as this report is retried.
                 may_claim = false;
                 if let Some(grant) = next.take() {
-                    release(shared, grant.assignment.lease).await;
+                    release(shared, grant.lease).await;
                 }
                 tokio::time::sleep(jitter(backoff)).await;
                 backoff = (backoff * 2).min(MAX_BACKOFF);

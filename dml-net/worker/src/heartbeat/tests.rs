@@ -228,7 +228,7 @@ async fn a_grant_that_never_reaches_a_busy_worker_is_no_lost_lease() {
         let small = cluster.submit(1).await;
         for _ in 0..=dml_core::lease::MAX_LOST_LEASES {
             sleep(25 * SECOND).await;
-            let dropped = claim(&worker.shared).await.unwrap().assignment;
+            let dropped = claim(&worker.shared).await.unwrap();
             assert_eq!((dropped.lease.root, dropped.lost), (small, 0), "at node {node}");
         }
     }

@@ -14,7 +14,7 @@ use dml_core::{ColumnType, RecordKind, node};
 use dml_net_db::Db;
 use dml_net_protocol::{
     clock::{CLOCKS, ClockReport},
-    routes::{LEVEL, OWNED, RECIPE},
+    routes::ASK,
 };
 use dml_net_transport::peer::Peer;
 use serde_json::json;
@@ -202,7 +202,7 @@ async fn an_outage_drops_and_counts_only_what_does_not_fit_and_retries_add_nothi
     let is_down = Arc::new(AtomicBool::new(true));
     let flag = is_down.clone();
     let mut streams = connect_with_fault(&db, move |path| {
-        (path == OWNED && flag.load(SeqCst)).then(|| Problem::internal("the response was lost"))
+        (path == ASK && flag.load(SeqCst)).then(|| Problem::internal("the response was lost"))
     });
     streams.owner_memory = Arc::new(Semaphore::new(100_000));
     let now = now_ms();
@@ -279,21 +279,6 @@ async fn short_lived_workers_lose_no_row_and_leave_few_segments() {
     }
     assert_eq!(column(open(&connect(&db)).await, "n").await, Vec::from_iter(0..20));
     assert!(stored(&connect(&db)).await.len() < 20);
-}
-
-#[tokio::test]
-async fn earlier_nodes_get_only_what_they_hide_and_are_not_trusted_to_list_it() {
-    let db = Db::in_memory().unwrap();
-    for (level, expected) in [(1, vec![]), (2, vec![2])] {
-        let streams = connect_with_fault(&db, move |path| {
-            (path == LEVEL || (level == 1 && path == RECIPE)).then(|| Problem::not_found("no such route"))
-        });
-        streams.append(&log("hr"), now_ms(), numbers([level]));
-        assert_eq!(streams.flush(None).await, level == 2);
-        let refusal = streams.read(&log("hr"), Selection::default()).await.err().unwrap();
-        assert!(refusal.detail.contains("upgrade every node"), "{refusal}");
-        assert_eq!(column(open(&connect(&db)).await, "n").await, expected);
-    }
 }
 
 #[tokio::test]
