@@ -10,7 +10,7 @@
 //! completed handoffs of a resource, take the one that began confirming last. Each of its keepers acknowledged after
 //! that moment and while not confirming, so it could have dropped its replica only in a handoff that began later.
 //!
-//! The messages are ordinary replication batches. An older node never drops a replica, so it is a valid keeper.
+//! The messages are ordinary replication batches.
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},

@@ -480,7 +480,7 @@ mod tests {
         assert!(sessions.lock().is_empty());
     }
 
-    /// Workers of the previous version use this encoding, and the next version must accept it.
+    /// A change of this encoding needs a new version of the protocol.
     #[test]
     fn the_frame_format_is_golden() {
         let head = format!(

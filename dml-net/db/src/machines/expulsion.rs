@@ -130,7 +130,7 @@ impl Expulsion {
     }
 }
 
-/// Revokes a removed machine's credentials in the records too, which snapshots and the nodes of earlier releases go by.
+/// Revokes a removed machine's credentials in the records too, which snapshots go by.
 /// Returns `false` if that is incomplete.
 async fn revoke_records(db: &Db, inventory: &Inventory, machine: &MachineRecord) -> bool {
     let issued = machine.certificates.iter().filter(|certificate| machine.has_ended(&certificate.key));
