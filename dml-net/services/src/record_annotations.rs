@@ -12,7 +12,6 @@ use dml_core::{
     record::{Annotation, Names},
 };
 use dml_net_protocol::{
-    literal,
     problem::Problem,
     view::{Annotated, AnnotationChange, Annotations},
 };
@@ -69,6 +68,6 @@ impl PageAnnotations {
 
     /// Adds the annotations of the record `id` to its view.
     pub(crate) fn attach<T>(&self, id: Digest, view: T) -> Annotated<T> {
-        literal!(Annotated::<T> { view, annotations: self.0.get(&id).cloned().unwrap_or_default() })
+        Annotated { view, annotations: self.0.get(&id).cloned().unwrap_or_default() }
     }
 }
