@@ -1,7 +1,7 @@
 //! The operations on algorithms and models.
 
 use axum::{
-    extract::{JsonObject, Path},
+    extract::Path,
     http::{HeaderMap, header},
     response::{Html, IntoResponse, Response},
 };
@@ -20,7 +20,7 @@ use serde_json::json;
 
 use crate::api::{
     call::Call,
-    extract::QueryParams,
+    extract::{JsonObject, QueryParams},
     note_headers,
     online::{model_file, predict},
     operations::{
