@@ -293,13 +293,14 @@ fn a_harmless_example_hides_no_trap_of_a_feature_set() {
         ("(id * 2654435761 + 1) % 100", "sql-arithmetic"),
         ("id * id / nullif(amount, 0) / 2", ""),
         ("date(day, id || ' days')", ""),
-        ("date(day, id || ' weeks')", "sql-dates"),
     ] {
         let query = format!("select {expression} as x from input");
         let warnings = FeatureSet::define(&query, &rows, &BTreeMap::new()).unwrap().warnings(&rows).unwrap();
         let codes: Vec<&str> = warnings.iter().map(|note| note.code.as_str()).collect();
         assert_eq!(codes.join(" "), expected, "{expression}");
     }
+    let unknown_modifier = "select date(day, id || ' weeks') as x from input";
+    assert!(FeatureSet::define(unknown_modifier, &rows, &BTreeMap::new()).is_err());
 }
 
 #[test]
