@@ -238,7 +238,8 @@ async fn an_evaluation_has_its_notes_in_a_header() {
     let headers = [("content-type", "application/json")];
     let response = call(&api.peer, "POST", "/v1/models/m/evaluate", &headers, r#"{"dataset": "far"}"#).await;
     assert!(response.headers()["dml-notes"].to_str().unwrap().contains("outside-training-range"));
-    assert!(response.json()["notes"].to_string().contains("outside-training-range"));
+    let body: serde_json::Value = serde_json::from_slice(response.body()).unwrap();
+    assert!(body["notes"].to_string().contains("outside-training-range"), "{body}");
     let (report, notes) = api.client.evaluate("m", "far").await.unwrap();
     assert_eq!(report.rows, 2);
     assert!(notes.iter().any(|note| note.code == "outside-training-range"), "{notes:?}");
