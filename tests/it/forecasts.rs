@@ -13,7 +13,12 @@ use axum::{
 use dml::{
     Client, Digest, Peer, Registry, TrainingRequest, Worker,
     compute::Engine,
-    core::{ForecastOptions, rng, training::State},
+    core::{
+        ForecastOptions,
+        node::{Request, Response},
+        rng,
+        training::State,
+    },
     net::{link::Link, worker::Options},
     view::{ForecastQuery, NewModelVersion, OutcomesQuery, QualityQuery, TrainingView},
 };
