@@ -196,7 +196,10 @@ mod tests {
             .read(csv.as_bytes(), &mut Vec::new())
             .unwrap();
         // A warning of the upload would take the place of the note on the same column.
-        let dataset = DatasetView::new(Digest::of(b""), table);
+        let dataset = DatasetView::new(
+            Digest::of(b""),
+            dml_core::Dataset { rows: table.rows, columns: table.columns, chunks: Vec::new() },
+        );
         let args = ["dml", "train", "t.csv", "--target", "y"].iter().chain(args);
         let Some(Command::Train(options)) = Args::parse_from(args).command else { panic!() };
         let request = training_request(&options, &dataset).unwrap();

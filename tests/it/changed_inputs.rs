@@ -2,7 +2,7 @@
 
 use dml::{
     Client,
-    view::{NewDeployment, NewModel, NewModelVersion, Note, TrainingRequest},
+    view::{NewDeployment, NewModel, NewModelVersion, Note},
 };
 
 use crate::{

@@ -4,7 +4,7 @@ use dml::{
     Client,
     core::Value,
     net::protocol::format::utc_time,
-    view::{Collection, NewModel, NewModelVersion, TrainingRequest, TrainingView},
+    view::{Collection, NewModel, NewModelVersion, TrainingView},
 };
 use futures_util::{StreamExt, stream};
 use serde_json::json;

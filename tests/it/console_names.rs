@@ -12,7 +12,7 @@ use dml::{
         link::Link,
         worker,
     },
-    view::{NameQuery, NewModel, NewModelVersion, TrainingRequest, TrainingView},
+    view::{NameQuery, NewModel, NewModelVersion, TrainingView},
 };
 use http_body_util::BodyExt;
 use hyper::{Request, header};

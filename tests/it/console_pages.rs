@@ -6,7 +6,7 @@ use dml::{
     Client,
     core::RecordKind,
     net::protocol::model_spec,
-    view::{NewModelVersion, PredictionRequest, TrainingRequest, TrainingView},
+    view::{NewModelVersion, PredictionRequest, TrainingView},
 };
 
 use crate::{

@@ -8,7 +8,7 @@ use dml::{
     cluster::Options,
     core::{Scope, rng},
     net::link::Link,
-    view::{NewDeployment, NewModel, NewWorkflow, TrainingRequest},
+    view::{NewDeployment, NewModel, NewWorkflow},
 };
 
 use crate::{

@@ -9,7 +9,7 @@ use dml::{
     net::{link::Link, worker::Options},
     view::{
         DeploymentState, DeploymentView, NameQuery, NewDeployment, NewModel, NewModelVersion, NewTask,
-        RowsToPredict, TrainingRequest,
+        RowsToPredict,
     },
 };
 use serde_json::json;

@@ -7,7 +7,7 @@ use dml::{
     cluster::Options,
     core::{Note, rng},
     snapshot::Snapshot,
-    view::{NewDeployment, NewModel, NewTask, NewWorkflow, RunQuery, TrainingRequest},
+    view::{NewDeployment, NewModel, NewTask, NewWorkflow, RunQuery},
 };
 
 use crate::{

@@ -272,7 +272,7 @@ async fn a_required_history_is_checked_despite_ids_and_before_anything_is_stored
 #[tokio::test(flavor = "multi_thread")]
 async fn a_trial_on_actual_values_ends_and_warns_of_the_guards_that_it_ignores() {
     let (_cluster, client) = with_zeros().await;
-    let shadow = train(&client, ForecastOptions::new(6).series(["shop"]), None).await;
+    let shadow = train(&client, ForecastOptions::new(6).series(["shop"])).await;
     deploy(&client, &shadow, json!({"shadow": true})).await;
     // A single step gives no interval.
     add(&client, &history(0..61)).await.unwrap();

@@ -4,7 +4,7 @@ use dml::{
     Client,
     view::{
         ComparisonVerdict, NewLogDataset, NewModel, NewModelVersion, NewWorkflow, Note, OutcomesQuery,
-        PredictionLogView, QualityView, RunQuery, RunState, TrainingRequest, TriggerPhase, VersionComparison,
+        PredictionLogView, QualityView, RunQuery, RunState, TriggerPhase, VersionComparison,
     },
 };
 use serde_json::{Value, json};

@@ -7,7 +7,7 @@ use dml::{
     Client, Peer, Registry, Worker,
     compute::Engine,
     net::{link::Link, worker::Options},
-    view::{NewModel, NewModelVersion, NewTask, QualityQuery, QualityView, TrainingRequest},
+    view::{NewModel, NewModelVersion, NewTask, QualityQuery, QualityView},
 };
 use serde_json::{Value, json};
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use dml::{
     Client, Peer, Registry,
     view::{
-        ComparisonVerdict, NewModel, NewModelVersion, OutcomesQuery, TrainingRequest, VersionComparison,
+        ComparisonVerdict, NewModel, NewModelVersion, OutcomesQuery, VersionComparison,
         VersionComparisonQuery,
     },
 };

@@ -8,7 +8,7 @@ use dml::{
     Peer,
     core::node::{self, Claim, Response, WorkOutcome},
     net::link::Link,
-    view::{DatasetView, NewModel, Paging, PredictionRequest, TrainingRequest},
+    view::{DatasetView, NewModel, Paging, PredictionRequest},
 };
 use http_body_util::BodyExt;
 use hyper::{HeaderMap, Request};

@@ -289,9 +289,8 @@ async fn the_first_lease_of_an_idle_worker_is_renewed_before_it_expires() {
 async fn a_study_and_its_training_wait_for_a_worker_with_their_label() {
     let fixture = Fixture::new().await;
     fixture.add_worker("plain", 1, &[], None).await;
-    let request =
+    let mut request =
         edited!(grid("ridge", "alpha", &[1, 2]), options.priority = Some(7), name = Some("tuned".into()));
-    let mut request = request;
     request.options.requires = requiring(&["gpu"], None, None);
     let id = fixture.client.create_study(&request).await.unwrap().id.to_string();
     fixture.finish(&fixture.start(&on_penguins([model("lasso", &[])])).await).await;

@@ -37,8 +37,8 @@ async fn the_default_training_of_100_000_rows_is_admitted() {
     upload_whole(&client, "t", table.into()).await;
     for target in ["number", "binary", "several"] {
         let mut request = training("t", target);
-        request.features = Some(Vec::from_iter((0..14).map(|column| format!("x{column}"))));
-        let created = client.create_training(&request.into()).await.unwrap();
+        request.options.features = Some(Vec::from_iter((0..14).map(|column| format!("x{column}"))));
+        let created = client.create_training(&request).await.unwrap();
         client.cancel(&created.id.to_string()).await.unwrap();
         assert!(created.notes.iter().all(|note| note.code != "models-omitted"), "{target}");
     }

@@ -3,7 +3,7 @@
 use dml::{
     Client, Peer, Registry,
     core::Note,
-    view::{FileQuery, NewModel, NewModelVersion, NewTask, TrainingRequest, VersionComparisonQuery},
+    view::{FileQuery, NewModel, NewModelVersion, NewTask, VersionComparisonQuery},
 };
 use http_body_util::BodyExt;
 use serde_json::{Value, json};
@@ -24,7 +24,7 @@ async fn register(client: &Client, name: &str, added: Option<&str>) {
     upload(client, dataset, format!("x,{dataset},y\n{}", String::from_iter(rows)).into()).await;
     let models = vec![NewModel { kind: "ridge".into(), ..NewModel::default() }];
     let mut new = training(dataset, "y").models(models);
-    new.features = Some(["x"].into_iter().chain(added).map(String::from).collect());
+    new.options.features = Some(["x"].into_iter().chain(added).map(String::from).collect());
     let id = client.create_training(&new).await.unwrap().id.to_string();
     client.watch_training(&id, |_| ()).await.unwrap();
     client.register(name, &NewModelVersion::new(id)).await.unwrap();

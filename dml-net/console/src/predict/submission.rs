@@ -222,7 +222,7 @@ async fn dataset_of(
         max_failed: Some(MaxFailed::ANY),
         ..UploadOptions::default()
     };
-    Ok(forward(file, |chunks| client.create_dataset(&options, content_type, chunks)).await?)
+    forward(file, |chunks| client.create_dataset(&options, content_type, chunks)).await
 }
 
 /// Creates a batch prediction that is named `TABLE-TARGET`. Returns the path of its page.

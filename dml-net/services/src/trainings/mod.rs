@@ -84,7 +84,7 @@ impl Trainings<'_> {
         let cx = self.0.authorize(user, Scope::Read)?;
         let id = resolve_id(&cx, RecordKind::Training, id).await?;
         let view = TrainingSnapshot::fetch(&cx, id, 0, 0).await?.view(&cx).await?;
-        let mut request = TrainingRequest::from(view.to_request(view.dataset.to_string()));
+        let mut request = view.to_request(view.dataset.to_string());
         let details = resolve_dataset(&cx, &request.dataset, None).await?;
         // The planner does not know the dataset's own default.
         let task = details.known_task(&request.target).and(request.options.task);
