@@ -52,6 +52,7 @@ impl Call {
 }
 
 /// A request from a worker or client to a db node.
+#[expect(clippy::large_enum_variant, reason = "few are alive at a time, and each is moved once")]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Request {
